@@ -11,16 +11,19 @@ use protocol::lanes::{shares_from_the_start, sharing_from_the_start};
 use shared_registers::crypto::ClusterId;
 
 use crate::large::ID_MARK;
-use crate::level::LEVEL;
+use crate::level::{ENCRYPTION_LEVEL, LEVEL};
 use crate::limits::MAX_CAPACITY;
-use crate::{Service, has_large_mark};
+use crate::{DEFAULT_SPACE, ETCD_SPACE, KeyId, Service, has_large_mark};
 
 /// The line begins with this. Words of the form `NAME=VALUE` follow.
 pub const PREFIX: &str = "# first-settings:";
 /// This and the digest take the place of the large mark, which every later generation keeps.
 const TAG: &[u8] = b"1st";
 
-/// The level and the capacity of a cluster's first state.
+/// The spaces of a new cluster.
+pub const FIRST_SPACES: [&str; 2] = [DEFAULT_SPACE, ETCD_SPACE];
+
+/// The level, the capacity and the keys of a cluster's first state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FirstSettings {
@@ -30,6 +33,8 @@ pub struct FirstSettings {
     pub capacity: u64,
     /// Whether the operator has left the capacity open, so that the set-up may choose another.
     pub automatic: bool,
+    /// The keys of the [`FIRST_SPACES`], if they are encrypted from the start (S4).
+    pub keys: Option<[KeyId; 2]>,
 }
 
 /// Why a cluster's first state is unknown.
@@ -53,7 +58,7 @@ pub enum FirstSettingsError {
 impl FirstSettings {
     /// Settings at the highest level.
     pub fn new(capacity: u64, automatic: bool) -> FirstSettings {
-        FirstSettings { level: LEVEL, capacity, automatic }
+        FirstSettings { level: LEVEL, capacity, automatic, keys: None }
     }
 
     /// The settings in the text of a `cluster.toml`, or `None` if the cluster began at level 0.
@@ -79,8 +84,9 @@ impl FirstSettings {
 /// The whole line.
 impl fmt::Display for FirstSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let FirstSettings { level, capacity, automatic } = self;
-        write!(f, "{PREFIX} level={level} capacity={capacity} automatic={automatic}")
+        let FirstSettings { level, capacity, automatic, keys } = self;
+        write!(f, "{PREFIX} level={level} capacity={capacity} automatic={automatic}")?;
+        keys.iter().try_for_each(|[default, etcd]| write!(f, " default={default} etcd={etcd}"))
     }
 }
 
@@ -95,7 +101,13 @@ pub fn first_state(
 ) -> Result<impl Fn() -> Service + use<>, FirstSettingsError> {
     let (settings, is_large) = (FirstSettings::read(id, text)?, has_large_mark(id));
     Ok(move || match &settings {
-        Some(it) => Service::at_level(it.level, it.capacity).expect("both are checked"),
+        Some(it) => {
+            let mut service = Service::at_level(it.level, it.capacity).expect("both are checked");
+            for (space, key) in FIRST_SPACES.into_iter().zip(it.keys.into_iter().flatten()) {
+                service.encrypt_new_space(space, key);
+            }
+            service
+        }
         None if is_large => Service::with_large_limits(),
         None => Service::default(),
     })
@@ -128,13 +140,21 @@ fn bind(mut id: [u8; 32], words: &[&str]) -> [u8; 32] {
 }
 
 fn parse(words: &[&str]) -> Option<FirstSettings> {
-    let [level, capacity, automatic] = words else { return None };
+    let [level, capacity, automatic, keys @ ..] = words else { return None };
+    let key = |word: &str, name| word.strip_prefix(name)?.parse().ok();
     let settings = FirstSettings {
         level: level.strip_prefix("level=")?.parse().ok()?,
         capacity: capacity.strip_prefix("capacity=")?.parse().ok()?,
         automatic: automatic.strip_prefix("automatic=")?.parse().ok()?,
+        keys: match keys {
+            [] => None,
+            [default, etcd] => Some([key(default, "default=")?, key(etcd, "etcd=")?]),
+            _ => return None,
+        },
     };
-    ((1..=LEVEL).contains(&settings.level) && settings.capacity <= MAX_CAPACITY).then_some(settings)
+    let least = if settings.keys.is_some() { ENCRYPTION_LEVEL } else { 1 };
+    ((least..=LEVEL).contains(&settings.level) && settings.capacity <= MAX_CAPACITY)
+        .then_some(settings)
 }
 
 #[cfg(test)]
@@ -154,7 +174,7 @@ mod tests {
         assert_eq!(capacity(id, &line.replace("=100", "=200")), Err(Altered));
         assert_eq!(capacity([7; 32], &line), Err(Altered));
         assert_eq!(capacity([7; 32], "f = 1"), Ok(None));
-        for newer in [line.replace("level=1", "level=99"), line + " keys=1"] {
+        for newer in [line.replace("level=", "level=9"), line + " keys=1"] {
             assert_eq!(capacity(bind(id, &words(&newer).unwrap()), &newer), Err(Unknown));
         }
     }

@@ -3,14 +3,18 @@
 //! Its steps build a hidden space, and the last one puts that in the place of the empty one. A step
 //! that is refused ends the import, and so does a pause of [`IMPORT_PAUSE_US`].
 //!
+//! A *conversion* is an import that gives a space a new key, and keeps its entries (S8).
+//!
 //! [`IMPORT_PAUSE_US`]: crate::limits::IMPORT_PAUSE_US
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{LEASES_PER_CLIENT, MAX_IMPORTED_NUMBER, MAX_STEPS, MAX_TTL_MS};
+use crate::limits::{
+    LEASES_PER_CLIENT, MAX_IMPORTED_NUMBER, MAX_LISTED_CLIENTS, MAX_STEPS, MAX_TTL_MS,
+};
 use crate::validation::{self, at_most, require};
-use crate::{Capacity, Error, Key, LeaseId, Measure, Mistake, Revision};
+use crate::{Capacity, Entry, Error, Key, KeyId, LeaseId, Measure, Mistake, Revision};
 
 /// One step of an import. Variants and fields keep their order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +36,25 @@ pub enum ImportStep {
     },
     /// Ends it without effect.
     Abort,
+    /// From level 2 on: the encrypted policy that the space gets. Without this step, an import
+    /// keeps the space's policy, and a conversion drops it.
+    Policy(Bytes),
+    /// From level 2 on: like `Begin`, for a conversion to this key. The space may have entries.
+    BeginConversion(KeyId),
+    /// Up to [`MAX_STEPS`] changes of a conversion's copy. Only client 0 may copy others' entries.
+    Entries {
+        /// Entries of the space, with values for the new key, oldest first.
+        #[serde(deserialize_with = "crate::codec::counted")]
+        written: Vec<Entry>,
+        /// Keys that were copied, and that the space no longer has.
+        #[serde(deserialize_with = "crate::codec::counted")]
+        deleted: Vec<Key>,
+    },
+    /// Makes a conversion take effect. The leases stay. Waits, watches and the history end.
+    ///
+    /// Unless the space is still at this revision, and holds no entry for a wait, it is refused
+    /// as [`Stale`](crate::Objection::Stale). The conversion then stays open.
+    FinishConversion(Revision),
 }
 
 /// A write or a deletion.
@@ -59,6 +82,12 @@ pub struct ImportedVersion {
 }
 
 impl ImportStep {
+    /// Whether only a cluster of level 2 knows it.
+    pub(crate) fn needs_encryption(&self) -> bool {
+        use ImportStep::{Abort, Begin, Changes, Finish};
+        !matches!(self, Begin { .. } | Changes(_) | Finish { .. } | Abort)
+    }
+
     /// Checks the limits that do not depend on the state.
     ///
     /// # Errors
@@ -88,7 +117,21 @@ impl ImportStep {
                     at_most(ttl_ms, MAX_TTL_MS, Measure::Ttl)
                 })
             }
-            ImportStep::Abort => Ok(()),
+            ImportStep::Entries { written, deleted } => {
+                at_most((written.len() + deleted.len()) as u64, MAX_STEPS as u64, Measure::Steps)?;
+                deleted.iter().try_for_each(validation::key)?;
+                written.iter().try_for_each(|entry| {
+                    validation::key(&entry.key)?;
+                    number(entry.version)?;
+                    let readers = entry.readers.as_ref().map_or(0, Vec::len);
+                    at_most(readers as u64, MAX_LISTED_CLIENTS as u64, Measure::Clients)?;
+                    require(entry.lease != Some(0), Mistake::ZeroLease)
+                })
+            }
+            ImportStep::Abort
+            | ImportStep::Policy(_)
+            | ImportStep::BeginConversion(_)
+            | ImportStep::FinishConversion(_) => Ok(()),
         }
     }
 }

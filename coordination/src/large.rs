@@ -4,6 +4,7 @@
 //! A cluster gets them with [`LargeRequest::Raise`], for good. Until then it answers all else here
 //! as earlier releases do: with [`Mistake::Encoding`].
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, FORMAT};
@@ -130,6 +131,17 @@ pub enum LargeRequest {
     ///
     /// One that is below the least or too small for the data is refused with `Full`.
     Capacity(Option<u64>),
+    /// From level 2 on: asks whether a space is encrypted. It needs no envelope. Answer: `Done`,
+    /// with a [`Protection`](crate::Protection) if it is.
+    Protection {
+        /// The space's name.
+        space: String,
+        /// Whether the answer has the policy.
+        with_policy: bool,
+    },
+    /// From level 2 on: replaces the policy of an encrypted space (right `take`). The envelope must
+    /// have the stamp of the present one. Answer: `Done`.
+    Policy(String, Bytes),
 }
 
 impl LargeRequest {

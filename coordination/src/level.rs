@@ -9,7 +9,9 @@ use crate::codec::{self, FORMAT};
 use crate::{Error, Mistake, Reply};
 
 /// The highest level that this release knows. Level 1 has the large limits, and a capacity.
-pub const LEVEL: u32 = 1;
+pub const LEVEL: u32 = 2;
+/// From this level on, spaces can be encrypted, and batches can be wide.
+pub const ENCRYPTION_LEVEL: u32 = 2;
 
 /// Precedes a [`LevelInfo`] in a reply. No [`LimitsInfo`](crate::LimitsInfo) begins with it.
 pub(crate) const INFO_MARK: u8 = 0xff;

@@ -8,6 +8,8 @@
 //! | `key`, `range` | keys, and the ways to name several of them |
 //! | `batch`, `request`, `options` | what a client asks |
 //! | `large`, `import` | the options and requests of a cluster with large limits |
+//! | `envelope` | what servers see of an encrypted space |
+//! | [`encryption`] | what clients do in an encrypted space |
 //! | `query` | the reads that need no ordering |
 //! | `reply`, `error` | what the service answers |
 //! | `codec`, `validation` | their bytes, and the checks that need no state |
@@ -21,6 +23,8 @@
 
 mod batch;
 mod codec;
+pub mod encryption;
+mod envelope;
 mod error;
 pub mod first_settings;
 mod import;
@@ -41,6 +45,7 @@ pub mod waiters;
 
 pub use batch::{Batch, Compare, Content, Delete, Get, LeaseChange, Operation, Put, Subject, Test};
 pub use bytes::Bytes;
+pub use envelope::{ENCRYPTION_BYTES, Envelope, Guard, KeyId, Objection, Protection, Stamp};
 pub use error::{Action, Capacity, Error, Measure, Mistake, Taken};
 pub use import::{ImportStep, ImportedChange, ImportedVersion};
 pub use key::{Field, Key};

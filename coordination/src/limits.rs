@@ -25,6 +25,8 @@ pub const MAX_LISTED_CLIENTS: usize = 4096;
 pub const MAX_TESTS: usize = 128;
 /// Operations in each branch of a batch.
 pub const MAX_OPERATIONS: usize = 128;
+/// From level 2 on, this replaces both. Only the etcd API sends such batches.
+pub const WIDE_OPERATIONS: usize = MAX_STEPS;
 /// Tests and operations of a batch, with those of the batches inside it.
 pub const MAX_STEPS: usize = 4096;
 /// Tests, operations and fields of patterns that are decoded of one request. No valid one has more.
@@ -128,6 +130,11 @@ pub const SWEPT_PER_STEP: usize = 128;
 pub const IMPORT_PAUSE_US: u64 = 60_000_000;
 /// The highest revision or version that an import brings. JSON holds such a number exactly.
 pub const MAX_IMPORTED_NUMBER: u64 = 1 << 53;
+
+/// Bytes of the policy of an encrypted space, before it is encrypted.
+pub const MAX_POLICY_BYTES: usize = 512 << 10;
+/// Bytes of the envelope of a request. Most of them are a user's writable ranges.
+pub const MAX_ENVELOPE_BYTES: usize = 64 << 10;
 
 /// Leases that one client has created.
 pub const LEASES_PER_CLIENT: usize = 20_000;

@@ -14,11 +14,13 @@
 //! | `tickets`, `waits`, `watches`, `interest` | clients that wait for something |
 //! | `collecting`, `lanes` | how they get it, and which of their processes does |
 //! | `restoring`, `importing` | a restored backup, and entries from elsewhere |
+//! | `protection`, `converting` | encrypted spaces, and how a space gets a new key |
 
 mod budget;
 mod capacity;
 mod collecting;
 mod conditions;
+mod converting;
 mod entries;
 mod execution;
 mod footprint;
@@ -30,6 +32,7 @@ mod lanes;
 mod large;
 mod leases;
 mod levels;
+mod protection;
 mod querying;
 mod reading;
 mod restoring;
@@ -60,6 +63,7 @@ use self::lanes::Lanes;
 use self::large::Room;
 use self::leases::Leases;
 use self::levels::Level;
+use self::protection::Caller;
 use self::reading::View;
 use self::rights::{Rights, require};
 use self::space::SpaceId;
@@ -203,22 +207,24 @@ impl Service {
     }
 
     fn validate(&self, request: &Request) -> Result<(), Error> {
-        request.validate_within(if self.store.is_large() { MAX_SPACE_BYTES } else { TOTAL_BYTES })
+        let space_bytes = if self.store.is_large() { MAX_SPACE_BYTES } else { TOTAL_BYTES };
+        request.validate_within(space_bytes, self.knows_encryption())
     }
 
     /// Returns the answer, and the revision of the space that the request names.
     fn answer(
         &mut self,
-        client: u32,
+        caller: Caller<'_>,
         request: Request,
         room: Room,
     ) -> (Result<Answer, Error>, Revision) {
+        let client = caller.client;
         if let Err(error) = self.validate(&request) {
             return (Err(error), 0);
         }
         let answer = match request {
             Request::Space(name, request) => {
-                let answer = self.answer_in_space(client, &name, request, room);
+                let answer = self.answer_in_space(caller, &name, request, room);
                 let id = self.spaces.find(&name);
                 let id = id.filter(|&id| self.rights(id, client).to_use().is_ok());
                 return (answer, id.map_or(0, |id| self.spaces.get(id).head.revision));
@@ -238,24 +244,34 @@ impl Service {
 
     fn answer_in_space(
         &mut self,
-        client: u32,
+        caller: Caller<'_>,
         name: &str,
         request: SpaceRequest,
         room: Room,
     ) -> Result<Answer, Error> {
+        let Caller { client, envelope } = caller;
         if let SpaceRequest::Create(options) = request {
-            return self.create_space(client, name, options);
+            let created = self.create_space(client, name, options)?;
+            envelope.inspect(|envelope| self.encrypt_new_space(name, envelope.key));
+            return Ok(created);
         }
         let id = self.spaces.find(name).ok_or_else(|| Error::NoSpace(name.to_owned()))?;
         let (rights, mut run) = (self.rights(id, client), Run::new(id, client, room));
         rights.to_use()?;
+        // A space whose key is lost can still be deleted.
+        if !matches!(request, SpaceRequest::Delete) {
+            self.check_envelope(id, caller)?;
+            self.check_leases(id, caller, &request)?;
+        }
         match request {
             SpaceRequest::Batch(batch) => self.run_batch(run, &batch).map(Answer::Batch),
             SpaceRequest::Wait { ticket, lease, tests, then } => {
                 self.wait(Handle { client, ticket }, (id, lease), tests, then)
             }
             SpaceRequest::Watch { ticket, lease, range, after, old } => {
-                self.watch(Handle { client, ticket }, (id, lease), Watch::new(range, old), after)
+                let is_stamped = envelope.is_some_and(|it| it.guard.stamp.is_some());
+                let watch = Watch::new(range, old, is_stamped);
+                self.watch(Handle { client, ticket }, (id, lease), watch, after)
             }
             SpaceRequest::Changes { range, from, old } => {
                 let mut view = self.view(id, client, &mut run.work);
@@ -337,17 +353,19 @@ impl Service {
         self.footprint_before = self.measure().all();
         self.expire_leases();
         self.serve_waits();
-        let (client, payload) = (message.id.client, message.payload);
+        let (client, (envelope, payload)) =
+            (message.id.client, self.split_envelope(message.payload));
+        let caller = Caller { client: client.0, envelope: envelope.as_ref() };
         let (mut appendix, mut revision) = (None, 0);
         let answer = match LargeRequest::decode(payload).filter(|it| self.knows(client.0, it)) {
-            Some(request) => self.answer_large(client.0, request).map(|(answer, at, info)| {
+            Some(request) => self.answer_large(caller, request).map(|(answer, at, info)| {
                 (revision, appendix) = (at, info);
                 answer
             }),
             None => self.decode(payload).and_then(|(request, room)| {
                 lane.inspect(|&lane| self.follow_run(lane, client.0, &request));
                 let answer;
-                (answer, revision) = self.answer(client.0, request, room);
+                (answer, revision) = self.answer(caller, request, room);
                 answer
             }),
         };

@@ -5,6 +5,7 @@ use std::mem::discriminant;
 use crate::limits::{
     MAX_DEPTH, MAX_ENTRY_BYTES, MAX_FIELDS, MAX_KEY_BYTES, MAX_LISTED_CLIENTS, MAX_NAME_BYTES,
     MAX_OPERATIONS, MAX_SPACE_BYTES, MAX_STEPS, MAX_TESTS, MAX_TTL_MS, MIN_ENTRY_BYTES,
+    WIDE_OPERATIONS,
 };
 use crate::{
     Error, FieldPattern, Key, Measure, Mistake, Operation, Range, Request, SpaceRequest, Test, Who,
@@ -21,14 +22,23 @@ impl Request {
     ///
     /// [`Error::Malformed`] or [`Error::TooLarge`].
     pub fn validate(&self) -> Checked {
-        self.validate_within(MAX_SPACE_BYTES)
+        self.validate_within(MAX_SPACE_BYTES, false)
+    }
+
+    /// Like [`Self::validate`], but a batch may have [`WIDE_OPERATIONS`].
+    ///
+    /// # Errors
+    ///
+    /// The same.
+    pub fn validate_wide(&self) -> Checked {
+        self.validate_within(MAX_SPACE_BYTES, true)
     }
 
     /// `space_bytes` is the most that a space may hold.
-    pub(crate) fn validate_within(&self, space_bytes: u64) -> Checked {
+    pub(crate) fn validate_within(&self, space_bytes: u64, is_wide: bool) -> Checked {
         match self {
             Request::Space(space, request) => {
-                name(space).and_then(|()| in_space(request, space_bytes))
+                name(space).and_then(|()| in_space(request, space_bytes, is_wide))
             }
             Request::Settings(Some(settings)) => {
                 require(settings.max_entry_bytes >= MIN_ENTRY_BYTES, Mistake::EntryLimit)?;
@@ -65,10 +75,13 @@ fn clients(who: &Who) -> Checked {
     }
 }
 
-fn in_space(request: &SpaceRequest, space_bytes: u64) -> Checked {
+fn in_space(request: &SpaceRequest, space_bytes: u64, is_wide: bool) -> Checked {
+    let widths = if is_wide { [WIDE_OPERATIONS; 2] } else { [MAX_TESTS, MAX_OPERATIONS] };
     match request {
-        SpaceRequest::Batch(all) => batch(&all.tests, [&all.then, &all.otherwise], 1, &mut 0),
-        SpaceRequest::Wait { tests, then, .. } => batch(tests, [then, &[]], 1, &mut 0),
+        SpaceRequest::Batch(all) => {
+            batch(&all.tests, [&all.then, &all.otherwise], (widths, 1), &mut 0)
+        }
+        SpaceRequest::Wait { tests, then, .. } => batch(tests, [then, &[]], (widths, 1), &mut 0),
         SpaceRequest::Watch { range: keys, .. } | SpaceRequest::Changes { range: keys, .. } => {
             range(keys)
         }
@@ -85,10 +98,16 @@ fn in_space(request: &SpaceRequest, space_bytes: u64) -> Checked {
     }
 }
 
-fn batch(tests: &[Test], branches: [&[Operation]; 2], depth: usize, steps: &mut usize) -> Checked {
+/// `widths` are the most tests, and the most operations of a branch.
+fn batch(
+    tests: &[Test],
+    branches: [&[Operation]; 2],
+    (widths, depth): ([usize; 2], usize),
+    steps: &mut usize,
+) -> Checked {
     no_longer(depth, MAX_DEPTH, Measure::Depth)?;
-    no_longer(tests.len(), MAX_TESTS, Measure::Operations)?;
-    no_longer(branches[0].len().max(branches[1].len()), MAX_OPERATIONS, Measure::Operations)?;
+    no_longer(tests.len(), widths[0], Measure::Operations)?;
+    no_longer(branches[0].len().max(branches[1].len()), widths[1], Measure::Operations)?;
     *steps += tests.len() + branches[0].len() + branches[1].len();
     no_longer(*steps, MAX_STEPS, Measure::Steps)?;
     tests.iter().try_for_each(|test| range(&test.range))?;
@@ -101,7 +120,7 @@ fn batch(tests: &[Test], branches: [&[Operation]; 2], depth: usize, steps: &mut 
             if put.numbered { key(&put.key.with(0)) } else { key(&put.key) }
         }
         Operation::Batch(inner) => {
-            batch(&inner.tests, [&inner.then, &inner.otherwise], depth + 1, steps)
+            batch(&inner.tests, [&inner.then, &inner.otherwise], (widths, depth + 1), steps)
         }
     })
 }

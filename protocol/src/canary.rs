@@ -386,6 +386,26 @@ canaries! {
     U16Never,
     /// U16: it gets one however young the term is.
     U16AtOnce,
+    /// S2: a client with the key takes a value that is not encrypted.
+    S2TakesPlaintext,
+    /// S3: the service takes a request without the space's key.
+    S3AnyKey,
+    /// S5: a value is not bound to its entry's key.
+    S5AnyKey,
+    /// S5: nor to the space's name.
+    S5AnySpace,
+    /// S6: a client takes an entry that it did not ask for.
+    S6AnyEntry,
+    /// S7: the service takes a verdict on values that have changed.
+    S7AnyVerdict,
+    /// S8: a conversion takes effect although the space has moved on.
+    S8AnyRevision,
+    /// A2: the service takes a request that was checked under an earlier policy.
+    A2AnyStamp,
+    /// A4: a watch outlives its policy.
+    A4WatchGoesOn,
+    /// A8: a user may use a lease that has others' keys.
+    A8AnyLease,
 }
 
 #[cfg(not(feature = "canaries"))]

@@ -91,9 +91,10 @@ impl From<Error> for Failure {
             Error::TimedOut(_) => "TimedOut",
             Error::LeaseLost(_) => "LeaseLost",
             Error::LockLost(_) => "LockLost",
-            Error::BadSecret { .. } => "BadSecret",
+            Error::BadSecret { .. } | Error::Forged { .. } => "BadSecret",
+            Error::Contended => "Refused",
             Error::InUse { .. } => "ClientInUse",
-            Error::Config(_) | Error::WrongApplication => "ConfigError",
+            Error::Config(_) | Error::SpaceKey { .. } | Error::WrongApplication => "ConfigError",
             Error::Closed => "Closed",
             _ => "Error",
         };

@@ -12,6 +12,7 @@ use shared_registers::crypto::ClusterId;
 use crate::identity::Claim;
 use crate::limits::DEFAULT_LEASE;
 use crate::secrets::Keyring;
+use crate::space_keys::SpaceKeys;
 use crate::{LeaseId, Result};
 
 /// The settings of a connection. It holds a claim on the client's key file.
@@ -27,6 +28,7 @@ pub struct Config {
     pub(crate) rate: u64,
     pub(crate) first_lease: Option<LeaseId>,
     pub(crate) keyring: Keyring,
+    pub(crate) space_keys: SpaceKeys,
     pub(crate) claim: Claim,
 }
 
@@ -73,6 +75,7 @@ impl Config {
             default_lease: DEFAULT_LEASE,
             rate: cluster.limits.client_rate,
             first_lease: None,
+            space_keys: SpaceKeys::load(&paths, &cluster),
             keyring: Keyring::new(first_id, cluster.sealing_keys, client.0, &keys.signing)
                 .following(&paths)?,
             claim,

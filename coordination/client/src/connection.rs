@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use crate::driver::Driver;
 use crate::limits::{LOCK_WATCHES, RETRY_PAUSE};
 use crate::secrets::Keyring;
-use crate::transport::{self, Payload, Replied, Transport};
+use crate::transport::{Payload, Place, Replied, Transport};
 use crate::{
     Answer, Config, Error, Ignored, Lease, Reach, Reply, Request, Result, Settings, Space,
     SpaceInfo, SpaceOptions, SpaceRequest, locked,
@@ -60,10 +60,11 @@ impl Coordination {
             rate,
             first_lease,
             keyring,
+            space_keys,
             claim,
         } = config;
         let (transport, news) = Transport::connect(transport, rate, claim);
-        let driver = Driver::start(transport, news, shortest_lease, first_lease)?;
+        let driver = Driver::start(transport, space_keys, news, shortest_lease, first_lease)?;
         Ok(Coordination(Arc::new(Connection {
             driver,
             keyring,
@@ -118,11 +119,13 @@ impl Coordination {
 
     /// Like [`Self::space`], without a request. The first use reports a missing space.
     pub fn space_unchecked(&self, name: &str) -> Space {
-        Space { coordination: self.clone(), name: name.into() }
+        Space { coordination: self.clone(), name: name.into(), given: None, guard: None }
     }
 
-    /// Creates a space, with this client among its administrators.
+    /// Creates a space, with this client among its administrators. It is encrypted if this client
+    /// has a [key file](crate::key_file) for it.
     pub async fn create_space(&self, name: &str, options: SpaceOptions) -> Result<Space> {
+        self.0.driver.keys.read_again(name)?;
         let space = self.space_unchecked(name);
         space.ask(SpaceRequest::Create(options)).await.map(|_| space)
     }
@@ -137,7 +140,7 @@ impl Coordination {
         let mut all: Vec<SpaceInfo> = Vec::new();
         loop {
             let after = all.last().map(|space| space.name.clone());
-            let page = self.send(self.encode(Request::Spaces { after })?).await?.answer?;
+            let page = self.send(Request::Spaces { after }, Place::InTurn).await?.answer?;
             let (spaces, more) = expect!(page, Answer::Spaces { spaces, more } => (spaces, more))?;
             all.extend(spaces);
             if !more {
@@ -148,7 +151,7 @@ impl Coordination {
 
     /// The settings of the service.
     pub async fn settings(&self) -> Result<Settings> {
-        let reply = self.send(self.encode(Request::Settings(None))?).await?;
+        let reply = self.send(Request::Settings(None), Place::InTurn).await?;
         expect!(reply.answer?, Answer::Settings(all) => all)
     }
 
@@ -163,23 +166,20 @@ impl Coordination {
     /// The service's refusal is in [`Reply::answer`]. A request that fails [`Request::validate`] is
     /// not sent, and gives [`Error::Refused`].
     pub async fn request(&self, request: Request) -> Result<Reply> {
-        self.send(Payload { only_reads: false, ..self.encode(request)? }).await
+        let Request::Space(name, request) = request else {
+            return self.send(request, Place::OrderedInTurn).await;
+        };
+        let space = self.space_unchecked(&name);
+        Ok(space.exchange(space.prepare(request, Place::OrderedInTurn)?).await?.reply)
     }
 
-    /// The first half of [`Self::request`]. Futures that hold only its result are cheaper to move.
-    pub(crate) fn encode(&self, mut request: Request) -> Result<Payload> {
-        if let Request::Space(_, SpaceRequest::Lease { ttl_ms, .. }) = &mut request {
-            *ttl_ms = (*ttl_ms).max(self.shortest_lease().as_millis() as u64);
-        }
-        transport::encode(&request)
+    /// Sends a request that names no space.
+    async fn send(&self, request: Request, place: Place) -> Result<Reply> {
+        request.validate()?;
+        Ok(self.exchange(Payload::of(&request, place)?).await?.reply)
     }
 
-    /// The second half of [`Self::request`].
-    pub(crate) async fn send(&self, payload: Payload) -> Result<Reply> {
-        Ok(self.exchange(payload).await?.reply)
-    }
-
-    /// Like [`Self::send`], and also returns what came with the reply.
+    /// Sends a payload, and returns the reply with all that came with it.
     pub(crate) async fn exchange(&self, payload: Payload) -> Result<Replied> {
         let (driver, session) = (&self.0.driver, self.0.driver.transport.session());
         let reply = driver.transport.request(payload).await;

@@ -10,14 +10,16 @@ use std::time::Duration;
 
 use client::News;
 use coordination::session::{Call, Executed, Handle, Input, Output, Session, Stop};
+use coordination::{Envelope, Guard};
 use shared_registers::ids::{Micros, OrderNumber};
 use tokio::runtime;
 use tokio::sync::{oneshot, watch};
 
 use crate::clock::{Alarm, boot_time, micros};
 use crate::inbox::Inbox;
-use crate::transport::{Transport, renews};
-use crate::{Error, LeaseId, Loss, Reply, Result, locked};
+use crate::space_keys::SpaceKeys;
+use crate::transport::{Payload, Place, Transport};
+use crate::{Error, LeaseId, Loss, Reply, Request, Result, SpaceRequest, locked};
 
 /// What the handles of a lease know.
 #[derive(Default)]
@@ -56,10 +58,13 @@ struct State {
     /// When the alarm rings. It may ring early, which is cheaper than setting it in each step.
     alarm_at: Option<Micros>,
     closing: bool,
+    /// The envelope of the wait or watch that is being started.
+    envelope: Option<Vec<u8>>,
 }
 
 pub(crate) struct Driver {
     pub(crate) transport: Transport,
+    pub(crate) keys: SpaceKeys,
     pub(crate) runtime: runtime::Handle,
     state: Mutex<State>,
     alarm: Arc<Alarm>,
@@ -70,6 +75,7 @@ pub(crate) struct Driver {
 impl Driver {
     pub(crate) fn start(
         transport: Transport,
+        keys: SpaceKeys,
         news: watch::Receiver<News>,
         shortest_lease: Duration,
         first_lease: Option<LeaseId>,
@@ -82,17 +88,20 @@ impl Driver {
             last_handle: 0,
             alarm_at: None,
             closing: false,
+            envelope: None,
         });
         let (runtime, clean_ups) = (runtime::Handle::current(), watch::Sender::new(()));
-        let driver = Arc::new(Driver { transport, runtime, state, alarm, clean_ups });
+        let driver = Arc::new(Driver { transport, keys, runtime, state, alarm, clean_ups });
         tokio::spawn(listen(Arc::downgrade(&driver), driver.alarm.clone(), news));
         Ok(driver)
     }
 
-    /// Starts a lease, a wait or a watch under a new handle.
+    /// Starts a lease, a wait or a watch under a new handle. The latter two bring their envelope,
+    /// because their values depend on its key.
     pub(crate) fn begin(
         self: &Arc<Self>,
         receiver: Receiver,
+        envelope: Option<Vec<u8>>,
         input: impl FnOnce(Handle) -> Input,
     ) -> Result<Handle> {
         let mut state = locked(&self.state);
@@ -102,6 +111,7 @@ impl Driver {
         state.last_handle += 1;
         let handle = Handle(state.last_handle);
         state.receivers.insert(handle, receiver);
+        state.envelope = envelope;
         self.run(&mut state, (input(handle), None));
         Ok(handle)
     }
@@ -126,7 +136,7 @@ impl Driver {
             }
             state.session.step(now, input, &mut outputs);
             steps.extend(outputs.drain(..).filter_map(|output| match output {
-                Output::Send { call, request } => self.submit(call, request),
+                Output::Send { call, request } => self.submit(call, request, &mut state.envelope),
                 other => state.deliver(other, cause.as_ref()).map(|input| (input, None)),
             }));
         }
@@ -138,10 +148,40 @@ impl Driver {
         }
     }
 
+    fn payload(&self, request: &Request, starting: &mut Option<Vec<u8>>) -> Result<Payload> {
+        request.validate()?;
+        let envelope = match request {
+            Request::Space(_, SpaceRequest::Wait { .. } | SpaceRequest::Watch { .. }) => {
+                starting.take()
+            }
+            Request::Space(name, _) => {
+                self.keys.get(name)?.map(|key| Envelope::encode(key.id(), &Guard::default()))
+            }
+            _ => None,
+        };
+        Ok(envelope.into_iter().fold(Payload::of(request, Place::Ahead)?, Payload::within))
+    }
+
     /// Submits a request now. Returns its result if that is known at once.
-    fn submit(self: &Arc<Self>, call: Call, request: crate::Request) -> Option<Step> {
-        let (driver, renewal) = (self.clone(), renews(&request).then(|| request.encode()));
-        let mut reply = Box::pin(async move { driver.transport.urgent(request).await });
+    fn submit(
+        self: &Arc<Self>,
+        call: Call,
+        request: Request,
+        starting: &mut Option<Vec<u8>>,
+    ) -> Option<Step> {
+        let payload = match self.payload(&request, starting) {
+            Ok(payload) => payload,
+            Err(error) => return Some(step_for(call, Err(error))),
+        };
+        let (driver, renewal) = (self.clone(), payload.renews.then(|| payload.bytes.clone()));
+        let space = if let Request::Space(name, _) = request { Some(name) } else { None };
+        let mut reply = Box::pin(async move {
+            let had_envelope = payload.has_envelope();
+            let replied = driver.transport.request(payload).await?;
+            // For the session, a request that meets an objection was not ordered.
+            space.iter().try_for_each(|it| driver.keys.check(it, had_envelope, &replied.reply))?;
+            Ok((replied.order, replied.reply))
+        });
         if let Poll::Ready(result) = reply.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             return Some(step_for(call, result));
         }

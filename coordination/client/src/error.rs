@@ -4,9 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use client::{ClientError, Outcome, SHARE_KEYS};
+use coordination::Objection;
 use shared_registers::cluster::ConfigError;
 
-use crate::{Key, Loss, Refusal};
+use crate::{Forgery, Key, Loss, Refusal};
 
 /// The result of a call of this library.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -17,7 +18,7 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub enum Error {
     /// The service refused the request. Nothing has changed.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(Refusal),
     /// The cluster did not answer the request.
     #[error(transparent)]
     Unanswered(#[from] ClientError),
@@ -55,6 +56,40 @@ pub enum Error {
         /// The cause.
         why: &'static str,
     },
+    /// The key file of an encrypted space is missing, wrong, damaged or outdated.
+    #[error("cannot use the space {space:?}: {why}")]
+    SpaceKey {
+        /// The space's name.
+        space: String,
+        /// The cause, and what to do.
+        why: String,
+    },
+    /// An answer about an encrypted space is not what a client with its key has written.
+    #[error("in the space {space:?}, {why}; it is damaged or forged, so suspect a break-in")]
+    Forged {
+        /// The space's name.
+        space: String,
+        /// What is wrong with it.
+        why: Forgery,
+    },
+    /// Until the deadline, the values that a batch compares in an encrypted space changed faster
+    /// than the library could read them. Nothing has changed.
+    #[error("the values that the batch compares keep changing; compare their revisions instead")]
+    Contended,
+    /// The space's policy no longer has the stamp of the [guard](crate::Space::guarded).
+    #[error("the policy of the space has changed; read it again")]
+    OldPolicy,
+    /// A space cannot get a new key, because this client may not read some of its entries.
+    #[error(
+        "this client may not read {entries} of the entries in the space {space:?}; have their \
+         writers delete them, or add it to their readers"
+    )]
+    Unreadable {
+        /// The space's name.
+        space: String,
+        /// Their number.
+        entries: u64,
+    },
     /// Another connection of this process has this client id. In a cluster that shares no keys, a
     /// request also fails like this if another process has it.
     #[error("client {client} is in use: {holder} has locked {key_file}; {}", advice(.holder))]
@@ -86,6 +121,16 @@ pub enum Error {
     Closed,
 }
 
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Error {
+        match Objection::of(&refusal) {
+            Some(Objection::Stale) => Error::Contended,
+            Some(Objection::OldPolicy) => Error::OldPolicy,
+            _ => Error::Refused(refusal),
+        }
+    }
+}
+
 fn advice(holder: &str) -> String {
     match holder.split(' ').nth(1) == Some(&std::process::id().to_string()) {
         true => "use this process's connection, or another client id".to_owned(),
@@ -99,6 +144,7 @@ impl Error {
         match self {
             Error::Unanswered(error) => error.outcome() != Outcome::NotOrdered,
             Error::LeaseLost(_) | Error::Unknown | Error::WrongApplication => true,
+            Error::Forged { .. } => true,
             _ => false,
         }
     }

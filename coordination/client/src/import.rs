@@ -1,22 +1,35 @@
 //! Imports changes into an empty space. They go in one by one, and leave as steps of the import.
 
+use std::time::Instant;
+
+use coordination::encryption::Nonces;
 use coordination::limits::MAX_STEPS;
-use coordination::{ImportStep, LargeRequest};
+use coordination::{Guard, ImportStep, LargeRequest};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 
+use crate::encrypting::nonces;
 use crate::large::{NO_LARGE_LIMITS, UNKNOWN};
-use crate::limits::{IMPORT_BYTES_PER_CHANGE, IMPORT_STEP_BYTES, IMPORT_STEPS_IN_FLIGHT};
-use crate::{BoxFuture, Error, ImportedChange, LeaseId, Refusal, Result, Revision, Space};
+use crate::limits::{
+    IMPORT_BYTES_PER_CHANGE, IMPORT_HEARTBEAT, IMPORT_STEP_BYTES, IMPORT_STEPS_IN_FLIGHT,
+};
+use crate::policy::NOT_ENCRYPTED;
+use crate::{
+    BoxFuture, Entry, Error, ImportedChange, Key, LeaseId, Refusal, Result, Revision, Space,
+};
 
 /// A running import. Nothing of it is visible before [`Import::finish`]. After an error, or a
 /// minute without a step, it has ended without effect.
 pub struct Import {
+    /// With the key that all steps use.
     space: Space,
+    nonces: Nonces,
     run: u64,
     next_index: u64,
-    unsent: Vec<ImportedChange>,
+    /// The changes of an import, or the entries and deletions of a conversion.
+    unsent: (Vec<ImportedChange>, Vec<Entry>, Vec<Key>),
     unsent_bytes: usize,
     sent: FuturesOrdered<BoxFuture<Result<()>>>,
+    last_step: Instant,
 }
 
 impl Space {
@@ -27,65 +40,133 @@ impl Space {
     ///
     /// Each step is refused with [`Refusal::Exists`] if the space has entries.
     pub async fn import(&self, oldest: Revision) -> Result<Import> {
-        let mut import = Import {
-            space: self.clone(),
-            run: getrandom::u64().map_err(|error| Error::system("random numbers", error))?,
-            next_index: 0,
-            unsent: Vec::new(),
-            unsent_bytes: 0,
-            sent: FuturesOrdered::new(),
-        };
-        import.send(ImportStep::Begin { oldest }, 0).await?;
-        Ok(import)
+        Import::begin(self, ImportStep::Begin { oldest }).await
     }
 }
 
 impl Import {
+    pub(crate) async fn begin(space: &Space, first: ImportStep) -> Result<Import> {
+        let mut import = Import {
+            space: space.pinned()?,
+            nonces: nonces()?,
+            run: getrandom::u64().map_err(|error| Error::system("random numbers", error))?,
+            next_index: 0,
+            unsent: Default::default(),
+            unsent_bytes: 0,
+            sent: FuturesOrdered::new(),
+            last_step: Instant::now(),
+        };
+        import.send(first, 0).await?;
+        Ok(import)
+    }
+
     /// Adds the next change. Revisions must not fall. It waits while the cluster is behind.
-    pub async fn add(&mut self, change: ImportedChange) -> Result<()> {
-        let value_bytes = change.new.as_ref().map_or(0, |new| new.value.len());
-        let bytes = IMPORT_BYTES_PER_CHANGE + change.key.as_bytes().len() + value_bytes;
-        if self.unsent.len() == MAX_STEPS || self.unsent_bytes + bytes > IMPORT_STEP_BYTES {
-            self.send_changes().await?;
+    pub async fn add(&mut self, mut change: ImportedChange) -> Result<()> {
+        if let Some((key, new)) = self.space.pin()?.zip(change.new.as_mut()) {
+            new.value = key.seal_value(&change.key, false, &new.value, &mut self.nonces);
         }
-        self.unsent.push(change);
-        self.unsent_bytes += bytes;
+        self.make_room(&change.key, change.new.as_ref().map_or(0, |new| new.value.len())).await?;
+        self.unsent.0.push(change);
         Ok(())
+    }
+
+    /// Gives an encrypted space this [policy](Space::policy) together with the changes.
+    pub async fn set_policy(&mut self, policy: &[u8]) -> Result<()> {
+        let stored = self.space.pin()?.ok_or(NOT_ENCRYPTED)?.seal_policy(policy, &mut self.nonces);
+        self.step(ImportStep::Policy(stored)).await
     }
 
     /// Makes all changes visible at once, and starts the leases, whose times are in milliseconds.
     /// The space continues from `revision`, or from a higher one if it has been in use before.
     pub async fn finish(mut self, revision: Revision, leases: Vec<(LeaseId, u64)>) -> Result<()> {
-        self.send_changes().await?;
-        self.await_steps(0).await?;
-        self.send(ImportStep::Finish { revision, leases }, 0).await
+        self.step(ImportStep::Finish { revision, leases }).await
     }
 
     /// Ends it without effect, and frees what it has sent.
     pub async fn abort(mut self) {
         self.sent.clear();
+        self.space.guard = None;
         // If this fails, the pause ends it.
         let _ = self.send(ImportStep::Abort, 0).await;
     }
 
-    async fn send_changes(&mut self) -> Result<()> {
-        if self.unsent.is_empty() {
+    /// Adds an entry to a conversion. Its value is encrypted already.
+    pub(crate) async fn add_entry(&mut self, entry: Entry) -> Result<()> {
+        let readers = entry.readers.as_deref().map_or(0, size_of_val);
+        self.make_room(&entry.key, entry.value.len() + readers).await?;
+        self.unsent.1.push(entry);
+        Ok(())
+    }
+
+    pub(crate) async fn add_deletion(&mut self, key: Key) -> Result<()> {
+        self.make_room(&key, 0).await?;
+        self.unsent.2.push(key);
+        Ok(())
+    }
+
+    /// Sends an empty step if a conversion is in danger of pausing for too long.
+    pub(crate) async fn keep_alive(&mut self) -> Result<()> {
+        if self.last_step.elapsed() < IMPORT_HEARTBEAT {
             return Ok(());
         }
-        self.unsent_bytes = 0;
-        let changes = std::mem::take(&mut self.unsent);
-        self.send(ImportStep::Changes(changes), IMPORT_STEPS_IN_FLIGHT).await
+        self.step(ImportStep::Entries { written: Vec::new(), deleted: Vec::new() }).await
+    }
+
+    /// After [`Error::Contended`] and [`Error::OldPolicy`], the conversion is still open.
+    pub(crate) async fn finish_conversion(
+        &mut self,
+        revision: Revision,
+        guard: Option<Guard>,
+    ) -> Result<()> {
+        self.flush().await?;
+        self.space.guard = guard.map(Into::into);
+        let finished = self.send(ImportStep::FinishConversion(revision), 0).await;
+        self.space.guard = None;
+        // The service refuses an envelope before it counts the step.
+        self.next_index -= u64::from(matches!(finished, Err(Error::OldPolicy)));
+        finished
+    }
+
+    /// Sends a step after all that was added, and waits for its answer.
+    pub(crate) async fn step(&mut self, step: ImportStep) -> Result<()> {
+        self.flush().await?;
+        self.send(step, 0).await
+    }
+
+    async fn flush(&mut self) -> Result<()> {
+        self.send_unsent().await?;
+        self.await_steps(0).await
+    }
+
+    async fn make_room(&mut self, key: &Key, content_bytes: usize) -> Result<()> {
+        let bytes = IMPORT_BYTES_PER_CHANGE + key.as_bytes().len() + content_bytes;
+        let (changes, written, deleted) = &self.unsent;
+        let is_full = changes.len() + written.len() + deleted.len() == MAX_STEPS;
+        if is_full || self.unsent_bytes + bytes > IMPORT_STEP_BYTES {
+            self.send_unsent().await?;
+        }
+        self.unsent_bytes += bytes;
+        Ok(())
+    }
+
+    async fn send_unsent(&mut self) -> Result<()> {
+        let step = match std::mem::take(&mut self.unsent) {
+            _ if std::mem::take(&mut self.unsent_bytes) == 0 => return Ok(()),
+            (changes, ..) if !changes.is_empty() => ImportStep::Changes(changes),
+            (_, written, deleted) => ImportStep::Entries { written, deleted },
+        };
+        self.send(step, IMPORT_STEPS_IN_FLIGHT).await
     }
 
     /// Sends a step, and waits until at most `in_flight` are unanswered.
     async fn send(&mut self, step: ImportStep, in_flight: usize) -> Result<()> {
         step.validate()?;
         let (space, run, index) = (self.space.name().into(), self.run, self.next_index);
-        let request = LargeRequest::Import { space, run, index, step };
-        let coordination = self.space.coordination().clone();
-        self.next_index += 1;
+        let (request, space) =
+            (LargeRequest::Import { space, run, index, step }, self.space.clone());
+        (self.next_index, self.last_step) = (index + 1, Instant::now());
         self.sent.push_back(Box::pin(async move {
-            match coordination.ask_large(request).await {
+            match space.ask_large(request).await {
                 Err(Error::Refused(UNKNOWN)) => Err(NO_LARGE_LIMITS),
                 Err(Error::Refused(Refusal::Expired(_))) => Err(Error::Usage(
                     "the import has ended without effect, because it paused for a minute or \

@@ -2,7 +2,7 @@
 
 use coordination::LargeRequest;
 
-use crate::transport::{Payload, Replied};
+use crate::transport::{Payload, Place, Replied};
 use crate::{
     Answer, Coordination, Error, Key, LeaseId, LimitsInfo, Mistake, Refusal, Result, Space,
     SpaceLimits, SpaceRequest,
@@ -18,11 +18,12 @@ impl Coordination {
     /// Switches the cluster to the large limits, for good. Only client 0 may. All servers must be
     /// ready for it, which only the command `difato settings` checks.
     pub async fn raise_limits(&self) -> Result<()> {
-        match self.ask_large(LargeRequest::Raise).await {
-            Err(Error::Refused(UNKNOWN)) if self.client_id() != 0 => {
+        match self.exchange(Payload::large(&LargeRequest::Raise, Place::InTurn)).await?.reply.answer
+        {
+            Err(UNKNOWN) if self.client_id() != 0 => {
                 Err(Refusal::Denied { client: self.client_id(), action: crate::Action::Configure })?
             }
-            answer => answer.map(drop),
+            answer => Ok(answer.map(drop)?),
         }
     }
 
@@ -31,22 +32,24 @@ impl Coordination {
     pub fn has_large_replies(&self) -> bool {
         self.0.driver.transport.marks()
     }
+}
 
+impl Space {
     pub(crate) async fn ask_large(
         &self,
         request: LargeRequest,
     ) -> Result<(Answer, Option<LimitsInfo>)> {
-        let only_reads = matches!(request, LargeRequest::Limits(_, None));
-        let payload = Payload { bytes: request.encode(), only_reads, renews: false };
-        let Replied { reply, limits, .. } = self.exchange(payload).await?;
+        let mut payload = Payload::large(&request, Place::InTurn);
+        if let Some(key) = self.pin()? {
+            payload = payload.within(self.envelope(&key));
+        }
+        let Replied { reply, limits, .. } = self.send(payload).await?;
         Ok((reply.answer?, limits))
     }
-}
 
-impl Space {
     /// Its limits, or `None` in a cluster without large limits.
     pub async fn limits(&self) -> Result<Option<LimitsInfo>> {
-        match self.coordination.ask_large(LargeRequest::Limits(self.name().into(), None)).await {
+        match self.ask_large(LargeRequest::Limits(self.name().into(), None)).await {
             Err(Error::Refused(UNKNOWN)) => Ok(None),
             answer => expect!(answer?, (_, Some(limits)) => Some(limits)),
         }
@@ -56,7 +59,7 @@ impl Space {
     pub async fn set_limits(&self, limits: SpaceLimits) -> Result<LimitsInfo> {
         limits.validate()?;
         let request = LargeRequest::Limits(self.name().into(), Some(limits));
-        match self.coordination.ask_large(request).await {
+        match self.ask_large(request).await {
             Err(Error::Refused(UNKNOWN)) => Err(NO_LARGE_LIMITS),
             answer => expect!(answer?, (_, Some(limits)) => limits),
         }
@@ -69,7 +72,7 @@ impl Space {
         loop {
             let (space, after) = (self.name().into(), all.last().cloned());
             let request = LargeRequest::LeaseKeys { space, number, after };
-            let page = match self.coordination.ask_large(request).await {
+            let page = match self.ask_large(request).await {
                 Err(Error::Refused(UNKNOWN)) => {
                     let whole = self.ask(SpaceRequest::ShowLease { number, keys: true }).await?;
                     return expect!(whole, (_, Answer::Lease(lease)) => lease.keys);

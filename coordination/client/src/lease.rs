@@ -100,7 +100,7 @@ impl Lease {
     pub(crate) fn begin(driver: &Arc<Driver>, space: &Arc<str>, ttl: Duration) -> Result<Lease> {
         let (sender, status) = watch::channel(LeaseStatus::default());
         let create = |lease| Input::Lease { lease, space: space.to_string(), ttl: micros(ttl) };
-        let handle = driver.begin(Receiver::Lease(sender), create)?;
+        let handle = driver.begin(Receiver::Lease(sender), None, create)?;
         let (driver, space) = (driver.clone(), space.clone());
         Ok(Lease(Arc::new(Renewed { driver, handle, space, ttl, status })))
     }

@@ -3,7 +3,7 @@
 use coordination::LargeRequest;
 
 use crate::large::UNKNOWN;
-use crate::transport::Payload;
+use crate::transport::{Payload, Place};
 use crate::{Action, Coordination, Error, LevelInfo, Refusal, Result};
 
 const NO_LEVEL: Error =
@@ -32,9 +32,7 @@ impl Coordination {
     }
 
     async fn ask_level(&self, request: LargeRequest) -> Result<Option<LevelInfo>> {
-        let replied = self
-            .exchange(Payload { bytes: request.encode(), only_reads: false, renews: false })
-            .await?;
+        let replied = self.exchange(Payload::large(&request, Place::InTurn)).await?;
         match replied.reply.answer {
             Ok(_) | Err(UNKNOWN) => Ok(replied.level),
             Err(refusal) => Err(refusal.into()),

@@ -24,6 +24,9 @@
 //! | `reading`, `writing`, `tuples`, `secrets` | entries |
 //! | `querying`, `pages` | reads that pass other calls, and long reads |
 //! | `large`, `import` | the large limits, and entries from elsewhere |
+//! | [`key_file`], `space_keys` | the keys of encrypted spaces |
+//! | `encrypting`, `turns` | the values and comparisons of such a space |
+//! | `conversion`, `policy` | its new key, and its users |
 //! | `lease`, `wait`, `watch`, `lock` | what lasts longer than one request |
 //! | [`key_text`], [`escape`] | keys and bytes as the command `difato` reads and prints them |
 //! | `transport` | sending one request |
@@ -58,12 +61,15 @@ macro_rules! awaitable {
 mod clock;
 mod config;
 mod connection;
+mod conversion;
 mod driver;
+mod encrypting;
 mod error;
 pub mod escape;
 mod identity;
 mod import;
 mod inbox;
+pub mod key_file;
 pub mod key_text;
 mod large;
 mod lease;
@@ -71,13 +77,16 @@ mod level;
 pub mod limits;
 mod lock;
 mod pages;
+mod policy;
 mod querying;
 mod reading;
 mod renewal_lane;
 mod secrets;
 mod space;
+mod space_keys;
 mod transport;
 mod tuples;
+mod turns;
 mod wait;
 mod watch;
 mod writing;
@@ -86,6 +95,7 @@ use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use client::{ClientConfig, ClientError, Ignored, Reach};
+pub use coordination::encryption::{Forgery, SpaceKey};
 pub use coordination::level::{capacity_for_data, data_limit};
 pub use coordination::session::{Executed, Loss};
 pub use coordination::{
@@ -96,10 +106,12 @@ pub use coordination::{
     Request, Revision, Settings, SpaceIdentity, SpaceInfo, SpaceLimits, SpaceOptions, SpaceRequest,
     Subject, Taken, Test, Who, key, pattern,
 };
+pub use coordination::{Guard, KeyId, Stamp};
 
 pub use clock::boot_time;
 pub use config::Config;
 pub use connection::Coordination;
+pub use conversion::Conversion;
 pub use error::{Error, Result};
 pub use import::Import;
 pub use lease::Lease;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+pub use coordination::level::ENCRYPTION_LEVEL;
 pub use coordination::limits::*;
 
 /// The time of a lease if the program names none, unless the shortest lease is longer.
@@ -48,3 +49,17 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) const POLL_TIME: Duration = Duration::from_secs(5);
 /// After a page that took this long, none travels ahead. It would time out behind the others.
 pub(crate) const SLOW_PAGE: Duration = Duration::from_millis(500);
+/// Bytes of the key file of a space.
+pub(crate) const MAX_KEY_FILE_BYTES: u64 = 16 << 10;
+/// How often a connection looks for the key file of a space that has none, or a bad one.
+pub(crate) const KEY_FILE_INTERVAL: Duration = Duration::from_secs(1);
+/// Spaces of which a connection remembers that they have no key file.
+pub(crate) const KNOWN_PLAIN_SPACES: usize = 4 * MAX_SPACES;
+/// Tests of encrypted values whose entries are read side by side.
+pub(crate) const COMPARISONS_IN_FLIGHT: usize = 16;
+/// Entries that a conversion reads with one request, at most.
+pub(crate) const CONVERSION_READS: usize = 1024;
+/// How long a conversion tries to catch up with a space that changes.
+pub(crate) const CONVERSION_PATIENCE: Duration = Duration::from_secs(30);
+/// A conversion takes a step at least this often, so that the service does not end it.
+pub(crate) const IMPORT_HEARTBEAT: Duration = Duration::from_secs(10);

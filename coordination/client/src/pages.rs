@@ -7,9 +7,8 @@ use std::time::Instant;
 use coordination::{QueryReply, SpaceIdentity, StaleRead};
 
 use crate::limits::{FULL_PAGE_BYTES, PAGES_AHEAD, PART_ENTRIES, SLOW_PAGE};
+use crate::querying::Queried;
 use crate::{Answer, Batch, Entry, Found, Get, Key, Outcome, Space, SpaceRequest};
-
-type Queried = std::pin::Pin<Box<dyn Future<Output = Option<QueryReply>> + Send + Sync>>;
 
 /// The further pages of one read at one revision.
 ///
@@ -83,12 +82,13 @@ impl Pages {
     }
 
     fn ask(&self, of: SpaceIdentity, get: Get, until: Option<Key>) -> Queried {
-        Box::pin(self.space.query_stale(StaleRead::Page { of, get, until }))
+        self.space.query_pages(get.clone(), StaleRead::Page { of, get, until })
     }
 
     fn ask_for_boundaries(&self, get: &Get) -> Queried {
         let (get, every) = (get.clone(), self.part_entries as u32);
-        Box::pin(self.space.query_stale(StaleRead::Boundaries { get, every }))
+        let keys = Get { keys_only: true, ..get.clone() };
+        self.space.query_pages(keys, StaleRead::Boundaries { get, every })
     }
 
     /// Takes the boundaries from `next` on. Any keys in the right order give the right entries.

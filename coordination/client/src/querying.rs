@@ -1,38 +1,89 @@
 //! Queries for callers that need no order among their calls, such as a server for many programs.
 //! A read goes in. Its result comes out, or nothing if it must be ordered.
+//!
+//! Whatever is wrong with a key or a value also gives nothing. The ordered request then names it.
 
 use client::Freshness;
+use coordination::encryption::tests_of_values;
 use coordination::{QueryReply, StaleQuery, StaleRead};
 
-use crate::{Batch, Request, Space, SpaceRequest};
+use crate::space_keys::objection;
+use crate::transport::Place;
+use crate::{Batch, Get, Reply, Request, Result, Space, SpaceRequest};
 
 impl Space {
+    /// Orders a request, also a read. It keeps no order with this connection's other requests, and
+    /// a batch may have [`WIDE_OPERATIONS`](crate::limits::WIDE_OPERATIONS) from level 2 on.
+    /// Otherwise it is like [`Coordination::request`](crate::Coordination::request).
+    pub async fn request(&self, request: SpaceRequest) -> Result<Reply> {
+        Ok(self.exchange(self.prepare(request, Place::Any)?).await?.reply)
+    }
+
     /// Tries to answer a request that [only reads](SpaceRequest::only_reads) without ordering it.
     /// The result is linearizable, but may pass this connection's unanswered requests. If there is
-    /// none, send the request with [`Coordination::request`](crate::Coordination::request).
+    /// none, send the request with [`Self::request`].
     pub async fn query(&self, request: &SpaceRequest) -> Option<QueryReply> {
         let transport = &self.driver().transport;
-        let mut payload = Request::Space(self.name().into(), request.clone()).encode();
-        if transport.marks() {
-            Request::mark(&mut payload);
-        }
-        let result = transport.query(payload, Freshness::Current).await?;
+        let encode = |request| {
+            let mut payload = Request::Space(self.name().into(), request).encode();
+            if transport.marks() {
+                Request::mark(&mut payload);
+            }
+            payload
+        };
+        let result = self.ask_query(request.clone(), encode, Freshness::Current).await?;
         // Ordering tries again with more room.
         (!transport.might_fit_marked(&result.reply)).then_some(result)
     }
 
     /// Like [`Self::query`], but the result may be of any age. It needs only `f + 1` servers.
     pub async fn query_any_age(&self, batch: Batch) -> Option<QueryReply> {
-        self.query_stale(StaleRead::Batch(batch)).await
+        let encode = |_| self.stale_query(StaleRead::Batch(batch.clone()));
+        self.ask_query(SpaceRequest::Batch(batch.clone()), encode, Freshness::Any).await
     }
 
-    /// Sends the query at once.
-    pub(crate) fn query_stale(
+    /// Sends a query about the pages of `get` at once.
+    pub(crate) fn query_pages(&self, get: Get, read: StaleRead) -> Queried {
+        let query = self.stale_query(read);
+        self.ask_query(SpaceRequest::Batch(Batch::default().then(get)), |_| query, Freshness::Any)
+    }
+
+    fn stale_query(&self, read: StaleRead) -> Vec<u8> {
+        let is_marked = self.driver().transport.marks();
+        StaleQuery { space: self.name().into(), is_marked, read }.encode()
+    }
+
+    /// Sends what `encode` makes of a request at once, and opens the result as its answer.
+    fn ask_query(
         &self,
-        read: StaleRead,
-    ) -> impl Future<Output = Option<QueryReply>> + Send + Sync + use<> {
-        let transport = &self.driver().transport;
-        let query = StaleQuery { space: self.name().into(), is_marked: transport.marks(), read };
-        transport.query(query.encode(), Freshness::Any)
+        mut request: SpaceRequest,
+        encode: impl FnOnce(SpaceRequest) -> Vec<u8>,
+        freshness: Freshness,
+    ) -> Queried {
+        let (payload, opening) = match self.pin() {
+            Ok(None) => (Some(encode(request)), None),
+            // Such a request would show a value.
+            Ok(Some(_)) if !request.only_reads() || !tests_of_values(&mut request).is_empty() => {
+                (None, None)
+            }
+            Ok(Some(key)) => (
+                Some([self.envelope(&key), encode(request.clone())].concat()),
+                Some((key, request)),
+            ),
+            Err(_) => (None, None),
+        };
+        let result = payload.map(|payload| self.driver().transport.query(payload, freshness));
+        Box::pin(async move {
+            let mut result = result?.await?;
+            match (&mut result.reply.answer, opening) {
+                (Err(refusal), opening) if objection(refusal, opening.is_some()).is_some() => None,
+                (Ok(answer), Some((key, request))) => {
+                    key.open_answer(&request, answer).ok().map(|()| result)
+                }
+                _ => Some(result),
+            }
+        })
     }
 }
+
+pub(crate) type Queried = std::pin::Pin<Box<dyn Future<Output = Option<QueryReply>> + Send + Sync>>;

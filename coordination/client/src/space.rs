@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use coordination::Guard;
+
 use crate::driver::Driver;
-use crate::transport::{Payload, Replied};
+use crate::space_keys::Pin;
+use crate::transport::{Place, Replied};
 use crate::{
-    Answer, Batch, Changes, Coordination, Executed, Operation, Outcome, Position, Range, Request,
-    Result, Revision, SpaceIdentity, SpaceInfo, SpaceOptions, SpaceRequest,
+    Answer, Batch, Changes, Coordination, Executed, Operation, Outcome, Position, Range, Result,
+    Revision, SpaceIdentity, SpaceInfo, SpaceOptions, SpaceRequest,
 };
 
 /// One ordered map from keys to values. A clone is cheap.
@@ -14,6 +17,9 @@ use crate::{
 pub struct Space {
     pub(crate) coordination: Coordination,
     pub(crate) name: Arc<str>,
+    /// Its key, unless each request takes that from the connection.
+    pub(crate) given: Option<Pin>,
+    pub(crate) guard: Option<Arc<Guard>>,
 }
 
 impl Space {
@@ -61,20 +67,15 @@ impl Space {
     }
 
     pub(crate) async fn ask(&self, request: SpaceRequest) -> Result<(Revision, Answer)> {
-        let reply = self.coordination.send(self.encode(request)?).await?;
+        let reply = self.exchange(self.prepare(request, Place::InTurn)?).await?.reply;
         Ok((reply.revision, reply.answer?))
-    }
-
-    fn encode(&self, request: SpaceRequest) -> Result<Payload> {
-        self.coordination.encode(Request::Space(self.name().into(), request))
     }
 
     /// Runs a batch ahead of the program's requests. Returns whether its tests passed.
     pub(crate) async fn urgent(&self, batch: Batch) -> Result<bool> {
-        let request = Request::Space(self.name().into(), SpaceRequest::Batch(batch));
-        let result = self.driver().transport.urgent(request).await;
-        let (_, reply) = result.inspect_err(|error| self.driver().note_failure(error))?;
-        expect!(reply.answer?, Answer::Batch(outcome) => outcome.passed)
+        let replied =
+            self.exchange(self.prepare(SpaceRequest::Batch(batch), Place::Ahead)?).await?;
+        expect!(replied.reply.answer?, Answer::Batch(outcome) => outcome.passed)
     }
 
     /// Runs one operation. It is encoded at once, which keeps the future small.
@@ -92,9 +93,9 @@ impl Space {
         operation: Operation,
     ) -> impl Future<Output = Result<(Revision, Outcome, Option<SpaceIdentity>)>> {
         let batch = Batch { then: vec![operation], ..Batch::default() };
-        let payload = self.encode(SpaceRequest::Batch(batch));
+        let prepared = self.prepare(SpaceRequest::Batch(batch), Place::InTurn);
         async move {
-            let Replied { reply, space, .. } = self.coordination.exchange(payload?).await?;
+            let Replied { reply, space, .. } = self.exchange(prepared?).await?;
             let mut done = expect!(reply.answer?, Answer::Batch(outcome) => outcome)?;
             expect!(done.outcomes.pop(), Some(outcome) => (reply.revision, outcome, space))
         }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::{Client, ClientConfig, ClientError, Freshness, News, NoLane, Read};
+use coordination::{LargeRequest, Protection};
 use protocol::limits::MAX_IN_FLIGHT;
 use shared_registers::ids::OrderNumber;
 use tokio::sync::{Semaphore, watch};
@@ -14,28 +15,102 @@ use crate::identity::Claim;
 use crate::large::UNKNOWN;
 use crate::limits::{BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES, REPEATED_BYTES};
 use crate::renewal_lane::RenewalLane;
+use crate::turns::Turns;
 use crate::{
     Answer, Error, LevelInfo, LimitsInfo, Measure, QueryReply, Refusal, Reply, Request, Result,
     SpaceIdentity, SpaceRequest, locked,
 };
 
+/// Where a request goes among the others of its connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// After the program's earlier requests. A read need not be ordered.
+    InTurn,
+    /// The same, but a read is ordered too.
+    OrderedInTurn,
+    /// Like `InTurn`, for a request of the batch that holds up the others.
+    InOwnTurn,
+    /// It is ordered, and waits for no batch that compares values.
+    Any,
+    /// It is ordered, and passes all that wait. The first poll submits it.
+    Ahead,
+}
+
+impl Place {
+    pub(crate) fn is_in_turn(self) -> bool {
+        matches!(self, Place::InTurn | Place::OrderedInTurn)
+    }
+
+    /// The place of a request whose sender has taken the turn.
+    pub(crate) fn within_turn(self) -> Place {
+        if self == Place::InTurn { Place::InOwnTurn } else { Place::Any }
+    }
+}
+
 /// A request's bytes.
+#[derive(Clone)]
 pub(crate) struct Payload {
     pub(crate) bytes: Vec<u8>,
+    /// The request begins here, after its envelope.
+    start: usize,
+    place: Place,
     /// It needs no ordering.
-    pub(crate) only_reads: bool,
+    only_reads: bool,
     /// It renews a lease.
     pub(crate) renews: bool,
 }
 
+impl Payload {
+    /// The bytes of a valid request.
+    pub(crate) fn of(request: &Request, place: Place) -> Result<Payload> {
+        let bytes = request.encode();
+        if bytes.len() > MAX_MESSAGE_BYTES {
+            Err(Refusal::TooLarge(Measure::Request, MAX_MESSAGE_BYTES as u64))?;
+        }
+        let only_reads = matches!(place, Place::InTurn | Place::InOwnTurn) && request.only_reads();
+        let renews = matches!(request, Request::Space(_, SpaceRequest::Keep(_)));
+        Ok(Payload { bytes, start: 0, place, only_reads, renews })
+    }
+
+    pub(crate) fn large(request: &LargeRequest, place: Place) -> Payload {
+        let only_reads = matches!(request, LargeRequest::Limits(_, None));
+        Payload { bytes: request.encode(), start: 0, place, only_reads, renews: false }
+    }
+
+    /// Puts it into an envelope.
+    pub(crate) fn within(self, envelope: Vec<u8>) -> Payload {
+        Payload { start: envelope.len(), bytes: [envelope, self.bytes].concat(), ..self }
+    }
+
+    pub(crate) fn has_envelope(&self) -> bool {
+        self.start > 0
+    }
+
+    fn mark(&mut self) {
+        Request::mark(&mut self.bytes[self.start..]);
+    }
+
+    fn can_repeat(&self) -> bool {
+        Request::decode(&self.bytes[self.start..])
+            .is_ok_and(|it| it.only_reads() || matches!(it, Request::Collect { .. }))
+    }
+}
+
 /// A reply, and what came with it.
 pub(crate) struct Replied {
-    order: OrderNumber,
+    pub(crate) order: OrderNumber,
     pub(crate) reply: Reply,
     pub(crate) limits: Option<LimitsInfo>,
     pub(crate) level: Option<LevelInfo>,
     /// Known only if the request was not ordered.
     pub(crate) space: Option<SpaceIdentity>,
+    pub(crate) protection: Option<Protection>,
+}
+
+impl Replied {
+    fn new(order: OrderNumber, reply: Reply) -> Replied {
+        Replied { order, reply, limits: None, level: None, space: None, protection: None }
+    }
 }
 
 pub(crate) struct Transport {
@@ -51,6 +126,7 @@ pub(crate) struct Transport {
     /// Whether requests are marked for them. Set once the cluster has shown that it knows marks.
     marks: AtomicBool,
     renewals: Arc<RenewalLane>,
+    pub(crate) turns: Turns,
     pub(crate) deadline: Duration,
 }
 
@@ -70,9 +146,19 @@ impl Transport {
         let news = client.news();
         let open = Mutex::new(Some((Arc::new(client), claim)));
         let (places, session) = (Semaphore::new(all_places), AtomicU64::new(0));
-        let renewals = Arc::default();
+        let (renewals, turns) = Default::default();
         (
-            Transport { open, places, all_places, session, takes_large, marks, renewals, deadline },
+            Transport {
+                open,
+                places,
+                all_places,
+                session,
+                takes_large,
+                marks,
+                renewals,
+                turns,
+                deadline,
+            },
             news,
         )
     }
@@ -86,9 +172,17 @@ impl Transport {
         self.client().map_or(0, |client| client.f())
     }
 
-    /// Sends an [encoded](encode) request of the program, after those that wait already.
+    /// Sends a request from its place.
     pub(crate) async fn request(&self, payload: Payload) -> Result<Replied> {
-        if payload.renews { Box::pin(self.renew(payload)).await } else { self.queue(payload).await }
+        // The rare ways are boxed, so that they do not enlarge the future of every request.
+        match payload.place {
+            Place::Ahead => Box::pin(self.invoke(payload)).await,
+            _ if payload.renews => Box::pin(self.renew(payload)).await,
+            place if place.is_in_turn() && !self.turns.is_free() => {
+                Box::pin(self.turns.in_turn(self.deadline, self.queue(payload))).await
+            }
+            _ => self.queue(payload).await,
+        }
     }
 
     async fn renew(&self, payload: Payload) -> Result<Replied> {
@@ -96,9 +190,7 @@ impl Transport {
         tokio::select! {
             biased;
             replied = self.queue(payload) => replied,
-            Some((order, reply)) = copy => {
-                Ok(Replied { order, reply, limits: None, level: None, space: None })
-            }
+            Some((order, reply)) = copy => Ok(Replied::new(order, reply)),
         }
     }
 
@@ -119,12 +211,6 @@ impl Transport {
                 .map_err(|_| Error::Closed)?,
         };
         self.invoke(payload).await
-    }
-
-    /// Sends a request of the library. The first poll submits it.
-    pub(crate) async fn urgent(&self, request: Request) -> Result<(OrderNumber, Reply)> {
-        let payload = Payload { only_reads: false, ..encode(&request)? };
-        self.invoke(payload).await.map(|replied| (replied.order, replied.reply))
     }
 
     /// Sends a query now, ahead of all requests. There is no result if it must be ordered.
@@ -156,19 +242,18 @@ impl Transport {
     async fn invoke(&self, mut payload: Payload) -> Result<Replied> {
         let is_marked = self.marks();
         if is_marked {
-            Request::mark(&mut payload.bytes);
+            payload.mark();
         }
         let may_repeat = self.takes_large && !is_marked && payload.bytes.len() <= REPEATED_BYTES;
-        let copy = may_repeat.then(|| Payload { bytes: payload.bytes.clone(), ..payload });
+        let copy = may_repeat.then(|| payload.clone());
         let first = self.invoke_once(payload).await?;
         if first.limits.is_some() {
             self.marks.store(self.takes_large, Ordering::Relaxed);
         }
-        let Some(mut again) = copy.filter(|it| lacks_room(&first.reply) && can_repeat(&it.bytes))
-        else {
+        let Some(mut again) = copy.filter(|it| lacks_room(&first.reply) && it.can_repeat()) else {
             return Ok(first);
         };
-        Request::mark(&mut again.bytes);
+        again.mark();
         let second = Box::pin(self.invoke_once(again)).await?;
         if second.reply.answer == Err(UNKNOWN) {
             return Ok(first);
@@ -188,15 +273,18 @@ impl Transport {
         let Some(id) = id else {
             let QueryReply { reply, limits, space } =
                 QueryReply::decode(&bytes).ok_or(Error::WrongApplication)?;
-            return Ok(Replied { order, reply, limits, level: None, space });
+            return Ok(Replied { limits, space, ..Replied::new(order, reply) });
         };
         self.session.store(id.session, Ordering::Relaxed);
         if let Ok((reply, limits)) = Reply::decode_with_limits(&bytes) {
-            return Ok(Replied { order, reply, limits, level: None, space: None });
+            return Ok(Replied { limits, ..Replied::new(order, reply) });
+        }
+        if let Ok((reply, protection)) = Reply::decode_with_protection(&bytes) {
+            return Ok(Replied { protection: Some(protection), ..Replied::new(order, reply) });
         }
         let (reply, level) =
             Reply::decode_with_level(&bytes).map_err(|_| Error::WrongApplication)?;
-        Ok(Replied { order, reply, limits: None, level: Some(level), space: None })
+        Ok(Replied { level: Some(level), ..Replied::new(order, reply) })
     }
 
     /// The session of the last reply, and 0 before the first.
@@ -229,20 +317,6 @@ impl Transport {
     }
 }
 
-/// Checks a request, and returns its bytes.
-pub(crate) fn encode(request: &Request) -> Result<Payload> {
-    request.validate()?;
-    let payload = request.encode();
-    if payload.len() > MAX_MESSAGE_BYTES {
-        Err(Refusal::TooLarge(Measure::Request, MAX_MESSAGE_BYTES as u64))?;
-    }
-    Ok(Payload { bytes: payload, only_reads: request.only_reads(), renews: renews(request) })
-}
-
-pub(crate) fn renews(request: &Request) -> bool {
-    matches!(request, Request::Space(_, SpaceRequest::Keep(_)))
-}
-
 fn lacks_room(reply: &Reply) -> bool {
     let is_cause = |refusal: &Refusal| matches!(refusal, Refusal::TooLarge(Measure::Reply, _));
     match &reply.answer {
@@ -253,9 +327,4 @@ fn lacks_room(reply: &Reply) -> bool {
         Err(Refusal::TooLarge(Measure::Examined, _)) => true,
         answer => answer.as_ref().is_err_and(is_cause),
     }
-}
-
-fn can_repeat(payload: &[u8]) -> bool {
-    Request::decode(payload)
-        .is_ok_and(|it| it.only_reads() || matches!(it, Request::Collect { .. }))
 }

@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::session::{Handle, Input};
@@ -9,10 +10,11 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::driver::{Receiver, WaitEnd};
+use crate::encrypting::nonces;
 use crate::limits::RETRY_PAUSE;
 use crate::{
     Batch, BatchOutcome, BoxFuture, Content, Entry, Error, Executed, Lease, LeaseChange, Loss,
-    Operation, Outcome, Put, Result, Space, Test,
+    Operation, Outcome, Put, Result, Space, SpaceKey, Test,
 };
 
 impl Space {
@@ -29,7 +31,8 @@ impl Space {
 /// returned again, as their new owner. That needs the right `add`, and leaves out other clients'
 /// secrets. [`Self::timeout`] and [`Self::cancel_on`] have none of these limits.
 ///
-/// If the shared lease is lost, a batch without a put waits on under a new one.
+/// If the shared lease is lost, a batch without a put waits on under a new one. In an encrypted
+/// space, a batch that tests values queues again whenever they change, and may miss a brief one.
 #[must_use = "nothing waits unless you await it"]
 pub struct WaitBuilder<T> {
     space: Space,
@@ -84,7 +87,10 @@ impl<T> WaitBuilder<T> {
             });
         });
         let undo: Undo = Box::new(|space, end| Box::pin(restore(space, end)));
-        match (Waiting { space: self.space, id: None, open: Some((end, undo)) }).end().await {
+        match (Waiting { space: self.space, id: None, open: Some((end, undo)), sealed: None })
+            .end()
+            .await
+        {
             WaitEnd::Ran(done) => (self.convert)(done),
             WaitEnd::Failed(error) => Err(error),
             WaitEnd::Cancelled | WaitEnd::GivenBack => Err(Error::Closed),
@@ -112,9 +118,17 @@ impl<T> WaitBuilder<T> {
                     () = sleep(left(for_lease)) => return Err(Error::Unavailable(for_lease)),
                 },
             };
+            let (space, batch) = (self.space.pinned()?, &self.batch);
+            let batch = tokio::select! {
+                biased;
+                batch = persist(|| space.decided(batch.clone())) => batch?,
+                () = &mut self.cancel => return Err(Error::Cancelled),
+                () = sleep(left(self.timeout).saturating_add(answer_time)) => {
+                    return Err(Error::Unavailable(for_lease));
+                }
+            };
             let undo = |space, end| -> BoxFuture<()> { Box::pin(restore(space, end)) };
-            let mut waiting =
-                Waiting::begin(&self.space, &lease, self.batch.clone(), Box::new(undo))?;
+            let mut waiting = Waiting::begin(&space, &lease, batch, Box::new(undo))?;
             let (end, cancelled) = tokio::select! {
                 biased;
                 end = waiting.end() => (end, None),
@@ -139,6 +153,7 @@ impl<T> WaitBuilder<T> {
                 }
                 WaitEnd::Failed(lost @ Error::LeaseLost(_))
                     if repeatable && lost.is_transient() => {}
+                WaitEnd::Failed(Error::Contended) => {}
                 WaitEnd::Failed(error) => return Err(error),
             }
             if let Some(why) = cancelled {
@@ -186,14 +201,38 @@ pub(crate) struct Waiting {
     id: Option<Handle>,
     /// `None` once the caller has the result.
     open: Option<(oneshot::Receiver<WaitEnd>, Undo)>,
+    sealed: Sealed,
+}
+
+/// In an encrypted space: the key of a wait, and the batch whose result it opens.
+type Sealed = Option<(Arc<SpaceKey>, Batch)>;
+
+fn decrypt(space: &Space, sealed: Sealed, mut end: WaitEnd) -> WaitEnd {
+    let (Some((key, batch)), WaitEnd::Ran(done)) = (sealed, &mut end) else { return end };
+    match key.open_batch(&batch, &mut done.outcome) {
+        Ok(()) => end,
+        Err(why) => WaitEnd::Failed(space.forged(why)),
+    }
 }
 
 impl Waiting {
-    pub(crate) fn begin(space: &Space, lease: &Lease, batch: Batch, undo: Undo) -> Result<Waiting> {
+    /// In an encrypted space, the batch's tests of values must be [decided](Space::decided).
+    pub(crate) fn begin(
+        space: &Space,
+        lease: &Lease,
+        mut batch: Batch,
+        undo: Undo,
+    ) -> Result<Waiting> {
+        let key = space.pin()?;
+        if let Some(key) = &key {
+            key.seal_batch(&mut batch, &mut nonces()?);
+        }
+        let envelope = key.as_ref().map(|key| space.envelope(key));
+        let sealed = key.map(|key| (key, batch.clone()));
         let (lease, (sender, receiver)) = (lease.handle_in(space)?, oneshot::channel());
         let wait = |id| Input::Wait { id, lease, tests: batch.tests, then: batch.then };
-        let id = space.driver().begin(Receiver::Wait(lease, sender), wait)?;
-        Ok(Waiting { space: space.clone(), id: Some(id), open: Some((receiver, undo)) })
+        let id = space.driver().begin(Receiver::Wait(lease, sender), envelope, wait)?;
+        Ok(Waiting { space: space.clone(), id: Some(id), open: Some((receiver, undo)), sealed })
     }
 
     /// Waits for its end. Dropping the future loses nothing.
@@ -201,7 +240,7 @@ impl Waiting {
         let (receiver, _) = self.open.as_mut().expect("a wait ends once");
         let end = receiver.await;
         self.open = None;
-        end.unwrap_or(WaitEnd::Failed(Error::Unknown))
+        decrypt(&self.space, self.sealed.take(), end.unwrap_or(WaitEnd::Failed(Error::Unknown)))
     }
 
     fn begin_cancel(&self, give_back: bool) {
@@ -220,10 +259,11 @@ impl Waiting {
 impl Drop for Waiting {
     fn drop(&mut self) {
         let Some((receiver, undo)) = self.open.take() else { return };
-        let (driver, space) = (self.space.driver(), self.space.clone());
+        let (driver, space, sealed) = (self.space.driver(), self.space.clone(), self.sealed.take());
         self.begin_cancel(true);
         driver.clean_up(async move {
             if let Ok(end) = receiver.await {
+                let end = decrypt(&space, sealed, end);
                 undo(space, end).await;
             }
         });

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::driver::Receiver;
 use crate::inbox::Inbox;
 use crate::limits::{POLL_INTERVAL, POLL_TIME, RETRY_PAUSE};
+use crate::space_keys::Pin;
 use crate::{
     Changes, Entry, Error, Event, Lease, Loss, Position, Range, Refusal, Result, Revision, Space,
 };
@@ -128,8 +129,8 @@ enum Link {
     /// A task, so that it goes on when the program drops a future of the watch.
     Leasing(JoinHandle<Result<Lease>>),
     Leased(Lease),
-    /// Holds the place at which this registration began.
-    Registered(Handle, Arc<Inbox>, Position),
+    /// Holds the place at which this registration began, and the key that it named.
+    Registered(Handle, Arc<Inbox>, Position, Pin),
     /// Reads the next page of the history. Holds the time to try registering again.
     Polling(JoinHandle<Result<Changes>>, Instant),
     Failed(Error),
@@ -200,7 +201,7 @@ impl Watch {
             let resumes = self.options.lease.as_ref().is_none_or(Lease::is_valid);
             // The service may lack only changes that were received, but not yet acknowledged.
             let ahead = matches!(error, Error::Refused(Refusal::TooOld { .. }))
-                && matches!(self.link, Link::Registered(_, _, began) if began < self.next);
+                && matches!(self.link, Link::Registered(_, _, began, _) if began < self.next);
             self.link = if resumes && (ahead || error.is_transient()) {
                 Link::Paused(Instant::now() + RETRY_PAUSE)
             } else if resumes && error.is_service_full() {
@@ -245,8 +246,10 @@ impl Watch {
                 let (lease, inbox) = (lease.handle_in(space)?, Arc::<Inbox>::default());
                 let (range, from, old) = (range.clone(), Some(self.next), *old);
                 let watch = |id| Input::Watch { id, lease, range, from, old };
-                let id = space.driver().begin(Receiver::Watch(lease, inbox.clone()), watch)?;
-                self.link = Link::Registered(id, inbox, self.next);
+                let (receiver, key) = (Receiver::Watch(lease, inbox.clone()), space.pin()?);
+                let envelope = key.as_ref().map(|key| space.envelope(key));
+                let id = space.driver().begin(receiver, envelope, watch)?;
+                self.link = Link::Registered(id, inbox, self.next, key);
             }
             Link::Polling(task, until) => {
                 let (page, until) = (task.await.map_err(|_| Error::Closed)??, *until);
@@ -260,8 +263,15 @@ impl Watch {
                 };
                 return Ok(true);
             }
-            Link::Registered(_, inbox, _) => {
-                let arrived = inbox.take().await;
+            Link::Registered(id, inbox, _, key) => {
+                let mut arrived = inbox.take().await;
+                let opened = key.as_ref().map(|key| key.open_events(range, &mut arrived.events));
+                if let Some(Err((index, why))) = opened {
+                    self.next = self.next.max(arrived.events[index].at);
+                    self.events.extend(arrived.events.drain(..index));
+                    space.driver().step(Input::Cancel { id: *id, give_back: false });
+                    return Err(space.forged(why));
+                }
                 self.events.extend(arrived.events);
                 self.next = arrived.next.unwrap_or(self.next);
                 if arrived.stopped.transpose()?.is_some() {

@@ -112,6 +112,8 @@ pub(crate) fn failed(error: Error) -> Status {
     match error {
         Error::Refused(refusal) => refused(refusal),
         Error::Closed => STOPPED.into(),
+        Error::Forged { .. } => Status::data_loss(error.to_string()),
+        Error::SpaceKey { .. } => Status::failed_precondition(error.to_string()),
         error if error.is_transient() => TIMED_OUT.into(),
         error => Status::unavailable(error.to_string()),
     }

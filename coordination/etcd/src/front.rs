@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use coordination_client::limits::{CHANGE_COST_BYTES, QUERY_IDLE_US};
 use coordination_client::{
     Answer, Batch, BatchOutcome, Capacity, Compaction, Coordination, Error, Found, Get, LevelInfo,
-    LimitsInfo, Measure, Operation, Outcome, Pages, Range, Refusal, Reply, Request, Revision,
-    Space, SpaceIdentity, SpaceInfo, SpaceRequest,
+    LimitsInfo, Measure, Operation, Outcome, Pages, Range, Refusal, Reply, Revision, Space,
+    SpaceIdentity, SpaceInfo, SpaceRequest,
 };
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
@@ -188,8 +188,7 @@ impl Front {
             _ => 0,
         };
         let credit = if writes > 0 { self.hub.pace(writes).await } else { None };
-        let request = Request::Space(self.space.name().into(), request);
-        let reply = self.await_answer(sent, pin!(self.space.coordination().request(request))).await;
+        let reply = self.await_answer(sent, pin!(self.space.request(request))).await;
         let reply = reply.map_err(failed)?;
         self.hub.await_write(reply.revision, credit);
         *locked(&self.last_reply) = Instant::now();

@@ -8,7 +8,7 @@ use super::large::Room;
 use super::tickets::{Handle, Pending, State};
 use super::watches::Watch;
 use crate::limits::{EXAMINED_PER_PREVIEW, EXAMINED_PER_REQUEST};
-use crate::{Collected, Measure, Position, Preview, Update, codec};
+use crate::{Collected, Measure, Objection, Position, Preview, Update, codec};
 
 /// A preview's format byte and the lengths of its two lists fit into this.
 const PREVIEW_FRAMING_BYTES: usize = 8;
@@ -90,7 +90,10 @@ impl Service {
         let State::Watching(watch) = &pending.state else { return None };
         let from = watch.start()?;
         let mut view = self.view(pending.space, handle.client, work);
-        let changes = view.changes(&watch.range, from, watch.old, room);
+        let changes = match watch.is_outdated() {
+            true => Err(Objection::OldPolicy.to_error(handle.client)),
+            false => view.changes(&watch.range, from, watch.wants_old(), room),
+        };
         Some(Update { ticket: handle.ticket, changes })
     }
 

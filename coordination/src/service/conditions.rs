@@ -2,12 +2,17 @@
 
 use std::cmp::Ordering;
 
+use protocol::canary::{Canary, broken};
+
 use super::budget::Budget;
 use super::items::Version;
 use super::reading::View;
 use super::rights::require;
+use crate::envelope::{Verdict, header};
 use crate::limits::EXAMINED_PER_READ;
-use crate::{Action, Error, Key, Measure, Operation, Subject, Test};
+use crate::{
+    Action, Error, Key, Measure, Mistake, Objection, Operation, Range, Subject, Test, codec,
+};
 
 /// Whether tests see the entries that are held for uncollected grants.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -74,6 +79,9 @@ impl View<'_> {
         if needs_entry {
             self.rights.to_read()?;
         }
+        if let (Value(verdict), Some(_)) = (subject, self.space.protected) {
+            return self.check_verdict(range, codec::parse(verdict).ok_or(Mistake::Encoding)?);
+        }
         let (selection, entries) = (range.selection(), &self.space.entries);
         let (mut current, mut count) = (Some(entries.within(&selection.span)), 0);
         if matches!(subject, Count(_)) && !selection.filters() {
@@ -113,6 +121,35 @@ impl View<'_> {
         })
     }
 
+    /// S7: takes the client's verdict on encrypted values, if they are still those that it read.
+    fn check_verdict(&mut self, range: &Range, verdict: Verdict) -> Result<bool, Error> {
+        let (selection, mut headers, mut count) = (range.selection(), blake3::Hasher::new(), 0);
+        let mut examined = Budget::of(Measure::Examined, EXAMINED_PER_READ);
+        for (key, entry) in self.space.entries.within(&selection.span) {
+            examined.spend(1)?;
+            self.examine(key)?;
+            if !selection.admits(key) {
+                continue;
+            }
+            let entry = self.load(entry.id)?;
+            self.check_comparable(key, &entry)?;
+            headers.update(header(entry.value));
+            count += 1;
+            if !verdict.passed && count == verdict.entries {
+                break;
+            }
+        }
+        match headers.finalize() == verdict.digest || broken(Canary::S7AnyVerdict) {
+            true => Ok(verdict.passed),
+            false => Err(Objection::Stale.to_error(self.rights.client)),
+        }
+    }
+
+    fn check_comparable(&self, key: &Key, entry: &Version<'_>) -> Result<(), Error> {
+        self.rights.to_read_entry(key, entry)?;
+        require(self.rights.client, !entry.secret, Action::CompareSecret(key.clone()))
+    }
+
     /// How one entry compares with the operand. `None` if the test only counts.
     fn compare(
         &mut self,
@@ -122,8 +159,7 @@ impl View<'_> {
     ) -> Result<Option<Ordering>, Error> {
         Ok(Some(match subject {
             Subject::Value(value) => {
-                self.rights.to_read_entry(key, entry)?;
-                require(self.rights.client, !entry.secret, Action::CompareSecret(key.clone()))?;
+                self.check_comparable(key, entry)?;
                 self.work.scan(value.len().min(entry.value.len()))?;
                 entry.value.cmp(value)
             }

@@ -265,6 +265,12 @@ impl Entries {
         self.by_lease.count(self.places_of_lease(lease))
     }
 
+    /// The first key of a lease that is not before `from`.
+    pub(super) fn first_of_lease(&self, lease: LeaseId, from: &Key) -> Option<&Key> {
+        let place = self.by_lease.place(|(of, key)| (*of, key) < (lease, from));
+        self.by_lease.from(place).next().and_then(|((of, key), _)| (*of == lease).then_some(key))
+    }
+
     /// The keys of a lease that follow `after`.
     pub(super) fn of_lease(
         &self,

@@ -14,7 +14,8 @@ use super::space::{Space, SpaceId};
 use super::store::{ItemId, Store};
 use super::tickets::Handle;
 use crate::limits::{
-    BYTES_PER_EXAMINED, EXAMINED_PER_REQUEST, LARGE_TOTAL_BYTES, SMALLEST_MASS_PART, TOTAL_BYTES,
+    BYTES_PER_EXAMINED, EXAMINED_PER_REQUEST, LARGE_ENTRY_BYTES, LARGE_TOTAL_BYTES,
+    SMALLEST_MASS_PART, TOTAL_BYTES,
 };
 use crate::{
     Batch, BatchOutcome, Capacity, Content, Delete, Error, Key, LeaseChange, Measure, Mistake,
@@ -60,7 +61,7 @@ impl Service {
             run.room = run.room.for_lone_read();
         }
         let allowance = self.allow(&run, branch);
-        let max_entry_bytes = self.max_entry_bytes(id);
+        let entry_limit = self.entry_limit(id);
         // What a grant deletes is held for it, entry by entry.
         let mass_deletion_keys = self.mass_deletion_keys(id).filter(|_| grant.is_none());
         let space = self.spaces.get_mut(id);
@@ -69,7 +70,7 @@ impl Service {
         let mut execution = Execution {
             rights: Rights::of(run.client, &space.options),
             deleting: Budget::of(Measure::Examined, EXAMINED_PER_REQUEST + one_pass),
-            max_entry_bytes,
+            entry_limit,
             allowance,
             mass_deletion_keys,
             first_item: self.store.next_id(),
@@ -94,12 +95,29 @@ impl Service {
     }
 }
 
-pub(super) fn check_entry_size(put: &Put, most: u64) -> Result<(), Error> {
-    let value = put.content.as_ref().map_or(0, |content| content.value.len());
-    let number = if put.numbered { size_of::<i64>() } else { 0 };
-    let for_key = (most as usize).checked_sub(number + value);
-    let fits = for_key.is_some_and(|for_key| put.key.fits(for_key));
-    if fits { Ok(()) } else { Err(Error::TooLarge(Measure::Entry, most)) }
+/// The most bytes of a value with its key. What encryption adds does not count.
+#[derive(Clone, Copy)]
+pub(super) struct EntryLimit {
+    pub(super) most: u64,
+    pub(super) overhead: usize,
+}
+
+impl EntryLimit {
+    /// For entries that are stored already. The space's limit may have been lowered since.
+    pub(super) fn of_stored(space: &Space) -> EntryLimit {
+        EntryLimit { most: LARGE_ENTRY_BYTES, overhead: space.overhead() }
+    }
+
+    pub(super) fn check(self, key: &Key, value_bytes: usize) -> Result<(), Error> {
+        let for_key = (self.most as usize).checked_sub(value_bytes.saturating_sub(self.overhead));
+        let fits = for_key.is_some_and(|for_key| key.fits(for_key));
+        if fits { Ok(()) } else { Err(Error::TooLarge(Measure::Entry, self.most)) }
+    }
+
+    pub(super) fn check_put(self, put: &Put) -> Result<(), Error> {
+        let value = put.content.as_ref().map_or(self.overhead, |content| content.value.len());
+        self.check(&put.key, value + if put.numbered { size_of::<i64>() } else { 0 })
+    }
 }
 
 pub(super) fn check_total(store: &Store) -> Result<(), Error> {
@@ -115,7 +133,7 @@ struct Execution<'a> {
     rights: Rights,
     /// The work of deletes. It allows one pass over the space, however large that is.
     deleting: Budget,
-    max_entry_bytes: u64,
+    entry_limit: EntryLimit,
     /// From level 1 on.
     allowance: Option<Allowance>,
     mass_deletion_keys: Option<usize>,
@@ -223,7 +241,7 @@ impl Execution<'_> {
     }
 
     fn put(&mut self, put: &Put) -> Result<Outcome, Error> {
-        check_entry_size(put, self.max_entry_bytes)?;
+        self.entry_limit.check_put(put)?;
         check_total(self.store)?;
         let number = put.numbered.then(|| self.next_number(&put.key)).transpose()?;
         let key = number.map_or_else(|| put.key.clone(), |number| put.key.with(number));

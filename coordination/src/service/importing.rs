@@ -11,7 +11,9 @@ use super::items::Version;
 use super::retention::Retention;
 use super::space::{Space, SpaceId};
 use crate::limits::IMPORT_PAUSE_US;
-use crate::{Capacity, Error, ImportStep, ImportedChange, LeaseId, Measure, Revision, Taken};
+use crate::{
+    Capacity, Error, ImportStep, ImportedChange, KeyId, LeaseId, Mistake, Revision, Taken,
+};
 
 /// What the hidden space of a running import has in addition.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -53,10 +55,19 @@ impl Service {
         let of_target = |space: &Space| Some((space.head.id, space.import()?));
         let running = self.spaces.all().filter_map(of_target).find(|(_, it)| it.target == target);
         let ends_us = self.head.clock_us.saturating_add(IMPORT_PAUSE_US);
-        if let ImportStep::Begin { oldest } = step {
-            step.validate().and_then(|()| self.check_empty(target, name))?;
+        let key = self.spaces.get(target).protected.map(|it| it.key);
+        let beginning = match step {
+            ImportStep::Begin { oldest } => {
+                step.validate().and_then(|()| self.check_empty(target, name))?;
+                Some((oldest, key))
+            }
+            ImportStep::BeginConversion(new) if Some(new) == key => Err(Mistake::Encoding)?,
+            ImportStep::BeginConversion(new) => Some((0, Some(new))),
+            _ => None,
+        };
+        if let Some((oldest, key)) = beginning {
             let import = Import { target, client, run, next_index: 1, oldest, ends_us };
-            self.begin_import(import, name)?;
+            self.begin_import(import, name, key)?;
             running.inspect(|&(hidden, _)| self.abandon(hidden));
             return Ok(());
         }
@@ -65,20 +76,32 @@ impl Service {
         let (hidden, import) = own.ok_or(gone.clone())?;
         let next = Import { next_index: import.next_index + 1, ends_us, ..import };
         self.spaces.get_mut(hidden).set_import(Some(next));
-        let checked = step.validate().and_then(|()| self.check_empty(target, name));
+        let converts = self.converts(hidden, target);
+        let is_empty = if converts { Ok(()) } else { self.check_empty(target, name) };
+        let checked = step.validate().and(is_empty);
         let done = match step {
             ImportStep::Abort => {
                 self.abandon(hidden);
                 return Ok(());
             }
             _ if index != import.next_index => Err(gone),
-            ImportStep::Changes(changes) => {
+            ImportStep::Policy(policy) => {
+                checked.and_then(|()| self.store_policy(hidden, client, &policy))
+            }
+            ImportStep::Entries { written, deleted } if converts => checked
+                .and_then(|()| self.convert_entries((hidden, target), client, written, deleted)),
+            ImportStep::FinishConversion(revision) if converts => {
+                self.check_copy((hidden, target), client, revision)?;
+                self.finish_conversion((hidden, target), name);
+                Ok(())
+            }
+            ImportStep::Changes(changes) if !converts => {
                 checked.and_then(|()| self.import_changes(hidden, import, changes))
             }
-            ImportStep::Finish { revision, leases } => {
+            ImportStep::Finish { revision, leases } if !converts => {
                 checked.and_then(|()| self.finish_import((hidden, name), import, revision, &leases))
             }
-            ImportStep::Begin { .. } => unreachable!("handled above"),
+            _ => Err(Mistake::Encoding.into()),
         };
         done.inspect_err(|_| self.abandon(hidden))
     }
@@ -90,7 +113,12 @@ impl Service {
         }
     }
 
-    fn begin_import(&mut self, import: Import, name: &str) -> Result<(), Error> {
+    fn begin_import(
+        &mut self,
+        import: Import,
+        name: &str,
+        key: Option<KeyId>,
+    ) -> Result<(), Error> {
         let target = self.spaces.get(import.target);
         let (limits, shown_id) = (target.limits(), Some(target.shown_id()));
         let retention =
@@ -98,6 +126,10 @@ impl Service {
         let id = self.add_space(name, target.options.clone(), Some(retention))?;
         let head = &mut self.spaces.get_mut(id).head;
         (head.revision, head.oldest) = (1, 0);
+        key.inspect(|&key| self.protect(id, key, &[]));
+        if self.converts(id, import.target) {
+            self.spaces.get_mut(id).begin_without_history(1);
+        }
         self.spaces.note_upkeep(id);
         Ok(())
     }
@@ -117,14 +149,10 @@ impl Service {
         check_total(&self.store)?;
         let value = |it: &ImportedChange| it.new.as_ref().map_or(0, |new| new.value.len());
         self.make_room_for(changes.iter().map(|it| put_bytes(&it.key, value(it))).sum());
-        let (max_entry_bytes, count) = (self.max_entry_bytes(target), changes.len());
+        let (limit, count) = (self.entry_limit(target), changes.len());
         let space = self.spaces.get_mut(hidden);
         for ImportedChange { key, revision, new } in changes {
-            let value_bytes = new.as_ref().map_or(0, |new| new.value.len());
-            let for_key = (max_entry_bytes as usize).checked_sub(value_bytes);
-            if !for_key.is_some_and(|for_key| key.fits(for_key)) {
-                return Err(Error::TooLarge(Measure::Entry, max_entry_bytes));
-            }
+            limit.check(&key, new.as_ref().map_or(0, |new| new.value.len()))?;
             if revision < space.head.revision {
                 return Err(Error::TooOld { oldest: space.head.revision });
             }
@@ -182,6 +210,29 @@ impl Service {
         let for_leases = leases.len() as u64 * (LEASE_CHARGE + ITEM_BYTES);
         self.admit_bytes(new.saturating_sub(old) + for_leases)?;
 
+        if self.policy(hidden).is_empty() && !self.policy(target).is_empty() {
+            // The items change places, so the state does not grow.
+            let (key, policy) = (self.spaces.get(target).protected, self.policy(target).to_vec());
+            let key = key.expect("only an encrypted space has a policy").key;
+            self.protect(target, key, &[]);
+            self.protect(hidden, key, &policy);
+        }
+        let before = self.spaces.get(target).head;
+        let space = self.spaces.get_mut(hidden);
+        // Clients may know revisions of the empty space. A watch from one of those would miss
+        // entries, so it must find its history gone.
+        let floor = if before.revision > 1 { before.revision + 2 } else { 0 };
+        space.head.revision = space.head.revision.max(revision).max(floor);
+        space.compact(oldest.max(floor));
+        self.take_place((hidden, target), name);
+        for &(number, ttl_ms) in leases {
+            self.start_lease(hidden, client, number, ttl_ms);
+        }
+        Ok(())
+    }
+
+    /// Deletes the target, and gives its name and its settings to the hidden space.
+    pub(super) fn take_place(&mut self, (hidden, target): (SpaceId, SpaceId), name: &str) {
         let old = self.spaces.get(target);
         let (before, options, limits) = (old.head, old.options.clone(), old.limits());
         self.delete_space(target, name);
@@ -189,16 +240,7 @@ impl Service {
         space.set_import(None);
         space.retention.iter_mut().for_each(|retention| retention.limits = limits);
         space.head.last_number = before.last_number;
-        // Clients may know revisions of the empty space. A watch from one of those would miss
-        // entries, so it must find its history gone.
-        let floor = if before.revision > 1 { before.revision + 2 } else { 0 };
-        space.head.revision = space.head.revision.max(revision).max(floor);
-        space.compact(oldest.max(floor));
         self.spaces.reveal(name, hidden);
         self.replace_options((hidden, name), options);
-        for &(number, ttl_ms) in leases {
-            self.start_lease(hidden, client, number, ttl_ms);
-        }
-        Ok(())
     }
 }

@@ -10,7 +10,7 @@ use super::space::SpaceId;
 use super::store::{ItemId, Store};
 use super::tickets::{Handle, Pending};
 use crate::limits::ENTRY_COST_BYTES;
-use crate::{Entry, Key, LeaseId, Range, Revision, SpaceOptions, codec, key};
+use crate::{Entry, Key, KeyId, LeaseId, Range, Revision, SpaceOptions, codec, key};
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Item<'a> {
@@ -25,6 +25,8 @@ pub(super) enum Item<'a> {
     Ticket(Handle, Cow<'a, Pending>),
     /// A mass deletion in the history.
     DeletedAll(SpaceId, Revision, Cow<'a, Doomed>),
+    /// From level 2 on: the key of an encrypted space, and its policy.
+    Protection(SpaceId, KeyId, #[serde(with = "serde_bytes")] &'a [u8]),
 }
 
 /// The entries of a mass deletion, among those that are current before it.

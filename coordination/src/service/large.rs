@@ -3,14 +3,17 @@
 use serde::Serialize;
 
 use super::Service;
+use super::execution::EntryLimit;
+use super::protection::Caller;
 use super::retention::Retention;
 use super::rights::require;
 use super::space::SpaceId;
+use crate::envelope::PROTECTION_MARK;
 use crate::level::{INFO_MARK, LEVEL};
 use crate::limits::{DEFAULT_SPACE_BYTES, ETCD_SPACE_BYTES, LARGE_ENTRY_BYTES, MAX_CAPACITY};
 use crate::{
-    Action, Answer, ETCD_SPACE, Error, LargeRequest, LevelInfo, LimitsInfo, Revision, SpaceLimits,
-    SpaceOptions, validation,
+    Action, Answer, ETCD_SPACE, Error, LargeRequest, LevelInfo, LimitsInfo, Protection, Revision,
+    SpaceLimits, SpaceOptions, validation,
 };
 
 /// What follows a reply.
@@ -19,6 +22,7 @@ use crate::{
 pub(super) enum Appendix {
     Limits(LimitsInfo),
     Level(u8, LevelInfo),
+    Protection(u8, Protection),
 }
 
 /// How much one reply may hold.
@@ -93,6 +97,8 @@ impl Service {
                 true
             }
             LargeRequest::Level { .. } | LargeRequest::Capacity(_) => self.level.is_some(),
+            LargeRequest::Protection { .. } | LargeRequest::Policy(..) => self.knows_encryption(),
+            LargeRequest::Import { step, .. } if step.needs_encryption() => self.knows_encryption(),
             _ => self.store.is_large(),
         }
     }
@@ -100,9 +106,10 @@ impl Service {
     /// Returns the answer, the revision of the space that the request names, and what follows.
     pub(super) fn answer_large(
         &mut self,
-        client: u32,
+        caller: Caller<'_>,
         request: LargeRequest,
     ) -> Result<(Answer, Revision, Option<Appendix>), Error> {
+        let client = caller.client;
         let (id, answer, limits) = match request {
             LargeRequest::Raise => {
                 require(client, client == 0, Action::Configure)?;
@@ -119,24 +126,40 @@ impl Service {
                 return Ok((Answer::Done, 0, Some(Appendix::Level(INFO_MARK, self.level_info()))));
             }
             LargeRequest::Limits(name, new) => {
-                let id = self.usable_space(client, &name)?;
+                let id = self.usable_space(caller, &name)?;
                 new.map(|new| self.change_limits(client, id, new)).transpose()?;
                 (id, Answer::Done, Some(Appendix::Limits(self.limits_info(id))))
             }
             LargeRequest::Import { space, run, index, step } => {
-                let id = self.usable_space(client, &space)?;
+                let id = self.usable_space(caller, &space)?;
                 self.import_step(client, (id, &space), (run, index), step)?;
                 (self.spaces.find(&space).unwrap_or(id), Answer::Done, None)
             }
             LargeRequest::LeaseKeys { space, number, after } => {
-                let id = self.usable_space(client, &space)?;
+                let id = self.usable_space(caller, &space)?;
                 (id, self.page_of_lease(id, client, number, after)?, None)
+            }
+            LargeRequest::Protection { space, with_policy } => {
+                let id = self.visible_space(client, &space)?;
+                let protection = self.protection(id, with_policy);
+                (id, Answer::Done, protection.map(|it| Appendix::Protection(PROTECTION_MARK, it)))
+            }
+            LargeRequest::Policy(space, policy) => {
+                let id = self.usable_space(caller, &space)?;
+                self.replace_policy(id, caller, &policy)?;
+                (id, Answer::Done, None)
             }
         };
         Ok((answer, self.spaces.get(id).head.revision, limits))
     }
 
-    pub(super) fn usable_space(&self, client: u32, name: &str) -> Result<SpaceId, Error> {
+    /// A space in which the caller has a right, and whose key it names.
+    pub(super) fn usable_space(&self, caller: Caller<'_>, name: &str) -> Result<SpaceId, Error> {
+        let id = self.visible_space(caller.client, name)?;
+        self.check_envelope(id, caller).map(|()| id)
+    }
+
+    fn visible_space(&self, client: u32, name: &str) -> Result<SpaceId, Error> {
         validation::name(name)?;
         let id = self.spaces.find(name).ok_or_else(|| Error::NoSpace(name.to_owned()))?;
         self.rights(id, client).to_use().map(|()| id)
@@ -162,15 +185,17 @@ impl Service {
         Ok(())
     }
 
-    pub(super) fn max_entry_bytes(&self, id: SpaceId) -> u64 {
-        self.spaces.get(id).limits().max_entry_bytes.unwrap_or(self.head.settings.max_entry_bytes)
+    pub(super) fn entry_limit(&self, id: SpaceId) -> EntryLimit {
+        let space = self.spaces.get(id);
+        let most = space.limits().max_entry_bytes.unwrap_or(self.head.settings.max_entry_bytes);
+        EntryLimit { most, overhead: space.overhead() }
     }
 
     pub(super) fn limits_info(&self, id: SpaceId) -> LimitsInfo {
         let space = self.spaces.get(id);
         LimitsInfo {
             limits: space.limits(),
-            max_entry_bytes: self.max_entry_bytes(id),
+            max_entry_bytes: self.entry_limit(id).most,
             history_bytes: space.history_budget(),
             history_used_bytes: space.history.cost_from(space.first_change()),
         }

@@ -66,6 +66,14 @@ impl Leases {
         store.remove(item);
     }
 
+    /// Gives all leases of a space to another, as they are.
+    pub(super) fn move_all(&mut self, store: &mut Store, from: SpaceId, to: SpaceId) {
+        for (number, lease) in Vec::from_iter(self.of_space(from, None)) {
+            self.remove(store, from, number);
+            self.index(to, number, store.insert(&Item::Lease(to, number, lease)), lease);
+        }
+    }
+
     pub(super) fn of_space(
         &self,
         space: SpaceId,

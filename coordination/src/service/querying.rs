@@ -7,6 +7,7 @@ use protocol::canary::{Canary, broken};
 use super::Service;
 use super::budget::Budget;
 use super::large::Room;
+use super::protection::Caller;
 use super::reading::View;
 use super::space::SpaceId;
 use crate::limits::{EXAMINED_PER_READ, QUERY_IDLE_US};
@@ -18,19 +19,20 @@ use crate::{
 
 impl Service {
     pub(super) fn answer_query(&self, query: &Query<'_>) -> Option<QueryReply> {
-        let client = query.client.0;
-        if let Some(stale) = StaleQuery::decode(query.payload) {
-            let result = self.answer_stale(client, stale)?;
+        let (envelope, payload) = self.split_envelope(query.payload);
+        let caller = Caller { client: query.client.0, envelope: envelope.as_ref() };
+        if let Some(stale) = StaleQuery::decode(payload) {
+            let result = self.answer_stale(caller, stale)?;
             return (result.reply.answer.is_ok() || broken(Canary::Q8Error)).then_some(result);
         }
         if self.may_have_expired(query.idle.0) {
             return None;
         }
-        if let Some(LargeRequest::Limits(name, None)) = LargeRequest::decode(query.payload) {
-            return Some(self.read_limits(client, &name));
+        if let Some(LargeRequest::Limits(name, None)) = LargeRequest::decode(payload) {
+            return Some(self.read_limits(caller, &name));
         }
-        let (request, room) = self.decode(query.payload).ok()?;
-        self.read_only(client, request, room)
+        let (request, room) = self.decode(payload).ok()?;
+        self.read_only(caller, request, room)
     }
 
     /// Q5: whether an ordered request might end a lease. Only such a request moves the clock.
@@ -40,13 +42,13 @@ impl Service {
         next_end_us.is_some_and(|end_us| end_us <= now_us || idle_us > QUERY_IDLE_US)
     }
 
-    fn read_only(&self, client: u32, request: Request, room: Room) -> Option<QueryReply> {
+    fn read_only(&self, caller: Caller<'_>, request: Request, room: Room) -> Option<QueryReply> {
         if !request.only_reads() || self.validate(&request).is_err() {
             return None;
         }
         let answer = match request {
             Request::Space(name, request) => {
-                return self.read_space(client, &name, |view| match request {
+                return self.read_space(caller, &name, |view| match request {
                     SpaceRequest::Batch(batch) => view.read_batch(&batch, room).map(Answer::Batch),
                     SpaceRequest::Changes { range, from, old } => {
                         view.changes(&range, from, old, room).map(Answer::Changes)
@@ -54,14 +56,14 @@ impl Service {
                     _ => Ok(Answer::Space(view.space.info(&name))),
                 });
             }
-            Request::Spaces { after } => self.list_spaces(client, after.as_deref()),
+            Request::Spaces { after } => self.list_spaces(caller.client, after.as_deref()),
             _ => Answer::Settings(self.head.settings.clone()),
         };
         Some(self.query_reply(None, Ok(answer)))
     }
 
-    fn read_limits(&self, client: u32, name: &str) -> QueryReply {
-        match self.usable_space(client, name) {
+    fn read_limits(&self, caller: Caller<'_>, name: &str) -> QueryReply {
+        match self.usable_space(caller, name) {
             _ if !self.store.is_large() => self.query_reply(None, Err(Mistake::Encoding.into())),
             Ok(id) => {
                 let limits = Some(self.limits_info(id));
@@ -71,18 +73,18 @@ impl Service {
         }
     }
 
-    fn answer_stale(&self, client: u32, query: StaleQuery) -> Option<QueryReply> {
+    fn answer_stale(&self, caller: Caller<'_>, query: StaleQuery) -> Option<QueryReply> {
         let StaleQuery { space: name, is_marked, read } = query;
         let room = self.room(is_marked);
         let request = |batch| Request::Space(name.clone(), SpaceRequest::Batch(batch));
         let (get, of, until, every) = match read {
-            StaleRead::Batch(batch) => return self.read_only(client, request(batch), room),
+            StaleRead::Batch(batch) => return self.read_only(caller, request(batch), room),
             StaleRead::Page { of, get, until } => (get, Some(of), until, None),
             StaleRead::Boundaries { get, every } => (get, None, None, Some(every)),
         };
         self.validate(&request(Batch::default().then(get.clone()))).ok()?;
         get.revision?;
-        let mut result = self.read_space(client, &name, |view| {
+        let mut result = self.read_space(caller, &name, |view| {
             let page = match every {
                 Some(every) => view.boundaries(&get, every as usize)?,
                 None => view.get_until(&get, until.as_ref(), room.for_lone_read())?,
@@ -99,16 +101,16 @@ impl Service {
     /// Q7: declines if the read needs more work than a query may take.
     fn read_space(
         &self,
-        client: u32,
+        caller: Caller<'_>,
         name: &str,
         read: impl FnOnce(&mut View<'_>) -> Result<Answer, Error>,
     ) -> Option<QueryReply> {
-        let id = match self.usable_space(client, name) {
+        let id = match self.usable_space(caller, name) {
             Ok(id) => id,
             Err(error) => return Some(self.query_reply(None, Err(error))),
         };
         let mut work = Budget::of(Measure::Examined, EXAMINED_PER_READ);
-        match read(&mut self.view(id, client, &mut work)) {
+        match read(&mut self.view(id, caller.client, &mut work)) {
             Err(Error::TooLarge(Measure::Examined, _)) => None,
             answer => Some(self.query_reply(Some(id), answer)),
         }

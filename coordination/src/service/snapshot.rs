@@ -8,12 +8,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::items::Item;
+use super::protection::Protected;
 use super::retention::Retention;
 use super::space::{Space, SpaceHead, SpaceId, Stored};
 use super::store::{ItemId, Layout, Store};
 use super::{Head, Lanes, Level, Service, Sizes};
 use crate::level::LEVEL;
-use crate::{Key, codec};
+use crate::{Key, Stamp, codec};
 
 /// A new layout gets a new number.
 const TAG: &[u8] = b"difato coordination 1\n";
@@ -158,6 +159,15 @@ impl Service {
             Item::Lease(space, number, lease) => {
                 self.spaces.try_get_mut(space)?;
                 self.leases.index(space, number, id, lease);
+            }
+            Item::Protection(space, key, policy) => {
+                let protected = Protected { key, stamp: Stamp::of(policy), item: id };
+                self.spaces
+                    .try_get_mut(space)?
+                    .protected
+                    .replace(protected)
+                    .is_none()
+                    .then_some(())?;
             }
             Item::Ticket(handle, pending) => {
                 self.spaces.try_get_mut(pending.space)?;

@@ -12,6 +12,7 @@ use super::entries::Entries;
 use super::history::{Before, Change, History};
 use super::interest::Interest;
 use super::items::{Doomed, Item, Summary, Version};
+use super::protection::Protected;
 use super::retention::Retention;
 use super::store::{ItemId, Store};
 use super::tickets::Handle;
@@ -51,6 +52,8 @@ pub(super) struct Space {
     pub(super) history: History,
     /// Set in a cluster with large limits.
     pub(super) retention: Option<Retention>,
+    /// Set if the space is encrypted.
+    pub(super) protected: Option<Protected>,
     pub(super) queues: Interest<QueueId>,
     pub(super) watches: Interest<Handle>,
 }
@@ -66,6 +69,7 @@ impl Space {
             entries,
             history: History::default(),
             retention: None,
+            protected: None,
             queues,
             watches,
         }

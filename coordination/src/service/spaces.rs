@@ -229,6 +229,7 @@ impl Service {
         self.spaces.upkeep.remove(&id);
         space.entries.discard(&mut self.store);
         self.store.remove(space.head.item);
+        space.protected.inspect(|protected| _ = self.store.remove(protected.item));
     }
 
     pub(super) fn forget(&mut self, id: SpaceId, revision: Revision) -> Result<Answer, Error> {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Service;
 use super::budget::Budget;
-use super::execution::{Run, check_entry_size};
+use super::execution::Run;
 use super::items::Version;
 use super::rights::Rights;
 use super::space::{Space, SpaceId};
@@ -147,7 +147,7 @@ impl Service {
             Operation::Delete(_) => rights.to_take(),
             Operation::Put(put) => {
                 rights.to_take().or_else(|_| rights.to_add())?;
-                check_entry_size(put, self.max_entry_bytes(space))
+                self.entry_limit(space).check_put(put)
             }
             Operation::Batch(_) => Ok(()),
         })

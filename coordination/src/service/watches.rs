@@ -1,5 +1,6 @@
 //! Watches. A watch holds no changes, only places in the history of its space.
 
+use protocol::canary::{Canary, broken};
 use serde::{Deserialize, Serialize};
 
 use super::Service;
@@ -7,10 +8,17 @@ use super::space::SpaceId;
 use super::tickets::{Handle, Pending, State};
 use crate::{Answer, Error, LeaseId, Position, Range, Revision};
 
+/// The watch includes previous entries. Alone, this bit is stored as a `bool` was.
+const OLD: u8 = 1;
+/// It was started under a stamp of the space's policy.
+const STAMPED: u8 = 2;
+/// That policy has been replaced.
+const OUTDATED: u8 = 4;
+
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Watch {
     pub(super) range: Range,
-    pub(super) old: bool,
+    flags: u8,
     /// Where the changes begin that a collect has sent and the client has not acknowledged.
     pub(super) unacknowledged: Option<Position>,
     /// Where the changes begin that no collect has sent. An idle watch has no place, so it does
@@ -19,8 +27,17 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub(super) fn new(range: Range, old: bool) -> Watch {
-        Watch { range, old, unacknowledged: None, unsent: None }
+    pub(super) fn new(range: Range, old: bool, is_stamped: bool) -> Watch {
+        let flags = u8::from(old) * OLD + u8::from(is_stamped) * STAMPED;
+        Watch { range, flags, unacknowledged: None, unsent: None }
+    }
+
+    pub(super) fn wants_old(&self) -> bool {
+        self.flags & OLD != 0
+    }
+
+    pub(super) fn is_outdated(&self) -> bool {
+        self.flags & OUTDATED != 0
     }
 
     /// Where the client has to read on, if there is anything to read.
@@ -49,6 +66,25 @@ impl Service {
             self.announce(handle);
         }
         Ok(Answer::Pending)
+    }
+
+    /// A4: makes the watches fail that were started under the previous policy.
+    pub(super) fn outdate_watches(&mut self, id: SpaceId) {
+        let now = Position::after(self.spaces.get(id).head.revision);
+        for handle in self.spaces.get(id).watches.all() {
+            let State::Watching(Watch { flags, .. }) = self.tickets.get(handle).state else {
+                continue;
+            };
+            if flags & (STAMPED | OUTDATED) != STAMPED || broken(Canary::A4WatchGoesOn) {
+                continue;
+            }
+            self.tickets.update(&mut self.store, handle, |pending| {
+                if let State::Watching(watch) = &mut pending.state {
+                    watch.flags |= OUTDATED;
+                }
+            });
+            self.alert(handle, now);
+        }
     }
 
     /// Notes that the history concerns a watch from `at` on.

@@ -1,0 +1,150 @@
+//! The file with the key of an encrypted space (S1, S2): `keys/spaces/NAME.key`.
+//!
+//! A client that has it neither sends nor accepts a plain value in that space. A file without the
+//! line `key` only says that the space is encrypted, and so blocks it.
+
+use std::fs;
+use std::io::ErrorKind::{NotADirectory, NotFound};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use coordination::KeyId;
+use coordination::encryption::SpaceKey;
+use serde::Deserialize;
+use shared_registers::cluster::{ConfigError, Paths, decode, load_keys, parse_keys};
+use shared_registers::crypto::Secret;
+use zeroize::Zeroizing;
+
+use crate::limits::MAX_KEY_FILE_BYTES;
+use crate::{Error, Request, Result, SpaceRequest};
+
+/// The folder of these files, in a cluster's folder.
+pub const FOLDER: &str = "keys/spaces";
+/// The extension of a space's present key.
+pub const PRESENT: &str = "key";
+/// The extension of an earlier key, and of one that the space is about to get.
+pub const SPARE: &str = "spare";
+
+/// The file of a space's present key.
+pub fn path(paths: &Paths, space: &str) -> PathBuf {
+    paths.dir().join(FOLDER).join(format!("{}.{PRESENT}", space.replace('/', "+")))
+}
+
+/// The file of another of its keys. Only `difato space encrypt` reads it.
+pub fn spare_path(paths: &Paths, space: &str, id: KeyId) -> PathBuf {
+    paths.dir().join(FOLDER).join(format!("{}.{id}.{SPARE}", space.replace('/', "+")))
+}
+
+/// The spaces that have a file for their present key, by name.
+pub fn spaces(paths: &Paths) -> Vec<String> {
+    let space = |file: fs::DirEntry| {
+        let name = file.file_name().into_string().ok()?;
+        Some(name.strip_suffix(PRESENT)?.strip_suffix('.')?.replace('+', "/"))
+    };
+    let files = fs::read_dir(paths.dir().join(FOLDER)).into_iter().flatten().flatten();
+    let mut all = Vec::from_iter(files.filter_map(space).filter(|name| check_name(name).is_ok()));
+    all.sort();
+    all
+}
+
+fn check_name(space: &str) -> Result<()> {
+    Ok(Request::Space(space.into(), SpaceRequest::Show).validate()?)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Lines {
+    space: String,
+    id: String,
+    key: Option<Secret>,
+}
+
+/// What such a file says.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct KeyFile {
+    /// The space's name.
+    pub space: String,
+    /// The id of the key.
+    pub id: KeyId,
+    /// The key, unless the file only blocks the space.
+    pub key: Option<Arc<SpaceKey>>,
+}
+
+impl KeyFile {
+    /// A new random key.
+    pub fn generate(space: &str, counter: u32) -> Result<KeyFile> {
+        check_name(space)?;
+        let mut secret = Zeroizing::new([0; 32]);
+        getrandom::fill(&mut *secret).map_err(|error| Error::system("random numbers", error))?;
+        let key = SpaceKey::new(space, counter, Secret::new(*secret));
+        Ok(KeyFile { space: space.to_owned(), id: key.id(), key: Some(Arc::new(key)) })
+    }
+
+    /// The file for a client that must not use the space.
+    pub fn blocking(space: &str, id: KeyId) -> KeyFile {
+        KeyFile { space: space.to_owned(), id, key: None }
+    }
+
+    /// Its text.
+    pub fn to_text(&self) -> Zeroizing<String> {
+        let KeyFile { space, id, key } = self;
+        let about = match key {
+            Some(_) => "The key of an encrypted space. If all copies are lost, so are its values.",
+            None => "This space is encrypted, and this folder was not given its key.",
+        };
+        // With room for the key, no copy of it is left behind.
+        let mut text = Zeroizing::new(String::with_capacity(MAX_KEY_FILE_BYTES as usize));
+        text.push_str(&format!("# {about}\nspace = \"{space}\"\nid = \"{id}\"\n"));
+        if let Some(key) = key {
+            text.extend(["key = \"", &Zeroizing::new(hex::encode(key.secret().bytes())), "\"\n"]);
+        }
+        text
+    }
+
+    /// Takes a file's bytes. `None` if they are damaged.
+    pub fn parse(bytes: &[u8]) -> Option<KeyFile> {
+        KeyFile::check(parse_keys(&Zeroizing::new(decode(bytes).ok()?)).ok()?)
+    }
+
+    fn check(Lines { space, id, key }: Lines) -> Option<KeyFile> {
+        let id: KeyId = id.parse().ok().filter(|_| check_name(&space).is_ok())?;
+        let key = key.map(|secret| Arc::new(SpaceKey::new(&space, id.counter, secret)));
+        key.iter().all(|key| key.id() == id).then_some(KeyFile { space, id, key })
+    }
+
+    /// Reads a file of this space, if it exists.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::SpaceKey`] if it cannot be read, is damaged, or belongs to another space.
+    pub fn load(path: &Path, space: &str) -> Result<Option<KeyFile>> {
+        check_name(space)?;
+        let at = path.display();
+        let fails = |why: String| Error::SpaceKey { space: space.to_owned(), why };
+        let damaged = || fails(format!("its key file {at} is damaged; {GET_IT}"));
+        let length = match path.metadata() {
+            // A link that leads nowhere still says that the space is encrypted.
+            Err(it) if matches!(it.kind(), NotFound | NotADirectory) && !path.is_symlink() => {
+                return Ok(None);
+            }
+            Err(error) => Err(fails(format!("its key file {at} cannot be read: {error}")))?,
+            Ok(file) if file.is_file() => file.len(),
+            Ok(_) => Err(damaged())?,
+        };
+        let bytes = (length <= MAX_KEY_FILE_BYTES).then(|| fs::read(path)).ok_or_else(damaged)?;
+        if bytes.is_ok_and(|bytes| KeyFile::parse(&Zeroizing::new(bytes)).is_none()) {
+            return Err(damaged());
+        }
+        // This also checks who can read the file, and says who owns one that is closed.
+        let lines = load_keys(path).map_err(|ConfigError(why)| fails(why))?;
+        match KeyFile::check(lines).ok_or_else(damaged)? {
+            file if file.space == space => Ok(Some(file)),
+            file => Err(fails(format!("{at} has the key of the space {:?}; {GET_IT}", file.space))),
+        }
+    }
+}
+
+/// How a client gets the right file.
+pub(crate) const GET_IT: &str =
+    "get it with `difato client export` on the operator's machine, or from the saved keys";

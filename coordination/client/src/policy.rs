@@ -1,0 +1,73 @@
+//! The policy of an encrypted space (A1, A2): one value that is no entry, and on which requests
+//! can depend. The etcd front ends keep their users there.
+
+use std::sync::Arc;
+
+use coordination::{Guard, KeyId, LargeRequest, Objection, Protection, Stamp};
+use shared_registers::crypto::Secret;
+
+use crate::encrypting::nonces;
+use crate::large::UNKNOWN;
+use crate::transport::{Payload, Place};
+use crate::{Bytes, Error, Result, Space};
+
+pub(crate) const NOT_ENCRYPTED: Error = Error::Usage("only an encrypted space has a policy");
+
+impl Space {
+    /// This space, with a condition on each request and each watch. They fail with
+    /// [`Error::OldPolicy`] once the policy has another stamp. A plain space ignores it.
+    #[must_use]
+    pub fn guarded(&self, guard: Guard) -> Space {
+        Space { guard: Some(Arc::new(guard)), ..self.clone() }
+    }
+
+    /// The id of the key that the servers name for this space, or `None` if they call it plain.
+    /// This needs no key, and proves nothing.
+    pub async fn key_id(&self) -> Result<Option<KeyId>> {
+        Ok(self.protection(false).await?.map(|protection| protection.key))
+    }
+
+    /// Its policy, which is empty if it has none, with the stamp. `None` for a plain space.
+    pub async fn policy(&self) -> Result<Option<(Bytes, Stamp)>> {
+        let Some(key) = self.pin()? else { return Ok(None) };
+        let objection = match self.protection(true).await? {
+            Some(Protection { key: id, policy, .. }) if id == key.id() => {
+                let stamp = Stamp::of(&policy);
+                let opened = if policy.is_empty() { Ok(policy) } else { key.open_policy(policy) };
+                return Ok(Some((opened.map_err(|why| self.forged(why))?, stamp)));
+            }
+            Some(it) if it.key.counter > key.id().counter => Objection::NewerKey,
+            Some(_) => Objection::OtherKey,
+            None => Objection::NotEncrypted,
+        };
+        let _ = self.driver().keys.read_again(&self.name);
+        Err(self.driver().keys.explain(&self.name, objection))
+    }
+
+    /// Replaces the policy that has the stamp `old`, and returns the new stamp. It needs the right
+    /// `take`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::OldPolicy`] if another client was quicker.
+    pub async fn replace_policy(&self, old: Stamp, policy: &[u8]) -> Result<Stamp> {
+        let space = self.pinned()?.guarded(Guard::new(old, None));
+        let stored = space.pin()?.ok_or(NOT_ENCRYPTED)?.seal_policy(policy, &mut nonces()?);
+        let stamp = Stamp::of(&stored);
+        space.ask_large(LargeRequest::Policy(self.name().into(), stored)).await.map(|_| stamp)
+    }
+
+    /// A secret for tokens that all clients with this space's key share. `None` for a plain space.
+    pub fn token_key(&self) -> Result<Option<Secret>> {
+        Ok(self.pin()?.map(|key| key.for_tokens().clone()))
+    }
+
+    async fn protection(&self, with_policy: bool) -> Result<Option<Protection>> {
+        let request = LargeRequest::Protection { space: self.name().into(), with_policy };
+        let replied = self.coordination.exchange(Payload::large(&request, Place::Any)).await?;
+        match replied.reply.answer {
+            Ok(_) | Err(UNKNOWN) => Ok(replied.protection),
+            Err(refusal) => Err(refusal.into()),
+        }
+    }
+}

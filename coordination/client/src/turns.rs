@@ -1,0 +1,61 @@
+//! Keeps a program's later requests behind a batch that compares encrypted values (S7). Such a
+//! batch takes several round trips, and may be repeated.
+
+use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures_util::future::poll_immediate;
+use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::timeout;
+
+use crate::{Error, Result};
+
+#[derive(Default)]
+pub(crate) struct Turns {
+    /// It is fair.
+    gate: Mutex<()>,
+    /// How many have the gate, or wait for it.
+    queued: AtomicUsize,
+}
+
+pub(crate) struct Turn<'a> {
+    turns: &'a Turns,
+    gate: Option<MutexGuard<'a, ()>>,
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.turns.queued.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Turns {
+    /// Waits for earlier batches, and holds up all later requests until the result is dropped.
+    pub(crate) async fn take(&self, deadline: Duration) -> Result<Turn<'_>> {
+        self.queued.fetch_add(1, Ordering::Relaxed);
+        let mut turn = Turn { turns: self, gate: None };
+        turn.gate =
+            Some(timeout(deadline, self.gate.lock()).await.map_err(|_| Error::Busy(deadline))?);
+        Ok(turn)
+    }
+
+    pub(crate) fn is_free(&self) -> bool {
+        self.queued.load(Ordering::Relaxed) == 0
+    }
+
+    /// Begins a request in its turn. Its first poll must give it its place.
+    pub(crate) async fn in_turn<T>(
+        &self,
+        deadline: Duration,
+        request: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let (turn, mut request) = (self.take(deadline).await?, pin!(request));
+        let at_once = poll_immediate(&mut request).await;
+        drop(turn);
+        match at_once {
+            Some(result) => result,
+            None => request.await,
+        }
+    }
+}
