@@ -19,7 +19,7 @@ pub mod large_limits;
 pub(crate) mod level;
 pub(crate) mod liars;
 pub(crate) mod lost;
-pub(crate) mod operator_folder;
+pub mod operator_folder;
 pub mod outages;
 pub(crate) mod outdated;
 pub(crate) mod own_server;

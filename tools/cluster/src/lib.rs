@@ -38,5 +38,5 @@ pub use commands::{
     backup, demo, finish_upgrade, generation, init, listen, members, monitor, retire, save_keys,
     send, server, status, up,
 };
-pub use health::{capacity, large_limits, outages};
+pub use health::{capacity, large_limits, operator_folder, outages};
 pub use local::{load, supervisor, temp_cluster};

@@ -9,7 +9,7 @@
 //! | [`etcd`], `etcd_keys` | `etcd`, and the hint at its keys for the other commands |
 //! | [`databases`] | `coordinator` |
 //! | [`watchdog`] | the hidden `watchdog` and `watched` |
-//! | `print` | entries as text and JSON |
+//! | `print`, `progress` | entries as text and JSON; how far a long step is |
 
 #![forbid(unsafe_code)]
 // Only `difato` uses this crate, so its documentation is read with `--document-private-items`.
@@ -23,6 +23,7 @@ mod etcd_keys;
 mod leases;
 pub mod lock;
 mod print;
+mod progress;
 pub mod spaces;
 mod take;
 mod watch;

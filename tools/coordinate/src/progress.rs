@@ -10,14 +10,14 @@ use indicatif::{ProgressBar, ProgressStyle};
 /// The time before and between the lines in a log. A quick import prints none.
 const LINE_INTERVAL: Duration = Duration::from_secs(2);
 
-pub(super) struct Progress {
+pub(crate) struct Progress {
     bar: ProgressBar,
     /// `None` while there is a bar.
     last_line: Option<Mutex<Instant>>,
 }
 
 impl Progress {
-    pub(super) fn new() -> Progress {
+    pub(crate) fn new() -> Progress {
         let style = ProgressStyle::with_template("{prefix:>18} [{bar:40}] {percent}% {eta}");
         let style = style.expect("the template is valid").progress_chars("##-");
         let bar = ProgressBar::no_length().with_style(style);
@@ -25,7 +25,7 @@ impl Progress {
         Progress { bar, last_line: is_log.then(|| Mutex::new(Instant::now())) }
     }
 
-    pub(super) fn begin(&self, step: &'static str, total: u64) {
+    pub(crate) fn begin(&self, step: &'static str, total: u64) {
         if !self.bar.is_finished() {
             self.bar.set_prefix(step);
             self.bar.reset();
@@ -33,7 +33,7 @@ impl Progress {
         }
     }
 
-    pub(super) fn set(&self, done: u64) {
+    pub(crate) fn set(&self, done: u64) {
         self.bar.set_position(done);
         let Some(last_line) = &self.last_line else { return };
         let mut last_line = last_line.lock().unwrap_or_else(PoisonError::into_inner);
@@ -45,7 +45,7 @@ impl Progress {
     }
 
     /// After this it shows nothing, even if a step goes on.
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         self.bar.finish_and_clear();
     }
 }

@@ -1,6 +1,7 @@
 //! `difato space` and `difato settings`. Flags go in, and the resulting options come out.
 
 pub mod args;
+mod encryption;
 pub(crate) mod limits;
 
 use std::path::Path;
@@ -11,8 +12,11 @@ use cluster_tools::{capacity, large_limits, output};
 use coordination_client::limits::{HISTORY_BYTES, MAX_SPACE_BYTES};
 use coordination_client::{
     Coordination, Error, LevelInfo, Refusal, Space, SpaceInfo, SpaceLimits, SpaceOptions, Who,
+    key_file,
 };
+use futures_util::future::join_all;
 use serde_json::{Value, json};
+use shared_registers::cluster::Paths;
 
 use crate::print;
 use crate::spaces::args::{LimitFlags, OptionFlags, SettingsArgs, SpaceArgs, SpaceCommand};
@@ -20,6 +24,8 @@ use crate::spaces::args::{LimitFlags, OptionFlags, SettingsArgs, SpaceArgs, Spac
 const COLUMNS: [&str; 5] = ["name", "revision", "entries", "used_bytes", "bytes"];
 const DETAILS: [&str; 8] =
     ["per_client", "oldest", "read", "add", "take", "administer", "owner_only", "drop_oldest"];
+/// Text shows it only where it is true.
+const ENCRYPTED: &str = "encrypted";
 
 /// Runs `difato space`.
 pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
@@ -33,8 +39,11 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
         show(as_json, space, info).await
     };
     let work = async |service: &Coordination| match &args.command {
-        SpaceCommand::Create { name, flags } => {
-            let (space, level) = create(service, &dir, name, flags).await?;
+        SpaceCommand::Encrypt { name, from } => {
+            encryption::encrypt(&service.space_unchecked(name), &dir, *from, as_json).await
+        }
+        SpaceCommand::Create { name, encrypted, flags } => {
+            let (space, level) = create(service, &dir, (name, *encrypted), flags).await?;
             make_room_and_show(&space, &space.info().await?, flags, level).await
         }
         SpaceCommand::Change { flags, .. } if *flags == OptionFlags::default() => {
@@ -49,22 +58,38 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
             let space = service.space_unchecked(name);
             show(as_json, &space, &space.info().await?).await
         }
-        SpaceCommand::List => {
-            let spaces = Vec::from_iter(service.spaces().await?.iter().map(to_json));
-            print::table(as_json, &spaces, &COLUMNS)
-        }
+        SpaceCommand::List => list(as_json, service).await,
         SpaceCommand::Delete { name } => {
             service.delete_space(name).await?;
+            let key = key_file::path(&Paths::new(&dir), name);
+            if key.exists() {
+                let at = key.display();
+                output::eprint(&format!(
+                    "{at} stays, for backups and for a new space of this name"
+                ));
+            }
             print::result(as_json, &json!({ "deleted": name }), &format!("deleted space {name}"))
         }
     };
     limits::advise_on_size(args.target.connected(work).await)
 }
 
+async fn list(as_json: bool, service: &Coordination) -> Result<()> {
+    let describe = async |info: &SpaceInfo| {
+        let space = service.space_unchecked(&info.name);
+        let lacks_key = matches!(space.info().await, Err(Error::SpaceKey { .. }));
+        to_json(info, lacks_key || matches!(space.is_encrypted(), Ok(true)))
+    };
+    let spaces = join_all(service.spaces().await?.iter().map(describe)).await;
+    let mut names = COLUMNS.to_vec();
+    names.extend(spaces.iter().any(|space| space[ENCRYPTED] == true).then_some(ENCRYPTED));
+    print::table(as_json, &spaces, &names)
+}
+
 async fn create(
     service: &Coordination,
     dir: &Path,
-    name: &str,
+    (name, encrypted): (&str, bool),
     flags: &OptionFlags,
 ) -> Result<(Space, Option<LevelInfo>)> {
     // Who restricts one right does not want the others open to everybody.
@@ -78,7 +103,10 @@ async fn create(
         true => check_growth(service, dir, options.bytes, wanted.history_bytes).await?,
         false => None,
     };
-    let space = service.create_space(name, options).await?;
+    let space = match encrypted {
+        true => encryption::create(service, dir, name, options).await?,
+        false => service.create_space(name, options).await?,
+    };
     if flags.limits == LimitFlags::default() {
         return Ok((space, level));
     }
@@ -165,7 +193,9 @@ async fn check_growth(
 }
 
 async fn show(as_json: bool, space: &Space, info: &SpaceInfo) -> Result<()> {
-    let (mut object, mut names) = (to_json(info), [&COLUMNS[..], &DETAILS].concat());
+    let encrypted = space.is_encrypted()?;
+    let (mut object, mut names) = (to_json(info, encrypted), [&COLUMNS[..], &DETAILS].concat());
+    names.extend(encrypted.then_some(ENCRYPTED));
     let limits = match space.limits().await {
         // The client has just given up its last right in the space.
         Err(Error::Refused(Refusal::Denied { .. })) => None,
@@ -195,7 +225,7 @@ fn apply(flags: &OptionFlags, old: SpaceOptions) -> SpaceOptions {
     }
 }
 
-fn to_json(space: &SpaceInfo) -> Value {
+fn to_json(space: &SpaceInfo, encrypted: bool) -> Value {
     let SpaceInfo { name, options, revision, oldest, entries, used_bytes, .. } = space;
     json!({
         "name": name, "revision": revision, "oldest": oldest, "entries": entries,
@@ -203,6 +233,7 @@ fn to_json(space: &SpaceInfo) -> Value {
         "read": clients(&options.read), "add": clients(&options.add),
         "take": clients(&options.take), "administer": clients(&options.administer),
         "owner_only": options.owner_only, "drop_oldest": options.drop_oldest,
+        ENCRYPTED: encrypted,
     })
 }
 

@@ -29,6 +29,7 @@ use crate::error::bad_input;
 use crate::files::{is_plain_name, open_regular};
 use crate::kinds;
 use crate::kinds::{Kind, Rule};
+use crate::space_keys::{self, SpaceKeys};
 
 /// The name of the first entry.
 const LABEL: &str = "bundle.json";
@@ -36,6 +37,8 @@ const LABEL: &str = "bundle.json";
 const FORMAT: u32 = 1;
 /// The same layout, with the party `operator`.
 const OPERATORS_FORMAT: u32 = 2;
+/// The same layout, for clients that get the keys of spaces.
+const SPACES_FORMAT: u32 = 3;
 const BLOCK: usize = 512;
 
 /// Whose files a bundle has.
@@ -83,7 +86,7 @@ impl Party {
     /// Whether `name`, a path in a cluster's folder, is one of its files.
     fn owns(&self, name: &str) -> bool {
         let ((rule, ids), kind) = (self.rule_and_ids(), Kind::of(name));
-        let is_plain = name.split('/').all(is_plain_name);
+        let is_plain = name.split('/').all(is_plain_name) || space_keys::is_key_file(name);
         is_plain
             && kind.is(rule)
             && kind.id.is_none_or(|id| ids.contains(&id) || *self == Party::Operator)
@@ -99,7 +102,19 @@ pub struct Writer<'a, W: Write> {
 impl<'a, W: Write> Writer<'a, W> {
     /// Writes all of the party's [files](Party::files) that are in the folder.
     pub fn start(to: W, paths: &'a Paths, party: &Party) -> Result<Writer<'a, W>> {
-        let mut writer = Writer::empty(to, paths, party)?;
+        Writer::start_with(to, paths, party, &SpaceKeys::default())
+    }
+
+    /// The same for clients that get these keys too.
+    pub fn start_with(
+        to: W,
+        paths: &'a Paths,
+        party: &Party,
+        spaces: &SpaceKeys,
+    ) -> Result<Writer<'a, W>> {
+        let keys = spaces.files();
+        let format = if keys.is_empty() { FORMAT } else { SPACES_FORMAT };
+        let mut writer = Writer::labelled(to, paths, Label { format, party: party.clone() })?;
         for path in [paths.cluster_toml()].into_iter().chain(party.files(paths)) {
             let cannot = || format!("cannot read {}", path.display());
             if path.try_exists().with_context(cannot)? {
@@ -110,14 +125,18 @@ impl<'a, W: Write> Writer<'a, W> {
                 writer.add(&path, file.with_context(cannot)?)?;
             }
         }
+        keys.iter().try_for_each(|(name, text)| writer.add_bytes(name, text.as_bytes(), 0o600))?;
         Ok(writer)
     }
 
-    /// Writes only the label. `cluster.toml` must come next.
-    pub(crate) fn empty(to: W, paths: &'a Paths, party: &Party) -> Result<Writer<'a, W>> {
+    /// Begins the saved keys. `cluster.toml` must come next.
+    pub(crate) fn for_operator(to: W, paths: &'a Paths) -> Result<Writer<'a, W>> {
+        Writer::labelled(to, paths, Label { format: OPERATORS_FORMAT, party: Party::Operator })
+    }
+
+    fn labelled(to: W, paths: &'a Paths, label: Label) -> Result<Writer<'a, W>> {
         let archive = tar::Builder::new(Hashing { to, hasher: blake3::Hasher::new() });
-        let format = if *party == Party::Operator { OPERATORS_FORMAT } else { FORMAT };
-        let label = serde_json::to_vec(&Label { format, party: party.clone() })?;
+        let label = serde_json::to_vec(&label)?;
         let mut writer = Writer { archive, paths };
         writer.add_bytes(LABEL, &label, 0o644).map(|()| writer)
     }

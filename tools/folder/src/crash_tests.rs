@@ -24,6 +24,7 @@ use crate::clients::list::NewKeys;
 use crate::next::SwitchLock;
 use crate::plan_file::{Attachment, PlanFile};
 use crate::saved_keys::SavedKeys;
+use crate::space_keys::SpaceKeys;
 use crate::steps::LEFT;
 use crate::{Folder, LockedFolder, clients, creation, host, server_bundle};
 
@@ -88,7 +89,7 @@ fn create(dir: &Path, keys_expire: bool) -> Result<()> {
         dir,
         &if keys_expire { cluster.with_expiring_keys() } else { cluster },
         None,
-        &signing,
+        (&signing, &SpaceKeys::default()),
         Isolation::Sandbox,
     )
 }

@@ -30,6 +30,7 @@ use shared_registers::ticket::operator_key;
 use zeroize::Zeroizing;
 
 use crate::new_folder::{add_file, add_keys};
+use crate::space_keys::SpaceKeys;
 use crate::steps::sync_all;
 use crate::{Folder, new_folder, server_settings};
 
@@ -101,16 +102,17 @@ const COORDINATION_EXPLANATION: &str = "\
 ";
 
 /// Creates the folder `dir` with a new cluster in it. `signing` has the clients' signing keys.
-/// Its id must be bound to any `first` settings.
+/// Its id must be bound to any `first` settings, which name the keys in `spaces`.
 pub fn create(
     dir: &Path,
     cluster: &Cluster,
     first: Option<&FirstSettings>,
-    signing: &[Secret],
+    (signing, spaces): (&[Secret], &SpaceKeys),
     wall: Isolation,
 ) -> Result<()> {
     new_folder::create(dir, |paths| {
         write_all(paths, cluster, first, signing)?;
+        spaces.add_to(paths).context("cannot write the keys of the spaces")?;
         server_settings::write_new(paths, wall).context("cannot write server.toml")?;
         sync_all(paths.dir(), cluster.clients as usize)
             .context("cannot sync the new cluster to its disk")

@@ -8,6 +8,7 @@ use Rule::{
     EndsAtSwitch, InBackup, InClientBundle, InServerBundle, Offline, RenewedAtSwitch, Saved,
     Secret, State,
 };
+use coordination_client::key_file;
 use shared_registers::cluster::Paths;
 
 /// What holds for a kind of file.
@@ -55,6 +56,8 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("keys/host-#.clients",      &[Secret, InBackup, EndsAtSwitch, Offline]),
     ("keys/host-#*",             &[Secret, InBackup, EndsAtSwitch]),
     ("keys/guest-#*",            &[Secret, InBackup, EndsAtSwitch]),
+    ("keys/spaces",              &[Secret]),
+    ("keys/spaces/*",            &[Secret, InClientBundle, Saved]),
     ("keys/*",                   &[Secret, InBackup]),
     ("registers/#/fresh",        &[Secret, State, InServerBundle]),
     ("registers/#/read",         &[Secret, State, InServerBundle]),
@@ -145,12 +148,16 @@ pub(crate) fn names_with(rule: Rule, ids: &BTreeSet<u32>) -> Vec<String> {
     ids.range(..last).copied().chain([last]).flat_map(of).collect()
 }
 
-/// The entries that have a rule, in the folder and in its [`FOLDERS`], sorted by name.
+/// The entries that have a rule, in the folder, its [`FOLDERS`] and `keys/spaces`, sorted by name.
 pub(crate) fn find(paths: &Paths, rule: Rule) -> io::Result<Vec<String>> {
     let may_have = |folder: &&str| {
         KINDS.iter().any(|(pattern, rules)| pattern.starts_with(folder) && rules.contains(&rule))
     };
-    let folders = FOLDERS.into_iter().filter(may_have).map(|folder| paths.dir().join(folder));
+    let folders = FOLDERS
+        .into_iter()
+        .chain([key_file::FOLDER])
+        .filter(may_have)
+        .map(|folder| paths.dir().join(folder));
     let mut names = Vec::new();
     for folder in folders.filter(|it| it.exists()).chain([paths.dir().to_owned()]) {
         for entry in fs::read_dir(folder)? {

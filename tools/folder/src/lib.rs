@@ -13,6 +13,7 @@
 //! | [`new_folder`], [`creation`] | a folder that appears whole; that of a new cluster |
 //! | [`cluster_text`], [`server_settings`], [`retired`] | the three files with settings |
 //! | [`clients`], `expiring_keys` | the client list and its keys; the end of fixed keys |
+//! | [`space_keys`] | the keys of encrypted spaces |
 //! | [`key_claim`] | which process of a machine was the first to use a key |
 //! | [`bundle`], [`server_bundle`] | files on their way to another machine |
 //! | [`saved_keys`] | the file that an operator keeps for a disaster |
@@ -49,6 +50,7 @@ pub mod saved_keys;
 pub mod server_bundle;
 pub mod server_settings;
 pub mod shell;
+pub mod space_keys;
 mod staging;
 pub mod state;
 mod steps;

@@ -16,8 +16,8 @@ use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
 use shared_registers::cluster::Paths;
 use zeroize::Zeroizing;
 
-use crate::kinds::{Kind, Rule};
-use crate::steps;
+use crate::kinds::{Kind, Rule, name_in};
+use crate::{space_keys, steps};
 
 /// Linux follows no longer chain of links.
 const MAX_LINKS: usize = 40;
@@ -119,6 +119,9 @@ impl Access {
     fn for_file(paths: &Paths, path: &Path) -> io::Result<Access> {
         let kind = Kind::at(paths, path);
         let old = kind.companion(paths).as_deref().unwrap_or(path).metadata().ok();
+        let is_space_key = space_keys::is_key_file(&name_in(paths, path));
+        let old =
+            old.or_else(|| is_space_key.then(|| space_keys::model_for(paths))??.metadata().ok());
         if kind.is(Rule::Secret) {
             return Ok(Access::secret(old));
         }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use client::directory;
+use coordination_client::key_file::FOLDER;
 use protocol::generation::SignedPlan;
 use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;
@@ -28,6 +29,7 @@ use crate::kinds::{Kind, Rule};
 use crate::new_folder::add_file;
 use crate::plan_file::replaces;
 use crate::replace::replace_outside;
+use crate::space_keys::{SpaceKeys, is_key_file};
 use crate::state::{cannot_create, parent_of, read_whole};
 use crate::steps::sync_all;
 use crate::{Folder, LockedFolder, clients, folder, kinds, new_folder, steps};
@@ -50,14 +52,21 @@ struct Note {
     cluster_id: String,
     has_admin_key: bool,
     client_list: u32,
+    /// The ids of the spaces' present keys.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    space_keys: BTreeSet<String>,
+}
+
+fn ids(keys: &SpaceKeys) -> BTreeSet<String> {
+    keys.present().filter(|it| it.key.is_some()).map(|it| it.id.to_string()).collect()
 }
 
 impl Note {
-    fn new(file: &Path, cluster: &Cluster, client_list: u32) -> Note {
+    fn new(file: &Path, cluster: &Cluster, client_list: u32, space_keys: BTreeSet<String>) -> Note {
         let file = std::path::absolute(file).unwrap_or_default().to_string_lossy().into_owned();
         let (cluster_id, has_admin_key) =
             (hex::encode(cluster.id().0), cluster.admin_key().is_some());
-        Note { file, cluster_id, has_admin_key, client_list }
+        Note { file, cluster_id, has_admin_key, client_list, space_keys }
     }
 
     fn path(paths: &Paths) -> PathBuf {
@@ -81,8 +90,8 @@ impl SavedKeys {
             ));
         };
         let (cluster, config) = (bundle.cluster.clone(), bundle.config.clone());
-        let files =
-            bundle.read_files().map_err(|_| refused("is damaged or cut off; use another copy"))?;
+        let files = bundle.read_files().ok().filter(|files| SpaceKeys::among(files).is_some());
+        let files = files.ok_or_else(|| refused("is damaged or cut off; use another copy"))?;
         Ok(SavedKeys { path: path.to_owned(), cluster, config, files })
     }
 
@@ -105,6 +114,11 @@ impl SavedKeys {
     pub fn has_servers_keys(&self) -> bool {
         let has = |party, id| self.files.contains_key(&format!("keys/{party}-{id}.key"));
         (0..self.cluster.n()).all(|id| has("host", id) && has("guest", id))
+    }
+
+    /// The keys of the encrypted spaces.
+    pub fn space_keys(&self) -> SpaceKeys {
+        SpaceKeys::among(&self.files).expect("they were checked when the file was read")
     }
 
     /// The version of its client list.
@@ -149,8 +163,10 @@ impl SavedKeys {
         if directory::load(&folder.paths)?.version == 0 {
             steps::remove(&directory::path(&folder.paths))?;
         }
+        folder.merge_space_keys(self.space_keys())?;
         let (paths, client_0) = (&folder.paths, folder.paths.client_keys(ClientId(0)));
-        let files = self.files.iter().filter(|(name, _)| !Kind::of(name).is(Rule::Offline));
+        let files =
+            self.files.iter().filter(|(it, _)| !Kind::of(it).is(Rule::Offline) && !is_key_file(it));
         let mut files = Vec::from_iter(files.map(|(name, bytes)| (paths.dir().join(name), bytes)));
         files.retain(|(path, _)| !client_0.exists() && !path.exists());
         files.sort_by_key(|(path, _)| *path == client_0);
@@ -161,12 +177,12 @@ impl SavedKeys {
     fn note(&self) -> Note {
         // A pipe has no name that lasts.
         let file = if self.path.is_file() { &self.path } else { Path::new(USUAL_NAME) };
-        Note::new(file, &self.cluster, self.client_list())
+        Note::new(file, &self.cluster, self.client_list(), ids(&self.space_keys()))
     }
 
     fn write(&self) -> Result<()> {
         let (mut bytes, nowhere) = (Zeroizing::new(Vec::new()), Paths::new(""));
-        let mut writer = Writer::empty(&mut *bytes, &nowhere, &Party::Operator)?;
+        let mut writer = Writer::for_operator(&mut *bytes, &nowhere)?;
         writer.add_bytes("cluster.toml", &self.config, 0o644)?;
         self.files
             .iter()
@@ -219,11 +235,12 @@ impl Folder {
         Note::load(&self.paths).map(|note| note.file.into())
     }
 
-    /// Whether the clients or the generation have changed since the keys were saved.
+    /// Whether the clients, the generation or the keys of spaces have changed since the keys were saved.
     pub fn saved_keys_are_outdated(&self) -> bool {
         let version = directory::load(&self.paths).unwrap_or_default().version;
-        Note::load(&self.paths)
-            .is_some_and(|it| it != Note::new(it.file.as_ref(), &self.cluster, version))
+        let Some(saved) = Note::load(&self.paths) else { return false };
+        let all = &saved.space_keys | &ids(&SpaceKeys::read(&self.paths).unwrap_or_default());
+        saved != Note::new(saved.file.as_ref(), &self.cluster, version, all)
     }
 }
 
@@ -239,10 +256,16 @@ impl LockedFolder {
         }
         let version = clients::current_list(self)?.0.roster.version;
         let mut files = self.earlier_files(path, version)?;
+        let mut spaces = SpaceKeys::read(paths).context("nothing was saved")?;
+        spaces.merge(SpaceKeys::among(&files).unwrap_or_default());
+        files.retain(|name, _| !is_key_file(name));
         let names = kinds::find(paths, Rule::Saved)?.into_iter();
-        for name in names.filter(|name| paths.dir().join(name).exists()) {
+        for name in names.filter(|it| !it.starts_with(FOLDER) && paths.dir().join(it).exists()) {
             files.insert(name.clone(), read_whole(&paths.dir().join(name))?);
         }
+        let as_bytes =
+            |(name, text): (_, Zeroizing<String>)| (name, text.as_bytes().to_vec().into());
+        files.extend(spaces.files().into_iter().map(as_bytes));
         let config = ClusterText::load(paths)?.as_bytes().to_vec();
         let saved = SavedKeys { path: path.to_owned(), cluster: cluster.clone(), config, files };
         let lacking = match cluster.admin_key() {

@@ -36,7 +36,11 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         (f, application) = (machines.f, ApplicationName::Coordination);
         (args.trusted, args.payload) = (Some(machines.trusted), Some(machines.payload));
     }
+    let application = if args.encrypted { ApplicationName::Coordination } else { application };
     let application = args.application.unwrap_or(application);
+    if args.encrypted && application.name() != coordination::NAME {
+        return Err(bad_input("--encrypted needs --application coordination"));
+    }
     let (clients, durability) = match application {
         // Each running command needs a client id of its own.
         ApplicationName::Coordination => (32, Durability::Disk),
@@ -62,6 +66,7 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         fixed_keys: args.fixed_keys,
         wall: args.wall.into(),
         capacity,
+        encrypted: args.encrypted,
     };
     let cluster = new_cluster::create(&dir, &wanted)?;
     if cluster.application == coordination::NAME && wanted.durability == Durability::Process {
@@ -100,7 +105,11 @@ fn describe(first: FirstSettings) -> String {
         true => ", unless the set-up finds smaller machines",
         false => "",
     };
-    format!("Its capacity is {}{why}.\n", mebibytes(first.capacity))
+    let keys = first.keys.map_or("", |_| {
+        "The spaces default and etcd are encrypted. No backup has their keys, which are in \
+         keys/spaces.\n"
+    });
+    format!("Its capacity is {}{why}.\n{keys}", mebibytes(first.capacity))
 }
 
 fn to_json(dir: &Path, cluster: &Cluster, first: Option<&FirstSettings>) -> Value {
@@ -108,6 +117,7 @@ fn to_json(dir: &Path, cluster: &Cluster, first: Option<&FirstSettings>) -> Valu
         "dir": dir.to_string_lossy(), "cluster_id": hex::encode(cluster.id().0), "f": cluster.f,
         "clients": cluster.clients, "application": cluster.application, "servers": cluster.servers,
         "capacity_bytes": first.map(|first| first.capacity),
+        "encrypted": first.is_some_and(|first| first.keys.is_some()),
     })
 }
 

@@ -18,12 +18,14 @@ use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::clients::current_list;
 use cluster_folder::clients::list::{ClientList, NewKeys};
+use coordination_client::key_file;
 use protocol::limits::MAX_ROTATIONS;
 use shared_registers::limits::MAX_CLIENTS;
 
 use crate::commands::members::args::{ChangeArgs, ClientCommand};
 use crate::error::{BadInput, bad_input};
 use crate::health::operator_folder;
+use crate::output;
 use crate::remote::everywhere;
 
 /// A change of the list.
@@ -78,6 +80,14 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     let remote = args.ssh.then(|| everywhere::apply(&folder));
     let printed = report::changed(&folder, &new, &ids, remote.as_ref(), args.folder.json);
     operator_folder::remind(&args.folder.dir);
+    let encrypted = key_file::spaces(&folder.paths);
+    if !encrypted.is_empty() && !matches!(change, Change::Add(_)) {
+        output::eprint(&format!(
+            "if a client's files were stolen, the thief also has the keys of its encrypted spaces; \
+             replace each with `difato space encrypt NAME --client 0` (this folder has {})",
+            encrypted.join(", ")
+        ));
+    }
     remote.map_or(Ok(()), |remote| remote.check(&folder))?;
     printed.and(followed)
 }

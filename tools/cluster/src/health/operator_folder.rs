@@ -44,7 +44,10 @@ fn misplaced_keys(folder: &Folder) -> Option<Warning> {
     let keys = name_keys(&folder.misplaced_keys()).filter(|_| !is_trial)?;
     Some(Warning {
         what: format!("this folder holds {keys}, which a break-in here would give away"),
-        advice: format!("run `{}`, and keep that file elsewhere", save_keys_command(folder)),
+        advice: format!(
+            "run `{}`, and keep that file elsewhere",
+            save_keys_command(folder.paths.dir())
+        ),
     })
 }
 
@@ -60,8 +63,8 @@ pub(crate) fn name_keys(names: &[String]) -> Option<&'static str> {
 
 fn outdated_file(folder: &Folder) -> Option<Warning> {
     folder.saved_keys_are_outdated().then(|| Warning {
-        what: "the saved keys are outdated, because clients or servers have changed".to_owned(),
-        advice: format!("fetch that file, and update it with `{}`", save_keys_command(folder)),
+        what: "the saved keys are outdated, because clients, servers or the keys of spaces have changed".to_owned(),
+        advice: format!("fetch that file, and update it with `{}`", save_keys_command(folder.paths.dir())),
     })
 }
 
@@ -72,7 +75,8 @@ pub(crate) fn remind(dir: &Path) {
     }
 }
 
-fn save_keys_command(folder: &Folder) -> String {
-    let file = folder.saved_keys_path().unwrap_or(USUAL_NAME.into());
-    next_steps::save_keys(folder.paths.dir(), &file)
+/// The command that saves the keys of the folder in `dir`.
+pub fn save_keys_command(dir: &Path) -> String {
+    let file = Folder::open(dir).ok().and_then(|folder| folder.saved_keys_path());
+    next_steps::save_keys(dir, &file.unwrap_or(USUAL_NAME.into()))
 }

@@ -8,8 +8,10 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use cluster_folder::creation;
 use cluster_folder::creation::{random, secret_table};
-use coordination::first_settings::FirstSettings;
+use cluster_folder::space_keys::SpaceKeys;
+use coordination::first_settings::{FIRST_SPACES, FirstSettings};
 use coordination::limits::DEFAULT_CAPACITY;
+use coordination_client::key_file::KeyFile;
 use protocol::lanes::sharing_from_the_start;
 use shared_registers::cluster::{
     ClientAuth, Cluster, Durability, Isolation, ServerAddresses, names,
@@ -44,6 +46,8 @@ pub(crate) struct ClusterSettings {
     pub(crate) wall: Isolation,
     /// How much the coordination service holds.
     pub(crate) capacity: Capacity,
+    /// Whether its first spaces are encrypted.
+    pub(crate) encrypted: bool,
 }
 
 /// The first capacity of the coordination service.
@@ -61,9 +65,15 @@ pub(crate) fn create(dir: &Path, wanted: &ClusterSettings) -> Result<Cluster> {
     let signing = secret_table(1, wanted.clients as usize)?.remove(0);
     let (servers, id) = (servers(wanted)?, new_id(wanted)?);
     let with_id = |id| build_config(wanted, id, servers.clone(), &signing);
-    let first = first_settings(dir, wanted, &with_id(id));
+    let (mut first, mut spaces) = (first_settings(dir, wanted, &with_id(id)), SpaceKeys::default());
+    if let Some(first) = first.as_mut().filter(|_| wanted.encrypted) {
+        let [default, etcd] = FIRST_SPACES.map(|space| KeyFile::generate(space, 1));
+        let files = [default?, etcd?];
+        first.keys = Some(files.each_ref().map(|file| file.id));
+        spaces = SpaceKeys::of(files);
+    }
     let cluster = with_id(first.as_ref().map_or(id, |first| ClusterId(first.bind(id.0))));
-    creation::create(dir, &cluster, first.as_ref(), &signing, wanted.wall)?;
+    creation::create(dir, &cluster, first.as_ref(), (&signing, &spaces), wanted.wall)?;
     Ok(cluster)
 }
 
@@ -193,6 +203,7 @@ mod tests {
             fixed_keys: false,
             wall: Isolation::Sandbox,
             capacity: Capacity::Automatic,
+            encrypted: false,
         }
     }
 

@@ -102,6 +102,7 @@ impl TempCluster {
             fixed_keys: false,
             wall,
             capacity,
+            encrypted: false,
         };
         let cluster = new_cluster::create(&dir, &wanted)?;
         let operator = Operator::load(&dir)?;

@@ -3,7 +3,6 @@
 //! Everything that can be checked is checked before the first key is sent, the quick things first.
 
 mod checks;
-mod progress;
 
 use std::fs::{self, File};
 use std::io;
@@ -24,9 +23,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use self::checks::{Contents, Room};
-use self::progress::Progress;
 use crate::UNAVAILABLE;
 use crate::args::Target;
+use crate::progress::Progress;
 
 /// The exit code after SIGINT or SIGTERM.
 const INTERRUPTED: u8 = 130;

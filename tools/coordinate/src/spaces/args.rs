@@ -3,7 +3,7 @@
 use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
 use cluster_tools::units::{capacity, size, time, who};
-use coordination_client::{Compaction, Who};
+use coordination_client::{Compaction, KeyId, Who};
 
 use crate::args::Target;
 
@@ -24,8 +24,21 @@ pub(crate) enum SpaceCommand {
     Create {
         /// The name of the space.
         name: String,
+        /// Encrypt its values on the clients, with a new key in DIR/keys/spaces.
+        #[arg(long)]
+        encrypted: bool,
         #[command(flatten)]
         flags: OptionFlags,
+    },
+    /// Encrypt a space, or give an encrypted one a new key. This needs --client 0.
+    #[command(after_help = ENCRYPT)]
+    Encrypt {
+        /// The name of the space.
+        name: String,
+        /// Only after the restore of an older backup: the id of the key that the space had then,
+        /// or `plain`.
+        #[arg(long, value_name = "ID|plain", value_parser = source)]
+        from: Option<Source>,
     },
     /// Change the given options of a space, and keep the others.
     Change {
@@ -47,6 +60,27 @@ pub(crate) enum SpaceCommand {
         name: String,
     },
 }
+
+/// How `difato space encrypt` reads the values.
+#[derive(Clone, Copy)]
+pub(crate) enum Source {
+    Plain,
+    Key(KeyId),
+}
+
+fn source(text: &str) -> Result<Source, &'static str> {
+    if text.trim().eq_ignore_ascii_case("plain") {
+        Ok(Source::Plain)
+    } else {
+        text.parse().map(Source::Key)
+    }
+}
+
+const ENCRYPT: &str = "\
+Stop the programs that use the space first. Entries keep their revisions, owners and leases, and the
+history goes. Meanwhile the cluster holds the space twice. If the command is interrupted, run it
+again. Afterwards save the keys, and export each client again. Earlier backups keep what they had.
+See docs/encryption.md.";
 
 const NEW_RIGHTS: &str = "\
 Without --users, --read, --add and --take, all clients may use the space. With one of them, each

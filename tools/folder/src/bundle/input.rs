@@ -17,7 +17,7 @@ use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::limits::MAX_CLIENTS;
 use zeroize::Zeroizing;
 
-use super::{BLOCK, FORMAT, LABEL, Label, OPERATORS_FORMAT, Party, last_block};
+use super::{BLOCK, FORMAT, LABEL, Label, OPERATORS_FORMAT, Party, SPACES_FORMAT, last_block};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::kinds::{Kind, Rule};
@@ -85,7 +85,7 @@ impl Input {
         let label = next(LABEL).ok_or_else(|| stream.not_a_bundle())?;
         let label: serde_json::Value =
             serde_json::from_slice(&label).map_err(|_| stream.damaged())?;
-        if label["format"] != FORMAT && label["format"] != OPERATORS_FORMAT {
+        if [FORMAT, OPERATORS_FORMAT, SPACES_FORMAT].iter().all(|known| label["format"] != *known) {
             return Err(bad_input(
                 "the bundle's format is unknown to this release; install the release that wrote it",
             ));

@@ -16,6 +16,7 @@ use crate::cluster_text::first_id;
 use crate::error::bad_input;
 use crate::files::cannot_replace;
 use crate::replace::move_into_place;
+use crate::space_keys::SpaceKeys;
 use crate::steps::{sync, sync_all};
 use crate::{Folder, LockedFolder, new_folder};
 
@@ -40,6 +41,7 @@ pub fn install(dir: &Path, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Result<()
 fn unpack(bundle: Bundle<'_>, to: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
     bundle.unpack(to)?;
     check_keys(to, ids)?;
+    SpaceKeys::read(to)?;
     sync_all(to.dir(), ids.len()).context("cannot sync the new files to their disk")
 }
 
@@ -70,13 +72,16 @@ fn update(folder: &LockedFolder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Res
     let mut files = Vec::from_iter(party.files(&new).into_iter().zip(party.files(paths)));
     files.extend(is_later.then(|| (new.cluster_toml(), paths.cluster_toml())));
     files.retain(|(new, old)| new.exists() && read(new) != read(old));
-    if files.is_empty() {
+    let spaces = folder.newer_space_keys(&SpaceKeys::read(&new)?)?;
+    if files.is_empty() && spaces.is_empty() {
         return Err(bad_input(format!(
             "these keys are installed already in {at}, and nothing was changed"
         )));
     }
-    fs::create_dir_all(paths.keys())
-        .and_then(|()| files.iter().try_for_each(|(new, old)| move_into_place(paths, new, old)))
+    fs::create_dir_all(paths.keys()).map_err(cannot)?;
+    // These come first, so that no new client is ever here without them.
+    spaces.iter().try_for_each(|file| folder.set_space_key(file))?;
+    (files.iter().try_for_each(|(new, old)| move_into_place(paths, new, old)))
         .and_then(|()| sync(&paths.keys()))
         .and_then(|()| sync(paths.dir()))
         .map_err(cannot)

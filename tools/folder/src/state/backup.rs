@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
+use coordination::KeyId;
 use guest_replica::offline;
 use protocol::roster::GuestPublics;
 use protocol::snapshot::NotCut;
@@ -100,14 +101,14 @@ impl Backup {
         self.archive.header.publics.clone().or_else(in_files)
     }
 
-    /// Builds the state as a restore does, and drops it. Returns whether the application's part was
-    /// loaded too. Only the coordination service's can be.
-    pub fn try_out(&self) -> Result<bool> {
+    /// Builds the state as a restore does, and drops it. Returns the encrypted spaces if the
+    /// application's part was loaded too. Only the coordination service's can be.
+    pub fn try_out(&self) -> Result<Option<Vec<(String, KeyId)>>> {
         let cluster = self.settings().cluster()?;
         self.settings().first_settings()?;
         (self.archive.snapshot.restored_as(&cluster.id(), state::now()))
             .and_then(|first| restore::load_service(&self.archive, &first, &cluster).transpose())
-            .map(|service| service.is_some())
+            .map(|service| service.map(|it| it.encrypted_spaces()))
             .map_err(|_| bad_input("the state in this backup does not load; use another backup"))
     }
 
@@ -128,7 +129,7 @@ impl Backup {
         let first = snapshot.restored_on(
             cluster.n(),
             &cluster.id(),
-            restore::clock(&self.archive, cluster, time),
+            restore::inspect(&self.archive, cluster, time).0,
         );
         let first =
             first.map_err(|_| bad_input(format!("cannot restore the backup: {DAMAGED}")))?;

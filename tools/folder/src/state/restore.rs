@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use client::directory;
-use coordination::Service;
+use coordination::{KeyId, Service};
 use guest_replica::offline;
 use protocol::application::Malformed;
 use protocol::snapshot::{Snapshot, restore_application};
@@ -13,6 +13,7 @@ use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::{Micros, ServerId};
 
 use crate::new_folder::add_file;
+use crate::space_keys::SpaceKeys;
 use crate::state::archive::{Archive, Format, GuestKind};
 use crate::state::limits::CLOCK_SKEW;
 use crate::state::planned::write_read_file;
@@ -33,10 +34,16 @@ pub fn check_clock(archive: &Archive, now: Micros) -> Result<(), String> {
 
 /// What the application gets as the time of the restore. The coordination service makes it its
 /// revision, and may get another clock than the microseconds since 1970.
-pub fn clock(archive: &Archive, cluster: &Cluster, now: Micros) -> Micros {
+///
+/// Also returns the encrypted spaces, so that the state is loaded once.
+pub fn inspect(
+    archive: &Archive,
+    cluster: &Cluster,
+    now: Micros,
+) -> (Micros, Vec<(String, KeyId)>) {
     let service = (archive.format != Format::One)
         .then(|| load_service(archive, &archive.snapshot, cluster)?.ok());
-    service.flatten().map_or(now, |service| service.restore_clock(now))
+    service.flatten().map_or((now, Vec::new()), |it| (it.restore_clock(now), it.encrypted_spaces()))
 }
 
 /// The coordination service with the backup's state, if that is its application.
@@ -54,10 +61,19 @@ pub(crate) fn load_service(
     })
 }
 
-/// Creates the folder `dir`, with all servers of `cluster` and the state of a backup.
-pub fn create(dir: &Path, cluster: &Cluster, archive: &Archive, time: Micros) -> Result<()> {
+/// Creates the folder `dir`, with all servers of `cluster` and the state of a backup. Its
+/// `encrypted` spaces are blocked until their keys are put there.
+pub fn create(
+    dir: &Path,
+    cluster: &Cluster,
+    (archive, encrypted): (&Archive, &[(String, KeyId)]),
+    time: Micros,
+) -> Result<()> {
     new_folder::create(dir, |paths| {
-        write_all(paths, cluster, archive, time).map_err(|error| cannot_create(dir, &error))?;
+        SpaceKeys::blocking(encrypted)
+            .add_to(paths)
+            .and_then(|()| write_all(paths, cluster, archive, time))
+            .map_err(|error| cannot_create(dir, &error))?;
         Folder::lock(paths.dir())?.remove_fixed_keys()
     })
 }

@@ -45,7 +45,8 @@ pub struct BackupArgs {
 
 const BACKUP: &str = "\
 The cluster may be running or stopped. The backup holds every request that was answered before the
-command began, cluster.toml, and the key files in DIR/keys. It is not encrypted.";
+command began, cluster.toml, and the key files in DIR/keys. It lacks the keys of encrypted spaces,
+so their values stay closed. All else in it is not encrypted.";
 
 /// `difato restore`.
 #[derive(Args)]

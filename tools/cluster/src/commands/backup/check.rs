@@ -5,11 +5,13 @@ use anyhow::Result;
 use cluster_folder::clients::KeyFiles;
 use cluster_folder::clients::list::ClientList;
 use cluster_folder::saved_keys::SavedKeys;
+use cluster_folder::space_keys::SpaceKeys;
 use cluster_folder::state;
 use cluster_folder::state::backup::Backup;
 use cluster_folder::state::date;
 use protocol::signing::SigningKey;
 use serde_json::json;
+use shared_registers::cluster::Paths;
 
 use crate::commands::backup::args::BackupArgs;
 use crate::error::bad_input;
@@ -20,10 +22,23 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
     let backup = Backup::read(&args.file, None)?;
     let (header, cluster) = (&backup.archive.header, backup.settings().cluster()?);
     backup.check_clock(state::now())?;
-    let is_loaded = backup.try_out()?;
+    let encrypted = backup.try_out()?;
+    let (is_loaded, encrypted) = (encrypted.is_some(), encrypted.unwrap_or_default());
+    let at_hand = match (&saved, &args.dir) {
+        (Some(saved), _) => Some((saved.space_keys(), &saved.path)),
+        (None, Some(dir)) if !encrypted.is_empty() => {
+            Some((SpaceKeys::read(&Paths::new(dir))?, dir))
+        }
+        (None, _) => None,
+    };
+    let lacks = |(space, id): &&(String, _)| {
+        at_hand.as_ref().is_none_or(|it| it.0.find(space, *id).is_none())
+    };
+    let closed = Vec::from_iter(encrypted.iter().filter(lacks).map(|it| it.0.as_str()));
+    let encrypted = Vec::from_iter(encrypted.iter().map(|it| it.0.as_str()));
     if let Some(saved) = &saved {
         saved.check_cluster(&cluster, &args.file)?;
-        check_keys(saved, &backup)?;
+        check_keys(saved, &backup, &closed)?;
     }
     let (order, taken) = (backup.archive.snapshot.delivered().0, date(header.taken_us));
     let (at, keys) = (args.file.display(), header.keys.len());
@@ -32,6 +47,7 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
             "file": at.to_string(), "order": order, "key_files": keys, "taken": taken,
             "may_be_stale": header.may_be_stale, "cluster_id": hex::encode(cluster.id().0),
             "state_loaded": is_loaded, "keys_checked": saved.is_some(),
+            "encrypted_spaces": encrypted, "spaces_without_key": closed,
         })));
     }
     let state = if is_loaded { ", and its state loads" } else { "" };
@@ -42,13 +58,33 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
     if header.may_be_stale {
         text += "\nIt was made with --allow-stale, and may lack answered requests.";
     }
-    if let Some(saved) = saved {
+    text += &match &at_hand {
+        _ if encrypted.is_empty() => String::new(),
+        None => format!(
+            "\nIt has no key for {}. Give --keys to check that the saved keys have.",
+            name_spaces(&encrypted)
+        ),
+        Some((_, at)) if closed.is_empty() => {
+            format!("\nThe keys in {} open {}.", at.display(), name_spaces(&encrypted))
+        }
+        Some((_, at)) => format!(
+            "\nThe keys in {} do NOT open {}. Give --keys to check the saved keys.",
+            at.display(),
+            name_spaces(&closed)
+        ),
+    };
+    if let Some(saved) = &saved {
         text += &format!("\nWith {}, that is all that a restore needs.", saved.path.display());
     }
     output::print(&text)
 }
 
-fn check_keys(saved: &SavedKeys, backup: &Backup) -> Result<()> {
+fn name_spaces(names: &[&str]) -> String {
+    format!("the encrypted space{} {}", if names.len() == 1 { "" } else { "s" }, names.join(", "))
+}
+
+/// `closed` are the backup's spaces that the saved keys do not open.
+fn check_keys(saved: &SavedKeys, backup: &Backup, closed: &[&str]) -> Result<()> {
     let (at, newer) = (
         saved.path.display(),
         backup.signed_list().filter(|it| it.roster.version > saved.client_list()),
@@ -67,6 +103,8 @@ fn check_keys(saved: &SavedKeys, backup: &Backup) -> Result<()> {
         && (backup.settings().cluster()?.admin_key().is_some() || !saved.has_servers_keys())
     {
         "the admin key, or the servers' keys"
+    } else if !closed.is_empty() {
+        &format!("the key of {}", name_spaces(closed))
     } else {
         return Ok(());
     };

@@ -11,10 +11,10 @@ use cluster_folder::saved_keys::USUAL_NAME;
 use cluster_folder::shell::quote_path;
 use cluster_folder::state::archive::{DAMAGED, GuestKind};
 use cluster_folder::state::backup::Backup;
-use cluster_folder::state::restore::{check_clock, clock, missing_keys};
+use cluster_folder::state::restore::{check_clock, inspect, missing_keys};
 use cluster_folder::state::{date, now};
 use cluster_folder::{new_folder, state};
-use coordination::first_settings;
+use coordination::{KeyId, first_settings};
 use protocol::lanes::{shares_from_the_start, sharing_from_the_start};
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
@@ -34,13 +34,14 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
     let time = now();
     check_clock(archive, time).map_err(|why| refused(&why))?;
     let cluster = reconfigure(&mut archive.config, args)?;
-    let restored = archive.snapshot.restored_as(&cluster.id(), clock(archive, &cluster, time));
+    let (clock, encrypted) = inspect(archive, &cluster, time);
+    let restored = archive.snapshot.restored_as(&cluster.id(), clock);
     archive.snapshot = restored.map_err(|_| refused(DAMAGED))?;
     archive.header.guests = args.guests.map_or(archive.header.guests, GuestKind::from);
     finish_despite_signals()?;
-    state::restore::create(&args.dir, &cluster, archive, time)?;
+    state::restore::create(&args.dir, &cluster, (archive, &encrypted), time)?;
     addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
-    output::print(&summary(args, &cluster, &backup))
+    output::print(&summary(args, &cluster, &backup, &encrypted))
 }
 
 /// Sets a new cluster id, and what the flags give.
@@ -69,7 +70,12 @@ fn reconfigure(config: &mut ClusterText, args: &RestoreArgs) -> Result<Cluster> 
     config.cluster()
 }
 
-fn summary(args: &RestoreArgs, cluster: &Cluster, backup: &Backup) -> String {
+fn summary(
+    args: &RestoreArgs,
+    cluster: &Cluster,
+    backup: &Backup,
+    encrypted: &[(String, KeyId)],
+) -> String {
     let Backup { archive, dropped, .. } = backup;
     let (header, order) = (&archive.header, archive.snapshot.delivered().0);
     let (at, id, taken) = (args.dir.display(), hex::encode(cluster.id().0), date(header.taken_us));
@@ -78,7 +84,7 @@ fn summary(args: &RestoreArgs, cluster: &Cluster, backup: &Backup) -> String {
         let result = json!({
             "dir": at.to_string(), "cluster_id": id, "order": order, "taken": taken,
             "may_be_stale": header.may_be_stale, "guests": header.guests, "missing_keys": missing,
-            "dropped": dropped,
+            "dropped": dropped, "encrypted_spaces": Vec::from_iter(encrypted.iter().map(|it| &it.0)),
         });
         return result.to_string();
     }
@@ -94,6 +100,13 @@ fn summary(args: &RestoreArgs, cluster: &Cluster, backup: &Backup) -> String {
         return text + &with_new_keys(args, &missing);
     }
     text += "Next:\n  Stop the old cluster, and give every client the new cluster.toml.\n";
+    if !encrypted.is_empty() {
+        text += &format!(
+            "  No backup has the keys of encrypted spaces. Copy keys/spaces from the old folder, or \
+             run:\n    tar -xf {USUAL_NAME} -C {} keys/spaces\n",
+            quote_path(&args.dir)
+        );
+    }
     let is_vm = matches!(header.guests, GuestKind::Vm);
     if !missing.is_empty() {
         let what = match is_vm {

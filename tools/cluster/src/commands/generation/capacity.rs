@@ -22,10 +22,11 @@ pub(super) fn choose(settings: &mut ClusterText, offers: &[Offer], is_vm: bool) 
     cluster.f = offers.len() / 2;
     let each = offers.iter().map(|offer| Some(offer.room?.choose(&cluster, is_vm)));
     let Some(smallest) = each.min().flatten() else {
-        if !first.automatic {
-            return Err(bad_input(
-                "a host runs an earlier release, which knows no capacity; install this one there",
-            ));
+        if !first.automatic || first.keys.is_some() {
+            let lacking = if first.automatic { "encryption" } else { "capacity" };
+            return Err(bad_input(format!(
+                "a host runs an earlier release, which knows no {lacking}; install this one there"
+            )));
         }
         output::eprint(
             "a host runs an earlier release, so the cluster begins without a capacity; run \

@@ -61,6 +61,11 @@ pub struct InitArgs {
     /// later [default: 3.5GiB, or what fits the machines].
     #[arg(long, value_name = "SIZE", value_parser = crate::units::capacity)]
     pub(crate) capacity: Option<u64>,
+    /// Encrypt the values of the spaces `default` and `etcd` on the clients, so that no server and
+    /// no backup shows them. Whoever loses keys/spaces loses the values [implies --application
+    /// coordination].
+    #[arg(long, conflicts_with = "older_servers")]
+    pub(crate) encrypted: bool,
     /// Begin at level 0, without a capacity, for servers of release b4d88ef. Clients never need
     /// this.
     #[arg(long, conflicts_with = "capacity")]

@@ -78,6 +78,10 @@ pub struct ExportArgs {
     /// The client's id, or several such as 1,4-6. Each running command needs an id of its own.
     #[arg(long, value_name = "IDS", value_parser = ids)]
     pub(crate) id: BTreeSet<u32>,
+    /// Give it the keys of only these encrypted spaces, or with '' of none. It then cannot use the
+    /// other encrypted ones [default: all].
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub(crate) spaces: Option<Vec<String>>,
     /// Install the files on this machine over ssh, for the user who logs in there.
     #[arg(long, value_name = "[USER@]MACHINE")]
     pub(crate) to: Option<String>,

@@ -9,6 +9,7 @@ use cluster_folder::clients;
 use cluster_folder::clients::install::check_keys;
 use cluster_folder::files::cannot_replace;
 use cluster_folder::shell::quote_path;
+use cluster_folder::space_keys::SpaceKeys;
 use shared_registers::cluster::Paths;
 use zeroize::Zeroizing;
 
@@ -20,12 +21,16 @@ pub(super) fn export(args: &ExportArgs) -> Result<()> {
     let paths = Paths::new(&args.dir);
     check_keys(&paths, &args.id)?;
     let party = Party::Clients(args.id.clone());
+    let named = |all: &Vec<String>| {
+        Vec::from_iter(all.iter().map(|it| it.trim().to_owned()).filter(|it| !it.is_empty()))
+    };
+    let spaces = SpaceKeys::read(&paths)?.for_client(args.spaces.as_ref().map(named).as_deref())?;
     let Some(machine) = &args.to else {
         let stdout = output::for_bundle("difato client install")?;
-        return Writer::start(stdout, &paths, &party)?.finish(|| Ok(()));
+        return Writer::start_with(stdout, &paths, &party, &spaces)?.finish(|| Ok(()));
     };
     let mut bundle = Zeroizing::new(Vec::new());
-    Writer::start(&mut *bundle, &paths, &party)?.finish(|| Ok(()))?;
+    Writer::start_with(&mut *bundle, &paths, &party, &spaces)?.finish(|| Ok(()))?;
     output::print(&format!("{machine}: {}", remote::client::install(machine, bundle)?.trim_end()))
 }
 

@@ -17,8 +17,8 @@ use coordination_client::{
 use etcd_snapshot::{Change, Lease, Sizes, Summary};
 use indicatif::HumanBytes;
 
-use super::progress::Progress;
 use super::{Input, counted};
+use crate::progress::Progress;
 
 /// Bytes of a key that a message shows.
 const SHOWN_KEY_BYTES: usize = 200;
