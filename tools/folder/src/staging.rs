@@ -16,6 +16,7 @@ use std::{fs, io, thread};
 
 use anyhow::{Context, Result, bail};
 use shared_registers::cluster::Paths;
+use shared_registers::ids::ServerId;
 
 use super::host;
 use crate::kinds::{FOLDERS, Rule};
@@ -153,20 +154,37 @@ fn erase(paths: &Paths, name: &str) -> io::Result<()> {
 
 /// Erases the generation before the last switch, and what an abandoned plan has left.
 pub(crate) fn erase_ended(paths: &Paths) -> Result<()> {
-    erase(paths, ENDED).and_then(|()| erase(paths, NEXT)).with_context(cannot(paths))
+    let erased = erase(paths, ENDED).and_then(|()| erase(paths, NEXT));
+    erased.and_then(|()| erase_archives(paths)).with_context(cannot(paths))
 }
 
 /// Erases the keys, records and snapshots of the folder's servers.
 pub(crate) fn erase_servers(paths: &Paths) -> Result<()> {
     let erase_all = |files: Vec<_>| files.iter().try_for_each(|it| remove(&paths.dir().join(it)));
-    kinds::find(paths, Rule::EndsAtSwitch).and_then(erase_all).with_context(cannot(paths))
+    let erased = kinds::find(paths, Rule::EndsAtSwitch).and_then(erase_all);
+    erased.and_then(|()| erase_archives(paths)).with_context(cannot(paths))
+}
+
+/// A machine's archive has a copy of its guest's key file, so it goes once that file is gone. Until
+/// then it stays, because it shows the server's wall (X12).
+fn erase_archives(paths: &Paths) -> io::Result<()> {
+    if !paths.run().exists() {
+        return Ok(());
+    }
+    for entry in fs::read_dir(paths.run())? {
+        let path = entry?.path();
+        let id = path.to_string_lossy().rsplit('-').next().and_then(|it| it.parse().ok());
+        let id = id.map(ServerId).filter(|&id| path == guard::machine::archive(paths, id));
+        if id.is_some_and(|id| !paths.guest_keys(id).exists()) {
+            remove(&path)?;
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use std::path::PathBuf;
-
-    use shared_registers::ids::ServerId;
 
     use super::*;
     use crate::steps::LEFT;
@@ -187,6 +205,21 @@ mod tests {
 
     fn has(paths: &Paths, text: &str) -> bool {
         files(paths).iter().all(|file| fs::read_to_string(file).is_ok_and(|it| it == text))
+    }
+
+    #[test]
+    fn a_machines_archive_goes_with_its_guests_keys() {
+        let temp = tempfile::tempdir().unwrap();
+        let paths = Paths::new(temp.path());
+        fill(&paths, "key");
+        let [own, former] = [0, 12].map(|id| guard::machine::archive(&paths, ServerId(id)));
+        let all = [own, former, paths.run().join("other-12")];
+        fs::create_dir(paths.run()).unwrap();
+        all.iter().for_each(|file| fs::write(file, "key").unwrap());
+        erase_ended(&paths).unwrap();
+        assert_eq!(all.each_ref().map(|file| file.exists()), [true, false, true]);
+        erase_servers(&paths).unwrap();
+        assert_eq!(all.each_ref().map(|file| file.exists()), [false, false, true]);
     }
 
     #[test]
