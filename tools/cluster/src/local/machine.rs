@@ -2,13 +2,14 @@
 
 use std::env;
 use std::io::{Read, pipe};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use guard::limits::{BASE_MEMORY, KERNEL_MEMORY};
 use guard::machine::{INSTALLED_IMAGE, Machine, check_kvm};
 use guard::process::Process;
@@ -16,10 +17,12 @@ use guard::sandbox::{check_kernel, machine_memory};
 use guard::settings::Settings;
 use guest_replica::machine::check_image;
 use indicatif::HumanBytes;
+use nix::unistd::{Gid, Group, Uid, User};
 use shared_registers::cluster::{Isolation, Paths, ServerSettings};
 
 use crate::error::bad_input;
 use crate::output;
+use crate::remote::unit::UNIT;
 
 /// `/dev/kvm` can exist where every guest hangs. A kernel gets this long to boot.
 const BOOT_PATIENCE: Duration = Duration::from_secs(60);
@@ -61,7 +64,31 @@ pub(crate) fn check_units_host(paths: &Paths) -> Result<()> {
             image.display()
         )));
     }
-    check_host(paths)
+    check_host(paths)?;
+    // Only root opens more than the unit does, and only root can try as another user.
+    if settings.isolation == Some(Isolation::Vm)
+        && Uid::effective().is_root()
+        && let Some(user) = User::from_name(UNIT)?
+    {
+        let group = Group::from_name("kvm")?.map_or(user.gid, |group| group.gid);
+        check_access(Path::new("/dev/kvm"), user.uid, group)?;
+    }
+    Ok(())
+}
+
+/// Asks the kernel as the unit's user and its group `kvm`, so that an access list counts too.
+fn check_access(device: &Path, user: Uid, group: Gid) -> Result<()> {
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", r#"test -r "$0" && test -w "$0""#]).arg(device).current_dir("/");
+    let status = command.uid(user.as_raw()).gid(group.as_raw()).status();
+    let device = device.display();
+    if status.with_context(|| format!("cannot try {device} as the unit's user"))?.success() {
+        return Ok(());
+    }
+    Err(bad_input(format!(
+        "the wall `vm` needs {device}, which the unit's group kvm cannot open; run `sudo chgrp kvm \
+         {device} && sudo chmod g+rw {device}`, and make udev do the same"
+    )))
 }
 
 /// The machines of a trial. Without KVM they are emulated, and one warning says so.
@@ -116,4 +143,29 @@ fn try_kvm(machine: &Machine) -> Result<()> {
          `wall = \"sandbox\"`",
         said.lines().next().unwrap_or("QEMU has ended").trim().escape_debug()
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::{PermissionsExt, chown};
+
+    use super::*;
+
+    #[test]
+    fn x8_a_device_that_only_root_can_open_is_refused_for_the_unit() {
+        let file = tempfile::NamedTempFile::new_in("/tmp").unwrap();
+        // Only root can take the part of another user.
+        if !Uid::effective().is_root() || chown(&file, None, Some(4322)).is_err() {
+            return;
+        }
+        for (mode, group, is_open) in
+            [(0o600, 4322, false), (0o640, 4322, false), (0o660, 4323, false), (0o660, 4322, true)]
+        {
+            file.as_file().set_permissions(Permissions::from_mode(mode)).unwrap();
+            let result = check_access(file.path(), Uid::from_raw(4321), Gid::from_raw(group));
+            assert_eq!(result.is_ok(), is_open, "{mode:o} {group}");
+            assert!(result.err().is_none_or(|why| why.to_string().contains("sudo chgrp kvm")));
+        }
+    }
 }
