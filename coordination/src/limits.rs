@@ -125,6 +125,14 @@ pub const KEPT_REVISION_SEGMENTS: u64 = 4;
 pub const FREED_SEGMENTS: u64 = 64;
 /// Dropped changes that one step of making room frees.
 pub const SWEPT_PER_STEP: usize = 128;
+/// A defragmentation begins once data and history have lost one of so many parts.
+pub const DEFRAGMENT_AFTER_PART: u64 = 4;
+/// They must also have lost so many segments' bytes.
+pub const DEFRAGMENT_AFTER_SEGMENTS: u64 = 4;
+/// Segments that it rewrites with each batch.
+pub const DEFRAGMENTED_PER_BATCH: u64 = 4;
+/// It leaves a segment of which at most one of so many parts is removed.
+pub const KEPT_DEAD_PART: usize = 16;
 
 /// An import ends if it takes no step for this many microseconds of the lease clock.
 pub const IMPORT_PAUSE_US: u64 = 60_000_000;

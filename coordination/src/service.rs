@@ -7,6 +7,7 @@
 //! | `spaces`, `space`, `entries`, `history`, `sorted` | spaces, their history and their indexes |
 //! | `large`, `retention` | the large limits, and how long history is kept with them |
 //! | `levels`, `footprint`, `capacity` | the level, the size of the state, and its bound |
+//! | `defragmentation` | how room comes back after a scattered delete |
 //! | `rights`, `budget` | what a client may do, and how much of it |
 //! | `conditions`, `reading`, `execution` | the tests, reads and changes of a batch |
 //! | `querying` | reads that are not ordered |
@@ -21,6 +22,7 @@ mod capacity;
 mod collecting;
 mod conditions;
 mod converting;
+mod defragmentation;
 mod entries;
 mod execution;
 mod footprint;
@@ -396,10 +398,11 @@ impl Application for Service {
         self.head.clock_us = self.head.clock_us.saturating_add(micros);
         self.do_upkeep();
         self.approach_capacity();
+        self.defragment();
     }
 
     fn has_upkeep(&self) -> bool {
-        self.spaces.with_garbage().is_some() || self.exceeds_capacity()
+        self.spaces.with_garbage().is_some() || self.exceeds_capacity() || self.is_defragmenting()
     }
 
     fn footprint(&self) -> Option<Footprint> {

@@ -5,10 +5,10 @@ mod patterns;
 mod peaks;
 mod service;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use coordination::limits::MIN_CAPACITY;
-use coordination_client::{Batch, Put, Range, key};
+use coordination_client::{Batch, Delete, Put, Range, key};
 use rand::RngExt;
 use testing::processes::permit::Permit;
 use testing::processes::poll;
@@ -54,6 +54,43 @@ fn kept_values_exhaust_neither_the_guests_nor_those_of_a_restored_cluster() {
     service.finish();
 }
 
+/// Waits until all guests have less memory and disk than this, and prints how long that took.
+fn await_room(service: &Service, [most_memory, most_disk]: [u64; 2]) {
+    let began = Instant::now();
+    // The promised minute, and as much for a loaded machine.
+    poll("room is back", Duration::from_secs(120), Duration::from_secs(1), || {
+        let (memory, disk) = (service.memory("RssAnon"), service.disk());
+        println!("{} MiB of memory, {} on disk", memory / MIB, disk / MIB);
+        (memory < most_memory && disk < most_disk).then_some(())
+    });
+    println!("room is back after {:.0?}", began.elapsed());
+}
+
+#[test]
+fn u16_room_comes_back_after_a_scattered_delete() {
+    let _permit = Permit::wait();
+    let service = Service::new(1, 200 * MIB);
+    let empty = service.memory("RssAnon");
+    let groups = || (0..1000).map(|group| 100 * group..100 * (group + 1));
+    for keys in groups() {
+        let puts = keys.map(|at: i64| Put::new(key![at], vec![7; 1024]));
+        service.run_all([puts.fold(Batch::default(), Batch::then)].into_iter());
+    }
+    let (memory, footprint) = (service.memory("RssAnon") - empty, service.level().footprint);
+    let mut revision = 0;
+    for keys in groups() {
+        let deletes = keys.filter(|at| at % 5 < 2).map(|at| Delete::new(key![at]));
+        let batch = service.space.batch(deletes.fold(Batch::default(), Batch::then));
+        revision = service.run(batch).unwrap().revision;
+    }
+    service.run(service.space.forget(revision)).unwrap();
+    await_room(&service, [empty + memory / 10 * 8, footprint / 10 * 7]);
+    let backup = std::fs::metadata(back_up(&service.folder, "backup").0).unwrap().len();
+    assert!(backup.max(service.level().footprint) < footprint / 100 * 62, "{backup}");
+    assert_eq!(value_of(&service, 4), [7; 1024]);
+    service.finish();
+}
+
 #[test]
 fn u16_room_comes_back_after_a_delete_and_a_compaction() {
     let _permit = Permit::wait();
@@ -66,18 +103,7 @@ fn u16_room_comes_back_after_a_delete_and_a_compaction() {
 
     let deleted = service.run(service.space.delete(Range::ALL)).unwrap();
     service.run(service.space.forget(deleted.revision)).unwrap();
-    // The promised minute, and as much for a loaded machine.
-    poll("room is back", Duration::from_secs(120), Duration::from_secs(1), || {
-        let (memory, disk) = (service.memory("RssAnon").saturating_sub(empty), service.disk());
-        println!(
-            "{} of {} MiB of memory, {} of {} on disk",
-            memory / MIB,
-            full[0] / MIB,
-            disk / MIB,
-            full[1] / MIB
-        );
-        (memory < full[0] / 3 && disk < 8 * MIB).then_some(())
-    });
+    await_room(&service, [empty + full[0] / 3, 8 * MIB]);
     assert!(backup_bytes("empty") < 8 * MIB && service.level().footprint < 4 * MIB);
 
     // The disks with their holes are all that new guests have.

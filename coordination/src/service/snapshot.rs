@@ -25,7 +25,7 @@ const LANES_TAG: &[u8] = b"difato coordination 3\n";
 /// The layout with large limits: as the previous one, and then each space's retention.
 const LARGE_TAG: &[u8] = b"difato coordination 4\n";
 /// The layout from level 1 on: as the previous one, with the level (`u32`) and the capacity (`u64`)
-/// before the floor, and each space's `cut` and `asked` at the end.
+/// before the floor, and each space's `cut` and `asked` and the defragmentation at the end.
 const LEVEL_TAG: &[u8] = b"difato coordination 5\n";
 
 type Retentions = BTreeMap<SpaceId, Retention>;
@@ -82,6 +82,7 @@ impl Service {
                     &Vec::from_iter(all.values().map(|it| (it.cut, it.asked))),
                     &mut first,
                 );
+                codec::append(&self.store.defragmentation, &mut first);
             }
         }
         std::iter::once(first.into()).chain(sealed).collect()
@@ -92,12 +93,14 @@ impl Service {
         let (tag, rest) = first.split_at_checked(TAG.len())?;
         let (level, rest) = split_level(first).map_or((None, rest), |(it, rest)| (Some(it), rest));
         let (floor, rest) = if tag == TAG { (&[0; 8], rest) } else { rest.split_first_chunk()? };
+        let mut defragmentation = Default::default();
         let ((first, lanes), mut retentions): ((FirstChunk<'_>, _), Retentions) = match tag {
             TAG | RESTORED_TAG => ((codec::parse(rest)?, BTreeMap::new()), BTreeMap::new()),
             LANES_TAG => (codec::parse(rest)?, BTreeMap::new()),
             LARGE_TAG => codec::parse(rest)?,
             LEVEL_TAG if level.is_some() => {
-                let (first, mut all, cuts): (_, Retentions, Vec<_>) = codec::parse(rest)?;
+                let (first, mut all, cuts, last): (_, Retentions, Vec<_>, _) = codec::parse(rest)?;
+                defragmentation = last;
                 (all.len() == cuts.len()).then_some(())?;
                 all.values_mut().zip(cuts).for_each(|(it, both)| (it.cut, it.asked) = both);
                 (first, all)
@@ -128,7 +131,7 @@ impl Service {
         for (id, item) in store.items() {
             history += service.index(&store, id, item)?;
         }
-        store.history = history;
+        (store.history, store.defragmentation) = (history, defragmentation);
         service.spaces.heads().iter().for_each(|head| service.spaces.note_upkeep(head.id));
         heads.is_empty().then_some(Service { store, level, ..service })
     }

@@ -4,7 +4,7 @@
 //! sets a bit. A segment is rewritten once half of it is removed. So a snapshot shares all but the
 //! new segments with the previous one, wherever the changed keys are, and values are stored once.
 //!
-//! The layout depends on the calls of `insert` and `remove` alone, and a restore reproduces it.
+//! The layout depends on the calls that change it alone, and a restore reproduces it.
 //!
 //! ```text
 //! segment: per item: id u64 | length u32 | bytes      (little-endian)
@@ -18,6 +18,7 @@ use protocol::canary::{Canary, broken};
 use protocol::snapshot::Part;
 use serde::{Deserialize, Serialize};
 
+use super::defragmentation::Defragmentation;
 use crate::codec;
 
 /// Later items have higher ids. An id is never used again.
@@ -174,6 +175,7 @@ pub(super) struct Store {
     is_large: bool,
     /// The bytes of rewritten segments that were in a snapshot. It differs by server.
     pub(super) replaced: u64,
+    pub(super) defragmentation: Defragmentation,
 }
 
 impl Store {
@@ -188,6 +190,7 @@ impl Store {
             history: 0,
             is_large: false,
             replaced: 0,
+            defragmentation: Defragmentation::default(),
         }
     }
 
@@ -223,6 +226,10 @@ impl Store {
             () if broken(Canary::U12LocalMemory) => self.all - self.live + unused,
             () => self.all - self.live,
         }
+    }
+
+    pub(super) fn count_sealed(&self) -> u64 {
+        self.sealed.len() as u64
     }
 
     /// The id that the next item gets.
@@ -275,7 +282,13 @@ impl Store {
 
     /// Rewrites the segment with the highest share of removed items. Returns whether there was one.
     pub(super) fn rewrite_sparsest(&mut self) -> bool {
-        let sparse = self.sealed.values().filter(|it| it.live < it.data.len());
+        self.rewrite_sparsest_beyond(usize::MAX)
+    }
+
+    /// The same among those of which more than one of so many `parts` is removed.
+    pub(super) fn rewrite_sparsest_beyond(&mut self, parts: usize) -> bool {
+        let sparse =
+            self.sealed.values().filter(|it| it.data.len() - it.live > it.data.len() / parts);
         let sparsest = sparse.min_by_key(|it| ((it.live as u64) << 16) / it.data.len() as u64);
         sparsest.map(|it| it.first).map(|first| self.rewrite(first)).is_some()
     }

@@ -199,3 +199,68 @@ fn u13_a_periodic_compaction_frees_a_deletion_that_is_over_the_budget() {
     (0..3).for_each(|_| _ = s.pass_ms(10));
     assert!(footprint(&s) < 2 << 20);
 }
+
+const SCATTERED_KEYS: usize = 15_000;
+
+/// Has values of 1 KiB. Two of every five are deleted, and their history is still there.
+fn after_a_scattered_delete(mut s: Server) -> Server {
+    s.fill(0..SCATTERED_KEYS, 1024);
+    s.pass_ms(1);
+    for some in Vec::from_iter((0..SCATTERED_KEYS).filter(|it| it % 5 < 2)).chunks(100) {
+        s.ok(1, all(some.iter().map(|&number| Delete::new(nth(number)))));
+    }
+    s
+}
+
+fn forget_all(s: &mut Server) {
+    let revision = s.revision();
+    s.ok(1, SpaceRequest::Forget(revision));
+}
+
+/// Overwrites 50 of the keys that [`after_a_scattered_delete`] has left, and compacts.
+fn overwrite(s: &mut Server, rng: &mut ChaCha8Rng) {
+    let first = rng.random_range(0..SCATTERED_KEYS / 5);
+    let step = rng.random_range(1..60);
+    s.ok(1, all((0..50).map(|at| value((first + step * at) * 5 % SCATTERED_KEYS + 4, 1024))));
+    forget_all(s);
+    s.pass_ms(1);
+}
+
+#[test]
+fn u16_room_comes_back_after_a_scattered_delete_also_across_restores() {
+    let [mut s, mut twin] = [server(), server()].map(after_a_scattered_delete);
+    [&mut s, &mut twin].into_iter().for_each(forget_all);
+    for _ in 0..20 {
+        twin.restart();
+        assert_eq!(s.service.has_upkeep(), twin.service.has_upkeep());
+        assert_eq!(s.pass_ms(1), twin.pass_ms(1));
+        assert!(s.service.snapshot() == twin.service.snapshot());
+    }
+    assert!(!s.service.has_upkeep());
+    let info = s.service.level_info();
+    assert!(info.footprint < info.data_bytes / 100 * 105, "{info:?}");
+    assert_eq!(s.get(1, Get::new(nth(4))).entries.len(), 1);
+}
+
+#[test]
+fn u16_level_0_is_not_defragmented() {
+    let mut s = after_a_scattered_delete(at_level_0());
+    forget_all(&mut s);
+    finish_upkeep(&mut s);
+    assert!(footprint(&s) > s.service.level_info().data_bytes / 2 * 3);
+}
+
+#[test]
+fn u16_a_defragmentation_ends_under_load_and_overwrites_begin_none() {
+    let (mut s, mut rng) = (after_a_scattered_delete(server()), ChaCha8Rng::seed_from_u64(1));
+    forget_all(&mut s);
+    (0..20).for_each(|_| overwrite(&mut s, &mut rng));
+    let mut most = 0;
+    for _ in 0..500 {
+        overwrite(&mut s, &mut rng);
+        assert!(!s.service.has_upkeep());
+        most = footprint(&s).max(most);
+    }
+    // Removed items pile up as they do without this rule.
+    assert!(most > s.service.level_info().data_bytes / 100 * 115);
+}

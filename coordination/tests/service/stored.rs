@@ -71,6 +71,19 @@ fn format_5_opens_and_gives_the_stored_replies() {
     assert_replays(FORMAT_5, Service::at_level(1, DEFAULT_CAPACITY).unwrap());
 }
 
+/// Every `cluster.toml` that was made with first settings depends on this digest.
+#[test]
+fn a_stored_id_is_bound_to_its_stored_first_settings() {
+    const ID: &str = "070707070707070707070707070707073173742d8154815f6c616e6573000001";
+    const LINE: &str = "# first-settings: level=1 capacity=3758096384 automatic=true";
+    let id = hex::decode(ID).unwrap().try_into().unwrap();
+    let settings = first_settings::FirstSettings::read(&id, LINE).unwrap().unwrap();
+    assert_eq!((settings.level, settings.capacity, settings.automatic), (1, 7 << 29, true));
+    assert_eq!((settings.bind([7; 32]), settings.to_string()), (id, LINE.into()));
+    let mut first = first_settings::first_state(&id, LINE).unwrap()();
+    assert_eq!(Vec::from_iter(lines(FORMAT_5, "new ")), [hex::encode(first.snapshot().concat())]);
+}
+
 #[test]
 fn formats_1_and_4_keep_their_entries_and_history_at_level_1() {
     for file in [FORMAT_1, FORMAT_4] {
@@ -182,6 +195,29 @@ fn requests() -> Vec<(u32, Vec<u8>)> {
     large.into_iter().map(|payload| (0, payload)).chain(plain).collect()
 }
 
+/// Overwrites in a full service, where history and removed items give way in turn (U13). Then a
+/// scattered delete, which begins a defragmentation (U16).
+fn requests_at_the_capacity() -> Vec<Vec<u8>> {
+    let settings = Settings { creators: Who::only([0]), max_entry_bytes: 2000 };
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
+    let in_space = |batch| to("full", SpaceRequest::Batch(batch)).encode();
+    let mut requests =
+        vec![Request::Settings(Some(settings)).encode(), to("full", Create(open())).encode()];
+    requests.extend([DEFAULT_SPACE, ETCD_SPACE].map(|it| to(it, SpaceRequest::Delete).encode()));
+    let keys = 80;
+    requests.extend((0..keys).map(|at| in_space(then(Put::new(nth(at), vec![7; 190])))));
+    let written = (0..keys).step_by(3).chain((0..100).map(|_| rng.random_range(0..keys)));
+    let kept = written.map(|at| Put { content: None, ..Put::new(nth(at), "") });
+    requests.extend(kept.map(|put| in_space(then(put))));
+    let mut limits = SpaceLimits::default();
+    limits.compaction = Compaction::Revisions(1);
+    requests.push(LargeRequest::Limits("full".into(), Some(limits)).encode());
+    let doomed = (0..keys).filter(|at| at % 5 < 2);
+    requests.extend(doomed.map(|at| in_space(then(Delete::new(nth(at))))));
+    requests.extend((0..5).map(|_| Request::Tick.encode()));
+    requests
+}
+
 #[test]
 #[ignore = "prints the file for a new format"]
 fn record() {
@@ -201,5 +237,9 @@ fn record() {
         if matches!(Request::decode(&request), Ok(Request::Collect { .. })) {
             covered[client as usize] = s.order;
         }
+    }
+    for request in requests_at_the_capacity() {
+        println!("request 0 {}", hex::encode(&request));
+        println!("reply {}", step(&mut s, 0, &request));
     }
 }
