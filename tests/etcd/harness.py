@@ -14,6 +14,10 @@ from contextlib import ExitStack
 HOST = "127.0.0.1"
 PATIENCE_S = 60
 REAL_ETCD = "DIFATO_DIR" not in os.environ
+# The flags of `cluster init` and `space create`. `.ci/etcd --plain` sets the variable.
+ENCRYPTED = () if os.environ.get("PLAIN") else ("--encrypted",)
+# Each suite stores this value, and run.py then searches the servers for it.
+MARKER = "a-value-that-only-clients-may-know"
 
 
 def until(condition):
@@ -32,6 +36,10 @@ def run(*command, stdin="", fails=False):
     assert (done.returncode != 0) == fails, \
         f"{command} exited with {done.returncode}:\n{done.stdout}{done.stderr}"
     return done.stderr if fails else done.stdout
+
+
+def create_space(name, *flags):
+    run(os.environ["DIFATO"], "space", "create", name, "--client=0", *ENCRYPTED, *flags)
 
 
 class Process(subprocess.Popen):
@@ -97,6 +105,13 @@ class Suite(unittest.TestCase):
         cls.urls = cls.start_etcd() if REAL_ETCD else [cls.start_front_end() for _ in range(2)]
         os.environ["ENDPOINTS"] = ",".join(cls.urls)
         cls.until_healthy()
+
+    @classmethod
+    def tearDownClass(cls):
+        """Sends the marker as the value of a put, and of a comparison."""
+        run(*cls.command("put", "marker", MARKER, at=(0, 1)))
+        txn = f'value("marker") = "{MARKER}"\n\n\n\n'
+        assert "SUCCESS" in run(*cls.command("txn", at=(0, 1)), stdin=txn)
 
     @classmethod
     def until_healthy(cls):

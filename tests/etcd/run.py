@@ -1,7 +1,7 @@
 """Starts a cluster, and runs the named suites on it in parallel. `.ci/etcd` calls this.
 
 Each suite is a process group with its own space and front ends. With `--real-etcd`, each starts
-three members of etcd instead.
+three members of etcd instead. The spaces are encrypted, unless PLAIN is set.
 """
 
 import os
@@ -13,9 +13,11 @@ import time
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from harness import run, until
+from harness import ENCRYPTED, MARKER, create_space, run, until
 
 TIMEOUT_S = 300
+ROOT = Path(__file__).resolve().parents[2]
+NOT_CHECKED = 77
 
 
 def start(stack, log, command, **environment):
@@ -36,7 +38,8 @@ def start_cluster(stack, folder, spaces):
     """Starts three servers and returns their processes. With a faulty build, one guest lies."""
     difato, faulty = os.environ["DIFATO"], os.environ.get("DIFATO_FAULTY")
     os.environ["DIFATO_DIR"] = cluster = str(folder / "cluster")
-    run(difato, "cluster", "init", cluster, "--application=coordination", "--durability=process")
+    run(difato, "cluster", "init", cluster, "--application=coordination", "--durability=process",
+        *ENCRYPTED)
     servers = []
     for server in "012":
         for role in "host-agent", "guest-replica":
@@ -46,8 +49,9 @@ def start_cluster(stack, folder, spaces):
             servers.append(start(stack, folder / f"{role}-{server}.log", command, **fault))
     until(lambda: subprocess.run([difato, "space", "list"], capture_output=True).returncode == 0)
     for space in spaces:
-        run(difato, "space", "create", space, "--client=0", "--per-client=64MiB")
-    print("three servers,", "one of which lies" if faulty else "all correct", flush=True)
+        create_space(space, "--per-client=64MiB")
+    print("three servers,", "one of which lies," if faulty else "all correct,",
+          "with encrypted spaces" if ENCRYPTED else "with plain spaces", flush=True)
     return servers
 
 
@@ -68,6 +72,24 @@ def run_suites(stack, folder, suites):
     return all(process.returncode == 0 for process in running.values())
 
 
+def search_servers(folder, servers):
+    """The servers hold no value of an encrypted space. The same search finds those of a plain one."""
+    expect = "nowhere" if ENCRYPTED else "everywhere"
+    if not ENCRYPTED:
+        run(os.environ["DIFATO"], "put", "marker", MARKER)  # Not every suite stores it.
+    # The large values of the suites consist of one letter.
+    done = subprocess.run(
+        [sys.executable, ROOT / "examples/search_servers.py", expect, MARKER, "v" * 100,
+         "--difato", os.environ["DIFATO"], "--dir", os.environ["DIFATO_DIR"],
+         "--pids", *(str(server.pid) for server in servers), "--logs", *folder.glob("*.log")],
+        stdout=subprocess.PIPE, text=True)
+    if done.returncode == NOT_CHECKED:
+        subprocess.run([ROOT / ".ci/not-checked", "values in the servers' memory (needs root)"])
+        return
+    assert done.returncode == 0, f"the values should be {expect}, and are in:\n{done.stdout}"
+    print(f"values in the servers' memory, files and backup: {expect}", flush=True)
+
+
 def main():
     for number in signal.SIGHUP, signal.SIGINT, signal.SIGTERM:
         signal.signal(number, lambda number, _: sys.exit(128 + number))
@@ -84,6 +106,8 @@ def main():
             servers = [] if "--real-etcd" in sys.argv else start_cluster(stack, folder, suites)
             assert run_suites(stack, folder, suites), "a suite has failed; see above"
             assert all(server.poll() is None for server in servers), "a server has ended"
+            if servers:
+                search_servers(folder, servers)
         except AssertionError as error:
             for log in sorted(folder.glob("*.log")):
                 for line in log.read_text(errors="replace").splitlines()[-3:]:

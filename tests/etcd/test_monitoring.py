@@ -12,7 +12,7 @@ from pathlib import Path
 
 import grpc
 from etcd3 import etcdrpc
-from harness import HOST, PATIENCE_S, REAL_ETCD, Process, Suite, run, until
+from harness import HOST, PATIENCE_S, REAL_ETCD, Process, Suite, create_space, run, until
 from prometheus_client.parser import text_string_to_metric_families
 
 only_difato = unittest.skipIf(REAL_ETCD, "etcd has other checks and settings")
@@ -68,7 +68,7 @@ class Monitoring(Suite):
         URL, and a function that waits for a line in its log."""
         difato = os.environ["DIFATO"]
         if flags:
-            run(difato, "space", "create", space, "--client=0", *flags)
+            create_space(space, *flags)
         log = self.enterContext(tempfile.NamedTemporaryFile())
         front = Process(difato, "etcd", "--space", space, f"--listen={HOST}:0", stderr=log)
         self.addCleanup(front.close)

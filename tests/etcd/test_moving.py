@@ -13,7 +13,7 @@ import urllib.request
 from pathlib import Path
 from unittest import mock
 
-from harness import HOST, PATIENCE_S, REAL_ETCD, Process, lone_etcd, run, until
+from harness import HOST, PATIENCE_S, REAL_ETCD, Process, create_space, lone_etcd, run, until
 
 
 def difato(*words, **options):
@@ -109,9 +109,7 @@ class Moving(unittest.TestCase):
 
     def new_space(self, suffix=""):
         name = f"{self.id().rpartition('.')[2][5:55]}-{self.version[-1]}{suffix}"
-        difato(
-            "space", "create", name, "--client=0", "--per-client=64MiB", "--max-entry-bytes=1MiB"
-        )
+        create_space(name, "--per-client=64MiB", "--max-entry-bytes=1MiB")
         return name
 
     def serve(self, space):
