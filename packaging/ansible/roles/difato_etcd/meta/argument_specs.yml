@@ -3,7 +3,7 @@ argument_specs:
   main:
     short_description: Install, configure and upgrade a front end for the etcd API
     description:
-      - The control node needs the command difato, and the client's key.
+      - The control node needs the command difato, the client's key, and those of its spaces.
       - Set `serial` to 1 in the play, so that programs can go on at another front end.
     options:
       difato_etcd_client:
@@ -18,6 +18,10 @@ argument_specs:
         description: The absolute path of the package difato on the control node.
         type: path
         required: true
+      difato_etcd_spaces:
+        description: The encrypted spaces whose keys the front end gets. The default is all.
+        type: list
+        elements: str
       difato_etcd_variables:
         description: All variables of the unit, such as ETCD_CERT_FILE and DAEMON_ARGS.
         type: dict

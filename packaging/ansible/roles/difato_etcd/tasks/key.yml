@@ -1,10 +1,12 @@
 ---
-# The bundle holds a key. So these tasks log nothing, and the last task reports a failure.
+# The bundle holds the keys of the client and of encrypted spaces.
+# So these tasks log nothing, and the last task reports a failure.
 - name: Export the client
   ansible.builtin.shell:
     cmd: >-
       set -o pipefail;
       difato client export --dir {{ difato_dir | quote }} --id {{ difato_etcd_client | int }}
+      {{ '--spaces=' ~ (difato_etcd_spaces | join(',') | quote) if difato_etcd_spaces is defined else '' }}
       | base64
     executable: /bin/bash
   delegate_to: localhost

@@ -19,7 +19,7 @@
   failed_when: false
   notify: Restart the front end
 
-- name: Install the client's key
+- name: Install the keys of the client and its spaces
   ansible.builtin.import_tasks: key.yml
   when: not ansible_check_mode
 
