@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # The store of a control plane: three servers with default settings, and two front ends with TLS.
 # API server N uses only front end N. It needs $DIFATO, and the certificates in $W/pki.
+# The values are encrypted, unless $plain is set.
 #
 # From PORT on, front ends have the ports 1 to 3, hosts 4 to 6, and guests 7 to 9.
 
@@ -23,7 +24,9 @@ start_front() {
 three() { echo "127.0.0.1:$1,127.0.0.1:$(($1 + 1)),127.0.0.1:$(($1 + 2))"; }
 # Starts all processes of the store, with the data that they had. It does not wait for them.
 launch_store() {
-    [[ -d $W/c ]] || must "$DIFATO" cluster init "$W/c" --application coordination \
+    local kind=--encrypted
+    [[ -z ${plain-} ]] || kind=--application=coordination
+    [[ -d $W/c ]] || must "$DIFATO" cluster init "$W/c" "$kind" \
         --trusted "$(three $((PORT + 4)))" --payload "$(three $((PORT + 7)))" || return
     start_server 0 && start_server 1 && start_server 2 && start_front 1 && start_front 2
 }

@@ -73,7 +73,7 @@ def run_suites(stack, folder, suites):
 
 
 def search_servers(folder, servers):
-    """The servers hold no value of an encrypted space. The same search finds those of a plain one."""
+    """The servers hold no value of an encrypted space. The search finds those of a plain one."""
     expect = "nowhere" if ENCRYPTED else "everywhere"
     if not ENCRYPTED:
         run(os.environ["DIFATO"], "put", "marker", MARKER)  # Not every suite stores it.

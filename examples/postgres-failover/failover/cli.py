@@ -18,6 +18,7 @@ def parse_flags() -> argparse.Namespace:
         "POSTGRES_BIN names the folder of PostgreSQL's programs. See docs/postgres.md.",
     )
     parser.add_argument("--short", action="store_true", help="write less, and skip the switchover")
+    parser.add_argument("--plain", action="store_true", help="do not encrypt Patroni's space")
     parser.add_argument("--prepare", action="store_true", help="only install and build")
     parser.add_argument("--keep", action="store_true", help="keep the folder with logs and data")
     return parser.parse_args()
@@ -40,7 +41,7 @@ def main() -> int:
             from .workspace import temporary_workspace
 
             with temporary_workspace(tools, keep=flags.keep) as workspace:
-                Scenario(workspace, short=flags.short).run()
+                Scenario(workspace, short=flags.short, encrypted=not flags.plain).run()
     except Missing as error:
         print(error, file=sys.stderr)
         return 2

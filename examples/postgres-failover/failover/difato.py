@@ -2,33 +2,43 @@
 
 import json
 import re
+import sys
 from collections.abc import Callable
+from pathlib import Path
 
+from .errors import Failed
 from .workspace import Command, Process, Workspace, kill
 
 SERVERS = range(3)
 SPACE = "pg"
 # Clients 1 to 3 are the front ends.
 WATCHER, READER = 4, 5
+SEARCH = Path(__file__).resolve().parents[2] / "search_servers.py"
+# Its exit code if this user may not read the memory of other processes.
+NOT_CHECKED = 77
 
 
 class Difato:
     """A running cluster with a space for Patroni."""
 
-    def __init__(self, workspace: Workspace) -> None:
+    def __init__(self, workspace: Workspace, *, encrypted: bool = True) -> None:
         self._workspace = workspace
+        self._encrypted = encrypted
         self._folder = workspace.folder / "difato"
         self._front_ends: dict[int, Process] = {}
         init = ["cluster", "init", str(self._folder), "--application", "coordination"]
         workspace.run([workspace.tools.difato, *init])
-        for server in SERVERS:
+        self._hosts = [
             workspace.start(f"host-{server}", self._command(f"host-agent --id {server}"))
+            for server in SERVERS
+        ]
         self._guests = [
             workspace.start(f"guest-{server}", self._command(f"guest-replica --id {server}"))
             for server in SERVERS
         ]
         self._wait_for_sequencer()
-        workspace.run(self._command(f"space create {SPACE} --client 0 --users 1-{READER}"))
+        create = f"space create {SPACE} --client 0 --users 1-{READER}"
+        workspace.run(self._command(f"{create} --encrypted" if encrypted else create))
 
     def start_front_end(self, name: str, client: int) -> tuple[Process, str]:
         """Starts `difato etcd`, and returns it with its address."""
@@ -84,6 +94,20 @@ class Difato:
             return (done.stdout.strip(), lie[0]) if lie and done.returncode == 0 else None
 
         return self._workspace.wait_until(f"guest {server} gives a wrong answer", read)
+
+    def search_servers(self, *texts: str) -> str:
+        """Checks that the servers hold these parts of values only if the space is plain."""
+        expect, servers = "nowhere" if self._encrypted else "everywhere", self._hosts + self._guests
+        command: list[str | Path] = [sys.executable, SEARCH, expect, *texts, "--dir", self._folder]
+        command += ["--difato", self._workspace.tools.difato]
+        command += ["--pids", *(str(server.supervisor.pid) for server in servers)]
+        command += ["--logs", *(server.log for server in servers)]
+        done = self._workspace.run(command, check=False)
+        if done.returncode == NOT_CHECKED:
+            return "NOT CHECKED: only root may search the memory of DifATo's servers."
+        if done.returncode != 0:
+            raise Failed(f"Patroni's values should be {expect}: {done.stdout}{done.stderr}")
+        return f"Patroni's values are {expect} in the memory, files and backup of DifATo's servers."
 
     def _wait_for_sequencer(self) -> int:
         def sequencers() -> list[int] | None:

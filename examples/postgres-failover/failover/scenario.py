@@ -16,12 +16,12 @@ from .workspace import Workspace
 class Scenario:
     """Both clusters, with pgbench and the probes at work."""
 
-    def __init__(self, workspace: Workspace, *, short: bool) -> None:
+    def __init__(self, workspace: Workspace, *, short: bool, encrypted: bool) -> None:
         self._short = short
         self._report = Report()
         self._say = self._report.event
         self._patroni = Patroni(workspace)
-        self._difato = Difato(workspace)
+        self._difato = Difato(workspace, encrypted=encrypted)
         self._say("three DifATo servers are up; starting pg1, pg2 and pg3")
         self._difato.watch(LEADER_KEY, self._leader_changed)
         for machine in self._patroni.machines:
@@ -57,6 +57,8 @@ class Scenario:
         self._report.section("patronictl list", self._patroni.ctl("list"))
 
         result = self._check(primary)
+        # Patroni stores its settings, and the address of each server.
+        result.append(self._difato.search_servers("work_mem", "postgres://"))
         self._test_the_checks(primary, standby)
         self._report.section("PASSED", *result)
 
