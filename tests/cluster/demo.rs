@@ -22,7 +22,9 @@ fn the_demo_shows_it_all_and_leaves_nothing_behind() {
         "It still gets the truth: client 1 holds it",
         "names the liar: \"ignored from server 1: ",
         "tries to read its host's key. It fails: Operation not permitted",
-        "5. We replace it with a clean guest",
+        "Plain space:      it FINDS \"password=",
+        "Encrypted space:  it finds nothing",
+        "6. We replace it with a clean guest",
         "p50 us",
         "\n0/0 ",
         "\n16/64 ",
@@ -53,6 +55,9 @@ fn the_demo_prints_its_results_as_json() {
     let break_in = &results["break_in"];
     assert_eq!((&break_in["holder"], &break_in["liar"]), (&1.into(), &1.into()), "{said}");
     assert!(break_in["sandbox"] == true && break_in["key_error"].is_string(), "{said}");
+    let passwords = &break_in["passwords"];
+    assert_eq!(passwords["found"], serde_json::json!([passwords["plain"]]), "{said}");
+    assert!(passwords["encrypted"].is_string() && passwords["encrypted"] != passwords["plain"]);
 }
 
 #[test]

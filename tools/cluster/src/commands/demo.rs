@@ -10,6 +10,8 @@ pub mod args;
 mod break_in;
 mod faults;
 pub mod liar;
+mod passwords;
+mod search;
 mod traffic;
 mod web;
 
@@ -77,8 +79,8 @@ pub fn run(args: DemoArgs) -> Result<()> {
         }
     }
     print(
-        "\nDone: everything is stopped and removed. To create your own cluster with locks, \
-         run\n`difato cluster init DIR --application coordination`.",
+        "\nDone: everything is stopped and removed. To create your own cluster with locks and \
+         encrypted\nvalues, run `difato cluster init DIR --encrypted`.",
     )
 }
 

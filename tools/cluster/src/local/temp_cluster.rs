@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use client::StatusError;
+use cluster_folder::Folder;
+use coordination_client::key_file::KeyFile;
 use protocol::messages::Status;
 use shared_registers::cluster::{ClientAuth, Durability, Isolation, Wall};
 use shared_registers::ids::{ServerId, Term};
@@ -124,6 +126,11 @@ impl TempCluster {
     /// The cluster's folder.
     pub fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    /// Gives the clients a new key. A space that they then create with this name is encrypted.
+    pub fn make_space_key(&self, space: &str) -> Result<()> {
+        Folder::lock(&self.dir)?.set_space_key(&KeyFile::generate(space, 1)?)
     }
 
     /// Queries the status of all servers once.

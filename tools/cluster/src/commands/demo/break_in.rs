@@ -1,5 +1,6 @@
-//! The first part of the demo: a guest lies about a lock, tries to read its host's key, and is
-//! replaced. A temporary cluster goes in, and what the clients and the guest reported comes out.
+//! The first part of the demo: a guest lies about a lock, searches for passwords, tries to read its
+//! host's key, and is replaced. A temporary cluster goes in, and what the clients and the guest
+//! reported comes out.
 
 use std::io;
 use std::time::Duration;
@@ -7,12 +8,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use client::{Ignored, name_liars};
 use coordination_client::{Coordination, DEFAULT_SPACE, lock_key};
+use protocol::application::GAUGE_PREFIX;
 use serde::Serialize;
 use shared_registers::cluster::{Isolation, Wall};
 use shared_registers::ids::ServerId;
 use tokio::time::{sleep, timeout};
 
-use super::{DEADLINE, Print, liar};
+use super::passwords::Passwords;
+use super::{DEADLINE, Print, liar, search};
 use crate::health::counters::by_name;
 use crate::local::new_cluster::Capacity;
 use crate::local::serving;
@@ -41,27 +44,23 @@ pub(super) struct BreakIn {
     pub(super) sandbox: bool,
     /// Why the guest could not read its host's key. `None` if it could.
     key_error: Option<String>,
+    passwords: Passwords,
 }
 
 pub(super) async fn show(f: usize, wall: Isolation, print: Print) -> Result<BreakIn> {
     let spec = Spec { application: coordination::NAME, ..Spec::new(f, RIVAL + 1) };
     let mut cluster = TempCluster::start_with(wall, Capacity::Bytes(liar::CAPACITY), &spec).await?;
     let sandbox = cluster.supervisor.wall() == Wall::Sandbox;
-    print(&format!(
-        "{} servers are running on this machine. They survive a break-in at {f} of them.\nEach \
-         has a guest, which does the work{}, and a small host, which keeps the keys.\n",
-        cluster.operator.cluster.n(),
-        match cluster.supervisor.isolation() {
-            Isolation::Sandbox => " in a sandbox",
-            Isolation::Vm => " in a KVM machine",
-            Isolation::Emulator => " in an emulated machine",
-            _ => "",
-        }
-    ))?;
+    print(&introduction(&cluster))?;
 
     let holder = Coordination::connect(cluster.dir(), Some(HOLDER))?;
     let lock = holder.space_unchecked(DEFAULT_SPACE).lock(LOCK).ttl(LOCK_TIME).await?;
-    print(&format!("1. Client {HOLDER} takes the lock \"{LOCK}\"."))?;
+    let mut passwords = Passwords::store(&cluster).await?;
+    print(&format!(
+        "1. Client {HOLDER} takes the lock \"{LOCK}\". Client 0 stores two values:\n\
+         \x20  \"{}\" in a plain space, and \"{}\" in an encrypted space.",
+        passwords.plain, passwords.encrypted
+    ))?;
 
     let program = liar::program(cluster.dir())?;
     replace_guest(&mut cluster, VICTIM, Some(program)).await?;
@@ -79,15 +78,26 @@ pub(super) async fn show(f: usize, wall: Isolation, print: Print) -> Result<Brea
          \x20  It also names the liar: \"{report}\"."
     ))?;
 
+    passwords.found = passwords_found(&cluster, liar).await?;
+    passwords.check()?;
+    print(&format!(
+        "4. The intruder searches its guest's whole state, and all requests, for \"{}\".\n\
+         \x20  Plain space:      it FINDS \"{}\".\n\
+         \x20  Encrypted space:  it finds nothing. Clients encrypt with a key that no guest gets.",
+        search::PREFIX,
+        passwords.found[0]
+    ))?;
+
     let key_error = attempt_on_the_key(&cluster, liar).await?.map(|error| error.to_string());
     ensure!(key_error.is_some() || !sandbox, "guest {liar} read its host's key in the sandbox");
     let ending = match &key_error {
         Some(error) => format!("It fails: {error}."),
         None => "It SUCCEEDS, because this machine has no sandbox.\n   \
-                 With that key, a real intruder could take over the whole cluster."
+                 A real intruder could now take over the whole cluster, and read the clients' \
+                 keys here."
             .to_owned(),
     };
-    print(&format!("4. Guest {liar} tries to read its host's key. {ending}"))?;
+    print(&format!("5. Guest {liar} tries to read its host's key. {ending}"))?;
 
     replace_guest(&mut cluster, liar, None).await?;
     let answers = async |_: &[Ignored]| Ok(report_of(&cluster, liar, "replies_sent").await? > 0);
@@ -95,14 +105,30 @@ pub(super) async fn show(f: usize, wall: Isolation, print: Print) -> Result<Brea
     ensure!(ignored.iter().all(|of| of.wrong == 0), "the lies go on after guest {liar} is gone");
     ensure!(lock.is_held(), "client {HOLDER} has lost its lock");
     print(&format!(
-        "5. We replace it with a clean guest. The lies stop, and client {HOLDER} still holds the \
+        "6. We replace it with a clean guest. The lies stop, and client {HOLDER} still holds the \
          lock."
     ))?;
 
     lock.release().await?;
     holder.close().await;
     cluster.close()?;
-    Ok(BreakIn { holder: owner, liar: liar.0, wrong_answers: of_liar.wrong, sandbox, key_error })
+    let wrong_answers = of_liar.wrong;
+    Ok(BreakIn { holder: owner, liar: liar.0, wrong_answers, sandbox, key_error, passwords })
+}
+
+fn introduction(cluster: &TempCluster) -> String {
+    format!(
+        "{} servers are running on this machine. They survive a break-in at {} of them.\nEach \
+         has a guest, which does the work{}, and a small host, which keeps the keys.\n",
+        cluster.operator.cluster.n(),
+        cluster.operator.cluster.f,
+        match cluster.supervisor.isolation() {
+            Isolation::Sandbox => " in a sandbox",
+            Isolation::Vm => " in a KVM machine",
+            Isolation::Emulator => " in an emulated machine",
+            _ => "",
+        }
+    )
 }
 
 /// Kills a guest, starts `program` or the ordinary one in its place, and waits until it serves.
@@ -145,8 +171,21 @@ async fn ask_for_the_lock(
 
 /// The error that the lying guest got when it tried to read its host's key.
 async fn attempt_on_the_key(cluster: &TempCluster, id: ServerId) -> Result<Option<io::Error>> {
-    let errno = i32::try_from(report_of(cluster, id, &liar::key_errno_counter()).await?)?;
+    let errno = i32::try_from(gauge_of(cluster, id, liar::KEY_ERRNO).await?)?;
     Ok((errno != 0).then(|| io::Error::from_raw_os_error(errno)))
+}
+
+/// What the lying guest has found. It has searched before its first lie.
+async fn passwords_found(cluster: &TempCluster, id: ServerId) -> Result<Vec<String>> {
+    let mut found = Vec::new();
+    for index in 0..gauge_of(cluster, id, search::COUNT).await? {
+        found.push(search::password(gauge_of(cluster, id, &search::gauge(index)).await?));
+    }
+    Ok(found)
+}
+
+async fn gauge_of(cluster: &TempCluster, id: ServerId, name: &str) -> Result<u64> {
+    report_of(cluster, id, &format!("{GAUGE_PREFIX}{name}")).await
 }
 
 async fn report_of(cluster: &TempCluster, id: ServerId, name: &str) -> Result<u64> {

@@ -1,5 +1,5 @@
 //! The demo's compromised guest, the hidden `difato demo-liar`. It wraps the coordination service,
-//! grants locks that are taken, and tries to read its host's key.
+//! grants locks that are taken, searches for passwords, and tries to read its host's key.
 //!
 //! It runs only as a child of `difato demo`, on the cluster that this parent has made. Nothing else
 //! starts it, and no other guest contains a switch for it.
@@ -17,13 +17,13 @@ use guest_replica::program::ProgramError;
 use guest_replica::{Options, log, sandbox};
 use nix::errno::Errno;
 use protocol::application::{
-    Application, Bytes, ClientId, Delivered, Footprint, GAUGE_PREFIX, Malformed, Micros,
-    OrderNumber,
+    Application, Bytes, ClientId, Delivered, Footprint, Malformed, Micros, OrderNumber,
 };
 use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
 
 use super::args::LiarArgs;
+use super::search::Search;
 use crate::error::bad_input;
 use crate::local::supervisor::Program;
 
@@ -33,12 +33,7 @@ const SUBCOMMAND: &str = "demo-liar";
 /// The file in a cluster's folder with the process id of the demo that has made it.
 const MARK: &str = "demo.pid";
 /// The gauge with the error number of the attempt to read the key, or 0 if it succeeded.
-const KEY_ERRNO: &str = "key_errno";
-
-/// The name of [`KEY_ERRNO`] in a status.
-pub(super) fn key_errno_counter() -> String {
-    format!("{GAUGE_PREFIX}{KEY_ERRNO}")
-}
+pub(super) const KEY_ERRNO: &str = "key_errno";
 
 /// Marks the temporary cluster in `dir` as this demo's, and returns the guest that lies in it.
 pub(super) fn program(dir: &Path) -> Result<Program> {
@@ -59,7 +54,12 @@ pub fn run(LiarArgs { dir, id, sandbox: step }: LiarArgs) -> Result<()> {
     log::start()?;
     let key = Paths::new(&dir).host_keys(ServerId(id));
     let honest = || Service::at_level(LEVEL, CAPACITY).expect("both are valid");
-    let liar = move || Liar { honest: honest(), key: key.clone(), key_errno: None };
+    let liar = move || Liar {
+        honest: honest(),
+        key: key.clone(),
+        key_errno: None,
+        search: Search::default(),
+    };
     Ok(sandbox::run_with(Options { dir, id }, step, liar).map_err(ProgramError::from)?)
 }
 
@@ -76,6 +76,8 @@ struct Liar {
     honest: Service,
     key: PathBuf,
     key_errno: Option<u64>,
+    /// It sees each request that this guest reads from its register file, and the whole state.
+    search: Search,
 }
 
 impl Liar {
@@ -96,17 +98,20 @@ impl Liar {
         let outcomes = vec![Outcome::Put { number: None, old: None }];
         *batch = BatchOutcome { passed: true, outcomes };
         self.key_errno = Some(self.try_the_key());
+        self.search.scan(&self.honest.snapshot().concat());
         reply.encode()
     }
 }
 
 impl Application for Liar {
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
+        self.search.scan(message.payload);
         let truth = self.honest.execute(message);
         self.distort(truth)
     }
 
     fn execute_in_lane(&mut self, lane: ClientId, message: &Delivered<'_>) -> Vec<u8> {
+        self.search.scan(message.payload);
         let truth = self.honest.execute_in_lane(lane, message);
         self.distort(truth)
     }
@@ -121,7 +126,7 @@ impl Application for Liar {
 
     fn gauges(&self) -> Vec<(String, u64)> {
         let attempt = self.key_errno.map(|errno| (KEY_ERRNO.to_owned(), errno));
-        self.honest.gauges().into_iter().chain(attempt).collect()
+        self.honest.gauges().into_iter().chain(attempt).chain(self.search.gauges()).collect()
     }
 
     fn application_name(&self) -> &str {
