@@ -151,6 +151,9 @@ pub(crate) enum Benchmark {
     /// Compare writes of 1 KiB to a coordination service at its capacity with those to an empty one.
     #[command(after_help = json_help::FULL)]
     Full(ServiceOptions),
+    /// Compare reads, writes and a long list in an encrypted space with those in a plain one.
+    #[command(after_help = json_help::ENCRYPTED)]
+    Encrypted(EncryptedArgs),
     /// Kill the sequencer's guest under load, then its host, and show for how long service paused.
     #[command(after_help = json_help::rows(json_help::FAILOVER))]
     Failover {
@@ -308,6 +311,21 @@ pub(crate) struct WorkloadTime {
     #[arg(long, value_name = "MS", default_value_t = 1000,
           value_parser = value_parser!(u64).range(1..=60_000))]
     pub(crate) time_ms: u64,
+}
+
+/// `difato bench encrypted`.
+#[derive(Args, Debug)]
+pub(crate) struct EncryptedArgs {
+    /// How often each workload is measured in each space.
+    #[arg(long, value_name = "N", default_value_t = 20,
+          value_parser = value_parser!(u16).range(1..))]
+    pub(crate) rounds: u16,
+    /// The size of the values in the list, in MiB. Each guest holds it twice.
+    #[arg(long, value_name = "MIB", default_value_t = 200,
+          value_parser = value_parser!(u64).range(1..=1024))]
+    pub(crate) list_mib: u64,
+    #[command(flatten)]
+    pub(crate) service: ServiceOptions,
 }
 
 /// What `sandbox` and `relay` share.

@@ -21,7 +21,7 @@
 //! | `hostile` | clients that lie |
 //! | `scale` | how cost grows with servers, clients, payloads and batches |
 //! | `figures` | runs and plots the measurements on temporary clusters |
-//! | `coordination` | the coordination service: writes, watches, locks, many entries |
+//! | `coordination` | the coordination service: writes, watches, locks, many entries, encryption |
 //! | `comparison` | DifATo beside Streamlet and BFT2F |
 //! | `plot` | panels in an SVG file |
 //! | `result_file` | the JSON and SVG files |
@@ -62,6 +62,7 @@ use serde::Serialize;
 use self::args::{BenchArgs, Benchmark};
 use self::attacks::Attack;
 use self::comparison::Comparison;
+use self::coordination::encrypted::EncryptionCost;
 use self::coordination::workloads::timing::Report;
 use self::path::Trace;
 use self::walls::Part;
@@ -94,6 +95,7 @@ enum Element {
     Trace(Trace),
     Attack(Box<Attack>),
     Coordination(Report),
+    Encryption(EncryptionCost),
     Rival(Comparison),
     Cost(cost::Cost),
     Wall(Box<walls::WallCost>),
@@ -131,6 +133,9 @@ fn measure(benchmark: Benchmark, missed: &mut usize) -> Result<Vec<Element>> {
         }
         Benchmark::Full(service) => {
             collect(coordination::measure_full(&service), Element::Coordination)
+        }
+        Benchmark::Encrypted(args) => {
+            collect(coordination::measure_encrypted(&args), Element::Encryption)
         }
         Benchmark::Failover { kills } => collect(failover::measure(kills), Element::Row),
         Benchmark::Steady(run) => {

@@ -309,6 +309,10 @@ fn a_service_in_use_is_measured_with_ordered_requests_and_keeps_nothing() {
     );
     cluster.await_delivered(0, 150);
 
+    run("space create vault --encrypted --client 0").done();
+    let in_vault = difato(load.split(' ')).env("DIFATO_SPACE", "vault").measure().done();
+    assert!(in_vault.contains("to the space vault") && in_vault.contains("\n4096/4096 "));
+
     let said = run(&format!("{load} --payloads 0/10,0/3000000"));
     assert!(said.code != Some(0) && said.stderr.contains("--payloads 0/3000000: "), "{said}");
     let left = async {
@@ -329,4 +333,32 @@ fn the_relay_is_measured_beside_direct_connections() {
             ["relayed", "no_wall"].map(|it| load[it]["p50_us"].as_f64().unwrap());
         assert!((load["p50_ratio"]["median"].as_f64().unwrap() - relayed / direct).abs() < 0.01);
     }
+}
+
+#[test]
+fn an_encrypted_space_is_measured_beside_a_plain_one() {
+    let _permit = Permit::wait();
+    let temp = tempfile::tempdir().unwrap();
+    let command = "bench encrypted --rounds 1 --time-ms 20 --list-mib 2 --json";
+    let said = difato(command.split(' ')).env("TMPDIR", temp.path()).measure();
+    let table = said.stderr.clone();
+    let costs: Vec<Value> = serde_json::from_str(&said.done()).unwrap();
+    let targets = [
+        ("get", "at_most", 1.05),
+        ("write", "at_most", 1.05),
+        ("get-64", "at_least", 0.9),
+        ("write-64", "at_least", 0.9),
+        ("list", "at_most", 1.2),
+    ];
+    assert_eq!(costs.len(), targets.len());
+    for (cost, (workload, bound, target)) in costs.iter().zip(targets) {
+        assert!(cost["workload"] == workload && cost[bound] == target, "{cost}");
+        let [plain, encrypted, ratio] =
+            ["plain", "encrypted", "ratio"].map(|key| cost[key].as_f64().unwrap());
+        assert!((ratio - encrypted / plain).abs() < 0.01 * ratio.max(1.0), "{cost}");
+        let met = if bound == "at_most" { ratio <= target } else { ratio >= target };
+        let line = table.lines().find(|line| line.split(' ').next() == Some(workload)).unwrap();
+        assert!(cost["met"] == met && line.contains("MISSED") != met, "{cost}: {line}");
+    }
+    assert_eq!(fs::read_dir(temp.path()).unwrap().count(), 0, "a cluster is left");
 }

@@ -97,3 +97,10 @@ The JSON is an array with one object per line of the tables, each with `workload
 pub(super) const FULL: &str = "\
 The JSON is an array with one object per cluster, named by `workload`: operations, p50_us, p99_us,
 max_us, per_s, client_cpu_us (per operation), percent_of_empty (of that cluster's per_s).";
+
+pub(super) const ENCRYPTED: &str = "\
+The JSON is an array with one object per `workload`:
+  figure            what is compared: p50_us, per_s or ms
+  plain, encrypted  its median over the rounds
+  ratio, low, high  encrypted / plain: the median and the quartiles of the rounds
+  met               whether the ratio keeps its target, which is in at_most or at_least";

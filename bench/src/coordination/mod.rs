@@ -1,6 +1,7 @@
 //! `bench coordination` and `bench entries`: measure the coordination service on a running or
 //! on temporary clusters. The arguments go in. Tables are printed, and their rows come out.
 
+pub(crate) mod encrypted;
 mod entries;
 mod full;
 mod native;
@@ -19,10 +20,11 @@ use protocol::percentile;
 use shared_registers::cluster::Durability;
 use tokio::task::LocalSet;
 
+use self::encrypted::EncryptionCost;
 use self::native::Running;
 use self::workloads::Plan;
 use self::workloads::timing::Report;
-use crate::args::{ServiceOptions, Workloads};
+use crate::args::{EncryptedArgs, ServiceOptions, Workloads};
 
 /// Runs the workloads on the cluster in `dir`, or on a temporary one.
 pub(super) async fn measure_workloads(
@@ -62,6 +64,16 @@ pub(super) async fn measure_entries(
 pub(super) async fn measure_full(options: &ServiceOptions) -> Result<Vec<Report>> {
     run_and_print(full::measure(&spec(options, 1), Duration::from_millis(options.time.time_ms)))
         .await
+}
+
+/// Compares an encrypted space with a plain one.
+pub(super) async fn measure_encrypted(args: &EncryptedArgs) -> Result<Vec<EncryptionCost>> {
+    let spec = spec(&args.service, 1);
+    let time = Duration::from_millis(args.service.time.time_ms);
+    let work = encrypted::measure(&spec, args.rounds, time, args.list_mib << 20);
+    let costs = LocalSet::new().run_until(work).await?;
+    output::print(&encrypted::render(&costs))?;
+    Ok(costs)
 }
 
 fn spec(options: &ServiceOptions, clients: u32) -> Spec {

@@ -5,14 +5,19 @@
 //! reads. Those values have a lease, so they go even if this process is killed.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use cluster_tools::load::payload::{Exchange, Shape};
 use cluster_tools::{environment, output};
+use coordination::encryption::{Nonces, SpaceKey};
 use coordination::{
-    Answer, Batch, DEFAULT_SPACE, Get, Outcome, Put, Reply, Request, SpaceRequest, key,
+    Answer, Batch, DEFAULT_SPACE, ENCRYPTION_BYTES, Envelope, Get, Guard, Outcome, Put, Reply,
+    Request, SpaceRequest, key,
 };
+use coordination_client::key_file::{self, KeyFile};
 use coordination_client::{Coordination, Lease, Space};
+use shared_registers::cluster::Paths;
 
 /// The first field of the values' keys. The lease's number and the size follow.
 const PREFIX: &str = "difato-bench";
@@ -21,13 +26,16 @@ const PREFIX: &str = "difato-bench";
 pub(super) struct Values {
     space: Space,
     lease: Lease,
+    /// If the space is encrypted. The measured requests bypass the library.
+    key: Option<Arc<SpaceKey>>,
 }
 
 impl Values {
     pub(super) async fn connect(dir: &Path, client: Option<u32>) -> Result<Values> {
         let name = environment::value(environment::SPACE).unwrap_or(DEFAULT_SPACE.into());
         let space = Coordination::connect(dir, client)?.space(&name.to_string_lossy()).await?;
-        Ok(Values { lease: space.lease(None).await?, space })
+        let file = KeyFile::load(&key_file::path(&Paths::new(dir), space.name()), space.name())?;
+        Ok(Values { lease: space.lease(None).await?, space, key: file.and_then(|it| it.key) })
     }
 
     pub(super) fn client_id(&self) -> u32 {
@@ -66,10 +74,18 @@ impl Values {
             self.space.put(key.clone(), vec![0; shape.reply as usize]).lease(&self.lease).await?;
             batch = batch.then(Get::new(key));
         }
+        if let Some(key) = &self.key {
+            let mut seed = [0; 32];
+            getrandom::fill(&mut seed).map_err(|why| anyhow!("cannot get random bytes: {why}"))?;
+            key.seal_batch(&mut batch, &mut Nonces::new(&seed));
+        }
         let request = Request::Space(self.space.name().to_owned(), SpaceRequest::Batch(batch));
         let request = request.encode();
         Request::decode(&request)?;
-        Ok(Exchange::new(shape, request, value_bytes))
+        let Some(key) = &self.key else { return Ok(Exchange::new(shape, request, value_bytes)) };
+        let request = [Envelope::encode(key.id(), &Guard::default()), request].concat();
+        let plain_bytes = |reply: &[u8]| Ok(value_bytes(reply)?.saturating_sub(ENCRYPTION_BYTES));
+        Ok(Exchange::new(shape, request, plain_bytes))
     }
 
     pub(super) async fn remove(self) -> Result<()> {
