@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use coordination::encryption::SpaceKey;
-use coordination::{Guard, ImportStep};
+use coordination::{Guard, ImportStep, Stamp};
 
 use crate::encrypting::nonces;
 use crate::limits::{CONVERSION_PATIENCE, CONVERSION_READS, IMPORT_STEP_BYTES, RETRY_PAUSE};
@@ -86,7 +86,8 @@ impl Conversion {
         wanted.sort_by_key(|(_, changed)| *changed);
         self.copy(&wanted, progress).await?;
         let (policy, stamp) = self.space.policy().await?.unzip();
-        if let Some(policy) = policy.filter(|policy| !policy.is_empty()) {
+        // An empty one is copied too, if it is stored. It replaces that of an earlier round.
+        if let Some(policy) = policy.filter(|_| stamp != Some(Stamp::of(&[]))) {
             let stored = self.key.seal_policy(&policy, &mut nonces()?);
             self.import.step(ImportStep::Policy(stored)).await?;
         }

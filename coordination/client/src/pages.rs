@@ -8,7 +8,7 @@ use coordination::{QueryReply, SpaceIdentity, StaleRead};
 
 use crate::limits::{FULL_PAGE_BYTES, PAGES_AHEAD, PART_ENTRIES, SLOW_PAGE};
 use crate::querying::Queried;
-use crate::{Answer, Batch, Entry, Found, Get, Key, Outcome, Space, SpaceRequest};
+use crate::{Answer, Batch, Entry, Found, Get, Key, Outcome, Range, Space, SpaceRequest};
 
 /// The further pages of one read at one revision.
 ///
@@ -87,7 +87,8 @@ impl Pages {
 
     fn ask_for_boundaries(&self, get: &Get) -> Queried {
         let (get, every) = (get.clone(), self.part_entries as u32);
-        let keys = Get { keys_only: true, ..get.clone() };
+        // They need not match a pattern.
+        let keys = Get { keys_only: true, ..Get::new(Range::ALL) };
         self.space.query_pages(keys, StaleRead::Boundaries { get, every })
     }
 

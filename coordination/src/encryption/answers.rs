@@ -70,7 +70,10 @@ impl SpaceKey {
         if get.keys_only {
             // Only the request says this. A server that sends a value anyway is not heard.
             entries.iter_mut().for_each(|entry| entry.value = Bytes::new());
-            return Ok(());
+            // The caller may go on to read these keys.
+            let selection = get.range.selection();
+            let other = entries.iter().find(|entry| !selection.contains(&entry.key));
+            return other.map_or(Ok(()), |entry| Err(Forgery::Entry(entry.key.clone())));
         }
         self.open_in(&get.range, entries)
     }

@@ -122,17 +122,24 @@ impl View<'_> {
     }
 
     /// S7: takes the client's verdict on encrypted values, if they are still those that it read.
+    ///
+    /// A refusal needs that too, because a changed value before it might fail the test first.
     fn check_verdict(&mut self, range: &Range, verdict: Verdict) -> Result<bool, Error> {
         let (selection, mut headers, mut count) = (range.selection(), blake3::Hasher::new(), 0);
-        let mut examined = Budget::of(Measure::Examined, EXAMINED_PER_READ);
+        let (mut examined, mut allowed) =
+            (Budget::of(Measure::Examined, EXAMINED_PER_READ), Ok(()));
         for (key, entry) in self.space.entries.within(&selection.span) {
-            examined.spend(1)?;
-            self.examine(key)?;
+            if let Err(too_many) = examined.spend(1).and_then(|()| self.examine(key)) {
+                return allowed.and(Err(too_many));
+            }
             if !selection.admits(key) {
                 continue;
             }
             let entry = self.load(entry.id)?;
-            self.check_comparable(key, &entry)?;
+            allowed = allowed.and_then(|()| self.check_comparable(key, &entry));
+            if !self.rights.reads(&entry) {
+                continue;
+            }
             headers.update(header(entry.value));
             count += 1;
             if !verdict.passed && count == verdict.entries {
@@ -140,7 +147,7 @@ impl View<'_> {
             }
         }
         match headers.finalize() == verdict.digest || broken(Canary::S7AnyVerdict) {
-            true => Ok(verdict.passed),
+            true => allowed.map(|()| verdict.passed),
             false => Err(Objection::Stale.to_error(self.rights.client)),
         }
     }
