@@ -125,6 +125,15 @@ class Operator(BrowserTest):
         self.wait_for_text("#service-error", "The token is missing")
         self.assertEqual(self.text("#locks"), "")
 
+    def test_a_missing_key_hides_only_its_own_space(self):
+        cluster = self.cluster("--encrypted")
+        Path(cluster, "keys/spaces/etcd.key").unlink()
+        self.lock(cluster, "1", "job", "its holder")
+        self.open(cluster, "--client", "9")
+        self.wait_for_text("#locks", "its holder client 1")
+        self.wait_for_text("#locks-note", 'Cannot use the space "etcd": it is encrypted')
+        self.wait_for_text("#spaces", "etcd")
+
     @unittest.skipUnless("DIFATO_FAULTY" in os.environ, "needs a build with a faulty guest")
     def test_a_server_that_lies_is_named(self):
         cluster, _ = self.servers("0", "1")

@@ -46,6 +46,8 @@ struct Space {
     drop_oldest: bool,
     /// `None` if the client may not read the space.
     locks: Option<Locks>,
+    /// Why it cannot read them despite its right: the space's key is bad, or a value is forged.
+    problem: Option<String>,
 }
 
 #[derive(Clone, Default, Serialize)]
@@ -148,14 +150,20 @@ async fn read_space(
     info: SpaceInfo,
     known: Option<Locks>,
 ) -> Result<Space, Error> {
-    let locks = match known {
-        _ if !info.options.read.includes(client.client_id()) => None,
-        Some(locks) => Some(locks),
-        None => Some(read_locks(&client, &info).await?),
+    let (locks, problem) = match known {
+        _ if !info.options.read.includes(client.client_id()) => (None, None),
+        Some(locks) => (Some(locks), None),
+        None => match read_locks(&client, &info).await {
+            // One such space must not hide the others.
+            Err(error @ (Error::SpaceKey { .. } | Error::Forged { .. })) => {
+                (None, Some(error.to_string()))
+            }
+            locks => (Some(locks?), None),
+        },
     };
     let SpaceInfo { id, name, options, revision, entries, used_bytes, .. } = info;
     let (bytes, drop_oldest) = (options.bytes, options.drop_oldest);
-    Ok(Space { id, revision, name, entries, used_bytes, bytes, drop_oldest, locks })
+    Ok(Space { id, revision, name, entries, used_bytes, bytes, drop_oldest, locks, problem })
 }
 
 async fn read_locks(client: &Coordination, space: &SpaceInfo) -> Result<Locks, Error> {

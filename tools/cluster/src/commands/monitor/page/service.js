@@ -30,7 +30,8 @@ function showLocks(spaces, moreWaits) {
   setText("#locks-note", (moreWaits ? "Not all waiters are shown. " : "") +
     (spaces.length > 0 && locks.length === 0 ? "This client sees no lock in these spaces. " : "") +
     named("Only the first locks are shown of", ({ locks }) => locks?.more) +
-    named("This client may not read", ({ locks }) => !locks));
+    named("This client may not read", ({ locks, problem }) => !locks && !problem) +
+    spaces.flatMap(({ problem }) => problem ? [sentence(problem)] : []).join(" "));
 }
 
 function showSpaces(spaces, more) {
