@@ -79,8 +79,8 @@ fn source(text: &str) -> Result<Source, &'static str> {
 const ENCRYPT: &str = "\
 Stop the programs that use the space first. Entries keep their revisions, owners and leases, and the
 history goes. Meanwhile the cluster holds the space twice. If the command is interrupted, run it
-again. Afterwards save the keys, and export each client again. Earlier backups keep what they had.
-See docs/encryption.md.";
+again. Afterwards save the keys, and export each client again. Old plain values stay on the servers'
+disks and in backups, for a while also in new ones. See docs/encryption.md.";
 
 const NEW_RIGHTS: &str = "\
 Without --users, --read, --add and --take, all clients may use the space. With one of them, each

@@ -59,15 +59,16 @@ pub(super) async fn create(
         return Ok(service.create_space(name, options).await?);
     }
     let new = KeyFile::generate(name, 1)?;
+    // The folder stays locked. Otherwise another command could create the space with this key, and
+    // this one would then remove it as unused.
     folder.set_space_key(&new)?;
-    drop(folder);
     match service.create_space(name, options).await {
         Ok(space) => {
             tell_of_new_key(dir, name);
             Ok(space)
         }
         Err(error) if error.may_have_happened() => Err(error.into()),
-        Err(error) => Folder::lock(dir)?.remove_unused_key(&new).and(Err(error.into())),
+        Err(error) => folder.remove_unused_key(&new).and(Err(error.into())),
     }
 }
 
@@ -79,7 +80,7 @@ fn tell_of_new_key(dir: &Path, name: &str) {
     };
     output::eprint(&format!(
         "the only copy of this space's key is {}, and no backup has it; {keep}, and give it to \
-         clients with `difato client export --dir {quoted}`",
+         clients with `difato client export --dir {quoted} --id IDS`",
         key_file::path(&paths, name).display()
     ));
 }
