@@ -10,6 +10,7 @@ use std::{fs, io};
 
 use anyhow::Result;
 use client::generation::HostSecret;
+use coordination_client::key_file::{self, KeyFile};
 use protocol::generation::{Origin, Plan, PlannedServer};
 use shared_registers::cluster::{
     Cluster, Isolation, Paths, Retired, RetiredServer, ServerAddresses,
@@ -89,7 +90,7 @@ fn create(dir: &Path, keys_expire: bool) -> Result<()> {
         dir,
         &if keys_expire { cluster.with_expiring_keys() } else { cluster },
         None,
-        (&signing, &SpaceKeys::default()),
+        (&signing, &SpaceKeys::of([KeyFile::generate("default", 1)?])),
         Isolation::Sandbox,
     )
 }
@@ -146,7 +147,9 @@ impl Site {
     /// Installs client 1, as it is now, in the folder `app`.
     fn install_of_client(&self) -> impl Fn() -> Result<()> {
         let (paths, ids, mut bytes) = (Paths::new(&self.dir), BTreeSet::from([1]), Vec::new());
-        let writer = Writer::start(&mut bytes, &paths, &Party::Clients(ids.clone()));
+        let (party, spaces) = (Party::Clients(ids.clone()), SpaceKeys::read(&paths).unwrap());
+        let writer =
+            Writer::start_with(&mut bytes, &paths, &party, &spaces.for_client(None).unwrap());
         writer.unwrap().finish(|| Ok(())).unwrap();
         move || {
             let mut input = Input::new(Cursor::new(bytes.clone()));
@@ -276,4 +279,35 @@ fn keys_are_saved_updated_and_taken_out_again() {
     let saved = SavedKeys::read(&file).unwrap();
     site.survives_crashes(|| saved.create_folder(&new));
     assert!(Admin::open(&new, Some(&saved)).unwrap().misplaced_keys().is_empty());
+}
+
+#[test]
+fn a_space_gets_a_new_key_and_no_crash_loses_one() {
+    let site = Site::new(true);
+    let (paths, saved) = (Paths::new(&site.dir), site.dir.with_file_name("saved"));
+    site.install_of_client()().unwrap();
+    site.lock().save_keys(&saved).unwrap();
+    let old = KeyFile::load(&key_file::path(&paths, "default"), "default").unwrap().unwrap();
+    let [new, unused, other] = [("default", 2), ("default", 2), ("team/a", 1)]
+        .map(|(space, counter)| KeyFile::generate(space, counter).unwrap());
+    for file in [&new, &unused] {
+        site.survives_crashes(|| site.lock().add_spare_key(file));
+    }
+    site.lock().remove_unused_key(&unused).unwrap();
+    site.survives_crashes(|| {
+        let done = site.lock().set_space_key(&new);
+        let keys = SpaceKeys::read(&paths).unwrap();
+        assert!([old.id, new.id].iter().all(|id| keys.find("default", *id).is_some()));
+        done
+    });
+    site.survives_crashes(|| site.lock().set_space_key(&other));
+    site.survives_crashes(site.install_of_client());
+    assert!(site.lock().saved_keys_are_outdated());
+    site.survives_crashes(|| site.lock().save_keys(&saved).map(drop));
+
+    // The saved keys bring back what the folder has lost.
+    let (whole, saved) = (tree(&paths.keys()), SavedKeys::read(&saved).unwrap());
+    fs::remove_dir_all(site.dir.join(key_file::FOLDER)).unwrap();
+    site.survives_crashes(|| saved.complete(&mut site.lock()));
+    assert!(tree(&paths.keys()) == whole);
 }
