@@ -17,7 +17,7 @@ class UsageError(Error, RuntimeError):
 
 
 class ConfigError(Error):
-    """The cluster's files are missing or wrong."""
+    """The cluster's files, or the key file of an encrypted space, are missing or wrong."""
 
 
 class ClientInUse(ConfigError):
@@ -45,7 +45,7 @@ class LockLost(LeaseLost):
 
 
 class BadSecret(Error):
-    """An entry does not open as a secret."""
+    """An entry does not open as a secret, or with the key of its encrypted space."""
 
 
 class Refused(Error):

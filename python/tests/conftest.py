@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support import running
+from support import command, running
 
 import difato
 
@@ -28,11 +28,22 @@ def log_folder(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
         yield folder
 
 
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    """The tests of entries and of locks also run in an encrypted space."""
+    if "space" in metafunc.fixturenames:
+        both = metafunc.definition.path.stem in ("test_entries", "test_locks")
+        metafunc.parametrize("kind", ["plain", "encrypted"] if both else ["plain"])
+
+
 @pytest.fixture
-def space(folder: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[difato.Space]:
+def space(folder: Path, kind: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[difato.Space]:
     """A new space, which the environment names for other connections and processes."""
     monkeypatch.setenv("DIFATO_DIR", str(folder))
-    with difato.connect(client=0) as admin:
-        monkeypatch.setenv("DIFATO_SPACE", admin.create_space(uuid.uuid4().hex).name)
+    monkeypatch.setenv("DIFATO_SPACE", name := uuid.uuid4().hex)
+    if kind == "encrypted":
+        command("space", "create", name, "--encrypted", "--client", "0")
+    else:
+        with difato.connect(client=0) as admin:
+            admin.create_space(name)
     with difato.connect() as cluster:
         yield cluster.space()
