@@ -25,6 +25,7 @@
 //! | [`generations`] | seals, switches and clients that follow, in a world of their own |
 //! | `guard`, `unattended` | guards, and the checks that a cluster repairs itself |
 //! | [`capacity`] | clients that fill the service, in a world of their own |
+//! | [`encryption`] | encrypted spaces, in a world of their own |
 //! | [`slow_stores`] | the memory and the disk that snapshots take |
 //! | [`self_repair`] | mishaps that take minutes, in a world of their own |
 //! | [`history`], [`checkers`] | the events of a run and their verification |
@@ -44,6 +45,7 @@ pub mod clock;
 pub mod cluster;
 mod crowd;
 pub mod defaults;
+pub mod encryption;
 pub mod engine;
 mod faults;
 pub mod generations;

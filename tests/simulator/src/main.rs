@@ -20,8 +20,8 @@ use simulator::engine::FaultCounts;
 use simulator::plan::{self, Overrides};
 use simulator::rivals::{self, Rival};
 use simulator::{
-    DEFAULT_STEPS, Options, Report, Section6, break_ins, capacity, generations, run, self_repair,
-    sharing, slow_stores,
+    DEFAULT_STEPS, Options, Report, Section6, break_ins, capacity, encryption, generations, run,
+    self_repair, sharing, slow_stores,
 };
 
 /// Multiples of this seed number run twice.
@@ -98,6 +98,11 @@ struct Args {
         "coordination", "queries", "key_changes", "break_ins", "sharing", "generations",
         "self_repair", "rival", "verbose"])]
     capacity: bool,
+    /// Compare encrypted spaces with plain ones, and let all servers lie, without a cluster
+    #[arg(long, conflicts_with_all = ["f", "calm", "defaults", "large_rings", "blackouts",
+        "coordination", "queries", "key_changes", "break_ins", "sharing", "generations",
+        "self_repair", "slow_stores", "capacity", "rival", "verbose"])]
+    encryption: bool,
     /// Run another protocol instead of DifATo
     #[arg(long, ignore_case = true,
         conflicts_with_all = ["large_rings", "blackouts", "coordination", "key_changes"])]
@@ -147,6 +152,7 @@ impl Args {
             None if self.slow_stores => slow_stores::run(seed, options),
             None if self.self_repair => self_repair::run(seed, options),
             None if self.capacity => capacity::run(seed, options),
+            None if self.encryption => encryption::run(seed, options),
             None => run(seed, options),
         }
     }
@@ -161,6 +167,7 @@ impl Args {
             None if self.slow_stores => self.options().command(seed) + " --slow-stores",
             None if self.self_repair => self.options().command(seed) + " --self-repair",
             None if self.capacity => self.options().command(seed) + " --capacity",
+            None if self.encryption => self.options().command(seed) + " --encryption",
             None => self.options().command(seed),
         }
     }

@@ -25,7 +25,7 @@ use simulator::guest::strategies::{Attack, ClaimLie, Strategy, When};
 use simulator::plan::{Durability, Overrides, Plan};
 use simulator::queries::{AnswerLie, Scene};
 use simulator::{
-    Options, break_ins, capacity, generations, run, self_repair, sharing, slow_stores,
+    Options, break_ins, capacity, encryption, generations, run, self_repair, sharing, slow_stores,
 };
 
 /// Seeds that a canary may survive.
@@ -133,9 +133,16 @@ fn can_catch(canary: Canary, seed: u64, options: &Options) -> bool {
     }
 }
 
+/// Other names that begin with `S6` or `S7` mean the sections 6 and 7.
+fn is_about_encryption(canary: Canary) -> bool {
+    matches!(canary, Canary::S6AnyEntry | Canary::S7AnyVerdict)
+        || matches!(rule(canary).as_str(), "S2" | "S3" | "S5" | "S8" | "A2" | "A4" | "A8")
+}
+
 fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
     let options = options(canary);
     let run = match rule(canary).chars().next() {
+        _ if is_about_encryption(canary) => encryption::run,
         Some('E') => break_ins::run,
         Some('G') => generations::run,
         Some('M') => sharing::run,

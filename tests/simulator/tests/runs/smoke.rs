@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use simulator::checkers::service::ServiceCounts;
 use simulator::defaults::Defaults;
 use simulator::plan::{Durability, Overrides};
-use simulator::{Options, Report, Section6, break_ins, run};
+use simulator::{Options, Report, Section6, break_ins, encryption, run};
 
 /// Runs a seed. On a violation, panics with the command that reproduces it.
 fn checked(seed: u64, options: &Options) -> Report {
@@ -225,4 +225,16 @@ fn a_seed_is_a_run_bit_for_bit() {
         assert_eq!((one.hash, one.steps, one.time), (two.hash, two.steps, two.time));
     }
     assert_ne!(checked(50, &Options::default()).hash, checked(51, &Options::default()).hash);
+}
+
+#[test]
+fn encrypted_spaces_pass_and_meet_each_rare_event() {
+    let mut events = BTreeSet::new();
+    for seed in 1..=20 {
+        let report = encryption::run(seed, &Options::default());
+        assert!(report.failures.is_empty(), "--encryption --seed {seed}: {:?}", report.failures);
+        events.extend(report.faults.into_keys());
+    }
+    // Nine lies, a stale verdict, a grant, and the two things that hold up a conversion.
+    assert_eq!(events.len(), 13, "{events:?}");
 }
