@@ -52,7 +52,7 @@ fn main() -> io::Result<()> {
     write("fetch", vec![vec![0; 64], [[0, 0, 0, 0, 1, 0], [0, 0, 0, 0, 2, 9]].concat().repeat(9)])?;
     // Undisturbed, with each kind of key, byte by byte and in large pieces.
     write("handshake", [0, 1, 252, 253].map(|first| [&[first][..], &[0; 200]].concat()).into())?;
-    write("coordination", coordination_steps())?;
+    write("coordination", [coordination_steps(), encrypted_steps()].concat())?;
     // No change, small ones, and ones that need a branch. Damage follows each.
     write("etcd_snapshot", [(0, 0), (5, 9), (12, 200)].map(etcd_file).into())?;
     write_etcd_api()?;
@@ -265,6 +265,84 @@ fn coordination_steps() -> Vec<Vec<u8>> {
         vec![reply],
     ];
     scenarios.map(|steps| [start.clone(), steps.concat()].concat()).into()
+}
+
+/// More of them, in an encrypted space: a policy, a conversion, and answers for a client to open.
+fn encrypted_steps() -> Vec<Vec<u8>> {
+    use coordination::ImportStep::{BeginConversion, Entries, FinishConversion, Policy};
+    use coordination::SpaceRequest::{self, Changes, Create, Keep, Lease, Watch};
+    use coordination::encryption::{Comparison, SpaceKey};
+    use coordination::{
+        Answer, Batch, BatchOutcome, Compare, Entry, Envelope, Event, Found, Get, Guard,
+        LargeRequest, Outcome, Position, Put, Range, Reply, Request, SpaceOptions, Stamp, Subject,
+        Test, Ticket, Who, key,
+    };
+    let step = |bits: u8, bytes: Vec<u8>| [vec![bits << 3 | 4, bytes.len() as u8], bytes].concat();
+    let in_space = |request| Request::Space("s".into(), request).encode();
+    let ask = |request| step(27, in_space(request));
+    let id = |counter| SpaceKey::new("s", counter, Secret::new([0; 32])).id();
+    let guard = Guard::new(Stamp::of(&[]), Some(vec![(key!["a"], Some(key!["b"]))]));
+    let guarded = |bytes| step(1, [Envelope::encode(id(1), &guard), bytes].concat());
+    let import = |index, it| {
+        step(27, LargeRequest::Import { space: "s".into(), run: 0, index, step: it }.encode())
+    };
+    let answer =
+        |it| step(0, Reply { revision: 1, news: 0, next_expiry_us: None, answer: Ok(it) }.encode());
+    let (key, value, readers, lease) = (key!["a", 1], vec![2; 42].into(), None, Some(1));
+    let entry = Entry {
+        key,
+        value,
+        created: 2,
+        changed: 2,
+        version: 1,
+        owner: 0,
+        readers,
+        lease,
+        secret: false,
+    };
+    let mut test = Test::new(Range::ALL, Compare::Equal, Subject::Value("x".into()));
+    test.subject = Comparison::new(&test).verdict();
+    let batch = Batch::default().when(test).otherwise(Get::new(Range::ALL));
+    let batch = ask(SpaceRequest::Batch(batch.otherwise(Put::new(key!["a", 1], "x").leased(1))));
+    let (ticket, from) = (Ticket { run: 0, number: 1 }, Position::after(1));
+    let page = Found { entries: vec![entry.clone()], count: 1, uncounted: None, next: None };
+    let outcomes = vec![Outcome::Get(page), Outcome::Put { number: None, old: None }];
+    let events =
+        vec![Event { at: from, key: entry.key.clone(), new: Some(entry.clone()), old: None }];
+    let start = [
+        step(28, Vec::new()),
+        ask(Create(SpaceOptions::open_to(Who::All))),
+        ask(Lease { number: Some(1), ttl_ms: 900 }),
+        batch.clone(),
+    ];
+    let scenarios = [
+        vec![
+            guarded(in_space(Keep(1))),
+            guarded(in_space(Watch {
+                ticket,
+                lease: 1,
+                range: Range::ALL,
+                after: None,
+                old: true,
+            })),
+            guarded(LargeRequest::Policy("s".into(), "p".into()).encode()),
+            step(1, LargeRequest::Protection { space: "s".into(), with_policy: true }.encode()),
+            step(1, Request::Collect { run: 0, after: 0 }.encode()),
+        ],
+        vec![
+            import(0, BeginConversion(id(2))),
+            import(1, Entries { written: vec![entry], deleted: vec![key!["b"]] }),
+            import(2, Policy("p".into())),
+            import(3, FinishConversion(2)),
+            batch,
+        ],
+        vec![
+            answer(Answer::Batch(BatchOutcome { passed: false, outcomes })),
+            ask(Changes { range: Range::ALL, from, old: true }),
+            answer(Answer::Changes(coordination::Changes { events, next: from, more: false })),
+        ],
+    ];
+    scenarios.map(|steps| [start.concat(), steps.concat()].concat()).into()
 }
 
 /// A point of each kind.

@@ -5,23 +5,36 @@
 //! The input is a sequence of steps: a control byte, a length byte, and a message of that length.
 //! Bits 0 and 1 of the control byte name the client. Bit 2 restores the twin first. The other bits
 //! advance the clock by that many milliseconds; their highest value advances it to its end. Their
-//! second highest also switches to the large limits, and their third highest to level 1.
+//! second highest also switches to the large limits, and their third highest to level 1. The fourth
+//! highest switches to level 2, and the fifth highest puts an envelope around the message.
+//!
+//! A client with a space's key takes each message as the answer to the request before it.
 
-use coordination::{Preview, QueryReply, Reply, Request, Service, Sizes};
+use coordination::encryption::{Comparison, SpaceKey, tests_of_values};
+use coordination::{
+    Answer, Batch, BatchOutcome, Envelope, Guard, Outcome, Preview, QueryReply, Reply, Request,
+    Service, Sizes, SpaceRequest,
+};
 use protocol::application::{
     Application, ClientId, Delivered, MAX_PREVIEW_BYTES, Micros, OrderId, OrderNumber, Query,
 };
+use shared_registers::crypto::Secret;
 
 const SIZES: Sizes =
     Sizes { segment_bytes: 200, history_changes: 8, page_bytes: 60, reply_bytes: 200 };
 
 pub(crate) fn run(mut bytes: &[u8]) {
     let [mut steady, mut twin] = [SIZES; 2].map(Service::with_sizes);
+    let key = SpaceKey::new("s", 1, Secret::new([0; 32]));
+    let mut asked = SpaceRequest::Batch(Batch::default());
     for order in (1..=crate::MAX_ACTS as u64).map(OrderNumber) {
         let [control, len, rest @ ..] = bytes else { return };
         let payload;
         (payload, bytes) = rest.split_at(rest.len().min(usize::from(*len)));
         decode(payload);
+        open(&key, &mut asked, payload);
+        let envelope = (control >> 3 == 27).then(|| Envelope::encode(key.id(), &Guard::default()));
+        let payload = &[&envelope.unwrap_or_default(), payload].concat();
         if control & 4 != 0 {
             let chunks = twin.snapshot();
             twin = Service::with_sizes(SIZES);
@@ -33,15 +46,16 @@ pub(crate) fn run(mut bytes: &[u8]) {
             if control >> 3 == 30 {
                 service.raise_limits();
             }
-            if control >> 3 == 29 {
-                service.raise_level(1, 0).expect("this level is known");
+            if let bits @ (28 | 29) = control >> 3 {
+                service.raise_level(30 - u32::from(bits), 0).expect("this level is known");
             }
             service.advance(micros);
             let queried = service.query(&Query::new(id.client, payload, Micros(0)));
             let queried = queried.map(|it| QueryReply::decode(&it).expect("clients can decode it"));
             let reply = service.execute(&Delivered { order, id, time: Micros(0), payload });
             let decodes = Reply::decode_with_limits(&reply).is_ok()
-                || Reply::decode_with_level(&reply).is_ok();
+                || Reply::decode_with_level(&reply).is_ok()
+                || Reply::decode_with_protection(&reply).is_ok();
             assert!(decodes, "clients can decode every reply");
             (queried, reply, previews(service, order), service.snapshot(), service.level_info())
         });
@@ -63,6 +77,39 @@ fn decode(bytes: &[u8]) {
         }
         assert_eq!(Reply::decode(&reply.encode()), Ok(reply));
     }
+}
+
+/// Nobody has encrypted with this key, so no answer may give a value.
+fn open(key: &SpaceKey, asked: &mut SpaceRequest, message: &[u8]) {
+    if let Ok(Request::Space(_, request)) = Request::decode(message) {
+        *asked = request;
+    }
+    let Ok(Reply { answer: Ok(mut answer), .. }) = Reply::decode(message) else { return };
+    if let Answer::Batch(done) = &answer
+        && let Some(Outcome::Get(page)) = done.outcomes.first()
+    {
+        for test in tests_of_values(asked) {
+            let taken = Comparison::new(test).take(key, page.clone());
+            assert_eq!(taken.is_ok(), page.entries.is_empty());
+        }
+    }
+    match (key.open_answer(asked, &mut answer), &answer) {
+        (Err(why), _) => assert!(!why.to_string().contains(char::is_control), "{why:?}"),
+        (Ok(()), Answer::Batch(done)) => assert!(!has_value(done), "{done:?}"),
+        (Ok(()), Answer::Changes(page)) => {
+            assert!(page.events.iter().all(|event| event.new.is_none() && event.old.is_none()));
+        }
+        (Ok(()), other) => assert!(!matches!(other, Answer::Collected(_) | Answer::Cancelled(_))),
+    }
+}
+
+fn has_value(done: &BatchOutcome) -> bool {
+    done.outcomes.iter().any(|outcome| match outcome {
+        Outcome::Get(page) => page.entries.iter().any(|entry| !entry.value.is_empty()),
+        Outcome::Put { old, .. } => old.is_some(),
+        Outcome::Delete { old, .. } => !old.is_empty(),
+        Outcome::Batch(inner) => has_value(inner),
+    })
 }
 
 /// The previews of the clients that this request has concerned. The server must learn of each.
