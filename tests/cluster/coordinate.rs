@@ -35,8 +35,13 @@ fn builder() -> Builder {
 }
 
 fn side_by_side(cluster: &Cluster, scenarios: &[fn(&Shell)]) {
+    side_by_side_with(cluster, "", scenarios);
+}
+
+/// `flags` are those of `space create`.
+fn side_by_side_with(cluster: &Cluster, flags: &str, scenarios: &[fn(&Shell)]) {
     let shell = Shell::new(cluster);
-    let spaces = (0..scenarios.len()).map(|i| shell.create(&format!("s{i}"), ""));
+    let spaces = (0..scenarios.len()).map(|i| shell.create(&format!("s{i}"), flags));
     let spaces: Vec<Shell> = spaces.collect();
     let name = thread::current().name().unwrap_or_default().to_owned();
     thread::scope(|scope| {

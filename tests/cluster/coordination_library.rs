@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
+use coordination_client::key_file::{self, KeyFile};
 use coordination_client::{
     Batch, Config, Coordination, Error, Key, Loss, Position, Put, Range, Refusal, Space,
     SpaceOptions, Test, Watch, Who, key, limits, lock_key, pattern, secret,
@@ -10,7 +11,7 @@ use coordination_client::{
 use nix::sys::signal::Signal;
 use testing::processes::clients::runtime;
 use testing::processes::command::{CommandLine, Running};
-use testing::processes::{Builder, Cluster, PATIENCE, Role, path, until};
+use testing::processes::{Builder, Cluster, Folder, PATIENCE, Role, path, until};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -35,22 +36,36 @@ fn connect_with(cluster: &Cluster, client: u32, ttl: Duration, deadline: Duratio
     Coordination::with_config(config.default_lease(ttl).deadline(deadline)).unwrap()
 }
 
-/// Runs a check in a new space, as two clients.
+/// Runs a check in a new space, as two clients. With a folder for its key, the space is encrypted.
 async fn check(
-    clients: &[Coordination; 2],
+    (clients, folder): &([Coordination; 2], Option<&Folder>),
     name: &str,
     body: impl AsyncFnOnce(&Space, &Space) -> Checked,
 ) {
+    if let Some(folder) = folder {
+        let file = key_file::path(&folder.paths(), name);
+        std::fs::write(&file, &*KeyFile::generate(name, 1).unwrap().to_text()).unwrap();
+        std::fs::set_permissions(file, PermissionsExt::from_mode(0o600)).unwrap();
+    }
     let a = clients[0].create_space(name, SpaceOptions::open_to(Who::All)).await.unwrap();
+    assert_eq!(a.is_encrypted().unwrap(), folder.is_some());
     let b = clients[1].space(name).await.unwrap();
     timeout(4 * PATIENCE, body(&a, &b)).await.expect(name).expect(name);
 }
 
 #[test]
 fn the_library_serves_every_use() {
-    let cluster = builder().start();
+    serves_every_use(&builder().start(), false);
+}
+
+#[test]
+fn the_library_serves_every_use_in_encrypted_spaces() {
+    serves_every_use(&builder().encrypted().start(), true);
+}
+
+fn serves_every_use(cluster: &Cluster, encrypted: bool) {
     runtime().block_on(async {
-        let clients = [0, 1].map(|id| connect(&cluster, id));
+        let clients = ([0, 1].map(|id| connect(cluster, id)), encrypted.then_some(&cluster.folder));
         check(&clients, "entries", entries).await;
         check(&clients, "secrets", secrets).await;
         check(&clients, "tuples", tuples).await;
@@ -65,7 +80,7 @@ fn the_library_serves_every_use() {
         check(&clients, "contest", a_contested_lock).await;
         check(&clients, "flood", a_flood).await;
         check(&clients, "closing", closing).await;
-        assert!(connect(&cluster, 1).spaces().await.unwrap().iter().any(|it| it.name == "locks"));
+        assert!(connect(cluster, 1).spaces().await.unwrap().iter().any(|it| it.name == "locks"));
     });
 }
 
@@ -129,7 +144,7 @@ async fn tuples(space: &Space, other: &Space) -> Checked {
 }
 
 /// Polls a future once, which sends its request, and drops it after `meanwhile`.
-async fn abandon(future: impl IntoFuture, meanwhile: impl IntoFuture) {
+pub(crate) async fn abandon(future: impl IntoFuture, meanwhile: impl IntoFuture) {
     let mut future = Box::pin(future.into_future());
     let context = &mut std::task::Context::from_waker(std::task::Waker::noop());
     assert!(future.as_mut().poll(context).is_pending());

@@ -19,7 +19,16 @@ use crate::{DIFATO, difato};
 
 #[test]
 fn coordinators_give_roles_and_stop_their_replicas() {
-    let cluster = Builder::new(DIFATO).application("coordination").clients(32).start();
+    run_scenarios(Builder::new(DIFATO));
+}
+
+#[test]
+fn coordinators_work_in_an_encrypted_space() {
+    run_scenarios(Builder::new(DIFATO).encrypted());
+}
+
+fn run_scenarios(builder: Builder) {
+    let cluster = builder.application("coordination").clients(32).start();
     let scenarios: [fn(&Path); 6] = [
         only_a_replica_with_all_writes_takes_over,
         the_new_writer_waits_for_the_fence,

@@ -27,6 +27,7 @@ mod demo;
 mod disk;
 mod durable;
 mod durable_files;
+mod encryption;
 mod etcd;
 mod expiring_keys;
 mod failures;

@@ -33,19 +33,30 @@ fn start(folder: &Folder, args: &[&str]) -> Running {
 pub(crate) struct Web {
     running: Running,
     address: String,
+    /// A dashboard with a client has one.
+    token: String,
 }
 
 impl Web {
     pub(crate) fn start(folder: &Folder, command: &str) -> Web {
-        let running = start(folder, &[command, "--listen", "127.0.0.1:0", "--json"]);
+        Web::with_flags(folder, command, &[])
+    }
+
+    pub(crate) fn with_flags(folder: &Folder, command: &str, flags: &[&str]) -> Web {
+        let running =
+            start(folder, &[&[command, "--listen", "127.0.0.1:0", "--json"], flags].concat());
         let printed: Value = serde_json::from_str(&running.stdout()).unwrap();
-        Web { running, address: printed["url"].as_str().unwrap().replace("http://", "") }
+        let url = printed["url"].as_str().unwrap().replace("http://", "");
+        let address = url.split(['/', '#']).next().unwrap().to_owned();
+        let token = url.split_once('#').map_or("", |it| it.1.trim_start_matches("token="));
+        Web { running, address, token: token.to_owned() }
     }
 
     fn ask(&self, request: &str, host: &str) -> (u16, String) {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        write!(stream, "{request} HTTP/1.0\r\nHost: {host}\r\n\r\n").unwrap();
+        let headers = format!("Host: {host}\r\nAuthorization: Bearer {}", self.token);
+        write!(stream, "{request} HTTP/1.0\r\n{headers}\r\n\r\n").unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();

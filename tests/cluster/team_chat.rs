@@ -280,3 +280,21 @@ fn the_benchmark_gives_delays_and_a_rate() {
     let figures = CommandLine::new(DIFATO, args).measure().done();
     assert!(figures.contains("3 in a topic") && figures.contains("messages/s"), "{figures}");
 }
+
+#[test]
+fn a_chat_goes_on_in_encrypted_spaces() {
+    let cluster = builder().encrypted().start();
+    chat(&cluster, "init rui=1 ana=2").run().done();
+    script(&cluster, 1, "before\n").done();
+    for space in ["chat", "chat-log"] {
+        cluster.folder.command("space", &["encrypt", space, "--client", "0"]).done();
+    }
+    let ana = Person::join(&cluster, 2, "general");
+    chat(&cluster, "invite tom=3").run().done();
+    script(&cluster, 3, "after\n").done();
+    ana.sees("after");
+    chat(&cluster, "remove tom").run().done();
+    script(&cluster, 1, "without tom\n").done();
+    let all = ["rui: before", "tom: after", "rui: without tom"];
+    assert_eq!(export(&cluster, "general --client 1"), all);
+}

@@ -93,5 +93,5 @@ fn an_upgrade_keeps_the_data_and_says_beforehand_if_history_will_go() {
     assert_eq!(shell.json("settings")["level"], 0);
     assert!(!shell.ok("cluster finish-upgrade --yes").contains("history"));
     assert_eq!(shell.ok("get k0 --revision 2").len(), 1 << 20);
-    assert_eq!(shell.json("settings")["level"], 1);
+    assert_eq!(shell.json("settings")["level"], 2);
 }

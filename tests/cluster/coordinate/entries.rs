@@ -8,7 +8,8 @@ use serde_json::json;
 use testing::processes::{path, until};
 
 use super::{
-    SHORT_LEASES, Shell, assert_ended, assert_sentence, builder, first_line, side_by_side, signal,
+    SHORT_LEASES, Shell, assert_ended, assert_sentence, builder, first_line, side_by_side,
+    side_by_side_with, signal,
 };
 
 #[test]
@@ -16,6 +17,12 @@ fn entries_are_written_read_and_watched() {
     let scenarios =
         [values, ranges, conditions, watches, leases, renewals, queue, stopped_taker, secrets];
     side_by_side(&builder().start(), &scenarios);
+}
+
+#[test]
+fn encrypted_entries_are_written_read_and_watched() {
+    let scenarios = [values, ranges, conditions, watches, queue, stopped_taker, sealed];
+    side_by_side_with(&builder().start(), "--encrypted", &scenarios);
 }
 
 #[test]
@@ -162,13 +169,17 @@ fn queue(shell: &Shell) {
     assert_eq!(shell.ok("get --all"), "job/int:5 newer");
 }
 
-pub(super) fn secrets(shell: &Shell) {
+fn sealed(shell: &Shell) {
     let put = shell.command("put password --secret --readers 52 --client 51");
     put.stdin(b"correct-horse").run().done();
     assert_eq!(shell.ok("get password --client 51"), "correct-horse");
     assert_eq!(shell.ok("get --all --client 52"), "password (secret)");
     assert_eq!(shell.ok("get --all --client 52 --reveal"), "password correct-horse");
     shell.fails("get password --client 53", 2, "has named other readers");
+}
+
+pub(super) fn secrets(shell: &Shell) {
+    sealed(shell);
     shell.ok("put plain battery-staple");
     assert!(any_file_has(&shell.dir, "battery-staple"), "the search finds plain values");
     assert!(!any_file_has(&shell.dir, "correct-horse"));

@@ -8,8 +8,8 @@ use testing::processes::command::{CommandLine, Running, children_of, runs};
 use testing::processes::until;
 
 use super::{
-    SHORT_LEASES, Shell, assert_ended, builder, first_line, release, side_by_side, signal, starts,
-    token,
+    SHORT_LEASES, Shell, assert_ended, builder, first_line, release, side_by_side,
+    side_by_side_with, signal, starts, token,
 };
 
 /// Notes SIGTERM and goes on. Its child and a daemon ignore it. Prints the three process ids.
@@ -24,6 +24,12 @@ fn processes(holder: &Running) -> Vec<i32> {
 fn a_command_runs_under_a_lock_as_it_would_alone() {
     let scenarios = [exit_codes, turns, semaphore, fencing, overwritten, leftovers, terminal];
     side_by_side(&builder().start(), &scenarios);
+}
+
+#[test]
+fn locks_work_in_an_encrypted_space() {
+    let scenarios = [turns, semaphore, fencing, overwritten];
+    side_by_side_with(&builder().start(), "--encrypted", &scenarios);
 }
 
 /// Each run finds the lock free, so the previous one has released it.

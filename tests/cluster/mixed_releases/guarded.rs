@@ -113,7 +113,7 @@ fn one_new_server_works_in_an_old_cluster() {
 fn one_old_server_works_in_a_new_cluster() {
     assert_they_work_together(&made_by(DIFATO), [DIFATO, &old(), DIFATO]);
 
-    // At level 1, only the clients may be old.
+    // Above level 0, only the clients may be old.
     let _permit = Permit::wait();
     for programs in [[DIFATO, &old(), DIFATO], [&old(), &old(), &old()]] {
         let folder = Builder::new(DIFATO).application("coordination").init();

@@ -82,6 +82,30 @@ fn outdated_saved_keys_and_a_backup_restore_everything_and_no_host_gets_a_client
 }
 
 #[test]
+fn the_saved_keys_bring_encrypted_spaces_back_and_no_host_gets_their_keys() {
+    let fleet = Fleet::new();
+    fleet.site.hook(r#"command="tee -a sent | $command""#);
+    fleet.init("--machines $M0,$M1,$M2 --encrypted");
+    fleet.change("");
+    fleet.run(
+        "difato cluster save-keys --dir c cluster.keys; difato put --dir c password swordfish
+         difato space create --dir c --client 0 --encrypted team/a
+         difato put --dir c --space team/a password marlin",
+    );
+    fleet.run(printed(&fleet.run("difato status --dir c"), "save-keys"));
+    fleet.run("difato backup --dir c --ssh monday; rm -r c");
+    fleet.stop("$M0 $M1 $M2");
+    fleet.run(&format!("rm -r $M0 $M1 $M2; {CHANGE} --backup monday"));
+    let both = "difato get --dir c password; difato get --dir c --space team/a password";
+    assert_eq!(fleet.run(both), "swordfish\nmarlin\n");
+    fleet.run(
+        r#"sed -n 's/^key = "\(.*\)"/\1/p' c/keys/spaces/* >secrets; [ $(wc -l <secrets) = 3 ]
+           printf 'swordfish\nmarlin\n' >>secrets; grep -q password sent
+           ! grep -rlFf secrets -D skip sent monday $M0 $M1 $M2"#,
+    );
+}
+
+#[test]
 fn each_command_finishes_after_a_kill_at_any_step() {
     let fleet = Fleet::new();
     fleet.init("--machines $M0,$M1,$M2");

@@ -109,6 +109,12 @@ impl Builder {
         self
     }
 
+    /// Encrypts the first spaces of the coordination service.
+    pub fn encrypted(mut self) -> Builder {
+        self.flags.push("--encrypted".to_owned());
+        self
+    }
+
     /// Sets the number of clients.
     pub fn clients(mut self, clients: u32) -> Builder {
         self.clients = clients;

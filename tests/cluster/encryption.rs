@@ -1,0 +1,184 @@
+//! Tests encrypted spaces (S1 to S9), in clusters that `cluster init --encrypted` has made.
+//!
+//! The scenarios of the commands, the library, the coordinator and the chat also run in encrypted
+//! spaces. Those tests are next to the plain ones, and have `encrypted` in their names.
+
+mod backups;
+mod bundles;
+mod conversion;
+mod key_files;
+mod liars;
+mod library;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use coordination_client::key_file::{self, KeyFile};
+use coordination_client::{Config, Coordination, KeyId};
+use serde_json::Value;
+use shared_registers::cluster::Paths;
+use testing::processes::command::{CommandLine, CommandOutput};
+use testing::processes::{Builder, Cluster, PATIENCE};
+
+use crate::{DIFATO, difato};
+
+/// A value that no server may see.
+const PASSWORD: &str = "correct-horse-battery-staple";
+
+fn builder() -> Builder {
+    Builder::new(DIFATO).application("coordination").clients(20).encrypted()
+}
+
+/// Runs commands with one folder. White space separates the arguments of a line.
+struct User {
+    dir: PathBuf,
+}
+
+impl User {
+    fn of(cluster: &Cluster) -> User {
+        User { dir: cluster.folder.dir.clone() }
+    }
+
+    /// A user whose folder is next to this one's.
+    fn beside(&self, name: &str) -> User {
+        User { dir: self.dir.with_file_name(name) }
+    }
+
+    /// Such a user, who has installed what `client export` gives with these flags.
+    fn export_to(&self, name: &str, flags: &str) -> User {
+        self.script(&format!(
+            "difato client export {flags} | difato client install - --dir {name}"
+        ))
+        .done();
+        self.beside(name)
+    }
+
+    fn command(&self, line: &str) -> CommandLine {
+        difato(line.split_whitespace()).env("DIFATO_DIR", &self.dir)
+    }
+
+    /// Runs a shell in the folder's parent.
+    fn script(&self, script: &str) -> CommandOutput {
+        let start = r#"difato() { "$DIFATO" "$@"; }; cd "${DIFATO_DIR%/*}""#;
+        let shell = CommandLine::new("sh", ["-ec", &format!("{start}; {script}")]);
+        shell.env("DIFATO", DIFATO).env("DIFATO_DIR", &self.dir).run()
+    }
+
+    #[track_caller]
+    fn ok(&self, line: &str) -> String {
+        self.command(line).run().done().trim_end().to_owned()
+    }
+
+    #[track_caller]
+    fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.ok(&format!("{line} --json"))).unwrap()
+    }
+
+    #[track_caller]
+    fn fails(&self, line: &str, parts: &[&str]) {
+        assert_sentence(&self.command(line).run(), parts);
+    }
+
+    fn key_file(&self, space: &str) -> PathBuf {
+        key_file::path(&Paths::new(&self.dir), space)
+    }
+
+    fn key_id(&self, space: &str) -> KeyId {
+        KeyFile::load(&self.key_file(space), space).unwrap().unwrap().id
+    }
+
+    /// The key's digits, as they are in its file.
+    fn key_text(&self, space: &str) -> String {
+        let text = fs::read_to_string(self.key_file(space)).unwrap();
+        text.split_once("\nkey = \"").unwrap().1[..64].to_owned()
+    }
+
+    fn connect(&self, client: u32) -> Coordination {
+        let config = Config::load(&self.dir, Some(client)).unwrap();
+        Coordination::with_config(config.default_lease(20 * PATIENCE).deadline(3 * PATIENCE))
+            .unwrap()
+    }
+}
+
+/// The command has failed, and has printed only one line with these parts, besides any notes about
+/// etcd's keys, and about servers that are slow.
+#[track_caller]
+fn assert_sentence(said: &CommandOutput, parts: &[&str]) {
+    let notes = [
+        "etcd's clients do not see",
+        "; retrying",
+        "enough again",
+        "cannot order",
+        "orders requests again",
+    ];
+    let mut lines = said.stderr.lines().filter(|line| !notes.iter().any(|it| line.contains(it)));
+    let has_parts = lines.next().is_some_and(|line| parts.iter().all(|it| line.contains(it)));
+    let has_failed = said.code.is_some_and(|code| code != 0) && said.stdout.is_empty();
+    assert!(has_failed && has_parts && lines.next().is_none(), "expected {parts:?}: {said}");
+}
+
+/// Whether this file has the bytes, or any file below this folder.
+fn holds(path: &Path, bytes: impl AsRef<[u8]>) -> bool {
+    match fs::read_dir(path) {
+        Ok(all) => all.flatten().any(|entry| holds(&entry.path(), bytes.as_ref())),
+        Err(_) => {
+            let file = path.is_file().then(|| fs::read(path).ok()).flatten();
+            file.is_some_and(|file| memchr::memmem::find(&file, bytes.as_ref()).is_some())
+        }
+    }
+}
+
+/// Whether any server has got a request with this text.
+fn servers_have_seen(cluster: &Cluster, text: &str) -> bool {
+    holds(&cluster.folder.dir.join("registers"), text)
+}
+
+#[test]
+fn one_flag_encrypts_the_first_spaces_or_a_new_one() {
+    let cluster = builder().start();
+    let user = User::of(&cluster);
+    let created = user.command("space create team/a --encrypted --client 0").run();
+    assert!(created.stderr.contains("keys/spaces/team+a.key, and no backup has it"), "{created}");
+    user.ok("space create open --client 0");
+    for space in ["default", "etcd", "team/a"] {
+        user.ok(&format!("put --space {space} a-visible-key {PASSWORD}"));
+        assert_eq!(user.ok(&format!("get --space {space} a-visible-key")), PASSWORD);
+        assert_eq!(user.json(&format!("space show {space}"))["encrypted"], true);
+    }
+    assert_eq!(user.json("space show open")["encrypted"], false);
+    assert!(servers_have_seen(&cluster, "a-visible-key"));
+    assert!(!servers_have_seen(&cluster, PASSWORD));
+    user.ok(&format!("put --space open k {PASSWORD}"));
+    assert!(servers_have_seen(&cluster, PASSWORD));
+
+    let key = user.key_id("team/a");
+    user.fails("space create open --encrypted --client 0", &["difato space encrypt open"]);
+    user.fails("space create team/a --encrypted --client 0", &["exists"]);
+    user.fails("space create denied --encrypted --client 1", &["client 1"]);
+    assert_eq!(key_file::spaces(&Paths::new(&user.dir)), ["default", "etcd", "team/a"]);
+    // Backups still need the key of a deleted space, so a new one of that name has it too.
+    user.ok("space delete team/a --client 0");
+    assert_eq!(user.json("space create team/a --client 0")["encrypted"], true);
+    assert_eq!(user.key_id("team/a"), key);
+}
+
+#[test]
+fn commands_that_race_to_create_a_space_leave_it_its_key() {
+    let cluster = builder().start();
+    let user = User::of(&cluster);
+    let racers = [0; 6].map(|_| user.command("space create s --encrypted --client 0").spawn());
+    assert_eq!(racers.map(|it| it.wait().code).iter().filter(|it| **it == Some(0)).count(), 1);
+    user.ok("put k v --space s");
+}
+
+#[test]
+fn a_cluster_that_cannot_encrypt_says_what_to_do() {
+    let cluster = Builder::new(DIFATO).application("coordination").level_0().start();
+    let user = User::of(&cluster);
+    for line in ["space create new --encrypted --client 0", "space encrypt default --client 0"] {
+        user.fails(line, &["difato cluster finish-upgrade"]);
+    }
+    assert!(!user.dir.join(key_file::FOLDER).exists());
+    let other = user.script("difato cluster init other --encrypted --application kv");
+    assert_sentence(&other, &["--application coordination"]);
+}
