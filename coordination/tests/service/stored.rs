@@ -1,16 +1,21 @@
 //! A stored snapshot, and stored requests with their replies. Every release must open the first and
 //! answer the others the same, or servers would disagree during an upgrade.
 //!
-//! Never rewrite a `format-N.txt`. A new format gets a new file: [`record`] prints one.
+//! Never rewrite a `format-N.txt` or a `level-N.txt`. A new format or level gets a new file:
+//! [`record`] and [`record_level_2`] print one.
 
 use coordination::SpaceRequest::{Change, Create, End, Forget, Keep, Leases, Show, ShowLease};
+use coordination::encryption::{Nonces, tests_of_values};
 
 use crate::dice::Dice;
+use crate::encryption::{self, SAFE, decided, enveloped, space_key};
 use crate::support::*;
 
 const FORMAT_1: &str = include_str!("format-1.txt");
 const FORMAT_4: &str = include_str!("format-4.txt");
 const FORMAT_5: &str = include_str!("format-5.txt");
+/// Format 5 at level 2, with an encrypted space.
+const LEVEL_2: &str = include_str!("level-2.txt");
 const SIZES: Sizes =
     Sizes { segment_bytes: 256, history_changes: 24, page_bytes: 200, reply_bytes: 2000 };
 /// The requests get the order numbers after this one.
@@ -69,6 +74,48 @@ fn format_4_opens_and_gives_the_stored_replies() {
 #[test]
 fn format_5_opens_and_gives_the_stored_replies() {
     assert_replays(FORMAT_5, Service::at_level(1, DEFAULT_CAPACITY).unwrap());
+}
+
+#[test]
+fn level_2_opens_and_gives_the_stored_replies() {
+    assert_replays(LEVEL_2, Service::at_level(2, DEFAULT_CAPACITY).unwrap());
+}
+
+#[test]
+fn u11_the_stored_state_of_level_1_rises_to_level_2_and_can_be_encrypted() {
+    let mut s = Server::empty(SIZES);
+    s.service.restore(&chunks_of(FORMAT_5)).unwrap();
+    let state =
+        |s: &mut Server| (s.keys(), s.ok(0, Show), s.ok(0, changes(3)), s.service.capacity());
+    let (before, create) =
+        (state(&mut s), enveloped(&Guard::default(), &to(SAFE, Create(open())).encode()));
+    assert_eq!(s.execute(0, &create).answer, Err(Mistake::Encoding.into()));
+    let raise = LargeRequest::Level { level: 2, capacity: DEFAULT_CAPACITY };
+    s.execute(0, &raise.encode()).answer.unwrap();
+    s.restart();
+    assert_eq!((s.service.level_info().level, state(&mut s)), (2, before));
+    s.execute(0, &create).answer.unwrap();
+}
+
+/// Every key file and every encrypted space depends on these bytes.
+#[test]
+fn s5_a_stored_key_id_and_stored_values_stay_readable() {
+    const ID: &str = "1-9f6eb8408585bd03108ad6bcbd2d6ed9";
+    const STAMP: &str = "f7019f6eb8408585bd03108ad6bcbd2d6ed901e03bc616f29ab606b697e6b86970ac5300";
+    const VALUE: &str = "014ad4585b91e269412782c27518f21f5577dbe39b01094f2037ca08af778606a5ce524f50df35844663a1f3c9";
+    const NUMBERED: &str = "0226ac34d806b3c0293b1327eb0edeb6c51552402bf087b71416a3d8c78f5b88a98ba911ac8d43b2a115df3cec";
+    const POLICY: &str = "03ae37828500ad9dae78a90255991e0411c737d0cec8900e177f1301b8f033ce79ea544546a262140d4755345b77";
+    let (key, stored) = (space_key(1), |text| Bytes::from(hex::decode(text).unwrap()));
+    assert_eq!((ID.parse(), key.id().to_string()), (Ok(key.id()), ID.into()));
+    assert_eq!(key.open_policy(stored(POLICY)).unwrap(), "users");
+    let envelope = enveloped(&Guard::new(Stamp::of(&stored(POLICY)), None), &[]);
+    assert_eq!(hex::encode(envelope), STAMP);
+    let mut entries = [(key!["a"], VALUE), (key!["a", 7], NUMBERED)].map(|(key, value)| {
+        let (value, readers, lease, secret) = (stored(value), None, None, false);
+        Entry { key, value, created: 2, changed: 2, version: 1, owner: 1, readers, lease, secret }
+    });
+    key.open_page(&Get::new(Range::ALL), &mut entries).unwrap();
+    assert_eq!(entries.map(|entry| entry.value), ["text", "text"]);
 }
 
 /// Every `cluster.toml` that was made with first settings depends on this digest.
@@ -242,4 +289,88 @@ fn record() {
         println!("request 0 {}", hex::encode(&request));
         println!("reply {}", step(&mut s, 0, &request));
     }
+}
+
+/// A request to the encrypted space, with its verdicts.
+fn encrypted(s: &mut Server, guard: &Guard, mut request: SpaceRequest) -> Vec<u8> {
+    space_key(1).seal_request(&mut request, &mut Nonces::new(&[s.order as u8; 32]));
+    // The reads are not recorded, so a copy of the service answers them.
+    let mut copy = Server::empty(SIZES);
+    copy.service.restore(&s.service.snapshot()).unwrap();
+    for test in tests_of_values(&mut request).into_iter().filter(|it| it.range == Range::ALL) {
+        *test = decided(&mut copy, test.clone());
+    }
+    enveloped(guard, &to(SAFE, request).encode())
+}
+
+/// A state with a policy, an outdated watch and an open conversion. Returns the policy's stamp too.
+fn encrypted_state() -> (Server, Guard) {
+    let (mut s, first) = (Server::sized(SIZES), Guard::new(Stamp::of(&[]), None));
+    s.service.raise_level(2, DEFAULT_CAPACITY).unwrap();
+    let entries = SpaceRequest::Batch(all([put("a", "x"), put("b", "x").leased(LONG)]));
+    for request in [Create(open()), lease(LONG, MAX_TTL_MS), entries, watch(1, Range::ALL, None)] {
+        let payload = encrypted(&mut s, &first, request);
+        s.execute(0, &payload).answer.unwrap();
+    }
+    let policy = space_key(1).seal_policy(b"users", &mut Nonces::new(&[0; 32]));
+    let begin = encryption::import(0, ImportStep::BeginConversion(space_key(2).id()));
+    for payload in [begin, LargeRequest::Policy(SAFE.into(), policy.clone()).encode()] {
+        s.execute(0, &enveloped(&first, &payload)).answer.unwrap();
+    }
+    s.order = ORDER;
+    (s, Guard::new(Stamp::of(&policy), Some(vec![(key!["a"], Some(key!["b"]))])))
+}
+
+#[test]
+#[ignore = "prints the file for a new level"]
+fn record_level_2() {
+    let first = Service::at_level(2, DEFAULT_CAPACITY).unwrap().snapshot().concat();
+    println!("\nnew {}", hex::encode(first));
+    let ((mut s, guard), mut dice) = (encrypted_state(), Dice::new(2));
+    s.service.snapshot().iter().for_each(|chunk| println!("chunk {}", hex::encode(chunk)));
+    let record = |s: &mut Server, payload: &[u8]| {
+        println!("request 0 {}\nreply {}", hex::encode(payload), step(s, 0, payload));
+    };
+    let all_are = |value: &'static str| {
+        let test = Test::new(Range::ALL, Compare::Equal, Subject::Value(value.into()));
+        SpaceRequest::Batch(when(test).then(put("a", "y")))
+    };
+    let compared = [all_are("z"), all_are("x"), all_are("x"), Keep(LONG)];
+    let mut fixed = compared.map(|request| encrypted(&mut s, &guard, request)).to_vec();
+    fixed.extend([Request::Collect { run: RUN, after: 0 }.encode(), to(SAFE, Keep(1)).encode()]);
+    fixed.push(encrypted(&mut s, &Guard::new(Stamp::of(&[]), None), Keep(1)));
+    fixed.iter().for_each(|payload| record(&mut s, payload));
+    for _ in 0..100 {
+        let payload = match dice.request(0) {
+            Request::Space(_, Change(_)) => {
+                all(vec![Get::new(key!["a"]); 129]).into_request().encode()
+            }
+            Request::Space(_, request) => encrypted(&mut s, &guard, request),
+            request => request.encode(),
+        };
+        record(&mut s, &payload);
+    }
+    for request in [End(-1), End(1), End(2), SpaceRequest::Batch(then(Delete::new(Range::ALL)))] {
+        let payload = encrypted(&mut s, &Guard::default(), request);
+        record(&mut s, &payload);
+    }
+    let last = encrypted(&mut s, &guard, SpaceRequest::Batch(then(put("a", "last"))));
+    record(&mut s, &last);
+    let reply = s.query(0, &enveloped(&guard, &to(SAFE, Show).encode()), 0).unwrap().reply;
+    let (revision, key, readers, lease) = (reply.revision, key!["a"], None, Some(LONG));
+    let value = space_key(2).seal_value(&key, false, b"last", &mut Nonces::new(&[0; 32]));
+    let (created, changed, secret) = (revision, revision, false);
+    let entry =
+        Entry { key, value, created, changed, version: 1, owner: 0, readers, lease, secret };
+    let steps = [
+        ImportStep::FinishConversion(revision),
+        ImportStep::Entries { written: vec![entry], deleted: vec![key!["b"]] },
+        ImportStep::Policy("users".into()),
+        ImportStep::FinishConversion(revision),
+    ];
+    for (index, step) in (1..).zip(steps) {
+        record(&mut s, &enveloped(&guard, &encryption::import(index, step)));
+    }
+    record(&mut s, &last);
+    assert_eq!(s.service.encrypted_spaces(), [(SAFE.to_owned(), space_key(2).id())]);
 }

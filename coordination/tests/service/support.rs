@@ -65,7 +65,9 @@ impl Server {
         let queried = self.query(client, payload, 0);
         let bytes = self.service.execute(&message);
         let with_level = |_| Reply::decode_with_level(&bytes).map(|(reply, _)| (reply, None));
-        let (reply, limits) = Reply::decode_with_limits(&bytes).or_else(with_level).unwrap();
+        let with_key = |_| Reply::decode_with_protection(&bytes).map(|(reply, _)| (reply, None));
+        let decoded = Reply::decode_with_limits(&bytes).or_else(with_level).or_else(with_key);
+        let (reply, limits) = decoded.unwrap();
         match queried {
             // A query may end a page of the history earlier.
             Some(it) if matches!(&it.reply.answer, Ok(Answer::Changes(page)) if page.more) => {}
