@@ -1,0 +1,175 @@
+"""The table of differences from etcd 3.5 that are meant. Any other difference fails the test."""
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from .stores import Failure
+
+ASCEND = 1
+
+
+class Call(NamedTuple):
+    method: str
+    request: dict
+    # The name of the caller, which has a token for each store.
+    caller: str
+
+
+class Known(NamedTuple):
+    name: str
+    reason: str
+    # Whether a call and its two answers, etcd's first, show this difference.
+    explains: Callable | None = None
+    # Whether a front end must refuse a call that might change etcd. etcd does not get it.
+    refuses: Callable | None = None
+    # Changes a message in a copy of the call, so that etcd must answer as a front end does.
+    rewrites: Callable | None = None
+
+
+def code(answer):
+    return answer.code if isinstance(answer, Failure) else 0
+
+
+def comparable(call, answer):
+    """Leaves out what two clusters of etcd would not share either."""
+    if isinstance(answer, Failure):
+        return answer
+    answer, (method, request, _) = dict(answer), call
+    if "header" in answer:
+        answer["header"] = answer["header"].get("revision", 0)
+    if "token" in answer:
+        answer["token"] = "some"
+    if method == "LeaseGrant" and not request["ID"]:
+        answer["ID"] = answer["ID"] > 0
+    if "members" in answer:
+        answer["members"] = [sorted(member) for member in answer["members"]]
+    if "leases" in answer:
+        answer["leases"] = sorted(lease["ID"] for lease in answer["leases"])
+    if "keys" in answer:
+        answer["keys"] = sorted(answer["keys"])
+    if method == "LeaseTimeToLive" and 0 <= answer.get("grantedTTL", -2) - answer["TTL"] < 3000:
+        answer["TTL"] = "most of it"
+    return answer
+
+
+def covers(keys, key):
+    start, end = keys["key"], keys.get("range_end", b"")
+    return key == start if not end else start <= key and (end == b"\0" or key < end)
+
+
+def ways(txn):
+    """Returns the puts and the deletes of each way through a transaction."""
+    found = []
+    for branch in txn.get("success", []), txn.get("failure", []):
+        paths = [([], [])]
+        for op in branch:
+            if "request_put" in op:
+                steps = [([op["request_put"]["key"]], [])]
+            elif "request_delete_range" in op:
+                steps = [([], [op["request_delete_range"]])]
+            else:
+                steps = ways(op["request_txn"]) if "request_txn" in op else [([], [])]
+            paths = [(puts + p, deletes + d) for puts, deletes in paths for p, d in steps]
+        found += paths
+    return found
+
+
+def writes_twice(call):
+    return call.method == "Txn" and any(
+        len(set(puts)) < len(puts) or any(covers(keys, key) for keys in deletes for key in puts)
+        for puts, deletes in ways(call.request)
+    )
+
+
+def parts(request):
+    """Yields a request and all messages in it."""
+    yield request
+    for value in request.values():
+        for item in value if isinstance(value, list) else [value]:
+            if isinstance(item, dict):
+                yield from parts(item)
+
+
+def has_unknown(**counts):
+    """Whether a call has a number outside one of these enums."""
+    return lambda call: any(
+        part.get(name, 0) not in range(count)
+        for part in parts(call.request)
+        for name, count in counts.items()
+    )
+
+
+def name_the_order(method, part):
+    if part.get("sort_target") and not part.get("sort_order") and part.get("limit", 0) > 0:
+        part["sort_order"] = ASCEND
+
+
+def read_the_present(method, part):
+    if method == "Txn" and part.get("revision", 0) < 0:
+        part["revision"] = 0
+
+
+def possible_faults(call):
+    """The errors that parts of a request can cause, depending on the data."""
+    for part in parts(call.request):
+        if part.get("lease") and "target" not in part:
+            yield from ("requested lease not found", "permission denied")
+        if part.get("ignore_value") or part.get("ignore_lease"):
+            yield "key not found"
+        if part.get("revision", 0) > 0:
+            yield from ("has been compacted", "is a future revision")
+
+
+def name_two_faults(call, *answers):
+    faults = tuple(possible_faults(call)) if call.method in ("Put", "Txn") else ()
+    return all(code(answer) and answer.text.endswith(faults) for answer in answers) and (
+        answers[0].text != answers[1].text
+    )
+
+
+TABLE = [
+    Known(
+        "a write with several faults",
+        "The error names the first that the service meets. etcd checks all puts before the ranges.",
+        explains=name_two_faults,
+    ),
+    Known(
+        "a limit with a sort target and no order",
+        "All entries are sorted. etcd sorts only the first `limit + 1` keys, and misses the least.",
+        rewrites=name_the_order,
+    ),
+    Known(
+        "a negative revision in a transaction",
+        "It means the present, as in `Range` and in etcd's reference. etcd calls it compacted.",
+        rewrites=read_the_present,
+    ),
+    Known(
+        "the shortest lease",
+        "It lasts 5 s, so that it outlives a change of the sequencer. etcd's lasts 2 s or less.",
+        explains=lambda call, theirs, ours: (
+            call.method == "LeaseGrant"
+            and call.request["TTL"] < 5
+            and not code(theirs)
+            and ours == theirs | {"TTL": 5}
+        ),
+    ),
+    Known(
+        "an unknown way to sort",
+        "It is refused, as by etcd 3.6. etcd 3.5 ignores an unknown order, and crashes on a target.",
+        refuses=has_unknown(sort_order=3, sort_target=5),
+    ),
+    Known(
+        "an unknown way to compare",
+        "It is refused. etcd takes an unknown result as true, and an unknown target as equal.",
+        refuses=has_unknown(result=4, target=5),
+    ),
+    Known(
+        "a key written twice",
+        "etcd means to refuse this too. It misses deletes with an open end, and some nested ones.",
+        refuses=writes_twice,
+    ),
+    Known(
+        "a watch that loses its right",
+        "It is cancelled, so that no later event leaks. etcd leaves it running.",
+    ),
+]
