@@ -37,8 +37,8 @@ pub enum Error {
     Damaged(&'static str),
     /// A later etcd has written it.
     #[error(
-        "has the storage version {0:?}, and only those of etcd up to 3.6 are known; downgrade \
-         etcd to 3.6, and save it again"
+        "has the storage version {0:?}, and only those of etcd up to 3.7 are known; downgrade \
+         etcd to 3.7, and save it again"
     )]
     UnknownVersion(String),
     /// A leaf exceeds the reader's bound.
@@ -47,6 +47,9 @@ pub enum Error {
          values, compact etcd, and save it again"
     )]
     HugePage(u64),
+    /// Its users and roles exceed this many bytes.
+    #[error("has more than {0} bytes of users and roles; delete some, and save it again")]
+    TooManyUsers(usize),
     /// The system has refused a read.
     #[error("cannot be read: {0}")]
     Unreadable(#[from] io::Error),

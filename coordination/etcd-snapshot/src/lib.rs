@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `bolt` | bbolt's pages and trees |
 //! | `schema` | etcd's buckets and what is in them |
+//! | `users` | those with users and roles |
 //! | `reader`, `writer` | whole files |
 //! | `sizes` | how much room the keys need |
 //! | `error` | why a file is refused |
@@ -24,6 +25,7 @@ mod schema;
 mod sizes;
 #[cfg(test)]
 mod tests;
+mod users;
 mod writer;
 
 use std::fs::File;
@@ -35,6 +37,7 @@ use bytes::Bytes;
 pub use error::Error;
 pub use reader::{Changes, Snapshot, Summary};
 pub use sizes::Sizes;
+pub use users::{Auth, Permission, Role, User};
 pub use writer::{Output, Writer};
 
 /// A write or a deletion.

@@ -7,7 +7,7 @@ use crate::bolt::read::{Database, Item, Walk};
 use crate::error::{Error, Result, intact};
 use crate::limits::{HASHED_BYTES, MAX_VERSION_CHARS};
 use crate::schema::{self, HASH_BYTES, Position, SECTOR_BYTES};
-use crate::{Change, Lease, Source};
+use crate::{Auth, Change, Lease, Role, Source, User};
 
 /// What a snapshot says of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -75,6 +75,32 @@ impl<S: Source> Snapshot<S> {
         Ok(all)
     }
 
+    /// Its users and roles, unless they take more than `most_bytes`.
+    pub fn auth(&self, most_bytes: usize) -> Result<Auth> {
+        let (mut users, mut roles, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut count = |value: &Bytes| {
+            bytes += value.len().max(1);
+            if bytes > most_bytes {
+                return Err(Error::TooManyUsers(most_bytes));
+            }
+            // A copy, so that it does not keep its whole page.
+            Ok(Bytes::copy_from_slice(value))
+        };
+        self.visit(schema::USERS, |Item { key, value, .. }| {
+            User::from_item(&key, count(&value)?).map(|user| users.push(user))
+        })?;
+        self.visit(schema::ROLES, |Item { key, value, .. }| {
+            Role::from_item(&key, count(&value)?).map(|role| roles.push(role))
+        })?;
+        let is_sorted = users.is_sorted_by(|a, b| a.name < b.name)
+            && roles.is_sorted_by(|a, b| a.name < b.name);
+        intact(is_sorted, "its users or roles are out of order")?;
+        let is_enabled = self.get(schema::AUTH, schema::AUTH_ENABLED)?.as_deref() == Some(&[1]);
+        let revision = self.get(schema::AUTH, schema::AUTH_REVISION)?;
+        let revision = revision.and_then(|it| it.first_chunk().copied().map(u64::from_be_bytes));
+        Ok(Auth { is_enabled, revision: revision.unwrap_or(0), users, roles })
+    }
+
     /// Its changes, from the oldest to the latest. The last one of a key gives its state.
     pub fn changes(&self) -> Result<Changes<'_, S>> {
         let walk = self.database.bucket(schema::CHANGES)?.ok_or(Error::Foreign)?;
@@ -83,7 +109,7 @@ impl<S: Source> Snapshot<S> {
 
     fn summarize(&self) -> Result<Summary> {
         let storage = self.text(schema::META, schema::STORAGE_VERSION)?;
-        let is_known = |it: &String| ["3.4.", "3.5.", "3.6."].iter().any(|of| it.starts_with(of));
+        let is_known = |it: &String| schema::KNOWN_VERSIONS.iter().any(|of| it.starts_with(of));
         if let Some(unknown) = storage.filter(|version| !is_known(version)) {
             return Err(Error::UnknownVersion(unknown));
         }

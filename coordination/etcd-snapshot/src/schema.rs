@@ -10,17 +10,23 @@ use crate::{Change, Lease, Version};
 pub(crate) const CHANGES: &str = "key";
 pub(crate) const LEASES: &str = "lease";
 pub(crate) const META: &str = "meta";
+pub(crate) const AUTH: &str = "auth";
 pub(crate) const USERS: &str = "authUsers";
 pub(crate) const ROLES: &str = "authRoles";
 pub(crate) const CLUSTER: &str = "cluster";
 /// The buckets that a written snapshot has without contents.
-pub(crate) const EMPTY: [&str; 7] =
-    ["alarm", "auth", ROLES, USERS, CLUSTER, "members", "members_removed"];
+pub(crate) const EMPTY: [&str; 4] = ["alarm", CLUSTER, "members", "members_removed"];
 
 /// In [`META`], sorted. Each has a [`Position`].
 pub(crate) const COMPACTIONS: [&str; 2] = ["finishedCompactRev", "scheduledCompactRev"];
 /// In [`META`], since etcd 3.6.
 pub(crate) const STORAGE_VERSION: &str = "storageVersion";
+/// How the storage versions begin whose keys, leases and users are stored alike.
+pub(crate) const KNOWN_VERSIONS: [&str; 4] = ["3.4.", "3.5.", "3.6.", "3.7."];
+/// In [`AUTH`]: one byte, which is 1 if authentication is on.
+pub(crate) const AUTH_ENABLED: &str = "authEnabled";
+/// In [`AUTH`]: eight bytes, the highest first.
+pub(crate) const AUTH_REVISION: &str = "authRevision";
 /// In [`CLUSTER`].
 pub(crate) const CLUSTER_VERSION: &str = "clusterVersion";
 

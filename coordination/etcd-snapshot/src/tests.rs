@@ -2,7 +2,9 @@
 
 use crate::bolt::write::{Items, Layout, Pairs};
 use crate::schema::{self, Position};
-use crate::{Change, Error, Lease, Output, Sizes, Snapshot, Version, Writer};
+use crate::{
+    Auth, Change, Error, Lease, Output, Permission, Role, Sizes, Snapshot, User, Version, Writer,
+};
 
 fn write(key: &str, revision: u64, bytes: usize) -> Change {
     let new = Version { value: vec![7; bytes].into(), created: 2, version: 3, lease: Some(-5) };
@@ -48,15 +50,34 @@ fn trees_of_every_height_are_read_as_written() {
 }
 
 #[test]
+fn users_and_roles_are_read_as_written_up_to_a_bound() {
+    let permissions = vec![Permission { kind: 2, key: "a".into(), range_end: "b".into() }];
+    let user = |i: usize| User {
+        name: format!("user {i:04}"),
+        hash: i.is_multiple_of(2).then(|| vec![b'x'; 60].into()),
+        roles: vec!["app".into()],
+    };
+    let (users, roles) =
+        ((0..2000).map(user).collect(), vec![Role { name: "app".into(), permissions }]);
+    let auth = Auth { is_enabled: true, revision: 77, users, roles };
+    let mut writer = Writer::new(Vec::new());
+    writer.set_auth(auth.clone());
+    let snapshot = Snapshot::open(bytes(&writer.finish(1, &[]).unwrap())).unwrap();
+    assert_eq!(snapshot.auth(1 << 20).unwrap(), auth);
+    assert!(matches!(snapshot.auth(1000), Err(Error::TooManyUsers(1000))));
+    assert_eq!(Snapshot::open(file(&[], 1, &[])).unwrap().auth(0).unwrap(), Auth::default());
+}
+
+#[test]
 fn only_known_storage_versions_are_read() {
     let open = |version: &str| {
         let meta = vec![(schema::STORAGE_VERSION.into(), version.into())];
         with_buckets(vec![(schema::CHANGES, vec![]), (schema::META, meta)]).map(drop)
     };
-    for known in ["", "3.5.0", "3.6.0"] {
+    for known in ["", "3.5.0", "3.6.0", "3.7.0"] {
         open(known).unwrap();
     }
-    for unknown in ["3.7.0", "3.60.0", "4.0.0", "new"] {
+    for unknown in ["3.8.0", "3.60.0", "4.0.0", "new"] {
         assert!(matches!(open(unknown), Err(Error::UnknownVersion(it)) if it == unknown));
     }
 }

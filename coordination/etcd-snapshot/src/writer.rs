@@ -8,7 +8,7 @@ use ring::digest::{Context, SHA256};
 
 use crate::bolt::write::{Items, Layout, Pairs};
 use crate::schema::{self, HASH_BYTES, Position};
-use crate::{Change, Lease, Source};
+use crate::{Auth, Change, Lease, Source};
 
 /// Where a change is in the spool.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -24,12 +24,18 @@ pub struct Writer<S> {
     spool: S,
     spooled_bytes: u64,
     changes: Vec<Spooled>,
+    auth: Auth,
 }
 
 impl<S: Source + Write + Send + 'static> Writer<S> {
     /// The spool must be empty.
     pub fn new(spool: S) -> Writer<S> {
-        Writer { spool, spooled_bytes: 0, changes: Vec::new() }
+        Writer { spool, spooled_bytes: 0, changes: Vec::new(), auth: Auth::default() }
+    }
+
+    /// Gives the snapshot these users and roles.
+    pub fn set_auth(&mut self, auth: Auth) {
+        self.auth = auth;
     }
 
     /// Adds the last writes of some keys, or deletions of the last revision.
@@ -53,6 +59,7 @@ impl<S: Source + Write + Send + 'static> Writer<S> {
         leases.sort();
         let compacted = Position { revision, ..Position::default() };
         let meta = schema::COMPACTIONS.map(|name| (name.into(), compacted.encode()));
+        let auth = self.auth.buckets();
         let mut buckets: Vec<(&str, Box<dyn Items>)> = vec![
             (schema::CHANGES, Box::new(self)),
             (schema::LEASES, Box::new(leases)),
@@ -60,6 +67,9 @@ impl<S: Source + Write + Send + 'static> Writer<S> {
         ];
         for name in schema::EMPTY {
             buckets.push((name, Box::new(Pairs::new())));
+        }
+        for (name, items) in auth {
+            buckets.push((name, Box::new(items)));
         }
         Layout::new(buckets).map(Output)
     }
