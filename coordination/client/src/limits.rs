@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+pub use coordination::ENCRYPTION_BYTES;
 pub use coordination::level::ENCRYPTION_LEVEL;
 pub use coordination::limits::*;
 

@@ -14,6 +14,7 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
+use crate::auth::{Permit, needs};
 use crate::deadline::Deadline;
 use crate::errors::{
     LEASE_NOT_FOUND, Messages, NO_LEADER, NO_LEADER_KEY, NOT_LEADER, Result, SESSION_EXPIRED,
@@ -31,7 +32,7 @@ const DEFAULT_TTL: i64 = 60;
 const NEAR_THE_FRONT: usize = 8;
 
 /// The read of all candidates, oldest first.
-fn candidates(name: &[u8]) -> RangeRequest {
+pub(crate) fn candidates(name: &[u8]) -> RangeRequest {
     let [key, range_end] = [b"/", b"0"].map(|last| [name, last].concat().into());
     RangeRequest { key, range_end, sort_target: sort_target::CREATE, ..RangeRequest::default() }
 }
@@ -88,6 +89,7 @@ pub(crate) async fn campaign(
     place: Arc<OwnedSemaphorePermit>,
     CampaignRequest { name, mut lease, value }: CampaignRequest,
 ) -> Result<CampaignResponse> {
+    Permit::grant(front).await?;
     if lease == 0 {
         lease = leases::grant(front, LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
     }
@@ -95,19 +97,32 @@ pub(crate) async fn campaign(
     let key = Bytes::from([&name, suffix.as_bytes()].concat());
     let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
     let read = RangeRequest { keys_only: true, ..candidates(&name) };
+    let permit = Permit::further(needs::candidate(&read, &key));
     // The task finishes even if the caller gives up meanwhile, and then drops the candidate.
-    let entering = enter(front.clone(), place, put, read.clone());
+    let entering = permit.clone().apply(enter(front.clone(), place, put, read.clone()));
     let entered = tokio::spawn(Deadline::current().apply(entering));
-    let (mut candidate, mut queue) = entered.await.map_err(|_| STOPPED)??;
+    let (mut candidate, queue) = entered.await.map_err(|_| STOPPED)??;
     let rev = queue.kvs.iter().find(|kv| kv.key == key).ok_or(UNEXPECTED)?.create_revision;
-    let revision = loop {
+    let revision = permit.apply(await_lead(front, &read, (&key, rev), queue)).await?;
+    candidate.to_delete = None;
+    let leader = Some(LeaderKey { name, key, rev, lease });
+    Ok(CampaignResponse { header: front.header(revision), leader })
+}
+
+/// Returns a revision at which the key that was created at `rev` leads.
+async fn await_lead(
+    front: &Arc<Front>,
+    read: &RangeRequest,
+    (key, rev): (&Bytes, i64),
+    mut queue: RangeResponse,
+) -> Result<Revision> {
+    loop {
         let own = queue.kvs.iter().position(|kv| kv.key == key && kv.create_revision == rev);
         let (own, revision) = (own.ok_or(SESSION_EXPIRED)?, revision_of(&queue.header));
         let nearest = queue.kvs.into_iter().take(own).rev().map(|kv| kv.key);
         if own <= NEAR_THE_FRONT {
-            if let Some(revision) = outlast(front, &read, &key, nearest.collect(), revision).await?
-            {
-                break revision;
+            if let Some(revision) = outlast(front, read, key, nearest.collect(), revision).await? {
+                return Ok(revision);
             }
         } else {
             // Further back, a candidate is woken by one deletion instead of by each.
@@ -122,10 +137,7 @@ pub(crate) async fn campaign(
             deletions.next().await;
         }
         queue = persist(|| kv::range(front, read.clone())).await?;
-    };
-    candidate.to_delete = None;
-    let leader = Some(LeaderKey { name, key, rev, lease });
-    Ok(CampaignResponse { header: front.header(revision), leader })
+    }
 }
 
 /// Waits until the keys `ahead` are deleted, and returns a revision at which `own` leads. That

@@ -155,7 +155,14 @@ macro_rules! answers {
 
 answers!(Empty, HeaderResponse, PutResponse, MemberListResponse, StatusResponse);
 answers!(LeaseLeasesResponse, LockResponse, CampaignResponse, LeaderResponse, SnapshotResponse);
-answers!(AlarmResponse, HealthCheckResponse);
+answers!(AlarmResponse, HealthCheckResponse, HashResponse, RangeStreamResponse);
+answers!(
+    AuthenticateResponse,
+    AuthStatusResponse,
+    UsersResponse,
+    RolesResponse,
+    PermissionsResponse
+);
 answers! {
     RangeResponse: 2 kvs of message;
     DeleteRangeResponse: 3 prev_kvs of message;

@@ -32,13 +32,41 @@ known! {
     TOO_LARGE: InvalidArgument, "etcdserver: request is too large";
     INVALID_SORT: InvalidArgument, "etcdserver: invalid sort option";
     INVALID_COMPARISON: InvalidArgument, "a comparison has an unknown target or result";
+    NO_USER_NAME: InvalidArgument, "etcdserver: user name is empty";
+    NO_ROLE_NAME: InvalidArgument, "etcdserver: role name is empty";
+    NO_PERMISSION: InvalidArgument, "etcdserver: permission not given";
+    INVALID_MANAGEMENT: InvalidArgument, "etcdserver: invalid auth management";
+    WRONG_PASSWORD: InvalidArgument,
+        "etcdserver: authentication failed, invalid user ID or password";
+    LONG_NAME: InvalidArgument, "the name of a user or role has at most 1024 bytes";
+    LONG_PASSWORD: InvalidArgument, "a password has at most 72 bytes; choose a shorter one";
+    COSTLY_HASH: InvalidArgument, "the hash has a bcrypt cost above 14; set the password anew";
+    INVALID_TOKEN: Unauthenticated, "etcdserver: invalid auth token";
     LEASE_NOT_FOUND: NotFound, "etcdserver: requested lease not found";
     DENIED: PermissionDenied, "etcdserver: permission denied";
     SPACE_EXCEEDED: ResourceExhausted, "etcdserver: mvcc: database space exceeded";
     TOO_LONG: ResourceExhausted, "the answer exceeds 4 GiB; ask for fewer keys";
     TOO_MANY_REQUESTS: ResourceExhausted, "etcdserver: too many requests";
+    TOO_MANY_RANGES: ResourceExhausted,
+        "the writable ranges of a user with leases take at most 64 KiB; grant wider ones instead";
     LEASE_EXISTS: FailedPrecondition, "etcdserver: lease already exists";
     NO_AUTHENTICATION: FailedPrecondition, "etcdserver: authentication is not enabled";
+    NO_ROOT: FailedPrecondition, "etcdserver: root user does not exist";
+    NO_ROOT_ROLE: FailedPrecondition, "etcdserver: root user does not have root role";
+    USER_EXISTS: FailedPrecondition, "etcdserver: user name already exists";
+    USER_NOT_FOUND: FailedPrecondition, "etcdserver: user name not found";
+    ROLE_EXISTS: FailedPrecondition, "etcdserver: role name already exists";
+    ROLE_NOT_FOUND: FailedPrecondition, "etcdserver: role name not found";
+    ROLE_NOT_GRANTED: FailedPrecondition, "etcdserver: role is not granted to the user";
+    PERMISSION_NOT_GRANTED: FailedPrecondition, "etcdserver: permission is not granted to the role";
+    AUTHENTICATION_REQUIRED: FailedPrecondition,
+        "authentication is off, and this front end has --require-auth; run `etcdctl auth enable` \
+         at one without that flag";
+    OLDER_POLICY: FailedPrecondition,
+        "the space has older users and roles than this front end has seen; if you have restored or \
+         replaced it, restart the front end and check them";
+    UNKNOWN_POLICY: FailedPrecondition,
+        "a later release has stored the users and roles of this space; upgrade this front end";
     COMPACTED: OutOfRange, "etcdserver: mvcc: required revision has been compacted";
     FUTURE_REVISION: OutOfRange, "etcdserver: mvcc: required revision is a future revision";
     TTL_TOO_LARGE: OutOfRange, "etcdserver: too large lease TTL";
@@ -48,6 +76,7 @@ known! {
     OVERTAKEN: Unavailable, "the keys changed faster than they were read; ask for fewer at a time";
     SNAPSHOT_UNANSWERED: Aborted, "a snapshot needs a quorum; see `difato status`";
     SESSION_EXPIRED: Unknown, "mutex: session is expired";
+    NO_PASSWORD: Unknown, "auth: authentication failed, password was given for no password user";
     NOT_LEADER: Unknown, "election: not leader";
     NO_LEADER: Unknown, "election: no leader";
     NO_LEADER_KEY: Unknown, "\"leader\" field must be provided";

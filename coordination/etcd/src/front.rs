@@ -14,7 +14,9 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::Status;
 
+use crate::ages::Ages;
 use crate::alarms::{Alarms, service_room};
+use crate::auth::{Auth, Permit};
 use crate::deadline::Deadline;
 use crate::errors::{
     NO_QUORUM, OVERTAKEN, Result, STOPPED, TIMED_OUT, UNEXPECTED, failed, refused, require,
@@ -27,7 +29,7 @@ use crate::messages::{Header, HeaderResponse};
 use crate::metrics::Metrics;
 use crate::refusals::Refusals;
 use crate::watch::Hub;
-use crate::{Options, locked};
+use crate::{Options, Settings, locked};
 
 /// Clients only need a term that never falls, at any front end.
 pub(crate) const RAFT_TERM: u64 = 1;
@@ -55,7 +57,11 @@ impl Usage {
 
 pub(crate) struct Front {
     pub(crate) options: Options,
+    pub(crate) settings: Settings,
+    /// Its requests carry no stamp. Those of calls take the space from [`Permit::grant`].
     pub(crate) space: Space,
+    pub(crate) auth: Auth,
+    pub(crate) ages: Ages,
     pub(crate) hub: Hub,
     pub(crate) alarms: Alarms,
     pub(crate) metrics: Metrics,
@@ -78,7 +84,7 @@ pub(crate) struct Front {
 }
 
 impl Front {
-    pub(crate) fn new(service: &Coordination, options: Options) -> Front {
+    pub(crate) fn new(service: &Coordination, options: Options, settings: Settings) -> Front {
         let id = |of: &[u8]| {
             let hash = blake3::hash(&[&options.cluster_id, options.space.as_bytes(), of].concat());
             // Some clients keep ids in signed integers.
@@ -89,6 +95,8 @@ impl Front {
             cluster_id: id(&[]),
             member_id: id(&service.client_id().to_be_bytes()),
             member_name: OnceLock::new(),
+            auth: Auth::new(&space, &settings),
+            ages: Ages::default(),
             hub: Hub::new(),
             alarms: Alarms::default(),
             metrics: Metrics::new(),
@@ -101,10 +109,12 @@ impl Front {
             quorum: watch::Sender::new(true),
             space,
             options,
+            settings,
         }
     }
 
     pub(crate) fn header(&self, revision: Revision) -> Option<Header> {
+        self.ages.note(revision);
         let Front { cluster_id, member_id, .. } = *self;
         Some(Header { cluster_id, member_id, revision: revision as i64, raft_term: RAFT_TERM })
     }
@@ -116,10 +126,11 @@ impl Front {
     /// Runs a request. The service's refusal is in the reply.
     pub(crate) async fn request(&self, request: SpaceRequest) -> Result<Reply> {
         let sent = Instant::now();
-        if request.only_reads()
-            && let Some(result) = self.in_time(sent, self.space.query(&request)).await
-        {
-            return Ok(result.reply);
+        if request.only_reads() {
+            let loaded = Permit::grant(self).await?.loaded;
+            if let Some(result) = self.in_time(sent, loaded.space.query(&request)).await {
+                return Ok(result.reply);
+            }
         }
         self.order(request, sent).await
     }
@@ -134,16 +145,17 @@ impl Front {
             matches!(&batch.then[..], [Operation::Get(get)] if !matches!(get.range, Range::Key(_)));
         let (request, sent) = (SpaceRequest::Batch(batch), Instant::now());
         let is_idle = locked(&self.last_reply).elapsed().as_micros() > (QUERY_IDLE_US / 2).into();
+        let loaded = Permit::grant(self).await?.loaded;
         let mut result = match &request {
             SpaceRequest::Batch(it) if is_serializable => {
-                self.in_time(sent, self.space.query_any_age(it.clone())).await
+                self.in_time(sent, loaded.space.query_any_age(it.clone())).await
             }
-            request => self.in_time(sent, self.space.query(request)).await,
+            request => self.in_time(sent, loaded.space.query(request)).await,
         };
         // A query tells the length of its result, so only one server sends that. The first long
         // reply to an ordered read comes from several (Z3).
         if result.is_none() && is_idle && is_list && Box::pin(self.wake_servers(sent)).await? {
-            result = self.in_time(sent, self.space.query(&request)).await;
+            result = self.in_time(sent, loaded.space.query(&request)).await;
         }
         match result {
             Some(result) => Ok((result.reply, result.space)),
@@ -172,7 +184,9 @@ impl Front {
         if let Some(page) = self.in_time(Instant::now(), pages.query(get)).await {
             return Ok(page);
         }
-        let (reply, space) = self.read(Batch::default().then(get.clone()), false).await?;
+        // The caller had the right at the revision of the first page.
+        let read = self.read(Batch::default().then(get.clone()), false);
+        let (reply, space) = Permit::own_work(read).await?;
         require(!pages.are_of_another(space), OVERTAKEN)?;
         let (_, Outcome::Get(page)) = single_outcome(reply)? else { Err(UNEXPECTED)? };
         Ok(page)
@@ -188,8 +202,17 @@ impl Front {
             _ => 0,
         };
         let credit = if writes > 0 { self.hub.pace(writes).await } else { None };
-        let reply = self.await_answer(sent, pin!(self.space.request(request))).await;
-        let reply = reply.map_err(failed)?;
+        let reply = loop {
+            let grant = Permit::grant(self).await?;
+            let space = grant.space(&request)?;
+            match self.await_answer(sent, pin!(space.request(request.clone()))).await {
+                Err(Error::OldPolicy) => {
+                    *locked(&self.last_reply) = Instant::now();
+                    Box::pin(self.reload(&grant.loaded, sent)).await?;
+                }
+                reply => break reply.map_err(failed)?,
+            }
+        };
         self.hub.await_write(reply.revision, credit);
         *locked(&self.last_reply) = Instant::now();
         if !self.has_quorum() {
@@ -229,7 +252,7 @@ impl Front {
 
     /// Waits for [`REQUEST_TIMEOUT`], or until the caller's deadline if that is later. The deadline
     /// does not delay finding out that the quorum is lost.
-    async fn await_answer<T>(
+    pub(crate) async fn await_answer<T>(
         &self,
         sent: Instant,
         mut answer: Pin<&mut impl Future<Output = Result<T, Error>>>,

@@ -87,7 +87,10 @@ pub(crate) async fn check(_: &Front, request: HealthCheckRequest) -> Result<Heal
 }
 
 /// The status does not change until the front end stops, which ends the stream.
-pub(crate) fn watch(request: &HealthCheckRequest) -> Messages<HealthCheckResponse> {
+pub(crate) async fn watch(
+    _: Arc<Front>,
+    request: HealthCheckRequest,
+) -> Result<Messages<HealthCheckResponse>> {
     let status = if request.service.is_empty() { SERVING } else { SERVICE_UNKNOWN };
-    stream::iter([Ok(HealthCheckResponse { status })]).chain(stream::pending()).boxed()
+    Ok(stream::iter([Ok(HealthCheckResponse { status })]).chain(stream::pending()).boxed())
 }

@@ -1,7 +1,7 @@
 //! Messages as the JSON of etcd's gateway.
 //!
-//! Integers are written as strings, bytes as base64 and enums as names. Empty fields are left out.
-//! Reading also accepts numbers, ignores unknown fields, and ignores case and `_` in names.
+//! Integers of 64 bits are written as strings, bytes as base64 and enums as names. Empty fields are
+//! left out. Reading also accepts numbers, ignores unknown fields, and ignores case and `_` in names.
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
@@ -89,6 +89,10 @@ scalar!(bool:
 scalar!(i64, u64:
     |value, _| Ok(digits(value).parse().map_err(|_| "expected an integer of 64 bits")?),
     |value, out, _| out.extend(["\"", &value.to_string(), "\""])
+);
+scalar!(u32:
+    |value, _| Ok(digits(value).parse().map_err(|_| "expected an integer of 32 bits")?),
+    |value, out, _| out.push_str(&value.to_string())
 );
 scalar!(String:
     |value, _| Ok(value.as_str().ok_or("expected a string")?.to_owned()),

@@ -2,18 +2,20 @@
 
 mod check;
 mod pages;
+mod scan;
 mod txn;
 
 use coordination_client::limits::EXAMINED_PER_READ;
 use coordination_client::{Batch, Compare, Delete, Outcome, Revision, SpaceRequest, Subject, Test};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use self::pages::Reader;
+pub(crate) use self::scan::{hash, hash_kv, range_stream};
 pub(crate) use self::txn::txn;
 use crate::errors::{COMPACTED, OVERTAKEN, Result, UNEXPECTED};
 use crate::front::{Front, batch_outcome, is_too_long, single_outcome};
 use crate::keys::{Keys, key_value};
-use crate::limits::{COMPACTION_DELAY, READ_ATTEMPTS, REQUEST_TIMEOUT};
+use crate::limits::{READ_ATTEMPTS, REQUEST_TIMEOUT};
 use crate::messages::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, Header, HeaderResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest,
@@ -109,7 +111,7 @@ pub(crate) async fn compact(front: &Front, request: CompactionRequest) -> Result
     // In etcd, a compaction never ends a watch that is up to date.
     let info = front.info().await?;
     if info.oldest <= before && before <= info.revision {
-        sleep(COMPACTION_DELAY).await;
+        sleep_until(front.ages.old_at(before, Instant::now())).await;
         let _ = timeout(REQUEST_TIMEOUT / 2, front.hub.reached(before)).await;
     }
     Ok(front.done(front.ask(SpaceRequest::Forget(before)).await?.0))
@@ -117,7 +119,8 @@ pub(crate) async fn compact(front: &Front, request: CompactionRequest) -> Result
 
 #[cfg(feature = "fuzzing")]
 pub(crate) fn check_for_fuzzing(request: &TxnRequest) {
-    let _ = check::txn(request, check::Deferred::Nothing);
+    let _ = check::txn(request, check::Deferred::Nothing, usize::MAX);
+    crate::auth::needs::txn(request);
 }
 
 pub(crate) fn revision_of(header: &Option<Header>) -> Revision {

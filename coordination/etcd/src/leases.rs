@@ -6,7 +6,8 @@ use std::sync::Arc;
 use coordination_client::{Answer, Error, LeaseId, LeaseInfo, Refusal, Reply, SpaceRequest};
 use futures_util::StreamExt;
 
-use crate::errors::{Messages, Result, UNEXPECTED, failed, refused};
+use crate::auth::{Permit, needs};
+use crate::errors::{DENIED, Messages, Result, UNEXPECTED, failed, refused, require};
 use crate::front::{Front, is_too_long};
 use crate::keys::visible;
 use crate::limits::RENEWALS_IN_FLIGHT;
@@ -17,6 +18,11 @@ use crate::messages::{
 
 /// The leases under which front ends follow the space. Lists leave them out.
 pub(crate) const OWN_LEASES: Range<LeaseId> = -(3 << 61)..-(3 << 61) + (1 << 48);
+
+/// All watches depend on those leases, so no caller may name one (A8).
+pub(crate) fn not_own(id: LeaseId) -> Result<LeaseId> {
+    require(!OWN_LEASES.contains(&id), DENIED).map(|()| id)
+}
 
 /// Positive, and unlike the small numbers that programs choose themselves.
 fn random_id() -> Result<LeaseId, Error> {
@@ -50,7 +56,7 @@ async fn renew(front: &Front, id: LeaseId, request: SpaceRequest) -> Result<Leas
 }
 
 pub(crate) async fn grant(front: &Front, request: LeaseGrantRequest) -> Result<LeaseResponse> {
-    let id = if request.id == 0 { random_id().map_err(failed)? } else { request.id };
+    let id = if request.id == 0 { random_id().map_err(failed)? } else { not_own(request.id)? };
     // The library raises it to the shortest lease.
     let ttl_ms = (request.ttl.max(1) as u64).saturating_mul(1000);
     renew(front, id, SpaceRequest::Lease { number: Some(id), ttl_ms }).await
@@ -63,7 +69,7 @@ pub(crate) fn keep_alive(
     let keep = move |request: Result<LeaseNumber>| {
         let front = front.clone();
         async move {
-            let id = request?.id;
+            let id = not_own(request?.id)?;
             renew(&front, id, SpaceRequest::Keep(id)).await
         }
     };
@@ -71,13 +77,14 @@ pub(crate) fn keep_alive(
 }
 
 pub(crate) async fn revoke(front: &Front, request: LeaseNumber) -> Result<HeaderResponse> {
-    Ok(front.done(front.ask(SpaceRequest::End(request.id)).await?.0))
+    Ok(front.done(front.ask(SpaceRequest::End(not_own(request.id)?)).await?.0))
 }
 
 pub(crate) async fn time_to_live(
     front: &Front,
     LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
 ) -> Result<LeaseResponse> {
+    let id = not_own(id)?;
     let show = |keys| front.request(SpaceRequest::ShowLease { number: id, keys });
     let (mut reply, mut many) = (show(keys).await?, Vec::new());
     if is_too_long(&reply) {
@@ -89,7 +96,9 @@ pub(crate) async fn time_to_live(
     }
     let (answer, lease) = read(front, id, reply)?;
     let Some(lease) = lease else { return Ok(LeaseResponse { ttl: -1, ..answer }) };
-    let keys = lease.keys.into_iter().chain(many).filter_map(|key| visible(&key)).collect();
+    let keys = Vec::from_iter(lease.keys.into_iter().chain(many).filter_map(|key| visible(&key)));
+    // The request has just confirmed the policy.
+    Permit::further(needs::reading(&keys)).check(front, front.auth.current())?;
     let (ttl, granted_ttl) = (seconds(lease.left_ms), seconds(lease.ttl_ms));
     Ok(LeaseResponse { ttl, granted_ttl, keys, ..answer })
 }

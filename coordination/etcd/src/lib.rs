@@ -10,15 +10,18 @@
 //! | `encoding`, `bulk` | answers as bytes, and the memory of long ones |
 //! | `methods` | which function answers which path |
 //! | `kv`, `watch`, `leases`, `elections`, `maintenance` | etcd's services |
+//! | `auth` | users, roles and tokens, and who may do what |
 //! | `snapshot` | the space as a file that etcd restores |
 //! | `health`, `metrics`, `alarms`, `refusals` | what the operator sees |
-//! | `deadline` | how long a caller waits |
+//! | `deadline`, `ages` | how long a caller waits, and how long a compaction does |
 //! | `keys` | etcd's keys and ranges as those of the service |
 //! | `front` | what all calls share: the connection to the cluster, and whether it answers |
 
 #![forbid(unsafe_code)]
 
+mod ages;
 mod alarms;
+mod auth;
 mod bulk;
 mod deadline;
 mod elections;
@@ -46,6 +49,8 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+pub use auth::transfer::{UsersError, imported_policy, reset_root};
+pub use limits::BCRYPT_COSTS;
 #[cfg(feature = "fuzzing")]
 pub use server::fuzzing;
 pub use server::{Address, PortSettings, Ports, Server, Tls, TlsPolicy, TlsVersion};
@@ -60,6 +65,34 @@ pub struct Options {
     pub progress_interval: Duration,
     /// Reports a problem to the operator. It must not block.
     pub warn: fn(&str),
+}
+
+/// Further settings. The defaults are etcd's.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The most comparisons of a transaction, and the most operations of each branch.
+    pub max_txn_ops: usize,
+    /// How long a token lasts after its issue, or after its last use at this front end.
+    pub token_ttl: Duration,
+    /// The cost of the hashes of new passwords. It is kept within [`BCRYPT_COSTS`].
+    pub bcrypt_cost: u32,
+    /// Whether the common name in a program's certificate names its user in gRPC.
+    pub certificates_name_users: bool,
+    /// Whether it refuses all calls that would need a user while authentication is off.
+    pub requires_auth: bool,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            max_txn_ops: coordination_client::limits::MAX_OPERATIONS,
+            token_ttl: Duration::from_secs(300),
+            bcrypt_cost: 10,
+            certificates_name_users: false,
+            requires_auth: false,
+        }
+    }
 }
 
 /// The PEM files for TLS.

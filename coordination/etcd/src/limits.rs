@@ -1,5 +1,6 @@
 //! The bounds of a front end.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 /// Open connections. Further ones wait until one is closed.
@@ -40,6 +41,21 @@ pub(crate) const SNAPSHOT_PIECE_BYTES: usize = 64 << 10;
 pub(crate) const SNAPSHOT_PAGE_ATTEMPTS: usize = 10;
 /// How long the receiver of a snapshot may take nothing.
 pub(crate) const SNAPSHOT_STALL: Duration = Duration::from_secs(60);
+
+/// Bytes of the name of a new user or role.
+pub(crate) const MAX_NAME_BYTES: usize = 1 << 10;
+/// Bytes of a new password. bcrypt would ignore further ones.
+pub(crate) const MAX_PASSWORD_BYTES: usize = 72;
+/// The costs that the hash of a password may have. Each step doubles the work of a login.
+pub const BCRYPT_COSTS: RangeInclusive<u32> = 4..=14;
+/// Threads that hash passwords.
+pub(crate) const BCRYPT_THREADS: usize = 2;
+/// Calls that wait for those threads.
+pub(crate) const WAITING_PASSWORDS: usize = 256;
+/// Tokens whose last use is remembered. Further ones last from their issue.
+pub(crate) const MAX_TOKENS: usize = 100_000;
+/// How often the expired ones are forgotten.
+pub(crate) const TOKEN_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Threads that serve connections and calls when one core is not enough.
 pub(crate) const MAX_HELPER_THREADS: usize = 8;
@@ -82,6 +98,8 @@ pub(crate) const UNSEEN_BYTES_PER_WRITE: usize = 1 << 10;
 pub(crate) const WATCH_ANSWER_BYTES: usize = 1 << 20;
 /// Unanswered progress requests of one stream. Further ones share their answers.
 pub(crate) const MAX_PROGRESS_REQUESTS: usize = 64;
+/// Compacted watches of one stream whose cancellation is still answered.
+pub(crate) const COMPACTED_WATCHES: usize = 1024;
 /// The index of watches tells ranges apart by this many leading bytes.
 pub(crate) const INDEXED_BYTES: usize = 256;
 
@@ -117,8 +135,10 @@ pub(crate) const LAG_TIME: Duration = Duration::from_millis(200);
 pub(crate) const LIMITS_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a write waits for the watches, at most.
 pub(crate) const PACING_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a compaction waits, so that other front ends have received what it drops.
+/// How old a revision is before it is compacted, so that other front ends have received it.
 pub(crate) const COMPACTION_DELAY: Duration = Duration::from_millis(500);
+/// How exactly that age is known.
+pub(crate) const AGE_STEP: Duration = Duration::from_millis(20);
 /// How long a front end that stops tries to end its own lease.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The shortest time between two warnings.

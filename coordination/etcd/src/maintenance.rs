@@ -18,7 +18,9 @@ pub(crate) const CLUSTER_VERSION: &str = "3.5.0";
 pub(crate) fn members(front: &Front, client_urls: Vec<String>) -> MemberListResponse {
     let by_client = || format!("difato-{}", front.space.coordination().client_id());
     let name = front.member_name.get().cloned().unwrap_or_else(by_client);
-    let members = vec![Member { id: front.member_id, name, client_urls }];
+    // It has no peers, but clients take the first of these URLs.
+    let peer_urls = client_urls.clone();
+    let members = vec![Member { id: front.member_id, name, peer_urls, client_urls }];
     MemberListResponse { header: front.header(0), members }
 }
 

@@ -17,6 +17,7 @@ macro_rules! messages {
     };
     (@kind bool $at:tt) => { messages!(@add $at (bool) bool, &[]); };
     (@kind i64 $at:tt) => { messages!(@add $at (int64) i64, &[]); };
+    (@kind u32 $at:tt) => { messages!(@add $at (uint32) u32, &[]); };
     (@kind u64 $at:tt) => { messages!(@add $at (uint64) u64, &[]); };
     (@kind String $at:tt) => { messages!(@add $at (string) String, &[]); };
     (@kind [String] $at:tt) => { messages!(@add $at (string, repeated) Vec<String>, &[]); };
@@ -71,6 +72,7 @@ enums! {
     filter { 0 NOPUT, 1 NODELETE }
     alarm_action { 0 GET, 1 ACTIVATE, 2 DEACTIVATE }
     alarm_type { 0 NONE, 1 NOSPACE, 2 CORRUPT }
+    permission_type { 0 READ, 1 WRITE, 2 READWRITE }
     serving_status { 0 UNKNOWN, 1 SERVING, 2 NOT_SERVING, 3 SERVICE_UNKNOWN }
 }
 
@@ -90,6 +92,7 @@ messages! {
         12 min_create_revision: i64, 13 max_create_revision: i64,
     }
     RangeResponse { 1 header: Header, 2 kvs: [KeyValue], 3 more: bool, 4 count: i64, }
+    RangeStreamResponse { 1 range_response: RangeResponse, }
     PutRequest {
         1 key: Bytes, 2 value: Bytes, 3 lease: i64, 4 prev_kv: bool, 5 ignore_value: bool,
         6 ignore_lease: bool,
@@ -135,11 +138,13 @@ messages! {
     LeaseResponse { 1 header: Header, 2 id: i64, 3 ttl: i64, 4 granted_ttl: i64, 5 keys: [Bytes], }
     LeaseLeasesResponse { 1 header: Header, 2 leases: [LeaseNumber], }
 
-    Member { 1 id: u64, 2 name: String, 4 client_urls: [String], }
+    Member { 1 id: u64, 2 name: String, 3 peer_urls: [String], 4 client_urls: [String], }
     MemberListResponse { 1 header: Header, 2 members: [Member], }
     AlarmRequest { 1 action: (enum alarm_action), 3 alarm: (enum alarm_type), }
     AlarmMember { 1 member: u64, 2 alarm: (enum alarm_type), }
     AlarmResponse { 1 header: Header, 2 alarms: [AlarmMember], }
+    HashRequest { 1 revision: i64, }
+    HashResponse { 1 header: Header, 2 hash: u32, 3 compact_revision: i64, 4 hash_revision: i64, }
     HealthCheckRequest { 1 service: String, }
     HealthCheckResponse { 1 status: (enum serving_status), }
     SnapshotResponse { 1 header: Header, 2 remaining_bytes: u64, 3 blob: Bytes, }
@@ -159,6 +164,25 @@ messages! {
     LeaderResponse { 1 header: Header, 2 kv: KeyValue, }
     ResignRequest { 1 leader: LeaderKey, }
     ProclaimRequest { 1 leader: LeaderKey, 2 value: Bytes, }
+
+    Name { 1 name: String, }
+    RoleName { 1 role: String, }
+    Login { 1 name: String, 2 password: String, }
+    AuthenticateResponse { 1 header: Header, 2 token: String, }
+    AuthStatusResponse { 1 header: Header, 2 enabled: bool, 3 auth_revision: u64, }
+    UserOptions { 1 no_password: bool, }
+    UserAddRequest {
+        1 name: String, 2 password: String, 3 options: UserOptions, 4 hashed_password: String,
+    }
+    NewPassword { 1 name: String, 2 password: String, 3 hashed_password: String, }
+    GrantRoleRequest { 1 user: String, 2 role: String, }
+    RevokeRoleRequest { 1 name: String, 2 role: String, }
+    Permission { 1 perm_type: (enum permission_type), 2 key: Bytes, 3 range_end: Bytes, }
+    GrantRequest { 1 name: String, 2 perm: Permission, }
+    RevokeRequest { 1 role: String, 2 key: Bytes, 3 range_end: Bytes, }
+    UsersResponse { 1 header: Header, 2 users: [String], }
+    RolesResponse { 1 header: Header, 2 roles: [String], }
+    PermissionsResponse { 1 header: Header, 2 perm: [Permission], }
 }
 
 /// The name of a field in an answer in JSON.
@@ -169,6 +193,9 @@ pub(crate) fn json_name(field: &str) -> &str {
         "member" => "memberID",
         "ttl" => "TTL",
         "granted_ttl" => "grantedTTL",
+        "auth_revision" => "authRevision",
+        "perm_type" => "permType",
+        "peer_urls" => "peerURLs",
         "client_urls" => "clientURLs",
         "db_size" => "dbSize",
         "db_size_in_use" => "dbSizeInUse",

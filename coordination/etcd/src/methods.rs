@@ -11,8 +11,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 use tonic::Status;
 
+use crate::auth::{Caller, Permit, needs, service as auth};
 use crate::encoding::{Encoded, Format};
-use crate::errors::{Messages, NO_AUTHENTICATION, Result, SLOW_BODY, too_large};
+use crate::errors::{Messages, Result, SLOW_BODY, too_large};
 use crate::front::Front;
 use crate::json::{self, Json};
 use crate::limits::{BODY_TIMEOUT, MAX_REQUEST_BYTES};
@@ -35,6 +36,7 @@ impl Format {
 /// A call that was admitted.
 pub(crate) struct Call {
     pub(crate) front: Arc<Front>,
+    pub(crate) caller: Caller,
     pub(crate) format: Format,
     /// The caller has sent `hasleader`.
     pub(crate) needs_quorum: bool,
@@ -104,58 +106,53 @@ async fn only(mut requests: Messages<Bytes>) -> Result<Bytes> {
     }
 }
 
+/// Each macro takes the function in [`needs`] that says what the caller needs (A7).
 macro_rules! unary {
-    (|$call:ident, $request:pat_param| $answer:expr) => {
+    ($need:ident, |$call:ident, $request:pat_param| $answer:expr) => {
         Method::Single(|$call, request| {
             Box::pin(async move {
-                let $request = $call.format.decode(request)?;
-                let answer = $answer;
+                let request = $call.format.decode(request)?;
+                let permit = Permit::new($call.caller.clone(), needs::$need(&request));
+                let $request = request;
+                let answer = permit.clone().apply(async { $answer }).await?;
+                permit.check_at_least_once(&$call.front).await?;
                 Ok(Answers::One($call.format.encode(answer).await?))
             })
         })
     };
-    (waiting $function:path) => {
-        unary!(|call, request| {
-            call.waiting($function(&call.front, call.place.clone(), request)).await?
+    ($need:ident, waiting $function:path) => {
+        unary!($need, |call, request| {
+            call.waiting($function(&call.front, call.place.clone(), request)).await
         })
     };
-    ($function:path) => {
-        unary!(|call, request| $function(&call.front, request).await?)
+    ($need:ident, $function:path) => {
+        unary!($need, |call, request| $function(&call.front, request).await)
+    };
+}
+
+macro_rules! streaming {
+    ($need:ident, $function:path) => {
+        Method::Single(|call, request| {
+            Box::pin(async move {
+                let (format, request) = (call.format, call.format.decode(request)?);
+                let permit = Permit::new(call.caller.clone(), needs::$need(&request));
+                let answers = permit.clone().apply($function(call.front.clone(), request)).await?;
+                let answers = permit.apply_to(answers);
+                Ok(call.stream(answers.and_then(move |answer| format.encode(answer)).boxed()))
+            })
+        })
     };
 }
 
 macro_rules! duplex {
-    ($function:path) => {
-        Method::Duplex(|&Call { ref front, format, .. }, requests| {
+    ($need:ident, $function:path) => {
+        Method::Duplex(|&Call { ref front, ref caller, format, .. }, requests| {
             let requests = requests.map(move |request| format.decode(request?)).boxed();
-            $function(front.clone(), requests).and_then(move |it| format.encode(it)).boxed()
+            let permit = Permit::new(caller.clone(), needs::$need(&()));
+            let answers = permit.apply_to($function(front.clone(), requests));
+            answers.and_then(move |answer| format.encode(answer)).boxed()
         })
     };
-}
-
-fn observe(call: Call, request: Bytes) -> Answering {
-    Box::pin(async move {
-        let format = call.format;
-        let leaders = elections::observe(call.front.clone(), format.decode(request)?).await?;
-        Ok(call.stream(leaders.and_then(move |leader| format.encode(leader)).boxed()))
-    })
-}
-
-fn save_snapshot(call: Call, request: Bytes) -> Answering {
-    Box::pin(async move {
-        let format = call.format;
-        let Empty {} = format.decode(request)?;
-        let pieces = snapshot::snapshot(call.front.clone());
-        Ok(call.stream(pieces.and_then(move |piece| format.encode(piece)).boxed()))
-    })
-}
-
-fn watch_health(call: Call, request: Bytes) -> Answering {
-    Box::pin(async move {
-        let format = call.format;
-        let states = health::watch(&format.decode(request)?);
-        Ok(call.stream(states.and_then(move |state| format.encode(state)).boxed()))
-    })
 }
 
 pub(crate) const MEMBER_LIST: [&str; 2] =
@@ -164,37 +161,66 @@ pub(crate) const MEMBER_LIST: [&str; 2] =
 /// Finds a method by its gRPC path, or by its JSON path after `/v3/`.
 pub(crate) fn find(path: &str) -> Result<Option<Method>> {
     Ok(Some(match path.strip_prefix("/etcdserverpb.").unwrap_or(path) {
-        "KV/Range" | "kv/range" => unary!(kv::range),
-        "KV/Put" | "kv/put" => unary!(kv::put),
-        "KV/DeleteRange" | "kv/deleterange" => unary!(kv::delete),
-        "KV/Txn" | "kv/txn" => unary!(kv::txn),
-        "KV/Compact" | "kv/compaction" => unary!(kv::compact),
-        "Watch/Watch" | "watch" => duplex!(watch::watch),
-        "Lease/LeaseGrant" | "lease/grant" => unary!(leases::grant),
-        "Lease/LeaseKeepAlive" | "lease/keepalive" => duplex!(leases::keep_alive),
-        "Lease/LeaseRevoke" | "lease/revoke" | "kv/lease/revoke" => unary!(leases::revoke),
-        "Lease/LeaseLeases" | "lease/leases" | "kv/lease/leases" => unary!(leases::list),
+        "KV/Range" | "kv/range" => unary!(range, kv::range),
+        "KV/RangeStream" => streaming!(range, kv::range_stream),
+        "KV/Put" | "kv/put" => unary!(put, kv::put),
+        "KV/DeleteRange" | "kv/deleterange" => unary!(delete, kv::delete),
+        "KV/Txn" | "kv/txn" => unary!(txn, kv::txn),
+        "KV/Compact" | "kv/compaction" => unary!(root, kv::compact),
+        // Each watch of the stream has a check of its own.
+        "Watch/Watch" | "watch" => duplex!(nothing, watch::watch),
+        "Lease/LeaseGrant" | "lease/grant" => unary!(user, leases::grant),
+        "Lease/LeaseKeepAlive" | "lease/keepalive" => duplex!(user, leases::keep_alive),
+        "Lease/LeaseRevoke" | "lease/revoke" | "kv/lease/revoke" => unary!(user, leases::revoke),
+        "Lease/LeaseLeases" | "lease/leases" | "kv/lease/leases" => unary!(root, leases::list),
         "Lease/LeaseTimeToLive" | "lease/timetolive" | "kv/lease/timetolive" => {
-            unary!(leases::time_to_live)
+            unary!(user, leases::time_to_live)
         }
-        "/v3lockpb.Lock/Lock" | "lock/lock" => unary!(waiting elections::lock),
-        "/v3lockpb.Lock/Unlock" | "lock/unlock" => unary!(elections::unlock),
+        "/v3lockpb.Lock/Lock" | "lock/lock" => unary!(lock, waiting elections::lock),
+        "/v3lockpb.Lock/Unlock" | "lock/unlock" => unary!(unlock, elections::unlock),
         "/v3electionpb.Election/Campaign" | "election/campaign" => {
-            unary!(waiting elections::campaign)
+            unary!(campaign, waiting elections::campaign)
         }
-        "/v3electionpb.Election/Proclaim" | "election/proclaim" => unary!(elections::proclaim),
-        "/v3electionpb.Election/Leader" | "election/leader" => unary!(elections::leader),
-        "/v3electionpb.Election/Observe" | "election/observe" => Method::Single(observe),
-        "/v3electionpb.Election/Resign" | "election/resign" => unary!(elections::resign),
-        "Maintenance/Status" | "maintenance/status" => unary!(maintenance::status),
-        "Maintenance/Alarm" | "maintenance/alarm" => unary!(maintenance::alarm),
-        "Maintenance/Defragment" | "maintenance/defragment" => unary!(maintenance::defragment),
-        "Maintenance/Snapshot" | "maintenance/snapshot" => Method::Single(save_snapshot),
-        "/grpc.health.v1.Health/Check" => unary!(health::check),
-        "/grpc.health.v1.Health/Watch" => Method::Single(watch_health),
-        "Auth/Authenticate" | "auth/authenticate" => Err(NO_AUTHENTICATION)?,
+        "/v3electionpb.Election/Proclaim" | "election/proclaim" => {
+            unary!(proclaim, elections::proclaim)
+        }
+        "/v3electionpb.Election/Leader" | "election/leader" => unary!(leader, elections::leader),
+        "/v3electionpb.Election/Observe" | "election/observe" => {
+            streaming!(leader, elections::observe)
+        }
+        "/v3electionpb.Election/Resign" | "election/resign" => unary!(resign, elections::resign),
+        "Maintenance/Status" | "maintenance/status" => unary!(user, maintenance::status),
+        "Maintenance/Alarm" | "maintenance/alarm" => unary!(alarm, maintenance::alarm),
+        "Maintenance/Defragment" | "maintenance/defragment" => {
+            unary!(root, maintenance::defragment)
+        }
+        "Maintenance/Hash" | "maintenance/hash" => unary!(root, kv::hash),
+        "Maintenance/HashKV" | "maintenance/hashkv" => unary!(root, kv::hash_kv),
+        "Maintenance/Snapshot" | "maintenance/snapshot" => streaming!(root, snapshot::snapshot),
+        "/grpc.health.v1.Health/Check" => unary!(nothing, health::check),
+        "/grpc.health.v1.Health/Watch" => streaming!(nothing, health::watch),
+        "Auth/Authenticate" | "auth/authenticate" => unary!(nothing, auth::authenticate),
+        "Auth/AuthEnable" | "auth/enable" => unary!(root, auth::enable),
+        "Auth/AuthDisable" | "auth/disable" => unary!(root, auth::disable),
+        "Auth/AuthStatus" | "auth/status" => unary!(root, auth::status),
+        "Auth/UserAdd" | "auth/user/add" => unary!(root, auth::add_user),
+        "Auth/UserGet" | "auth/user/get" => unary!(that_user, auth::get_user),
+        "Auth/UserList" | "auth/user/list" => unary!(root, auth::list_users),
+        "Auth/UserDelete" | "auth/user/delete" => unary!(root, auth::delete_user),
+        "Auth/UserChangePassword" | "auth/user/changepw" => unary!(root, auth::change_password),
+        "Auth/UserGrantRole" | "auth/user/grant" => unary!(root, auth::grant_role),
+        "Auth/UserRevokeRole" | "auth/user/revoke" => unary!(root, auth::revoke_role),
+        "Auth/RoleAdd" | "auth/role/add" => unary!(root, auth::add_role),
+        "Auth/RoleGet" | "auth/role/get" => unary!(that_role, auth::get_role),
+        "Auth/RoleList" | "auth/role/list" => unary!(root, auth::list_roles),
+        "Auth/RoleDelete" | "auth/role/delete" => unary!(root, auth::delete_role),
+        "Auth/RoleGrantPermission" | "auth/role/grant" => unary!(root, auth::grant_permission),
+        "Auth/RoleRevokePermission" | "auth/role/revoke" => unary!(root, auth::revoke_permission),
         _ if MEMBER_LIST.contains(&path) => {
-            unary!(|call, Empty {}| maintenance::members(&call.front, call.urls))
+            unary!(nothing, |call, Empty {}| Result::<_>::Ok(maintenance::members(
+                &call.front,
+                call.urls
+            )))
         }
         other => return unsupported(other).map_or(Ok(None), |why| Err(Status::unimplemented(why))),
     }))
@@ -202,15 +228,11 @@ pub(crate) fn find(path: &str) -> Result<Option<Method>> {
 
 fn unsupported(path: &str) -> Option<&'static str> {
     Some(match path.split_once('/')? {
-        ("Auth" | "auth", _) => {
-            "difato etcd has no users or roles; use client certificates and the rights of the space"
-        }
         ("Cluster" | "cluster", _) => {
             "difato etcd does not change members; start or stop front ends instead"
         }
-        ("Maintenance", _)
-        | ("maintenance", "hash" | "hashkv" | "transfer-leadership" | "downgrade") => {
-            "difato etcd has no hashes or leader of its own; see `difato status`"
+        ("Maintenance", _) | ("maintenance", "transfer-leadership" | "downgrade") => {
+            "difato etcd has no leader or storage of its own; see `difato status`"
         }
         _ => return None,
     })

@@ -16,7 +16,7 @@ use tonic::Status;
 
 use crate::limits::{
     BODY_TIMEOUT, LOGGED_KEY_BYTES, LOGGED_REFUSALS, MAX_CALLS, MAX_JSON_BYTES, MAX_READ_BYTES,
-    MAX_WATCHES, WARNING_INTERVAL,
+    MAX_WATCHES, WAITING_PASSWORDS, WARNING_INTERVAL,
 };
 use crate::{Options, locked};
 
@@ -31,6 +31,7 @@ pub(crate) enum Limit {
     BodyTime,
     Read,
     Calls,
+    Logins,
     Watches,
 }
 
@@ -61,6 +62,7 @@ impl Limit {
             Limit::BodyTime => "body_time",
             Limit::Read => "read",
             Limit::Calls => "calls",
+            Limit::Logins => "logins",
             Limit::Watches => "watches",
         }
     }
@@ -92,6 +94,9 @@ impl Limit {
                 change("--per-client")
             ),
             Limit::Full(what @ Capacity::Service, most) => Refusal::Full(what, most).to_string(),
+            Limit::Size(what @ Measure::Operations, most) => {
+                format!("{}; --max-txn-ops raises the limit", Refusal::TooLarge(what, most))
+            }
             Limit::Size(what, most) => fixed(Refusal::TooLarge(what, most).to_string()),
             Limit::Full(what, most) => fixed(Refusal::Full(what, most).to_string()),
             Limit::Json => {
@@ -100,6 +105,7 @@ impl Limit {
             Limit::BodyTime => fixed(format!("the request took over {BODY_TIMEOUT:?} to arrive")),
             Limit::Read => fixed(format!("the request reads more than {MAX_READ_BYTES} bytes")),
             Limit::Calls => fixed(format!("{MAX_CALLS} calls are open; start another front end")),
+            Limit::Logins => fixed(format!("{WAITING_PASSWORDS} passwords wait to be hashed")),
             Limit::Watches => {
                 fixed(format!("{MAX_WATCHES} watches are open; start another front end"))
             }

@@ -49,7 +49,7 @@ use crate::limits::{
     MAX_HEADER_BYTES, MAX_MONITORING_CONNECTIONS, MAX_MONITORING_STREAMS, REQUEST_TIMEOUT,
     RETRY_PAUSE, START_TIMEOUT, TCP_KEEPALIVE, WARNING_INTERVAL,
 };
-use crate::{Options, leases, locked};
+use crate::{Options, Settings, leases, locked};
 
 /// A front end that is running.
 pub struct Server {
@@ -75,8 +75,22 @@ impl Server {
     ///
     /// If the cluster refuses the client, or its use of the space.
     pub async fn start(config: Config, ports: Ports, options: Options) -> Result<Server, Error> {
+        Server::start_with(config, ports, options, Settings::default()).await
+    }
+
+    /// Like [`Self::start`], with further settings.
+    ///
+    /// # Errors
+    ///
+    /// The same.
+    pub async fn start_with(
+        config: Config,
+        ports: Ports,
+        options: Options,
+        settings: Settings,
+    ) -> Result<Server, Error> {
         let config = config.deadline(CLUSTER_DEADLINE).number_leases_from(leases::first_own_id()?);
-        let front = Arc::new(Front::new(&Coordination::with_config(config)?, options));
+        let front = Arc::new(Front::new(&Coordination::with_config(config)?, options, settings));
         if let Some(name) = ports.member_name {
             front.member_name.get_or_init(|| name);
         }
@@ -104,6 +118,8 @@ impl Server {
             Err(Error::Unanswered(ClientError::Deadline(why))) if why.no_lane.is_some() => {}
             Err(_) if front.waits_for_a_lane().await => {}
             Err(_) => shared.warn("the cluster does not answer; requests time out until it does"),
+            // This loads the policy, so that even an idle front end refuses an older one (A11).
+            Ok(_) if front.space.is_encrypted()? => drop(front.info().await),
             Ok(_) => {}
         }
         Ok(Server { front, tasks, _helpers })
@@ -123,6 +139,15 @@ impl Server {
         let _ = timeout(REQUEST_TIMEOUT, self.front.stopping.closed()).await;
         let _ = timeout(CLOSE_TIMEOUT, self.coordination().close()).await;
     }
+}
+
+/// What is known of a connection.
+#[derive(Clone)]
+struct Peer {
+    is_secure: bool,
+    monitoring_only: bool,
+    /// The user that its certificate names.
+    user: Option<Arc<str>>,
 }
 
 /// A connection with or without TLS.
@@ -162,7 +187,11 @@ impl Shared {
             let (shared, tls) = (self.clone(), tls.as_deref().map(Tls::acceptor));
             self.cores.spawn(async move {
                 match open(stream, tls.as_ref()).await {
-                    Ok(transport) => shared.serve(transport, tls.is_some(), monitoring_only).await,
+                    Ok((transport, common_name)) => {
+                        let is_user = shared.front.settings.certificates_name_users;
+                        let (is_secure, user) = (tls.is_some(), common_name.filter(|_| is_user));
+                        shared.serve(transport, Peer { is_secure, monitoring_only, user }).await;
+                    }
                     Err(why) if why.kind() == ErrorKind::InvalidData => {
                         let why = tls::describe_failure(&why);
                         shared.warn(&format!("TLS with {peer} failed: {why}"));
@@ -174,13 +203,8 @@ impl Shared {
         }
     }
 
-    async fn serve(
-        self: Arc<Self>,
-        transport: Box<dyn Transport>,
-        secure: bool,
-        monitoring_only: bool,
-    ) {
-        let streams = if monitoring_only { MAX_MONITORING_STREAMS } else { MAX_CALLS as u32 };
+    async fn serve(self: Arc<Self>, transport: Box<dyn Transport>, peer: Peer) {
+        let streams = if peer.monitoring_only { MAX_MONITORING_STREAMS } else { MAX_CALLS as u32 };
         let mut stopping = self.front.stopping.subscribe();
         let mut http = auto::Builder::new(self.cores.clone());
         http.http1()
@@ -195,10 +219,8 @@ impl Shared {
             // A program may cancel all its calls at once.
             .max_pending_accept_reset_streams(MAX_CALLS);
         let service = service_fn(move |request| {
-            let shared = self.clone();
-            Box::pin(async move {
-                Ok::<_, Infallible>(shared.answer(request, secure, monitoring_only).await)
-            })
+            let (shared, peer) = (self.clone(), peer.clone());
+            Box::pin(async move { Ok::<_, Infallible>(shared.answer(request, &peer).await) })
         });
         let (read, write) = tokio::io::split(transport);
         let transport = tokio::io::join(authority::Repaired::new(read), write);
@@ -212,13 +234,19 @@ impl Shared {
     }
 }
 
-async fn open(stream: TcpStream, tls: Option<&TlsAcceptor>) -> io::Result<Box<dyn Transport>> {
+/// Also returns the common name in the certificate that was verified, if any.
+async fn open(
+    stream: TcpStream,
+    tls: Option<&TlsAcceptor>,
+) -> io::Result<(Box<dyn Transport>, Option<Arc<str>>)> {
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new().with_time(TCP_KEEPALIVE).with_interval(TCP_KEEPALIVE);
     SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
     if let Some(tls) = tls {
-        return Ok(Box::new(timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??));
+        let stream = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??;
+        let name = tls::common_name(stream.get_ref().1);
+        return Ok((Box::new(stream), name));
     }
     timeout(IDLE_TIMEOUT, stream.readable()).await??;
-    Ok(Box::new(stream))
+    Ok((Box::new(stream), None))
 }

@@ -20,6 +20,7 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit, mpsc};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tonic::Status;
 
+use crate::auth::Permit;
 use crate::bulk::in_background;
 use crate::errors::{
     COMPACTED, Messages, OVERTAKEN, Result, SNAPSHOT_UNANSWERED, TIMED_OUT, UNEXPECTED, require,
@@ -30,15 +31,17 @@ use crate::leases::OWN_LEASES;
 use crate::limits::{
     MAX_SNAPSHOTS, READ_ATTEMPTS, SNAPSHOT_PAGE_ATTEMPTS, SNAPSHOT_PIECE_BYTES, SNAPSHOT_STALL,
 };
-use crate::messages::SnapshotResponse;
+use crate::messages::{Empty, SnapshotResponse};
 
 /// The snapshots of a process share its temporary folder.
 static PLACES: Semaphore = Semaphore::const_new(MAX_SNAPSHOTS);
 
 /// No error has the code `Unavailable`, because etcdctl would try again and again, and a job hang.
-pub(crate) fn snapshot(front: Arc<Front>) -> Messages<SnapshotResponse> {
+pub(crate) async fn snapshot(front: Arc<Front>, _: Empty) -> Result<Messages<SnapshotResponse>> {
     let start = async move {
         require(front.has_quorum(), SNAPSHOT_UNANSWERED)?;
+        // Strangers take no place.
+        Permit::grant(&front).await?;
         let place = PLACES.acquire().await.expect("nothing closes it");
         for _ in 0..READ_ATTEMPTS {
             match collect(&front).await {
@@ -53,14 +56,17 @@ pub(crate) fn snapshot(front: Arc<Front>) -> Messages<SnapshotResponse> {
              `difato space change NAME --client 0 --history SIZE`",
         ))
     };
-    stream::once(start).try_flatten().boxed()
+    Ok(stream::once(start).try_flatten().boxed())
 }
 
 /// Reads the space at its current revision.
 async fn collect(front: &Front) -> Result<(Revision, Output)> {
     let revision = patiently(|| front.info()).await?.revision;
+    // That request has confirmed the policy.
+    let auth = front.auth.current().for_snapshot();
     let mut leases = leases(front).await?;
     let mut writer = on_disk(|| tempfile::tempfile().map(Writer::new)).await?;
+    writer.set_auth(auth);
     let mut get = Get { revision: Some(revision), ..Get::new(Range::ALL) };
     let first = patiently(|| front.read(Batch::default().then(get.clone()), false));
     let (reply, space) = first.await?;

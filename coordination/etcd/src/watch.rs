@@ -28,6 +28,8 @@ use tonic::Status;
 
 pub(crate) use self::hub::Hub;
 pub(crate) use self::watches::Watches;
+use self::watches::denial_reason;
+use crate::auth::{Permit, needs};
 use crate::errors::{COMPACTED, Messages, Result, at_most, require};
 use crate::front::{Front, persist};
 use crate::keys::Keys;
@@ -134,6 +136,10 @@ impl Stream {
         request.key =
             Bytes::copy_from_slice(if request.key.is_empty() { &[0] } else { &request.key });
         request.range_end = Bytes::copy_from_slice(&request.range_end);
+        // The request for `info` has confirmed the policy.
+        let permit = Permit::further(needs::watch(&request));
+        let denied = |why: Status| Status::new(why.code(), denial_reason(&why));
+        permit.check(&self.front, self.front.auth.current()).map_err(denied)?;
         if !Keys::new(&request.key, &request.range_end).contains(&request.key) {
             return Err(Status::unknown("mvcc: watcher range is empty"));
         }
@@ -147,7 +153,8 @@ impl Stream {
             return Err(Status::unknown("mvcc: duplicate watch ID provided on the WatchStream"));
         }
         let (id, start) = (request.watch_id, request.start_revision);
-        self.watches.add(request, info.revision)?;
+        permit.apply_now(|| self.watches.add(request, info.revision))?;
+        self.watches.hide_values_before(id, info.oldest);
         self.watches.answer(id, info.revision).created = true;
         if start != 0 && start < info.oldest as i64 {
             self.watches.end_compacted(id, info.oldest);

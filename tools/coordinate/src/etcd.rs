@@ -7,13 +7,14 @@
 //! | `sources` | picks one value from flags, file and variables |
 //! | `settings` | checks the values |
 //! | `wanted_space` | compares them with the space |
-//! | [`import`] | `difato etcd import` |
+//! | [`import`], `reset_root` | the subcommands |
 
 pub mod args;
 mod command_line;
 mod flags;
 pub mod import;
 mod limits;
+mod reset_root;
 mod settings;
 mod sources;
 mod wanted_space;
@@ -38,7 +39,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use crate::etcd::args::EtcdArgs;
+use crate::etcd::args::{EtcdArgs, Subcommands};
 use crate::etcd::limits::RELOAD_INTERVAL;
 use crate::etcd::settings::Settings;
 use crate::etcd::sources::Sources;
@@ -55,16 +56,14 @@ fn history_id(cluster: &Cluster) -> Result<Vec<u8>> {
 }
 
 pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
-    if let Some(import::EtcdCommand::Import(import)) = &args.command {
-        if let Some((flag, _)) = args.flags.0.first() {
-            return Err(bad_input(format!("an import takes no --{}; leave it out", flag.name)));
-        }
-        return import::run(&args.target, &args.space, import).await;
+    if let Some(command) = &args.command {
+        return run_subcommand(args, command).await;
     }
     let mut hangup = signal(SignalKind::hangup()).context("cannot listen for signals")?;
     let mut settings = Settings::new(&Sources::read(&args.flags.0, env::vars_os())?)?;
     let dir = args.target.dir()?;
     let config = Config::load(&dir, args.target.client)?;
+    settings.front.requires_auth = args.require_auth;
     let ports = open_ports(&mut settings)?;
     let (urls, metrics_urls) = (texts(ports.addresses()), texts(ports.monitoring_addresses()));
     let tls = ports.tls();
@@ -76,10 +75,17 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     };
     let mut interrupt = Interrupt::new()?;
     let server = tokio::select! {
-        server = Server::start(config, ports, options) => server?,
+        server = Server::start_with(config, ports, options, settings.front.clone()) => server?,
         () = interrupt.wait() => return Ok(()),
     };
     let (space, client) = (&args.space, server.coordination().client_id());
+    if args.require_auth && !server.coordination().space_unchecked(space).is_encrypted()? {
+        server.stop().await;
+        return Err(bad_input(format!(
+            "--require-auth needs an encrypted space; first run `difato space encrypt {space} \
+             --client 0`"
+        )));
+    }
     settings.notes.iter().for_each(|note| output::eprint_nonblocking(note));
     let line =
         format!("serving the etcd API for space {space} as client {client} on {}", urls.join(","));
@@ -108,6 +114,21 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
         () = interrupt.wait() => {}
     }
     Ok(())
+}
+
+async fn run_subcommand(args: &EtcdArgs, command: &Subcommands) -> Result<()> {
+    let flag = args.flags.0.first().map(|(flag, _)| flag.name);
+    let flag = flag.or(args.require_auth.then_some("require-auth"));
+    let refuse =
+        |what: &str, flag| Err(bad_input(format!("{what} takes no --{flag}; leave it out")));
+    match (command, flag) {
+        (Subcommands::Moving(_), Some(flag)) => refuse("an import", flag),
+        (Subcommands::ResetRoot, Some(flag)) => refuse("reset-root", flag),
+        (Subcommands::Moving(import::EtcdCommand::Import(import)), None) => {
+            import::run(&args.target, &args.space, import).await
+        }
+        (Subcommands::ResetRoot, None) => reset_root::run(&args.target, &args.space).await,
+    }
 }
 
 /// Prints a line whenever a further server sends what no correct one does. Never returns.
@@ -141,9 +162,10 @@ fn open_ports(settings: &mut Settings) -> Result<Ports> {
     let ports = Ports::with_settings(&settings.ports, settings.tls.as_ref());
     let ports = ports.map_err(|why| bad_input(why.to_string()))?;
     settings.notes.extend_from_slice(ports.warnings());
-    if ports.is_public() && settings.tls.as_ref().is_none_or(|files| files.trusted.is_none()) {
-        let warning = "everyone who reaches the port can use the space; give --trusted-ca-file to \
-                       require client certificates";
+    let is_open = ports.is_public() && !settings.front.requires_auth;
+    if is_open && settings.tls.as_ref().is_none_or(|files| files.trusted.is_none()) {
+        let warning = "everyone who reaches the port can use the space while authentication is \
+                       off; give --require-auth, or --trusted-ca-file to require client certificates";
         settings.notes.push(warning.into());
     }
     Ok(ports)

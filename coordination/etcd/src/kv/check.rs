@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use coordination_client::limits::{MAX_OPERATIONS, MAX_STEPS};
+use coordination_client::limits::MAX_STEPS;
 use coordination_client::{
     Batch, Compare, Delete, Get, LeaseChange, Measure, Operation, Put, Subject, Test, key,
 };
@@ -12,6 +12,7 @@ use crate::errors::{
     VALUE_PROVIDED, at_most, require,
 };
 use crate::keys::Keys;
+use crate::leases;
 use crate::messages::sort_order::{ASCEND, DESCEND, NONE};
 use crate::messages::{
     Comparison, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
@@ -48,7 +49,7 @@ pub(super) fn put(request: &PutRequest) -> Result<Put> {
     let lease = match request.lease {
         0 if request.ignore_lease => LeaseChange::Keep,
         0 => LeaseChange::Clear,
-        lease => LeaseChange::Set(lease),
+        lease => LeaseChange::Set(leases::not_own(lease)?),
     };
     let put = Put::new(key![&request.key[..]], request.value.clone());
     let content = put.content.filter(|_| !request.ignore_value);
@@ -115,15 +116,20 @@ pub(super) enum Deferred {
     All,
 }
 
-pub(super) fn txn(request: &TxnRequest, deferred: Deferred) -> Result<Batch> {
-    let batch = batch(request, deferred, &mut 0)?;
+pub(super) fn txn(request: &TxnRequest, deferred: Deferred, max_ops: usize) -> Result<Batch> {
+    let batch = batch(request, deferred, max_ops, &mut 0)?;
     Writes::of_txn(request).map(|_| batch)
 }
 
-fn batch(request: &TxnRequest, deferred: Deferred, steps: &mut usize) -> Result<Batch> {
+fn batch(
+    request: &TxnRequest,
+    deferred: Deferred,
+    max_ops: usize,
+    steps: &mut usize,
+) -> Result<Batch> {
     for length in [request.compare.len(), request.success.len(), request.failure.len()] {
         *steps += length;
-        at_most(length, MAX_OPERATIONS, Measure::Operations)?;
+        at_most(length, max_ops, Measure::Operations)?;
         at_most(*steps, MAX_STEPS, Measure::Steps)?;
     }
     let mut operation = |op| -> Result<Operation> {
@@ -138,7 +144,7 @@ fn batch(request: &TxnRequest, deferred: Deferred, steps: &mut usize) -> Result<
             }
             Op::Put(request) => put(request)?.into(),
             Op::Delete(request) => delete(request)?.into(),
-            Op::Txn(request) => batch(request, deferred, steps)?.into(),
+            Op::Txn(request) => batch(request, deferred, max_ops, steps)?.into(),
         })
     };
     Ok(Batch {
@@ -160,6 +166,11 @@ impl<'a> Writes<'a> {
         self.puts.contains(key) || self.deletes.iter().any(|keys| keys.contains(key))
     }
 
+    fn puts_one_of(&self, keys: Keys<'a>) -> bool {
+        let (Keys::One(first) | Keys::Span(first, _)) = keys;
+        self.puts.range(first..).next().is_some_and(|key| keys.contains(key))
+    }
+
     /// What either branch writes. Fails if any way through them puts a key and writes it again.
     fn of_txn(request: &'a TxnRequest) -> Result<Writes<'a>> {
         Ok(Writes::of_branch(&request.success)?.with(Writes::of_branch(&request.failure)?))
@@ -176,7 +187,7 @@ impl<'a> Writes<'a> {
                 Op::Txn(txn) => new = Writes::of_txn(txn)?,
             }
             require(!new.puts.iter().any(|key| all.contains(key)), DUPLICATE_KEY)?;
-            require(!all.puts.iter().any(|key| new.contains(key)), DUPLICATE_KEY)?;
+            require(!new.deletes.iter().any(|keys| all.puts_one_of(*keys)), DUPLICATE_KEY)?;
             all = all.with(new);
         }
         Ok(all)

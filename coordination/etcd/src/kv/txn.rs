@@ -21,7 +21,8 @@ pub(crate) async fn txn(front: &Front, request: TxnRequest) -> Result<TxnRespons
     for _ in 0..READ_ATTEMPTS {
         let mut deferred = Deferred::Nothing;
         let reply = loop {
-            let reply = front.request(SpaceRequest::Batch(check::txn(&request, deferred)?)).await?;
+            let batch = check::txn(&request, deferred, front.settings.max_txn_ops)?;
+            let reply = front.request(SpaceRequest::Batch(batch)).await?;
             deferred = match deferred {
                 _ if !is_too_long(&reply) => break reply,
                 Deferred::Nothing => Deferred::Ranges,

@@ -15,10 +15,12 @@ use super::{Labels, Page};
 const UNARY: &str = "unary";
 const STREAM: &str = "server_stream";
 const DUPLEX: &str = "bidi_stream";
+const AUTH: &str = "etcdserverpb.Auth";
 
 /// The service, name, JSON path and kind of each method. No other label exists.
-const METHODS: [(&str, &str, &str, &str); 25] = [
+const METHODS: [(&str, &str, &str, &str); 45] = [
     ("etcdserverpb.KV", "Range", "kv/range", UNARY),
+    ("etcdserverpb.KV", "RangeStream", "", STREAM),
     ("etcdserverpb.KV", "Put", "kv/put", UNARY),
     ("etcdserverpb.KV", "Txn", "kv/txn", UNARY),
     ("etcdserverpb.KV", "DeleteRange", "kv/deleterange", UNARY),
@@ -41,6 +43,25 @@ const METHODS: [(&str, &str, &str, &str); 25] = [
     ("etcdserverpb.Maintenance", "Alarm", "maintenance/alarm", UNARY),
     ("etcdserverpb.Maintenance", "Defragment", "maintenance/defragment", UNARY),
     ("etcdserverpb.Maintenance", "Snapshot", "maintenance/snapshot", STREAM),
+    ("etcdserverpb.Maintenance", "Hash", "maintenance/hash", UNARY),
+    ("etcdserverpb.Maintenance", "HashKV", "maintenance/hashkv", UNARY),
+    (AUTH, "Authenticate", "auth/authenticate", UNARY),
+    (AUTH, "AuthEnable", "auth/enable", UNARY),
+    (AUTH, "AuthDisable", "auth/disable", UNARY),
+    (AUTH, "AuthStatus", "auth/status", UNARY),
+    (AUTH, "UserAdd", "auth/user/add", UNARY),
+    (AUTH, "UserGet", "auth/user/get", UNARY),
+    (AUTH, "UserList", "auth/user/list", UNARY),
+    (AUTH, "UserDelete", "auth/user/delete", UNARY),
+    (AUTH, "UserChangePassword", "auth/user/changepw", UNARY),
+    (AUTH, "UserGrantRole", "auth/user/grant", UNARY),
+    (AUTH, "UserRevokeRole", "auth/user/revoke", UNARY),
+    (AUTH, "RoleAdd", "auth/role/add", UNARY),
+    (AUTH, "RoleGet", "auth/role/get", UNARY),
+    (AUTH, "RoleList", "auth/role/list", UNARY),
+    (AUTH, "RoleDelete", "auth/role/delete", UNARY),
+    (AUTH, "RoleGrantPermission", "auth/role/grant", UNARY),
+    (AUTH, "RoleRevokePermission", "auth/role/revoke", UNARY),
     ("grpc.health.v1.Health", "Check", "", UNARY),
     ("grpc.health.v1.Health", "Watch", "", STREAM),
 ];
@@ -96,6 +117,10 @@ impl Traffic {
 }
 
 impl Counts {
+    pub(crate) fn is_about_users(&self) -> bool {
+        self.service == AUTH
+    }
+
     fn labels(&self) -> Labels<'static> {
         vec![("grpc_method", self.name), ("grpc_service", self.service), ("grpc_type", self.kind)]
     }
@@ -104,7 +129,10 @@ impl Counts {
         match path.strip_prefix('/') {
             Some(grpc) => grpc.split_once('/') == Some((self.service, self.name)),
             // Some methods of leases have a second path.
-            None => [Some(path), path.strip_prefix("kv/")].contains(&Some(self.json_path)),
+            None => {
+                !self.json_path.is_empty()
+                    && [Some(path), path.strip_prefix("kv/")].contains(&Some(self.json_path))
+            }
         }
     }
 }
@@ -123,7 +151,7 @@ impl Calls {
 
     /// Counts the start of a call. `None` if the path names no method.
     pub(crate) fn start(&self, path: &str) -> Option<Tally> {
-        let counts = self.0.iter().find(|counts| !path.is_empty() && counts.has(path))?.clone();
+        let counts = self.0.iter().find(|counts| counts.has(path))?.clone();
         counts.started.inc();
         Some(Tally { counts, began: Instant::now(), code: OnceLock::new() })
     }

@@ -38,8 +38,9 @@ impl Record {
     pub(super) fn fail(&self, error: &Status) {
         self.tally.end(error.code());
         let method = self.tally.counts.name;
-        self.front
-            .log_refusal(error, method, || key::find(self.format, method, self.request.get()?));
+        // No part of a request that may have a password goes into the log.
+        let request = self.request.get().filter(|_| !self.tally.counts.is_about_users());
+        self.front.log_refusal(error, method, || key::find(self.format, method, request?));
     }
 
     fn count_answer(&self, answer: &Encoded) {

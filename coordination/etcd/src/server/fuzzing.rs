@@ -42,6 +42,7 @@ pub fn decode(kind: u8, is_json: bool, bytes: &[u8]) -> Option<Decoded> {
     let format = if is_json { Format::Json } else { Format::Protobuf };
     let bytes = Bytes::copy_from_slice(bytes);
     parse_timeout(&bytes);
+    crate::auth::Caller::new(Some(&bytes), None);
     ["Put", "Txn", "Resign"].into_iter().for_each(|method| _ = key::find(format, method, &bytes));
     if let Ok(txn) = format.decode(bytes.clone()) {
         crate::kv::check_for_fuzzing(&txn);
@@ -58,6 +59,8 @@ pub fn decode(kind: u8, is_json: bool, bytes: &[u8]) -> Option<Decoded> {
         decode_as::<LeaseTimeToLiveRequest>,
         decode_as::<AlarmRequest>,
         decode_as::<HealthCheckRequest>,
+        decode_as::<UserAddRequest>,
+        decode_as::<GrantRequest>,
     ];
     decoders[usize::from(kind) % decoders.len()](format, bytes)
 }

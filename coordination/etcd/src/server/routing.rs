@@ -1,5 +1,7 @@
 //! An HTTP request goes in. It is refused, or goes to its method as gRPC or as JSON.
 
+use std::sync::Arc;
+
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HOST, HeaderValue, ORIGIN};
 use hyper::http::request::Parts;
@@ -12,7 +14,8 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::admitted::{Admitted, Record};
-use super::{Shared, gateway, grpc};
+use super::{Peer, Shared, gateway, grpc};
+use crate::auth::Caller;
 use crate::deadline::{Deadline, parse_timeout};
 use crate::encoding::Format;
 use crate::errors::{NO_QUORUM, Result, TOO_MANY_REQUESTS, require};
@@ -25,8 +28,7 @@ impl Shared {
     pub(super) async fn answer(
         &self,
         request: Request<Incoming>,
-        secure: bool,
-        monitoring_only: bool,
+        &Peer { is_secure, monitoring_only, ref user }: &Peer,
     ) -> Response<Body> {
         let (head, body) = request.into_parts();
         // Prometheus may use any name for the machine, so `Host` is not checked here.
@@ -36,14 +38,14 @@ impl Shared {
             let why = "this port serves only /metrics, /health, /livez and /readyz";
             return gateway::after(body, gateway::plain(StatusCode::NOT_FOUND, why)).await;
         }
-        if let Err(error) = self.refuse_web_pages(&head, secure) {
+        if let Err(error) = self.refuse_web_pages(&head, is_secure) {
             return gateway::after(body, gateway::failure(&error)).await;
         }
         let content = head.headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
         if head.version != Version::HTTP_2 || !content.starts_with(b"application/grpc") {
             return Box::pin(self.answer_json(head, body)).await;
         }
-        let admitted = self.admit(&head, head.uri.path(), Format::Protobuf);
+        let admitted = self.admit(&head, head.uri.path(), Format::Protobuf, user.as_ref());
         grpc::answer(admitted, Request::from_parts(head, body)).await
     }
 
@@ -56,7 +58,7 @@ impl Shared {
                 gateway::whole(StatusCode::OK, both.to_string().into())
             }
             _ if is_monitoring(path) => self.answer_monitoring(&head).await,
-            _ => match self.admit(&head, versioned.unwrap_or_default(), Format::Json) {
+            _ => match self.admit(&head, versioned.unwrap_or_default(), Format::Json, None) {
                 Ok(admitted) if head.method == hyper::Method::POST => {
                     return gateway::answer(admitted, body).await;
                 }
@@ -112,7 +114,14 @@ impl Shared {
         Ok(())
     }
 
-    fn admit(&self, head: &Parts, path: &str, format: Format) -> Result<Admitted> {
+    /// `user` is the one that a certificate names. As in etcd, that counts only in gRPC.
+    fn admit(
+        &self,
+        head: &Parts,
+        path: &str,
+        format: Format,
+        user: Option<&Arc<str>>,
+    ) -> Result<Admitted> {
         let found = methods::find(path)?.and_then(|method| {
             Record::start(&self.front, format, path).map(|record| (method, record))
         });
@@ -120,19 +129,21 @@ impl Shared {
             Format::Protobuf => Status::unimplemented(format!("unknown method {path}")),
             Format::Json => Status::not_found("unknown path; only the etcd v3 API is served here"),
         })?;
-        // As in etcd without authentication, `authorization` and `token` are ignored.
-        let (mut needs_quorum, mut timeout) = (false, None);
+        let (mut needs_quorum, mut timeout, mut token, mut authorization) = Default::default();
         for (name, value) in &head.headers {
             match name.as_str().trim_start_matches("grpc-metadata-") {
                 "hasleader" => needs_quorum = value == "true",
                 "grpc-timeout" => timeout = parse_timeout(value.as_bytes()),
+                "token" => _ = Option::get_or_insert(&mut token, value.as_bytes()),
+                "authorization" => _ = Option::get_or_insert(&mut authorization, value.as_bytes()),
                 _ => {}
             }
         }
         let place = self.place(needs_quorum).inspect_err(|error| record.fail(error))?.into();
         let lists = MEMBER_LIST.contains(&path);
         let urls = if lists { self.names.urls(authority(head).as_ref()) } else { Vec::new() };
-        let call = Call { front: self.front.clone(), format, needs_quorum, urls, place };
+        let caller = Caller::new(token.or(authorization), user);
+        let call = Call { front: self.front.clone(), caller, format, needs_quorum, urls, place };
         Ok(Admitted { call, method, deadline: Deadline::new(timeout, needs_quorum), record })
     }
 

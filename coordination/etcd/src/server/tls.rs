@@ -21,7 +21,7 @@ use tokio_rustls::rustls::pki_types::UnixTime;
 use tokio_rustls::rustls::server::NoServerSessionStorage;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::version::{TLS12, TLS13};
-use tokio_rustls::rustls::{ServerConfig, SupportedCipherSuite};
+use tokio_rustls::rustls::{ServerConfig, ServerConnection, SupportedCipherSuite};
 
 use self::certificate::{Certificate, KEY_KINDS};
 use self::clients::{AllowedNames, Authorities, Clients, Revoked};
@@ -147,6 +147,12 @@ impl Sources {
         }
         TlsAcceptor::from(Arc::new(config))
     }
+}
+
+/// The common name in the certificate of a program, unless it is empty.
+pub(super) fn common_name(connection: &ServerConnection) -> Option<Arc<str>> {
+    let certificate = Certificate::parse(connection.peer_certificates()?.first()?).ok()?;
+    str::from_utf8(certificate.common_name()?).ok().filter(|name| !name.is_empty()).map(Arc::from)
 }
 
 #[allow(deprecated, reason = "ring has no post-quantum key exchange, but is built anyway")]

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordination_client::{Error, Range, Revision};
+use coordination_client::{Error, Range, Revision, Space};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::task::JoinSet;
@@ -58,9 +58,17 @@ async fn feed(front: &Arc<Front>, mut after: Revision) -> Option<Error> {
     }
 }
 
-/// Follows the whole space. Returns when that has fallen behind.
+/// Follows the whole space. Returns when that has fallen behind, or when the policy has changed.
 async fn follow(front: &Arc<Front>, after: Revision) -> Result<(), Error> {
-    let mut changes = front.space.watch(Range::ALL).after(after).old().await?;
+    match follow_within(front, &front.auth.current().space, after).await {
+        // The next request loads the new one (A4).
+        Err(Error::OldPolicy) => Ok(()),
+        end => end,
+    }
+}
+
+async fn follow_within(front: &Arc<Front>, space: &Space, after: Revision) -> Result<(), Error> {
+    let mut changes = space.watch(Range::ALL).after(after).old().await?;
     let (mut bytes, mut asked) = (0, JoinSet::new());
     loop {
         let Ok(next) = timeout(LAG_TIME, changes.next_revisions()).await else {
@@ -72,6 +80,7 @@ async fn follow(front: &Arc<Front>, after: Revision) -> Result<(), Error> {
         };
         let next = next?;
         let complete = next.complete;
+        front.ages.note(complete);
         bytes += front.hub.distribute(next);
         if bytes >= LAG_BYTES {
             bytes = 0;

@@ -215,6 +215,11 @@ impl Hub {
         self.complete.borrow().is_some()
     }
 
+    /// Lets each stream check its watches against a new policy.
+    pub(crate) fn wake_all(&self) {
+        locked(&self.state).attached.values().for_each(|watch| watch.mailbox.filled.notify_one());
+    }
+
     pub(super) fn detach(&self, serial: u64) {
         locked(&self.state).remove(serial);
     }

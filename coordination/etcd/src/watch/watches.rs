@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use coordination_client::{Refusal, Revision};
 use tokio::sync::OwnedSemaphorePermit;
+use tonic::Status;
 
 use super::history::History;
 use super::hub::{self, Delivery, Interest, Mailbox};
+use crate::auth::{Loaded, Permit};
 use crate::errors::{Result, TOO_MANY_REQUESTS, refused};
 use crate::front::Front;
-use crate::limits::WATCH_ANSWER_BYTES;
+use crate::limits::{COMPACTED_WATCHES, WATCH_ANSWER_BYTES};
 use crate::locked;
 use crate::messages::{Event, WatchCreateRequest, WatchResponse, filter};
 use crate::refusals::Limit;
@@ -22,6 +24,9 @@ struct Watch {
     serial: Option<u64>,
     /// The revision that the client has named, or 0.
     start: Revision,
+    /// Events up to this revision have no `prev_kv`.
+    compacted: Revision,
+    permit: Option<Arc<Permit>>,
     /// [`History::stride`] of its last read.
     stride: u64,
     /// The hub has let it go. Only the history shows whether it can go on.
@@ -38,6 +43,10 @@ pub(crate) struct Watches {
     all: BTreeMap<i64, Watch>,
     /// Those that are not attached. They take turns.
     behind: VecDeque<i64>,
+    /// As in etcd, these keep their ids until they are cancelled. At most [`COMPACTED_WATCHES`].
+    compacted: VecDeque<i64>,
+    /// Each watch is allowed by this policy, or by a later one.
+    checked: Arc<Loaded>,
     mailbox: Arc<Mailbox>,
     /// The highest revision that the stream has seen.
     pub(super) newest: Revision,
@@ -55,8 +64,9 @@ impl Drop for Watches {
 impl Watches {
     pub(crate) fn new(front: Arc<Front>) -> Watches {
         front.hub.streams.inc();
-        let (all, behind, mailbox, answers) = Default::default();
-        Watches { front, all, behind, mailbox, newest: 0, answers }
+        let (all, behind, compacted, mailbox, answers) = Default::default();
+        let checked = front.auth.current();
+        Watches { front, all, behind, compacted, checked, mailbox, newest: 0, answers }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -64,12 +74,17 @@ impl Watches {
     }
 
     pub(super) fn has(&self, id: i64) -> bool {
-        self.all.contains_key(&id)
+        self.all.contains_key(&id) || self.compacted.contains(&id)
     }
 
-    /// Adds a watch whose id is free. Without a `start_revision`, it begins after `current`.
+    /// Adds a watch whose id is free. Without a `start_revision`, it begins after `current`. It
+    /// lasts for as long as the policy allows the running call.
     pub(crate) fn add(&mut self, request: WatchCreateRequest, current: Revision) -> Result<()> {
         let WatchCreateRequest { key, range_end, prev_kv, fragment, progress_notify, .. } = request;
+        let permit = Permit::current();
+        permit
+            .iter()
+            .try_for_each(|it| it.check(&self.front, self.front.auth.current()).map(drop))?;
         let place = self.front.hub.places.clone().try_acquire_owned();
         let _place = place.map_err(|_| Limit::Watches.causes(TOO_MANY_REQUESTS))?;
         let kinds = [filter::NOPUT, filter::NODELETE].map(|it| !request.filters.contains(&it));
@@ -84,6 +99,8 @@ impl Watches {
                 interest,
                 serial,
                 start,
+                compacted: 0,
+                permit,
                 stride,
                 was_detached: false,
                 fragment,
@@ -96,6 +113,34 @@ impl Watches {
             self.behind.push_back(request.watch_id);
         }
         Ok(())
+    }
+
+    /// etcd no longer has the values that the compacted revision has replaced.
+    pub(super) fn hide_values_before(&mut self, id: i64, compacted: Revision) {
+        self.all.entry(id).and_modify(|watch| watch.compacted = compacted);
+    }
+
+    /// Ends the watches that have lost their right, and returns whether there were any (A4).
+    ///
+    /// Each request for events carries a stamp. So no event is newer than the known policy, and
+    /// this runs between fetching events and sending them.
+    fn end_forbidden(&mut self) -> bool {
+        let current = self.front.auth.current();
+        if Arc::ptr_eq(&std::mem::replace(&mut self.checked, current.clone()), &current) {
+            return false;
+        }
+        let denial = |(id, watch): (&i64, &Watch)| {
+            Some((*id, watch.permit.as_ref()?.check(&self.front, current.clone()).err()?))
+        };
+        let denied = Vec::from_iter(self.all.iter().filter_map(denial));
+        for (id, why) in &denied {
+            let serial = self.all.remove(id).and_then(|watch| watch.serial);
+            serial.into_iter().for_each(|serial| self.front.hub.detach(serial));
+            let answer = self.answer(*id, self.newest);
+            (answer.canceled, answer.cancel_reason) = (true, denial_reason(why));
+        }
+        self.behind.retain(|id| self.all.contains_key(id));
+        !denied.is_empty()
     }
 
     fn attach(&mut self, id: i64) -> bool {
@@ -124,7 +169,8 @@ impl Watches {
     }
 
     pub(super) fn cancel(&mut self, id: i64, reason: &str) {
-        if self.remove(id) {
+        let compacted = self.compacted.iter().position(|other| *other == id);
+        if self.remove(id) || compacted.and_then(|index| self.compacted.remove(index)).is_some() {
             let answer = self.answer(id, self.newest);
             (answer.canceled, answer.cancel_reason) = (true, reason.into());
         }
@@ -134,6 +180,10 @@ impl Watches {
         // Clients take 0 for "not compacted".
         let oldest = oldest.max(1) as i64;
         if self.remove(id) {
+            if self.compacted.len() == COMPACTED_WATCHES {
+                self.compacted.pop_front();
+            }
+            self.compacted.push_back(id);
             let answer = self.answer(id, 0);
             (answer.canceled, answer.compact_revision) = (true, oldest);
         }
@@ -180,7 +230,13 @@ impl Watches {
 
     /// Returns the revision up to which the attached watches have everything.
     fn collect(&mut self) -> Revision {
-        let (deliveries, complete) = self.front.hub.take(&self.mailbox);
+        let (mut deliveries, mut complete) = self.front.hub.take(&self.mailbox);
+        // Nothing stays in the mailbox for a later watch with the same id.
+        while self.end_forbidden() {
+            let later;
+            (later, complete) = self.front.hub.take(&self.mailbox);
+            deliveries.extend(later);
+        }
         for Delivery { id, events, complete } in deliveries {
             if let Some(watch) = self.all.get_mut(&id).filter(|_| events.is_none()) {
                 (watch.serial, watch.was_detached) = (None, true);
@@ -216,6 +272,7 @@ impl Watches {
         }
         let mut events = history.take();
         events.retain(|event| interest.wants(event));
+        self.end_forbidden();
         self.all.entry(id).and_modify(|watch| watch.stride = history.stride);
         self.send(id, events, self.newest.min(history.complete()));
         if !self.attach(id) {
@@ -231,9 +288,8 @@ impl Watches {
         self.front.metrics.events.inc_by(events.len() as u64);
         watch.idle &= events.is_empty();
         self.newest = self.newest.max(complete);
-        if !watch.interest.prev_kv {
-            events.iter_mut().for_each(|event| event.prev_kv = None);
-        }
+        let is_shown = |event: &Event| watch.interest.prev_kv && event.revision() > watch.compacted;
+        events.iter_mut().filter(|event| !is_shown(event)).for_each(|event| event.prev_kv = None);
         let fragment = watch.fragment;
         while !events.is_empty() {
             let rest = events.split_off(fitting(&events, fragment));
@@ -269,6 +325,11 @@ impl Watches {
         }
         due.into_iter().for_each(|id| _ = self.answer(id, complete));
     }
+}
+
+/// Go's text of the error, which clients compare.
+pub(super) fn denial_reason(why: &Status) -> String {
+    format!("rpc error: code = {:?} desc = {}", why.code(), why.message())
 }
 
 /// How many of these events go into one answer. Only `fragment` allows splitting a revision.

@@ -1,6 +1,6 @@
 //! The arguments of `difato etcd`. The flags that etcd also has keep etcd's names.
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use coordination_client::ETCD_SPACE;
 
 use super::command_line::EtcdFlags;
@@ -8,8 +8,9 @@ pub use super::command_line::with_two_dashes;
 use crate::args::Target;
 
 const ACCESS: &str = "\
-Whoever can connect has this client's rights in the space. Beyond loopback, TLS is required. The
-front end stores nothing: run several, which may share a key. See docs/etcd.md.
+Until `etcdctl auth enable`, whoever can connect has this client's rights in the space. Beyond
+loopback, TLS is required. The front end stores nothing: run several, which may share a key. See
+docs/etcd.md.
 
 It takes all flags and ETCD_ variables of etcd 3.4 to 3.6, and names those that have no meaning
 here. See docs/etcd-settings.md.";
@@ -21,11 +22,25 @@ pub struct EtcdArgs {
     #[command(flatten)]
     pub(crate) target: Target,
     #[command(subcommand)]
-    pub(crate) command: Option<super::import::EtcdCommand>,
+    pub(crate) command: Option<Subcommands>,
     /// The space that holds the keys.
     #[arg(long, value_name = "NAME", default_value = ETCD_SPACE, display_order = 102)]
     #[arg(global = true)]
     pub(crate) space: String,
+    /// Serve no keys while etcd's authentication is off, as it may be after a restore.
+    #[arg(long, display_order = 50)]
+    pub(crate) require_auth: bool,
     #[command(flatten)]
     pub(crate) flags: EtcdFlags,
+}
+
+/// The subcommands of `difato etcd`.
+#[derive(Subcommand)]
+pub(crate) enum Subcommands {
+    #[command(flatten)]
+    Moving(super::import::EtcdCommand),
+    /// Give etcd's user root a new password, from the terminal or standard input.
+    ///
+    /// It makes the user and its role if they are missing, and needs only this client's key files.
+    ResetRoot,
 }

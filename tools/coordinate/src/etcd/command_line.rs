@@ -31,8 +31,10 @@ const SHOWN: &[(&str, &str, &str)] = &[
     (
         "client-cert-auth",
         "BOOL",
-        "Require client certificates. As in etcd, --trusted-ca-file implies it",
+        "Take the common name of a client certificate as the user. It needs --trusted-ca-file",
     ),
+    ("auth-token-ttl", "SECONDS", "How long an unused token lasts [default: 300]"),
+    ("max-txn-ops", "COUNT", "The most operations in a branch of a transaction [default: 128]"),
     (
         "watch-progress-notify-interval",
         "TIME",

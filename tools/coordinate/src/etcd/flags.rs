@@ -16,8 +16,9 @@ pub(super) enum Meaning {
 const TABLE: &[(Meaning, &str)] = &[
     (
         Meaning::Applied,
-        "advertise-client-urls config-file listen-client-http-urls listen-client-urls
-         listen-metrics-urls name version? watch-progress-notify-interval",
+        "advertise-client-urls auth-token-ttl bcrypt-cost config-file listen-client-http-urls
+         listen-client-urls listen-metrics-urls max-txn-ops name version?
+         watch-progress-notify-interval",
     ),
     // `ca-file` is from etcd 3.3. `client-cert-allowed-cn` is only in etcd's configuration file.
     (
@@ -63,9 +64,9 @@ const TABLE: &[(Meaning, &str)] = &[
     // Serving. Web pages are always refused, and the client pair is for etcd's calls to itself.
     (
         Meaning::Ignored,
-        "auth-token-ttl bcrypt-cost client-cert-file client-key-file cors enable-grpc-gateway?
+        "client-cert-file client-key-file cors enable-grpc-gateway?
          enable-v2? feature-gates grpc-keepalive-interval grpc-keepalive-min-time
-         grpc-keepalive-timeout max-concurrent-streams max-txn-ops proxy-dial-timeout
+         grpc-keepalive-timeout max-concurrent-streams proxy-dial-timeout
          proxy-failure-wait proxy-read-timeout proxy-refresh-interval proxy-write-timeout
          self-signed-cert-validity socket-reuse-address? socket-reuse-port? v2-deprecation",
     ),

@@ -3,6 +3,7 @@
 //! Everything that can be checked is checked before the first key is sent, the quick things first.
 
 mod checks;
+mod users;
 
 use std::fs::{self, File};
 use std::io;
@@ -33,11 +34,12 @@ const INTERRUPTED: u8 = 130;
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const DETAILS: &str = "\
-Keys keep their revisions, versions and leases, and the revision continues. The import takes effect
-whole or not at all. It needs the right administer, which client 0 has. Snapshots of etcd 3.4 are
-tested, and so are those of 3.5. Those of 3.6 are read, but untested.";
+Keys keep their revisions, versions and leases, and the revision continues. An encrypted space also
+gets the users, passwords and roles. The import takes effect whole or not at all. It needs the right
+administer, which client 0 has. Snapshots of etcd 3.4 and 3.5 are tested. Those of 3.6 and 3.7 are
+read, but untested.";
 
-/// The subcommands of `difato etcd`.
+/// The subcommands of `difato etcd` that move data.
 #[derive(Subcommand)]
 pub enum EtcdCommand {
     /// Fill an empty space from a snapshot of etcd.
@@ -50,7 +52,7 @@ pub enum EtcdCommand {
 pub struct ImportArgs {
     /// What `etcdctl snapshot save` has written.
     file: PathBuf,
-    /// Import a snapshot that has users or roles, although they are not enforced here.
+    /// Leave out the snapshot's users and roles. A plain space cannot have them.
     #[arg(long)]
     ignore_users: bool,
 }
@@ -99,27 +101,34 @@ fn refuse(path: &Path, why: impl std::fmt::Display) -> anyhow::Error {
 
 pub(super) async fn run(target: &Target, space: &str, args: &ImportArgs) -> Result<()> {
     let input = Arc::new(Input::open(&args.file)?);
-    checks::check_summary(&input, args.ignore_users)?;
+    checks::check_summary(&input)?;
     let contents = target.connected(async |service| {
         let space = service.space_unchecked(space);
-        let contents = import(&input, &space).await?;
+        let (guarded, policy) = users::prepare(&input, space.clone(), args.ignore_users).await?;
+        let contents = import(&input, &guarded, policy).await?;
         // The import has taken effect, whatever becomes of this request.
         let revision = space.info().await.map_or(contents.revision, |info| info.revision);
         Ok(Contents { revision, ..contents })
     });
-    let Contents { changes, revision, leases } = contents.await?;
+    let Contents { changes, revision, leases, .. } = contents.await?;
     let (summary, leases) = (input.snapshot.summary(), leases.len());
+    let all = [summary.users, summary.roles];
+    let ([users, roles], ignored) = if args.ignore_users { ([0; 2], all) } else { (all, [0; 2]) };
     output::print(&if target.json {
         json!({
             "space": space, "revision": revision, "changes": changes, "leases": leases,
-            "etcd_version": summary.etcd_version,
-            "ignored_users": summary.users, "ignored_roles": summary.roles,
+            "etcd_version": summary.etcd_version, "users": users, "roles": roles,
+            "ignored_users": ignored[0], "ignored_roles": ignored[1],
         })
         .to_string()
     } else {
+        let mut parts = vec![counted(changes, "change")];
+        if users + roles > 0 {
+            parts.extend([counted(users, "user"), counted(roles, "role")]);
+        }
         format!(
             "imported {} and {} into space {space}, which is now at revision {revision}",
-            counted(changes, "change"),
+            parts.join(", "),
             counted(leases as u64, "lease"),
         )
     })
@@ -129,7 +138,7 @@ fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-async fn import(input: &Arc<Input>, space: &Space) -> Result<Contents> {
+async fn import(input: &Arc<Input>, space: &Space, policy: Option<Vec<u8>>) -> Result<Contents> {
     let (progress, mut interrupt) = (Arc::new(Progress::new()), Interrupt::new()?);
     let mut running = None;
     let prepare = async {
@@ -138,7 +147,10 @@ async fn import(input: &Arc<Input>, space: &Space) -> Result<Contents> {
         let contents = spawn_blocking(move || room.check(&checked, &shown)).await??;
         let import = running.insert(space.import(input.snapshot.summary().compacted).await?);
         progress.begin("importing", contents.changes);
-        send(input, import, &progress).await?;
+        if let Some(policy) = policy {
+            import.set_policy(&policy).await?;
+        }
+        send(input, import, &contents, &progress).await?;
         input.check_unchanged().map(|()| contents)
     };
     let prepared = tokio::select! {
@@ -162,11 +174,19 @@ async fn import(input: &Arc<Input>, space: &Space) -> Result<Contents> {
     finish(import, &contents, space).await.map(|()| contents)
 }
 
-async fn send(input: &Input, import: &mut Import, progress: &Progress) -> Result<()> {
+async fn send(
+    input: &Input,
+    import: &mut Import,
+    contents: &Contents,
+    progress: &Progress,
+) -> Result<()> {
     let mut changes = input.snapshot.changes().map_err(|why| input.refuse(why))?;
-    let mut sent = 0;
+    let (mut sent, mut lacks_writes) = (0, contents.deletes_at_compaction);
     while let Some(change) = changes.next_change().map_err(|why| input.refuse(why))? {
         let Change { key, revision, new } = change;
+        if revision == input.snapshot.summary().compacted && std::mem::take(&mut lacks_writes) {
+            send_lost_writes(input, import).await?;
+        }
         let new = new.map(|Version { value, created, version, lease }| ImportedVersion {
             value,
             created,
@@ -176,6 +196,25 @@ async fn send(input: &Input, import: &mut Import, progress: &Progress) -> Result
         import.add(ImportedChange { key: key![&key[..]], revision, new }).await?;
         sent += 1;
         progress.set(sent);
+    }
+    Ok(())
+}
+
+/// etcd keeps the deletions of its compacted revision for watches, without the writes that they
+/// undo. The service ignores the deletion of a missing key, so each gets a write just before. Those
+/// are compacted too.
+async fn send_lost_writes(input: &Input, import: &mut Import) -> Result<()> {
+    let compacted = input.snapshot.summary().compacted;
+    let mut changes = input.snapshot.changes().map_err(|why| input.refuse(why))?;
+    while let Some(change) = changes.next_change().map_err(|why| input.refuse(why))?
+        && change.revision <= compacted
+    {
+        if change.revision == compacted && change.new.is_none() {
+            let (key, revision) = (key![&change.key[..]], compacted - 1);
+            let new =
+                ImportedVersion { value: "".into(), created: revision, version: 1, lease: None };
+            import.add(ImportedChange { key, revision, new: Some(new) }).await?;
+        }
     }
     Ok(())
 }

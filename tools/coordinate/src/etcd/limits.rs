@@ -14,3 +14,5 @@ pub(super) const PROGRESS_INTERVALS: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(24 * 3600);
 /// How often the files for TLS are read again.
 pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// Bytes that are read of a line with a password.
+pub(super) const MAX_PASSWORD_LINE_BYTES: u64 = 4096;

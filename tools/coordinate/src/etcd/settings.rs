@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::Result;
 use cluster_tools::error::bad_input;
 use cluster_tools::units::time;
-use coordination_client::limits::{LARGE_ENTRY_BYTES, MAX_OPERATIONS, MAX_SPACE_BYTES};
-use coordination_etcd::{Address, PortSettings, TlsFiles, TlsPolicy, TlsVersion};
+use coordination_client::limits::{LARGE_ENTRY_BYTES, MAX_SPACE_BYTES, WIDE_OPERATIONS};
+use coordination_etcd::{Address, BCRYPT_COSTS, PortSettings, TlsFiles, TlsPolicy, TlsVersion};
 
 use super::limits::PROGRESS_INTERVALS;
 use super::sources::{Given, Source, Sources};
@@ -21,6 +21,7 @@ pub(super) struct Settings {
     pub(super) ports: PortSettings,
     pub(super) tls: Option<TlsFiles>,
     pub(super) progress_interval: Duration,
+    pub(super) front: coordination_etcd::Settings,
     pub(super) space: WantedSpace,
     /// Lines for the log about what is not applied.
     pub(super) notes: Vec<String>,
@@ -36,6 +37,7 @@ impl Settings {
             tls: tls_files(sources)?,
             ports: ports(sources)?,
             progress_interval: interval.map_or(Ok(DEFAULT_PROGRESS_INTERVAL), progress_interval)?,
+            front: front(sources)?,
             space: WantedSpace::new(sources),
             notes,
         })
@@ -58,14 +60,37 @@ fn refuse_what_is_missing(sources: &Sources) -> Result<()> {
         return refuse(given, "etcd 3.4 has dropped this setting; give --trusted-ca-file instead");
     }
     if let Some(given) = sources.get("auth-token").filter(|it| it.text() != "simple") {
-        let why = "etcd's users and tokens are not enforced here; remove the setting, and admit \
-                   programs with --trusted-ca-file";
+        let why =
+            "there are no JWT here, and each token is good at all front ends; remove the setting";
         return refuse(given, why);
     }
     if let Some(given) = sources.get("proxy").filter(|it| it.text() != "off") {
         return refuse(given, "a front end is no proxy, and allows writes; remove the setting");
     }
     Ok(())
+}
+
+fn front(sources: &Sources) -> Result<coordination_etcd::Settings> {
+    // 0 stands for the default.
+    let number = |name| -> Result<Option<u64>> {
+        let Some(given) = sources.get(name) else { return Ok(None) };
+        let number = given.text().parse().map_err(|_| given.invalid("expected a whole number"))?;
+        Ok(Some(number).filter(|number| *number > 0))
+    };
+    let mut front = coordination_etcd::Settings::default();
+    if let Some(most) = number("max-txn-ops")? {
+        front.max_txn_ops = most.min(WIDE_OPERATIONS as u64) as usize;
+    }
+    if let Some(seconds) = number("auth-token-ttl")? {
+        front.token_ttl = Duration::from_secs(seconds);
+    }
+    // As in etcd, a cost that bcrypt does not have is the default.
+    if let Some(cost) = number("bcrypt-cost")?.filter(|it| *it >= (*BCRYPT_COSTS.start()).into()) {
+        front.bcrypt_cost = cost.try_into().unwrap_or(u32::MAX);
+    }
+    front.certificates_name_users =
+        sources.get("client-cert-auth").map_or(Ok(false), Given::boolean)?;
+    Ok(front)
 }
 
 fn tls_files(sources: &Sources) -> Result<Option<TlsFiles>> {
@@ -158,10 +183,11 @@ fn progress_interval(given: &Given) -> Result<Duration> {
     }
 }
 
-/// Names the settings that ask for more than any space allows.
+/// Names the settings that ask for more than is possible.
 fn fixed_limits(sources: &Sources) -> impl Iterator<Item = String> {
     let limits = [
-        ("max-txn-ops", MAX_OPERATIONS as u64),
+        ("max-txn-ops", WIDE_OPERATIONS as u64),
+        ("bcrypt-cost", (*BCRYPT_COSTS.end()).into()),
         ("max-request-bytes", LARGE_ENTRY_BYTES),
         ("quota-backend-bytes", MAX_SPACE_BYTES),
     ];

@@ -19,7 +19,7 @@ async fn a_released_watch_reads_the_history_before_it_attaches_again() {
     let service = Coordination::connect(&folder.dir, Some(1)).unwrap();
     let (space, progress_interval) = ("etcd".into(), Duration::from_secs(5));
     let options = Options { space, cluster_id: Vec::new(), progress_interval, warn: |_| () };
-    let front = Arc::new(Front::new(&service, options));
+    let front = Arc::new(Front::new(&service, options, Default::default()));
     let mut watches = Watches::new(front.clone());
     let request = |watch_id| WatchCreateRequest { key: "a".into(), watch_id, ..Default::default() };
     watches.add(request(1), CURRENT).unwrap();

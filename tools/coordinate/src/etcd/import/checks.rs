@@ -7,8 +7,8 @@ use anyhow::Result;
 use cluster_tools::error::bad_input;
 use cluster_tools::output;
 use coordination_client::limits::{
-    ENTRY_COST_BYTES, INDEX_CHARGE, LARGE_ENTRY_BYTES, LEASES_PER_CLIENT, MAX_IMPORTED_NUMBER,
-    MAX_KEY_BYTES, MAX_SPACE_BYTES, TABLE_CHARGE,
+    ENCRYPTION_BYTES, ENTRY_COST_BYTES, INDEX_CHARGE, LARGE_ENTRY_BYTES, LEASES_PER_CLIENT,
+    MAX_IMPORTED_NUMBER, MAX_KEY_BYTES, MAX_SPACE_BYTES, TABLE_CHARGE,
 };
 use coordination_client::{
     Action, Capacity, Error, LevelInfo, Refusal, Space, SpaceInfo, SpaceOptions, Taken, Who,
@@ -17,7 +17,7 @@ use coordination_client::{
 use etcd_snapshot::{Change, Lease, Sizes, Summary};
 use indicatif::HumanBytes;
 
-use super::{Input, counted};
+use super::Input;
 use crate::progress::Progress;
 
 /// Bytes of a key that a message shows.
@@ -32,27 +32,18 @@ pub(super) struct Contents {
     pub(super) revision: u64,
     /// At most [`LEASES_PER_CLIENT`].
     pub(super) leases: Vec<Lease>,
+    /// Whether the compacted revision has deleted keys.
+    pub(super) deletes_at_compaction: bool,
 }
 
 /// What needs neither the cluster nor the whole file.
-pub(super) fn check_summary(input: &Input, ignore_users: bool) -> Result<()> {
-    let Summary { leases, users, roles, ref etcd_version, .. } = *input.snapshot.summary();
+pub(super) fn check_summary(input: &Input) -> Result<()> {
+    let Summary { leases, ref etcd_version, .. } = *input.snapshot.summary();
     if leases > LEASES_PER_CLIENT as u64 {
         return Err(input.refuse(format!(
             "has {leases} leases, and an import takes at most {LEASES_PER_CLIENT}; let some end, \
              and save it again"
         )));
-    }
-    if users + roles > 0 {
-        let fact = format!(
-            "has {} and {}, which are not enforced here: whoever can connect can use all keys",
-            counted(users, "user"),
-            counted(roles, "role"),
-        );
-        if !ignore_users {
-            return Err(input.refuse(format!("{fact}; give --ignore-users to accept that")));
-        }
-        output::eprint(&format!("{} {fact}", input.path.display()));
     }
     let is_tested = |version: &str| version.starts_with("3.4.") || version.starts_with("3.5.");
     if let Some(version) = etcd_version.as_ref().filter(|version| !is_tested(version)) {
@@ -70,6 +61,8 @@ pub(super) struct Room {
     space: String,
     options: SpaceOptions,
     max_entry_bytes: u64,
+    /// What each value takes in addition.
+    encryption_bytes: u64,
     level: Option<LevelInfo>,
 }
 
@@ -94,6 +87,7 @@ impl Room {
             space: info.name,
             options: info.options,
             max_entry_bytes: limits.max_entry_bytes,
+            encryption_bytes: if space.is_encrypted()? { ENCRYPTION_BYTES as u64 } else { 0 },
             level: space.coordination().level().await?,
         })
     }
@@ -118,7 +112,13 @@ impl Room {
         let (mut count, mut all_costs, mut all_data, mut highest) = (0, 0, 0, 0);
         // The size and the key of the largest entry. One refusal then names a limit that is enough.
         let mut largest = (0, Vec::new());
+        let (compacted, mut deletes_at_compaction) = (snapshot.summary().compacted, false);
+        let cost = |change: &Change| cost(change) + self.encryption_bytes;
+        let data_bytes = |change: &Change| data_bytes(change) + self.encryption_bytes;
         while let Some(change) = changes.next_change().map_err(bad)? {
+            // The first revision has no earlier one.
+            deletes_at_compaction |=
+                change.new.is_none() && change.revision == compacted && compacted > 1;
             check_key(input, &change.key)?;
             if entry_bytes(&change) > largest.0 {
                 largest = (entry_bytes(&change), change.key.to_vec());
@@ -141,7 +141,7 @@ impl Room {
             let Sizes { peak, .. } = snapshot.sizes(count, data_bytes).map_err(bad)?;
             self.check_capacity(input, besides + peak)?;
         }
-        Ok(Contents { changes: count, revision: changes.revision(), leases })
+        Ok(Contents { changes: count, revision: changes.revision(), leases, deletes_at_compaction })
     }
 
     /// All entries belong to the importing client, so its share counts too.
@@ -267,8 +267,13 @@ fn not_empty(SpaceInfo { name, options, .. }: &SpaceInfo) -> anyhow::Error {
 
 /// Rewords the refusals whose own texts are meant for other requests.
 pub(super) fn explain(error: anyhow::Error, space: &Space) -> anyhow::Error {
-    let Some(Error::Refused(refusal)) = error.downcast_ref() else { return error };
     let name = space.name();
+    if let Some(Error::OldPolicy) = error.downcast_ref() {
+        return bad_input(format!(
+            "the users of space {name} have changed meanwhile; import again"
+        ));
+    }
+    let Some(Error::Refused(refusal)) = error.downcast_ref() else { return error };
     bad_input(match refusal {
         Refusal::Denied { client, .. } => format!(
             "an import needs the right administer in space {name}, which client {client} lacks; \

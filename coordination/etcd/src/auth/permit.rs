@@ -1,0 +1,228 @@
+//! Who calls and what the call needs go in. Each of its requests is allowed or denied (A2, A6 to
+//! A8).
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use coordination_client::limits::MAX_ENVELOPE_BYTES;
+use coordination_client::{Batch, Guard, LeaseChange, Operation, Revision, Space, SpaceRequest};
+use futures_util::{StreamExt, stream};
+
+use super::loaded::{Account, Loaded};
+use super::needs::{Need, Use};
+use super::tokens::{self, Time, Token};
+use crate::errors::{
+    AUTHENTICATION_REQUIRED, DENIED, INVALID_TOKEN, Messages, NO_USER_NAME, Result,
+    TOO_MANY_RANGES, USER_NOT_FOUND, failed, require,
+};
+use crate::front::Front;
+use crate::keys::Keys;
+
+/// The bytes of an envelope without its ranges, at most.
+const ENVELOPE_HEAD_BYTES: usize = 64;
+/// The bytes that a range takes there besides its keys, at most.
+const RANGE_HEAD_BYTES: usize = 8;
+
+tokio::task_local! {
+    static CURRENT: Option<Arc<Permit>>;
+}
+
+/// Who a caller claims to be.
+#[derive(Clone, Default)]
+pub(crate) struct Caller(Claim);
+
+#[derive(Clone, Default)]
+enum Claim {
+    #[default]
+    Nobody,
+    /// The common name in a verified certificate.
+    Certificate(Arc<str>),
+    Token(Arc<Shown>),
+    MalformedToken,
+}
+
+/// A token in one call.
+struct Shown {
+    token: Token,
+    call_began: Time,
+    /// A stream cannot change its token, so the age counts only once.
+    was_good: AtomicBool,
+}
+
+impl Caller {
+    /// A bad token never falls back to the certificate.
+    pub(crate) fn new(token: Option<&[u8]>, common_name: Option<&Arc<str>>) -> Caller {
+        let Some(text) = token else {
+            return Caller(common_name.cloned().map_or(Claim::Nobody, Claim::Certificate));
+        };
+        let token = Token::parse(text.strip_prefix(b"Bearer ").unwrap_or(text));
+        Caller(token.map_or(Claim::MalformedToken, |token| {
+            let (call_began, was_good) = (tokens::now(), AtomicBool::new(false));
+            Claim::Token(Arc::new(Shown { token, call_began, was_good }))
+        }))
+    }
+
+    /// `None` for a certificate whose name no user has.
+    fn account<'a>(&self, front: &Front, loaded: &'a Loaded) -> Result<Option<&'a Arc<Account>>> {
+        let Shown { token, call_began, was_good } = match &self.0 {
+            Claim::Nobody => Err(NO_USER_NAME)?,
+            Claim::MalformedToken => Err(INVALID_TOKEN)?,
+            Claim::Certificate(name) => return Ok(loaded.accounts.get(&**name)),
+            Claim::Token(shown) => &**shown,
+        };
+        let account = loaded.accounts.get(&token.name);
+        // The MAC is computed for an unknown name too, so that the time tells nothing.
+        let salt = account.map_or(&[][..], |account| &account.stored.salt);
+        require(loaded.token_key.has_issued(token, salt) && account.is_some(), INVALID_TOKEN)?;
+        if was_good.load(Ordering::Relaxed) {
+            front.auth.uses.prolong(token, tokens::now());
+        } else {
+            require(front.auth.uses.prolong(token, *call_began), INVALID_TOKEN)?;
+            was_good.store(true, Ordering::Relaxed);
+        }
+        Ok(account)
+    }
+}
+
+/// What a call runs under. The front end's own work has none.
+pub(crate) struct Permit {
+    caller: Caller,
+    need: Need,
+    was_checked: AtomicBool,
+}
+
+/// The policy that allows a request.
+pub(crate) struct Grant {
+    pub(crate) loaded: Arc<Loaded>,
+    /// The user, unless it may use all keys.
+    limited: Option<Arc<Account>>,
+}
+
+impl Permit {
+    pub(crate) fn new(caller: Caller, need: Need) -> Arc<Permit> {
+        Arc::new(Permit { caller, need, was_checked: AtomicBool::new(false) })
+    }
+
+    pub(crate) fn current() -> Option<Arc<Permit>> {
+        CURRENT.try_with(Clone::clone).ok().flatten()
+    }
+
+    /// One for a further need of the running call's caller.
+    pub(crate) fn further(need: Need) -> Arc<Permit> {
+        Permit::new(Permit::current().map(|it| it.caller.clone()).unwrap_or_default(), need)
+    }
+
+    pub(crate) fn apply<F: Future>(self: Arc<Self>, work: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(Some(self), work)
+    }
+
+    pub(crate) fn apply_now<T>(self: Arc<Self>, work: impl FnOnce() -> T) -> T {
+        CURRENT.sync_scope(Some(self), work)
+    }
+
+    pub(crate) fn apply_to<T: 'static>(self: Arc<Self>, mut answers: Messages<T>) -> Messages<T> {
+        stream::poll_fn(move |context| self.clone().apply_now(|| answers.poll_next_unpin(context)))
+            .boxed()
+    }
+
+    /// Runs work that needs no right, within a call.
+    pub(crate) fn own_work<F: Future>(work: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(None, work)
+    }
+
+    /// Judges it by this policy, which may be old.
+    pub(crate) fn check(&self, front: &Front, loaded: Arc<Loaded>) -> Result<Grant> {
+        let limited = match &self.need {
+            Need::Nothing => None,
+            need if loaded.policy.is_enabled => {
+                let account = self.caller.account(front, &loaded)?;
+                let is_about_keys = matches!(need, Need::User | Need::Keys(_));
+                let account = account.ok_or(if is_about_keys { DENIED } else { USER_NOT_FOUND })?;
+                require(account.is_root || account.has(need), DENIED)?;
+                (!account.is_root).then(|| account.clone())
+            }
+            _ => require(!front.settings.requires_auth, AUTHENTICATION_REQUIRED).map(|()| None)?,
+        };
+        self.was_checked.store(true, Ordering::Relaxed);
+        Ok(Grant { loaded, limited })
+    }
+
+    /// Checks the running call before one of its requests. Only the present policy denies (A3).
+    pub(crate) async fn grant(front: &Front) -> Result<Grant> {
+        let Some(permit) = Permit::current() else {
+            return Ok(Grant { loaded: front.auth.current(), limited: None });
+        };
+        match permit.check(front, front.auth.current()) {
+            Ok(grant) => Ok(grant),
+            Err(_) => {
+                front.confirm_policy().await.and_then(|_| permit.check(front, front.auth.current()))
+            }
+        }
+    }
+
+    /// Checks the running call before an answer from memory (A3). Also returns the revision.
+    pub(super) async fn confirm(front: &Front) -> Result<(Arc<Loaded>, Revision)> {
+        let (revision, loaded) = (front.confirm_policy().await?, front.auth.current());
+        match Permit::current() {
+            Some(permit) => Ok((permit.check(front, loaded)?.loaded, revision)),
+            None => Ok((loaded, revision)),
+        }
+    }
+
+    /// Checks a call that has made no request, before it is answered.
+    pub(crate) async fn check_at_least_once(&self, front: &Front) -> Result<()> {
+        if self.was_checked.load(Ordering::Relaxed) || matches!(self.need, Need::Nothing) {
+            return Ok(());
+        }
+        if front.space.is_encrypted().map_err(failed)? {
+            front.confirm_policy().await?;
+        }
+        self.check(front, front.auth.current()).map(drop)
+    }
+}
+
+impl Account {
+    fn has(&self, need: &Need) -> bool {
+        let allowed = |it: &Use| self.rights.allow(it.access, Keys::new(&it.key, &it.range_end));
+        match need {
+            Need::Nothing | Need::User => true,
+            Need::Root => false,
+            Need::Named(name) => self.name == *name,
+            Need::Role(role) => self.stored.has_role(role),
+            Need::Keys(uses) => uses.iter().all(allowed),
+        }
+    }
+}
+
+impl Grant {
+    /// The space for a request. If that names a lease, the service checks the lease's keys (A8).
+    pub(crate) fn space(&self, request: &SpaceRequest) -> Result<Cow<'_, Space>> {
+        let Loaded { space, stamp, .. } = &*self.loaded;
+        let Some(account) = self.limited.as_ref().filter(|_| names_a_lease(request)) else {
+            return Ok(Cow::Borrowed(space));
+        };
+        let writable = account.rights.writable();
+        let keys = writable.iter().flat_map(|(start, end)| [start].into_iter().chain(end));
+        let bytes = keys.map(|key| key.as_bytes().len()).sum::<usize>();
+        let heads = ENVELOPE_HEAD_BYTES + RANGE_HEAD_BYTES * writable.len();
+        require(heads + bytes <= MAX_ENVELOPE_BYTES, TOO_MANY_RANGES)?;
+        Ok(Cow::Owned(space.guarded(Guard::new(*stamp, Some(writable)))))
+    }
+}
+
+fn names_a_lease(request: &SpaceRequest) -> bool {
+    match request {
+        SpaceRequest::Keep(_) | SpaceRequest::End(_) => true,
+        SpaceRequest::Batch(batch) => binds_a_key(batch),
+        _ => false,
+    }
+}
+
+fn binds_a_key(batch: &Batch) -> bool {
+    batch.then.iter().chain(&batch.otherwise).any(|operation| match operation {
+        Operation::Put(put) => matches!(put.lease, LeaseChange::Set(_)),
+        Operation::Batch(inner) => binds_a_key(inner),
+        Operation::Get(_) | Operation::Delete(_) => false,
+    })
+}
