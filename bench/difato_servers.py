@@ -12,6 +12,9 @@ from network import LOCALHOST
 from processes import START_TIMEOUT_S, Group, run
 from servers import MEMBERS, Cluster, Setup
 
+# The name and the password of a user who is not root.
+USER = ("bench", "only on loopback")
+
 
 def located(program: str) -> str:
     """The program's full path, because the processes of a group run in another folder."""
@@ -25,12 +28,14 @@ def children(pid: int) -> list[int]:
 
 
 @contextmanager
-def native(program: str, setup: Setup, quick: bool = False) -> Iterator[Cluster]:
+def native(program: str, setup: Setup, quick: bool = False,
+           encrypted: bool = False) -> Iterator[Cluster]:
     """Runs the servers with default settings, or in the quick mode. The address is the folder."""
     folder, network = setup.folder / "cluster", setup.network
     program = located(program)
     machines = ["--machines", ",".join(network.hosts)] if network.group else []
-    run(program, "cluster", "init", folder, "--application", "coordination", *machines)
+    run(program, "cluster", "init", folder, "--application", "coordination", *machines,
+        *["--encrypted"] * encrypted)
     if quick:
         settings = folder / "server.toml"
         settings.write_text(settings.read_text().replace("always_sync_first = true", ""))
@@ -64,12 +69,26 @@ def native(program: str, setup: Setup, quick: bool = False) -> Iterator[Cluster]
         yield Cluster("difato", str(folder), pids, figures=figures)
 
 
+def add_user(setup: Setup, address: str) -> None:
+    """Switches authentication on, and lets `USER` use the keys of the workloads."""
+    name, password = USER
+    for words in (["user", "add", f"root:{password}"], ["user", "add", f"{name}:{password}"],
+                  ["role", "add", name], ["user", "grant-role", name, name],
+                  ["role", "grant-permission", name, "readwrite", "/", "--prefix"],
+                  ["auth", "enable"]):
+        run(*setup.network.client, "etcdctl", "--endpoints", address, *words)
+
+
 @contextmanager
-def front_end(program: str, setup: Setup) -> Iterator[Cluster]:
+def front_end(program: str, setup: Setup, encrypted: bool = False,
+              users: bool = False) -> Iterator[Cluster]:
     """Runs the servers, and `difato etcd` on the client's machine."""
-    with native(program, setup) as cluster, ExitStack() as stack:
+    with native(program, setup, encrypted=encrypted) as cluster, ExitStack() as stack:
         group = Group("difato etcd", setup.folder, stack)
         front = group.start(*setup.network.client, located(program), "etcd",
                             "--dir", cluster.address, "--listen", f"{LOCALHOST}:0", talks=True)
         address = group.line(front).split()[-1].removeprefix("http://")
-        yield cluster._replace(protocol="etcd", address=address, pids=[front.pid, *cluster.pids])
+        if users:
+            add_user(setup, address)
+        yield cluster._replace(protocol="etcd", address=address, pids=[front.pid, *cluster.pids],
+                               user=USER if users else None)

@@ -43,6 +43,8 @@ class Cluster(NamedTuple):
     authority: str | None = None
     # Returns what the cluster itself has counted since its start.
     figures: Callable[[], dict[str, float]] = dict
+    # The name and the password with which clients log in.
+    user: tuple[str, str] | None = None
 
 
 class Peer(NamedTuple):

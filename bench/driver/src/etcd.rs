@@ -25,7 +25,10 @@ impl System for Etcd<'_> {
     type Client = Connection;
 
     async fn connect(&self, _number: usize) -> Result<Connection> {
-        let options = self.0.authority.as_deref().map(with_tls).transpose()?;
+        let mut options = self.0.authority.as_deref().map(with_tls).transpose()?;
+        if let Some((name, password)) = &self.0.user {
+            options = Some(options.unwrap_or_default().with_user(name, password));
+        }
         let endpoints = [self.0.address.to_string()];
         let mut client = etcd_client::Client::connect(endpoints, options).await?;
         let lease = client.lease_grant(LEASE.as_secs() as i64, None).await?.id();

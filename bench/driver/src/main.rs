@@ -31,6 +31,8 @@ struct Job {
     address: SocketAddr,
     /// For TLS, the certificate of the servers' authority, as PEM.
     authority: Option<String>,
+    /// The name and the password with which clients of etcd log in.
+    user: Option<(String, String)>,
     /// The server processes.
     pids: Vec<u32>,
     workloads: Vec<String>,
