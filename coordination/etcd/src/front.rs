@@ -17,6 +17,7 @@ use tonic::Status;
 use crate::ages::Ages;
 use crate::alarms::{Alarms, service_room};
 use crate::auth::{Auth, Permit};
+use crate::bundles::{Bundles, bundled};
 use crate::deadline::Deadline;
 use crate::errors::{
     NO_QUORUM, OVERTAKEN, Result, STOPPED, TIMED_OUT, UNEXPECTED, failed, refused, require,
@@ -72,6 +73,7 @@ pub(crate) struct Front {
     /// Set when the front end stops. It then waits for all who hold a receiver.
     pub(crate) stopping: watch::Sender<bool>,
     cluster_id: u64,
+    bundles: Bundles,
     /// Whether the cluster is known to have the large limits. It keeps them for good.
     large_limits: AtomicBool,
     last_reply: Mutex<Instant>,
@@ -97,6 +99,7 @@ impl Front {
             member_name: OnceLock::new(),
             auth: Auth::new(&space, &settings),
             ages: Ages::default(),
+            bundles: Bundles::default(),
             hub: Hub::new(),
             alarms: Alarms::default(),
             metrics: Metrics::new(),
@@ -143,23 +146,25 @@ impl Front {
     ) -> Result<(Reply, Option<SpaceIdentity>)> {
         let is_list =
             matches!(&batch.then[..], [Operation::Get(get)] if !matches!(get.range, Range::Key(_)));
-        let (request, sent) = (SpaceRequest::Batch(batch), Instant::now());
+        let sent = Instant::now();
         let is_idle = locked(&self.last_reply).elapsed().as_micros() > (QUERY_IDLE_US / 2).into();
         let loaded = Permit::grant(self).await?.loaded;
-        let mut result = match &request {
-            SpaceRequest::Batch(it) if is_serializable => {
-                self.in_time(sent, loaded.space.query_any_age(it.clone())).await
-            }
-            request => self.in_time(sent, loaded.space.query(request)).await,
+        let query = || async { loaded.space.query(&SpaceRequest::Batch(batch.clone())).await };
+        let mut result = if is_serializable {
+            self.in_time(sent, loaded.space.query_any_age(batch.clone())).await
+        } else if let Some(get) = bundled(&batch) {
+            self.in_time(sent, self.bundles.query(&loaded, get)).await
+        } else {
+            self.in_time(sent, query()).await
         };
         // A query tells the length of its result, so only one server sends that. The first long
         // reply to an ordered read comes from several (Z3).
         if result.is_none() && is_idle && is_list && Box::pin(self.wake_servers(sent)).await? {
-            result = self.in_time(sent, loaded.space.query(&request)).await;
+            result = self.in_time(sent, query()).await;
         }
         match result {
             Some(result) => Ok((result.reply, result.space)),
-            None => Ok((self.order(request, sent).await?, None)),
+            None => Ok((self.order(SpaceRequest::Batch(batch), sent).await?, None)),
         }
     }
 

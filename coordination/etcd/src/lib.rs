@@ -14,6 +14,7 @@
 //! | `snapshot` | the space as a file that etcd restores |
 //! | `health`, `metrics`, `alarms`, `refusals` | what the operator sees |
 //! | `deadline`, `ages` | how long a caller waits, and how long a compaction does |
+//! | `bundles` | reads that share a query |
 //! | `keys` | etcd's keys and ranges as those of the service |
 //! | `front` | what all calls share: the connection to the cluster, and whether it answers |
 
@@ -23,6 +24,7 @@ mod ages;
 mod alarms;
 mod auth;
 mod bulk;
+mod bundles;
 mod deadline;
 mod elections;
 mod encoding;

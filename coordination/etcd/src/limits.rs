@@ -31,6 +31,10 @@ pub(crate) const INLINE_ITEMS: usize = 4096;
 pub(crate) const MAPPED_BYTES: usize = 64 << 10;
 /// How often a request of several pages starts again because other changes have overtaken it.
 pub(crate) const READ_ATTEMPTS: usize = 3;
+/// Reads of single keys that share a query.
+pub(crate) const BUNDLED_READS: usize = 32;
+/// Bytes of a key among them, so that the query stays small.
+pub(crate) const BUNDLED_KEY_BYTES: usize = 1 << 10;
 /// Renewals of one stream that are ordered side by side.
 pub(crate) const RENEWALS_IN_FLIGHT: usize = 64;
 /// Snapshots that are made or sent at a time. Further ones wait.

@@ -1,0 +1,112 @@
+//! Reads of single keys that arrive together go in, and share one query.
+//!
+//! A query costs a message to and from each server, whatever it reads. A bundle is closed before
+//! its query is sent, so no read joins an open query (Q1).
+
+use std::sync::{Arc, Mutex, Weak};
+
+use coordination_client::{
+    Answer, Batch, BatchOutcome, Get, Operation, Outcome, QueryReply, Range, Reply, SpaceRequest,
+};
+use tokio::sync::oneshot;
+use tokio::task::yield_now;
+
+use crate::auth::Loaded;
+use crate::limits::{BUNDLED_KEY_BYTES, BUNDLED_READS};
+use crate::locked;
+
+/// Its first read owns it. If that gives up, the others ask by themselves.
+struct Bundle {
+    /// The policy that allows all its reads.
+    loaded: Arc<Loaded>,
+    /// The other reads. `None` once it is closed.
+    joined: Mutex<Option<Vec<Joined>>>,
+}
+
+type Joined = (Get, oneshot::Sender<Option<QueryReply>>);
+
+/// The bundle that takes further reads, if any.
+#[derive(Default)]
+pub(crate) struct Bundles(Mutex<Weak<Bundle>>);
+
+/// The read of a batch that may go into a bundle.
+pub(crate) fn bundled(batch: &Batch) -> Option<&Get> {
+    let [Operation::Get(get @ Get { range: Range::Key(key), .. })] = &batch.then[..] else {
+        return None;
+    };
+    let is_plain = batch.tests.is_empty() && get.revision.is_none();
+    (is_plain && key.as_bytes().len() <= BUNDLED_KEY_BYTES).then_some(get)
+}
+
+async fn query(loaded: &Loaded, all: Vec<Operation>) -> Option<QueryReply> {
+    loaded.space.query(&SpaceRequest::Batch(Batch { then: all, ..Batch::default() })).await
+}
+
+impl Bundles {
+    /// The result is that of a query with only this read.
+    pub(crate) async fn query(&self, loaded: &Arc<Loaded>, get: &Get) -> Option<QueryReply> {
+        let shared = match self.join(loaded, get) {
+            Ok(answer) => answer.await.ok(),
+            Err(own) => own.lead(get).await,
+        };
+        match shared {
+            Some(result) => result,
+            None => query(loaded, vec![get.clone().into()]).await,
+        }
+    }
+
+    /// Opens a new bundle if none takes the read.
+    fn join(
+        &self,
+        loaded: &Arc<Loaded>,
+        get: &Get,
+    ) -> Result<oneshot::Receiver<Option<QueryReply>>, Arc<Bundle>> {
+        let open = &mut *locked(&self.0);
+        if let Some(bundle) = open.upgrade().filter(|it| Arc::ptr_eq(&it.loaded, loaded))
+            && let Some(joined) = locked(&bundle.joined).as_mut()
+            && joined.len() + 1 < BUNDLED_READS
+        {
+            let (sender, receiver) = oneshot::channel();
+            joined.push((get.clone(), sender));
+            return Ok(receiver);
+        }
+        let own = Arc::new(Bundle { loaded: loaded.clone(), joined: Mutex::new(Some(Vec::new())) });
+        *open = Arc::downgrade(&own);
+        Err(own)
+    }
+}
+
+impl Bundle {
+    /// Sends the query, and hands out its results. `None` if each read has to ask by itself.
+    async fn lead(&self, get: &Get) -> Option<Option<QueryReply>> {
+        yield_now().await;
+        let joined = locked(&self.joined).take()?;
+        let (others, senders): (Vec<_>, Vec<_>) = joined.into_iter().unzip();
+        let all = [get.clone()].into_iter().chain(others).map(Operation::from).collect();
+        let result = query(&self.loaded, all).await;
+        if senders.is_empty() {
+            return Some(result);
+        }
+        let Some(result) = result else {
+            senders.into_iter().for_each(|sender| drop(sender.send(None)));
+            return Some(None);
+        };
+        let mut results = split(result)?;
+        let own = results.next()?;
+        senders.into_iter().zip(results).for_each(|(sender, it)| drop(sender.send(Some(it))));
+        Some(Some(own))
+    }
+}
+
+/// One result for each read. `None` if one of them is refused, or did not fit the reply.
+fn split(result: QueryReply) -> Option<impl Iterator<Item = QueryReply>> {
+    let QueryReply { reply: Reply { revision, news, next_expiry_us, answer }, limits, space } =
+        result;
+    let Ok(Answer::Batch(BatchOutcome { passed, outcomes })) = answer else { return None };
+    let is_whole = |it: &Outcome| matches!(it, Outcome::Get(it) if it.next.is_none() && it.uncounted.is_none());
+    let single = move |outcome| {
+        let answer = Ok(Answer::Batch(BatchOutcome { passed, outcomes: vec![outcome] }));
+        QueryReply { reply: Reply { revision, news, next_expiry_us, answer }, limits, space }
+    };
+    outcomes.iter().all(is_whole).then(|| outcomes.into_iter().map(single))
+}
