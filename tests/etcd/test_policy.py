@@ -1,0 +1,227 @@
+"""Users in the life of a space: plain spaces, snapshots, new keys, and ways back (A1, A10, A11)."""
+
+import tempfile
+from pathlib import Path
+
+from accounts import (
+    BAD_LOGIN,
+    BAD_TOKEN,
+    DENIED,
+    NO_USER,
+    NOT_ENABLED,
+    Accounts,
+    difato,
+    keys,
+    only_difato,
+    outcome,
+    password,
+)
+from callers import PROTOCOLS, Caller, prefix
+from harness import PATIENCE_S
+
+PLAIN = "--users=all"
+
+
+@only_difato
+class Policy(Accounts):
+    def fill(self):
+        self.add_user("app", READWRITE=b"a/", READ=b"r/")
+        self.grant("app", "WRITE", key=b"x", range_end=b"\0")
+        self.grant("app", "READ", key=b"\xff\0")
+        self.root.UserAdd(name="machine", options={"no_password": True})
+        self.root.UserGrantRole(user="machine", role="app")
+        self.root.Put(key=b"a/1", value=b"1")
+
+    def describe(self, root):
+        """Returns the switch, the users and the roles."""
+        users = {it: root.UserGet(name=it).get("roles") for it in root.UserList()["users"]}
+        roles = {it: root.RoleGet(role=it).get("perm") for it in root.RoleList()["roles"]}
+        if "root" in roles:
+            roles["root"] = "all"  # Only later releases of etcd list its permission.
+        return root.AuthStatus().get("enabled"), users, roles
+
+    def check_filled(self, endpoint, expected):
+        self.assertEqual(outcome(Caller(endpoint).Range, key=b"a/1"), NO_USER)
+        app = self.login("app", endpoint)
+        self.assertEqual(keys(app.Range(**prefix(b"a/"))), [b"a/1"])
+        self.assertEqual(outcome(app.Put, key=b"r/1"), DENIED)
+        self.assertIsNotNone(outcome(Caller(endpoint).Authenticate, name="machine"))
+        self.assertEqual(self.describe(self.login("root", endpoint)), expected)
+
+    def save(self, endpoint, user="root"):
+        file = Path(tempfile.mkdtemp(), "snapshot.db")
+        self.etcdctl(endpoint, user, "snapshot", "save", file)
+        return file
+
+    def import_into(self, space, file, *flags, **options):
+        return difato("etcd", "import", file, "--space", space, "--client=0", *flags, **options)
+
+    def reset_root(self, secret, space=None, **options):
+        words = "etcd", "reset-root", "--space", space or self.space, "--client=1"
+        said = difato(*words, stdin=secret, **options)
+        self.assertNotIn(password(""), said)
+        return said
+
+    def test_a_plain_space_has_no_users_and_names_the_command(self):
+        space = self.new_space(PLAIN)
+        endpoint, etcd = self.serve(space), self.serve_etcd()
+        for words in ("auth", "status"), ("user", "list"), ("role", "list"):
+            self.assertEqual(self.etcdctl(endpoint, "", *words), self.etcdctl(etcd, "", *words))
+        for protocol in PROTOCOLS:
+            nobody = Caller(endpoint, None, protocol)
+            for method, request in [
+                ("UserGet", {"name": "a"}),
+                ("RoleGet", {"role": "a"}),
+                ("Authenticate", {"name": "a", "password": "b"}),
+            ]:
+                expected = outcome(Caller(etcd).call, method, request)
+                self.assertEqual(outcome(nobody.call, method, request), expected)
+            for method, request in [
+                ("UserAdd", {"name": "a", "password": password("a")}),
+                ("RoleAdd", {"name": "a"}),
+                ("AuthEnable", {}),
+            ]:
+                code, text = outcome(nobody.call, method, request)
+                self.assertEqual(code, 9)
+                self.assertIn(f"difato space encrypt {space}", text)
+            Caller(endpoint, "ignored", protocol).Put(key=b"a")
+        self.assertEqual(self.etcdctl(endpoint, "app", "put", "a", "1"), "OK")
+        self.assertIn("difato space encrypt", self.reset_root(password("root"), space, fails=True))
+        start = "etcd", "--space", space, "--listen=0", "--require-auth"
+        self.assertIn("difato space encrypt", difato(*start, fails=True))
+
+        endpoint.process.close()
+        difato("space", "encrypt", space, "--client=0")
+        self.root = Caller(self.serve(space))
+        self.enable()
+        self.assertEqual(keys(self.root.Range(key=b"a")), [b"a"])
+
+    def test_snapshots_carry_users_from_etcd_and_back(self):
+        source = self.serve_etcd()
+        self.root = Caller(source)
+        self.enable()
+        self.fill()
+        expected, file = self.describe(self.root), self.save(source)
+        plain = self.new_space(PLAIN)
+        self.assertIn("--ignore-users", self.import_into(plain, file, fails=True))
+
+        # This front end has seen the space without users.
+        space = self.new_space()
+        front = self.serve(space)
+        watch = self.open(Caller(front), "Watch", create_request=prefix(b"a/"))
+        watch.next()
+        self.import_into(space, file)
+        self.check_filled(front, expected)
+        self.assertTrue(watch.unread.get(timeout=PATIENCE_S)["canceled"])
+
+        self.root = self.login("root", front)
+        self.add_user("new", READ=b"a/")
+        back = self.serve_etcd(snapshot=self.save(front))
+        self.check_filled(back, self.describe(self.root))
+        self.login("new", back).Range(key=b"a/1")
+        self.login("root", back).UserDelete(name="new")
+
+    def test_snapshots_carry_users_while_authentication_is_off(self):
+        self.start(enable=False)
+        self.fill()
+        file, space = self.save(self.a, ""), self.new_space()
+        self.import_into(space, file)
+        for endpoint in self.serve(space), self.serve_etcd(snapshot=file):
+            self.assertEqual(self.describe(Caller(endpoint)), self.describe(self.root))
+
+    def test_an_import_without_users_keeps_those_of_the_space(self):
+        self.start(enable=False)
+        self.root.Put(key=b"a/1")
+        without = self.save(self.a, "")
+        self.fill()
+        ignored = self.save(self.a, "")
+        for file, *flags in [without], [ignored, "--ignore-users"]:
+            self.start()
+            expected = self.describe(self.root)
+            self.import_into(self.space, file, *flags)
+            self.assertEqual(outcome(Caller(self.b).Range, key=b"a/1"), NO_USER)
+            self.assertEqual(keys(self.root.Range(key=b"a/1")), [b"a/1"])
+            self.assertEqual(self.describe(self.root), expected)
+
+    def test_users_survive_a_new_key_and_tokens_do_not(self):
+        self.start()
+        self.fill()
+        expected = self.describe(self.root)
+        self.b.process.close()
+        difato("space", "encrypt", self.space, "--client=0")
+        self.assertIsNotNone(outcome(self.root.Range, key=b"a/1"))
+        front = self.serve(self.space)
+        self.check_filled(front, expected)
+        self.assertEqual(outcome(self.root.at(front).Range, key=b"a/1"), BAD_TOKEN)
+
+    def test_reset_root_sets_the_password_at_once(self):
+        self.start()
+        self.fill()
+        expected, app = self.describe(self.root), self.login("app")
+        for bad in "", "\n", password("x" * 72):
+            self.reset_root(bad, fails=True)
+        self.root.UserList()
+        self.reset_root(f"{password('new')}\nsecond line\n")
+        self.assertEqual(outcome(self.root.UserList), BAD_TOKEN)
+        self.assertEqual(outcome(self.login, "root"), BAD_LOGIN)
+        self.assertEqual(self.describe(self.login("root", secret=password("new"))), expected)
+        app.Put(key=b"a/2")
+
+    def test_reset_root_creates_root_and_gives_it_a_password(self):
+        for existing in False, True:
+            self.start(enable=False)
+            if existing:
+                self.root.UserAdd(name="root", options={"no_password": True})
+            self.reset_root(password("root"))
+            self.root.AuthEnable()
+            self.assertEqual(self.login("root").UserGet(name="root")["roles"], ["root"])
+
+    def test_require_auth_serves_no_keys_while_authentication_is_off(self):
+        def check_closed():
+            key = {"key": b"a"}
+            for method, request in [
+                *((it, key) for it in ("Range", "Put", "DeleteRange")),
+                *((it, {}) for it in ("Txn", "Snapshot", "HashKV", "UserList", "AuthEnable")),
+                ("Watch", {"create_request": key}),
+                ("Leader", {"name": b"a"}),
+                ("UserAdd", {"name": "intruder", "password": "1"}),
+            ]:
+                for caller in Caller(strict), self.root.at(strict).over("JSON"):
+                    self.assertEqual(outcome(caller.call, method, request)[0], 9, method)
+            Caller(strict).MemberList()
+
+        self.start(enable=False)
+        strict = self.serve(self.space, "--require-auth")
+        check_closed()
+        self.enable()
+        self.root.at(strict).Put(key=b"a")
+        watch = self.open(self.root.at(strict), "Watch", create_request={"key": b"a"})
+        watch.next()
+        self.root.AuthDisable()
+        self.root.Put(key=b"a")
+        self.assertIsNotNone(outcome(watch.next))
+        check_closed()
+        self.assertEqual(outcome(self.login, "root", strict), NOT_ENABLED)
+
+    def test_a_running_front_end_refuses_an_older_policy(self):
+        self.start()
+        self.fill()
+        file, app = self.save(self.a), self.login("app")
+        self.root.UserDelete(name="app")
+        self.assertEqual(outcome(app.Range, key=b"a/1"), BAD_TOKEN)
+        idle = self.serve(self.space)
+
+        def check_refuses():
+            for caller in Caller(self.b), Caller(idle), app, self.root:
+                for method in caller.Range, caller.Put:
+                    self.assertIn("has older users", str(outcome(method, key=b"a/1")))
+            self.assertIsNotNone(outcome(self.login, "app"))
+
+        # The space comes back with the same key: first without users, and then with the old ones.
+        difato("space", "delete", self.space, "--client=0")
+        difato("space", "create", self.space, "--client=0", "--encrypted", "--bytes=16MiB")
+        check_refuses()
+        self.import_into(self.space, file)
+        check_refuses()
+        self.assertEqual(self.b.log().count("has older users"), 1)
+        self.login("app", self.serve(self.space)).Range(key=b"a/1")
