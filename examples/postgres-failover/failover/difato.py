@@ -4,6 +4,7 @@ import json
 import re
 from collections.abc import Callable
 
+from .users import enable_users
 from .workspace import Command, Process, Workspace, kill
 
 SERVERS = range(3)
@@ -15,8 +16,9 @@ WATCHER, READER = 4, 5
 class Difato:
     """A running cluster with a space for Patroni."""
 
-    def __init__(self, workspace: Workspace) -> None:
+    def __init__(self, workspace: Workspace, *, encrypted: bool = True) -> None:
         self._workspace = workspace
+        self._encrypted = encrypted
         self._folder = workspace.folder / "difato"
         self._front_ends: dict[int, Process] = {}
         init = ["cluster", "init", str(self._folder), "--application", "coordination"]
@@ -28,7 +30,8 @@ class Difato:
             for server in SERVERS
         ]
         self._wait_for_sequencer()
-        workspace.run(self._command(f"space create {SPACE} --client 0 --users 1-{READER}"))
+        create = f"space create {SPACE} --client 0 --users 1-{READER}"
+        workspace.run(self._command(f"{create} --encrypted" if encrypted else create))
 
     def start_front_end(self, name: str, client: int) -> tuple[Process, str]:
         """Starts `difato etcd`, and returns it with its address."""
@@ -38,6 +41,13 @@ class Difato:
             f"{name} serves", lambda: re.search(r"http://(\S+)", "\n".join(process.lines()))
         )
         return process, found[1]
+
+    def require_password(self, password: str) -> None:
+        """Gives Patroni a user, and locks all others out. A plain space cannot have users."""
+        if self._encrypted:
+            front_end, address = self.start_front_end("set-up", 1)
+            enable_users(address, password)
+            kill(front_end)
 
     def watch(self, key: str, changed: Callable[[str | None], None]) -> None:
         """Reports each new value of an etcd key, and `None` when the key is deleted."""

@@ -24,6 +24,7 @@ class Scenario:
         self._difato = Difato(workspace)
         self._say("three DifATo servers are up; starting pg1, pg2 and pg3")
         self._difato.watch(LEADER_KEY, self._leader_changed)
+        self._difato.require_password(self._patroni.machines[0].settings.password)
         for machine in self._patroni.machines:
             machine.start(self._difato)
         primary, _ = self._patroni.wait_for_roles()

@@ -5,7 +5,10 @@ from pathlib import Path
 
 HOST = "127.0.0.1"
 SCOPE = "example"
-LEADER_KEY = f"/service/{SCOPE}/leader"
+# Patroni's user of the etcd API may use only the keys with this prefix.
+ETCD_USER = "patroni"
+PREFIX = f"/service/{SCOPE}/"
+LEADER_KEY = f"{PREFIX}leader"
 # The leader's lease, in seconds. Patroni accepts no shorter one.
 TTL = 20
 
@@ -51,7 +54,7 @@ class Settings:
         return {
             "scope": SCOPE,
             "name": self.name,
-            "etcd3": {"host": front_end},
+            "etcd3": {"host": front_end, "username": ETCD_USER, "password": self.password},
             "restapi": {
                 "listen": api,
                 "connect_address": api,

@@ -59,7 +59,7 @@ has_replicas() {
     [[ $(kubectl -n moved get deployment web -o 'jsonpath={.status.replicas}') == "$1" ]]
 }
 
-# It replaces the store, so it runs last.
+# It replaces the store, so it runs after the checks that share one.
 check_move() {
     [[ $store == difato ]] || skip 'it uses both stores by itself' || return
     type etcdctl "$ETCD" >/dev/null 2>&1 || skip 'there is no etcd or no etcdctl' || return
