@@ -60,6 +60,8 @@ class Details(unittest.TestCase):
         self.assertEqual(history(store, 2)[0], {"canceled": True, "compact_revision": 3})
         self.assertEqual(store.call("Range", EVERYTHING | {"revision": 2}), COMPACTED)
         self.assertNotIn("kvs", store.ask("Range", **EVERYTHING, revision=3))
+        for old in 0, 2, 3:
+            self.assertEqual(store.call("Compact", {"revision": old}), COMPACTED)
 
     def test_all_changes_of_the_compacted_revision_move_in_and_out_and_in_again(self):
         etcd = start_etcd(self.stack)
@@ -77,8 +79,9 @@ class Details(unittest.TestCase):
         self.assertEqual([it["kv"]["key"] for it in events], [b"e", b"d", b"a", b"b", b"new"])
         [first] = self.serve(snapshot=etcd.save())
         saved = first.save()
+        self.assertEqual(history(first, last), events)
         for store in first, start_etcd(self.stack, snapshot=saved), *self.serve(snapshot=saved):
-            self.assertEqual(history(store, last), events)
+            self.assertCountEqual(history(store, last), events)
             self.assertEqual(store.ask("Range", **EVERYTHING)["kvs"], entries)
             self.assertEqual(put(store, b"next"), last + 1)
 

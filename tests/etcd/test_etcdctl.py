@@ -126,5 +126,5 @@ class Etcdctl(Suite):
 
     @unittest.skipIf(REAL_ETCD, "etcd supports these")
     def test_what_is_not_supported_says_so(self):
-        for line in ["user list", "auth enable", "member remove 1", "endpoint hashkv"]:
+        for line in ["member remove 1", "member add a --peer-urls=http://127.0.0.1:1"]:
             self.assertIn("Unimplemented desc = difato etcd", self.etcdctl(line, fails=True))

@@ -268,7 +268,7 @@ class Monitoring(Suite):
             ),
             (kv.Txn, txn((b"small", 1), (b"large", 70_000)), 'Txn of key "large"', "65536 bytes"),
             (kv.Txn, txn((b"small", 1), (b"huge", 1_600_000)), 'key "huge"', "1572864", "fixed"),
-            (kv.Txn, txn(*((b"%03d" % i, 1) for i in range(129))), 'key "000"', "128", "fixed"),
+            (kv.Txn, txn(*((b"%03d" % i, 1) for i in range(129))), 'key "000"', "128", "txn-ops"),
             (kv.Range, etcdrpc.RangeRequest(key=b"k" * 20_000), f'"{"k" * 200}"...', "16384"),
             (
                 etcdrpc.LeaseStub(channel).LeaseGrant,

@@ -263,13 +263,13 @@ class Moving(unittest.TestCase):
         self.import_into(space, self.file)
 
     def test_old_values_take_no_room_and_users_need_a_flag(self):
-        space, etcd = self.new_space(), self.start_etcd()
-        difato("space", "change", space, "--client=0", "--per-client=100KiB")
+        space, etcd = f"plain-{self.version[-1]}", self.start_etcd()
+        difato("space", "create", space, "--client=0", "--per-client=100KiB")
         for _ in range(5):
             etcd.put_all([put("one", "v" * 60_000)])
         etcd.etcdctl("role", "add", "reader")
         file = etcd.save()
-        self.refuses(space, file, "0 users and 1 role, which are not enforced here")
+        self.refuses(space, file, "0 users and 1 role, which need an encrypted space")
         self.assertEqual(self.import_into(space, file, "--ignore-users")["changes"], 5)
 
     def test_what_only_the_history_has_is_refused_until_a_compaction(self):

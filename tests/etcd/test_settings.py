@@ -152,9 +152,9 @@ class Settings(Single):
         self.until_logged("`difato space change settings --client 0 --bytes 9000000`")
 
     def test_empty_security_flags_and_longer_transactions_are_named(self):
-        self.serve("--listen=0", *tls_flags(FRONT), "--trusted-ca-file=", "--max-txn-ops=1024")
+        self.serve("--listen=0", *tls_flags(FRONT), "--trusted-ca-file=", "--max-txn-ops=5000")
         self.until_logged("these security flags are empty, and are ignored: --trusted-ca-file\n")
-        self.until_logged("--max-txn-ops cannot be more than 128 here\n")
+        self.until_logged("--max-txn-ops cannot be more than 4096 here\n")
 
     def test_further_ports_and_the_host_whitelist(self):
         other = f"http://{HOST}:{free_ports(1)[0]}"
@@ -188,7 +188,7 @@ class Settings(Single):
             ("expected TLS1.2 or TLS1.3", [*secure, "--tls-min-version=TLS1.1"], {}),
             ("is above", [*secure, "--tls-min-version=TLS1.3", "--tls-max-version=TLS1.2"], {}),
             ("no certificate is made here", ["-auto-tls"], {}),
-            ("not enforced here", ["--auth-token=jwt,priv-key=secret"], {}),
+            ("there are no JWT here", ["--auth-token=jwt,priv-key=secret"], {}),
             ("no proxy", [], {"ETCD_PROXY": "readonly"}),
             ("TLS is required", [], {"ETCD_LISTEN_CLIENT_HTTP_URLS": "http://0.0.0.0:0"}),
             ("did you mean '--trusted-ca-file'", ["--trusted-ca-fil=a"], {}),

@@ -199,7 +199,8 @@ pub(super) fn maintenance_and_rights(etcd: &Etcd) {
     has(&etcd.ask("cluster/member/list", ""), &list);
     has(&etcd.ask("maintenance/alarm", ""), "'alarms': null");
     assert_eq!(etcd.ask("maintenance/defragment", "").to_string(), "{}");
-    for path in ["auth/user/add", "cluster/member/add", "maintenance/hashkv"] {
+    has(&etcd.begin("auth/user/add", "'name': 'a'").next(), "'code': 9");
+    for path in ["cluster/member/add", "maintenance/downgrade"] {
         has(&etcd.begin(path, "").next(), "'code': 12");
     }
     etcd.refuses("auth/authenticate", "", 9, "etcdserver: authentication is not enabled");

@@ -155,7 +155,7 @@ class Run(ExitStack):
         self.streams.append((theirs, ours, tokens[0]))
         for request in requests:
             self.recent.append(call := Call("Watch", request, caller))
-            self.check(call, theirs.create(request), ours.create(request))
+            self.check(call, theirs.create(self.for_etcd(call)), ours.create(request))
 
     def compare_events(self):
         for theirs, ours, _ in self.streams:
@@ -206,7 +206,12 @@ class Run(ExitStack):
         elif kind == "read":
             self.both(*random.policy_read(), self.caller())
         elif kind == "data" or not self.users:
-            self.both(*random.data_call(), self.caller())
+            caller = self.caller()
+            method, request = random.data_call()
+            # If only one store allowed such a write, they would no longer have the same data.
+            if method == "Txn" and any(map(known.is_empty, known.parts(request))):
+                caller = "root"
+            self.both(method, request, caller)
         elif not self.enabled and random.chance(0.3):
             self.change("UserAdd", {"name": "root", "password": random.choice(PASSWORDS)})
             self.change("UserGrantRole", {"user": "root", "role": "root"})

@@ -127,7 +127,96 @@ def name_two_faults(call, *answers):
     )
 
 
+def close_the_open_end(method, part):
+    if method == "Watch" and part.get("range_end") == b"\0":
+        part["range_end"] = b"\xff" * 9
+
+
+def is_empty(keys):
+    return keys.get("range_end", b"") not in (b"", b"\0") and keys["range_end"] <= keys["key"]
+
+
+def is_denied(answer):
+    text = answer.text if code(answer) else answer.get("cancel_reason", "")
+    return text.endswith("permission denied")
+
+
+def differ_in_hashes(call, theirs, ours):
+    if call.method != "HashKV" or code(theirs) or code(ours):
+        return False
+    revision = call.request.get("revision") or theirs["header"]
+    # After a compaction at revision 0, etcd says 0 and not -1.
+    theirs = {"compact_revision": -1} | theirs
+    return ours == theirs | {"hash": ours["hash"], "hash_revision": revision}
+
+
 TABLE = [
+    Known(
+        "a watch with an open end",
+        "It needs the right to read all its keys. etcd 3.5.30 checks only the first.",
+        rewrites=close_the_open_end,
+    ),
+    Known(
+        "the right to an empty range",
+        "The right to its first key is enough. etcd wants one permission around both ends.",
+        explains=lambda call, theirs, ours: (
+            is_empty(call.request)
+            and is_denied(theirs)
+            and (code(ours) == 11 or ours.keys() <= {"header"} or "canceled" in ours)
+        ),
+    ),
+    Known(
+        "the list of leases",
+        "It needs the role root. etcd also shows it to a user who may read the keys of all leases.",
+        explains=lambda call, theirs, ours: (
+            call.method == "LeaseLeases" and call.caller != "root" and is_denied(ours)
+        ),
+    ),
+    Known(
+        "the permissions of the role root",
+        "`RoleGet` shows that it may do everything, as in etcd 3.6. etcd 3.5 shows its grants.",
+        explains=lambda call, theirs, ours: (
+            (call.method, call.request, code(theirs)) == ("RoleGet", {"role": "root"}, 0)
+            and ours == theirs | {"perm": [{"permType": 2, "range_end": b"\0"}]}
+        ),
+    ),
+    Known(
+        "the list of members",
+        "It needs no user, because Patroni asks before it logs in.",
+        explains=lambda call, theirs, ours: (
+            call.method == "MemberList" and code(theirs) in (2, 3, 16) and not code(ours)
+        ),
+    ),
+    Known(
+        "a second compaction at revision 0",
+        "Like the first, it succeeds and drops nothing. etcd calls it compacted.",
+        explains=lambda call, theirs, ours: (
+            call.method == "Compact"
+            and call.request["revision"] == 0
+            and (code(theirs), code(ours)) == (11, 0)
+        ),
+    ),
+    Known(
+        "hashes",
+        "They cover the entries of one revision, which the answer names as in etcd 3.6.",
+        explains=differ_in_hashes,
+    ),
+    Known(
+        "the hash of a negative revision",
+        "It is called compacted, whoever asks. etcd hashes nothing.",
+        explains=lambda call, theirs, ours: (
+            call.method == "HashKV" and call.request.get("revision", 0) < 0 and code(ours) == 11
+        ),
+    ),
+    Known(
+        "a refused hash",
+        "It has the usual code and text. etcd 3.5 forgets to translate its own, and sends code 2.",
+        explains=lambda call, theirs, ours: (
+            (call.method, code(theirs)) == ("HashKV", 2)
+            and code(ours)
+            and ours.text == theirs.text.replace("auth:", "etcdserver:")
+        ),
+    ),
     Known(
         "a write with several faults",
         "The error names the first that the service meets. etcd checks all puts before the ranges.",
@@ -155,7 +244,7 @@ TABLE = [
     ),
     Known(
         "an unknown way to sort",
-        "It is refused, as by etcd 3.6. etcd 3.5 ignores an unknown order, and crashes on a target.",
+        "It is refused, as by etcd 3.7. etcd 3.5 ignores such an order, and crashes on a target.",
         refuses=has_unknown(sort_order=3, sort_target=5),
     ),
     Known(
@@ -167,6 +256,11 @@ TABLE = [
         "a key written twice",
         "etcd means to refuse this too. It misses deletes with an open end, and some nested ones.",
         refuses=writes_twice,
+    ),
+    # The run and `test_details.py` check these two themselves.
+    Known(
+        "the order of events in a saved snapshot",
+        "Its last revision has the puts by key and then the deletes, because it is read by key.",
     ),
     Known(
         "a watch that loses its right",
