@@ -11,7 +11,7 @@ DELETE, DESCEND = 1, 2
 COMPACTED = Failure(11, "etcdserver: mvcc: required revision has been compacted")
 FUTURE = Failure(11, "etcdserver: mvcc: required revision is a future revision")
 TOO_MANY = Failure(3, "etcdserver: too many operations in txn request")
-only_difato = unittest.skipIf(REAL_ETCD, "etcd 3.5 lacks it")
+only_difato = unittest.skipIf(REAL_ETCD, "etcd 3.5 differs")
 
 
 def revision(answer):
@@ -209,6 +209,15 @@ class Details(unittest.TestCase):
         for other in others:
             refusal = Failure(3, "etcdserver: duplicate key given in txn request")
             self.assertEqual(store.call("Txn", {"success": [write, other]}), refusal)
+
+    @only_difato
+    def test_a_permission_that_is_granted_again_replaces_the_old_one(self):
+        store = start_front_end(self.stack, new_space())
+        store.ask("RoleAdd", name="r")
+        wide, narrow = {"key": b"a", "range_end": b"b"}, {"key": b"a"}
+        for permission in wide, narrow | {"permType": 2}, narrow:
+            store.ask("RoleGrantPermission", name="r", perm=permission)
+        self.assertEqual(store.ask("RoleGet", role="r")["perm"], [wide, narrow])
 
     def fill(self, store, count, size):
         for start in range(0, count, 10):

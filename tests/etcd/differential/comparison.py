@@ -118,8 +118,23 @@ class Run(ExitStack):
         for name, password in self.passwords.items():
             self.log_in(name, password)
 
+    def granted(self, role):
+        """The keys of a role's permissions, in etcd's order."""
+        answer = self.etcd.call("RoleGet", {"role": role}, self.root_tokens()[0])
+        return [] if code(answer) else list(map(known.span, answer.get("perm", [])))
+
+    def would_be_kept_twice(self, grant):
+        new = known.span(grant.get("perm", {}))
+        return new in [old for old in self.granted(grant["name"]) if old[0] == new[0]][1:]
+
+    def root_tokens(self):
+        return self.tokens.get("root", (None, None))
+
     def change(self, method, request, caller="root"):
         """Changes users or roles."""
+        if method == "RoleGrantPermission" and self.would_be_kept_twice(request):
+            self.seen["a permission that is granted again"] += 1
+            return
         self.compare_events()
         if code(self.both(method, request, caller)[0]):
             return
@@ -190,7 +205,7 @@ class Run(ExitStack):
 
     def grant_and_revoke(self, request):
         """The lease may have ended by itself, and each store may have chosen its number."""
-        answers, tokens = self.both("LeaseGrant", request), self.tokens.get("root", (None, None))
+        answers, tokens = self.both("LeaseGrant", request), self.root_tokens()
         for store, answer, token in zip((self.etcd, self.fronts[0]), answers, tokens, strict=True):
             store.call("LeaseRevoke", {"ID": answer["ID"]}, token)
 
@@ -220,6 +235,9 @@ class Run(ExitStack):
             login = random.login()
             right = self.passwords.get(login["name"], "")
             self.log_in(login["name"], right if random.chance(0.6) else login["password"])
+        elif random.chance(0.1) and (spans := self.granted(role := random.role())):
+            key, end = random.choice(spans)
+            self.change("RoleRevokePermission", {"role": role, "key": key, "range_end": end})
         else:
             self.change(*random.policy_change(), self.caller(root=0.9))
 
@@ -251,7 +269,7 @@ class Run(ExitStack):
         if self.random.chance(0.5):
             self.compact_at_a_delete()
         self.steps(self.random.randint(0, 20))
-        self.serve(new_space(self.users, self.etcd.save(self.tokens.get("root", [None])[0])))
+        self.serve(new_space(self.users, self.etcd.save(self.root_tokens()[0])))
         self.after_a_move()
 
     def move_out(self):
@@ -259,7 +277,7 @@ class Run(ExitStack):
         # That snapshot has no earlier history.
         self.compact_at_a_delete()
         self.close_streams()
-        snapshot = self.fronts[0].save(self.tokens.get("root", [None, None])[1])
+        snapshot = self.fronts[0].save(self.root_tokens()[1])
         self.etcd_stack.close()
         self.etcd = start_etcd(self.etcd_stack, *FLAGS, snapshot=snapshot)
         self.after_a_move()

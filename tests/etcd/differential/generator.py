@@ -205,7 +205,7 @@ class Generator(random.Random):
             (5, "RoleAdd", lambda: {"name": self.role()}),
             (1, "RoleDelete", lambda: {"role": self.role()}),
             (10, "RoleGrantPermission", self.permission),
-            (10, "RoleRevokePermission", lambda: {"role": self.role()} | self.keys(single=0.2)),
+            (3, "RoleRevokePermission", lambda: {"role": self.role()} | self.keys(single=0.2)),
             (1, "AuthEnable", dict),
             (1, "AuthDisable", dict),
         )

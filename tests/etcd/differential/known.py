@@ -30,6 +30,10 @@ def code(answer):
     return answer.code if isinstance(answer, Failure) else 0
 
 
+def span(keys):
+    return keys.get("key", b""), keys.get("range_end", b"")
+
+
 def comparable(call, answer):
     """Leaves out what two clusters of etcd would not share either."""
     if isinstance(answer, Failure):
@@ -45,6 +49,8 @@ def comparable(call, answer):
         answer["members"] = [sorted(member) for member in answer["members"]]
     if "leases" in answer:
         answer["leases"] = sorted(lease["ID"] for lease in answer["leases"])
+    if "perm" in answer:
+        answer["perm"] = sorted(answer["perm"], key=span)
     if "keys" in answer:
         answer["keys"] = sorted(answer["keys"])
     if method == "LeaseTimeToLive" and 0 <= answer.get("grantedTTL", -2) - answer["TTL"] < 3000:
@@ -147,6 +153,9 @@ def differ_in_hashes(call, theirs, ours):
     revision = call.request.get("revision") or theirs["header"]
     # After a compaction at revision 0, etcd says 0 and not -1.
     theirs = {"compact_revision": -1} | theirs
+    if revision == ours["compact_revision"]:
+        # etcd has kept the answer from before that compaction.
+        theirs["compact_revision"] = revision
     return ours == theirs | {"hash": ours["hash"], "hash_revision": revision}
 
 
@@ -163,6 +172,16 @@ TABLE = [
             is_empty(call.request)
             and is_denied(theirs)
             and (code(ours) == 11 or ours.keys() <= {"header"} or "canceled" in ours)
+        ),
+    ),
+    Known(
+        "a transaction without keys, and `UserGet` without a name",
+        "They need a user like all others. etcd finds nothing to check.",
+        explains=lambda call, theirs, ours: (
+            code(ours)
+            and ours.text == "etcdserver: user name is empty"
+            and (call.method, code(theirs)) in (("Txn", 0), ("UserGet", 9))
+            and not any(part.get("key") or part.get("name") for part in parts(call.request))
         ),
     ),
     Known(
@@ -202,10 +221,12 @@ TABLE = [
         explains=differ_in_hashes,
     ),
     Known(
-        "the hash of a negative revision",
-        "It is called compacted, whoever asks. etcd hashes nothing.",
+        "`HashKV` and `Compact` with a negative revision",
+        "It is called compacted, whoever asks. etcd checks the caller first, and hashes nothing.",
         explains=lambda call, theirs, ours: (
-            call.method == "HashKV" and call.request.get("revision", 0) < 0 and code(ours) == 11
+            call.method in ("HashKV", "Compact")
+            and call.request.get("revision", 0) < 0
+            and code(ours) == 11
         ),
     ),
     Known(
@@ -257,7 +278,11 @@ TABLE = [
         "etcd means to refuse this too. It misses deletes with an open end, and some nested ones.",
         refuses=writes_twice,
     ),
-    # The run and `test_details.py` check these two themselves.
+    # The run and `test_details.py` see to the rest themselves.
+    Known(
+        "a permission that is granted again",
+        "It replaces the old one. etcd keeps both if an earlier permission has the same first key.",
+    ),
     Known(
         "the order of events in a saved snapshot",
         "Its last revision has the puts by key and then the deletes, because it is read by key.",
