@@ -14,7 +14,10 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tonic::Status;
 
+use crate::ages::Ages;
 use crate::alarms::{Alarms, service_room};
+use crate::auth::{Auth, Permit};
+use crate::bundles::{Bundles, bundled};
 use crate::deadline::Deadline;
 use crate::errors::{
     NO_QUORUM, OVERTAKEN, Result, STOPPED, TIMED_OUT, UNEXPECTED, failed, refused, require,
@@ -27,7 +30,7 @@ use crate::messages::{Header, HeaderResponse};
 use crate::metrics::Metrics;
 use crate::refusals::Refusals;
 use crate::watch::Hub;
-use crate::{Options, locked};
+use crate::{Options, Settings, locked};
 
 /// Clients only need a term that never falls, at any front end.
 pub(crate) const RAFT_TERM: u64 = 1;
@@ -55,7 +58,11 @@ impl Usage {
 
 pub(crate) struct Front {
     pub(crate) options: Options,
+    pub(crate) settings: Settings,
+    /// Its requests carry no stamp. Those of calls take the space from [`Permit::grant`].
     pub(crate) space: Space,
+    pub(crate) auth: Auth,
+    pub(crate) ages: Ages,
     pub(crate) hub: Hub,
     pub(crate) alarms: Alarms,
     pub(crate) metrics: Metrics,
@@ -66,6 +73,7 @@ pub(crate) struct Front {
     /// Set when the front end stops. It then waits for all who hold a receiver.
     pub(crate) stopping: watch::Sender<bool>,
     cluster_id: u64,
+    bundles: Bundles,
     /// Whether the cluster is known to have the large limits. It keeps them for good.
     large_limits: AtomicBool,
     last_reply: Mutex<Instant>,
@@ -78,7 +86,7 @@ pub(crate) struct Front {
 }
 
 impl Front {
-    pub(crate) fn new(service: &Coordination, options: Options) -> Front {
+    pub(crate) fn new(service: &Coordination, options: Options, settings: Settings) -> Front {
         let id = |of: &[u8]| {
             let hash = blake3::hash(&[&options.cluster_id, options.space.as_bytes(), of].concat());
             // Some clients keep ids in signed integers.
@@ -89,6 +97,9 @@ impl Front {
             cluster_id: id(&[]),
             member_id: id(&service.client_id().to_be_bytes()),
             member_name: OnceLock::new(),
+            auth: Auth::new(&space, &settings),
+            ages: Ages::default(),
+            bundles: Bundles::default(),
             hub: Hub::new(),
             alarms: Alarms::default(),
             metrics: Metrics::new(),
@@ -101,10 +112,12 @@ impl Front {
             quorum: watch::Sender::new(true),
             space,
             options,
+            settings,
         }
     }
 
     pub(crate) fn header(&self, revision: Revision) -> Option<Header> {
+        self.ages.note(revision);
         let Front { cluster_id, member_id, .. } = *self;
         Some(Header { cluster_id, member_id, revision: revision as i64, raft_term: RAFT_TERM })
     }
@@ -116,10 +129,11 @@ impl Front {
     /// Runs a request. The service's refusal is in the reply.
     pub(crate) async fn request(&self, request: SpaceRequest) -> Result<Reply> {
         let sent = Instant::now();
-        if request.only_reads()
-            && let Some(result) = self.in_time(sent, self.space.query(&request)).await
-        {
-            return Ok(result.reply);
+        if request.only_reads() {
+            let loaded = Permit::grant(self).await?.loaded;
+            if let Some(result) = self.in_time(sent, loaded.space.query(&request)).await {
+                return Ok(result.reply);
+            }
         }
         self.order(request, sent).await
     }
@@ -132,22 +146,25 @@ impl Front {
     ) -> Result<(Reply, Option<SpaceIdentity>)> {
         let is_list =
             matches!(&batch.then[..], [Operation::Get(get)] if !matches!(get.range, Range::Key(_)));
-        let (request, sent) = (SpaceRequest::Batch(batch), Instant::now());
+        let sent = Instant::now();
         let is_idle = locked(&self.last_reply).elapsed().as_micros() > (QUERY_IDLE_US / 2).into();
-        let mut result = match &request {
-            SpaceRequest::Batch(it) if is_serializable => {
-                self.in_time(sent, self.space.query_any_age(it.clone())).await
-            }
-            request => self.in_time(sent, self.space.query(request)).await,
+        let loaded = Permit::grant(self).await?.loaded;
+        let query = || async { loaded.space.query(&SpaceRequest::Batch(batch.clone())).await };
+        let mut result = if is_serializable {
+            self.in_time(sent, loaded.space.query_any_age(batch.clone())).await
+        } else if let Some(get) = bundled(&batch) {
+            self.in_time(sent, self.bundles.query(&loaded, get)).await
+        } else {
+            self.in_time(sent, query()).await
         };
         // A query tells the length of its result, so only one server sends that. The first long
         // reply to an ordered read comes from several (Z3).
         if result.is_none() && is_idle && is_list && Box::pin(self.wake_servers(sent)).await? {
-            result = self.in_time(sent, self.space.query(&request)).await;
+            result = self.in_time(sent, query()).await;
         }
         match result {
             Some(result) => Ok((result.reply, result.space)),
-            None => Ok((self.order(request, sent).await?, None)),
+            None => Ok((self.order(SpaceRequest::Batch(batch), sent).await?, None)),
         }
     }
 
@@ -172,7 +189,9 @@ impl Front {
         if let Some(page) = self.in_time(Instant::now(), pages.query(get)).await {
             return Ok(page);
         }
-        let (reply, space) = self.read(Batch::default().then(get.clone()), false).await?;
+        // The caller had the right at the revision of the first page.
+        let read = self.read(Batch::default().then(get.clone()), false);
+        let (reply, space) = Permit::own_work(read).await?;
         require(!pages.are_of_another(space), OVERTAKEN)?;
         let (_, Outcome::Get(page)) = single_outcome(reply)? else { Err(UNEXPECTED)? };
         Ok(page)
@@ -188,8 +207,17 @@ impl Front {
             _ => 0,
         };
         let credit = if writes > 0 { self.hub.pace(writes).await } else { None };
-        let reply = self.await_answer(sent, pin!(self.space.request(request))).await;
-        let reply = reply.map_err(failed)?;
+        let reply = loop {
+            let grant = Permit::grant(self).await?;
+            let space = grant.space(&request)?;
+            match self.await_answer(sent, pin!(space.request(request.clone()))).await {
+                Err(Error::OldPolicy) => {
+                    *locked(&self.last_reply) = Instant::now();
+                    Box::pin(self.reload(&grant.loaded, sent)).await?;
+                }
+                reply => break reply.map_err(failed)?,
+            }
+        };
         self.hub.await_write(reply.revision, credit);
         *locked(&self.last_reply) = Instant::now();
         if !self.has_quorum() {
@@ -229,7 +257,7 @@ impl Front {
 
     /// Waits for [`REQUEST_TIMEOUT`], or until the caller's deadline if that is later. The deadline
     /// does not delay finding out that the quorum is lost.
-    async fn await_answer<T>(
+    pub(crate) async fn await_answer<T>(
         &self,
         sent: Instant,
         mut answer: Pin<&mut impl Future<Output = Result<T, Error>>>,

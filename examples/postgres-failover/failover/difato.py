@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from .errors import Failed
+from .users import enable_users
 from .workspace import Command, Process, Workspace, kill
 
 SERVERS = range(3)
@@ -48,6 +49,13 @@ class Difato:
             f"{name} serves", lambda: re.search(r"http://(\S+)", "\n".join(process.lines()))
         )
         return process, found[1]
+
+    def require_password(self, password: str) -> None:
+        """Gives Patroni a user, and locks all others out. A plain space cannot have users."""
+        if self._encrypted:
+            front_end, address = self.start_front_end("set-up", 1)
+            enable_users(address, password)
+            kill(front_end)
 
     def watch(self, key: str, changed: Callable[[str | None], None]) -> None:
         """Reports each new value of an etcd key, and `None` when the key is deleted."""
