@@ -164,6 +164,25 @@ class Details(unittest.TestCase):
             hashes.append(store.ask("HashKV")["hash"])
         self.assertEqual([it == hashes[0] for it in hashes], [True, True, False])
 
+    def test_reads_that_arrive_together_get_their_own_answers(self):
+        [store] = self.serve()
+        # The large values fit into no reply together.
+        values = {b"%d" % number: b"%d" % number for number in range(40)}
+        values |= {b"large %d" % number: b"%d" % number * 1_000_000 for number in range(5)}
+        values |= {b"long" * 1000: b"key"}
+        for key, value in values.items():
+            put(store, key, value)
+        requests = [{"key": key} for key in [*values, b"missing"]]
+        requests += [{"key": b"1", "keys_only": True}, {"key": b"2", "count_only": True}]
+        requests += [{"key": b"3", "revision": at} for at in (2, 5)]
+        expected = [store.ask("Range", **request) for request in requests]
+        for _ in range(5):
+            calls = [store.begin("Range", request) for request in requests]
+            for given_up in calls[::7]:
+                given_up.cancel()
+            for index, call in enumerate(calls):
+                self.assertTrue(index % 7 == 0 or call.result() == expected[index], index)
+
     def check_most_operations(self, store, most):
         keys = [b"%04d" % number for number in range(most + 1)]
         absent = [{"key": key, "version": 0} for key in keys]

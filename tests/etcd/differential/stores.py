@@ -46,14 +46,21 @@ class Endpoint:
         self.http = http.client.HTTPConnection(address, timeout=PATIENCE_S)
         stack.callback(self.http.close)
 
-    def start(self, shape, method, requests, token, timeout=PATIENCE_S):
+    def stub(self, shape, method):
         service, request, answer, _ = wire.METHODS[method]
-        call = getattr(self.channel, shape)(
+        return getattr(self.channel, shape)(
             f"/etcdserverpb.{service}/{method}",
             partial(wire.encode, request),
             partial(wire.decode, answer),
         )
+
+    def start(self, shape, method, requests, token, timeout=PATIENCE_S):
+        call = self.stub(shape, method)
         return call(requests, timeout=timeout, metadata=[("token", token)] if token else [])
+
+    def begin(self, method, request):
+        """Returns the future of an answer."""
+        return self.stub("unary_unary", method).future(request, timeout=PATIENCE_S)
 
     def call(self, method, request, token=None):
         """Returns the answer, or a `Failure`."""
@@ -123,7 +130,7 @@ def difato(*words):
 def new_space(encrypted=True, snapshot=None):
     """Returns the name of a new space, which has what the snapshot has."""
     name = f"{os.environ['SUITE']}-{os.getpid()}-{next(SPACE_NUMBERS)}"
-    flags = ["--encrypted"] if encrypted else []
+    flags = ["--max-entry-bytes=1.5MiB", *["--encrypted"] * encrypted]
     difato("space", "create", name, "--client=0", "--per-client=64MiB", *flags)
     if snapshot:
         difato("etcd", "import", snapshot, "--space", name, "--client=0")
