@@ -15,7 +15,8 @@ from pathlib import Path
 
 from harness import run, until
 
-TIMEOUT_S = 300
+# A hundred seeds of the suite differential take longer.
+TIMEOUT_S = 3600 if "DIFFERENTIAL_SEEDS" in os.environ else 300
 
 
 def start(stack, log, command, **environment):

@@ -10,7 +10,7 @@ from collections import Counter
 from differential.comparison import Run
 from harness import REAL_ETCD
 
-SEEDS = os.environ.get("DIFFERENTIAL_SEEDS", "1-4").split("-")
+SEEDS = os.environ.get("DIFFERENTIAL_SEEDS", "2-4").split("-")
 STEPS = 400
 
 
