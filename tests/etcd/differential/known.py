@@ -230,6 +230,15 @@ TABLE = [
         ),
     ),
     Known(
+        "the hash of a compacted revision",
+        "It is called compacted. etcd remembers the hashes of its last ten compactions.",
+        explains=lambda call, theirs, ours: (
+            (call.method, code(theirs), code(ours)) == ("HashKV", 0, 11)
+            and ours.text.endswith("compacted")
+            and 0 < call.request.get("revision", 0) < theirs["header"]
+        ),
+    ),
+    Known(
         "a refused hash",
         "It has the usual code and text. etcd 3.5 forgets to translate its own, and sends code 2.",
         explains=lambda call, theirs, ours: (
