@@ -79,10 +79,10 @@ impl Guard {
     }
 }
 
-fn bounded_ranges<'de, D: serde::Deserializer<'de>>(
-    from: D,
-) -> Result<Option<Vec<(Key, Option<Key>)>>, D::Error> {
-    let ranges = Option::<Vec<(Key, Option<Key>)>>::deserialize(from)?;
+type Ranges = Vec<(Key, Option<Key>)>;
+
+fn bounded_ranges<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Ranges>, D::Error> {
+    let ranges = Option::<Ranges>::deserialize(from)?;
     match ranges.as_ref().is_none_or(|all| all.is_sorted_by(|a, b| a.0 <= b.0)) {
         true => Ok(ranges),
         false => Err(serde::de::Error::custom("the ranges do not ascend")),

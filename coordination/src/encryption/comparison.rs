@@ -85,7 +85,7 @@ impl Comparison {
         let is_further = |next: &_| get.resume.as_ref().is_none_or(|last| last < next);
         let resume = page.next.filter(is_further);
         self.next =
-            (left.is_some() && resume.is_some()).then(|| Get { limit: left, resume, ..get });
+            (left.is_some() && resume.is_some()).then_some(Get { limit: left, resume, ..get });
         Ok(())
     }
 

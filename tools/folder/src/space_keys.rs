@@ -113,7 +113,7 @@ impl SpaceKeys {
             if (file.id.counter, file.key.is_some()) > (own.id.counter, own.key.is_some()) {
                 std::mem::swap(own, &mut file);
             }
-            self.spares.extend(file.key.is_some().then(|| ((space, file.id), file)));
+            self.spares.extend(file.key.is_some().then_some(((space, file.id), file)));
         }
         for file in self.present.values_mut() {
             *file = self.spares.remove(&(file.space.clone(), file.id)).unwrap_or(file.clone());

@@ -43,7 +43,8 @@ fn what_is_written_is_read_back() {
     for mut random in cases() {
         assert_round_trip(&txn(&mut random, 2));
         let (id, name) = (random.integer() as u64, random.text());
-        assert_round_trip(&Member { id, name, client_urls: random.list(3, Samples::text) });
+        let [peer_urls, client_urls] = [(); 2].map(|()| random.list(3, Samples::text));
+        assert_round_trip(&Member { id, name, peer_urls, client_urls });
     }
 }
 
