@@ -264,7 +264,8 @@ class Moving(unittest.TestCase):
         space, etcd = f"plain-{self.version[-1]}", self.start_etcd()
         difato("space", "create", space, "--client=0", "--per-client=100KiB")
         for _ in range(5):
-            etcd.put_all([put("one", "v" * 60_000)])
+            # This space is plain, and run.py searches the servers for values of the letter v.
+            etcd.put_all([put("one", "p" * 60_000)])
         etcd.etcdctl("role", "add", "reader")
         file = etcd.save()
         self.refuses(space, file, "0 users and 1 role, which need an encrypted space")
