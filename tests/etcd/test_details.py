@@ -241,7 +241,9 @@ class Details(unittest.TestCase):
     def fill(self, store, count, size):
         for start in range(0, count, 10):
             keys = [b"k%03d" % number for number in range(start, start + 10)]
-            puts = [{"request_put": {"key": key, "value": key.ljust(size, b"v")}} for key in keys]
+            # run.py searches the servers for values of the letter v.
+            letter = b"v" if self.encrypted else b"p"
+            puts = [{"request_put": {"key": key, "value": key.ljust(size, letter)}} for key in keys]
             store.ask("Txn", success=puts)
 
     def merged(self, chunks):
