@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+import builds
+import costs
 import namespaces
 import network
 import tables
@@ -34,6 +36,28 @@ def test_sequencer_changes_count_once_for_each_round(capsys: pytest.CaptureFixtu
     assert "| difato | 30,000 | 60,000 | 3 |" in capsys.readouterr().out
 
 
+def test_builds_are_compared_round_by_round(capsys: pytest.CaptureFixture[str]) -> None:
+    # The machine is twice as slow in each round as in the one before.
+    results = [{"system": title, "workload": load.title, load.figure: figure * 2**number,
+                "guests cpu_us": figure / 10}
+               for title, figure in (("old", 100), ("new", 80))
+               for load in builds.LOADS for number in range(3)]
+    builds.show(results, ["old", "new"])
+    printed = capsys.readouterr().out
+    assert "| new |" + " 0.80 (0.80 to 0.80) |" * len(builds.LOADS) in printed
+    assert "| 0/0 | new | - / 8.00 / - |" in printed
+
+
+def test_a_client_and_an_idle_server_get_their_own_costs() -> None:
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as cat:
+        assert cat.stdin and cat.stdout
+        cat.stdin.write(b"\n")
+        cat.stdout.readline()
+        work = "import time\nwhile time.process_time() < 0.1: pass"
+        spent = costs.time_and_switches([sys.executable, "-c", work], {"guests": [cat.pid]})
+    assert spent["guests"]["cpu_us"] < 100_000 <= spent["client"]["cpu_us"]
+
+
 @pytest.mark.parametrize(("words", "problem"), [
     ("--round-trip-ms -1", "must be from 0 to"),
     ("--round-trip-ms 0 --plain", "--round-trip-ms does not work with --plain"),
@@ -41,6 +65,9 @@ def test_sequencer_changes_count_once_for_each_round(capsys: pytest.CaptureFixtu
     ("--systems difato-quick --pin", "difato-quick does not work with --pin"),
     ("--systems etcd --driver true --etcd /none", "cannot find /none; run `.ci/newer-etcd"),
     ("--systems corosync-encrypted", "needs --plain"),
+    ("--builds true true --systems etcd", "--builds does not work with --systems"),
+    ("--builds true /none", "cannot find the program /none"),
+    ("--builds true true", "name the newest one last"),
 ])
 def test_wrong_arguments_are_refused(words: str, problem: str) -> None:
     done = subprocess.run([sys.executable, BENCH / "peers", *words.split()],
