@@ -561,7 +561,8 @@ impl Connections {
 
     /// Writes queued output, and watches for writability where some output remains.
     pub(crate) fn flush(&mut self, poll: &Poll) {
-        for token in take(&mut self.unflushed) {
+        let mut unflushed = take(&mut self.unflushed);
+        for token in unflushed.drain(..) {
             let Some(connection) = self.table.get_mut(&token) else { continue };
             connection.unflushed = false;
             if connection.over {
@@ -584,6 +585,9 @@ impl Connections {
             }
             self.limit_memory(token);
         }
+        // The next turn reuses the list's memory.
+        unflushed.append(&mut self.unflushed);
+        self.unflushed = unflushed;
     }
 
     /// How many connections there are.

@@ -493,8 +493,8 @@ impl Guest<'_> {
         Ok(turn.more)
     }
 
-    /// Does the checks that follow a ring, and those that are periodic. Returns whether the core
-    /// should reread the host's hints.
+    /// Does the periodic checks if they are due. Returns whether the core should reread the host's
+    /// hints, which it also does after a ring.
     fn check_host(&mut self, rung: bool) -> bool {
         let now = self.now;
         let due = now >= self.hints_at;
@@ -504,8 +504,6 @@ impl Guest<'_> {
             self.observed.wall.on_footprint(now, self.core.replica().and_then(Replica::footprint));
             self.is_outgrown = self.observed.wall.is_outgrown(now, &self.store, fetched);
             self.registers.drain_bell(now, &mut self.counters);
-        }
-        if rung || due {
             self.observe(now);
             self.hints_at = now.plus(HINTS_EVERY);
             self.registers.check_full();

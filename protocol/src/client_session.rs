@@ -51,7 +51,7 @@ use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId, Te
 use crate::canary::{Canary, broken};
 use crate::ignored::{Ignored, Recent};
 use crate::limits::{DECISIONS_KEPT, SIGN_ALONE_FOR};
-use crate::messages::{Body, OrderMessage, Refusal, Reply, ToClient, ToServer};
+use crate::messages::{Body, OrderMessage, Refusal, Reply, ToClient, ToServer, reply_digest};
 use crate::signing::SigningKey;
 
 pub use crate::limits::{HELD_BYTES_PER_SERVER, MAX_IN_FLIGHT};
@@ -299,7 +299,6 @@ pub struct ClientSession {
     doubted: Vec<Option<u64>>,
     /// Why the last request failed that servers have refused.
     refusal: Option<Failure>,
-    no_bytes: Digest,
 }
 
 impl ClientSession {
@@ -343,7 +342,6 @@ impl ClientSession {
             lane: None,
             refusal: None,
             doubted: vec![None; n],
-            no_bytes: Digest::of(&[]),
             config,
         }
     }
@@ -541,7 +539,7 @@ impl ClientSession {
         };
         self.replied[server.index()] = key.max(self.replied[server.index()]);
         // P5: the bytes must match the digest in the same reply.
-        if matches!(&reply.body, Body::Here(bytes) if Digest::of(&[bytes]) != reply.digest) {
+        if matches!(&reply.body, Body::Here(bytes) if reply_digest(bytes) != reply.digest) {
             ignored.wrong += 1;
             return;
         }
@@ -596,7 +594,7 @@ impl ClientSession {
         let Some(Agreed { value, .. }) = entry.agreed else { return };
         let of_value = |a: &&ResponseState| a.vote.is_some_and(|vote| vote.1 == value.1);
         let here = entry.responses.iter().filter(of_value).any(|a| a.bytes.is_some());
-        let empty = value.1 == self.no_bytes;
+        let empty = value.1 == reply_digest(&[]);
         // `f + 1` times `Gone` includes a correct server, and all correct servers retain the same
         // replies.
         if !here && !empty && entry.gone(value) <= f {

@@ -172,6 +172,8 @@ pub struct Guest<'a> {
     /// The clients that have a connection. A replica learns of them when it may act.
     connected: BTreeSet<ClientId>,
     pulse: Pulse,
+    /// The port reads the hints into this, which saves an allocation in each turn.
+    hints: Vec<registers::HostHint>,
     ticks: TickSettings,
     /// U5: when the guest last decided whether to raise its wait word.
     wait_checked: Option<Micros>,
@@ -214,6 +216,7 @@ impl<'a> Guest<'a> {
             has_news_by_lane,
             connected: BTreeSet::new(),
             pulse: Pulse::default(),
+            hints: Vec::new(),
             ticks: TickSettings::default(),
             wait_checked: None,
             replays_cautiously: false,

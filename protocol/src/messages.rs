@@ -4,6 +4,8 @@
 //! no MAC of its own. The encoding (bincode over serde, fixed-size integers, every decode limited)
 //! is used in this module alone; it could be swapped without anything else changing.
 
+use std::sync::LazyLock;
+
 use bincode::config;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -543,6 +545,13 @@ pub(crate) fn well_formed(order: &OrderMessage, n: usize) -> bool {
     let proof =
         if order.is_signed() { order.path().len() <= MAX_PATH } else { order.macs.len() == n };
     proof && n <= MAX_SERVERS && order.id.count >= 1
+}
+
+/// The digest in a [`Reply`] with these bytes.
+pub(crate) fn reply_digest(bytes: &[u8]) -> Digest {
+    // A broadcast often has no reply but its order number.
+    static OF_NOTHING: LazyLock<Digest> = LazyLock::new(|| Digest::of(&[]));
+    if bytes.is_empty() { *OF_NOTHING } else { Digest::of(&[bytes]) }
 }
 
 #[cfg(test)]

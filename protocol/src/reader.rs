@@ -348,8 +348,10 @@ impl Reader {
 
     fn read_orders(orders: &[order::OrderView<'_>]) -> Arc<[ReadOrder]> {
         let is_small = |payload: &&[u8]| payload.len() <= SHARED_PAYLOAD_BYTES;
-        let small = Vec::from_iter(orders.iter().map(|order| order.payload).filter(is_small));
-        let mut small = Bytes::from(small.concat());
+        let payloads = orders.iter().map(|order| order.payload).filter(is_small);
+        let mut small = Vec::with_capacity(payloads.clone().map(<[u8]>::len).sum());
+        payloads.for_each(|payload| small.extend_from_slice(payload));
+        let mut small = Bytes::from(small);
         // R1: the proposer's host has checked the digests.
         let read = |(i, order): (usize, &order::OrderView<'_>)| ReadOrder {
             id: order.id,

@@ -444,16 +444,16 @@ impl Replica {
         let (idle, sequencer) = (committed && self.frames.settled(), self.is_sequencer());
         // C1: whether this replica's vote completes a batch's f + 1, or other votes must come
         // first.
-        let others = ServerId::all(n).filter(|writer| *writer != me);
-        let mut votes: Vec<_> = others.map(|writer| self.reader.vote(writer, term)).collect();
-        votes.sort_unstable();
-        let decides = votes.get(n / 2).is_none_or(|vote| *vote > state.committed());
+        let decides = || {
+            let others = ServerId::all(n).filter(|writer| *writer != me);
+            others.filter(|it| self.reader.vote(*it, term) > state.committed()).count() >= n / 2
+        };
         let wants = |writer: &ServerId| match (sequencer, idle) {
             (true, true) => false,
             // A server that is alone commits with its own proposal.
             (true, false) => *writer != me || n == 1,
             (false, true) => *writer == term.sequencer(n),
-            (false, false) => *writer != me || decides,
+            (false, false) => *writer != me || decides(),
         };
         let mut wanted = News::ELSE;
         ServerId::all(n).filter(wants).for_each(|writer| wanted |= News::of(writer));

@@ -4,6 +4,7 @@
 //! Secret keys cannot be printed and are wiped when dropped. Frame keys are not wiped, because they
 //! are useless once their connection ends. MACs are compared in constant time.
 
+use std::cell::Cell;
 use std::fmt;
 
 use hmac::{Hmac, KeyInit, Mac as _};
@@ -23,6 +24,13 @@ pub const SIGNATURE_BYTES: usize = 64;
 /// Bytes that sealing adds to a frame.
 pub const TAG_BYTES: usize = 16;
 
+thread_local! {
+    /// The bytes that this thread has hashed with BLAKE3. A test bounds those of a request.
+    pub static HASHED_BYTES: Cell<u64> = const { Cell::new(0) };
+    /// The MACs that this thread has computed, likewise.
+    pub static MACS: Cell<u64> = const { Cell::new(0) };
+}
+
 /// A BLAKE3 value.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Digest(pub [u8; DIGEST_BYTES]);
@@ -31,9 +39,8 @@ impl Digest {
     /// BLAKE3 over the parts, one after the other.
     pub fn of(parts: &[&[u8]]) -> Digest {
         let mut hash = blake3::Hasher::new();
-        for part in parts {
-            hash.update(part);
-        }
+        parts.iter().for_each(|part| _ = hash.update(part));
+        HASHED_BYTES.set(HASHED_BYTES.get() + hash.count());
         Digest(hash.finalize().into())
     }
 }
@@ -115,9 +122,8 @@ impl MacKey {
     /// The MAC over the concatenated parts. The caller must make their boundaries unambiguous.
     pub fn mac(&self, parts: &[&[u8]]) -> Mac {
         let mut state = self.0.clone();
-        for part in parts {
-            state.update(part);
-        }
+        parts.iter().for_each(|part| state.update(part));
+        MACS.set(MACS.get() + 1);
         Mac(state.finalize().into_bytes().into())
     }
 

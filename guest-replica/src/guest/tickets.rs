@@ -10,6 +10,11 @@ impl Guest<'_> {
     /// Continues the handshakes whose tickets have arrived, and asks for the others. Strangers can
     /// fill all slots, so this guest's own links come first.
     pub(super) fn exchange_tickets(&mut self) {
+        let wanted =
+            self.peers.wanted_tickets().next().or(self.connections.wanted_tickets().next());
+        if wanted.is_none() && self.questions.is_empty() {
+            return;
+        }
         if let Some(notice) = self.why_no_tickets() {
             for (token, _) in Vec::from_iter(self.connections.wanted_tickets()) {
                 self.connections.say_no_host(token, notice, &mut self.counters);

@@ -183,8 +183,11 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
             self.step(Event::Room(self.registers.room(self.registers.geometry().server)));
         }
         if look {
-            let hints: Vec<_> = self.registers.hints().collect();
+            let mut hints = std::mem::take(&mut self.guest.hints);
+            hints.clear();
+            hints.extend(self.registers.hints());
             self.step(Event::Hints(&hints));
+            self.guest.hints = hints;
             let least = self.writers().map(|writer| self.registers.room(writer)).min();
             if let Some((replica, least)) = self.guest.core.active_replica().zip(least) {
                 replica.on_least_room(least);

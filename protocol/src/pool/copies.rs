@@ -38,6 +38,11 @@ impl Copies {
         if id < self.orders[0].message.id {
             return Err(0);
         }
+        // A correct client's copies have no gaps.
+        let guess = id.count.wrapping_sub(self.orders[0].message.id.count) as usize;
+        if self.orders.get(guess).is_some_and(|held| held.message.id == id) {
+            return Ok(guess);
+        }
         self.orders.binary_search_by(|held| held.message.id.cmp(&id))
     }
 

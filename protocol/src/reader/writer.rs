@@ -7,6 +7,9 @@ use shared_registers::ids::{Batch, Seq, Term};
 
 use crate::canary::{Canary, broken};
 
+/// How many of the last votes a look-up tries before it searches all.
+const RECENT_VOTES: usize = 4;
+
 /// A vote and its stream position.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct VoteAt {
@@ -59,13 +62,10 @@ impl Writer {
 
     /// The highest vote of `term` within the first `read` records.
     pub(super) fn vote_within(&self, term: Term, read: u64) -> Option<Batch> {
-        let last = self.votes.last()?;
-        let within = if last.seq.0 <= read && last.term <= term {
-            Some(last)
-        } else {
-            let end = self.votes.partition_point(|v| v.seq.0 <= read && v.term <= term);
-            self.votes[..end].last()
-        };
+        let is_within = |vote: &VoteAt| vote.seq.0 <= read && vote.term <= term;
+        // It is nearly always one of the last, and a search of all would miss the cache.
+        let recent = self.votes.iter().rev().take(RECENT_VOTES).find(|vote| is_within(vote));
+        let within = recent.or_else(|| self.votes[..self.votes.partition_point(is_within)].last());
         within.filter(|vote| vote.term == term).map(|vote| vote.upto)
     }
 

@@ -18,6 +18,9 @@ use crate::limits::{DROP_BACKOFF_US, OWN_FRAMES_IN_FLIGHT};
 use crate::messages::{Refusal, ToClient};
 use crate::pool::Source;
 
+/// Room for a vote, or for the proposal of one small request. Such a frame is allocated once.
+pub(super) const SMALL_FRAME_BYTES: usize = 256;
+
 /// A summary of a frame in flight.
 pub(super) enum FrameSummary {
     Propose { term: Term, orders: Vec<(Source, OrderId)>, weight: u64 },
@@ -151,7 +154,7 @@ impl Frames {
 impl Replica {
     /// Writes a frame behind those in flight.
     pub(super) fn write(&mut self, what: FrameSummary, body: &Body<'_>, out: &mut Vec<Action>) {
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(SMALL_FRAME_BYTES);
         body.encode(&mut bytes);
         self.write_bytes(what, bytes, out);
     }

@@ -1,7 +1,6 @@
 //! Passes records to the reader and executes the batches that they commit. The output is replies,
 //! news, and deliveries in the history (C1, C2, P5, L2).
 
-use shared_registers::crypto::Digest;
 use shared_registers::ids::{Micros, OrderNumber};
 use shared_registers::order::TICK;
 use shared_registers::record::{Body, Change, Reason, Record};
@@ -13,6 +12,7 @@ use crate::canary::{Canary, broken};
 use crate::history::Kept;
 use crate::ledger::Verdict;
 use crate::limits::LEASE_TICK;
+use crate::messages::reply_digest;
 use crate::reader::{CommittedBatch, ReadOrder, RecordEffect};
 
 /// A batch that is being executed.
@@ -145,7 +145,7 @@ impl Replica {
             self.counters.replies_too_large += 1;
             reply = Vec::new();
         }
-        let digest = Digest::of(&[&reply]);
+        let digest = reply_digest(&reply);
         self.ledger.keep_for(self.ledger.sender(id), digest, reply.into_boxed_slice().into());
         let (payload, digest) = (order.payload.clone(), order.digest);
         self.history.push(Kept { id, digest, time, payload });

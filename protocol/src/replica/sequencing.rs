@@ -9,7 +9,7 @@ use shared_registers::ids::{Batch, ClientId, OrderId, ServerId, Term};
 use shared_registers::order;
 use shared_registers::record::{Body, Propose};
 
-use super::frames::FrameSummary;
+use super::frames::{FrameSummary, SMALL_FRAME_BYTES};
 use super::{Action, Replica};
 use crate::bodies::{EncodeBody, PATH_STEP_BYTES, encode_paths};
 use crate::canary::{Canary, broken};
@@ -211,7 +211,7 @@ impl Replica {
             &held.message
         });
         let messages = Vec::from_iter(copies);
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(SMALL_FRAME_BYTES);
         let (term, copies) = (self.term, Vec::from_iter(messages.iter().map(|m| m.view(me))));
         let weight = copies.iter().map(|order| order::weight(order.payload.len())).sum();
         let propose = Propose { term, batch, evidence, orders: copies };

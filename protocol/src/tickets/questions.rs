@@ -75,6 +75,11 @@ impl Questions {
         tickets
     }
 
+    /// Whether no question is in a slot.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Whether a ticket has arrived. A guest checks this after it has announced its sleep.
     pub fn has_tickets<R: Words, W: WordsMut>(&self, registers: &GuestRegisters<R, W>) -> bool {
         self.0.iter().any(|(slot, question)| question.ticket_in(*slot, registers).is_some())

@@ -14,3 +14,4 @@ mod stories;
 mod syncs;
 mod tally;
 mod ticks;
+mod work;

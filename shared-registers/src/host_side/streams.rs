@@ -89,7 +89,9 @@ impl Stream {
 
     /// How many records begin before offset `at`, including reclaimed ones.
     pub(super) fn records_before(&self, at: u64) -> u64 {
-        self.copied.min(self.first + self.places.partition_point(|place| *place < at) as u64)
+        // Each append asks this, nearly always for an offset before all stored records.
+        let stored = (at > self.places[0]).then(|| self.places.partition_point(|it| *it < at));
+        self.copied.min(self.first + stored.unwrap_or(0) as u64)
     }
 
     /// The highest CHANGE term among the first `upto` records, whether stored or reclaimed.

@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 
 use super::{HostRegisters, StreamFull};
 use crate::canary::{Canary, broken};
-use crate::crypto::Secret;
+use crate::crypto::{HASHED_BYTES, Secret};
 use crate::ids::ServerId;
 use crate::layout::Geometry;
 use crate::limits::DIGESTED_BYTES;
@@ -77,6 +77,7 @@ impl Tags {
         }
         // The record names its writer.
         let tag = hash.update(&record[done..]).update(&at.to_le_bytes()).finalize();
+        HASHED_BYTES.set(HASHED_BYTES.get() + hash.count());
         let mut trailer = [0; TRAILER_BYTES as usize];
         trailer[0] = TRAILER_BYTES as u8;
         trailer[16..].copy_from_slice(&tag.as_bytes()[..24]);
