@@ -74,6 +74,7 @@ mod peers;
 pub mod program;
 mod rate;
 mod registers;
+pub mod release;
 pub mod sandbox;
 mod setup;
 pub mod sizing;
@@ -106,9 +107,9 @@ pub const FAULTY_VERSION: &str = faulty_version!();
 
 /// The version that `--version` prints. It is labelled in a faulty build, to prevent mix-ups.
 pub const VERSION: &str = if FAULTY_GUEST {
-    concat!(env!("CARGO_PKG_VERSION"), " (", faulty_version!(), ")")
+    concat!(release::version!(), " (", faulty_version!(), ")")
 } else {
-    env!("CARGO_PKG_VERSION")
+    release::VERSION
 };
 
 /// The environment variable that selects the fault of a faulty build. Other builds ignore it. The

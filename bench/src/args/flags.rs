@@ -1,4 +1,4 @@
-//! The flags with which release 937869b selects a benchmark. They are hidden from the help, and
+//! The flags with which release 0.2 selects a benchmark. They are hidden from the help, and
 //! translate into the subcommands.
 
 use std::path::PathBuf;

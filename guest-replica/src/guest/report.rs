@@ -112,6 +112,7 @@ impl Guest<'_> {
             ("term_left", left.into()),
             ("accepts_fixed_keys", self.connections.keys().has_fixed().into()),
             ("uptime_ms", self.setup.started.elapsed().as_millis() as u64),
+            ("version", crate::release::number()),
         ];
         let observed =
             observed.into_iter().chain(wall.counters(&self.store)).chain(timing.counters());

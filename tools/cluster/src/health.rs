@@ -29,6 +29,7 @@ pub(crate) mod replacement_cause;
 pub(crate) mod restarts;
 pub(crate) mod snapshot;
 pub(crate) mod usage;
+pub(crate) mod versions;
 pub(crate) mod walls;
 pub(crate) mod warnings;
 

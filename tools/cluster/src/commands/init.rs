@@ -42,7 +42,7 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         return Err(bad_input("--encrypted needs --application coordination"));
     }
     let (clients, durability) = match application {
-        // Each running command needs a client id of its own.
+        // Each machine or person needs a client id, and older programs one for each process.
         ApplicationName::Coordination => (32, Durability::Disk),
         _ => (4, Durability::Process),
     };

@@ -30,7 +30,7 @@ use crate::health::outdated::Outdated;
 use crate::health::own_server::OwnServer;
 use crate::health::snapshot::Snapshot;
 use crate::health::warnings::Warning;
-use crate::health::{STATUS_TIMEOUT, level, operator_folder, repairs, usage, walls};
+use crate::health::{STATUS_TIMEOUT, level, operator_folder, repairs, usage, versions, walls};
 use crate::remote::unit;
 use crate::session::Operator;
 use crate::{health, output, session};
@@ -140,6 +140,7 @@ impl Check {
         let capacity = Level::of(reports).and_then(Level::describe).unwrap_or_default();
         let tables = [
             guests,
+            versions::describe(reports).unwrap_or_default(),
             render_repairs(answers),
             spaces::render(&usage::spaces(reports)),
             capacity,

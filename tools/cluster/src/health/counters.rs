@@ -34,12 +34,12 @@ counters! {
         memory_capacity_bytes, memory_limit_bytes, not_voting, rejuvenate_ms, replaced_for,
         requests_timed, requests_timed_us, sealed_for, shares_keys, snapshot_files_mended,
         snapshot_mended_at_ms, snapshot_write_ms, stalled_ms, turn_blocked_by, turns_missed,
-        uptime_ms, wall,
+        uptime_ms, version, wall,
     ]
 }
 
-/// The counters that can show a server as unhealthy, by the release that brought them: e720b25,
-/// 937869b and b4d88ef. An active guest that has one of a row has all up to that row.
+/// The counters that can show a server as unhealthy, by the release that brought them: 0.1,
+/// 0.2 and 0.3. An active guest that has one of a row has all up to that row.
 const NEEDED: [&[&str]; 3] = [
     &["host_recovers", "host_stream_full"],
     &["host_connected_to", "host_still_ms", "stalled_ms", "snapshots_fail"],
@@ -48,9 +48,14 @@ const NEEDED: [&[&str]; 3] = [
 
 /// A counter without which the health of this active server cannot be judged.
 pub(super) fn lacking(status: &Status) -> Option<&'static str> {
+    let needed = NEEDED[..unnumbered_release(status)].iter().copied().flatten();
+    needed.copied().find(|name| by_name(status, name).is_none())
+}
+
+/// The last of the releases 0.1 to 0.3 of which the status has a counter: 1, 2 or 3.
+pub(super) fn unnumbered_release(status: &Status) -> usize {
     let has = |name: &&str| by_name(status, name).is_some();
-    let release = NEEDED.iter().rposition(|names| names.iter().any(has)).unwrap_or(0);
-    NEEDED[..=release].iter().copied().flatten().copied().find(|name| !has(name))
+    1 + NEEDED.iter().rposition(|names| names.iter().any(has)).unwrap_or(0)
 }
 
 /// A counter whose name is computed, or that is only shown.

@@ -93,7 +93,7 @@ impl Backup {
         &self.archive.config
     }
 
-    /// The first clients' public keys. A backup of 937869b has them only in its key files.
+    /// The first clients' public keys. A backup of release 0.2 has them only in its key files.
     pub fn publics(&self) -> Option<Vec<PublicKey>> {
         let parse = |file: &[u8]| parse_keys::<GuestPublics>(&decode(file).ok()?).ok();
         let in_files =

@@ -77,7 +77,7 @@ impl Plan {
         }
         if has_fixed_keys && !args.expire_keys {
             plan.left.push(format!(
-                "Fixed keys stay valid, because programs of 937869b need them. Once all are \
+                "Fixed keys stay valid, because programs of release 0.2 need them. Once all are \
                  rebuilt:\n  {} --expire-keys",
                 crate::health::level::finish_command(&args.dir)
             ));
@@ -152,7 +152,7 @@ impl Plan {
         steps.extend(self.warnings.iter().map(|warning| format!("  {warning}")));
         if self.expire_keys {
             steps.push(
-                "end fixed keys, which locks out programs of 937869b, and restart servers in turn"
+                "end fixed keys, which locks out programs of release 0.2, and restart servers in turn"
                     .to_owned(),
             );
         }

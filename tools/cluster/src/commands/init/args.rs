@@ -50,7 +50,7 @@ pub struct InitArgs {
           value_parser = clap::value_parser!(u64).range(0..=MAX_SPIN_US))]
     pub(crate) spin_us: u64,
     /// Give the guests keys that never expire, for programs that were compiled with release
-    /// 937869b or earlier. Whoever copies the keys of F+1 guests, at any time, can then deceive
+    /// 0.2 or earlier. Whoever copies the keys of F+1 guests, at any time, can then deceive
     /// clients.
     #[arg(long)]
     pub(crate) fixed_keys: bool,
@@ -66,7 +66,7 @@ pub struct InitArgs {
     /// coordination].
     #[arg(long, conflicts_with = "older_servers")]
     pub(crate) encrypted: bool,
-    /// Begin at level 0, without a capacity, for servers of release b4d88ef. Clients never need
+    /// Begin at level 0, without a capacity, for servers of release 0.3. Clients never need
     /// this.
     #[arg(long, conflicts_with = "capacity")]
     pub(crate) older_servers: bool,

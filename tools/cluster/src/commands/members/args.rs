@@ -75,7 +75,7 @@ pub struct ExportArgs {
     /// The cluster's folder.
     #[arg(long, env = "DIFATO_DIR")]
     pub(crate) dir: PathBuf,
-    /// The client's id, or several such as 1,4-6. Each running command needs an id of its own.
+    /// The client's id, or several such as 1,4-6.
     #[arg(long, value_name = "IDS", value_parser = ids)]
     pub(crate) id: BTreeSet<u32>,
     /// Give it the keys of only these encrypted spaces, or with '' of none. It then cannot use the

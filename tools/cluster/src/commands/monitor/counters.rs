@@ -127,6 +127,7 @@ pub(super) const LEVELS: &[(&str, &str)] = &[
     ("client_list", "The version of the client list that this guest uses"),
     ("clients_on_probation", "Clients that this server asks to sign"),
     ("uptime_ms", "The time since the guest was started or replaced"),
+    ("version", "The guest's version: 1002003 for 1.2.3"),
     ("rejuvenate_ms", "The period in which the guard replaces its guest, or 0"),
     ("turns_missed", "Turns in which this guest should have been replaced"),
     ("snapshot_mended_at_ms", "When a damaged snapshot file was last replaced, or 0"),

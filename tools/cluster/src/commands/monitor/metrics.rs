@@ -89,7 +89,7 @@ impl Collector for Metrics {
 pub(super) fn render(snapshot: &Snapshot) -> String {
     let mut metrics = Metrics::default();
     let mut all = Scope { metrics: &mut metrics, labels: Vec::new() };
-    let version = env!("CARGO_PKG_VERSION");
+    let version = guest_replica::release::VERSION;
     all.with("version", version).flag("exporter_build_info", true, "The exporter's version");
     let is_outdated = snapshot.outdated.is_some();
     all.flag("exporter_outdated", is_outdated, "1 if the exporter needs the cluster's newer files");

@@ -51,10 +51,11 @@ server, and the code says whether it is healthy.
 --json prints one object per server, with these keys (see docs/status.md):
   id           the server id
   up           whether the guest answers and its host agent is running
-  wall         kind (sandbox, vm, none or unknown), and source: guard if a guard in this folder
-               reports it, guest if it is only the guest's claim, or nobody
+  wall         kind (sandbox, vm, emulator, none or unknown), and source: guard if a guard in this
+               folder reports it, guest if it is only the guest's claim, or nobody
   crashes_in   only while its guests keep ending in one request: its order and client
   why          the reason, if the server is not up; the keys below are then absent
+  version      the release that its guest runs
   term         the current term
   sequencer    the sequencer of that term
   committed    the last committed batch

@@ -9,7 +9,7 @@ use crate::commands::status::tables::or_dash;
 use crate::health::attention::Item;
 use crate::health::level::Level;
 use crate::health::liars::Lie;
-use crate::health::{attention, liars, repairs};
+use crate::health::{attention, liars, repairs, versions};
 use crate::table::left_aligned;
 
 /// Sentences are wrapped to fit a terminal of 80 columns. Commands stay whole.
@@ -29,16 +29,20 @@ pub(super) fn render(check: &Check, dir: &Path) -> String {
         rows.push(vec![id.to_string(), address, state, wall, replaced, reason, behind]);
     }
     let hangs = now.servers().filter_map(|(id, status)| repairs::past_hangs(id, status?));
+    let mut table = left_aligned(&rows);
+    if let Some(versions) = versions::describe(&now.reports) {
+        table = format!("{table}\n\n{}", wrap("", "", &versions));
+    }
     if let Some(verdict) = own_verdict {
         let warnings = now.warnings.iter().map(|warning| item(&warning.into()));
-        let parts = [left_aligned(&rows), wrap("", "", verdict)].into_iter().chain(warnings);
+        let parts = [table, wrap("", "", verdict)].into_iter().chain(warnings);
         return Vec::from_iter(parts.chain(hangs)).join("\n\n");
     }
     let can = if now.orders.is_ok() { "orders" } else { "cannot order" };
     let verdict = format!("this cluster {can} requests: {}", now.margin());
     let lies = liars::find(now);
     let items = attention::find(now, &lies, dir, &cluster.servers);
-    let mut parts = vec![left_aligned(&rows), wrap("", "", &verdict)];
+    let mut parts = vec![table, wrap("", "", &verdict)];
     parts.extend(Level::of(&now.reports).and_then(Level::describe).map(|it| wrap("", "", &it)));
     parts.extend(items.iter().map(item));
     parts.extend(notes.iter().map(|note| item(&note.into())));

@@ -16,8 +16,8 @@ use crate::health;
 use crate::health::counters::Counters;
 use crate::health::level::Level;
 use crate::health::repairs::{Mended, Replacement};
-use crate::health::usage;
 use crate::health::walls::ServerWall;
+use crate::health::{usage, versions};
 use crate::table::{columns, left_aligned};
 use crate::units::roughly;
 
@@ -62,6 +62,7 @@ struct Request {
 pub(super) struct Up {
     id: u16,
     up: bool,
+    version: String,
     term: u64,
     sequencer: u16,
     committed: u64,
@@ -174,6 +175,7 @@ impl Up {
         Up {
             id: id.0,
             up: true,
+            version: versions::reported_by(&reported),
             host_is_stalled: reported.host_still_ms() > Some(0),
             host_waits_for: reported
                 .host_recovers()
