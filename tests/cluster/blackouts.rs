@@ -206,7 +206,7 @@ fn blackouts(durability: &str, always_sync_first: bool, down_from: Option<u32>, 
         Some(from) if number >= from => two_up(dir, boot, number),
         _ => up(dir, boot, number),
     };
-    let Some(mut disk) = Disk::new() else { return };
+    let mut disk = Disk::new();
     let _permit = Permit::wait();
     let rounds = std::env::var("DIFATO_BLACKOUTS").map_or(2, |rounds| rounds.parse().unwrap());
     let mut draw = ChaCha8Rng::seed_from_u64(port.into());
@@ -281,21 +281,25 @@ fn blackouts(durability: &str, always_sync_first: bool, down_from: Option<u32>, 
 }
 
 #[test]
+#[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
 fn in_the_quick_mode_a_power_failure_of_all_machines_costs_no_answered_request() {
     blackouts("disk", false, None, 9008);
 }
 
 #[test]
+#[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
 fn with_durability_process_it_costs_the_last_seconds_and_the_clients_go_on() {
     blackouts("process", true, None, 9010);
 }
 
 #[test]
+#[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
 fn by_default_two_servers_go_on_by_themselves_and_lose_nothing_if_the_third_never_boots_again() {
     blackouts("disk", true, Some(1), 9040);
 }
 
 #[test]
+#[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
 fn with_durability_process_and_one_server_retired_it_costs_the_last_seconds() {
     blackouts("process", true, Some(0), 9042);
 }

@@ -194,11 +194,9 @@ fn address(folder: &Folder, id: usize) -> String {
 
 /// Clients here know numeric addresses, so that only the servers' look-ups are tried.
 #[test]
+#[ignore = "needs root and namespaces: .ci/run privileged"]
 fn servers_that_have_names_find_each_other_also_when_a_name_comes_late_or_moves() {
-    if !geteuid().is_root() {
-        eprintln!("not run: a private /etc/hosts needs root");
-        return;
-    }
+    assert!(geteuid().is_root(), "this test needs root");
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();
     let mut servers = Named::new(&folder);

@@ -32,14 +32,8 @@ const TOOLS: &str = r#"
     }
 "#;
 
-fn can_mount() -> bool {
-    if !geteuid().is_root() {
-        eprintln!("SKIPPED: only root can mount files and switch users");
-    }
-    geteuid().is_root()
-}
-
 fn container(folder: &Folder, script: &str) -> CommandLine {
+    assert!(geteuid().is_root(), "this test needs root");
     let script = format!("{TOOLS}{script}");
     CommandLine::new("unshare", ["--mount", "sh", "-ec", &script, DIFATO, path(folder.beside())])
 }
@@ -59,10 +53,8 @@ fn serving(up: CommandLine) -> Running {
 }
 
 #[test]
+#[ignore = "needs root and namespaces: .ci/run privileged"]
 fn clients_take_their_keys_from_a_mounted_secret() {
-    if !can_mount() {
-        return;
-    }
     let cluster = Builder::new(DIFATO).application("coordination").start();
     let run = |mode: &str, line: &str| {
         container(&cluster.folder, &format!("secret {mode}; exec $user {line}")).run()
@@ -86,10 +78,8 @@ fn clients_take_their_keys_from_a_mounted_secret() {
 }
 
 #[test]
+#[ignore = "needs root and namespaces: .ci/run privileged"]
 fn a_user_without_a_name_creates_runs_and_changes_a_cluster_on_a_volume() {
-    if !can_mount() {
-        return;
-    }
     let (_permit, folder) = (Permit::wait(), Builder::new(DIFATO).init());
     let command = |line: &str| container(&folder, &format!("volume; exec $user {line}"));
     assert_says(&command("status --dir v").run(), 2, "difato cluster init");
@@ -134,10 +124,8 @@ fn init_fills_the_current_folder_and_the_target_of_a_link() {
 }
 
 #[test]
+#[ignore = "needs root and namespaces: .ci/run privileged"]
 fn servers_that_read_their_keys_through_a_group_can_read_what_root_writes_later() {
-    if !can_mount() {
-        return;
-    }
     let (_permit, folder) = (Permit::wait(), Builder::new(DIFATO).init());
     let share = "mkdir c/run c/snapshots c/logs; chown -R 0:54322 c; chmod 750 c c/keys; \
                  chmod 440 c/keys/*; chown -R 54321 c/run c/snapshots c/logs c/registers";
@@ -151,10 +139,8 @@ fn servers_that_read_their_keys_through_a_group_can_read_what_root_writes_later(
 }
 
 #[test]
+#[ignore = "needs root and namespaces: .ci/run privileged"]
 fn a_mount_that_prevents_a_change_is_named() {
-    if !can_mount() {
-        return;
-    }
     let folder = Builder::new(DIFATO).init();
     let run =
         |mount: &str, line: &str| container(&folder, &format!("{mount}; ./difato {line}")).run();

@@ -61,13 +61,10 @@ fn the_demo_prints_its_results_as_json() {
 }
 
 #[test]
+#[ignore = "needs namespaces: .ci/run privileged"]
 fn without_a_sandbox_the_demo_warns_and_admits_that_the_key_was_read() {
     // No guest can be locked where /proc belongs to another process namespace.
     let unshare = ["--map-root-user", "--pid", "--fork", "--kill-child"];
-    if CommandLine::new("unshare", unshare).args(["true"]).run().code != Some(0) {
-        eprintln!("SKIPPED: this user may not make process namespaces");
-        return;
-    }
     let _permit = Permit::wait();
     let demo = [DIFATO, "demo", "--requests", "10", "--payloads", "0/0"];
     let said = CommandLine::new("unshare", unshare).args(demo).run();

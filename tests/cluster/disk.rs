@@ -5,7 +5,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use nix::unistd::geteuid;
 use tempfile::TempDir;
 use testing::processes::until;
 
@@ -20,27 +19,20 @@ pub(crate) struct Disk {
 }
 
 impl Disk {
-    /// Creates a disk, or returns `None` if this machine cannot mount one.
-    pub(crate) fn new() -> Option<Disk> {
+    /// Creates a disk.
+    pub(crate) fn new() -> Disk {
         Disk::with_bytes(IMAGE_BYTES)
     }
 
     /// As [`Disk::new`], with this size.
-    pub(crate) fn with_bytes(bytes: u64) -> Option<Disk> {
-        if !geteuid().is_root() {
-            eprintln!("not run: mounting a disk needs root");
-            return None;
-        }
+    pub(crate) fn with_bytes(bytes: u64) -> Disk {
         let folder = tempfile::Builder::new().prefix("difato-test-").tempdir().unwrap();
         let image = folder.path().join("image");
         fs::File::create(&image).unwrap().set_len(bytes).unwrap();
         let made = done(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image));
         let disk = Disk { folder };
-        if !made || !disk.mount() {
-            eprintln!("not run: this machine has no mkfs.ext4 or no loop devices");
-            return None;
-        }
-        Some(disk)
+        assert!(made && disk.mount(), "this test needs root, loop devices and mkfs.ext4");
+        disk
     }
 
     fn mount(&self) -> bool {

@@ -62,9 +62,10 @@ fn files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
 fn a_new_cluster_is_there_whole_after_a_power_failure() {
     for (durability, port) in [("disk", 9000), ("process", 9002)] {
-        let Some(disk) = Disk::new() else { return };
+        let disk = Disk::new();
         init(&disk.cluster(), durability, port);
         let left = disk.after_power_failure();
         let (made, found) = (files(&disk.cluster()), files(&left.cluster()));
@@ -78,8 +79,9 @@ fn a_new_cluster_is_there_whole_after_a_power_failure() {
 }
 
 #[test]
+#[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
 fn a_retired_server_is_still_retired_after_a_power_failure() {
-    let Some(disk) = Disk::new() else { return };
+    let disk = Disk::new();
     init(&disk.cluster(), "process", 9004);
     assert!(done(Command::new("sync").arg("-f").arg(disk.cluster())));
     difato(["retire", "--dir", path(&disk.cluster()), "--id", "2"]).run().done();
@@ -103,8 +105,9 @@ fn send(dir: &Path, message: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
 fn an_answered_message_of_a_new_cluster_is_there_after_a_power_failure() {
-    let Some(disk) = Disk::new() else { return };
+    let disk = Disk::new();
     let _permit = Permit::wait();
     let dir = disk.cluster();
     init(&dir, "disk", 9006);

@@ -5,11 +5,11 @@ use std::path::Path;
 
 use roxmltree::Document;
 use serde_json::Value;
-use testing::processes::command::{CommandOutput, faulty};
+use testing::processes::command::CommandOutput;
 use testing::processes::permit::Permit;
 use testing::processes::{path, wall};
 
-use crate::{DIFATO, difato};
+use crate::{DIFATO, difato, faulty_guest};
 
 const FEW: [&str; 6] = ["--requests", "60", "--warmup", "10", "--payloads", "0/0,16/64"];
 
@@ -128,7 +128,7 @@ fn bench_says_what_is_wrong_with_figures_before_it_measures() {
 
 #[test]
 fn a_faulty_sequencer_costs_terms_and_no_requests() {
-    let Some(program) = faulty("`difato bench --faulty`") else { return };
+    let program = faulty_guest();
     let temp = tempfile::tempdir().unwrap();
     let file = temp.path().join("figures.svg");
     for (servers, count) in [("one", 1), ("all", 3)] {
@@ -165,7 +165,7 @@ fn what_a_flood_costs_a_quiet_client_is_measured_and_judged() {
 
 #[test]
 fn what_honest_clients_get_under_each_attack_is_measured() {
-    let Some(program) = faulty("`difato bench --attacks`") else { return };
+    let program = faulty_guest();
     let (table, attacks) = measured(&["--attacks=2", "--faulty", path(&program)]);
     assert_eq!(attacks.len(), 12, "{table}");
     for attack in &attacks {

@@ -9,7 +9,6 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use nix::unistd::geteuid;
 use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
 use testing::processes::clients::Traffic;
@@ -58,12 +57,8 @@ fn small_disk(cluster: &Cluster) -> PathBuf {
 }
 
 #[test]
+#[ignore = "needs namespaces: .ci/run privileged"]
 fn a_guest_whose_disk_is_full_says_so_goes_on_and_recovers_when_there_is_room() {
-    let allowed = Command::new("unshare").args(["--map-root-user", "--mount", "true"]).status();
-    if !allowed.is_ok_and(|status| status.success()) {
-        eprintln!("SKIPPED: this user may not make mount namespaces, so there is no full disk");
-        return;
-    }
     let mut cluster = Builder::new(DIFATO)
         .guest(guest)
         .set("ring_bytes", RING_BYTES)
@@ -118,16 +113,15 @@ const ON_IMAGE: &str = r#"
     exec "$0" host-agent --dir "$4" --id 0"#;
 
 #[test]
+#[ignore = "needs root, loop devices and mkfs.xfs: .ci/run privileged"]
 fn a_host_agent_restarts_on_xfs_with_little_free_space() {
     let folder = Builder::new(DIFATO).set("ring_bytes", 64 << 20).init();
     let (image, registers) = (folder.beside().join("image"), folder.paths().registers(ServerId(0)));
     fs::File::create(&image).unwrap().set_len(400 << 20).unwrap();
     let mut mount = Command::new("unshare");
     mount.args(["--mount", "mount", "-o", "loop", path(&image), path(&registers)]);
-    if !(geteuid().is_root() && done(Command::new("mkfs.xfs").arg(&image)) && done(&mut mount)) {
-        eprintln!("SKIPPED: an XFS disk needs root, mkfs.xfs and loop devices");
-        return;
-    }
+    assert!(done(Command::new("mkfs.xfs").arg(&image)), "this test needs mkfs.xfs");
+    assert!(done(&mut mount), "this test needs root and loop devices");
     let start = |prepare: &str| {
         let script = ["--mount", "sh", "-ec", ON_IMAGE, DIFATO];
         let args = [path(&image), path(&registers), prepare, path(&folder.dir)];

@@ -317,11 +317,9 @@ fn machines(names: [&str; 2]) -> [Machine; 2] {
 }
 
 #[test]
+#[ignore = "needs root, namespaces and ip: .ci/run privileged"]
 fn a_client_whose_machine_vanished_does_not_keep_its_place() {
-    if !geteuid().is_root() {
-        eprintln!("SKIPPED: only root can make network namespaces, so no machine vanishes");
-        return;
-    }
+    assert!(geteuid().is_root(), "this test needs root");
     let _permit = Permit::wait();
     let [servers, client] = machines(["servers", "client"]);
     let temp = tempfile::tempdir().unwrap();
@@ -350,11 +348,9 @@ fn a_client_whose_machine_vanished_does_not_keep_its_place() {
 }
 
 #[test]
+#[ignore = "needs root, namespaces and ip: .ci/run privileged"]
 fn a_server_whose_machine_vanished_is_missed_and_found_again() {
-    if !geteuid().is_root() {
-        eprintln!("SKIPPED: only root can make network namespaces, so no machine vanishes");
-        return;
-    }
+    assert!(geteuid().is_root(), "this test needs root");
     let _permit = Permit::wait();
     let [two, one] = machines(["two", "one"]);
     let temp = tempfile::tempdir().unwrap();

@@ -6,10 +6,10 @@ use std::process::Command;
 
 use protocol::messages::ToClient;
 
-use crate::DIFATO;
 use crate::attacker::RawClient;
+use crate::{DIFATO, faulty_guest};
 use testing::processes::clients::{Caller, Traffic, one_order};
-use testing::processes::command::{CommandOutput, faulty};
+use testing::processes::command::CommandOutput;
 use testing::processes::resident::Memory;
 use testing::processes::{Builder, Program, Role, path, until};
 
@@ -18,20 +18,20 @@ const FAULTS: [&str; 7] =
 
 /// Guest 0 has this fault, and the others none.
 fn guest<const FAULT: usize>(dir: &Path, id: u16) -> Command {
-    let program = faulty("guests that misbehave").expect("it was there before");
-    let mut command = Command::new(if id == 0 { &program } else { Path::new(DIFATO) });
+    run_guest(&if id == 0 { faulty_guest() } else { DIFATO.into() }, FAULTS[FAULT], dir, id)
+}
+
+fn run_guest(program: &Path, fault: &str, dir: &Path, id: u16) -> Command {
+    let mut command = Command::new(program);
     command
         .args(["guest-replica", "--dir", path(dir), "--id", &id.to_string()])
         .args(["--supervised-by", &std::process::id().to_string()])
-        .env("DIFATO_FAULT", FAULTS[FAULT]);
+        .env("DIFATO_FAULT", fault);
     command
 }
 
 #[test]
 fn whatever_a_guest_does_on_purpose_honest_clients_are_answered_right() {
-    if faulty("guests that misbehave").is_none() {
-        return;
-    }
     let guests: [Program; FAULTS.len()] =
         [guest::<0>, guest::<1>, guest::<2>, guest::<3>, guest::<4>, guest::<5>, guest::<6>];
     for (fault, guest) in FAULTS.into_iter().zip(guests) {
@@ -63,12 +63,25 @@ fn whatever_a_guest_does_on_purpose_honest_clients_are_answered_right() {
     }
 }
 
+/// Every guest makes one of its batches in ten wrong. Each request is a batch of its own.
+#[test]
+fn a_wrong_batch_ends_its_term_and_no_request_is_lost() {
+    const REQUESTS: u64 = 50;
+    let cluster = Builder::new(DIFATO)
+        .guest(|dir, id| run_guest(&faulty_guest(), "wrong-batches", dir, id))
+        .start();
+    let caller = Caller::new(&cluster.folder, 0);
+    for number in 1..=REQUESTS {
+        assert_eq!(caller.invoke_all("alone", 1), [number]);
+    }
+    let wrong = cluster.total("wrong_proposals");
+    assert!(cluster.counter(0, "wrong_proposals") > 0 && wrong >= REQUESTS / 10 - 3, "{wrong}");
+    until("each wrong batch has ended a term", || cluster.term() >= wrong);
+}
+
 /// Long before anything is overdue.
 #[test]
 fn a_sequencer_that_is_slow_on_purpose_is_replaced() {
-    if faulty("a slow sequencer").is_none() {
-        return;
-    }
     // With and without a rate limit.
     for rate in [0, 500] {
         let builder = Builder::new(DIFATO).set("client_rate", rate).set("change_ms", 5_000);
@@ -85,9 +98,8 @@ fn a_sequencer_that_is_slow_on_purpose_is_replaced() {
 
 #[test]
 fn a_guest_that_does_not_know_its_fault_says_so() {
-    let Some(program) = faulty("a fault that there is not") else { return };
     let folder = Builder::new(DIFATO).init();
-    let mut command = Command::new(program);
+    let mut command = Command::new(faulty_guest());
     command.args(["guest-replica", "--dir", path(&folder.dir), "--id", "0"]);
     let said = command.env("DIFATO_FAULT", "honest").output().unwrap();
     let stderr = String::from_utf8_lossy(&said.stderr);

@@ -94,6 +94,7 @@ fn relayed(cluster: &Cluster) -> (std::path::PathBuf, Vec<Relay>) {
 }
 
 #[test]
+#[ignore = "needs root: .ci/run privileged"]
 fn a_listener_outlives_the_replacement_of_one_machine_after_the_other() {
     let cluster = Builder::new(DIFATO).start();
     let (dir, relays) = relayed(&cluster);
@@ -104,11 +105,7 @@ fn a_listener_outlives_the_replacement_of_one_machine_after_the_other() {
     for relay in &relays[..2] {
         until("the listener is connected", || !relay.open.lock().unwrap().is_empty());
         until("it has acknowledged everything", || relay.is_quiet());
-        let Some(connections) = relay.vanish() else {
-            eprintln!("NOT CHECKED: lost machines (the test needs root)");
-            return;
-        };
-        assert_eq!(connections, 1);
+        assert_eq!(relay.vanish().expect("this test needs root"), 1);
     }
     send("after");
     until("it receives the rest", || listener.stdout() == "1 0 before\n2 0 after\n");

@@ -89,9 +89,18 @@ fn difato<'a>(args: impl IntoIterator<Item = &'a str>) -> CommandLine {
 
 /// An example of this package. `.ci/released` sets the variable to test other builds of them.
 fn example(name: &str) -> PathBuf {
-    let built_here = || Path::new(DIFATO).with_file_name("examples");
-    let folder = std::env::var_os("DIFATO_EXAMPLES").map_or_else(built_here, PathBuf::from);
-    let program = folder.join(name);
-    assert!(program.exists(), "build {name} first: `cargo build --examples`");
+    let other_build = std::env::var_os("DIFATO_EXAMPLES").map(PathBuf::from);
+    other_build.map_or_else(|| test_program(name), |folder| folder.join(name))
+}
+
+/// An example of this package, from this build.
+fn test_program(name: &str) -> PathBuf {
+    let program = Path::new(DIFATO).with_file_name("examples").join(name);
+    assert!(program.exists(), "build {name} first: `cargo build --workspace --examples`");
     program
+}
+
+/// A guest that has the fault which `DIFATO_FAULT` names.
+fn faulty_guest() -> PathBuf {
+    test_program("faulty-guest")
 }

@@ -12,10 +12,10 @@ use serde_json::Value;
 use testing::processes::clients::Caller;
 use testing::processes::command::{CommandLine, Running};
 use testing::processes::permit::Permit;
-use testing::processes::{Builder, Folder, PATIENCE, Role, until};
+use testing::processes::{Builder, Folder, PATIENCE, Role, path, until};
 
 use crate::server_run::start_all;
-use crate::{DIFATO, difato};
+use crate::{DIFATO, difato, test_program};
 
 const NAMING_METRICS: [&str; 3] = [
     include_str!("../../packaging/monitoring/alerts.yml"),
@@ -87,8 +87,13 @@ impl Web {
 /// What `difato status` prints at a terminal.
 pub(crate) fn on_terminal(folder: &Folder, flags: &str) -> String {
     let line = format!(r#""$DIFATO" status {flags}"#);
-    let script = CommandLine::new("script", ["-qec", &line, "/dev/null"]).env("DIFATO", DIFATO);
-    script.env("DIFATO_DIR", folder.paths().dir()).run().stdout.replace("\r\n", "\n")
+    let terminal = CommandLine::new(path(&test_program("terminal")), [line.as_str()]);
+    terminal
+        .env("DIFATO", DIFATO)
+        .env("DIFATO_DIR", folder.paths().dir())
+        .run()
+        .stdout
+        .replace("\r\n", "\n")
 }
 
 fn metric_names(text: &str) -> BTreeSet<&str> {

@@ -13,7 +13,7 @@ use shared_registers::ids::ServerId;
 use shared_registers::layout::{SET, read};
 
 use crate::rejoin::assert_needed;
-use crate::{DIFATO, difato};
+use crate::{DIFATO, difato, test_program};
 use testing::processes::clients::Caller;
 use testing::processes::command::{CommandOutput, children_of, runs};
 use testing::processes::permit::Permit;
@@ -227,14 +227,13 @@ fn whoever_may_lose_messages_by_retiring_a_server_is_asked_first() {
     let copy = cluster.folder.dir.with_file_name("copy");
     let copied = Command::new("cp").arg("-r").args([&cluster.folder.dir, &copy]).status().unwrap();
     assert!(copied.success());
-    // `script` runs a command at a terminal, and types what it reads.
     let retire_at_terminal = |answer: &str| {
         let command = format!("{DIFATO} retire --dir {} --id 2", path(&copy));
-        let mut script = Command::new("script");
-        script.args(["--quiet", "--return", "--command", &command, "/dev/null"]);
-        let mut script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        script.stdin.take().unwrap().write_all(answer.as_bytes()).unwrap();
-        let said = script.wait_with_output().unwrap();
+        let mut terminal = Command::new(test_program("terminal"));
+        terminal.arg(command).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut terminal = terminal.spawn().unwrap();
+        terminal.stdin.take().unwrap().write_all(answer.as_bytes()).unwrap();
+        let said = terminal.wait_with_output().unwrap();
         (said.status.code(), String::from_utf8(said.stdout).unwrap())
     };
     let (code, said) = retire_at_terminal("\n");

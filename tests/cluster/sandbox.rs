@@ -12,11 +12,11 @@ use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, counter, path, until, wall};
 
 use crate::server_run::{await_line, await_status, child, command, start_all, stop};
-use crate::{DIFATO, example};
+use crate::{DIFATO, example, test_program};
 
 /// The probe is no earlier release's program, so it is always the one that was built here.
 pub(crate) fn probe() -> std::path::PathBuf {
-    std::path::Path::new(DIFATO).with_file_name("examples/sandbox-probe")
+    test_program("sandbox-probe")
 }
 
 #[test]

@@ -101,11 +101,8 @@ fn a_server_restarts_what_dies_and_keeps_the_order() {
 fn the_small_guard_finds_its_id_and_tells_systemd() {
     let folder = Builder::new(DIFATO).init();
     let guard = std::path::Path::new(DIFATO).with_file_name("guard");
-    if !["guard", "host-agent", "guest-replica"].iter().all(|it| guard.with_file_name(it).exists())
-    {
-        return eprintln!(
-            "SKIPPED: build the small programs with `cargo build --workspace --bins`"
-        );
+    for program in ["guard", "host-agent", "guest-replica"] {
+        assert!(guard.with_file_name(program).exists(), "run this test with --workspace");
     }
     let run = || CommandLine::new(path(&guard), ["server", "--dir", path(&folder.dir)]);
     let said = run().run();

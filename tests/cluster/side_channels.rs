@@ -15,7 +15,7 @@ use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, path, until};
 
 use crate::up::{interrupt, up};
-use crate::{DIFATO, difato};
+use crate::{DIFATO, difato, test_program};
 
 /// All processes of a cluster of three, started one by one, that log to what `stderr` gives each.
 /// They are killed when this is dropped.
@@ -212,10 +212,6 @@ impl Drop for Terminal {
 /// After Ctrl-S, writes to a terminal block until Ctrl-Q.
 #[test]
 fn up_starts_serves_and_stops_in_a_terminal_that_is_stopped() {
-    if Command::new("script").arg("--version").output().is_err() {
-        eprintln!("SKIPPED: there is no `script` here to make a terminal with");
-        return;
-    }
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();
     // The command starts after the terminal is stopped.
@@ -226,8 +222,8 @@ fn up_starts_serves_and_stops_in_a_terminal_that_is_stopped() {
         path(&folder.dir)
     );
     let shown = File::create(folder.beside().join("shown")).unwrap();
-    let terminal = Command::new("script")
-        .args(["--quiet", "--flush", "--command", &line, "/dev/null"])
+    let terminal = Command::new(test_program("terminal"))
+        .arg(&line)
         .stdin(Stdio::piped())
         .stdout(shown)
         .spawn()

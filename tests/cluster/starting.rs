@@ -186,25 +186,18 @@ const LATE_ADDRESS: &str = "\
         sleep 0.05
     done";
 
-/// Runs a shell script as root in a new network namespace. Returns `None` if this user cannot
-/// create one. The shell exits with this process's child.
-fn in_network(script: &str) -> Option<Command> {
-    let command = |script: &str| {
-        let mut command = Command::new("unshare");
-        command.args(["--map-root-user", "--net", "--kill-child", "sh", "-c", script, "sh"]);
-        command
-    };
-    let allowed = command("ip link set lo up").status();
-    if !allowed.is_ok_and(|status| status.success()) {
-        eprintln!("SKIPPED: this user may not make networks, or there is no `ip`");
-        return None;
-    }
-    Some(command(script))
+/// Runs a shell script as root in a new network namespace. The shell exits with this process's
+/// child.
+fn in_network(script: &str) -> Command {
+    let mut command = Command::new("unshare");
+    command.args(["--map-root-user", "--net", "--kill-child", "sh", "-c", script, "sh"]);
+    command
 }
 
 #[test]
+#[ignore = "needs namespaces and ip: .ci/run privileged"]
 fn a_server_waits_for_an_address_that_its_machine_does_not_have_yet() {
-    let Some(mut server) = in_network(LATE_ADDRESS) else { return };
+    let mut server = in_network(LATE_ADDRESS);
     let folder = Builder::new(DIFATO).init();
     let toml = folder.paths().cluster_toml();
     let text = fs::read_to_string(&toml).unwrap();
@@ -237,8 +230,9 @@ const UP: &str = "\
     kill $up; wait $up";
 
 #[test]
+#[ignore = "needs namespaces and ip: .ci/run privileged"]
 fn up_says_what_a_server_waits_for() {
-    let Some(mut up) = in_network(UP) else { return };
+    let mut up = in_network(UP);
     let folder = Builder::new(DIFATO).init();
     let toml = folder.paths().cluster_toml();
     let text = fs::read_to_string(&toml).unwrap();

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use serde_json::Value;
-use testing::processes::command::{CommandLine, CommandOutput, Running, faulty};
+use testing::processes::command::{CommandLine, CommandOutput, Running};
 use testing::processes::{Builder, Cluster, Role, path, until};
 
-use crate::DIFATO;
 use crate::up::{interrupt, up};
+use crate::{DIFATO, faulty_guest};
 
 fn builder() -> Builder {
     Builder::new(DIFATO).application("coordination").clients(21)
@@ -79,12 +79,9 @@ impl Person {
     }
 }
 
-const LIAR: &str = "a chat with a guest that lies";
-
-/// Guest 0 lies, if there is a build that can.
+/// Guest 0 lies.
 fn guest(dir: &Path, id: u16) -> Command {
-    let liar = if id == 0 { faulty(LIAR) } else { None };
-    let mut command = Command::new(liar.unwrap_or(DIFATO.into()));
+    let mut command = Command::new(if id == 0 { faulty_guest() } else { DIFATO.into() });
     command.args(["guest-replica", "--dir", path(dir), "--id", &id.to_string()]);
     command.args(["--supervised-by", &std::process::id().to_string()]).env("DIFATO_FAULT", "liar");
     command
@@ -138,12 +135,10 @@ fn twenty_people_see_one_log_while_servers_die_and_a_guest_lies() {
         log.retain(|line| line.starts_with(&format!("p{id}:")));
         assert_eq!(log, Vec::from_iter((0..EACH).map(|n| format!("p{id}: confidential {n}"))));
     }
-    if faulty(LIAR).is_some() {
-        let spaces = ["space", "list", "--client", "0", "--dir", path(&cluster.folder.dir)];
-        until("a client catches guest 0 lying", || {
-            CommandLine::new(DIFATO, spaces).run().stderr.contains("ignored from server 0")
-        });
-    }
+    let spaces = ["space", "list", "--client", "0", "--dir", path(&cluster.folder.dir)];
+    until("a client catches guest 0 lying", || {
+        CommandLine::new(DIFATO, spaces).run().stderr.contains("ignored from server 0")
+    });
     // The topics are not secret, which shows that the search works.
     let (dump, files) = (cluster.folder.beside().join("memory"), &cluster.folder.dir);
     for id in cluster.ids() {

@@ -15,13 +15,14 @@ use std::{env, fs, thread};
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use testing::processes::command::{CommandLine, faulty};
+use testing::processes::command::CommandLine;
 use testing::processes::{PATIENCE, path, print_reproduction_on_failure, wall};
 
 use self::clients::Clients;
 use self::health::Health;
 use self::machine::{Machine, Part};
 use self::mishaps::Mishap;
+use crate::faulty_guest;
 
 /// Set for the process that runs one test in its namespaces.
 const INSIDE: &str = "UNATTENDED_INSIDE";
@@ -39,7 +40,7 @@ fn seeded_mishaps_lose_nothing_and_every_guest_goes_on_being_replaced() {
         let seed = seed();
         let time = Duration::from_secs(60 * number("UNATTENDED_MINUTES").unwrap_or(0));
         say(&format!("UNATTENDED_SEED={seed}"));
-        fs::copy(faulty("a lying guest").expect("no faulty build"), file("faulty")).unwrap();
+        fs::copy(faulty_guest(), file("faulty")).unwrap();
         let mut site = Site::serving(install(Some(PERIOD)));
         let (mut draw, start) = (ChaCha8Rng::seed_from_u64(seed), Instant::now());
         // No kind comes again before all have come.

@@ -1,8 +1,6 @@
 //! Tests of guests in normal operation and under attack from the payload network.
 
 mod catch_up;
-#[cfg(feature = "faulty-guest")]
-mod faulty;
 mod liar;
 mod news;
 mod trace;

@@ -4,7 +4,6 @@
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::process::Command;
 use std::time::Duration;
 
 use shared_registers::host_side::{HostRegisters, ReopenError};
@@ -56,6 +55,7 @@ fn register_files_have_all_their_room_before_the_first_record() {
 }
 
 #[test]
+#[ignore = "needs namespaces: .ci/run privileged"]
 fn a_disk_without_room_is_one_sentence_at_the_start() {
     let folder = folder();
     // A small disk of the agent's own.
@@ -64,11 +64,6 @@ fn a_disk_without_room_is_one_sentence_at_the_start() {
     let unshare = ["--map-root-user", "--mount", "sh", "-c", script, path(&registers), AGENT];
     let agent =
         CommandLine::new("unshare", unshare).args(["--dir", path(&folder.dir), "--id", "0"]);
-    let allowed = Command::new("unshare").args(["--map-root-user", "--mount", "true"]).status();
-    if !allowed.is_ok_and(|status| status.success()) {
-        eprintln!("SKIPPED: this user may not make mount namespaces, so there is no full disk");
-        return;
-    }
     let said = refusal(agent.run());
     assert!(said.starts_with("cannot use "), "{said}");
     let expected = "MiB on the disk (No space left on device (os error 28)); fix the cause and \

@@ -7,11 +7,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use testing::processes::command::{CommandLine, faulty};
+use testing::processes::command::CommandLine;
 use testing::processes::{Role, path, until};
 
 use super::{HOLD, Shell, assert_ended, builder, entries, release, side_by_side, starts, token};
-use crate::DIFATO;
+use crate::{DIFATO, faulty_guest};
 
 const ROLES: [Role; 2] = [Role::Host, Role::Guest];
 
@@ -115,11 +115,9 @@ fn a_command_that_ends_during_an_outage_releases_its_lock_or_says_that_it_stays(
     }
 }
 
-const LIAR: &str = "the coordination service with a guest that lies";
-
 /// Guest 0 sends false replies and previews, and invents and hides news.
 fn guest(dir: &Path, id: u16) -> Command {
-    let mut command = Command::new(if id == 0 { faulty(LIAR).unwrap() } else { DIFATO.into() });
+    let mut command = Command::new(if id == 0 { faulty_guest() } else { DIFATO.into() });
     command
         .args(["guest-replica", "--dir", path(dir), "--id", &id.to_string()])
         .args(["--supervised-by", &std::process::id().to_string()])
@@ -129,9 +127,6 @@ fn guest(dir: &Path, id: u16) -> Command {
 
 #[test]
 fn a_lying_guest_grants_nothing_hides_nothing_and_reads_no_secret() {
-    if faulty(LIAR).is_none() {
-        return;
-    }
     let mut cluster = builder().guest(guest).start();
     side_by_side(&cluster, &[no_false_grant_or_early_expiry, no_lost_news, entries::secrets]);
     cluster.assert_all_run();

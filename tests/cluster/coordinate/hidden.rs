@@ -60,11 +60,9 @@ const STUBBORN: &str = "trap '' TERM; sh -pc './hidden-sleep 300; :' & \
                         (setsid ./hidden-sleep 300 &); echo ready; wait";
 
 #[test]
+#[ignore = "needs root and namespaces: .ci/run privileged"]
 fn commands_that_proc_hides_are_stopped_or_reported() {
-    let namespaces = CommandLine::new("unshare", ["--mount", "--pid", "--fork", "true"]);
-    if !geteuid().is_root() || namespaces.run().code != Some(0) {
-        return eprintln!("NOT CHECKED: locks with hidepid (the test needs root and namespaces)");
-    }
+    assert!(geteuid().is_root(), "this test needs root");
     let scenarios = [
         whole_tree,
         without_lists_of_children,

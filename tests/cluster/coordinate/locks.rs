@@ -5,12 +5,13 @@ use std::process::ChildStdin;
 
 use nix::sys::signal::Signal;
 use testing::processes::command::{CommandLine, Running, children_of, runs};
-use testing::processes::until;
+use testing::processes::{path, until};
 
 use super::{
     SHORT_LEASES, Shell, assert_ended, builder, first_line, release, side_by_side,
     side_by_side_with, signal, starts, token,
 };
+use crate::test_program;
 
 /// Notes SIGTERM and goes on. Its child and a daemon ignore it. Prints the three process ids.
 const STUBBORN: &str = "trap '' TERM; sleep 300 & daemon=$(setsid sleep 300 >&2 & echo $!); \
@@ -101,9 +102,9 @@ fn leftovers(shell: &Shell) {
 /// Runs a command under a lock, with a terminal. Also returns the keyboard.
 fn in_terminal(shell: &Shell, command: &str) -> (Running, ChildStdin) {
     let line = format!("exec \"$DIFATO\" lock x --ttl 1h -- {command}");
-    let script =
-        ["--default-signal=INT,QUIT", "SHELL=/bin/sh", "script", "-qec", &line, "/dev/null"];
-    shell.with_variables(CommandLine::new("env", script)).spawn_fed()
+    let terminal = test_program("terminal");
+    let words = ["--default-signal=INT,QUIT", path(&terminal), &line];
+    shell.with_variables(CommandLine::new("env", words)).spawn_fed()
 }
 
 fn terminal(shell: &Shell) {

@@ -143,10 +143,9 @@ fn a_wrong_bundle_is_refused_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "needs root and namespaces: .ci/run privileged"]
 fn root_gives_the_folder_to_the_units_user_and_starts_the_unit() {
-    if !geteuid().is_root() {
-        return eprintln!("SKIPPED: only root can mount files and switch users");
-    }
+    assert!(geteuid().is_root(), "this test needs root");
     let site = Site::new();
     site.init();
     site.run("mkdir lib; cp /etc/passwd .; sed -i /^difato-server:/d passwd; chmod 755 .").done();

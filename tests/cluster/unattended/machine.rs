@@ -45,7 +45,7 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn install(id: usize, rejuvenate: Option<Duration>) -> Machine {
-        let disk = Disk::with_bytes(DISK_BYTES).expect("no disk can be mounted");
+        let disk = Disk::with_bytes(DISK_BYTES);
         let (dir, machine) = (disk.cluster(), Machine { id, guard: None, disk });
         let dir = path(&dir);
         fs::hard_link(file("difato"), machine.program()).unwrap();

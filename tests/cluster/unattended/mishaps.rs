@@ -130,8 +130,12 @@ fn cause(mishap: Mishap, machines: &mut [Machine; 3], victim: usize) {
 
 /// Lets the guard start the faulty build as its guest, until a client has seen a lie.
 fn plant_liar(machine: &Machine) {
-    let (program, faulty) = (machine.program(), file("faulty"));
-    let script = format!("#!/bin/sh\nDIFATO_FAULT=liar exec {} \"$@\"\n", path(&faulty));
+    let (program, [clean, faulty]) = (machine.program(), ["difato", "faulty"].map(file));
+    let script = format!(
+        "#!/bin/sh\n[ \"$1\" = guest-replica ] || exec {} \"$@\"\nDIFATO_FAULT=liar exec {} \"$@\"\n",
+        path(&clean),
+        path(&faulty)
+    );
     fs::write(file("liar"), script).unwrap();
     shell(&format!("chmod +x liar; mv liar {}", path(&program)));
     signal(&[machine.pid(Part::Guest)], Signal::SIGKILL);

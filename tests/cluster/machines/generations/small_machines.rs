@@ -51,6 +51,7 @@ fn the_set_up_keeps_a_given_capacity_and_chooses_none_if_a_host_knows_none() {
 }
 
 #[test]
+#[ignore = "needs namespaces: .ci/run privileged"]
 fn a_trial_fits_a_small_disk_and_an_install_prints_the_line_to_type() {
     let fleet = Fleet::new();
     fleet.init("--machines $M0,$M1,$M2 --capacity 1GiB");

@@ -22,8 +22,9 @@ const BENCH_TIMEOUT: Duration = Duration::from_secs(300);
 /// Names a build with the feature `faulty-guest`.
 const FAULTY: &str = "DIFATO_FAULTY";
 
-/// The path of a build with the faulty guest. Building one takes minutes, so it is optional.
-/// Without one, prints that `what` is not checked.
+/// The path of a separate build with the faulty guest. Without one, prints that `what` is not
+/// checked. This is for tests outside this repository; those here have the example `faulty-guest`.
+#[doc(hidden)]
 pub fn faulty(what: &str) -> Option<PathBuf> {
     let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/faulty/release/difato");
     let named = std::env::var_os(FAULTY).map(PathBuf::from);
