@@ -18,7 +18,7 @@ use seccompiler::{
 const ABSENT: i64 = -1;
 
 /// Each call with its numbers on x86-64 and on arm64. Their constants below are the same.
-const CALLS: [(&str, i64, i64); 40] = [
+const CALLS: [(&str, i64, i64); 41] = [
     ("accept4", 288, 242),
     ("brk", 12, 214),
     ("clock_gettime", 228, 113),
@@ -46,6 +46,8 @@ const CALLS: [(&str, i64, i64); 40] = [
     ("ppoll", 271, 73),
     ("pread64", 17, 67),
     ("pwrite64", 18, 68),
+    // musl's `pwrite` tries this first.
+    if cfg!(target_env = "musl") { ("pwritev2", 328, 287) } else { ("pwritev2", ABSENT, ABSENT) },
     ("read", 0, 63),
     ("recvfrom", 45, 207),
     ("recvmsg", 47, 212),
@@ -201,7 +203,7 @@ mod tests {
             header.lines().find_map(defined).unwrap_or(ABSENT)
         };
         let (generic, x86) = (read("asm-generic/unistd.h").unwrap(), read("asm/unistd_64.h"));
-        for (name, x86_64, arm64) in CALLS {
+        for (name, x86_64, arm64) in CALLS.into_iter().filter(|call| call.1 != ABSENT) {
             assert_eq!(number(&generic, name), arm64, "{name} on arm64");
             if let Some(x86) = x86.as_ref().filter(|_| cfg!(target_arch = "x86_64")) {
                 assert_eq!(number(x86, name), x86_64, "{name} on x86-64");
