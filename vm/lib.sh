@@ -85,16 +85,3 @@ pack() {
     (cd "$1" && find . -mindepth 1 -printf '%P\0' | LC_ALL=C sort -z |
         cpio --null --create --format=newc --reproducible --owner=0:0 --quiet) | gzip -n -9
 }
-
-# Builds static programs reproducibly from the sources in $root, and prints their folder.
-build_static() {
-    local folder=${CARGO_TARGET_DIR:-$root/target} program
-    command -v "${CARGO:-cargo}" >/dev/null || refuse "cargo was not found; install Rust (see README.md), or build on a machine that has it"
-    # shellcheck source=static.sh
-    . "$root/vm/static.sh"
-    # One at a time, so that no program gets features and crates that only another one needs.
-    for program; do
-        (cd "$root" && "${CARGO:-cargo}" build --profile dist --locked --quiet -p "$program" --bin "$program" --target "$static_target" --target-dir "$folder") >&2 || return
-    done
-    echo "$folder/$static_target/dist"
-}
