@@ -17,7 +17,7 @@ build_linked() {
     # One at a time, so that no program gets features and crates that only another one needs.
     for program in "${@:2}"; do
         (cd "$root" && "${CARGO:-cargo}" rustc --profile dist --locked --quiet -p "$program" --bin "$program" --target "$release_target" --target-dir "$folder" -- "${flags[@]}") >&2 || return
-        install -D -t "$folder/$1" "$folder/$release_target/dist/$program"
+        install -D -t "$folder/$1" "$folder/$release_target/dist/$program" || return
     done
     echo "$folder/$1"
 }

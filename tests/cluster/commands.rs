@@ -57,9 +57,10 @@ fn listen_and_status_speak_json() {
         let mut keys: Vec<&str> = object.keys().map(String::as_str).collect();
         keys.sort_unstable();
         let promised = "behind catching_up chain committed counters delivered guest held id \
-                        rings sequencer stable term up wall window";
+                        rings sequencer stable term up version wall window";
         let promised: Vec<&str> = promised.split(' ').collect();
         assert_eq!(keys, promised);
+        assert_eq!(server["version"], env!("CARGO_PKG_VERSION"));
         assert_eq!((&server["id"], &server["up"]), (&id.into(), &true.into()), "{server}");
         assert_eq!(server["delivered"], 1, "{server}");
         assert_eq!(server["sequencer"], server["term"].as_u64().unwrap() % 3, "{server}");

@@ -67,7 +67,10 @@ fn whatever_a_guest_does_on_purpose_honest_clients_are_answered_right() {
 #[test]
 fn a_wrong_batch_ends_its_term_and_no_request_is_lost() {
     const REQUESTS: u64 = 50;
-    let cluster = Builder::new(DIFATO)
+    // No stall of the machine may end a term.
+    let patient = ["change_ms", "change_cap_ms", "host_down_ms"].into_iter();
+    let cluster = patient
+        .fold(Builder::new(DIFATO), |builder, setting| builder.set(setting, 60_000))
         .guest(|dir, id| run_guest(&faulty_guest(), "wrong-batches", dir, id))
         .start();
     let caller = Caller::new(&cluster.folder, 0);
@@ -76,7 +79,10 @@ fn a_wrong_batch_ends_its_term_and_no_request_is_lost() {
     }
     let wrong = cluster.total("wrong_proposals");
     assert!(cluster.counter(0, "wrong_proposals") > 0 && wrong >= REQUESTS / 10 - 3, "{wrong}");
-    until("each wrong batch has ended a term", || cluster.term() >= wrong);
+    for id in cluster.ids() {
+        until("each wrong batch has ended a term", || cluster.status(id).term.0 >= wrong);
+        assert_eq!(cluster.status(id).term.0, wrong);
+    }
 }
 
 /// Long before anything is overdue.

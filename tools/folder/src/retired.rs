@@ -137,11 +137,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root: .ci/run privileged"]
     fn who_cannot_write_the_folder_is_told_so_and_changes_nothing() {
-        if !geteuid().is_root() {
-            eprintln!("not run: switching users needs root");
-            return;
-        }
+        assert!(geteuid().is_root(), "this test needs root");
         let folder = tempfile::tempdir().unwrap();
         chown(folder.path(), Some(OWNER.0), Some(OWNER.1)).unwrap();
         let paths = Paths::new(folder.path());

@@ -153,12 +153,11 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root: .ci/run privileged"]
     fn x8_a_device_that_only_root_can_open_is_refused_for_the_unit() {
         let file = tempfile::NamedTempFile::new_in("/tmp").unwrap();
         // Only root can take the part of another user.
-        if !Uid::effective().is_root() || chown(&file, None, Some(4322)).is_err() {
-            return;
-        }
+        chown(&file, None, Some(4322)).expect("this test needs root");
         for (mode, group, is_open) in
             [(0o600, 4322, false), (0o640, 4322, false), (0o660, 4323, false), (0o660, 4322, true)]
         {
