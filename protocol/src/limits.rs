@@ -198,7 +198,7 @@ pub const RENEWAL_SPREAD: Micros = Micros::from_ms(8_000);
 /// The time between a client's renewals at two servers.
 pub const RENEWAL_GAP: Micros = Micros::from_ms(200);
 /// The longest time from the first of these renewals to the last.
-const RENEWAL_ROUND: u64 = RENEWAL_GAP.0 * shared_registers::limits::MAX_SERVERS as u64;
+pub const RENEWAL_ROUND: u64 = RENEWAL_GAP.0 * shared_registers::limits::MAX_SERVERS as u64;
 const _: () = assert!(RENEW_AFTER.0 + RENEWAL_SPREAD.0 + RENEWAL_ROUND <= 60_000_000);
 /// The longest time between two queries for a client's last request. All of them must fit between
 /// two rounds of renewals, because a renewal makes the client forget the answers (E5).

@@ -305,11 +305,8 @@ impl State {
     }
 
     fn end(&mut self, id: Handle, result: Result<Executed, Stop>, cause: Option<&Error>) {
-        let Some(receiver @ (Receiver::Wait(lease, _) | Receiver::Watch(lease, _))) =
-            self.receivers.remove(&id)
-        else {
-            return;
-        };
+        let Some(receiver) = self.receivers.remove(&id) else { return };
+        let (Receiver::Wait(lease, _) | Receiver::Watch(lease, _)) = receiver else { return };
         let end = match result {
             // The waiting task checks its lease, because that may be lost before the task runs.
             Ok(done) | Err(Stop::Late(done)) => WaitEnd::Ran(done),
