@@ -43,6 +43,8 @@ PATHS = {
     for service, methods in SERVICES.items()
     for name, path in (method.split("=") for method in methods.split())
 }
+# Without a deadline, a front end gives up on a stalled cluster after a few seconds.
+DEADLINE_S = 600
 STREAMS = {"Watch", "LeaseKeepAlive", "Observe", "Snapshot", "RangeStream", "HealthWatch"}
 
 # The fields that the package etcd3 lacks, as NUMBER:NAME:TYPE.
@@ -223,13 +225,16 @@ class Caller:
         if method not in ("Watch", "LeaseKeepAlive"):
             requests.put(None)
         start = self.endpoint.channel.stream_stream(PATHS[method][0])
-        call = start(iter(requests.get, None), metadata=list(self.headers.items()))
+        call = start(
+            iter(requests.get, None), metadata=list(self.headers.items()), timeout=DEADLINE_S
+        )
         return Stream(answers(), close, send)
 
     def _open_json(self, method, request):
         connection = http.client.HTTPConnection(self.endpoint.address, timeout=2 * PATIENCE_S)
         body = request if isinstance(request, bytes) else to_json(request)
-        connection.request("POST", f"/v3/{PATHS[method][1]}", body, self.headers)
+        headers = {"Grpc-Timeout": f"{DEADLINE_S}S", **self.headers}
+        connection.request("POST", f"/v3/{PATHS[method][1]}", body, headers)
         stream = connection.sock
 
         def answers():

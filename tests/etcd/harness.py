@@ -9,7 +9,6 @@ import tempfile
 import threading
 import time
 import unittest
-from contextlib import ExitStack
 
 HOST = "127.0.0.1"
 PATIENCE_S = 60
@@ -72,9 +71,14 @@ class Process(subprocess.Popen):
 
 
 def free_ports(count):
-    with ExitStack() as stack:
-        return [stack.enter_context(socket.create_server((HOST, 0))).getsockname()[1]
-                for _ in range(count)]
+    """Each is left in TIME_WAIT, so for a minute nobody gets it by asking for any port."""
+    ports = []
+    for _ in range(count):
+        with socket.create_server((HOST, 0)) as server:
+            with socket.create_connection(server.getsockname()):
+                server.accept()[0].close()
+            ports.append(server.getsockname()[1])
+    return ports
 
 
 def lone_etcd(data, snapshot=None):

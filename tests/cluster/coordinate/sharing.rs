@@ -1,6 +1,6 @@
 //! Many processes with one key file (M1 to M8).
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use client::{Client, ClientConfig, Fallback};
 use cluster_tools::session::Operator;
@@ -139,9 +139,18 @@ fn beyond_the_limit_a_process_waits_its_turn_or_names_the_limit() {
 
         let waiting = ["watch z", "take --prefix q/", "etcd --listen 127.0.0.1:0"];
         let waiting = waiting.map(|line| shell.command(line).spawn());
-        let hasty = shell.lock("free -w 1", "true").spawn();
+        // On a busy machine, its one second can pass before the servers have answered.
+        let began = Instant::now();
+        let ended = loop {
+            let hasty = shell.lock("free -w 1", "true").spawn();
+            let ended = tokio::task::spawn_blocking(|| hasty.wait()).await.unwrap();
+            assert_ended(&ended, 69, "did not get the lock");
+            if ended.stderr.contains("processes use") || began.elapsed() > PATIENCE {
+                break ended;
+            }
+        };
+        assert_ended(&ended, 69, "did not get the lock \"free\": 256 processes use");
         let names_the_limit = move || {
-            assert_ended(&hasty.wait(), 69, "did not get the lock \"free\": 256 processes use");
             for mut command in waiting {
                 until("it names the limit", || command.stderr().contains("256 processes use"));
                 command.kill();

@@ -82,7 +82,8 @@ class Endpoint:
     def call_json(self, method, request, token=None):
         _, kind, answer, path = wire.METHODS[method]
         body = json.dumps(wire.to_json(kind, request))
-        self.http.request("POST", f"/v3/{path}", body, {"Authorization": token} if token else {})
+        headers = {"Grpc-Timeout": f"{PATIENCE_S}S"} | ({"Authorization": token} if token else {})
+        self.http.request("POST", f"/v3/{path}", body, headers)
         reply = self.http.getresponse()
         fields = json.load(reply)
         self.http.close()
