@@ -38,6 +38,18 @@ isolate() {
     exit
 }
 
+# Makes /dev/kvm an empty file with the mode $1, whether or not this machine has the device.
+fake_kvm() {
+    if [[ ! -e /dev/kvm ]]; then
+        cp -ax /dev "$work/dev"
+        touch "$work/dev/kvm"
+        mount --bind "$work/dev" /dev
+    fi
+    touch "$work/fake-kvm"
+    chmod "$1" "$work/fake-kvm"
+    mount --bind "$work/fake-kvm" /dev/kvm
+}
+
 # Prints the blocks of kind `sh machines` or `crontab` that follow the heading $1 in the manual.
 commands_under() {
     awk -v heading="$1" '/^#+ / && !code {sub(/^#+ /, ""); here = $0 == heading} /^```$/ {code = 0}
