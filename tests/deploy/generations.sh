@@ -52,7 +52,8 @@ holders() {
         sql 0 'SELECT pg_postmaster_start_time(), pg_is_in_recovery()'
 }
 
-start_clients() {
+# Starts a second front end, the load on both, and the holder of a lock.
+start_load() {
     expect '' operator 'difato client export --dir c --id 1-2 | ssh app difato client install -'
     run_on_app difato-second user --service-type notify \
         difato etcd --client 1 --listen-client-urls http://127.0.0.1:2389
@@ -64,6 +65,17 @@ start_clients() {
     print_pause "no change"
     run_on_app holder user difato lock --client 2 leader -- sh -c 'touch ~/held; sleep infinity'
     await as_root app test -e /home/user/held
+}
+
+# Fails if a request has failed, or if the answers are not linearizable.
+stop_load() {
+    exec {labels}>&-
+    sed 's/^/   /' <&"$pauses"
+    wait "$history"
+}
+
+start_clients() {
+    start_load
     start_patroni 0 2379
     await expect f sql 0 'SELECT pg_is_in_recovery()'
     start_patroni 1 2389
@@ -136,9 +148,7 @@ changes_under_load() {
 
     after=$(holders)
     diff <(echo "$before") - <<<"$after"
-    exec {labels}>&-
-    sed 's/^/   /' <&"$pauses"
-    wait "$history"
+    stop_load
     as_root app systemctl stop holder patroni1 patroni0
     as_root app systemctl restart difato-etcd
     expect "$(grep ClusterID <<<"$before")" etcdctl get register -w fields
