@@ -1,0 +1,212 @@
+# shellcheck shell=bash
+# The steps of .ci/run. The comment above each is its line in `.ci/run --list`.
+# shellcheck disable=SC2154 # runner.sh sets $target
+
+# Each commit uses different seeds. A failure prints the command that reproduces it.
+seed=$((16#$(git rev-parse --short=8 HEAD 2>/dev/null || echo 1)))
+export DIFATO_FAULTY=$target/debug/examples/faulty-guest
+
+# usage: need COMMAND PACKAGE   Installs the Debian package unless the command is there.
+need() {
+    command -v "$1" || { apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -q -y \
+        -o DPkg::Lock::Timeout=300 --no-install-recommends "$2"; }
+} >/dev/null 2>&1
+need_component() { cargo "$1" --version >/dev/null 2>&1 || rustup component add "$2"; }
+build() { cargo build --workspace --locked --quiet --bin difato --bin replicated-sqlite --example faulty-guest; }
+# usage: build_shipped dynamic|static PROGRAM...   Builds them as a release does, into $target/$1.
+build_shipped() { root=$PWD bash -ec '. vm/lib.sh; . vm/programs.sh; build_linked "$@"' .ci/run "$@"; }
+ignored_tests() { step_build; cargo test --workspace --locked --test cluster -- --ignored --nocapture "$1"; }
+
+# the format of Rust
+step_format() { need_component fmt rustfmt; cargo fmt --all --check; }
+
+# shell scripts
+step_shell() {
+    if ! need shellcheck shellcheck; then
+        .ci/not-checked "shell scripts (shellcheck is missing and cannot be installed here)"
+        return
+    fi
+    shellcheck -x .ci/* .cargo/with-threads packaging/{add-notices,build-*,maintainer-script,test/*} \
+        tests/deploy/{containers,three-machines,unit-under-kvm,*.sh} \
+        tests/vm/{build-intruder,cluster-tests,nested-kvm,on-debian-kernel,try-units*,wall,wall-under-kvm} \
+        vm/{build-image,cluster,demo,network,run-guest,*.sh}
+    shellcheck -x --check-sourced examples/kubernetes/run tests/kubernetes/run
+}
+
+# the size of the trusted code
+step_trusted_base() { .ci/trusted-base; }
+
+# features, licences, sources and known vulnerabilities
+step_dependencies() {
+    .ci/same-features
+    PATH=$PATH:$target/cargo-deny/bin
+    # conda-forge's build saves minutes of compiling.
+    cargo deny --version >/dev/null 2>&1 ||
+        micromamba create -q -y -p "$target/cargo-deny" -c conda-forge cargo-deny >/dev/null 2>&1 ||
+        cargo install cargo-deny --version 0.20.2 --locked --debug
+    cargo deny --log-level error check bans licenses sources
+    if cargo deny fetch db >/dev/null 2>&1; then
+        cargo deny --log-level error check advisories
+    else
+        .ci/not-checked "known vulnerabilities (the advisory database cannot be fetched here)"
+    fi
+}
+
+# builds the tests
+step_build() { cargo test --workspace --locked --no-run --quiet; build; }
+
+# builds the programs as a release does
+step_shipped() {
+    local program version
+    build_shipped dynamic difato guest-replica guard host-agent
+    build_shipped static guest-replica vm-intruder
+    for program in "$target"/dynamic/difato "$target"/{dynamic,static}/guest-replica; do
+        version=$("$program" --version)
+        if [[ ! $version =~ ^${program##*/}\ [0-9.]+$ ]]; then
+            echo "$program reports version \`$version\`; build releases without the faulty-guest feature" >&2
+            return 1
+        fi
+    done
+}
+
+# builds the programs of earlier releases
+step_old_programs() { .ci/released --build; }
+
+# Clippy, with each set of features
+step_lints() {
+    need_component clippy clippy
+    # In the tests' folder, cargo's lock would hold them up.
+    local -x CARGO_TARGET_DIR=$target/lints
+    cargo clippy --quiet --locked --workspace --all-targets -- -D warnings
+    cargo clippy --quiet --locked --features faulty-guest -- -D warnings
+    cargo clippy --quiet --locked --no-default-features -- -D warnings
+    cargo clippy --quiet --locked -p simulator --all-targets --features canaries -- -D warnings
+    cargo clippy --quiet --locked -p client --features guest -- -D warnings
+}
+
+# the documentation of the crates
+step_docs() {
+    RUSTDOCFLAGS="-D warnings" cargo doc --quiet --locked --workspace --no-deps --target-dir "$target/lints"
+}
+
+# the linter of Ansible
+step_ansible() { .ci/ansible-lint; }
+
+# canaries and simulation
+step_simulate() { .ci/simulate "$seed"; }
+
+# unit, scenario and process tests, by the README's command
+step_tests() {
+    echo "the storm has the seed $seed"
+    STORM_SEED=$seed cargo test --workspace --locked --no-fail-fast
+}
+
+# the tests that need root or namespaces
+step_privileged() { step_build; .ci/privileged; }
+
+# the etcd API with real clients
+step_etcd() {
+    local suites=(etcdctl python node tls settings failover moving large monitoring
+        details differential users rights revocation policy)
+    if long; then
+        suites+=(rust)
+        export DIFFERENTIAL_SEEDS=${DIFFERENTIAL_SEEDS:-$seed-$((seed + 7))}
+    fi
+    build
+    .ci/etcd "${suites[@]}"
+}
+
+# a Kubernetes control plane
+step_kubernetes() { build; .ci/kubernetes; }
+
+# links, size and examples of the manual
+step_manual() { build; CI_LONG='' .ci/manual; }
+
+# replicated SQLite
+step_sqlite() {
+    build
+    DIFATO=$target/debug/difato REPLICATED_SQLITE=$target/debug/replicated-sqlite \
+        examples/replicated-sqlite/run --ttl 5
+}
+
+# browser, terminal and alerts
+step_browser() { build; .ci/browser; }
+
+# the Python package, and the linters of all Python
+step_python() { build; .ci/python; }
+
+# systemd units
+step_units() { need systemd-analyze systemd || true; .ci/units; }
+
+# the shipped programs in the sandbox: the demo, and cluster tests
+step_sandbox() {
+    local guest filters=(rejoin:: failures::)
+    ! long || filters=()
+    step_build
+    step_shipped
+    "$target/dynamic/difato" demo --requests 500
+    for guest in "$target"/{static,dynamic}/guest-replica; do .ci/sandbox "$guest" "${filters[@]}"; done
+}
+
+# the shipped programs in virtual machines
+step_vm() { step_build; .ci/vm; }
+
+# clusters on three machines that repair themselves
+step_unattended() { build; UNATTENDED_SEED=${UNATTENDED_SEED:-$seed} .ci/unattended; }
+
+# Patroni
+step_patroni() { build; .ci/etcd patroni; }
+
+# programs of releases 0.1 to 0.3; `tests` opens their data
+step_released() { step_build; .ci/released; }
+
+# the shipped packages: installing and deploying
+step_install() { .ci/install debs; }
+
+# the bytes that large values take on a slow link
+step_slow_link() { RUST_TEST_THREADS=1 ignored_tests slow_link::; }
+
+# long: processes that are killed and stopped
+step_storm() {
+    echo "seeds from $seed on"
+    STORM_SEED=$seed STORM_SECONDS=${STORM_SECONDS:-20} STORM_ROUND_SECONDS=12 \
+        cargo test --workspace --locked --test storm -- --exact --nocapture storm::a_storm_from_a_seed
+}
+
+# long: ten minutes in which every guest is replaced
+step_renewals() { ignored_tests renewals::; }
+
+# long: 100,000 short commands with one key
+step_sharing() { ignored_tests sharing::; }
+
+# long: 2 GiB in the sandbox, and a guest that catches up with it
+step_large_state() { ignored_tests large_state::; }
+
+# long: ten times a larger capacity, peak memory, and the default capacity
+step_capacity() { RUST_TEST_THREADS=1 ignored_tests capacity::; }
+
+# long: the files of a release, on Debian 12, 13 and testing, and the upgrade from 0.3
+step_release() { packaging/build-release; .ci/install debians; }
+
+# long: the examples of the manual that build or measure
+step_checkout() { build; CI_LONG=1 .ci/manual -k checkout; }
+
+# long: installing the command and the Python package from a git URL
+step_git_install() { .ci/install git; build; .ci/python --git; }
+
+# long: the demo, built by the oldest Rust that Cargo.toml allows
+step_oldest_rust() {
+    local version folder=$target/oldest-rust
+    version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+    if ! micromamba create -q -y -p "$folder/toolchain" -c conda-forge "rust=$version" >/dev/null; then
+        .ci/not-checked "Rust $version (it cannot be fetched here)"
+        return
+    fi
+    local -x PATH=$folder/toolchain/bin:$PATH CARGO_TARGET_DIR=$folder
+    rustc --version
+    cargo check --quiet --locked --workspace --all-targets
+    cargo run --quiet --locked -- demo --requests 500
+}
+
+# long: fuzzing
+step_fuzz() { FUZZ_SECONDS=${FUZZ_SECONDS:-5} .ci/fuzz; }
