@@ -2,7 +2,7 @@
 # Runs the steps of steps.sh, in turn or side by side, and reports what was not checked.
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-# The process group of each `start`, by its first step.
+# The process group of each `start_with_nice`, by its first step.
 declare -A groups=()
 
 long() { [[ -n ${CI_LONG:-} ]]; }
@@ -31,29 +31,27 @@ run_if_long() {
     fi
 }
 
-# usage: start STEP...   Runs them beside the next steps, until `finish` names the first of them.
-start() {
+# usage: start_with_nice NICENESS STEP...
+#
+# Runs them beside the next steps, until `finish` names the first of them.
+start_with_nice() {
     mkdir -p "$target"
     set -m # Use a separate process group, so that all of it can be killed.
-    { run "$@"; say "passed: $*"; } </dev/null >"$target/$1.log" 2>&1 &
-    groups[$1]=$!
+    {
+        renice -n "$1" -p "$BASHPID" >/dev/null || true # It may be nicer already.
+        run "${@:2}"
+    } </dev/null >"$target/$2.log" 2>&1 &
+    groups[$2]=$!
     set +m
 }
 
-start_when_idle() {
-    start "$@"
-    renice -n 19 -g "${groups[$1]}" >/dev/null
-}
-
 finish() {
-    local step status=0
-    for step; do
-        say "waiting for $step"
-        wait "${groups[$step]}" || status=$?
-        cat "$target/$step.log"
-        [[ $status -eq 0 ]] || return "$status"
-        unset "groups[$step]"
-    done
+    local status=0
+    say "waiting for $1 and the steps after it"
+    wait "${groups[$1]}" || status=$?
+    unset "groups[$1]"
+    cat "$target/$1.log"
+    return "$status"
 }
 
 summary() {
