@@ -30,7 +30,6 @@ set_up_with_names() {
     expect '' page 'Save the keys'
     needs_nothing 3
     expect 'I hold the lock' page "A client's machine"
-    operator 'difato status --dir c'
 }
 
 set_up_b4d88ef() {
