@@ -6,7 +6,7 @@
 
 use std::fs;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use cluster_tools::supervisor::Role;
 use cluster_tools::temp_cluster::TempCluster;
 use nix::errno::Errno;
@@ -43,6 +43,9 @@ fn pin(pid: u32, cores: &[usize]) -> Result<()> {
         match sched_setaffinity(thread, &set) {
             // The thread has ended.
             Err(Errno::ESRCH) => {}
+            Err(Errno::EPERM) => {
+                bail!("root needs CAP_SYS_NICE for that; run this as a user, or without --pin")
+            }
             done => done?,
         }
     }

@@ -9,11 +9,12 @@ use testing::processes::command::Running;
 use testing::processes::{Builder, Folder, counter, poll};
 
 use crate::DIFATO;
+use crate::containers::{CAP_SYS_PTRACE, is_root_without};
 use crate::server_run::{await_status, child, start_all, stop};
 
 /// Flips a bit in each copy of `text` in the private memory of a server's guest.
 fn damage(server: &Running, text: &str) {
-    let pid = child(server, "--sandbox serve");
+    let pid = child(server, "guest-replica");
     let memory =
         OpenOptions::new().read(true).write(true).open(format!("/proc/{pid}/mem")).unwrap();
     let maps = fs::read_to_string(format!("/proc/{pid}/maps")).unwrap();
@@ -41,7 +42,8 @@ fn await_replacement(folder: &Folder, (id, server): (u16, &Running), words: &str
 #[test]
 fn a_guest_with_a_flipped_bit_in_a_new_or_an_old_value_is_replaced() {
     let folder = Builder::new(DIFATO).application("coordination").init();
-    let servers = start_all(&folder, &[]);
+    let flags: &[&str] = if is_root_without(CAP_SYS_PTRACE) { &["--wall", "none"] } else { &[] };
+    let servers = start_all(&folder, flags);
     let put = |key, value: &str| folder.command("put", &["--client", "1", key, value]).done();
     put("old", "a value that has its digest");
     (0..35).for_each(|_| _ = put("filling", &"x".repeat(60_000)));

@@ -12,6 +12,7 @@ use testing::processes::command::{CommandOutput, children_of, runs};
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, path, until};
 
+use crate::containers::{CAP_SYS_NICE, is_root_without};
 use crate::{DIFATO, difato};
 
 fn rows(file: &Path) -> Vec<Value> {
@@ -204,7 +205,14 @@ fn the_coordination_service_is_measured() {
     };
     let all =
         "write write-64 get get-64 transaction transaction-64 watch watch-64 lock lock-64 idle";
-    let idle = measure(&["--waiters", "127", "--pin"], all).pop().unwrap();
+    let mut flags = vec!["--waiters", "127"];
+    if is_root_without(CAP_SYS_NICE) {
+        let said = difato(["bench", "coordination", "--pin"]).env("TMPDIR", &tmp).measure();
+        assert!(said.code == Some(1) && said.stderr.contains("needs CAP_SYS_NICE"), "{said}");
+    } else {
+        flags.push("--pin");
+    }
+    let idle = measure(&flags, all).pop().unwrap();
     assert!(idle["clients"] == 2.0 && idle["all_cpu_ms_per_s"].is_number(), "{idle}");
     let rows = measure(&["--entries", "250"], "random-write prefix random-write-64 memory restart");
     assert!(rows.iter().all(|row| row["entries"] == 250.0), "{rows:?}");

@@ -12,6 +12,17 @@ use crate::members::change;
 use crate::up::interrupt;
 use crate::{DIFATO, difato};
 
+pub(crate) const CAP_SYS_PTRACE: u32 = 19;
+pub(crate) const CAP_SYS_NICE: u32 = 23;
+
+/// Whether the tests run as root without this capability, as in a default container. Root's guests
+/// in the sandbox belong to another user.
+pub(crate) fn is_root_without(capability: u32) -> bool {
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let bits = status.lines().find_map(|line| line.strip_prefix("CapEff:\t")).unwrap();
+    geteuid().is_root() && u64::from_str_radix(bits, 16).unwrap() & (1 << capability) == 0
+}
+
 /// What each script can use. It runs beside the cluster's folder `c`.
 const TOOLS: &str = r#"
     cd "$1"; chmod 755 .; touch difato; mount --bind "$0" difato
