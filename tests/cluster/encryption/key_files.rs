@@ -77,6 +77,20 @@ fn a_bad_key_file_gets_one_sentence_and_sends_no_value() {
 }
 
 #[test]
+fn status_names_a_damaged_key_and_the_saved_keys_bring_it_back() {
+    let cluster = builder().start();
+    let operator = User::of(&cluster);
+    operator.ok("put k stored");
+    operator.script("difato cluster save-keys cluster.keys").done();
+    fs::write(operator.key_file("default"), "damaged").unwrap();
+    let said = operator.ok("status");
+    assert!(said.contains("default.key is damaged") && said.contains("a tar file"), "{said}");
+    operator.script("tar -xmf cluster.keys -C c keys/spaces").done();
+    assert_eq!(operator.ok("get k"), "stored");
+    assert!(!operator.ok("status").contains("default.key"));
+}
+
+#[test]
 fn the_dashboard_shows_the_spaces_whose_keys_it_has_and_names_the_others() {
     let cluster = builder().start();
     let operator = User::of(&cluster);

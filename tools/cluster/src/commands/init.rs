@@ -107,7 +107,7 @@ fn describe(first: FirstSettings) -> String {
     };
     let keys = first.keys.map_or("", |_| {
         "The spaces default and etcd are encrypted. No backup has their keys, which are in \
-         keys/spaces.\n"
+         keys/spaces.\nA lost key loses the values, so keep a copy elsewhere.\n"
     });
     format!("Its capacity is {}{why}.\n{keys}", mebibytes(first.capacity))
 }

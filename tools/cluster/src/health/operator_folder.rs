@@ -6,6 +6,8 @@ use cluster_folder::Folder;
 use cluster_folder::admin::plan_path;
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::saved_keys::USUAL_NAME;
+use coordination_client::key_file::{self, KeyFile};
+use nix::unistd::{AccessFlags, access};
 
 use crate::health::outdated::Outdated;
 use crate::health::warnings::Warning;
@@ -21,6 +23,7 @@ pub(crate) fn warnings(dir: &Path, outdated: Option<&Outdated>) -> Vec<Warning> 
     }
     outdated
         .or_else(|| unfinished_change(&folder))
+        .or_else(|| unusable_space_key(&folder))
         .or_else(|| misplaced_keys(&folder))
         .or_else(|| outdated_file(&folder))
         .into_iter()
@@ -35,6 +38,17 @@ fn unfinished_change(folder: &Folder) -> Option<Warning> {
         advice: "repeat its command; without ssh, run `difato server finish` on each host, and \
                  delete plan.* everywhere"
             .to_owned(),
+    })
+}
+
+fn unusable_space_key(folder: &Folder) -> Option<Warning> {
+    key_file::spaces(&folder.paths).iter().find_map(|space| {
+        let path = key_file::path(&folder.paths, space);
+        // Whoever only asks for the status need not be allowed to read the keys.
+        access(&path, AccessFlags::R_OK).ok()?;
+        let sentence = KeyFile::load(&path, space).err()?.to_string();
+        let (what, advice) = sentence.split_once("; ").unwrap_or((&sentence, "check that file"));
+        Some(Warning { what: what.to_owned(), advice: advice.to_owned() })
     })
 }
 
