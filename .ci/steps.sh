@@ -75,8 +75,6 @@ step_old_programs() { .ci/released --build; }
 # Clippy, with each set of features
 step_lints() {
     need_component clippy clippy
-    # In the tests' folder, cargo's lock would hold them up.
-    local -x CARGO_TARGET_DIR=$target/lints
     cargo clippy --quiet --locked --workspace --all-targets -- -D warnings
     cargo clippy --quiet --locked --features faulty-guest -- -D warnings
     cargo clippy --quiet --locked --no-default-features -- -D warnings
@@ -85,9 +83,7 @@ step_lints() {
 }
 
 # the documentation of the crates
-step_docs() {
-    RUSTDOCFLAGS="-D warnings" cargo doc --quiet --locked --workspace --no-deps --target-dir "$target/lints"
-}
+step_docs() { RUSTDOCFLAGS="-D warnings" cargo doc --quiet --locked --workspace --no-deps; }
 
 # the linter of Ansible
 step_ansible() { .ci/ansible-lint; }
@@ -98,7 +94,11 @@ step_simulate() { .ci/simulate "$seed"; }
 # unit, scenario and process tests, by the README's command
 step_tests() {
     echo "the storm has the seed $seed"
-    STORM_SEED=$seed cargo test --workspace --locked --no-fail-fast
+    mkdir -p "$target"
+    STORM_SEED=$seed cargo test --workspace --locked --no-fail-fast | tee "$target/tests.log" && return
+    say "why they failed"
+    grep -a -m 8 -A 5 "^thread '.* panicked at" "$target/tests.log" | cut -c -300
+    return 1
 }
 
 # the tests that need root or namespaces
