@@ -65,7 +65,7 @@ impl Machine {
         let advice = match image == Path::new(INSTALLED_IMAGE) {
             true => {
                 "run `sudo apt install ./difato-guest-image*.deb`, or in a checkout \
-                 `vm/build-image --kernel-only`"
+                 `vm/build-image --kernel-only; export DIFATO_VM_IMAGE=$PWD/target/vm-kernel`"
             }
             false => "name a folder with the file vmlinuz, such as /opt/difato-guest-image",
         };
