@@ -78,6 +78,7 @@ def test_wrong_arguments_are_refused(words: str, problem: str) -> None:
 @pytest.mark.parametrize("round_trip_ms", [0, 20])
 def test_every_link_has_the_round_trip(round_trip_ms: int, tmp_path: Path) -> None:
     if reason := namespaces.refusal(delay=round_trip_ms > 0):
+        run(str(BENCH.parent / ".ci/not-checked"), f"the network of the benchmarks ({reason})")
         pytest.skip(reason)
     with network.start(tmp_path, round_trip_ms) as net:
         machines = [*net.servers, net.client]

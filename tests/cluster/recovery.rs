@@ -249,11 +249,11 @@ fn whoever_may_lose_messages_by_retiring_a_server_is_asked_first() {
 }
 
 #[test]
+#[ignore = "needs root: .ci/run privileged"]
 fn what_root_retires_is_for_the_folders_owner_to_read() {
     let folder = Builder::new(DIFATO).init();
-    if geteuid().is_root() {
-        chown(&folder.dir, Some(54_321), Some(54_322)).unwrap();
-    }
+    assert!(geteuid().is_root(), "this test needs root");
+    chown(&folder.dir, Some(54_321), Some(54_322)).unwrap();
     assert!(folder.command("retire", &["--id", "1"]).done().contains("Server 1 is retired"));
     let (owner, list) = (fs::metadata(&folder.dir), fs::metadata(folder.paths().retired()));
     let [owner, list] =
