@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordination_client::{Config, Coordination, SpaceOptions, Who, key, secret};
 use testing::processes::clients::runtime;
-use testing::processes::{PATIENCE, until};
+use testing::processes::{PATIENCE, until, wall};
 use tokio::time::{sleep, timeout};
 
 use super::Fleet;
@@ -65,6 +65,8 @@ fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
                 }
                 let (said, before) = (command.wait().done(), written.get());
                 assert!(!said.contains("not erased"), "{said}");
+                let warning = "the boot of the virtual machines.\nLocks may be lost";
+                assert_eq!(said.contains(warning), wall::is_vm(), "{said}");
                 while written.get() < before + 2 {
                     sleep(Duration::from_millis(5)).await;
                 }

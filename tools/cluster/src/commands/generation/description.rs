@@ -28,7 +28,8 @@ fn describe_pause(file: &PlanFile) -> String {
     let (bytes, staying) =
         (file.attachment.state_bytes, file.attachment.stays.iter().filter(|it| **it));
     let [least, most] = pause(bytes, staying.count() <= file.new.f);
-    let locks = match most > LOCK_LASTS {
+    let has_machines = file.attachment.server_settings.is_some();
+    let locks = match has_machines || most > LOCK_LASTS {
         _ if file.new.application != coordination::NAME => String::new(),
         true => format!(
             "\nLocks may be lost: with the default lease, a holder gives up after \
@@ -41,7 +42,8 @@ fn describe_pause(file: &PlanFile) -> String {
         0 => String::new(),
         mib => format!(", for {mib} MiB of state"),
     };
-    format!("Requests will pause for about {least} to {most} s{state}.{locks}")
+    let boot = if has_machines { ", plus the boot of the virtual machines" } else { "" };
+    format!("Requests will pause for about {least} to {most} s{state}{boot}.{locks}")
 }
 
 /// What the plan does to the `present` generation.
