@@ -62,13 +62,13 @@ pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
 /// After [`PATIENCE`], with what the last look has seen instead.
 #[track_caller]
 pub fn until_ok<T>(what: &str, mut look: impl FnMut() -> Result<T, String>) -> T {
-    let start = Instant::now();
+    let (start, patience) = (Instant::now(), wall::stretch(PATIENCE));
     loop {
         let seen = match look() {
             Ok(found) => return found,
             Err(seen) => seen,
         };
-        assert!(start.elapsed() < PATIENCE, "waited {PATIENCE:?} in vain: {what}; last: {seen}");
+        assert!(start.elapsed() < patience, "waited {patience:?} in vain: {what}; last: {seen}");
         thread::sleep(POLL_INTERVAL);
     }
 }
@@ -81,7 +81,7 @@ pub fn poll<T>(
     every: Duration,
     mut look: impl FnMut() -> Option<T>,
 ) -> T {
-    let start = Instant::now();
+    let (start, patience) = (Instant::now(), wall::stretch(patience));
     loop {
         if let Some(seen) = look() {
             return seen;

@@ -91,7 +91,10 @@ fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
         assert_eq!(fresh.get_secret(key!["secret"]).await?.unwrap().expose(), b"hunter2");
         anyhow::Ok(())
     };
-    runtime().block_on(async { timeout(10 * PATIENCE, check).await }).unwrap().unwrap();
+    runtime()
+        .block_on(async { timeout(wall::stretch(10 * PATIENCE), check).await })
+        .unwrap()
+        .unwrap();
 
     let mode = |at: &str| fleet.run(&format!("cat {at}/server.toml")).contains("first = true");
     assert_eq!(["$M1", "$M3"].map(mode), [true, false], "a new server keeps the operator's mode");

@@ -1,8 +1,15 @@
 //! The wall of the tests that run behind either one. `tests/vm/cluster-tests` chooses `vm`.
 
+use std::time::Duration;
+
 /// Whether guests run in virtual machines.
 pub fn is_vm() -> bool {
     std::env::var_os("TEST_WALL").is_some_and(|wall| wall == "vm")
+}
+
+/// Lengthens a wait for the emulator, on which a boot alone can take a minute.
+pub fn stretch(patience: Duration) -> Duration {
+    if is_vm() { 4 * patience } else { patience }
 }
 
 /// For `--wall` and `server.toml`.
