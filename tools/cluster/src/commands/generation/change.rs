@@ -108,7 +108,7 @@ fn unfinished(
         }
         // It may be an abandoned one, or one of `cluster plan`.
         if !is_adopted && !args.yes && sealing::check_replaceable(admin, restores).is_ok() {
-            output::print(&describe(&file, &admin.cluster))?;
+            output::print(&describe(&file, admin, &[]))?;
             confirm()?;
         }
         provide_wall(&file, args)?;
@@ -141,7 +141,7 @@ fn plan(
     } else if backup.is_some() {
         ssh::check_sudo(&replaced::to_disable(admin, &file))?;
     }
-    output::print(&(restored + &describe(&file, &admin.cluster)))?;
+    output::print(&(restored + &describe(&file, admin, &offers)))?;
     if !args.yes {
         confirm()?;
     }

@@ -1,9 +1,12 @@
 //! Tells the operator what a plan will do.
 
+use cluster_folder::admin::Admin;
 use cluster_folder::plan_file::PlanFile;
 use protocol::generation::Origin;
-use shared_registers::cluster::{Cluster, Durability};
+use shared_registers::cluster::Durability;
 
+use super::new_settings;
+use super::offer::Offer;
 use crate::health::warnings;
 use crate::remote::ssh;
 use crate::units::mebibytes;
@@ -24,11 +27,10 @@ fn pause(state_bytes: u64, must_fetch: bool) -> [f64; 2] {
     PAUSES.map(|(always, load)| (always + (load + fetch) * size).ceil())
 }
 
-fn describe_pause(file: &PlanFile) -> String {
+fn describe_pause(file: &PlanFile, has_machines: bool) -> String {
     let (bytes, staying) =
         (file.attachment.state_bytes, file.attachment.stays.iter().filter(|it| **it));
     let [least, most] = pause(bytes, staying.count() <= file.new.f);
-    let has_machines = file.attachment.server_settings.is_some();
     let locks = match has_machines || most > LOCK_LASTS {
         _ if file.new.application != coordination::NAME => String::new(),
         true => format!(
@@ -46,8 +48,9 @@ fn describe_pause(file: &PlanFile) -> String {
     format!("Requests will pause for about {least} to {most} s{state}{boot}.{locks}")
 }
 
-/// What the plan does to the `present` generation.
-pub(super) fn describe(file: &PlanFile, present: &Cluster) -> String {
+/// What the plan does to the present generation. A plan of an earlier run comes without offers.
+pub(super) fn describe(file: &PlanFile, admin: &Admin, offers: &[Offer]) -> String {
+    let present = &admin.cluster;
     let (n, f) = (file.new.n(), file.new.f);
     let (data, others) = match file.plan().origin {
         Origin::Seal { .. } => ("The data stays, and running clients follow.", "is new"),
@@ -80,7 +83,9 @@ pub(super) fn describe(file: &PlanFile, present: &Cluster) -> String {
         text += &format!("\nIts capacity is {}{why}.", mebibytes(first.capacity));
     }
     if file.needs_seal() {
-        text += &format!("\n{}", describe_pause(file));
+        let has_machines = file.attachment.server_settings.is_some()
+            || matches!(new_settings::choose(admin, offers, None), Ok(Some(_)));
+        text += &format!("\n{}", describe_pause(file, has_machines));
     }
     if f == 0 {
         text += &format!("\n{}", warnings::alone());

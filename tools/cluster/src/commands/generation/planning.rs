@@ -39,7 +39,7 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     Folder::become_owner(&args.dir)?;
     sealing::check_replaceable(&admin, backup.is_some())?;
     let file = make(&admin, &offers, backup.as_ref(), args.older_clients)?;
-    let description = restored + &describe(&file, &admin.cluster);
+    let description = restored + &describe(&file, &admin, &offers);
     let path = plan_path(&admin.paths);
     match PlanFile::read(&path) {
         // Hosts may wait with it already.
