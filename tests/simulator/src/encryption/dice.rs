@@ -120,7 +120,9 @@ impl Dice {
         let subject = match self.below(8) {
             0 => Lease(self.lease()),
             1 => Changed(self.revision()),
-            2 => self.pick(&[Version, Count, Readable, Takeable])(self.below(3) as u64),
+            2 => self.pick::<fn(u64) -> _>(&[Version, Count, Readable, Takeable])(
+                self.below(3) as u64
+            ),
             _ => Value(self.value()),
         };
         Test::new(self.range(), self.pick(&[Equal, Equal, NotEqual, Less, Greater]), subject)
