@@ -88,8 +88,8 @@ impl Dice {
         let subject = match self.below(8) {
             0 => Value(self.value()),
             1 => Lease(self.lease()),
-            2 | 3 => self.pick(&[Created, Changed])(self.revision()),
-            _ => self.pick(&[Version, Count, Readable, Takeable])(self.below(3)),
+            2 | 3 => self.pick::<fn(u64) -> _>(&[Created, Changed])(self.revision()),
+            _ => self.pick::<fn(u64) -> _>(&[Version, Count, Readable, Takeable])(self.below(3)),
         };
         Test::new(self.range(), self.pick(&[Equal, NotEqual, Less, Greater]), subject)
     }
