@@ -45,6 +45,9 @@ start_with_nice() {
     set +m
 }
 
+# usage: set_nice NICENESS STEP   For steps that were started so. They may have ended.
+set_nice() { renice -n "$1" -g "${groups[$2]}" >/dev/null 2>&1 || true; }
+
 finish() {
     local status=0
     say "waiting for $1 and the steps after it"
