@@ -42,8 +42,10 @@ fn await_replacement(folder: &Folder, (id, server): (u16, &Running), words: &str
 #[test]
 fn a_guest_with_a_flipped_bit_in_a_new_or_an_old_value_is_replaced() {
     let folder = Builder::new(DIFATO).application("coordination").init();
-    let flags: &[&str] = if is_root_without(CAP_SYS_PTRACE) { &["--wall", "none"] } else { &[] };
-    let servers = start_all(&folder, flags);
+    if is_root_without(CAP_SYS_PTRACE) {
+        fs::write(folder.dir.join("server.toml"), "wall = \"none\"\n").unwrap();
+    }
+    let servers = start_all(&folder, &[]);
     let put = |key, value: &str| folder.command("put", &["--client", "1", key, value]).done();
     put("old", "a value that has its digest");
     (0..35).for_each(|_| _ = put("filling", &"x".repeat(60_000)));
