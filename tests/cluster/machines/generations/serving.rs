@@ -30,6 +30,8 @@ fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
         let config = Config::load(fleet.site.file("app"), Some(client)).unwrap();
         Coordination::with_config(config.default_lease(LONG).deadline(LONG)).unwrap()
     };
+    // Emulators under full load would leave the new machines no processor to boot on.
+    let pause = Duration::from_millis(if wall::is_vm() { 500 } else { 5 });
     let check = async {
         let admin = Coordination::connect(fleet.site.file("c"), Some(0))?;
         admin.create_space("s", SpaceOptions::open_to(Who::All)).await?;
@@ -41,7 +43,7 @@ fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
             while !is_over.get() {
                 a.put(key!["count"], (written.get() + 1).to_le_bytes().to_vec()).await?;
                 written.set(written.get() + 1);
-                sleep(Duration::from_millis(5)).await;
+                sleep(pause).await;
             }
             anyhow::Ok(())
         };
@@ -52,7 +54,7 @@ fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
                 let entry = b.get(key!["count"]).await?;
                 seen.set(entry.map_or(0, |entry| entry.version));
                 assert!((least..=written.get() + 1).contains(&seen.get()));
-                sleep(Duration::from_millis(5)).await;
+                sleep(pause).await;
             }
             anyhow::Ok(())
         };

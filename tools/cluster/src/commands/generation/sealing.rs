@@ -25,6 +25,8 @@ use crate::{health, output, session};
 
 /// How long a new server may take from its start to its first answer.
 const START_PATIENCE: Duration = Duration::from_secs(30);
+/// The same if it must boot a virtual machine.
+const BOOT_PATIENCE: Duration = Duration::from_secs(180);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Runs `difato cluster seal`.
@@ -188,7 +190,9 @@ pub(super) fn send_seal(admin: &Admin, file: &PlanFile, patience: Duration) -> R
     }
     check_sealable(admin, file)?;
     if !file.seal_sent {
-        await_new_servers(admin, file, patience.min(START_PATIENCE))?;
+        let must_boot = file.attachment.server_settings.is_some();
+        let longest = if must_boot { BOOT_PATIENCE } else { START_PATIENCE };
+        await_new_servers(admin, file, patience.min(longest))?;
         admin.lock()?.mark_seal_sent(file)?;
     }
     // In the next generation, the seal would be an ordinary request.
