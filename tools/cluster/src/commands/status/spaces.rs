@@ -35,7 +35,7 @@ impl Space {
 
 /// A line for each of the first spaces. Without spaces, the text is empty.
 pub(super) fn render(spaces: &[(String, Usage)]) -> String {
-    let head = ["space", "used MiB", "limit MiB", "of its limit", "largest share", "drops oldest"];
+    let head = ["space", "used MiB", "limit MiB", "full", "largest share", "drops oldest"];
     let mut lines = vec![head.map(str::to_owned).to_vec()];
     for (name, Usage { space, share, drops_oldest }) in spaces.iter().take(SHOWN) {
         let [full, share] = [space, share].map(|fill| format!("{}%", fill.percent()));
