@@ -13,8 +13,7 @@ need() {
 } >/dev/null 2>&1
 need_component() { cargo "$1" --version >/dev/null 2>&1 || rustup component add "$2"; }
 build() { cargo build --workspace --locked --quiet --bin difato --bin replicated-sqlite --example faulty-guest; }
-# usage: build_shipped dynamic|static PROGRAM...   Builds them as a release does, into $target/$1.
-build_shipped() { root=$PWD bash -ec '. vm/lib.sh; . vm/programs.sh; build_linked "$@"' .ci/run "$@"; }
+clippy() { cargo clippy --quiet --locked "$@" -- -D warnings; }
 ignored_tests() { step_build; cargo test --workspace --locked --test cluster -- --ignored --nocapture "$1"; }
 
 # the format of Rust
@@ -58,8 +57,8 @@ step_build() { cargo test --workspace --locked --no-run --quiet; build; }
 # builds the programs as a release does
 step_shipped() {
     local program version
-    build_shipped dynamic difato guest-replica guard host-agent
-    build_shipped static guest-replica vm-intruder
+    root=$PWD bash -ec '. vm/lib.sh; . vm/programs.sh
+        build_programs difato guard guest-replica host-agent; build_init' .ci/run
     for program in "$target"/dynamic/difato "$target"/{dynamic,static}/guest-replica; do
         version=$("$program" --version)
         if [[ ! $version =~ ^${program##*/}\ [0-9.]+$ ]]; then
@@ -75,11 +74,11 @@ step_old_programs() { .ci/released --build; }
 # Clippy, with each set of features
 step_lints() {
     need_component clippy clippy
-    cargo clippy --quiet --locked --workspace --all-targets -- -D warnings
-    cargo clippy --quiet --locked --features faulty-guest -- -D warnings
-    cargo clippy --quiet --locked --no-default-features -- -D warnings
-    cargo clippy --quiet --locked -p simulator --all-targets --features canaries -- -D warnings
-    cargo clippy --quiet --locked -p client --features guest -- -D warnings
+    # With --workspace, other people's crates keep their features and are checked once.
+    clippy --workspace --all-targets # tests/faulty-guest is the guest with the feature of that name.
+    clippy --workspace --no-default-features --bin difato
+    clippy --workspace --features simulator/canaries --test={broken_rules,canaries,runs}
+    clippy --package client --features guest
 }
 
 # the documentation of the crates

@@ -1,23 +1,32 @@
 # shellcheck shell=bash
-# Builds the programs of packages and images. Source this file after lib.sh, in a checkout.
-
-# Builds programs reproducibly from the sources in $root, and prints their folder. They use the
-# machine's C library, and so look up names as its other programs do.
-build_programs() { build_linked dynamic "$@"; }
-# The same with that library linked in, for a virtual machine's init. It must look up no name.
-build_static() { build_linked static "$@"; }
-
+# Builds the programs of packages and images, reproducibly, from the sources in $root. Source this
+# file after lib.sh, in a checkout.
 # shellcheck disable=SC2154
-build_linked() {
-    local folder=${CARGO_TARGET_DIR:-$root/target} program flags=()
+
+# usage: build_programs PROGRAM...
+#
+# Prints their folder. They use the machine's C library, and so look up names as its other programs
+# do. All packages are always named, so that each crate is built once and with the same features.
+build_programs() {
+    local folder=${CARGO_TARGET_DIR:-$root/target} built
+    built=$(cargo_dist build --package={difato,guard,guest-replica,host-agent} "${@/#/--bin=}") || return
+    install -D -t "$folder/dynamic" "${@/#/$built/}" && echo "$folder/dynamic"
+}
+
+# Prints the path of a guest with that library linked in, for a virtual machine's init. It must look
+# up no name.
+build_init() {
+    local init=${CARGO_TARGET_DIR:-$root/target}/static/guest-replica built
+    built=$(cargo_dist rustc --package difato --features vm-init --bin vm-init -- -C target-feature=+crt-static) || return
+    install -D "$built/vm-init" "$init" && echo "$init"
+}
+
+# usage: cargo_dist COMMAND ARGUMENT...   Prints the folder that cargo has put the programs in.
+cargo_dist() {
+    local folder=${CARGO_TARGET_DIR:-$root/target}
     command -v "${CARGO:-cargo}" >/dev/null || refuse "cargo was not found; install Rust (see README.md), or build on a machine that has it"
-    [[ $1 == dynamic ]] || flags=(-C target-feature=+crt-static)
     # shellcheck source=reproducible.sh
     . "$root/vm/reproducible.sh"
-    # One at a time, so that no program gets features and crates that only another one needs.
-    for program in "${@:2}"; do
-        (cd "$root" && "${CARGO:-cargo}" rustc --profile dist --locked --quiet -p "$program" --bin "$program" --target "$release_target" --target-dir "$folder" -- "${flags[@]}") >&2 || return
-        install -D -t "$folder/$1" "$folder/$release_target/dist/$program" || return
-    done
-    echo "$folder/$1"
+    env -C "$root" "${CARGO:-cargo}" "$1" --profile dist --locked --quiet --target "$release_target" \
+        --target-dir "$folder" "${@:2}" >&2 && echo "$folder/$release_target/dist"
 }
