@@ -80,12 +80,15 @@ pub trait WordsMut: Words {
 }
 
 /// Words in this process's own memory.
-pub struct VecWords(Vec<AtomicU64>);
+pub struct VecWords(Box<[AtomicU64]>);
 
 impl VecWords {
-    /// `words` words of zero.
+    /// `words` words of zero. Many of them take memory only where they are written.
     pub fn new(words: usize) -> VecWords {
-        VecWords((0..words).map(|_| AtomicU64::new(0)).collect())
+        const { assert!(align_of::<u64>() == align_of::<AtomicU64>()) };
+        let zeros = Box::into_raw(vec![0_u64; words].into_boxed_slice());
+        // SAFETY: the new box is the only owner, and both types have the same layout and values.
+        VecWords(unsafe { Box::from_raw(zeros as *mut [AtomicU64]) })
     }
 }
 

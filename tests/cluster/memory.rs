@@ -3,13 +3,17 @@
 
 use shared_registers::cluster::Limits;
 use testing::processes::clients::Caller;
+use testing::processes::permit::Permit;
 use testing::processes::resident::Memory;
-use testing::processes::{Builder, Cluster, Role};
+use testing::processes::{Builder, Cluster, Role, until};
 
 use crate::DIFATO;
+use crate::server_run::start_all;
 
 /// An idle process has less than this, with the default windows.
 const IDLE_KIB: u64 = 64 << 10;
+/// Half of a write file, for which the guard has a dummy.
+const GUARD_PRIVATE_KIB: u64 = 16 << 10;
 
 /// The memory use of each process.
 pub(crate) fn of_all(cluster: &Cluster) -> Vec<(String, Memory)> {
@@ -34,4 +38,18 @@ fn an_idle_cluster_takes_little_memory() {
         assert!(memory.registers > 0, "{name} has mapped no registers:\n{}", said.join("\n"));
     }
     cluster.assert_all_run();
+}
+
+#[test]
+fn a_guard_takes_little_memory_to_read_the_registers() {
+    let _permit = Permit::wait();
+    let folder = Builder::new(DIFATO).init();
+    let servers = start_all(&folder, &[]);
+    let mut caller = Caller::new(&folder, 1);
+    until("the guard has read a record", || {
+        caller.invoke("one");
+        servers[0].stderr().contains("is active again")
+    });
+    let memory = Memory::of(servers[0].pid(), &folder.dir.join("registers"));
+    assert!(memory.private < GUARD_PRIVATE_KIB, "{memory}");
 }
