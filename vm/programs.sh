@@ -6,11 +6,17 @@
 # usage: build_programs PROGRAM...
 #
 # Prints their folder. They use the machine's C library, and so look up names as its other programs
-# do. All packages are always named, so that each crate is built once and with the same features.
+# do.
 build_programs() {
-    local folder=${CARGO_TARGET_DIR:-$root/target} built
-    built=$(cargo_dist build --package={difato,guard,guest-replica,host-agent} "${@/#/--bin=}") || return
-    install -D -t "$folder/dynamic" "${@/#/$built/}" && echo "$folder/dynamic"
+    local folder=${CARGO_TARGET_DIR:-$root/target} program packages built
+    for program; do
+        # These share their crates' features, and so their build. The trusted one gets only its own.
+        packages=(difato guard guest-replica)
+        [[ $program != host-agent ]] || packages=(host-agent)
+        built=$(cargo_dist build "${packages[@]/#/--package=}" --bin "$program") || return
+        install -D -t "$folder/dynamic" "$built/$program" || return
+    done
+    echo "$folder/dynamic"
 }
 
 # Prints the path of a guest with that library linked in, for a virtual machine's init. It must look
