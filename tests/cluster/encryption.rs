@@ -11,7 +11,7 @@ mod liars;
 mod library;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use coordination_client::key_file::{self, KeyFile};
 use coordination_client::{Config, Coordination, KeyId};
@@ -20,6 +20,7 @@ use shared_registers::cluster::Paths;
 use testing::processes::command::{CommandLine, CommandOutput};
 use testing::processes::{Builder, Cluster, PATIENCE};
 
+use crate::file_search::holds;
 use crate::{DIFATO, difato};
 
 /// A value that no server may see.
@@ -115,17 +116,6 @@ fn assert_sentence(said: &CommandOutput, parts: &[&str]) {
     let has_parts = lines.next().is_some_and(|line| parts.iter().all(|it| line.contains(it)));
     let has_failed = said.code.is_some_and(|code| code != 0) && said.stdout.is_empty();
     assert!(has_failed && has_parts && lines.next().is_none(), "expected {parts:?}: {said}");
-}
-
-/// Whether this file has the bytes, or any file below this folder.
-fn holds(path: &Path, bytes: impl AsRef<[u8]>) -> bool {
-    match fs::read_dir(path) {
-        Ok(all) => all.flatten().any(|entry| holds(&entry.path(), bytes.as_ref())),
-        Err(_) => {
-            let file = path.is_file().then(|| fs::read(path).ok()).flatten();
-            file.is_some_and(|file| memchr::memmem::find(&file, bytes.as_ref()).is_some())
-        }
-    }
 }
 
 /// Whether any server has got a request with this text.

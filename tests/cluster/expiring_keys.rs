@@ -1,5 +1,7 @@
 //! Tests that guests hold no lasting secret, and the change-over of a cluster with fixed keys (E6).
 
+mod stolen;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
@@ -11,6 +13,7 @@ use testing::processes::clients::{Caller, Traffic, one_order};
 use testing::processes::{Builder, Cluster, Folder, Role, until};
 
 use crate::DIFATO;
+use crate::file_search::read_sparse;
 use crate::health::await_verdict;
 use crate::members::{assert_refused, change, fails, machine, run};
 
@@ -34,7 +37,7 @@ fn all_secrets(cluster: &Cluster, others: &BTreeSet<String>) -> BTreeSet<String>
 /// How many of the secrets are in the files of a guest, as text or as bytes.
 fn readable_by(paths: &Paths, id: u16, secrets: &BTreeSet<String>) -> usize {
     let files = [Paths::guest_keys, Paths::read_file, Paths::write_file];
-    let files = files.map(|of| fs::read(of(paths, ServerId(id))).unwrap());
+    let files = files.map(|of| read_sparse(&of(paths, ServerId(id))).unwrap());
     let find = |secret: &[u8]| files.iter().any(|it| memchr::memmem::find(it, secret).is_some());
     secrets.iter().filter(|it| find(it.as_bytes()) || find(&hex::decode(it).unwrap())).count()
 }

@@ -319,14 +319,14 @@ fn copy_with_holes(from: &mut tar::Entry<'_, impl Read>, to: &Path) -> io::Resul
     let mode = std::fs::Permissions::from_mode(from.header().mode()?);
     let mut file = File::create_new(to)?;
     file.set_permissions(mode)?;
-    let mut block = vec![0; BLOCK];
+    let (mut block, zeros) = (vec![0; BLOCK], vec![0; BLOCK]);
     let mut at = 0;
     loop {
         let bytes = from.by_ref().take(BLOCK as u64).read(&mut block)?;
         if bytes == 0 {
             return file.set_len(at);
         }
-        if block[..bytes].iter().any(|byte| *byte != 0) {
+        if block[..bytes] != zeros[..bytes] {
             file.seek(SeekFrom::Start(at))?;
             file.write_all(&block[..bytes])?;
         }

@@ -14,6 +14,7 @@ use serde_json::Value;
 use testing::processes::command::{CommandLine, CommandOutput, Running};
 use testing::processes::{Builder, Cluster, Role, path, until};
 
+use crate::file_search::holds;
 use crate::up::{interrupt, up};
 use crate::{DIFATO, faulty_guest};
 
@@ -98,11 +99,6 @@ fn dump_memory(pid: i32, to: &Path) {
         let length = memory.read_at(&mut bytes, ends[0]).unwrap_or(0);
         dump.write_all(&bytes[..length]).unwrap();
     }
-}
-
-/// Whether a file, or any file in a folder, has these words.
-fn holds(place: &Path, words: &str) -> bool {
-    Command::new("grep").args(["-rqsF", words]).arg(place).status().unwrap().success()
 }
 
 #[test]

@@ -1,16 +1,15 @@
 //! Entries, watches, leases, queues and secrets.
 
-use std::path::Path;
-use std::process::Command;
 
 use nix::sys::signal::Signal;
 use serde_json::json;
-use testing::processes::{path, until};
+use testing::processes::until;
 
 use super::{
     SHORT_LEASES, Shell, assert_ended, assert_sentence, builder, first_line, side_by_side,
     side_by_side_with, signal,
 };
+use crate::file_search::holds;
 
 #[test]
 fn entries_are_written_read_and_watched() {
@@ -181,11 +180,6 @@ fn sealed(shell: &Shell) {
 pub(super) fn secrets(shell: &Shell) {
     sealed(shell);
     shell.ok("put plain battery-staple");
-    assert!(any_file_has(&shell.dir, "battery-staple"), "the search finds plain values");
-    assert!(!any_file_has(&shell.dir, "correct-horse"));
-}
-
-/// Searches the registers, snapshots and logs of all servers.
-fn any_file_has(dir: &Path, text: &str) -> bool {
-    Command::new("grep").args(["-rqsF", text, path(dir)]).status().unwrap().success()
+    assert!(holds(&shell.dir, "battery-staple"), "the search finds plain values");
+    assert!(!holds(&shell.dir, "correct-horse"));
 }

@@ -19,8 +19,9 @@ use super::Site;
 
 /// Stands in for the unit: runs the server of the machine `$M` whenever that is enabled.
 const UNIT: &str = r#"
+    mkfifo $M.silent # Unlike `sleep`, reading this starts no process.
     while :; do
-        until [ -e $M.enabled ]; do sleep 0.02; done
+        until [ -e $M.enabled ]; do read -t 0.02 <>$M.silent || true; done
         difato server run --dir $M --supervised-by $$ & echo $! >$M.pid
         wait $! || sleep 0.1
         rm $M.pid

@@ -142,9 +142,13 @@ impl FaultyWords {
 
     /// Word `index` was loaded, or is about to be stored to.
     fn update_trap(&self, index: usize, loaded: bool) {
-        if self.set.load(Ordering::Relaxed) == 0 {
-            return;
+        if self.set.load(Ordering::Relaxed) > 0 {
+            self.update_trap_under_lock(index, loaded);
         }
+    }
+
+    #[cold]
+    fn update_trap_under_lock(&self, index: usize, loaded: bool) {
         let mut traps = self.traps.lock().expect("the lock is not poisoned");
         let Some((loads, value)) = traps.get_mut(&index) else { return };
         *loads -= u32::from(loaded);

@@ -4,6 +4,7 @@
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
+use std::thread;
 
 use fuzz_bodies::TARGETS;
 use rand_chacha::ChaCha8Rng;
@@ -67,19 +68,25 @@ fn the_corpus_breaks_nothing() {
     }
 }
 
+fn run_random_inputs(target: &str, body: fn(&[u8])) {
+    let (files, mut random) = (corpus(target), ChaCha8Rng::seed_from_u64(1));
+    for i in 0..RANDOM_INPUTS {
+        let bytes = if i % 2 == 0 {
+            changed(&mut random, &files)
+        } else {
+            let mut bytes = vec![0; (random.next_u64() % MAX_RANDOM_BYTES) as usize];
+            random.fill_bytes(&mut bytes);
+            bytes
+        };
+        run(target, &format!("random input {i}"), body, &bytes);
+    }
+}
+
 #[test]
 fn random_bytes_break_nothing() {
-    for (target, body) in TARGETS {
-        let (files, mut random) = (corpus(target), ChaCha8Rng::seed_from_u64(1));
-        for i in 0..RANDOM_INPUTS {
-            let bytes = if i % 2 == 0 {
-                changed(&mut random, &files)
-            } else {
-                let mut bytes = vec![0; (random.next_u64() % MAX_RANDOM_BYTES) as usize];
-                random.fill_bytes(&mut bytes);
-                bytes
-            };
-            run(target, &format!("random input {i}"), *body, &bytes);
+    thread::scope(|scope| {
+        for (target, body) in TARGETS {
+            scope.spawn(|| run_random_inputs(target, *body));
         }
-    }
+    });
 }
