@@ -26,12 +26,14 @@ class Tools:
 
 
 def postgres() -> Path:
-    """Returns the folder of PostgreSQL's programs."""
-    folder = Path(os.environ.get("POSTGRES_BIN") or "/usr/lib/postgresql/15/bin").resolve()
+    """Returns the folder of PostgreSQL's programs, by default of Debian's newest server."""
+    servers = Path("/usr/lib/postgresql").glob("[1-9][0-9]/bin/postgres")
+    newest = max(servers, default=Path("/usr/bin/postgres")).parent
+    folder = Path(os.environ.get("POSTGRES_BIN") or newest).resolve()
     for name in ("postgres", "initdb", "pg_basebackup", "pg_rewind", "pgbench"):
         if not os.access(folder / name, os.X_OK):
             raise Missing(
-                f"{folder / name} is not installed; run `apt-get install postgresql-15`, "
+                f"{folder / name} is not installed; run `apt-get install postgresql`, "
                 "or set POSTGRES_BIN to the folder of PostgreSQL's programs"
             )
     return folder
