@@ -55,7 +55,8 @@ def run(folder, script, in_checkout):
         if program in script:
             shutil.copy(shutil.which(program), folder / "bin")
     (folder / "script").write_text(PRELUDE + script + JOBS_STILL_RUN)
-    env = {name: value for name, value in os.environ.items() if not name.startswith("DIFATO")}
+    unset = ("DIFATO", "CARGO_TARGET_DIR", "CI_LONG")
+    env = {name: value for name, value in os.environ.items() if not name.startswith(unset)}
     env |= {"PATH": f"/tmp/bin:{env['PATH']}", "TMPDIR": "/tmp", "CARGO_INSTALL_ROOT": "/tmp/home"}
     unshare = ["unshare", "--mount", "--pid", "--kill-child", "--mount-proc"]
     unshare += ["--map-root-user"] * (os.geteuid() != 0) + ["--net"] * (not in_checkout)
