@@ -75,8 +75,8 @@ step_old_programs() { .ci/released --build; }
 step_lints() {
     need_component clippy clippy
     # With --workspace, other people's crates keep their features and are checked once.
-    clippy --workspace --all-targets # tests/faulty-guest is the guest with the feature of that name.
-    clippy --workspace --no-default-features --bin difato
+    clippy --workspace --all-targets
+    clippy --workspace --no-default-features --features difato/faulty-guest --bin difato
     clippy --workspace --features simulator/canaries --test={broken_rules,canaries,runs}
     clippy --package client --features guest
 }
@@ -188,7 +188,14 @@ step_capacity() { RUST_TEST_THREADS=1 ignored_tests capacity::; }
 step_release() { packaging/build-release; .ci/install debians; }
 
 # long: the examples of the manual that build or measure
-step_checkout() { build; CI_LONG=1 .ci/manual -k checkout; }
+step_checkout() {
+    if [[ $EUID -ne 0 ]] || ! hash micromamba 2>/dev/null; then
+        .ci/not-checked "the manual's examples that build or measure (they need root and micromamba)"
+        return
+    fi
+    build
+    CI_LONG=1 .ci/manual -k checkout
+}
 
 # long: installing the command and the Python package from a git URL
 step_git_install() { .ci/install git; build; .ci/python --git; }

@@ -85,9 +85,3 @@ pack() {
     (cd "$1" && find . -mindepth 1 -printf '%P\0' | LC_ALL=C sort -z |
         cpio --null --create --format=newc --reproducible --owner=0:0 --quiet) | gzip -n -9
 }
-
-# usage: copy_libraries PROGRAM ROOT
-copy_libraries() {
-    local library
-    for library in $(ldd "$1" 2>/dev/null | grep -o '/[^ ]*'); do install -D "$library" "$2$library"; done
-}

@@ -10,7 +10,7 @@
 build_programs() {
     local folder=${CARGO_TARGET_DIR:-$root/target} program packages built
     for program; do
-        # These share their crates' features, and so their build. The trusted one gets only its own.
+        # These share features, and so a build. The host agent would get a crate more.
         packages=(difato guard guest-replica)
         [[ $program != host-agent ]] || packages=(host-agent)
         built=$(cargo_dist build "${packages[@]/#/--package=}" --bin "$program") || return

@@ -80,15 +80,16 @@ pub trait WordsMut: Words {
 }
 
 /// Words in this process's own memory.
-pub struct VecWords(Box<[AtomicU64]>);
+pub struct VecWords(Vec<AtomicU64>);
 
 impl VecWords {
     /// `words` words of zero. Many of them take memory only where they are written.
     pub fn new(words: usize) -> VecWords {
-        const { assert!(align_of::<u64>() == align_of::<AtomicU64>()) };
-        let zeros = Box::into_raw(vec![0_u64; words].into_boxed_slice());
-        // SAFETY: the new box is the only owner, and both types have the same layout and values.
-        VecWords(unsafe { Box::from_raw(zeros as *mut [AtomicU64]) })
+        let layout = std::alloc::Layout::array::<AtomicU64>(words.max(1)).expect("it has a size");
+        // SAFETY: the layout is not empty.
+        let zeros = NonNull::new(unsafe { std::alloc::alloc_zeroed(layout) }).expect("no memory");
+        // SAFETY: this was allocated for that capacity, and zero is a valid word.
+        VecWords(unsafe { Vec::from_raw_parts(zeros.as_ptr().cast(), words, words.max(1)) })
     }
 }
 

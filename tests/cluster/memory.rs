@@ -45,7 +45,7 @@ fn a_guard_takes_little_memory_to_read_the_registers() {
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();
     let servers = start_all(&folder, &[]);
-    let mut caller = Caller::new(&folder, 1);
+    let caller = Caller::new(&folder, 1);
     until("the guard has read a record", || {
         caller.invoke("one");
         servers[0].stderr().contains("is active again")

@@ -146,5 +146,5 @@ impl KeyFile {
 }
 
 /// How a client gets the right file.
-pub(crate) const GET_IT: &str = "get it with `difato client export` on the operator's machine, or unpack it from the saved \
-     keys, which are a tar file";
+pub(crate) const GET_IT: &str = "get it with `difato client export` on the operator's machine, or \
+     unpack it from the saved keys, which are a tar file";

@@ -1,6 +1,5 @@
 //! Entries, watches, leases, queues and secrets.
 
-
 use nix::sys::signal::Signal;
 use serde_json::json;
 use testing::processes::until;
