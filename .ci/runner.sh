@@ -10,7 +10,7 @@ say() { printf '\n== %s (%d:%02d)\n' "$*" $((SECONDS / 60)) $((SECONDS % 60)); }
 
 # Prints each step with the comment above its function.
 list_steps() {
-    awk -F '[(]' '/^step_/ {name = substr($1, 6); gsub("_", "-", name); printf "%-13s%s\n", name, text}
+    awk -F '[(]' '/^step_/ {name = substr($1, 6); gsub("_", "-", name); printf "%-15s%s\n", name, text}
         {text = substr($0, 3)}' .ci/steps.sh
 }
 

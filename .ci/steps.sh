@@ -16,6 +16,12 @@ build() { cargo build --workspace --locked --quiet --bin difato --bin replicated
 clippy() { cargo clippy --quiet --locked "$@" -- -D warnings; }
 ignored_tests() { step_build; cargo test --workspace --locked --test cluster -- --ignored --nocapture "$1"; }
 
+# takes the builds of other people's crates from the last run
+step_restore_cache() { .ci/crate-cache restore; }
+
+# keeps them for the next run
+step_save_cache() { .ci/crate-cache save || echo "the next run will build these crates again"; }
+
 # the format of Rust
 step_format() { need_component fmt rustfmt; cargo fmt --all --check; }
 
