@@ -16,7 +16,7 @@ build() { cargo build --workspace --locked --quiet --bin difato --bin replicated
 clippy() { cargo clippy --quiet --locked "$@" -- -D warnings; }
 ignored_tests() { step_build; cargo test --workspace --locked --test cluster -- --ignored --nocapture "$1"; }
 
-# takes the builds of other people's crates from the last run
+# takes the builds of third-party crates from the last run
 step_restore_cache() { .ci/crate-cache restore; }
 
 # keeps them for the next run
@@ -80,7 +80,7 @@ step_old_programs() { .ci/released --build; }
 # Clippy, with each set of features
 step_lints() {
     need_component clippy clippy
-    # With --workspace, other people's crates keep their features and are checked once.
+    # With --workspace, third-party crates keep their features and are checked once.
     clippy --workspace --all-targets
     clippy --workspace --no-default-features --features difato/faulty-guest --bin difato
     clippy --workspace --features simulator/canaries --test={broken_rules,canaries,runs}

@@ -10,7 +10,7 @@
 build_programs() {
     local folder=${CARGO_TARGET_DIR:-$root/target} program packages built
     for program; do
-        # These share features, and so a build. The host agent would get a crate more.
+        # These share one build. With their features, the host agent would gain a dependency.
         packages=(difato guard guest-replica)
         [[ $program != host-agent ]] || packages=(host-agent)
         built=$(cargo_dist build "${packages[@]/#/--package=}" --bin "$program") || return

@@ -83,7 +83,7 @@ pub trait WordsMut: Words {
 pub struct VecWords(Vec<AtomicU64>);
 
 impl VecWords {
-    /// `words` words of zero. Many of them take memory only where they are written.
+    /// `words` words of zero. A large allocation takes memory only where it is written.
     pub fn new(words: usize) -> VecWords {
         let layout = std::alloc::Layout::array::<AtomicU64>(words.max(1)).expect("it has a size");
         // SAFETY: the layout is not empty.

@@ -12,7 +12,7 @@ use crate::server_run::start_all;
 
 /// An idle process has less than this, with the default windows.
 const IDLE_KIB: u64 = 64 << 10;
-/// Half of a write file, for which the guard has a dummy.
+/// Half the size of the guard's dummy write file.
 const GUARD_PRIVATE_KIB: u64 = 16 << 10;
 
 /// The memory use of each process.
