@@ -23,7 +23,7 @@ use testing::processes::permit::Permit;
 use testing::processes::{PATIENCE, path, until};
 
 use crate::disk::Disk;
-use crate::durable_files::{end, init, small_rings};
+use crate::durable_files::{init, small_rings};
 use crate::{DIFATO, difato};
 
 /// The clients that send continuously, and the outstanding requests of each.
@@ -238,7 +238,7 @@ fn blackouts(durability: &str, always_sync_first: bool, down_from: Option<u32>, 
         all_answered(ANSWERS / SENDERS.len());
         // Any moment between two syncs.
         thread::sleep(Duration::from_millis(draw.random_range(0..1500)));
-        end(running);
+        running.kill_with_children();
         let failed_at = Instant::now();
         let left = disk.after_power_failure();
         let answers: Vec<Answer> =
@@ -277,7 +277,7 @@ fn blackouts(durability: &str, always_sync_first: bool, down_from: Option<u32>, 
         let failed = sender.failed.load(Ordering::Relaxed);
         assert!(durability == "process" || failed == 0, "{failed} requests failed");
     }
-    end(running);
+    running.kill_with_children();
 }
 
 #[test]

@@ -4,11 +4,8 @@
 use std::fs;
 use std::path::PathBuf;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use shared_registers::ids::ServerId;
 use testing::processes::clients::{Answers, Traffic, one_order};
-use testing::processes::command::{children_of, runs};
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Cluster, Folder, Role, counter, until};
 
@@ -119,14 +116,9 @@ fn up_goes_on_after_a_clean_stop_and_after_a_kill_of_everything() {
     let mut traffic = Traffic::start_large(&folder, 0, IN_FLIGHT, BYTES);
     traffic.await_more(ENOUGH);
     interrupt(first);
-    let mut second = up(&folder);
+    let second = up(&folder);
     traffic.await_more(ENOUGH / 2);
-    let children = children_of(second.pid());
-    for (pid, _) in &children {
-        kill(Pid::from_raw(*pid), Signal::SIGKILL).unwrap();
-    }
-    second.kill();
-    until("its processes end", || children.iter().all(|(pid, _)| !runs(*pid)));
+    second.kill_with_children();
     let third = up(&folder);
     traffic.await_more(50);
     let answers = traffic.finish();

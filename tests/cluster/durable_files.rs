@@ -5,13 +5,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use shared_registers::cluster::{Cluster, Paths, Retired};
 use shared_registers::ids::ServerId;
-use testing::processes::command::{Running, children_of, runs};
+use testing::processes::path;
 use testing::processes::permit::Permit;
-use testing::processes::{path, until};
 
 use crate::blackouts::up;
 use crate::difato;
@@ -90,16 +87,6 @@ fn a_retired_server_is_still_retired_after_a_power_failure() {
     assert_eq!(list.retired.iter().map(|entry| entry.id).collect::<Vec<_>>(), [2]);
 }
 
-/// Ends all processes of a cluster at once, without a chance to write anything.
-pub(crate) fn end(mut up: Running) {
-    let children = children_of(up.pid());
-    for (pid, _) in &children {
-        kill(Pid::from_raw(*pid), Signal::SIGKILL).unwrap();
-    }
-    up.kill();
-    until("its processes end", || children.iter().all(|(pid, _)| !runs(*pid)));
-}
-
 fn send(dir: &Path, message: &str) -> String {
     difato(["send", "--dir", path(dir), "--client", "0", message]).run().done()
 }
@@ -116,7 +103,7 @@ fn an_answered_message_of_a_new_cluster_is_there_after_a_power_failure() {
     let boot = tempfile::NamedTempFile::new().unwrap();
     let running = up(&dir, boot.path(), 0);
     assert_eq!(send(&dir, "before"), "1\n");
-    end(running);
+    running.kill_with_children();
     let left = disk.after_power_failure();
     let dir = left.cluster();
     let cluster = Cluster::load(&Paths::new(&dir)).unwrap();
@@ -127,5 +114,5 @@ fn an_answered_message_of_a_new_cluster_is_there_after_a_power_failure() {
     assert_eq!(send(&dir, "after"), "2\n");
     let heard = ["listen", "--dir", path(&dir), "--client", "1", "--from", "1", "--count", "2"];
     assert_eq!(difato(heard).run().done(), "1 0 before\n2 0 after\n");
-    end(running);
+    running.kill_with_children();
 }

@@ -12,7 +12,7 @@ use shared_registers::cluster::{Cluster as Description, Paths};
 use shared_registers::ids::ServerId;
 use shared_registers::layout::{read, stream_word};
 use testing::processes::clients::{Caller, Traffic};
-use testing::processes::command::{CommandOutput, Process, children_of, runs};
+use testing::processes::command::{CommandOutput, Process, children_of};
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, Role, counter, path, until};
 
@@ -258,14 +258,11 @@ fn lose_power(folder: &Folder) {
 fn after_a_power_failure_of_all_servers_the_cluster_goes_on_by_itself() {
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();
-    let mut running = up(&folder);
+    let running = up(&folder);
     let mut traffic = Traffic::start_large(&folder, 0, 8, 0);
     traffic.await_more(300);
-    let pids: Vec<i32> = children_of(running.pid()).into_iter().map(|(pid, _)| pid).collect();
-    pids.iter().for_each(|pid| kill(Pid::from_raw(*pid), Signal::SIGKILL).unwrap());
-    running.kill();
+    running.kill_with_children();
     drop(traffic);
-    until("all are gone", || pids.iter().all(|pid| !runs(*pid)));
     lose_power(&folder);
 
     let running = up(&folder);

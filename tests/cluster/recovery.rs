@@ -7,15 +7,14 @@ use std::os::unix::fs::{FileExt, MetadataExt, chown};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, geteuid};
+use nix::unistd::geteuid;
 use shared_registers::ids::ServerId;
 use shared_registers::layout::{SET, read};
 
 use crate::rejoin::assert_needed;
 use crate::{DIFATO, difato, test_program};
 use testing::processes::clients::Caller;
-use testing::processes::command::{CommandOutput, children_of, runs};
+use testing::processes::command::CommandOutput;
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Cluster, Role, path, until};
 
@@ -273,11 +272,7 @@ fn what_was_answered_is_there_after_everything_was_killed_at_once() {
         let first = 2 * round + 1;
         assert_eq!(send(&["a", "b"]).done(), format!("{first}\n{}\n", first + 1));
         heard += &format!("{first} 0 a\n{} 0 b\n", first + 1);
-        let pids: Vec<i32> = children_of(running.pid()).into_iter().map(|(pid, _)| pid).collect();
-        for pid in pids.iter().chain([&running.pid()]) {
-            kill(Pid::from_raw(*pid), Signal::SIGKILL).unwrap();
-        }
-        until("all are gone", || pids.iter().all(|pid| !runs(*pid)));
+        running.kill_with_children();
         if round == 1 {
             for id in ServerId::all(3) {
                 let file = folder.paths().read_file(id);

@@ -9,10 +9,12 @@ use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::{SigSet, SigmaskHow, Signal};
+use nix::errno::Errno;
+use nix::sys::signal::{SigSet, SigmaskHow, Signal, kill};
+use nix::unistd::Pid;
 
 use super::folder::print_end_of_log;
-use super::{PATIENCE, POLL_INTERVAL, poll, print_reproduction_on_failure};
+use super::{PATIENCE, POLL_INTERVAL, poll, print_reproduction_on_failure, until};
 
 /// The timeout for a command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -170,6 +172,23 @@ impl Running {
     /// Kills it (SIGKILL).
     pub fn kill(&mut self) {
         self.child.0.kill().unwrap();
+    }
+
+    /// Kills it and its children, as a power failure would, and waits until they have ended.
+    pub fn kill_with_children(mut self) {
+        // Otherwise it would react to the first death.
+        self.child.signal(Signal::SIGSTOP);
+        let pid = self.pid();
+        until("it has stopped", || stat(pid).is_some_and(|(state, _)| state == "T"));
+        let children = children_of(pid);
+        for (child, _) in &children {
+            // One child's death may have ended another already.
+            let result = kill(Pid::from_raw(*child), Signal::SIGKILL);
+            assert!(matches!(result, Ok(()) | Err(Errno::ESRCH)), "{result:?}");
+        }
+        self.kill();
+        self.child.wait();
+        until("its children end", || children.iter().all(|(child, _)| !runs(*child)));
     }
 
     /// Sends a signal and waits for the command to exit.
