@@ -62,7 +62,7 @@ def venv() -> Path:
 
 def difato() -> Path:
     """Returns the ordinary build."""
-    program = _named("DIFATO") or _build(TARGET)
+    program = _named("DIFATO") or _build("--bin=difato", "difato")
     if not _succeeds(program, "etcd", "--help"):
         raise Missing(f"{program} has no command `etcd`; set DIFATO to a current build")
     return program
@@ -70,7 +70,7 @@ def difato() -> Path:
 
 def faulty_difato() -> Path:
     """Returns the build whose guest can lie."""
-    program = _named("DIFATO_FAULTY") or _build(TARGET / "faulty", "--features", "faulty-guest")
+    program = _named("DIFATO_FAULTY") or _build("--example=faulty-guest", "examples/faulty-guest")
     version = subprocess.run([program, "--version"], capture_output=True, check=False).stdout
     if b"faulty guest" not in version:
         raise Missing(f"{program} has no faulty guest; build it with `--features faulty-guest`")
@@ -92,13 +92,14 @@ def _named(variable: str) -> Path | None:
     return Path(program).absolute()
 
 
-def _build(target: Path, *flags: str) -> Path:
+def _build(flag: str, path: str) -> Path:
+    """With --workspace, it reuses the tests' build."""
     if not shutil.which("cargo"):
         raise Missing("cargo is not installed; install Rust, or set DIFATO and DIFATO_FAULTY")
-    command = ["cargo", "build", "--release", "--locked", "--bin", "difato", *flags]
-    if subprocess.call([*command, "--target-dir", target], cwd=REPOSITORY) != 0:
+    command = ["cargo", "build", "--workspace", "--locked", flag]
+    if subprocess.call([*command, "--target-dir", TARGET], cwd=REPOSITORY) != 0:
         raise Missing("cargo could not build difato; see its messages above")
-    return target / "release/difato"
+    return TARGET / "debug" / path
 
 
 def _succeeds(*command: str | Path) -> bool:

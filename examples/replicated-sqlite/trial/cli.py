@@ -20,11 +20,11 @@ from .scenarios import Trial
 REPOSITORY = Path(__file__).resolve().parents[3]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or REPOSITORY / "target").resolve()
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-# For each variable that can name a program: how to build it otherwise.
+# For each variable that can name a program: cargo's flag that builds it otherwise, and its path.
 BUILDS = {
-    "DIFATO": ("difato", TARGET, ""),
-    "DIFATO_FAULTY": ("difato", TARGET / "faulty", "faulty-guest"),
-    "REPLICATED_SQLITE": ("replicated-sqlite", TARGET, ""),
+    "DIFATO": ("--bin=difato", "difato"),
+    "DIFATO_FAULTY": ("--example=faulty-guest", "examples/faulty-guest"),
+    "REPLICATED_SQLITE": ("--bin=replicated-sqlite", "replicated-sqlite"),
 }
 
 
@@ -101,11 +101,12 @@ def _program(variable: str) -> str:
         return os.path.abspath(program)
     if not shutil.which("cargo"):
         raise Failed(f"cargo is not installed; install Rust, or set {variable}")
-    package, target, features = BUILDS[variable]
-    build = ["cargo", "build", "--release", "--locked", "-p", package, f"--features={features}"]
-    if subprocess.call([*build, f"--target-dir={target}"], cwd=REPOSITORY) != 0:
-        raise Failed(f"cargo could not build {package}; see its messages above")
-    return str(target / "release" / package)
+    flag, path = BUILDS[variable]
+    # With --workspace, it reuses the tests' build.
+    build = ["cargo", "build", "--workspace", "--locked", flag, f"--target-dir={TARGET}"]
+    if subprocess.call(build, cwd=REPOSITORY) != 0:
+        raise Failed(f"cargo could not build {path}; see its messages above")
+    return str(TARGET / "debug" / path)
 
 
 def _exit_on_signal(number: int, _frame: object) -> None:
