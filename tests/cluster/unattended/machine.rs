@@ -103,7 +103,7 @@ impl Machine {
     /// Stops the guard and its children, and returns their ids.
     fn freeze(&self) -> Vec<i32> {
         let guard = self.guard.as_ref().unwrap();
-        guard.signal(Signal::SIGSTOP);
+        guard.suspend();
         let mut all = Vec::from_iter(children_of(guard.pid()).into_iter().map(|(pid, _)| pid));
         signal(&all, Signal::SIGSTOP);
         all.push(guard.pid());

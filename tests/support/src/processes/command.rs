@@ -177,10 +177,8 @@ impl Running {
     /// Kills it and its children, as a power failure would, and waits until they have ended.
     pub fn kill_with_children(mut self) {
         // Otherwise it would react to the first death.
-        self.child.signal(Signal::SIGSTOP);
-        let pid = self.pid();
-        until("it has stopped", || stat(pid).is_some_and(|(state, _)| state == "T"));
-        let children = children_of(pid);
+        self.child.suspend();
+        let children = children_of(self.pid());
         for (child, _) in &children {
             // One child's death may have ended another already.
             let result = kill(Pid::from_raw(*child), Signal::SIGKILL);
@@ -265,6 +263,12 @@ impl Process {
         self.0.signal(signal).unwrap();
     }
 
+    /// Sends SIGSTOP, and waits until the process has stopped or ended.
+    pub fn suspend(&self) {
+        self.signal(Signal::SIGSTOP);
+        until("a process stops", || stat(self.pid()).is_none_or(|it| it.is_stopped || !it.runs));
+    }
+
     /// Closes the pipe to its standard input.
     pub fn close_input(&mut self) {
         drop(self.0.take_stdin());
@@ -293,14 +297,14 @@ fn read_output(file: &File) -> String {
 
 /// Whether a process is running. A zombie is not.
 pub fn runs(pid: i32) -> bool {
-    stat(pid).is_some_and(|(state, _)| state != "Z" && state != "X")
+    stat(pid).is_some_and(|it| it.runs)
 }
 
 /// The id and arguments of each running child of `parent`.
 pub fn children_of(parent: i32) -> Vec<(i32, String)> {
     let all = fs::read_dir("/proc").unwrap().flatten();
     let pids = all.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    let children = pids.filter(|pid| stat(*pid).is_some_and(|(_, of)| of == parent) && runs(*pid));
+    let children = pids.filter(|pid| stat(*pid).is_some_and(|it| it.parent == parent && it.runs));
     let arguments = |pid: i32| {
         let bytes = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         String::from_utf8_lossy(&bytes).replace('\0', " ")
@@ -308,11 +312,20 @@ pub fn children_of(parent: i32) -> Vec<(i32, String)> {
     children.map(|pid| (pid, arguments(pid))).collect()
 }
 
-/// State and parent.
-fn stat(pid: i32) -> Option<(String, i32)> {
+struct Stat {
+    parent: i32,
+    runs: bool,
+    is_stopped: bool,
+}
+
+fn stat(pid: i32) -> Option<Stat> {
     let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     // The name before it may hold anything.
     let (_, rest) = text.rsplit_once(')')?;
-    let mut fields = rest.split_whitespace();
-    Some((fields.next()?.to_owned(), fields.next()?.parse().ok()?))
+    let fields = Vec::from_iter(rest.split_whitespace());
+    let (state, parent) = (*fields.first()?, fields.get(1)?.parse().ok()?);
+    let threads: u32 = fields.get(17)?.parse().ok()?;
+    // The state is that of the first thread. Any other keeps the process's files open.
+    let runs = !matches!(state, "Z" | "X") || threads > 1;
+    Some(Stat { parent, runs, is_stopped: state == "T" })
 }
