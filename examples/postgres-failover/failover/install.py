@@ -73,7 +73,7 @@ def faulty_difato() -> Path:
     program = _named("DIFATO_FAULTY") or _build("--example=faulty-guest", "examples/faulty-guest")
     version = subprocess.run([program, "--version"], capture_output=True, check=False).stdout
     if b"faulty guest" not in version:
-        raise Missing(f"{program} has no faulty guest; build it with `--features faulty-guest`")
+        raise Missing(f"{program} has no faulty guest; unset DIFATO_FAULTY to build one")
     return program
 
 

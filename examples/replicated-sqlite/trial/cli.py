@@ -73,7 +73,7 @@ def _run(args: argparse.Namespace, stack: ExitStack) -> int:
         stack.callback(shutil.rmtree, folder)
     processes = stack.enter_context(closing(Processes(folder)))
     if faulty and "faulty guest" not in processes.run([faulty, "--version"]).stdout:
-        raise Failed(f"{faulty} has no faulty guest; build it with `--features faulty-guest`")
+        raise Failed(f"{faulty} has no faulty guest; unset DIFATO_FAULTY to build one")
     cluster = Cluster(processes, difato)
     machines = [Machine(cluster, sqlite, number, args.ttl) for number in (1, 2, 3)]
     load = stack.enter_context(closing(Load(machines, args.rate)))
