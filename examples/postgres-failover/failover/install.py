@@ -93,7 +93,7 @@ def _named(variable: str) -> Path | None:
 
 
 def _build(flag: str, path: str) -> Path:
-    """With --workspace, it reuses the tests' build."""
+    """Builds a program and returns its path. --workspace reuses the tests' build."""
     if not shutil.which("cargo"):
         raise Missing("cargo is not installed; install Rust, or set DIFATO and DIFATO_FAULTY")
     command = ["cargo", "build", "--workspace", "--locked", flag]

@@ -20,7 +20,7 @@ from .scenarios import Trial
 REPOSITORY = Path(__file__).resolve().parents[3]
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR") or REPOSITORY / "target").resolve()
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-# For each variable that can name a program: cargo's flag that builds it otherwise, and its path.
+# If a variable is not set: the cargo flag that builds its program, and the program's path.
 BUILDS = {
     "DIFATO": ("--bin=difato", "difato"),
     "DIFATO_FAULTY": ("--example=faulty-guest", "examples/faulty-guest"),
