@@ -3,7 +3,7 @@
 //!
 //! Either side may change a file at any time, and one side may be hostile. So this module never
 //! creates a byte slice into shared memory. Each word is loaded once into private memory, and is
-//! checked and used there. Higher layers use the [`Words`] trait, which mapped files, plain vectors
+//! checked and used there. Higher layers use the [`Words`] trait, which mapped files, own memory
 //! and a model checker's atomics implement.
 
 use std::fs::File;
@@ -80,31 +80,29 @@ pub trait WordsMut: Words {
 }
 
 /// Words in this process's own memory.
-pub struct VecWords(Vec<AtomicU64>);
+pub struct VecWords(Mapping);
 
 impl VecWords {
-    /// `words` words of zero. A large allocation takes memory only where it is written.
+    /// `words` words of zero. They take memory only where they are written.
     pub fn new(words: usize) -> VecWords {
-        let layout = std::alloc::Layout::array::<AtomicU64>(words.max(1)).expect("it has a size");
-        // SAFETY: the layout is not empty.
-        let zeros = NonNull::new(unsafe { std::alloc::alloc_zeroed(layout) }).expect("no memory");
-        // SAFETY: this was allocated for that capacity, and zero is a valid word.
-        VecWords(unsafe { Vec::from_raw_parts(zeros.as_ptr().cast(), words, words.max(1)) })
+        // The allocator would clear all of a block that it reuses.
+        let map = MmapOptions::new().len(words.saturating_mul(8)).map_anon();
+        VecWords(map.and_then(|map| Mapping::new(map.into())).expect("no memory"))
     }
 }
 
 impl Words for VecWords {
     fn len(&self) -> usize {
-        self.0.len()
+        self.0.len
     }
     fn load(&self, index: usize, order: Ordering) -> u64 {
-        self.0[index].load(order)
+        self.0.words()[index].load(order)
     }
 }
 
 impl WordsMut for VecWords {
     fn store(&self, index: usize, value: u64, order: Ordering) {
-        self.0[index].store(value, order);
+        self.0.words()[index].store(value, order);
     }
 }
 
@@ -141,8 +139,8 @@ impl<W: WordsMut + ?Sized> WordsMut for std::sync::Arc<W> {
     }
 }
 
-/// A shared mapping of a file, as words. Kept private so that only [`MappedReadOnly`] and
-/// [`MappedReadWrite`] decide what may be done with it.
+/// A mapping, as words. Kept private so that only this module's types decide what may be done with
+/// it.
 struct Mapping {
     words: NonNull<AtomicU64>,
     len: usize,
@@ -482,6 +480,18 @@ mod tests {
             let mut out = vec![9];
             ring.get(&words, at * 8, bytes.len(), &mut out);
             prop_assert_eq!(&out[1..], &bytes[..]);
+        }
+    }
+
+    #[test]
+    fn own_memory_has_the_wanted_length_and_begins_as_zeros() {
+        for len in [0, 1, 513, 513] {
+            let words = VecWords::new(len);
+            assert_eq!(words.len(), len);
+            for index in 0..len {
+                assert_eq!(words.load(index, Ordering::Relaxed), 0);
+                words.store(index, 7, Ordering::Relaxed);
+            }
         }
     }
 
