@@ -93,14 +93,16 @@ impl VecWords {
 
 impl Words for VecWords {
     fn len(&self) -> usize {
-        self.0.len
+        self.0.words.len()
     }
+    #[inline]
     fn load(&self, index: usize, order: Ordering) -> u64 {
         self.0.words()[index].load(order)
     }
 }
 
 impl WordsMut for VecWords {
+    #[inline]
     fn store(&self, index: usize, value: u64, order: Ordering) {
         self.0.words()[index].store(value, order);
     }
@@ -142,8 +144,7 @@ impl<W: WordsMut + ?Sized> WordsMut for std::sync::Arc<W> {
 /// A mapping, as words. Kept private so that only this module's types decide what may be done with
 /// it.
 struct Mapping {
-    words: NonNull<AtomicU64>,
-    len: usize,
+    words: NonNull<[AtomicU64]>,
     map: MmapRaw,
     /// Per chunk of pages, whether it is populated. Chunks begin after the first page, as rings do.
     reached: Box<[AtomicBool]>,
@@ -160,20 +161,20 @@ impl Mapping {
         // Rings are used in small steps. Reading megabytes ahead at each page fault would only
         // stall the faulting thread. The kernel may ignore this advice.
         let _ = map.advise(Advice::Random);
-        let words = NonNull::new(map.as_mut_ptr().cast::<AtomicU64>())
+        let start = NonNull::new(map.as_mut_ptr().cast::<AtomicU64>())
             .filter(|p| p.is_aligned())
             .ok_or_else(|| io::Error::other("the mapping is not aligned"))?;
         let chunks = map.len().saturating_sub(PAGE_BYTES).div_ceil(POPULATED_BYTES);
         let reached = (0..chunks).map(|_| AtomicBool::new(false)).collect();
-        Ok(Mapping { words, len: map.len() / 8, map, reached })
+        Ok(Mapping { words: NonNull::slice_from_raw_parts(start, map.len() / 8), map, reached })
     }
 
     fn words(&self) -> &[AtomicU64] {
-        // SAFETY: `words` is the aligned start of a live mapping of at least `len` words, which
-        // outlives `self`. Everybody reaches it as atomics: this process through this slice, which
+        // SAFETY: `words` is aligned, and lies within `map`, which stays mapped for as long as
+        // `self` lives. Everybody reaches it as atomics: this process through this slice, which
         // allows nothing else, others through their own mappings. The kernel may write to the file,
         // which is no different from another process doing so. It is never made a byte slice.
-        unsafe { std::slice::from_raw_parts(self.words.as_ptr(), self.len) }
+        unsafe { self.words.as_ref() }
     }
 
     /// Populates the chunks that contain these words, unless that was done before. The rest of the
@@ -231,7 +232,7 @@ impl MappedReadOnly {
 
 impl Words for MappedReadOnly {
     fn len(&self) -> usize {
-        self.0.len
+        self.0.words.len()
     }
     fn load(&self, index: usize, order: Ordering) -> u64 {
         self.0.words()[index].load(order)
@@ -271,7 +272,7 @@ impl MappedReadWrite {
 
 impl Words for MappedReadWrite {
     fn len(&self) -> usize {
-        self.0.len
+        self.0.words.len()
     }
     fn load(&self, index: usize, order: Ordering) -> u64 {
         self.0.words()[index].load(order)

@@ -50,7 +50,7 @@ impl SigbusGuard {
         let places = slot.into_iter().flat_map(|slot| &slot.mappings);
         let mappings = [Some(&read.0), write.map(|write| &write.0)].into_iter().flatten();
         for ([start, bytes], Mapping { words, map, .. }) in places.zip(mappings) {
-            start.store(words.as_ptr() as usize, Ordering::Relaxed);
+            start.store(words.addr().get(), Ordering::Relaxed);
             bytes.store(map.len(), Ordering::Release);
         }
         SigbusGuard(slot)
@@ -160,7 +160,7 @@ mod tests {
         assert_eq!(edges.map(word), [7, 0, 0, 7], "pages of {page} bytes");
         write.set_len(0).unwrap();
         writes.store(page / 8, 42, Ordering::Relaxed);
-        let last = writes.0.words.as_ptr() as usize + page;
+        let last = writes.0.words().as_ptr() as usize + page;
         assert_eq!(page_of(last, &sigbus.0.unwrap().mappings[1]), Some((last, 8)));
         assert!(!untouched.faulted(), "each guard has its own verdict");
         drop(sigbus);

@@ -201,6 +201,13 @@ impl Words for FaultyWords {
         self.update_trap(index, true);
         value
     }
+
+    fn copy_out(&self, start: usize, count: usize, out: &mut Vec<u8>) {
+        self.words.copy_out(start, count, out);
+        if self.set.load(Ordering::Relaxed) > 0 {
+            (start..start + count).for_each(|index| self.update_trap(index, true));
+        }
+    }
 }
 
 impl WordsMut for FaultyWords {
@@ -262,6 +269,11 @@ mod tests {
         words.alter_after(3, 1, 7);
         words.store(3, 5, Ordering::Relaxed);
         assert_eq!(([look(), look()], words.altered()), ([5, 5], 1));
+        // A copy is a look too.
+        words.alter_after(3, 1, 8);
+        let mut copy = Vec::new();
+        words.copy_out(2, 2, &mut copy);
+        assert_eq!((copy[8], look()), (5, 8));
     }
 
     #[test]
