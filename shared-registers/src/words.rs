@@ -3,7 +3,7 @@
 //!
 //! Either side may change a file at any time, and one side may be hostile. So this module never
 //! creates a byte slice into shared memory. Each word is loaded once into private memory, and is
-//! checked and used there. Higher layers use the [`Words`] trait, which mapped files, own memory
+//! checked and used there. Higher layers use the [`Words`] trait, which mapped files, private memory
 //! and a model checker's atomics implement.
 
 use std::fs::File;

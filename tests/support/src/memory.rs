@@ -269,7 +269,7 @@ mod tests {
         words.alter_after(3, 1, 7);
         words.store(3, 5, Ordering::Relaxed);
         assert_eq!(([look(), look()], words.altered()), ([5, 5], 1));
-        // A copy is a look too.
+        // A copy counts as a load.
         words.alter_after(3, 1, 8);
         let mut copy = Vec::new();
         words.copy_out(2, 2, &mut copy);
