@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::{Site, tree};
 use crate::backup::assert_refused;
+use crate::test_program;
 
 #[test]
 fn init_takes_machines_as_people_type_them() {
@@ -86,7 +87,8 @@ fn a_bundle_has_one_partys_files_and_the_marker_only_once() {
         "clients were changed",
     );
     assert_refused(&site.run(&format!("rm c/keys/host-2.key; {export}")), 2, "from your backup");
-    let on_terminal = site.run(&format!("script -qec '{export}' /dev/null"));
+    let in_terminal = site.script(&format!(r#""$TERMINAL" '{export}'"#));
+    let on_terminal = in_terminal.env("TERMINAL", test_program("terminal")).run();
     assert!(
         on_terminal.code == Some(2) && on_terminal.stdout.contains("terminal"),
         "{on_terminal}"
