@@ -23,6 +23,17 @@ fn assert_quiet(said: &CommandOutput) {
     assert!(said.code == Some(0) && said.stderr.is_empty(), "{said}");
 }
 
+/// Whether the error only says that the servers were silent, as they are while the machine stalls.
+/// That is no excuse after [`PATIENCE`].
+fn is_stall(error: &str, first_try: Instant) -> bool {
+    let silent = ["servers agreed within", "did not answer within", "are needed"];
+    let is_stall = silent.iter().any(|words| error.contains(words));
+    if is_stall {
+        eprintln!("the machine has stalled: {error}");
+    }
+    is_stall && first_try.elapsed() < PATIENCE
+}
+
 fn await_lanes(cluster: &Cluster, open: usize) {
     for id in cluster.ids() {
         until("the lanes are as many", || cluster.counter(id, "lanes_open") == open as u64);
@@ -126,10 +137,10 @@ fn beyond_the_limit_a_process_waits_its_turn_or_names_the_limit() {
         }
         let hasty = Config::load(&shell.dir, None).unwrap().deadline(Duration::from_secs(2));
         let hasty = Coordination::with_config(hasty).unwrap();
+        let began = Instant::now();
         let error = loop {
-            // A stall of the machine gives another error.
             let error = hasty.request(Request::Tick).await.unwrap_err();
-            if !error.to_string().starts_with("fewer than") {
+            if !is_stall(&error.to_string(), began) {
                 break error;
             }
         };
@@ -139,13 +150,11 @@ fn beyond_the_limit_a_process_waits_its_turn_or_names_the_limit() {
 
         let waiting = ["watch z", "take --prefix q/", "etcd --listen 127.0.0.1:0"];
         let waiting = waiting.map(|line| shell.command(line).spawn());
-        // On a busy machine, its one second can pass before the servers have answered.
         let began = Instant::now();
         let ended = loop {
             let hasty = shell.lock("free -w 1", "true").spawn();
             let ended = tokio::task::spawn_blocking(|| hasty.wait()).await.unwrap();
-            assert_ended(&ended, 69, "did not get the lock");
-            if ended.stderr.contains("processes use") || began.elapsed() > PATIENCE {
+            if !is_stall(&ended.stderr, began) {
                 break ended;
             }
         };
@@ -251,7 +260,7 @@ fn is_flat((first, second): (u64, u64)) -> bool {
 }
 
 #[test]
-#[ignore = "runs 100,000 commands: see CI_LONG in .ci/run"]
+#[ignore = "runs 100,000 commands: .ci/run sharing"]
 fn a_hundred_thousand_short_commands_leave_memory_and_snapshots_flat() {
     // A host notes each record in its rings, so its memory is flat only once they are full.
     let small = Builder::new(DIFATO).set("ring_bytes", 2 << 20).set("max_payload_bytes", 8 << 10);
@@ -261,7 +270,7 @@ fn a_hundred_thousand_short_commands_leave_memory_and_snapshots_flat() {
 }
 
 #[test]
-#[ignore = "runs 100,000 commands: see CI_LONG in .ci/run"]
+#[ignore = "runs 100,000 commands: .ci/run sharing"]
 fn a_hundred_thousand_short_commands_leave_nothing_in_the_coordination_service() {
     let cluster = cluster();
     // A read that is ordered, because writes add to the history of their space.
