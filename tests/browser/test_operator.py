@@ -4,7 +4,6 @@ import os
 import shutil
 import subprocess
 import threading
-import unittest
 from pathlib import Path
 
 from support import DIFATO, BrowserTest, until
@@ -134,7 +133,6 @@ class Operator(BrowserTest):
         self.wait_for_text("#locks-note", 'Cannot use the space "etcd": it is encrypted')
         self.wait_for_text("#spaces", "etcd")
 
-    @unittest.skipUnless("DIFATO_FAULTY" in os.environ, "needs a build with a faulty guest")
     def test_a_server_that_lies_is_named(self):
         cluster, _ = self.servers("0", "1")
         self.start("host-agent", "--dir", cluster, "--id", "2")

@@ -3,10 +3,8 @@
 import json
 import os
 import re
-import shutil
 import signal
 import socket
-import unittest
 
 from harness import HOST, PATIENCE_S, free_ports, run
 from single import (
@@ -125,7 +123,6 @@ class Settings(Single):
         for path in "/v3/kv/range", "/livez/../v3/kv/range", "/etcdserverpb.KV/Range":
             self.assertEqual(request(f"http://{metrics}", path, body='{"key": "YQ=="}')[0], 404)
 
-    @unittest.skipUnless(shutil.which("etcd"), "etcd is not installed")
     def test_every_flag_of_the_installed_etcd_is_known(self):
         usage = run("sh", "-c", "etcd --help 2>&1")
         names = set(re.findall(r"^  --([a-z0-9-]+)", usage, re.MULTILINE))

@@ -2,8 +2,8 @@
 //! requests, survive the loss of a machine, and confine an attacker with root to that machine.
 //!
 //! Except for [`usage`] and one test in [`units`], these tests are ignored by default. They need
-//! root, QEMU, and the images from `vm/build-image` and `tests/vm/build-intruder`. `.ci/run` runs
-//! all but [`rejuvenate`], which takes minutes. To run them yourself:
+//! root, QEMU, and the images from `vm/build-image` and `tests/vm/build-intruder`. `.ci/run vm`
+//! runs them, but those that take minutes only with `CI_LONG=1`. To run them yourself:
 //!
 //! ```text
 //! vm/build-image && tests/vm/build-intruder --image target/vm-image --out target/vm-intruder

@@ -96,14 +96,14 @@ fn replaced(cluster: &Machines, server: u16) -> usize {
 }
 
 #[test]
-#[ignore = "takes minutes: see tests/vm/main.rs"]
+#[ignore = "needs root, QEMU, vm/build-image and minutes: see tests/vm/main.rs"]
 fn a_machine_of_an_idle_cluster_is_replaced() {
     let cluster = Machines::up(&["--rejuvenate", PERIOD]);
     until("one is replaced", || (0..3).find(|server| replaced(&cluster, *server) > 0));
 }
 
 #[test]
-#[ignore = "takes minutes: see tests/vm/main.rs"]
+#[ignore = "needs root, QEMU, vm/build-image and minutes: see tests/vm/main.rs"]
 fn every_machine_is_replaced_twice_under_load_and_no_request_is_lost() {
     let cluster = Machines::up(&["--rejuvenate", PERIOD]);
     let (started, load) = (Instant::now(), Load::start(&cluster));

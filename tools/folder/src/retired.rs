@@ -119,14 +119,21 @@ mod tests {
     }
 
     #[test]
-    fn it_belongs_to_the_folders_owner_whoever_writes_it() {
+    fn it_belongs_to_the_folders_owner() {
+        assert_the_owner_gets_it(tempfile::tempdir().unwrap().path());
+    }
+
+    #[test]
+    #[ignore = "needs root: .ci/run privileged"]
+    fn root_writes_it_for_the_folders_owner() {
         let folder = tempfile::tempdir().unwrap();
-        // Only root can give the folder to another user.
-        if geteuid().is_root() {
-            chown(folder.path(), Some(OWNER.0), Some(OWNER.1)).unwrap();
-        }
-        let owner = fs::metadata(folder.path()).unwrap();
-        let paths = Paths::new(folder.path());
+        chown(folder.path(), Some(OWNER.0), Some(OWNER.1)).expect("this test needs root");
+        assert_the_owner_gets_it(folder.path());
+    }
+
+    fn assert_the_owner_gets_it(folder: &std::path::Path) {
+        let owner = fs::metadata(folder).unwrap();
+        let paths = Paths::new(folder);
         for _ in 0..2 {
             write(&paths, &list()).unwrap();
             let data = fs::metadata(paths.retired()).unwrap();
