@@ -121,7 +121,7 @@ pub fn print_reproduction_on_failure() {
                 std::env::current_exe().is_ok_and(|exe| exe.iter().any(|it| it == "debug"));
             let release = if is_dev { "" } else { "--release " };
             let command = format!(
-                "{settings}cargo test {release}{} -- --exact --nocapture",
+                "{settings}cargo test {release}{} -- --exact --nocapture --include-ignored",
                 target().unwrap_or_default()
             );
             match thread.name() {
