@@ -14,7 +14,16 @@ need() {
 need_component() { cargo "$1" --version >/dev/null 2>&1 || rustup component add "$2"; }
 build() { cargo build --workspace --locked --quiet --bin difato --bin replicated-sqlite --example faulty-guest; }
 clippy() { cargo clippy --quiet --locked "$@" -- -D warnings; }
-ignored_tests() { step_build; cargo test --workspace --locked --test cluster -- --ignored --nocapture "$1"; }
+ignored_tests() { step_build; .ci/ignored-tests "$1" --nocapture; }
+
+# usage: repeat_panics COMMAND...   Runs it. If it fails, its panics are shown again at the end.
+repeat_panics() {
+    mkdir -p "$target"
+    "$@" | tee "$target/tests.log" && return
+    say "why they failed"
+    grep -a -m 8 -A 5 "^thread '.* panicked at" "$target/tests.log" | cut -c -300
+    return 1
+}
 
 # takes the builds of third-party crates from the last run
 step_restore_cache() { .ci/crate-cache restore; }
@@ -97,13 +106,13 @@ step_ansible() { .ci/ansible-lint; }
 step_simulate() { .ci/simulate "$seed"; }
 
 # unit, scenario and process tests, by the README's command
-step_tests() {
+step_tests() { repeat_panics cargo test --workspace --locked --no-fail-fast; }
+
+# the tests that take half a minute or more
+step_slow() {
     echo "the storm has the seed $seed"
-    mkdir -p "$target"
-    STORM_SEED=$seed cargo test --workspace --locked --no-fail-fast | tee "$target/tests.log" && return
-    say "why they failed"
-    grep -a -m 8 -A 5 "^thread '.* panicked at" "$target/tests.log" | cut -c -300
-    return 1
+    step_build
+    STORM_SEED=$seed repeat_panics .ci/ignored-tests slow
 }
 
 # the tests that need root or namespaces
@@ -145,12 +154,19 @@ step_units() { need systemd-analyze systemd || true; .ci/units; }
 
 # the shipped programs in the sandbox: the demo, and cluster tests
 step_sandbox() {
-    local guest filters=(rejoin:: failures::)
-    ! long || filters=()
+    local guest slow
+    mapfile -t slow < <(.ci/ignored-tests --list slow)
     step_build
     step_shipped
     "$target/dynamic/difato" demo --requests 500
-    for guest in "$target"/{static,dynamic}/guest-replica; do .ci/sandbox "$guest" "${filters[@]}"; done
+    for guest in "$target"/{static,dynamic}/guest-replica; do
+        if long; then
+            .ci/sandbox "$guest"
+            .ci/sandbox "$guest" --ignored "${slow[@]}"
+        else
+            .ci/sandbox "$guest" rejoin:: failures::
+        fi
+    done
 }
 
 # the shipped programs in virtual machines
@@ -169,26 +185,29 @@ step_released() { step_build; .ci/released; }
 step_install() { .ci/install debs; }
 
 # the bytes that large values take on a slow link
-step_slow_link() { RUST_TEST_THREADS=1 ignored_tests slow_link::; }
+step_slow_link() { RUST_TEST_THREADS=1 ignored_tests slow-link; }
 
 # long: processes that are killed and stopped
 step_storm() {
     echo "seeds from $seed on"
     STORM_SEED=$seed STORM_SECONDS=${STORM_SECONDS:-20} STORM_ROUND_SECONDS=12 \
-        cargo test --workspace --locked --test storm -- --exact --nocapture storm::a_storm_from_a_seed
+        cargo test --workspace --locked --test storm -- --ignored --nocapture a_storm_from_a_seed
 }
 
 # long: ten minutes in which every guest is replaced
-step_renewals() { ignored_tests renewals::; }
+step_renewals() { ignored_tests renewals; }
 
 # long: 100,000 short commands with one key
-step_sharing() { ignored_tests sharing::; }
+step_sharing() { ignored_tests sharing; }
 
-# long: 2 GiB in the sandbox, and a guest that catches up with it
-step_large_state() { ignored_tests large_state::; }
+# long: 2 GiB in the sandbox, and guests that catch up with a large state
+step_large_state() { ignored_tests large-state; }
+
+# long: five million requests, during which no process grows
+step_soak() { ignored_tests soak; }
 
 # long: ten times a larger capacity, peak memory, and the default capacity
-step_capacity() { RUST_TEST_THREADS=1 ignored_tests capacity::; }
+step_capacity() { RUST_TEST_THREADS=1 ignored_tests capacity; }
 
 # long: the files of a release, on Debian 12, 13 and testing, and the upgrade from 0.3
 step_release() { packaging/build-release; .ci/install debians; }

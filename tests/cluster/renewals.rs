@@ -66,6 +66,7 @@ fn patient() -> Builder {
 
 /// Both checks wait for keys to expire, so they run side by side.
 #[test]
+#[ignore = "takes half a minute or more: .ci/run slow"]
 fn renewals_leave_no_trace_and_a_connection_without_one_ends() {
     let name = thread::current().name().unwrap_or_default().to_owned();
     let other = thread::Builder::new().name(name).spawn(assert_guests_end_and_renew_connections);
@@ -126,7 +127,7 @@ fn assert_renewals_leave_no_trace() {
 }
 
 #[test]
-#[ignore = "takes ten minutes: CI_LONG=1 .ci/run"]
+#[ignore = "takes ten minutes: .ci/run renewals"]
 fn nothing_fails_in_ten_minutes_in_which_every_guest_is_replaced() {
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).application("coordination").init();

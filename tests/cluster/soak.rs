@@ -92,7 +92,7 @@ fn load(cluster: &Cluster, requests: u64) {
 }
 
 #[test]
-#[ignore = "takes minutes: docs/internals/testing.md says how it is run"]
+#[ignore = "takes minutes: .ci/run soak"]
 fn a_cluster_under_load_does_not_grow() {
     let requests = std::env::var("SOAK_REQUESTS").map_or(REQUESTS, |n| n.parse().unwrap());
     let whole = Limits::default().ring_bytes;

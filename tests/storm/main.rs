@@ -10,7 +10,8 @@
 //! each reply depends on all earlier deliveries. Clients are child processes too, so that they can
 //! be killed.
 //!
-//!     STORM_SEED=7 STORM_SECONDS=600 cargo test --release --test storm -- --nocapture a_storm
+//!     STORM_SEED=7 STORM_SECONDS=600 \
+//!         cargo test --release --test storm -- --ignored --nocapture a_storm
 //!
 //! | variable | what | if not set |
 //! |---|---|---|

@@ -198,7 +198,7 @@ fn when_all_guests_stopped_they_start_from_what_they_stored() {
 
 /// Measures catching up with a state of `DIFATO_STATE_MIB` MiB (default 200).
 #[test]
-#[ignore = "measures, and takes a minute: docs/internals/testing.md says how it is run"]
+#[ignore = "measures, and takes a minute: .ci/run large-state"]
 fn a_large_state_is_transferred() {
     let mib = testing::setting("DIFATO_STATE_MIB", 200);
     let mut cluster = key_value(16 << 20);

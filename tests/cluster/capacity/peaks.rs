@@ -58,7 +58,7 @@ async fn take_leases_and_watches(service: &Service) -> usize {
 }
 
 #[test]
-#[ignore = "takes minutes: see CI_LONG in .ci/run"]
+#[ignore = "takes minutes: .ci/run capacity"]
 fn every_load_stays_within_the_formula() {
     let capacity = MIB * std::env::var("CAPACITY_MIB").map_or(200, |it| it.parse().unwrap());
     for pattern in Pattern::ALL.map(Some).into_iter().chain([None]) {
@@ -81,7 +81,7 @@ fn every_load_stays_within_the_formula() {
 }
 
 #[test]
-#[ignore = "needs 12 GiB of memory and minutes: see CI_LONG in .ci/run"]
+#[ignore = "needs 12 GiB of memory and minutes: .ci/run capacity"]
 fn the_default_capacity_holds_2_gib_during_catch_up_and_backup() {
     let mut service = Service::new(1, DEFAULT_CAPACITY);
     let value = Bytes::from(vec![7; 1 << 10]);
