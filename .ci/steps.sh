@@ -108,7 +108,7 @@ step_simulate() { .ci/simulate "$seed"; }
 # unit, scenario and process tests, by the README's command
 step_tests() { repeat_panics cargo test --workspace --locked --no-fail-fast; }
 
-# the tests that take half a minute or more
+# the tests that take 20 s or more
 step_slow() {
     echo "the storm has the seed $seed"
     step_build

@@ -99,7 +99,7 @@ fn rejuvenated_slowly(dir: &Path, id: u16) -> Command {
 }
 
 #[test]
-#[ignore = "takes half a minute or more: .ci/run slow"]
+#[ignore = "takes 20 s or more: .ci/run slow"]
 fn while_others_order_without_one_guest_no_other_is_replaced_until_it_is_back() {
     // With this many clients, each reports its latency so rarely that no guest finds the sequencer
     // slow during the test.

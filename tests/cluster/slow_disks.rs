@@ -122,7 +122,7 @@ fn a_snapshot_that_waits_for_the_disk_is_named() {
 }
 
 #[test]
-#[ignore = "takes half a minute or more: .ci/run slow"]
+#[ignore = "takes 20 s or more: .ci/run slow"]
 fn u6_a_host_agent_that_waits_for_its_disk_stays_but_one_that_is_stopped_there_does_not() {
     let folder = Builder::new(DIFATO).f(0).application("coordination").init();
     compile_delays(&folder);

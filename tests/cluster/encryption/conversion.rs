@@ -102,7 +102,7 @@ fn next_key(user: &User, counter: u32) -> KeyFile {
 }
 
 #[test]
-#[ignore = "takes half a minute or more: .ci/run slow"]
+#[ignore = "takes 20 s or more: .ci/run slow"]
 fn a_conversion_catches_up_with_changes_and_gives_up_if_they_never_end() {
     let (_cluster, user) = filled(3);
     let (before, new) = (entries(&user).unwrap(), next_key(&user, 1));

@@ -57,7 +57,7 @@ fn assert_half_throughput_with(slow: &[Strategy], fair: u64) -> usize {
 }
 
 #[test]
-#[ignore = "takes half a minute or more: .ci/run slow"]
+#[ignore = "takes 20 s or more: .ci/run slow"]
 fn a_slow_sequencer_is_replaced() {
     let fair = baseline(1);
     let some = When::Chance(125);
@@ -107,7 +107,7 @@ fn a_slow_sequencer_that_takes_no_clients_is_replaced() {
 
 /// A backlog of many bytes or signatures does not excuse the sequencer that caused it.
 #[test]
-#[ignore = "takes half a minute or more: .ci/run slow"]
+#[ignore = "takes 20 s or more: .ci/run slow"]
 fn a_slow_sequencer_is_replaced_however_much_waits_for_it() {
     for (signs, filling, in_flight) in [(false, 4_000, 32), (true, 8, 16)] {
         let load = |slow: &[Strategy]| {
@@ -154,7 +154,7 @@ fn a_slow_sequencer_with_a_backup_that_helps_is_replaced() {
 }
 
 #[test]
-#[ignore = "takes half a minute or more: .ci/run slow"]
+#[ignore = "takes 20 s or more: .ci/run slow"]
 fn what_is_tolerated_leaves_half() {
     let (one, two) = (baseline(1), baseline(2));
     let mut tolerated = 0;
