@@ -176,12 +176,20 @@ fn w5_limits_grow_with_the_state() {
     let figure = |id, name| counter(&await_status(&folder, id, |_| true), name);
     let first = ["memory_limit_bytes", "disk_limit_bytes"].map(|name| figure(0, name));
     let (caller, mut state) = (Caller::new(&folder, 0), 0);
+    let grow = || 60_000 * caller.invoke_many((0..16).map(|i| vec![i; 60_000])).len() as u64;
     // The guests ask in turn, before any disk is full.
     while figure(0, "disk_limit_bytes") == first[1] {
-        state += 60_000 * caller.invoke_many((0..16).map(|i| vec![i; 60_000])).len() as u64;
+        state += grow();
     }
     for id in 0..3 {
-        let said = await_status(&folder, id, |it| counter(it, "disk_limit_bytes") > first[1]);
+        let said = await_status(&folder, id, |it| {
+            let has_more = counter(it, "disk_limit_bytes") > first[1];
+            // Disks fill a little differently, so this one may not have reached 85 % yet.
+            if !has_more && counter(it, "disk_bytes") / 86 < first[1] / 100 {
+                grow();
+            }
+            has_more
+        });
         assert!(counter(&said, "memory_limit_bytes") > first[0] + 3 * state);
         assert!(!servers[usize::from(id)].stderr().contains("cannot store"));
     }
