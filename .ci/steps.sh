@@ -116,7 +116,7 @@ step_slow() {
 }
 
 # the tests that need root or namespaces
-step_privileged() { step_build; .ci/privileged; }
+step_privileged() { step_build; repeat_panics .ci/privileged; }
 
 # the etcd API with real clients
 step_etcd() {

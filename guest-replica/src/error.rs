@@ -76,13 +76,10 @@ pub enum GuestError {
         /// What is wrong with it.
         source: LayoutError,
     },
-    /// The guest's own folder for snapshots cannot be used.
-    #[error(
-        "cannot keep snapshots in {path}: {source}; it must be a folder that this user can read \
-         and write. If it is not a folder, move it away; the guest then creates the folder"
-    )]
+    /// The guest's own folder or disk for snapshots cannot be used.
+    #[error("cannot keep snapshots in {path}: {source}; {}", store_advice(.source))]
     Store {
-        /// The folder.
+        /// The folder, or the disk's file.
         path: PathBuf,
         /// The system error.
         source: io::Error,
@@ -136,6 +133,16 @@ pub enum GuestError {
         /// The system error.
         source: io::Error,
     },
+}
+
+/// Only a file in a folder's place may be moved away. A sandbox's disk is a file too, and has data.
+fn store_advice(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::AlreadyExists | io::ErrorKind::NotADirectory => {
+            "it needs a folder. If it is not a folder, move it away; the guest then creates one"
+        }
+        _ => "this user must be able to read and write there",
+    }
 }
 
 impl fmt::Debug for GuestError {

@@ -163,5 +163,8 @@ fn a_mount_that_prevents_a_change_is_named() {
     assert_says(&run(single, moving), 1, "mount its folder instead");
     // The reason for an exit is known without a log file too.
     let said = container(&folder, "read_only c; exec ./difato cluster up c").run();
-    assert_says(&said, 2, "cannot use c/run: Read-only file system");
+    // A host agent or a guest fails first.
+    let reasons = ["cannot use c/run: Read-only file system", ".disk: Read-only file system"];
+    assert!(said.code == Some(2) && reasons.iter().any(|it| said.stderr.contains(it)), "{said}");
+    assert!(!said.stderr.contains("move it away"), "{said}");
 }
