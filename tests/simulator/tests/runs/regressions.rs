@@ -104,3 +104,10 @@ fn news_is_not_due_after_the_run_has_stopped_the_guests() {
 fn a_returning_host_keeps_no_record_that_a_recovery_gave_up() {
     passes(2_026_593, &without_defaults());
 }
+
+/// A batch without a request dropped history, which took one watch out of a preview. All servers
+/// sent the shorter preview, and the checker knew only the longer one.
+#[test]
+fn a_preview_may_change_between_two_requests() {
+    passes(771_373, &Options::default());
+}

@@ -70,13 +70,21 @@ impl Truth {
         let mut truth = Truth { end, undone: undone.is_some(), guests_stopped, ..Truth::default() };
         let (mut service, mut replies) = (first_state(&facts.cluster), BTreeMap::new());
         let mut recipients = BTreeSet::from_iter((0..facts.lying.len() as u32).map(ClientId));
+        let mut is_past_end = false;
         for step in &steps {
-            let Some((execution, reply)) = step.apply(&mut service) else { continue };
+            let Some((execution, reply)) = step.apply(&mut service) else {
+                // A tick can drop history, and so change a preview without changing its number.
+                if !is_past_end {
+                    truth.note_news(&service, &recipients);
+                }
+                continue;
+            };
             let Some((order, request)) = all.remove_entry(&execution.order) else { continue };
             recipients.extend(execution.lane);
             let Ordered { id, time, clock, ref payload, .. } = request;
             let message = Delivered { order, id, time, payload };
-            if request.executed <= end {
+            is_past_end = request.executed > end;
+            if !is_past_end {
                 truth.note_request(&message, clock, &reply);
                 truth.note_changes(&mut service, message, facts)?;
                 truth.note_news(&service, &recipients);
