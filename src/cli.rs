@@ -27,7 +27,7 @@ use crate::manual::args::{CompletionsArgs, ManArgs};
 use crate::role::args::{GuardArgs, GuardedArgs, GuestArgs, RoleArgs};
 use cluster_tools::generation;
 
-/// DifATo provides locks, leader election and configuration like etcd, and survives a break-in.
+/// DifATo provides locks, leader election and configuration like etcd, even if one replica lies.
 #[derive(Parser)]
 #[command(name = "difato", version = VERSION, after_help = environment::HELP, verbatim_doc_comment)]
 pub(crate) struct Cli {
