@@ -95,6 +95,8 @@ struct State {
     side: usize,
     /// Which slots are damaged.
     damaged: [bool; 2],
+    /// Whether the slot `side` holds a valid index.
+    has_index: bool,
     /// The most blocks in use since the last trim. An earlier process may have used all.
     most_used: u64,
     /// From this block on, none was written since then.
@@ -128,6 +130,7 @@ impl<D: Device> Disk<D> {
         let damaged = slots.each_ref().map(Result::is_err);
         let found = slots.into_iter().zip(0..).filter_map(|(slot, side)| Some((slot.ok()??, side)));
         let newest = found.max_by(|((a, _), _), ((b, _), _)| a.cmp_generation(b));
+        let has_index = newest.is_some();
         let ((index, free), side) = newest.unwrap_or_else(|| {
             let empty = Index { generation: 0, files: BTreeMap::new() };
             let free = gaps(Vec::new(), end).unwrap_or_default();
@@ -145,6 +148,7 @@ impl<D: Device> Disk<D> {
             generation,
             side,
             damaged,
+            has_index,
             most_used: end.into(),
             untouched: end,
         };
@@ -170,8 +174,9 @@ impl<D: Device> Disk<D> {
         }
         self.device.sync()?;
         self.device.write_at(&bytes, INDEX_AT[side])?;
-        if lock(&self.state).damaged[1 - side] {
-            // Otherwise the next guest would report it again.
+        if !lock(&self.state).has_index {
+            // Otherwise the next guest would report the damage again. Or it would take an index that
+            // an intruder has left, and that fits once the disk has grown.
             self.device.write_at(&[0; HEAD_BYTES], INDEX_AT[1 - side])?;
         }
         self.device.sync()?;
@@ -179,6 +184,7 @@ impl<D: Device> Disk<D> {
         state.generation = state.generation.wrapping_add(1);
         state.side = side;
         state.damaged = [false; 2];
+        state.has_index = true;
         state.changed = false;
         state.fresh.clear();
         state.most_used = state.most_used.max(state.used(self.end));

@@ -140,6 +140,23 @@ impl Snapshots {
         Ok(true)
     }
 
+    /// Deletes what else a compromised guest can fill a disk with: other snapshots of this very
+    /// checkpoint, and overlong files under the names of its parts. Returns whether there were any.
+    fn drop_impostors(&mut self, snapshot: &Snapshot) -> io::Result<bool> {
+        let Checkpoint { term, batch, digest, .. } = *snapshot.checkpoint();
+        let is_false =
+            |it: &mut StoredSnapshot| it.found && it.at == (term, batch) && it.digest != digest;
+        let manifests = self.kept.extract_if(.., is_false).map(|it| Name::Manifest(it.digest));
+        let mut impostors = Vec::from_iter(manifests);
+        for Entry { digest, size, .. } in snapshot.parts().iter().map(|part| part.entry()) {
+            if self.files.size(Name::Part(digest)) > Some(size) {
+                impostors.push(Name::Part(digest));
+            }
+        }
+        impostors.iter().try_for_each(|name| self.files.delete(*name))?;
+        Ok(!impostors.is_empty())
+    }
+
     /// Whether a part is there. Somebody may have deleted it, or the folder, meanwhile.
     fn has(&self, entry: &Entry) -> bool {
         self.files.size(Name::Part(entry.digest)) == Some(entry.size)
@@ -167,9 +184,12 @@ impl Snapshots {
         let checkpoint = snapshot.checkpoint();
         self.newest = self.newest.max(Some((checkpoint.term, checkpoint.batch)));
         loop {
-            match self.try_put(snapshot, verified_parts, &stopped) {
-                Err(error) if error.kind() == ErrorKind::StorageFull && self.drop_future()? => {}
-                done => return done,
+            let done = self.try_put(snapshot, verified_parts, &stopped);
+            let is_full = done.as_ref().is_err_and(|error| error.kind() == ErrorKind::StorageFull);
+            let has_made_room =
+                is_full && (self.drop_future()? || self.drop_impostors(snapshot)?);
+            if !has_made_room {
+                return done;
             }
         }
     }

@@ -381,3 +381,38 @@ fn each_kind_of_damage_is_found_until_the_next_snapshot_is_stored() {
         assert_eq!([start_guest(&platter), start_guest(&platter)], [found, (0, 0)], "{places:?}");
     }
 }
+
+/// An idle cluster has no later checkpoint, which would remove these files.
+#[test]
+fn u17_files_that_pose_as_the_stable_snapshot_make_room_for_it() {
+    let blocks = |count: u64, byte: u8| vec![byte; (count * BLOCK) as usize];
+    let stable = Snapshot::of_chunks(N, 5, [blocks(4, 1), blocks(4, 2)]);
+    let store = |platter: &Platter, snapshot: &Snapshot| {
+        platter.store().put(snapshot, &VerifiedParts::default(), || false).unwrap();
+    };
+
+    let same_batch = Platter::default();
+    store(&same_batch, &Snapshot::of_chunks(N, 5, [blocks(ROOM - 2, 3)]));
+
+    let same_name = Platter::default();
+    let disk = same_name.disk();
+    disk.write(Name::Manifest(stable.checkpoint().digest), &[&stable.manifest()[..]]).unwrap();
+    disk.write(Name::Part(stable.parts()[1].entry().digest), &[&blocks(ROOM - 2, 3)]).unwrap();
+    disk.sync().unwrap();
+
+    for platter in [same_batch, same_name] {
+        store(&platter, &stable);
+        assert!(is_whole(&platter.disk(), &stable));
+    }
+}
+
+#[test]
+fn u17_an_index_for_a_larger_disk_does_not_wait_until_the_disk_has_grown() {
+    let platter = Platter::default();
+    let beyond =
+        Allocation { size: BLOCK, runs: vec![Run { first: FIRST_BLOCK + ROOM as u32, blocks: 1 }] };
+    let planted = index::encode(1000, &[(Name::Part(Digest([1; 32])), beyond)].into());
+    INDEX_AT.iter().for_each(|at| platter.write_at(&planted, *at).unwrap());
+    put(&mut platter.store(), &VerifiedParts::default(), 1).unwrap();
+    assert!(is_whole(&Disk::on(platter, 2 * BYTES), &snapshot(1)));
+}
