@@ -366,6 +366,8 @@ canaries! {
     U7OtherBatch,
     /// U7: a guest stays although `f + 1` beats have another digest.
     U7Stays,
+    /// U7: a digest still counts after its guest was replaced.
+    U7Remembers,
     /// U7: a guest stays although its snapshot differs from the stable one.
     U7IgnoresCheckpoint,
     /// U8: unchanged parts are never hashed again.
@@ -386,6 +388,18 @@ canaries! {
     U16Never,
     /// U16: it gets one however young the term is.
     U16AtOnce,
+    /// U17: no guest minds the claims of earlier guests.
+    U17Forgets,
+    /// U17: a guest with an open claim stays in its term.
+    U17Stays,
+    /// U17: a claim whose cut lies beside the stable one is not open.
+    U17OnlyAfterStable,
+    /// U17: a claim is open although the guest has reproduced it.
+    U17NoExemption,
+    /// U17: a server is clean without the stable snapshot that it has claimed.
+    U17Unstored,
+    /// U17: a server whose earlier guest has sent a false snapshot is never asked again.
+    U17ShunsSource,
     /// S2: a client with the key takes a value that is not encrypted.
     S2TakesPlaintext,
     /// S3: the service takes a request without the space's key.

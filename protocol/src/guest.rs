@@ -46,6 +46,7 @@
 //! | U4, U5 | show that the guest lives | `replica/beats`, `guest/acting` |
 //! | U7, U8 | check the state | `replica/digests`, `replica/scrubbing` |
 //! | U14, U16 | spare memory and disk | `replica/checkpoints/pins`, `replica/shrinking` |
+//! | U17 | end what earlier guests have claimed | `replica/open_claims` |
 //! | N1 | send news | `replica/news`, `guest/answers` |
 //! | N3 | keep the order private | `guest/answers` |
 //! | Q2, Q4 | answer queries | `guest/queries`, `replica/answers` |

@@ -32,6 +32,7 @@
 //! | [`messages`] | encodes the payload network's messages | section 3 |
 //! | [`bodies`] | encodes the bodies of records | section 3 |
 //! | [`beat`] | encodes a guest's sign of life | U4, U7 |
+//! | [`leftovers`] | decides whether earlier guests still count | U17 |
 //! | [`roster`] | lists added, revoked and rotated clients | K1-K3 |
 //! | [`tickets`] | opens connections with keys that expire | E1-E6 |
 //! | [`generation`] | gives a cluster new keys or another size | G1-G10 |
@@ -54,6 +55,7 @@ pub mod history;
 pub mod ignored;
 pub mod lanes;
 pub mod ledger;
+pub mod leftovers;
 pub mod limits;
 pub mod listener;
 pub mod messages;

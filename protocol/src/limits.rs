@@ -339,6 +339,12 @@ pub(crate) const DIGEST_EVERY: Micros = Micros::from_ms(20_000);
 pub(crate) const DIGEST_PAUSE_FACTOR: u64 = 100;
 /// U7: the digests that are kept of each server.
 pub(crate) const DIGESTS_KEPT: usize = 4;
+/// U17: how long another guest's digest counts (U7), and its lie as the source of a snapshot. Both
+/// end before that guest's tickets do.
+pub(crate) const GUEST_REMEMBERED: Micros = Micros::from_ms(60_000);
+const _: () = assert!(GUEST_REMEMBERED.0 < TICKET_LIFETIME.0);
+/// U17: how long a guest with an open claim in its stream stays in a term.
+pub(crate) const OPEN_CLAIM_FOR: Micros = Micros::from_ms(10_000);
 /// U8: the shortest time between the starts of two passes over the state.
 pub(crate) const SCRUB_EVERY: Micros = Micros::from_ms(60_000);
 /// U8: 50 MB a second.

@@ -29,6 +29,7 @@
 //! | `digests` | compares the state with the others' | U7 |
 //! | `scrubbing` | finds damage in memory | U8 |
 //! | `shrinking` | ends a term for a smaller checkpoint | U16 |
+//! | `open_claims` | ends a term for an earlier guest's claim | U17 |
 //! | `queues` | reports the sizes of collections | |
 
 mod answers;
@@ -40,6 +41,7 @@ mod frames;
 mod intake;
 mod lanes;
 mod news;
+mod open_claims;
 mod pace;
 mod probation;
 mod queues;
@@ -212,6 +214,7 @@ pub struct Replica {
     digests: digests::Digests,
     scrubbing: scrubbing::Scrubbing,
     shrinking: shrinking::Shrinking,
+    open_claims: open_claims::OpenClaims,
     /// U14: the batch whose next request waits for the store.
     paused: Option<reading::Running>,
     /// When the last beat was written, or the replica first acted.
@@ -268,6 +271,7 @@ impl Replica {
             digests: digests::Digests::new(config.n),
             scrubbing: scrubbing::Scrubbing::default(),
             shrinking: shrinking::Shrinking::default(),
+            open_claims: open_claims::OpenClaims::new(config.n),
             paused: None,
             beat_at: None,
             state_fault: None,
@@ -322,6 +326,7 @@ impl Replica {
         self.pace.on_act(now, window_full);
         self.follow(now, out);
         self.note_who_is_out(now);
+        self.note_takeover();
         self.beat_if_due(now, out);
         self.act_in_term(now, out);
         // P4: checkpoints are written whatever term it is.
@@ -339,6 +344,7 @@ impl Replica {
         }
         let follows = self.deserted == Some(self.term)
             || self.is_rejoin_due(now)
+            || self.must_close_claim(now)
             || self.wants_smaller_checkpoint(now);
         if let Some(reason) = self.suspects(now).or(follows.then_some(Reason::Follow)) {
             self.write_change(self.term, reason, out);
@@ -557,7 +563,8 @@ impl Replica {
             ("order_wait_us", wait),
             ("order_wait_fair_us", fair),
         ];
-        let counters = counters.into_iter().chain(self.seal_counters());
+        let counters =
+            counters.into_iter().chain(self.seal_counters()).chain(self.leftover_counters());
         let (_, chain) = self.reader.taken();
         Status {
             id: self.config.me,

@@ -4,9 +4,9 @@
 //! finally a verified [`Snapshot`]. A guest uses it when unread records were reclaimed (section 6).
 //!
 //! A manifest or part is requested by digest and arrives in [`Piece`](ToGuest::Piece)s. Each copy
-//! comes from a single source, so a wrong digest identifies a lying source, which is then excluded.
-//! A source that disconnects, times out or no longer has the part is replaced. Verified parts are
-//! kept, even if the transfer restarts for a newer checkpoint.
+//! comes from a single source, so a wrong digest identifies a lying source, which is excluded for a
+//! while. A source that disconnects, times out or no longer has the part is replaced. Verified
+//! parts are kept, even if the transfer restarts for a newer checkpoint.
 //!
 //! Each source sends a different part. When no part is unassigned, idle sources race for the
 //! remaining ones. All sources race for the manifest, so a slow one cannot delay it.
@@ -23,7 +23,8 @@ use shared_registers::crypto::{ClusterId, Digest};
 use shared_registers::ids::{Micros, ServerId};
 use shared_registers::record::Checkpoint;
 
-use crate::limits::{MAX_MANIFEST_BYTES, PIECE_BYTES, PIECES_IN_FLIGHT};
+use crate::canary::{Canary, broken};
+use crate::limits::{GUEST_REMEMBERED, MAX_MANIFEST_BYTES, PIECE_BYTES, PIECES_IN_FLIGHT};
 use crate::messages::ToGuest;
 use crate::snapshot::{Entry, Manifest, Part, Snapshot};
 
@@ -97,6 +98,8 @@ pub struct Fetch {
     /// Sources that lied. `paused` holds those that are paused, and until when.
     liars: BTreeSet<ServerId>,
     paused: BTreeMap<ServerId, Micros>,
+    /// When the liars are asked again, since their guests may have been replaced.
+    pardon_at: Option<Micros>,
     /// All other servers, least recently asked first, so that each gets a turn.
     turns: VecDeque<ServerId>,
     lies: u64,
@@ -119,6 +122,7 @@ impl Fetch {
             downloads: BTreeMap::new(),
             liars: BTreeSet::new(),
             paused: BTreeMap::new(),
+            pardon_at: None,
             turns,
             lies: 0,
             gone: false,
@@ -153,6 +157,7 @@ impl Fetch {
     /// [`Self::on_message`].
     pub fn poll(&mut self, now: Micros, out: &mut Vec<(ServerId, ToGuest)>) {
         self.pause_silent_sources(now);
+        self.pardon_liars(now);
         if self.turns.iter().all(|server| self.liars.contains(server)) {
             // All sources have lied, yet one has the snapshot. They may have been restarted clean
             // since.
@@ -171,6 +176,15 @@ impl Fetch {
                 download.asked = from + PIECE_BYTES as u64;
                 out.push((*source, ToGuest::Fetch { digest: download.digest, from }));
             }
+        }
+    }
+
+    fn pardon_liars(&mut self, now: Micros) {
+        if self.pardon_at.take_if(|at| now >= *at).is_some() && !broken(Canary::U17ShunsSource) {
+            self.liars.clear();
+        }
+        if !self.liars.is_empty() {
+            self.pardon_at.get_or_insert(now.plus(GUEST_REMEMBERED));
         }
     }
 

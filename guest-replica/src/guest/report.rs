@@ -44,6 +44,8 @@ pub(super) struct Observations {
     pub(super) crash: Option<Crash>,
     /// By server: when this guest last left a term because of that server's invalid proposal.
     invalid_proposals: Vec<Option<Micros>>,
+    /// Whether the own stream had an open claim at the last look (U17).
+    has_open_claim: bool,
 }
 
 impl Observations {
@@ -58,6 +60,22 @@ impl Observations {
             timing: Timing::default(),
             crash: None,
             invalid_proposals: vec![None; setup.cluster.n()],
+            has_open_claim: false,
+        }
+    }
+
+    fn log_open_claim(&mut self, is_open: bool) {
+        if std::mem::replace(&mut self.has_open_claim, is_open) == is_open {
+            return;
+        }
+        if is_open {
+            tracing::warn!(
+                "an earlier guest claimed a checkpoint that this one cannot reproduce; it may have \
+                 been broken into. This server counts as faulty until the next checkpoint, which \
+                 comes by itself"
+            );
+        } else {
+            tracing::info!("a new checkpoint has voided the earlier guest's claim");
         }
     }
 
@@ -159,6 +177,7 @@ impl Guest<'_> {
         let replica = self.core.replica().filter(|_| self.core.is_active());
         voters.look(passed, replica.map(Replica::reader));
         if let Some(replica) = replica {
+            self.observed.log_open_claim(replica.has_open_claim(self.setup.me));
             crashes::clear_if_passed(&self.registers.write_header, replica.last_delivered(), now);
             self.observed.crash.take_if(|crash| crash.is_invented(replica.last_delivered(), now));
         }
@@ -239,7 +258,7 @@ fn log_left(term: Term, sequencer: ServerId, reason: Reason) {
         Reason::Slow => "it kept requests waiting".to_owned(),
         Reason::HostDown => "its host or its guest is down".to_owned(),
         Reason::Follow => {
-            "some server has left its term, a ring is full, or the state has shrunk".to_owned()
+            "some server has left its term, or the cluster needs a checkpoint".to_owned()
         }
     };
     tracing::warn!(%term, "voting to replace sequencer {sequencer}: {why}");

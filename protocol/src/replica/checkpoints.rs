@@ -95,6 +95,11 @@ impl Checkpoints {
         self.differing
     }
 
+    /// Whether the store has this snapshot, or there is no store.
+    pub(super) fn is_stored(&self, checkpoint: &Checkpoint) -> bool {
+        self.stored.as_ref().is_none_or(|stored| stored.there.contains(checkpoint))
+    }
+
     /// The application's parts whose digests are cached.
     pub(super) fn cached_parts(&self) -> impl Iterator<Item = Arc<Part>> {
         self.chunks.values().filter_map(Weak::upgrade)
@@ -235,6 +240,14 @@ impl Replica {
         Some(Arc::new(Snapshot::new(&start, &held.content)))
     }
 
+    /// U17: remembers each checkpoint that this replica reaches, also one that it will not store.
+    pub(super) fn note_reproduced(&mut self) {
+        let new = self.claimable().filter(|at| Some(*at) > self.open_claims.last_reproduced());
+        if let Some(snapshot) = new.and_then(|at| self.snapshot_at(at)) {
+            self.open_claims.on_reproduced(snapshot.checkpoint().clone());
+        }
+    }
+
     /// The snapshot of the highest checkpoint that this replica can claim.
     pub fn claimable_snapshot(&mut self) -> Option<Arc<Snapshot>> {
         let snapshot = self.snapshot_at(self.claimable()?)?;
@@ -305,10 +318,8 @@ impl Replica {
         if let Some(claim) = self.ready_claim() {
             return (!self.is_claimed(&claim)).then_some(claim);
         }
-        let Checkpoints { stable_outline, stored, .. } = &self.checkpoints;
-        let stable = &stable_outline.as_ref()?.checkpoint;
-        let there = stored.as_ref().is_none_or(|stored| stored.there.contains(stable));
-        (there && !self.is_claimed(stable)).then(|| stable.clone())
+        let stable = &self.checkpoints.stable_outline.as_ref()?.checkpoint;
+        (self.checkpoints.is_stored(stable) && !self.is_claimed(stable)).then(|| stable.clone())
     }
 
     /// Writes a due claim in a separate ACCEPT when no vote carries it, even after the own CHANGE

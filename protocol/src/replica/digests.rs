@@ -13,11 +13,22 @@ use shared_registers::record::Record;
 use super::{Replica, StateFault};
 use crate::beat::{Beat, StateDigest};
 use crate::canary::{Canary, broken};
-use crate::limits::{BEAT_EVERY, DIGEST_EVERY, DIGEST_PAUSE_FACTOR, DIGESTS_KEPT};
+use crate::limits::{
+    BEAT_EVERY, DIGEST_EVERY, DIGEST_PAUSE_FACTOR, DIGESTS_KEPT, GUEST_REMEMBERED,
+};
+
+/// A server's state after a batch.
+#[derive(Clone, Copy)]
+struct Kept {
+    batch: Batch,
+    digest: StateDigest,
+    /// When it was read or taken.
+    at: Micros,
+}
 
 pub(super) struct Digests {
     /// By server, this one included: its last digests, oldest first, one for each batch.
-    kept: Vec<VecDeque<(Batch, StateDigest)>>,
+    kept: Vec<VecDeque<Kept>>,
     /// The time stamp of the last batch that was executed.
     batch_time: Option<Micros>,
     /// When the last digest began.
@@ -33,7 +44,7 @@ impl Digests {
     }
 
     pub(super) fn newest_of(&self, server: ServerId) -> Option<(Batch, StateDigest)> {
-        self.kept[server.index()].back().copied()
+        self.kept[server.index()].back().map(|kept| (kept.batch, kept.digest))
     }
 
     /// The replica reads no clock, so a digest lasts until the next time that it is given.
@@ -56,18 +67,27 @@ impl Digests {
         self.batch_time.replace(time).is_some_and(|last| period_of(last) != period_of(time))
     }
 
-    fn keep(&mut self, server: ServerId, batch: Batch, digest: StateDigest) {
+    fn keep(&mut self, at: Micros, server: ServerId, batch: Batch, digest: StateDigest) {
         let kept = &mut self.kept[server.index()];
-        kept.retain(|(known, _)| *known != batch);
+        kept.retain(|known| known.batch != batch);
         if kept.len() == DIGESTS_KEPT {
             kept.pop_front();
         }
-        kept.push_back((batch, digest));
+        kept.push_back(Kept { batch, digest, at });
+    }
+
+    /// Otherwise one intruder's false digest could wait until the next intruder tells the same.
+    fn forget_old_beats(&mut self, now: Micros, me: ServerId) {
+        for (server, kept) in self.kept.iter_mut().enumerate() {
+            if server != me.index() && !broken(Canary::U7Remembers) {
+                kept.retain(|kept| now.since(kept.at) < GUEST_REMEMBERED);
+            }
+        }
     }
 
     fn digest_at(&self, server: ServerId, batch: Batch) -> Option<StateDigest> {
         let mut kept = self.kept[server.index()].iter().rev();
-        kept.find(|(known, _)| *known == batch || broken(Canary::U7OtherBatch)).map(|it| it.1)
+        kept.find(|it| it.batch == batch || broken(Canary::U7OtherBatch)).map(|it| it.digest)
     }
 
     /// Whether `f + 1` servers agree on another digest for this batch than `me` has.
@@ -105,22 +125,23 @@ impl Replica {
         let numbers = [self.ledger.delivered().0, self.ledger.time().0, self.ledger.skipped()];
         let numbers = numbers.map(u64::to_le_bytes);
         let digest = Digest::of(&[b"difato state\0", numbers.as_flattened(), &parts]);
-        self.compare(self.config.me, batch, std::array::from_fn(|i| digest.0[i]));
+        self.compare(now, self.config.me, batch, std::array::from_fn(|i| digest.0[i]));
     }
 
     /// Takes a record that the reader ignores, in case it is another server's beat.
-    pub(super) fn read_beat(&mut self, record: &Record<'_>) {
+    pub(super) fn read_beat(&mut self, now: Micros, record: &Record<'_>) {
         let writer = record.stamp.writer;
         if self.has_started
             && writer != self.config.me
             && let Some(Beat(Some((batch, digest)))) = Beat::in_body(record.body, self.config.n)
         {
-            self.compare(writer, batch, digest);
+            self.compare(now, writer, batch, digest);
         }
     }
 
-    fn compare(&mut self, server: ServerId, batch: Batch, digest: StateDigest) {
-        self.digests.keep(server, batch, digest);
+    fn compare(&mut self, now: Micros, server: ServerId, batch: Batch, digest: StateDigest) {
+        self.digests.forget_old_beats(now, self.config.me);
+        self.digests.keep(now, server, batch, digest);
         if self.digests.is_outvoted(self.config.me, batch) && !broken(Canary::U7Stays) {
             self.state_fault.get_or_insert(StateFault::Differs(batch));
         }
@@ -148,12 +169,12 @@ mod tests {
     #[test]
     fn u7_a_flood_of_beats_counts_once_and_takes_no_memory() {
         let mut digests = Digests::new(3);
-        digests.keep(ServerId(0), Batch(99), [1; 16]);
-        (0..200).for_each(|beat| digests.keep(ServerId(1), Batch(beat / 2), [2; 16]));
+        digests.keep(Micros(0), ServerId(0), Batch(99), [1; 16]);
+        (0..200).for_each(|beat| digests.keep(Micros(0), ServerId(1), Batch(beat / 2), [2; 16]));
         assert_eq!(digests.kept[1].len(), DIGESTS_KEPT);
-        digests.keep(ServerId(2), Batch(99), [3; 16]);
+        digests.keep(Micros(0), ServerId(2), Batch(99), [3; 16]);
         assert!(!digests.is_outvoted(ServerId(0), Batch(99)));
-        digests.keep(ServerId(2), Batch(99), [2; 16]);
+        digests.keep(Micros(0), ServerId(2), Batch(99), [2; 16]);
         assert!(digests.is_outvoted(ServerId(0), Batch(99)));
     }
 }

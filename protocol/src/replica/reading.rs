@@ -30,6 +30,7 @@ impl Replica {
     pub(super) fn on_record(&mut self, now: Micros, record: &Record<'_>, out: &mut Vec<Action>) {
         self.counters.records_read += 1;
         let said = self.reader.read(record);
+        self.judge_claim(&record.stamp);
         if record.stamp.writer == self.config.me {
             self.frames.on_own_record(record.stamp.seq);
             self.pace.on_own_record(record.stamp.time);
@@ -57,7 +58,7 @@ impl Replica {
                     }
                 }
             }
-            RecordEffect::Nothing => self.read_beat(record),
+            RecordEffect::Nothing => self.read_beat(now, record),
             _ => {}
         }
         self.deliver_committed(now, out);
@@ -95,6 +96,7 @@ impl Replica {
     fn begin_batch(&mut self, now: Micros) -> Option<Running> {
         // A snapshot holds what was delivered up to exactly one batch.
         self.capture();
+        self.note_reproduced();
         self.note_footprint(now);
         let batch = self.reader.take_committed()?;
         self.drop_stored_snapshots();

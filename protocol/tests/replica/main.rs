@@ -6,6 +6,7 @@ mod clients;
 mod fairness;
 mod lanes;
 mod lease_clock;
+mod leftovers;
 mod news;
 mod oracle;
 mod port;

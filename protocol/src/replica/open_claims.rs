@@ -1,0 +1,131 @@
+//! Finds the claims that a later intruder could complete, and ends those of earlier guests (U17).
+//! The claims of all streams go in, and the checkpoints that this replica reaches by execution.
+//!
+//! A claim is *open* if this replica has not reproduced it, and the stable cut does not cover its
+//! cut. Only a later checkpoint closes it, and an idle cluster gets one only with a new term.
+
+use std::collections::VecDeque;
+
+use shared_registers::ids::{Batch, Micros, ServerId, Term};
+use shared_registers::limits::CLAIMS_HELD;
+use shared_registers::record::{Checkpoint, Stamp};
+
+use super::Replica;
+use crate::canary::{Canary, broken};
+use crate::leftovers::{OPEN_CLAIMS, TAKEN_OVER};
+use crate::limits::OPEN_CLAIM_FOR;
+
+/// The lowest cut that covers some claims, however many. It is empty if there are none.
+#[derive(Clone, Default)]
+struct Reach(Vec<u64>);
+
+impl Reach {
+    fn include(&mut self, cut: &[u64]) {
+        self.0.resize(cut.len(), 0);
+        self.0.iter_mut().zip(cut).for_each(|(reach, cut)| *reach = (*reach).max(*cut));
+    }
+
+    fn is_covered_by(&self, checkpoint: Option<&Checkpoint>) -> bool {
+        self.0.is_empty() || checkpoint.is_some_and(|it| covers(&it.cut, &self.0))
+    }
+}
+
+fn covers(outer: &[u64], inner: &[u64]) -> bool {
+    outer.iter().zip(inner).all(|(outer, inner)| outer >= inner)
+}
+
+pub(super) struct OpenClaims {
+    /// The last [`CLAIMS_HELD`] checkpoints that this replica has reached, oldest first.
+    reproduced: VecDeque<Checkpoint>,
+    /// By writer, the claims that were none of those.
+    doubted: Vec<Reach>,
+    /// All claims of this server's earlier guests, the true ones too.
+    inherited: Reach,
+    /// Whether this guest has made up for all that they may have done. It stays true.
+    has_taken_over: bool,
+}
+
+impl OpenClaims {
+    pub(super) fn new(n: usize) -> OpenClaims {
+        OpenClaims {
+            reproduced: VecDeque::new(),
+            doubted: vec![Reach::default(); n],
+            inherited: Reach::default(),
+            has_taken_over: false,
+        }
+    }
+
+    pub(super) fn last_reproduced(&self) -> Option<(Term, Batch)> {
+        self.reproduced.back().map(|last| (last.term, last.batch))
+    }
+
+    pub(super) fn on_reproduced(&mut self, checkpoint: Checkpoint) {
+        if self.reproduced.len() == CLAIMS_HELD {
+            self.reproduced.pop_front();
+        }
+        self.reproduced.push_back(checkpoint);
+    }
+}
+
+impl Replica {
+    /// Judges the claim of the record that was just read, if it has one. A correct claim has seen
+    /// the votes for its batch, so this replica has executed that batch by now (V0).
+    pub(super) fn judge_claim(&mut self, stamp: &Stamp) {
+        // No count takes a claim beyond its record's `seen`, and no checkpoint might cover it.
+        let Some(claim) = self.reader.claim().filter(|it| covers(&stamp.seen, &it.cut)) else {
+            return;
+        };
+        let is_own = stamp.writer == self.config.me;
+        if is_own && self.has_started || broken(Canary::U17Forgets) {
+            return;
+        }
+        let is_stable = self.reader.stable() == Some(claim);
+        if broken(Canary::U17OnlyAfterStable) && !is_stable && !self.reader.is_news(&claim.cut) {
+            return;
+        }
+        let claims = &mut self.open_claims;
+        if is_own {
+            claims.inherited.include(&claim.cut);
+        }
+        if !claims.reproduced.contains(claim) || broken(Canary::U17NoExemption) {
+            claims.doubted[stamp.writer.index()].include(&claim.cut);
+        }
+    }
+
+    /// U17: whether this server's stream holds a claim that is neither reproduced nor covered.
+    pub fn has_open_claim(&self, server: ServerId) -> bool {
+        let doubted = self.open_claims.doubted.get(server.index());
+        doubted.is_some_and(|doubted| !doubted.is_covered_by(self.reader.stable()))
+    }
+
+    /// No further term is needed while slow stores write a checkpoint that will close it. That one
+    /// must be higher, or this server's claim of it would not count.
+    pub(super) fn must_close_claim(&self, now: Micros) -> bool {
+        let doubted = &self.open_claims.doubted[self.config.me.index()];
+        let coming = || self.open_claims.reproduced.back().filter(|it| it.cut != doubted.0);
+        self.has_open_claim(self.config.me)
+            && !doubted.is_covered_by(coming())
+            && self.suspicion.term_age(now) >= OPEN_CLAIM_FOR
+            && !broken(Canary::U17Stays)
+    }
+
+    /// An intruder may also have left its term, filled its ring, or claimed a true checkpoint without
+    /// keeping the snapshot.
+    pub(super) fn note_takeover(&mut self) {
+        let OpenClaims { inherited, has_taken_over: false, .. } = &self.open_claims else { return };
+        let stable = self.reader.stable();
+        let owed = stable.filter(|it| it.cut == inherited.0 && !broken(Canary::U17Unstored));
+        self.open_claims.has_taken_over = inherited.is_covered_by(stable)
+            && owed.is_none_or(|owed| self.checkpoints.is_stored(owed))
+            && self.is_active()
+            && self.has_room_for_a_batch();
+    }
+
+    pub(super) fn leftover_counters(&self) -> [(&'static str, u64); 2] {
+        let open = ServerId::all(self.config.n).filter(|server| self.has_open_claim(*server));
+        [
+            (OPEN_CLAIMS, open.fold(0, |bits, server| bits | 1 << server.0)),
+            (TAKEN_OVER, self.open_claims.has_taken_over.into()),
+        ]
+    }
+}
