@@ -92,8 +92,23 @@ impl Scene {
     }
 }
 
-/// Runs one seed.
+/// Runs one seed of this attack, and of the one with [what guests leave behind](crate::leftovers).
 pub fn run(seed: u64, options: &Options) -> Report {
+    let keys = steal_keys(seed, options);
+    let mut report = crate::leftovers::run(seed, options);
+    report.hash ^= keys.hash;
+    report.panicked |= keys.panicked;
+    report.time = report.time.plus(keys.time);
+    report.steps += keys.steps;
+    // Only there do clients take answers.
+    report.delivered = keys.delivered;
+    report.faults.extend(keys.faults);
+    report.failures.extend(keys.failures);
+    report
+}
+
+/// Runs one seed of this attack alone.
+pub fn steal_keys(seed: u64, options: &Options) -> Report {
     crate::guarded(seed, || {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let drawn = [1, 1, 1, 2, 3][rng.random_range(0..5)];

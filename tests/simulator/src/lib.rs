@@ -21,6 +21,7 @@
 //! | [`queries`] | clients and lies for reads without ordering |
 //! | [`key_changes`] | changes of the client list, and renewals of connections |
 //! | [`break_ins`] | an attacker who moves from guest to guest, in a world of its own |
+//! | [`leftovers`] | that attacker in a cluster, with what its earlier guests wrote |
 //! | [`sharing`] | processes that share keys, in a world of their own |
 //! | [`generations`] | seals, switches and clients that follow, in a world of their own |
 //! | `guard`, `unattended` | guards, and the checks that a cluster repairs itself |
@@ -54,6 +55,7 @@ pub mod guest;
 pub mod history;
 mod hosts;
 pub mod key_changes;
+pub mod leftovers;
 mod liar;
 mod network;
 pub mod pace;

@@ -25,7 +25,8 @@ use simulator::guest::strategies::{Attack, ClaimLie, Strategy, When};
 use simulator::plan::{Durability, Overrides, Plan};
 use simulator::queries::{AnswerLie, Scene};
 use simulator::{
-    Options, break_ins, capacity, encryption, generations, run, self_repair, sharing, slow_stores,
+    Options, break_ins, capacity, encryption, generations, leftovers, run, self_repair, sharing,
+    slow_stores,
 };
 
 /// Seeds that a canary may survive.
@@ -143,7 +144,8 @@ fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
     let options = options(canary);
     let run = match rule(canary).chars().next() {
         _ if is_about_encryption(canary) => encryption::run,
-        Some('E') => break_ins::run,
+        Some('E') => break_ins::steal_keys,
+        _ if rule(canary) == "U17" || canary == Canary::U7Remembers => leftovers::run,
         Some('G') => generations::run,
         Some('M') => sharing::run,
         _ if matches!(rule(canary).as_str(), "U12" | "U13") => capacity::run,

@@ -114,6 +114,7 @@ fn an_attacker_who_moves_from_guest_to_guest_deceives_nobody() {
         let report = break_ins::run(seed, &Options::default());
         assert!(report.failures.is_empty(), "seed {seed}: {:?}", report.failures);
         assert!(report.faults["guest broken into"] > 2 && report.delivered > 0, "seed {seed}");
+        assert!(report.faults["lie of an earlier guest repeated"] > 0, "seed {seed}");
     }
 }
 

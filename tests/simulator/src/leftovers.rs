@@ -1,0 +1,113 @@
+//! An attacker who takes one guest after another, and uses what its earlier guests have left behind
+//! (U7, U17). A seed goes in, and a [`Report`] comes out.
+//!
+//! Hosts and guests are the production code, with the real time-outs. The cluster is idle, or orders
+//! requests. The attacker moves on as soon as `status` would show its last servers as clean.
+//!
+//! A run fails if one of these happens:
+//!
+//! * A false checkpoint becomes stable, or a correct guest takes its own state for wrong.
+//! * A server does not become clean, or is called clean while something of the attacker counts.
+//! * After a restart of all servers, one does not become active, or has another state.
+//! * A replacement without a break-in costs a vote.
+//! * A transfer does not ask a clean server, because its earlier guest has lied.
+
+mod attacker;
+mod former_liar;
+mod world;
+
+use protocol::limits::{OUT_FOR, REJOIN_AGE_CAP, TICKET_LIFETIME};
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use shared_registers::ids::Micros;
+use testing::hosts::id;
+
+use crate::guard::votes;
+use crate::{Options, Report};
+use attacker::Attacker;
+use world::{Checked, World, seconds};
+
+/// One new term frees a full ring, and a second voids a claim that has waited behind it.
+const CLEAN_WITHIN: Micros = Micros(2 * REJOIN_AGE_CAP.0 + seconds(180).0);
+
+/// Runs one seed.
+pub fn run(seed: u64, options: &Options) -> Report {
+    crate::guarded(seed, || {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let drawn = if rng.random_bool(0.2) { 2 } else { 1 };
+        let mut world = World::new(options.overrides.f.unwrap_or(drawn), rng);
+        if let Err(harm) = play(&mut world) {
+            world.fail(&harm);
+        }
+        Report { seed, ..world.into_report() }
+    })
+}
+
+fn play(world: &mut World) -> Checked {
+    world.wrap_rings()?;
+    replace_without_break_in(world)?;
+    former_liar::fetch_from_it(world)?;
+    world.draw_load_and_stores();
+    let mut attacker = Attacker::default();
+    for _ in 0..4 {
+        let victims = attacker.break_in(world);
+        let stay = seconds(world.rng.random_range(1..40));
+        world.run_for(stay)?;
+        for victim in &victims {
+            attacker.leave(world, *victim);
+            world.guests.restart_guest(*victim);
+        }
+        world.run_for(TICKET_LIFETIME)?;
+        let are_clean = |it: &World| victims.iter().all(|victim| it.is_clean(*victim));
+        world.within(CLEAN_WITHIN, "the replaced servers are clean", are_clean)?;
+        // The run goes on, to show what the attacker makes of it.
+        if let Err(why) = check_clean(world, &attacker, &victims) {
+            world.fail(&format!("all servers count as clean, but {why}"));
+        }
+        if world.rng.random_bool(0.15) {
+            world.restart_all()?;
+        }
+    }
+    world.restart_all()
+}
+
+/// U17: a backup is replaced while its true claim waits for the others' slow stores.
+fn replace_without_break_in(world: &mut World) -> Checked {
+    let backup = world.draw_backup();
+    let wait = Micros(2 * OUT_FOR.0);
+    for other in (0..world.guests.n()).filter(|other| *other != backup) {
+        world.stall_store(other, wait.plus(seconds(5)));
+    }
+    let claims = world.guests.counter(backup, "checkpoints_claimed");
+    while world.guests.counter(backup, "checkpoints_claimed") == claims {
+        world.request(4000);
+        world.step()?;
+    }
+    world.guests.restart_guest(backup);
+    world.run_for(wait)?;
+    if world.guests.counter(backup, "changes_written") > 0 {
+        return Err(format!("guest {backup} has left its term after an ordinary replacement"));
+    }
+    world.within(seconds(10), "the replaced server is clean", |it| it.is_clean(backup))
+}
+
+/// Looks at the streams and the disks, and not at what the guests report.
+fn check_clean(world: &mut World, attacker: &Attacker, victims: &[usize]) -> Checked {
+    let stable = world.reader().stable().ok_or("no checkpoint is stable")?.clone();
+    for claim in attacker.claims_in_streams(world) {
+        if claim.cut.iter().zip(&stable.cut).any(|(claimed, stable)| claimed > stable) {
+            return Err(format!("the stable cut {:?} does not cover {:?}", stable.cut, claim.cut));
+        }
+    }
+    let n = world.guests.n();
+    let has_it = |at: &usize| world.guests.stored(*at).iter().any(|it| *it.checkpoint() == stable);
+    let copies = (0..n).filter(has_it).count();
+    if copies <= n / 2 {
+        return Err(format!("only {copies} of them have stored the stable snapshot"));
+    }
+    // Under load, a server may have left a later term for a reason of its own.
+    match victims.iter().find(|it| world.is_idle() && !votes(world.reader(), id(**it))) {
+        Some(victim) => Err(format!("server {victim} does not vote")),
+        None => Ok(()),
+    }
+}
