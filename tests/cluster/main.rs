@@ -13,6 +13,7 @@ mod bad_input;
 mod bad_memory;
 mod bench;
 mod blackouts;
+mod break_ins;
 mod capacity;
 mod command_line;
 mod commands;

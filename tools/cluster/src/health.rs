@@ -12,6 +12,7 @@
 
 pub(crate) mod attention;
 pub mod capacity;
+pub(crate) mod clean;
 pub(crate) mod counters;
 pub(crate) mod fit;
 pub(crate) mod fixed_keys;

@@ -110,7 +110,7 @@ impl Check {
     }
 
     fn json(&self) -> Vec<Server<'_>> {
-        let server = |id| Server::new(&self.answers[id], self.now.walls[id], self.now.crashes[id]);
+        let server = |id: usize| Server::new(&self.answers[id], ServerId(id as u16), &self.now);
         self.asked.clone().map(server).collect()
     }
 
@@ -141,7 +141,7 @@ impl Check {
         let tables = [
             guests,
             versions::describe(reports).unwrap_or_default(),
-            render_repairs(answers),
+            render_repairs(answers, &self.now),
             spaces::render(&usage::spaces(reports)),
             capacity,
             end,

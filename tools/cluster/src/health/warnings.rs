@@ -16,7 +16,7 @@ use shared_registers::limits::SLOW_SYNC_MS;
 use crate::health::counters::Counters;
 use crate::health::level::Level;
 use crate::health::walls::{Resource, ServerWall, WallKind, has_wall_vm};
-use crate::health::{StatusReport, fit, fixed_keys, large_limits, level, repairs, usage};
+use crate::health::{StatusReport, clean, fit, fixed_keys, large_limits, level, repairs, usage};
 
 /// A space, or a guest's memory or disk, is reported from this percentage on.
 /// `packaging/monitoring/alerts.yml` has the same.
@@ -50,6 +50,7 @@ pub(crate) fn find(
     let answers =
         || reports.iter().enumerate().filter_map(|(id, got)| Some((id, got.as_ref().ok()?)));
     let mut all = Vec::from_iter(answers().filter_map(|(id, status)| slow_disk(id, status)));
+    all.extend(clean::warnings(reports));
     let level = Level::of(reports);
     let capacity = level.and_then(Level::capacity);
     all.extend(capacity.into_iter().flat_map(|capacity| fit::warnings(reports, capacity)));

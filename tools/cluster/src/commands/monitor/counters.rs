@@ -140,6 +140,8 @@ pub(super) const LEVELS: &[(&str, &str)] = &[
     ("snapshots_fail", "1 while the guest cannot store snapshots"),
     ("snapshot_write_ms", "The longest recent write to the guest's disk"),
     ("snapshot_write_hangs", "1 while a write to the guest's disk does not end"),
+    ("open_claims", "A bit for each server whose stream holds a false checkpoint claim"),
+    ("taken_over", "1 once the records and snapshots of earlier guests count no more"),
     ("term_left", "1 while the guest has left its term, and does not vote"),
     ("durability_unset", "1 if the coordination service runs without a durability line"),
     ("accepts_fixed_keys", "1 while the guest accepts keys that never expire"),

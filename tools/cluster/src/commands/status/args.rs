@@ -53,6 +53,8 @@ server, and the code says whether it is healthy.
   up           whether the guest answers and its host agent is running
   wall         kind (sandbox, vm, emulator, none or unknown), and source: guard if a guard in this
                folder reports it, guest if it is only the guest's claim, or nobody
+  clean        whether all that its earlier guests wrote or stole has stopped counting; null if
+               too few servers tell
   crashes_in   only while its guests keep ending in one request: its order and client
   why          the reason, if the server is not up; the keys below are then absent
   version      the release that its guest runs

@@ -7,6 +7,7 @@ use shared_registers::ids::ServerId;
 use super::Check;
 use crate::commands::status::tables::or_dash;
 use crate::health::attention::Item;
+use crate::health::clean::Clean;
 use crate::health::level::Level;
 use crate::health::liars::Lie;
 use crate::health::{attention, liars, repairs, versions};
@@ -17,7 +18,7 @@ const WIDTH: usize = 79;
 
 pub(super) fn render(check: &Check, dir: &Path) -> String {
     let Check { now, cluster, asked, own_verdict, notes, .. } = check;
-    let head = ["server", "address", "state", "wall", "replaced", "reason", "behind"];
+    let head = ["server", "address", "state", "wall", "replaced", "reason", "clean", "behind"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     let servers = ServerId::all(cluster.n()).zip(cluster.payload_addresses());
     for (id, address) in servers.filter(|(id, _)| asked.contains(&id.index())) {
@@ -25,8 +26,10 @@ pub(super) fn render(check: &Check, dir: &Path) -> String {
         let replaced = guest.as_ref().map_or("-".into(), |it| format!("{} ago", it.age()));
         let reason = guest.and_then(|it| it.reason()).unwrap_or("-".into());
         let behind = or_dash(now.behind(id));
-        let (state, wall) = (now.state(id).to_owned(), now.walls[id.index()].to_string());
-        rows.push(vec![id.to_string(), address, state, wall, replaced, reason, behind]);
+        let state = now.state(id).to_owned();
+        let wall = now.walls[id.index()].to_string();
+        let clean = Clean::of(id, now).to_string();
+        rows.push(vec![id.to_string(), address, state, wall, replaced, reason, clean, behind]);
     }
     let hangs = now.servers().filter_map(|(id, status)| repairs::past_hangs(id, status?));
     let mut table = left_aligned(&rows);

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 use client::StatusError;
-use guest_replica::Crash;
 use protocol::messages::{CatchingUp, Held, StableAt, Stage, Status};
 use serde::Serialize;
 use shared_registers::ids::ServerId;
@@ -13,9 +12,11 @@ use shared_registers::layout::waits_in_words;
 
 use super::spaces;
 use crate::health;
+use crate::health::clean::Clean;
 use crate::health::counters::Counters;
 use crate::health::level::Level;
 use crate::health::repairs::{Mended, Replacement};
+use crate::health::snapshot::Snapshot;
 use crate::health::walls::ServerWall;
 use crate::health::{usage, versions};
 use crate::table::{columns, left_aligned};
@@ -41,14 +42,17 @@ pub(super) struct Server<'a> {
     #[serde(flatten)]
     answer: &'a Answer,
     wall: ServerWall,
+    clean: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     crashes_in: Option<Request>,
 }
 
 impl<'a> Server<'a> {
-    pub(super) fn new(answer: &'a Answer, wall: ServerWall, crash: Option<Crash>) -> Server<'a> {
+    pub(super) fn new(answer: &'a Answer, id: ServerId, now: &Snapshot) -> Server<'a> {
+        let crash = now.crashes[id.index()];
         let crashes_in = crash.map(|it| Request { order: it.order.0, client: it.client.0 });
-        Server { answer, wall, crashes_in }
+        let clean = Clean::of(id, now).known();
+        Server { answer, wall: now.walls[id.index()], clean, crashes_in }
     }
 }
 
@@ -322,8 +326,9 @@ fn render_memory<'a>(up: impl Iterator<Item = &'a Up>) -> String {
 }
 
 /// Each guest's replacements, and the files that its server has mended.
-pub(super) fn render_repairs(answers: &[Answer]) -> String {
-    let head = ["server", "guest's age", "reason", "rejuvenate", "overdue", "files mended"];
+pub(super) fn render_repairs(answers: &[Answer], now: &Snapshot) -> String {
+    let head =
+        ["server", "guest's age", "reason", "rejuvenate", "overdue", "files mended", "clean"];
     let mut lines = vec![head.map(str::to_owned).to_vec()];
     for Up { id, guest, mended, .. } in up(answers) {
         let Some(guest) = guest else { continue };
@@ -338,6 +343,7 @@ pub(super) fn render_repairs(answers: &[Answer]) -> String {
             },
             if guest.overdue { "yes" } else { "no" }.to_owned(),
             mended.as_ref().map_or(0, Mended::files).to_string(),
+            Clean::of(ServerId(*id), now).to_string(),
         ]);
     }
     if lines.len() == 1 { String::new() } else { left_aligned(&lines) }

@@ -1,0 +1,102 @@
+//! Whether a server is *clean*: nothing counts any more that its earlier guests have written or
+//! stolen (U17, E3). One round of reports goes in.
+//!
+//! This says nothing about the present guest, which can also misreport its age.
+
+use std::fmt;
+
+use protocol::leftovers::Leftovers;
+use protocol::limits::TICKET_LIFETIME;
+use shared_registers::ids::ServerId;
+
+use crate::health::counters::Counters;
+use crate::health::snapshot::Snapshot;
+use crate::health::warnings::Warning;
+use crate::health::{StatusReport, is_verified};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Clean {
+    Yes,
+    /// The last guest's tickets are valid for so many more seconds.
+    In(u64),
+    No,
+    Unknown,
+}
+
+impl Clean {
+    pub(crate) fn of(id: ServerId, now: &Snapshot) -> Clean {
+        let leftovers = leftovers(id, &now.reports);
+        if leftovers == Leftovers::Unknown {
+            return Clean::Unknown;
+        }
+        let Ok(own) = &now.reports[id.index()] else { return Clean::No };
+        // Q9: a server that is cut off may not have executed all that its last guest confirmed.
+        let is_healthy = now.problem(id).is_none();
+        if leftovers != Leftovers::Gone || !is_healthy || own.accepts_fixed_keys() != Some(0) {
+            return Clean::No;
+        }
+        match (TICKET_LIFETIME.0 / 1_000).saturating_sub(own.uptime_ms().unwrap_or(0)) {
+            0 => Clean::Yes,
+            ms => Clean::In(ms.div_ceil(1_000)),
+        }
+    }
+
+    /// For `status --json`.
+    pub(crate) fn known(self) -> Option<bool> {
+        (self != Clean::Unknown).then_some(self == Clean::Yes)
+    }
+}
+
+impl fmt::Display for Clean {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Clean::Yes => f.write_str("yes"),
+            Clean::In(seconds) => write!(f, "in {seconds} s"),
+            Clean::No => f.write_str("no"),
+            Clean::Unknown => f.write_str("-"),
+        }
+    }
+}
+
+fn leftovers(id: ServerId, reports: &[StatusReport]) -> Leftovers {
+    let verified = reports.iter().map(|report| report.as_ref().ok().filter(|it| is_verified(it)));
+    Leftovers::of(id, &Vec::from_iter(verified))
+}
+
+/// One for each server whose stream holds an open claim.
+pub(crate) fn warnings(reports: &[StatusReport]) -> impl Iterator<Item = Warning> {
+    let is_open = |id: &ServerId| leftovers(*id, reports) == Leftovers::OpenClaim;
+    ServerId::all(reports.len()).filter(is_open).map(|id| Warning {
+        what: format!("a guest of server {id} has claimed a false checkpoint"),
+        advice: "it may have been broken into, and the server counts as faulty; unless that guest \
+                 has been replaced since, restart the server; a new guest ends the claim by itself, \
+                 which can take 10 minutes"
+            .to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::snapshot::tests::of;
+
+    /// The column for server 0, and its warnings, if all report this in place of the usual value.
+    fn shown(counter: (&str, u64)) -> (String, usize) {
+        let usual = [("open_claims", 0), ("taken_over", 1), ("accepts_fixed_keys", 0)];
+        let counters = [&[counter, ("uptime_ms", 90_000)][..], &usual].concat();
+        let now = of([&counters; 3].map(Vec::as_slice));
+        (Clean::of(ServerId(0), &now).to_string(), warnings(&now.reports).count())
+    }
+
+    #[test]
+    fn u17_a_server_is_clean_once_claims_and_keys_have_ended() {
+        assert_eq!(shown(("uptime_ms", u64::MAX)), ("yes".into(), 0));
+        assert_eq!(shown(("uptime_ms", 89_999)), ("in 1 s".into(), 0));
+        assert_eq!(shown(("open_claims", 1)), ("no".into(), 1));
+        assert_eq!(shown(("open_claims", 2)), ("yes".into(), 1));
+        for counter in [("taken_over", 0), ("accepts_fixed_keys", 1), ("host_recovers", 1)] {
+            assert_eq!(shown(counter), ("no".into(), 0), "{counter:?}");
+        }
+        assert_eq!(Clean::of(ServerId(0), &of([&[]; 3])).known(), None);
+    }
+}
