@@ -20,6 +20,12 @@ pub fn payload(admin: &SigningKey, present: &ClusterId, next: &ClusterId) -> Vec
     [TAG, &next.0, &admin.sign(&to_sign(present, next))].concat()
 }
 
+/// A payload of client 0 that only makes a checkpoint due (U19). It has the form of a seal, and a
+/// signature that is valid for no key. The application executes it as an ordinary request.
+pub fn checkpoint_payload() -> Vec<u8> {
+    [TAG, &[0xff; BYTES - TAG.len()]].concat()
+}
+
 fn to_sign(present: &ClusterId, next: &ClusterId) -> Vec<u8> {
     let present = if broken(Canary::G3OtherCluster) { &[0; 32] } else { &present.0 };
     [TAG, present, &next.0].concat()

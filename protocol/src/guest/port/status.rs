@@ -1,7 +1,7 @@
 //! Adds the host's counters and hints to a guest's [`Status`].
 
 use shared_registers::host_side::Counter;
-use shared_registers::ids::{Micros, ServerId};
+use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::layout::{DropReason, Geometry, LinkState};
 use shared_registers::words::{Words, WordsMut};
 
@@ -20,6 +20,8 @@ pub fn status<R: Words, W: WordsMut>(
     let bytes = limits.ring_bytes;
     let used = |writer| (bytes.saturating_sub(registers.room(writer)), bytes);
     status.rings = ServerId::all(n).map(used).collect();
+    let has_reclaimed = ServerId::all(n).any(|writer| registers.first(writer) > Seq(0));
+    status.counters.push(("host_has_reclaimed".to_owned(), has_reclaimed.into()));
     let lost_at = registers.lost_at().unwrap_or_default();
     status.counters.push(("host_lost_at_ms".to_owned(), lost_at.0 / 1_000));
     let (mended, mended_at) = registers.mended();

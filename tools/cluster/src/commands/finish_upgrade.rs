@@ -1,9 +1,10 @@
 //! `difato cluster finish-upgrade`: a cluster whose servers are all upgraded goes in. It comes out
-//! at the highest level (U11), and with all that a new cluster has.
+//! at the highest level (U11, U19), and with all that a new cluster has.
 //!
 //! The command keeps no record of its progress. Each run asks the servers what is left.
 
 pub mod args;
+mod checkpoint;
 pub(super) mod files;
 mod plan;
 
@@ -66,6 +67,11 @@ pub fn run(args: &FinishUpgradeArgs) -> Result<()> {
     }
     if let Some(capacity) = capacity_after_restarts(args, &plan)? {
         runtime.block_on(raise_level(&operator, dir, capacity))?;
+    }
+    // An earlier run may have ended right after the raise.
+    if !plan.is_blocked && folder.cluster.application == coordination::NAME {
+        runtime.block_on(checkpoint::shut_out_earlier_releases(&operator, dir, args.timeout))?;
+        say(&format!("A stable checkpoint has level {LEVEL}."));
     }
     if plan.expire_keys {
         expire_keys(args, &folder)?;

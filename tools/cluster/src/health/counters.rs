@@ -29,7 +29,8 @@ counters! {
     numbers: [
         accepts_fixed_keys, admin_key, client_list, crashed_by_client, crashed_in_order,
         disk_bytes, disk_limit_bytes, host_admitted_bytes, host_agent_hangs, host_connected_to,
-        host_files_mended, host_lost_at_ms, host_max_payload_bytes, host_mended_at_ms,
+        host_files_mended, host_has_reclaimed, host_lost_at_ms, host_max_payload_bytes,
+        host_mended_at_ms, snapshots_restored,
         host_still_ms, host_sync_ms, host_waits_for, max_payload_bytes, memory_bytes,
         memory_capacity_bytes, memory_limit_bytes, not_voting, rejuvenate_ms, replaced_for,
         requests_timed, requests_timed_us, sealed_for, shares_keys, snapshot_files_mended,

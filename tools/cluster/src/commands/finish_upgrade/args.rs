@@ -23,7 +23,7 @@ pub struct FinishUpgradeArgs {
     /// Carry out the plan without asking.
     #[arg(long)]
     pub(super) yes: bool,
-    /// How long a restarted server may take to serve again.
+    /// How long a restarted server may take to serve again, and a checkpoint to become stable.
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = units::time)]
     pub(super) timeout: Duration,
 }

@@ -1,0 +1,141 @@
+//! Makes guests that do not know the level refuse the cluster (U19). A coordination service at the
+//! highest level goes in. Afterwards, every guest starts from a snapshot that has this level.
+//!
+//! The service answers all requests of this module with `Malformed`, so they change no entry.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use client::Client;
+use coordination::level::LEVEL;
+use protocol::generation::seal;
+use protocol::messages::Status;
+use shared_registers::ids::OrderNumber;
+use tokio::time::{sleep, timeout};
+
+use super::{LOOK_EVERY, say};
+use crate::health::counters::Counters;
+use crate::health::level::Level;
+use crate::health::{STATUS_TIMEOUT, StatusReport, readiness};
+use crate::session::{self, Operator};
+use crate::units::mebibytes;
+
+/// The size of a request of padding. Other clients wait behind one at most.
+const PADDING_BYTES: usize = 256 << 10;
+/// How often the servers are asked while one ring fills.
+const LOOKS_PER_RING: usize = 8;
+const UNANSWERED: &str = "the upgrade is unfinished; run this again";
+
+pub(super) async fn shut_out_earlier_releases(
+    operator: &Operator,
+    dir: &Path,
+    patience: Duration,
+) -> Result<()> {
+    let client = session::connect(dir, 0)?;
+    let due = client.broadcast(seal::checkpoint_payload()).await.context(UNANSWERED)?;
+    let stable = async {
+        while !is_stable(&operator.query_status(STATUS_TIMEOUT).await, due.order, None) {
+            sleep(LOOK_EVERY).await;
+        }
+    };
+    timeout(patience, stable).await.map_err(|_| {
+        anyhow!(
+            "the upgrade is unfinished, because no checkpoint has become stable; correct what \
+             `difato status` shows, and run this again"
+        )
+    })?;
+    // Padding would fill the window of a cluster whose checkpoints fail, so it comes second.
+    displace_first_records(operator, dir, &client).await?;
+    client.close().await;
+    Ok(())
+}
+
+/// A way to break the rule. The simulator runs no commands, so the unit test catches them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Canary {
+    OnF,
+    EarlierCheckpoint,
+    AnyLevel,
+}
+
+/// Whether `f + 1` servers have the level, and a stable checkpoint that covers `order`.
+fn is_stable(reports: &[StatusReport], order: OrderNumber, broken: Option<Canary>) -> bool {
+    let covers = |status: &&Status| {
+        let covered = status.stable.as_ref().and_then(|stable| stable.order);
+        covered >= Some(order) || broken == Some(Canary::EarlierCheckpoint)
+    };
+    // With durability `process`, a power failure may have undone the raise.
+    let has_level = |status: &&Status| {
+        let level = Level::reported_by(status).map(|it| it.level);
+        level >= Some(LEVEL.into()) || broken == Some(Canary::AnyLevel)
+    };
+    let f = reports.len() / 2;
+    let needed = if broken == Some(Canary::OnF) { f } else { f + 1 };
+    reports.iter().flatten().filter(covers).filter(has_level).count() >= needed
+}
+
+/// A guest reads no snapshot while its host has all first records (P6). So this orders padding
+/// until all servers have lost one, or until all rings together cannot hold the padding.
+async fn displace_first_records(operator: &Operator, dir: &Path, client: &Client) -> Result<()> {
+    let ring_bytes = operator.cluster.limits.ring_bytes;
+    let requests_per_look = ring_bytes.div_ceil((LOOKS_PER_RING * PADDING_BYTES) as u64);
+    for look in 0..operator.cluster.n() * LOOKS_PER_RING {
+        let all = readiness::all_have_switched(operator, dir, |it| Ok(starts_from_snapshot(it)));
+        if all.await.unwrap_or(false) {
+            break;
+        }
+        if look == 0 {
+            let size = mebibytes(ring_bytes);
+            say(&format!("Filling a ring of {size}, so that guests start from a snapshot."));
+        }
+        for _ in 0..requests_per_look {
+            client.broadcast(vec![0; PADDING_BYTES]).await.context(UNANSWERED)?;
+        }
+    }
+    Ok(())
+}
+
+/// Release 0.4 lacks the first counter.
+fn starts_from_snapshot(status: &Status) -> bool {
+    status.host_has_reclaimed().or(status.snapshots_restored()) > Some(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use coordination::usage;
+    use protocol::application::GAUGE_PREFIX;
+    use protocol::messages::StableAt;
+    use shared_registers::ids::Term;
+
+    use super::*;
+
+    fn status(level: u32, order: Option<u64>) -> Status {
+        let names =
+            [usage::LEVEL, usage::CAPACITY_BYTES, usage::FOOTPRINT_BYTES, usage::DATA_BYTES];
+        let counters = names.map(|name| (format!("{GAUGE_PREFIX}{name}"), u64::from(level)));
+        let stable = StableAt { term: Term(0), batch: 1, order: order.map(OrderNumber) };
+        Status { counters: counters.into(), stable: Some(stable), ..Status::default() }
+    }
+
+    #[test]
+    fn u19_a_liar_needs_a_correct_server_with_the_level_and_the_checkpoint() {
+        let cases = [
+            (LEVEL, Some(7), true),
+            (LEVEL, Some(8), true),
+            (LEVEL, Some(6), false),
+            (LEVEL, None, false),
+            (LEVEL - 1, Some(7), false),
+        ];
+        let passes = |broken| {
+            cases.into_iter().all(|(level, order, wanted)| {
+                let all = [status(LEVEL, Some(u64::MAX)), status(level, order), Status::default()];
+                is_stable(&all.map(Ok), OrderNumber(7), broken) == wanted
+            })
+        };
+        assert!(passes(None));
+        for canary in [Canary::OnF, Canary::EarlierCheckpoint, Canary::AnyLevel] {
+            assert!(!passes(Some(canary)), "{canary:?} survived");
+        }
+    }
+}
