@@ -15,7 +15,7 @@ use std::time::Duration;
 use protocol::ignored::Ignored;
 use protocol::messages::{ToClient, ToServer};
 use protocol::news::News;
-use protocol::queries::{AnswerFrame, QueryFrame};
+use protocol::queries::{NamedAnswer, QueryFrame};
 use protocol::tickets::{Endpoint, Expiry, KeyKind, NoHost};
 use shared_registers::channel::ChannelError;
 use shared_registers::crypto::MacKey;
@@ -56,7 +56,7 @@ pub(crate) enum Incoming {
     /// A message, and the size of its frame in bytes.
     Message(ToClient, usize),
     /// The answer to a query, and the size of its frame in bytes.
-    Answer(AnswerFrame, usize),
+    Answer(NamedAnswer, usize),
     /// News, and the size of its frame in bytes.
     News(News, usize),
     /// The server refuses a subscription. Holds the size of the frame in bytes.

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use nix::sys::epoll::EpollFlags;
 use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer};
-use protocol::queries::{AnswerFrame, QueryFrame};
+use protocol::queries::{NamedAnswer, QueryFrame};
 use protocol::tickets::{Endpoint, Expiry, KeyKind, Opening, Succession};
 use shared_registers::channel::Event;
 use shared_registers::ids::{ClientId, Micros, ServerId};
@@ -503,7 +503,7 @@ impl Connections {
     }
 
     /// Queues the answer to a query. Returns whether there was room.
-    pub(crate) fn send_answer(&mut self, token: Token, answer: &AnswerFrame) -> bool {
+    pub(crate) fn send_answer(&mut self, token: Token, answer: &NamedAnswer) -> bool {
         #[cfg(feature = "faulty-guest")]
         let Some(answer) = &self.faulty.answer(answer) else { return true };
         let Some(connection) = self.table.get_mut(&token) else { return false };

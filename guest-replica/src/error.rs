@@ -118,7 +118,7 @@ pub enum GuestError {
     #[cfg(feature = "faulty-guest")]
     #[error(
         "{variable} is `{value}`; it can be wrong-batches, slow:MS, starve:CLIENT, silent, liar, \
-         flood or nag",
+         false-results, flood or nag",
         variable = crate::FAULT_VARIABLE
     )]
     Fault {

@@ -16,7 +16,7 @@ use protocol::messages::{
     self, Body as Bytes, Delivery, Refusal, Reply, ToClient, ToGuest, ToServer,
 };
 use protocol::news::News;
-use protocol::queries::{AnswerFrame, QueryResult};
+use protocol::queries::{NamedAnswer, QueryResult};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, ClientId, OrderNumber, Term};
 use shared_registers::record::Body;
@@ -43,6 +43,8 @@ pub(crate) enum Fault {
     Silent,
     /// `liar`: it answers clients with one lie after another, and falsifies or hides their news.
     Liar,
+    /// `false-results`: it falsifies the results of queries, and nothing else.
+    FalseResults,
     /// `flood`: it repeats each answer until the client's connection takes no more.
     Flood,
     /// `nag`: with every reply, it needlessly asks the client to sign (section 7).
@@ -60,6 +62,7 @@ impl FromStr for Fault {
             ("starve", client) => Fault::Starve(ClientId(client.parse().map_err(|_| ())?)),
             ("silent", "") => Fault::Silent,
             ("liar", "") => Fault::Liar,
+            ("false-results", "") => Fault::FalseResults,
             ("flood", "") => Fault::Flood,
             ("nag", "") => Fault::Nag,
             _ => return Err(()),
@@ -104,7 +107,7 @@ impl Faulty {
                     std::thread::sleep(delay);
                 }
             }
-            Fault::Starve(_) | Fault::Liar | Fault::Flood | Fault::Nag => {}
+            Fault::Starve(_) | Fault::Liar | Fault::FalseResults | Fault::Flood | Fault::Nag => {}
         }
         Some(frame)
     }
@@ -159,13 +162,16 @@ impl Faulty {
     }
 
     /// Returns the answer to send instead of `truth`, if any. A liar claims to be ahead.
-    pub(crate) fn answer(&self, truth: &AnswerFrame) -> Option<AnswerFrame> {
-        let lie = |it: &QueryResult| QueryResult::new(it.order.next(), b"a lie".into(), true);
-        match self.fault {
-            Fault::Silent => None,
-            Fault::Liar => Some(AnswerFrame { result: truth.result.as_ref().map(lie), ..*truth }),
-            _ => Some(truth.clone()),
+    pub(crate) fn answer(&self, truth: &NamedAnswer) -> Option<NamedAnswer> {
+        let lie = |order| QueryResult::new(order, b"a lie".into(), true);
+        let mut sent = truth.clone();
+        match (self.fault, &mut sent.answer.result) {
+            (Fault::Silent, _) => return None,
+            (Fault::Liar, Some(result)) => *result = lie(result.order.next()),
+            (Fault::FalseResults, Some(result)) => *result = lie(result.order),
+            _ => {}
         }
+        Some(sent)
     }
 
     /// Encodes a false version of `truth`, cycling through several kinds of lies.
@@ -286,6 +292,7 @@ mod tests {
             ("starve:3", Fault::Starve(ClientId(3))),
             ("silent", Fault::Silent),
             ("liar", Fault::Liar),
+            ("false-results", Fault::FalseResults),
             ("flood", Fault::Flood),
             ("nag", Fault::Nag),
         ];

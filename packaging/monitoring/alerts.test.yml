@@ -197,3 +197,33 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 25h
         exp_samples: []
+
+  - name: one wrong answer names its guest within a minute, and for an hour
+    interval: 15s
+    input_series:
+      - {series: 'process_start_time_seconds{instance="old"}', values: -9000x300}
+      - {series: 'difato_etcd_wrong_answers_total{instance="old", server="0"}', values: 0x300}
+      - {series: 'difato_etcd_wrong_answers_total{instance="old", server="1"}', values: 7x300}
+      - {series: 'difato_etcd_wrong_answers_total{instance="old", server="2"}', values: 0x4 1x295}
+      - {series: 'process_start_time_seconds{instance="new"}', values: _x20 290x280}
+      - {series: 'difato_etcd_wrong_answers_total{instance="new", server="0"}', values: _x20 3x280}
+      - {series: 'difato_etcd_wrong_answers_total{instance="new", server="1"}', values: _x20 0x280}
+    alert_rule_test:
+      - {alertname: DifatoGuestLiesToClients, eval_time: 1m, exp_alerts: []}
+      - alertname: DifatoGuestLiesToClients
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: old, server: "2"}
+            exp_annotations:
+              summary: Guest 2 gave old wrong answers.
+              description: >-
+                The front end did not believe them. Replace the guest: run
+                `sudo systemctl restart difato-server` on server 2, while
+                `difato status` shows all others as healthy.
+      - {alertname: DifatoGuestLiesToClients, eval_time: 70m, exp_alerts: []}
+    promql_expr_test:
+      - expr: count by (instance, server) (ALERTS{alertname="DifatoGuestLiesToClients"})
+        eval_time: 55m
+        exp_samples:
+          - {labels: '{instance="old", server="2"}', value: 1}
+          - {labels: '{instance="new", server="0"}', value: 1}

@@ -1,4 +1,4 @@
-# Alerting rules for `difato exporter`. See docs/monitoring.md.
+# Alerting rules for `difato exporter` and `difato etcd`. See docs/monitoring.md.
 #
 # A compromised guest can report anything. So "critical" rules use only what f+1 servers say, and a
 # single guest can cause only warnings.
@@ -225,6 +225,20 @@ groups:
         annotations:
           summary: Guest {{ $labels.server }} wrote what no correct guest writes.
           description: Its host refused it. Treat the guest as compromised, and replace it.
+
+      # The second part is for lies before a front end's first scrape.
+      - alert: DifatoGuestLiesToClients
+        expr: >-
+          increase(difato_etcd_wrong_answers_total[1h]) > 0
+          or (difato_etcd_wrong_answers_total > 0
+          and ignoring (server) time() - process_start_time_seconds < 3600)
+        labels: {severity: warning}
+        annotations:
+          summary: Guest {{ $labels.server }} gave {{ $labels.instance }} wrong answers.
+          description: >-
+            The front end did not believe them. Replace the guest: run
+            `sudo systemctl restart difato-server` on server {{ $labels.server }}, while
+            `difato status` shows all others as healthy.
 
       - alert: DifatoStrangerOnTrustedNetwork
         expr: increase(difato_host_refusals_total{reason="links_refused"}[5m]) > 0

@@ -400,6 +400,12 @@ canaries! {
     U17Unstored,
     /// U17: a server whose earlier guest has sent a false snapshot is never asked again.
     U17ShunsSource,
+    /// U20: results of different states are compared.
+    U20AnyState,
+    /// U20: the order number names the state.
+    U20ByOrder,
+    /// U20: a result is wrong if `f` others agree on another.
+    U20OnF,
     /// S2: a client with the key takes a value that is not encrypted.
     S2TakesPlaintext,
     /// S3: the service takes a request without the space's key.

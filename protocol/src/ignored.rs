@@ -17,6 +17,7 @@ pub struct Ignored {
     /// Duplicates, and messages of an earlier subscription.
     pub stray: u64,
     /// Answers that contradict `f + 1` servers, the server's earlier answer, or their own digest.
+    /// The result of a query contradicts only results from the same state (U20).
     pub wrong: u64,
     /// Answers that match nothing that the client sent.
     pub unknown: u64,

@@ -376,6 +376,8 @@ pub(crate) const QUERY_BYTES_HELD: usize = 32 << 20;
 pub(crate) const QUERY_SHARES: usize = 4;
 /// Q2: a guest discards an answer that could not leave for this long.
 pub(crate) const QUERY_HELD_FOR: Micros = Micros::from_ms(3_000);
+/// U20: queries whose answers a client compares at a time.
+pub(crate) const QUERIES_COMPARED: u64 = MAX_IN_FLIGHT as u64;
 /// Q3: a query is ordered if its last answer is this much overdue.
 pub(crate) const QUERY_GRACE: Micros = Micros::from_ms(20);
 /// Q3: long results are overdue only if they travel more slowly than this.

@@ -4,6 +4,7 @@
 //! with [`Port::query`](crate::guest::port::Port::query).
 
 mod asker;
+mod comparisons;
 mod pauses;
 mod verdict;
 
@@ -22,6 +23,11 @@ pub const QUERIES_ANSWERED: &str = "queries_answered";
 // Other frames begin with the index of a variant, in four bytes. These tags are no such index.
 const QUERY: [u8; 4] = *b"QURY";
 const ANSWER: [u8; 4] = *b"ANSW";
+const STATE: [u8; 4] = *b"STAT";
+
+/// U20: the bit of a query's number that asks for the state's name. A guest of an earlier release
+/// takes it for a part of the number, so a client need not know which release it asks.
+const WANTS_STATE: u64 = 1 << 63;
 
 /// `QUERY`: a client asks for a result without having the request ordered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +41,15 @@ pub struct QueryFrame {
 }
 
 impl QueryFrame {
+    /// The same query, for a caller that decodes [`NamedAnswer`]s. Its number must be below 2^63.
+    pub fn asking_for_state(self) -> QueryFrame {
+        QueryFrame { number: self.number | WANTS_STATE, ..self }
+    }
+
+    pub(crate) fn wants_state(&self) -> bool {
+        self.number & WANTS_STATE != 0
+    }
+
     /// Appends the encoded frame to `out`.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&QUERY);
@@ -82,6 +97,15 @@ impl QueryResult {
         QueryResult { bytes: (wants_bytes || result.is_short()).then(|| bytes.into()), ..result }
     }
 
+    /// Whether its bytes, if it has any, fit its digest.
+    fn is_whole(&self) -> bool {
+        self.bytes.as_ref().is_none_or(|bytes| Digest::of(&[bytes]) == self.digest)
+    }
+
+    fn has_long_bytes(&self) -> bool {
+        self.bytes.is_some() && !self.is_short()
+    }
+
     fn is_short(&self) -> bool {
         self.len as usize <= SHORT_RESULT_BYTES
     }
@@ -123,6 +147,48 @@ impl AnswerFrame {
             _ => return Err(Malformed),
         };
         Ok(AnswerFrame { number, result: Some(QueryResult { order, digest, len, bytes }) })
+    }
+}
+
+/// An answer with the name of the state that its result is from (U20). Its frame is `STATE` if it
+/// has a name, and otherwise `ANSWER`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamedAnswer {
+    /// The answer.
+    pub answer: AnswerFrame,
+    /// The chain value after the last executed batch. `None` if the query has not asked for it, or
+    /// if the guest declines or is of an earlier release.
+    pub state: Option<Digest>,
+}
+
+impl From<AnswerFrame> for NamedAnswer {
+    fn from(answer: AnswerFrame) -> NamedAnswer {
+        NamedAnswer { answer, state: None }
+    }
+}
+
+impl NamedAnswer {
+    /// The number that its query had before [`QueryFrame::asking_for_state`].
+    pub fn number(&self) -> u64 {
+        self.answer.number & !WANTS_STATE
+    }
+
+    /// Appends the encoded frame to `out`.
+    pub fn encode_into(&self, out: &mut Vec<u8>) {
+        if let Some(state) = &self.state {
+            out.extend_from_slice(&STATE);
+            out.extend_from_slice(&state.0);
+        }
+        self.answer.encode_into(out);
+    }
+
+    /// Decodes either frame, if it fills `bytes`. Returns `None` for any other frame.
+    pub fn decode(bytes: &[u8]) -> Option<NamedAnswer> {
+        let Some(rest) = bytes.strip_prefix(&STATE) else {
+            return AnswerFrame::decode(bytes).map(NamedAnswer::from);
+        };
+        let (state, answer) = rest.split_first_chunk()?;
+        Some(NamedAnswer { answer: AnswerFrame::decode(answer)?, state: Some(Digest(*state)) })
     }
 }
 

@@ -6,6 +6,7 @@ mod bad_days;
 mod full_service;
 pub(crate) mod http;
 mod keys;
+mod liars;
 mod old_limits;
 mod ports;
 mod slow_link;

@@ -21,7 +21,7 @@ fn guest<const FAULT: usize>(dir: &Path, id: u16) -> Command {
     run_guest(&if id == 0 { faulty_guest() } else { DIFATO.into() }, FAULTS[FAULT], dir, id)
 }
 
-fn run_guest(program: &Path, fault: &str, dir: &Path, id: u16) -> Command {
+pub(crate) fn run_guest(program: &Path, fault: &str, dir: &Path, id: u16) -> Command {
     let mut command = Command::new(program);
     command
         .args(["guest-replica", "--dir", path(dir), "--id", &id.to_string()])

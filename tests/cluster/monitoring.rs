@@ -109,7 +109,10 @@ fn all_metrics_that_are_named_anywhere_are_served() {
     let exporter = Web::start(&folder, "exporter");
     exporter.await_answer("/metrics", 200, "\ndifato_guest_replaced");
     exporter.await_answer("/metrics", 200, "\ndifato_space_used_bytes");
-    let (_, metrics) = exporter.get("/metrics");
+    let (_, mut metrics) = exporter.get("/metrics");
+    let front_end = start(&folder, &["etcd", "--listen", "127.0.0.1:0"]);
+    let address = front_end.stdout().trim().rsplit('/').next().unwrap().to_owned();
+    metrics += &Web { running: front_end, address, token: String::new() }.get("/metrics").1;
     for named in NAMING_METRICS.map(metric_names) {
         let missing = &named - &metric_names(&metrics);
         assert!(named.len() > 5 && missing.is_empty(), "not served: {missing:?}");

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use protocol::messages::{self, ServerFrame, ToServer};
-use protocol::queries::AnswerFrame;
+use protocol::queries::NamedAnswer;
 use protocol::tickets::Expiry;
 use shared_registers::channel::{Channel, ChannelError, Event};
 use shared_registers::limits::LINK_SEND_BYTES;
@@ -53,7 +53,7 @@ impl Wire {
                 && let Some(Event::Frame(bytes)) = self.channel.next(&|_| None, &mut Vec::new())?
             {
                 let count = bytes.len();
-                if let Some(answer) = AnswerFrame::decode(bytes) {
+                if let Some(answer) = NamedAnswer::decode(bytes) {
                     return Poll::Ready(Ok(Incoming::Answer(answer, count)));
                 }
                 return Poll::Ready(Ok(match ServerFrame::decode(bytes) {

@@ -83,7 +83,9 @@ impl Driver {
         for output in outputs.drain(..) {
             match output {
                 Output::AskStatus(to) => self.connection(to).send(&ToServer::Status),
-                Output::Send(to, query) => self.connection(to).send_query(&query),
+                Output::Send(to, query) => {
+                    self.connection(to).send_query(&query.asking_for_state())
+                }
                 // The caller may have stopped waiting.
                 Output::Done { number, order, bytes } => match self.reading.readers.remove(&number)
                 {

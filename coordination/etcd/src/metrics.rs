@@ -10,6 +10,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
+use coordination_client::Ignored;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_text};
 use prometheus_client::metrics::MetricType::{self, Gauge, Unknown};
@@ -65,7 +66,10 @@ impl Metrics {
 
 /// The body of `/metrics`. It waits only briefly for the cluster.
 pub(crate) async fn render(front: &Arc<Front>) -> String {
-    let scrape = Scrape { usage: front.recent_usage().await, front: front.clone() };
+    let usage = front.recent_usage().await;
+    // A connection that is closed has no counts.
+    let ignored = front.space.coordination().ignored().await.unwrap_or_default();
+    let scrape = Scrape { usage, ignored, front: front.clone() };
     let (mut registry, mut text) = (Registry::default(), String::new());
     registry.register_collector(Box::new(scrape));
     prometheus_text::encode(&mut text, &registry).expect("writing to a string cannot fail");
@@ -75,6 +79,8 @@ pub(crate) async fn render(front: &Arc<Front>) -> String {
 struct Scrape {
     front: Arc<Front>,
     usage: Option<Usage>,
+    /// By server.
+    ignored: Vec<Ignored>,
 }
 
 impl fmt::Debug for Scrape {
@@ -89,6 +95,7 @@ impl Collector for Scrape {
         write_server(page, front)?;
         self.usage.iter().try_for_each(|usage| write_space(page, usage))?;
         write_work(page, front)?;
+        write_wrong_answers(page, &self.ignored)?;
         write_health(page, &front.metrics)?;
         front.metrics.calls.write(page)?;
         process::write(page, front.metrics.started)
@@ -175,6 +182,16 @@ fn write_work(page: &mut Page, front: &Front) -> fmt::Result {
         ("difato_etcd_refusals_total", MetricType::Counter),
         "Requests that a limit has refused",
         refusals.map(|(limit, count)| (vec![("limit", limit)], count as f64)),
+    )
+}
+
+/// U20. A server without a wrong answer has a series too, so that its first one is an increase.
+fn write_wrong_answers(page: &mut Page, ignored: &[Ignored]) -> fmt::Result {
+    let ids = Vec::from_iter((0..ignored.len()).map(|id| id.to_string()));
+    page.family(
+        ("difato_etcd_wrong_answers_total", MetricType::Counter),
+        "False replies and results of reads that a server has sent",
+        ids.iter().zip(ignored).map(|(id, of)| (vec![("server", id.as_str())], of.wrong as f64)),
     )
 }
 

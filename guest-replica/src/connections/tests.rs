@@ -1,6 +1,6 @@
 use std::net::{TcpListener, TcpStream};
 
-use protocol::queries::QueryResult;
+use protocol::queries::{AnswerFrame, QueryResult};
 use shared_registers::channel::Channel;
 use shared_registers::cluster::GuestKeys;
 use shared_registers::crypto::{ClusterId, Secret};
@@ -141,7 +141,7 @@ fn answers_to_queries_leave_room_for_other_frames() {
     let connections = &mut bench.connections;
     let slow = connections.of(Party::Client(ClientId(0))).next().unwrap();
     let result = Some(QueryResult::new(OrderNumber(1), vec![7; 900], true));
-    let answer = AnswerFrame { number: 1, result };
+    let answer = NamedAnswer::from(AnswerFrame { number: 1, result });
     while connections.send_answer(slow, &answer) {}
     assert!(connections.has_room(slow));
     let status = ToClient::Status(Box::default());

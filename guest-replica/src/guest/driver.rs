@@ -4,7 +4,7 @@
 use protocol::guest::port::{self, Driver, Port, Results, Watch};
 use protocol::guest::{Action, Event, Note};
 use protocol::messages::{ServerFrame, ToClient, ToGuest};
-use protocol::queries::AnswerFrame;
+use protocol::queries::NamedAnswer;
 use protocol::replica::Replica;
 use protocol::trace::Moment;
 use protocol::transfer;
@@ -109,7 +109,7 @@ impl Driver for Io<'_> {
         None
     }
 
-    fn answer_query(&mut self, to: Token, answer: &AnswerFrame) -> bool {
+    fn answer_query_named(&mut self, to: Token, answer: &NamedAnswer) -> bool {
         self.connections.send_answer(to, answer) || !self.connections.is_open(to)
     }
 

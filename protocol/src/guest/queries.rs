@@ -4,18 +4,19 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, ClientId, Micros};
 
 use super::{Connection, Core, Guest};
 use crate::canary::{Canary, broken};
 use crate::limits::{ANSWERS_HELD, QUERY_BYTES_HELD, QUERY_HELD_FOR, QUERY_SHARES};
-use crate::queries::{AnswerFrame, QUERIES_ANSWERED, QueryFrame, QueryResult};
+use crate::queries::{AnswerFrame, NamedAnswer, QUERIES_ANSWERED, QueryFrame, QueryResult};
 
 struct Waiting {
     /// The disk must have this batch first.
     batch: Batch,
     until: Micros,
-    answer: AnswerFrame,
+    answer: NamedAnswer,
 }
 
 /// How many answers wait, and their bytes.
@@ -31,14 +32,14 @@ impl Amount {
         self.count * shares < ANSWERS_HELD && self.bytes * shares < QUERY_BYTES_HELD
     }
 
-    fn add(&mut self, answer: &AnswerFrame) {
+    fn add(&mut self, named: &NamedAnswer) {
         self.count += 1;
-        self.bytes += answer.carried_bytes();
+        self.bytes += named.answer.carried_bytes();
     }
 
-    fn remove(&mut self, answer: &AnswerFrame) {
+    fn remove(&mut self, named: &NamedAnswer) {
         self.count -= 1;
-        self.bytes -= answer.carried_bytes();
+        self.bytes -= named.answer.carried_bytes();
     }
 }
 
@@ -101,9 +102,10 @@ impl Guest<'_> {
         &mut self,
         now: Micros,
         (to, client): (Connection, ClientId),
-        QueryFrame { number, wants_bytes, payload }: &QueryFrame,
+        query: &QueryFrame,
         allowed: bool,
     ) -> Option<AnswerFrame> {
+        let QueryFrame { number, wants_bytes, payload } = query;
         let is_recovering = self.reads_only && !broken(Canary::Q2Recovering);
         let replica = match &self.core {
             Core::Replica { replica, active } if *active || broken(Canary::Q2CatchingUp) => {
@@ -117,7 +119,13 @@ impl Guest<'_> {
             return Some(AnswerFrame { number: *number, result: None });
         };
         let result = Some(QueryResult::new(replica.last_delivered(), bytes, *wants_bytes));
-        let (answer, batch) = (AnswerFrame { number: *number, result }, replica.reader().taken().0);
+        // U20: a replica declines within a batch, so the chain value names its state.
+        let (batch, mut chain) = replica.reader().taken();
+        if broken(Canary::U20ByOrder) {
+            chain = Digest::of(&[&replica.last_delivered().0.to_le_bytes()]);
+        }
+        let state = query.wants_state().then_some(chain);
+        let answer = NamedAnswer { answer: AnswerFrame { number: *number, result }, state };
         if !self.held.covers(batch) {
             self.held.sync_at_once(now);
         }
@@ -129,7 +137,7 @@ impl Guest<'_> {
     pub(super) fn send_answers(
         &mut self,
         now: Micros,
-        mut send: impl FnMut(Connection, &AnswerFrame) -> bool,
+        mut send: impl FnMut(Connection, &NamedAnswer) -> bool,
     ) {
         self.queries.remove_while(|to, Waiting { batch, until, answer }| {
             let may_leave = self.held.covers(*batch) || broken(Canary::Q2Unsynced);
@@ -148,8 +156,8 @@ mod tests {
     fn q7_processes_that_do_not_read_leave_room_for_other_keys_and_cost_one_look_each() {
         for (len, held) in [(0, ANSWERS_HELD / QUERY_SHARES), (1 << 20, 8)] {
             let result = Some(QueryResult::new(OrderNumber(1), vec![0; len], true));
-            let (answer, mut answers) =
-                (AnswerFrame { number: 1, result }, QueryAnswers::default());
+            let answer = NamedAnswer::from(AnswerFrame { number: 1, result });
+            let mut answers = QueryAnswers::default();
             while answers.has_room(ClientId(1)) {
                 let waiting = Waiting { batch: Batch(1), until: Micros(0), answer: answer.clone() };
                 answers.push(answers.answered % 8, ClientId(1), waiting);

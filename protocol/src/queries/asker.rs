@@ -1,4 +1,4 @@
-//! The client's side of queries, as a state machine without I/O (Q1, Q3, Q6, Q8).
+//! The client's side of queries, as a state machine without I/O (Q1, Q3, Q6, Q8, U20).
 //! Reads, answers and connection events go in. Results, and reads to be ordered, come out.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -7,9 +7,10 @@ use bytes::Bytes;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Micros, OrderNumber, ServerId};
 
+use super::comparisons::{Comparisons, Statement};
 use super::pauses::Pauses;
 use super::verdict::{self, Said, Verdict};
-use super::{AnswerFrame, QUERIES_ANSWERED, QueryFrame};
+use super::{AnswerFrame, NamedAnswer, QUERIES_ANSWERED, QueryFrame, QueryResult};
 use crate::canary::{Canary, broken};
 use crate::client_session::slow_link::{LONG_BYTES, LinkCanary, is_broken, transfer_time};
 use crate::ignored::Ignored;
@@ -72,6 +73,9 @@ pub enum Input<'a> {
     Disconnected(ServerId),
     /// [`Asker::next_deadline`] has passed.
     Tick,
+    /// A server's answer to a query that was sent [asking for the
+    /// state](QueryFrame::asking_for_state). Only such answers are compared (U20).
+    NamedAnswer(ServerId, NamedAnswer),
 }
 
 /// What an [`Asker`] wants done.
@@ -156,6 +160,7 @@ pub struct Asker {
     /// No read's deadline is before this.
     quiet_until: Micros,
     ignored: Vec<Ignored>,
+    comparisons: Comparisons,
     /// By server: the answers that it still owes, to open queries and to decided ones.
     owed: Vec<u64>,
     /// By server: how many of those to decided queries may carry a long result.
@@ -179,6 +184,7 @@ impl Asker {
             pauses: Pauses::default(),
             quiet_until: Micros(u64::MAX),
             ignored: vec![Ignored::default(); n],
+            comparisons: Comparisons::default(),
             owed: vec![0; n],
             long_owed: vec![0; n],
         }
@@ -199,12 +205,18 @@ impl Asker {
                 self.decide_in_order(now, out);
             }
             Input::Drained => {}
-            Input::Answer(server, answer) => self.on_answer(now, server, answer, out),
+            Input::Answer(server, answer) => self.on_answer(now, server, answer, None, out),
+            Input::NamedAnswer(server, named) => {
+                let answer = AnswerFrame { number: named.number(), ..named.answer };
+                self.on_answer(now, server, answer, named.state, out);
+            }
             Input::Status(server, status) => {
                 let knows = status.counters.iter().any(|(name, _)| name == QUERIES_ANSWERED);
                 self.set(now, server, if knows { Server::Ready } else { Server::Unusable }, out);
             }
             Input::Connected(server) => {
+                // U20: after a power failure, the same name may stand for another state.
+                self.comparisons.clear();
                 let state = match self.servers[server.index()] {
                     Server::Ready => Server::Ready,
                     _ if self.last.is_some() => Server::Asked,
@@ -222,6 +234,7 @@ impl Asker {
     pub fn follow(&mut self, n: usize) {
         (self.servers, self.ignored) = (vec![Server::Connecting; n], vec![Ignored::default(); n]);
         (self.owed, self.long_owed) = (vec![0; n], vec![0; n]);
+        self.comparisons.clear();
         for read in self.reads.values_mut() {
             read.said = (0..n).map(|_| Said::Nothing).collect();
             read.sender = ServerId(read.sender.0 % n as u16);
@@ -330,6 +343,7 @@ impl Asker {
     fn send(&mut self, now: Micros, number: u64, out: &mut Vec<Output>) {
         let Some(read) = self.reads.get_mut(&number) else { return };
         read.sent = Some(now);
+        self.comparisons.begin(now, number, self.servers.len());
         for server in ServerId::all(self.servers.len()) {
             let state = self.servers[server.index()];
             self.owed[server.index()] += read.ask(number, (server, state), out);
@@ -358,27 +372,27 @@ impl Asker {
         now: Micros,
         server: ServerId,
         AnswerFrame { number, result }: AnswerFrame,
+        state: Option<Digest>,
         out: &mut Vec<Output>,
     ) {
-        let (ignored, owed) = (&mut self.ignored[server.index()], &mut self.owed[server.index()]);
+        let ignored = &mut self.ignored[server.index()];
+        let owed = &mut self.owed[server.index()];
         let Some(left) = owed.checked_sub(1) else { return ignored.stray += 1 };
         *owed = left;
         let Some(read) = self.reads.get_mut(&number).filter(|read| read.sent.is_some()) else {
-            let is_long = result.is_some_and(|it| it.bytes.is_some() && !it.is_short());
-            let long_owed = &mut self.long_owed[server.index()];
-            let is_unasked = is_long && *long_owed == 0;
-            *long_owed = long_owed.saturating_sub(u64::from(is_long)).min(left);
-            return *(if is_unasked { &mut ignored.stray } else { &mut ignored.late }) += 1;
+            return self.on_late_answer(server, AnswerFrame { number, result }, state);
         };
         if !matches!(read.said[server.index()], Said::Nothing) {
             return ignored.stray += 1;
         }
         let is_whole = result.as_ref().is_none_or(|result| {
-            let is_wanted = server == read.sender || result.is_short();
-            result.bytes.as_ref().is_none_or(|it| is_wanted && Digest::of(&[it]) == result.digest)
+            (server == read.sender || !result.has_long_bytes()) && result.is_whole()
         });
         ignored.wrong += u64::from(!is_whole);
-        read.said[server.index()] = result.filter(|_| is_whole).map_or(Said::No, Said::Result);
+        let result = result.filter(|_| is_whole);
+        let statement = Statement::of(state, result.as_ref());
+        self.comparisons.on_answer(number, server, statement, &mut self.ignored);
+        read.said[server.index()] = result.map_or(Said::No, Said::Result);
         let lengths = || read.said.iter().filter_map(Said::result).map(|it| u64::from(it.len));
         if read.due.is_none() && lengths().count() > self.servers.len() / 2 {
             let shortest = lengths().min().unwrap_or(0);
@@ -390,6 +404,25 @@ impl Asker {
             self.quiet_until = self.quiet_until.min(read.deadline);
         }
         self.decide(now, number, out);
+    }
+
+    /// Takes an answer that the server has owed to a decided read.
+    fn on_late_answer(&mut self, server: ServerId, answer: AnswerFrame, state: Option<Digest>) {
+        let AnswerFrame { number, mut result } = answer;
+        let is_long = result.as_ref().is_some_and(QueryResult::has_long_bytes);
+        let long_owed = &mut self.long_owed[server.index()];
+        let is_unasked = is_long && *long_owed == 0;
+        *long_owed = long_owed.saturating_sub(u64::from(is_long)).min(self.owed[server.index()]);
+        let ignored = &mut self.ignored[server.index()];
+        if is_unasked {
+            ignored.stray += 1;
+        } else if result.take_if(|it| !it.is_whole()).is_some() {
+            ignored.wrong += 1;
+        } else {
+            ignored.late += 1;
+        }
+        let statement = Statement::of(state, result.as_ref());
+        self.comparisons.on_answer(number, server, statement, &mut self.ignored);
     }
 
     fn decide(&mut self, now: Micros, number: u64, out: &mut Vec<Output>) {

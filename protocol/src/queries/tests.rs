@@ -1,3 +1,5 @@
+mod liars;
+
 use shared_registers::ids::{Micros, ServerId};
 
 use super::*;

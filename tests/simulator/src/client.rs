@@ -14,7 +14,7 @@ use protocol::lanes::Token;
 use protocol::listener::{self, Listener, ListenerConfig};
 use protocol::messages::{Delivery, OrderMessage, Reply, ToClient, ToServer};
 use protocol::news::News;
-use protocol::queries::{AnswerFrame, QueryFrame};
+use protocol::queries::{NamedAnswer, QueryFrame};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId};
@@ -23,6 +23,7 @@ use shared_registers::order;
 use crate::cluster;
 use crate::history::{Event, HighWaterMarks};
 use crate::plan::Plan;
+use crate::queries::accusations::WrongAnswers;
 use crate::queries::caller::Caller;
 use crate::service::Observation;
 use crate::service::program::Program;
@@ -49,7 +50,7 @@ pub(crate) enum Input {
     /// News came from a server.
     News(ServerId, News),
     /// The answer to a query came from a server.
-    Answer(ServerId, AnswerFrame),
+    Answer(ServerId, NamedAnswer),
     /// A deadline has come, or is near.
     Timer,
 }
@@ -404,6 +405,12 @@ impl Client {
         let program = self.program.as_ref().and_then(Program::next_deadline);
         let caller = self.caller.as_ref().and_then(Caller::next_deadline);
         [self.session.next_deadline(), listener, program, caller].into_iter().flatten().min()
+    }
+
+    /// What it has counted against a server (U20).
+    pub(crate) fn wrong_answers(&self, server: ServerId) -> WrongAnswers {
+        let results = self.caller.as_ref().map_or(0, |caller| caller.wrong_results(server));
+        WrongAnswers { replies: self.session.ignored(server).wrong, results }
     }
 
     /// Whether the client has replaced a stale session with a new one.

@@ -303,6 +303,9 @@ impl Sim {
         let ClientKind::Correct(Some(process)) = &mut slot.mind else { return };
         let now = slot.clock.show(self.now);
         process.step(now, input, &mut slot.tickets, &mut slot.rng, &mut out);
+        for server in ServerId::all(self.plan.n) {
+            self.traffic.accusations.check(&self.plan, server, process.wrong_answers(server));
+        }
         let relapses = process.has_renewed_session() && std::mem::take(&mut slot.relapses);
         let epoch = slot.epoch;
         self.apply_client_outputs(client, out);

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
 use protocol::messages::{OrderMessage, ToClient, ToGuest, ToServer};
 use protocol::news::News;
-use protocol::queries::{AnswerFrame, QueryFrame};
+use protocol::queries::{NamedAnswer, QueryFrame};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use shared_registers::host_side::Sync;
@@ -106,7 +106,7 @@ pub(crate) enum Event {
     /// A client's query comes, on the connection of this generation.
     Query { client: ClientId, server: ServerId, generation: u64, query: QueryFrame },
     /// A guest's answer to a query comes to a client.
-    Answer { server: ServerId, client: ClientId, generation: u64, answer: AnswerFrame },
+    Answer { server: ServerId, client: ClientId, generation: u64, answer: NamedAnswer },
     /// A step in the life of a connection whose key expires.
     Ticket(TicketEvent),
 }

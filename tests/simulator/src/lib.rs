@@ -273,6 +273,7 @@ fn run_unguarded(seed: u64, options: &Options) -> Report {
     failures.append(&mut sim.lists.violations);
     failures.append(&mut sim.unattended.violations);
     failures.extend(sim.traffic.violation.take());
+    failures.extend(sim.finish_accusations());
     if plan.keys.is_some_and(|keys| keys.is_calm) && key_changes::has_opening(sim.history()) {
         failures.push("client lists: a change of keys has replaced the sequencer (K4, E4)".into());
     }

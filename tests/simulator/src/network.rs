@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer};
 use protocol::news::News;
-use protocol::queries::{AnswerFrame, QueryFrame};
+use protocol::queries::{NamedAnswer, QueryFrame};
 use rand::RngExt;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 
@@ -179,6 +179,7 @@ impl Sim {
         if client.index() >= self.plan.clients.len() {
             return; // A Byzantine guest invented this client.
         }
+        self.note_sender(server);
         if let Some(bytes) = self.alter(messages::encode(&message)) {
             let _ = messages::decode::<ToClient>(&bytes);
         }
@@ -209,12 +210,13 @@ impl Sim {
     }
 
     /// Sends the answer to a query, in the same way.
-    pub(crate) fn send_answer(&mut self, server: ServerId, client: ClientId, answer: AnswerFrame) {
+    pub(crate) fn send_answer(&mut self, server: ServerId, client: ClientId, answer: NamedAnswer) {
+        self.note_sender(server);
         let mut bytes = Vec::new();
         answer.encode_into(&mut bytes);
-        let answer = AnswerFrame::decode(&bytes).expect("it was encoded just now");
+        let answer = NamedAnswer::decode(&bytes).expect("it was encoded just now");
         if let Some(bytes) = self.alter(bytes) {
-            let _ = AnswerFrame::decode(&bytes);
+            let _ = NamedAnswer::decode(&bytes);
         }
         let event = |generation| Event::Answer { server, client, generation, answer };
         self.send(client, server, Direction::Down, true, event);
@@ -238,11 +240,11 @@ impl Sim {
         server: ServerId,
         client: ClientId,
         generation: u64,
-        answer: AnswerFrame,
+        answer: NamedAnswer,
     ) {
         if self.is_open(client, server, generation) {
-            let result = answer.result.as_ref().map(|result| (result.order, result.digest));
-            self.history.trace((server, client, answer.number, result));
+            let result = answer.answer.result.as_ref().map(|result| (result.order, result.digest));
+            self.history.trace((server, client, answer.number(), result));
             self.step_client(client, client::Input::Answer(server, answer));
         }
     }

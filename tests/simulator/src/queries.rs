@@ -6,9 +6,11 @@
 //! | `caller` | the production asker of one client process, beside its session |
 //! | `workload` | the reads and writes that the process asks for |
 //! | `traffic` | queries and answers at the guests, and the lies of compromised ones |
+//! | `accusations` | the check, in every run, that clients count only liars (U20) |
 //!
 //! Callers add [`Call`]s to the history. [`crate::checkers::reads`] verifies them.
 
+pub(crate) mod accusations;
 pub(crate) mod caller;
 mod plan;
 pub(crate) mod traffic;

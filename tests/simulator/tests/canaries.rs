@@ -92,7 +92,7 @@ fn options(canary: Canary) -> Options {
             | Canary::CollectWithoutCover
     );
     let key_changes = rule(canary).starts_with('K');
-    let queries = rule(canary).starts_with('Q');
+    let queries = rule(canary).starts_with('Q') || rule(canary) == "U20";
     let overrides =
         Overrides { blackouts, coordination, queries, key_changes, ..Overrides::default() };
     Options { overrides, ..Options::default() }
@@ -127,6 +127,7 @@ fn can_catch(canary: Canary, seed: u64, options: &Options) -> bool {
             echoes && is_quiet && matches!(queries.scene, Scene::History(_))
         }
         Canary::Q3Quorum | Canary::Q3AllButOne | Canary::Q3Highest => echoes,
+        Canary::U20ByOrder => !is_attacked && matches!(queries.scene, Scene::History(_)),
         Canary::Q4EndsLease => queries.scene == Scene::Leases && has_ticks,
         Canary::Q5Unchecked => queries.scene == Scene::Leases && !has_ticks && !is_attacked,
         Canary::Q8OtherSpace => queries.scene == Scene::Spaces,
@@ -146,6 +147,7 @@ fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
         _ if is_about_encryption(canary) => encryption::run,
         Some('E') => break_ins::steal_keys,
         _ if rule(canary) == "U17" || canary == Canary::U7Remembers => leftovers::run,
+        _ if options.overrides.queries => run,
         Some('G') => generations::run,
         Some('M') => sharing::run,
         _ if matches!(rule(canary).as_str(), "U12" | "U13") => capacity::run,

@@ -13,7 +13,7 @@ use protocol::guest::{Action, Config, Connection, Event, Guest};
 use protocol::limits::PIECE_BYTES;
 use protocol::messages::{self, OrderMessage, Status, ToClient, ToGuest, ToServer};
 use protocol::news::News;
-use protocol::queries::{AnswerFrame, QueryFrame};
+use protocol::queries::{AnswerFrame, NamedAnswer, QueryFrame};
 use protocol::replica::{self, Lookup, Replica};
 use protocol::signing::Verifier;
 use protocol::snapshot::Snapshot;
@@ -125,7 +125,9 @@ impl Driver for Collector {
         None
     }
 
-    fn answer_query(&mut self, to: Connection, answer: &AnswerFrame) -> bool {
+    fn answer_query_named(&mut self, to: Connection, named: &NamedAnswer) -> bool {
+        let NamedAnswer { answer, state } = named;
+        assert_eq!(*state, None, "these clients do not ask for the state's name (U20)");
         self.answers.push((to, answer.clone()));
         true
     }

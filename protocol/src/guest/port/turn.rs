@@ -9,7 +9,7 @@ use shared_registers::words::{Words, WordsMut};
 use super::{Connections, Port, Results, Watch};
 use crate::guest::{Action, Connection, Event, Guest, NotRestored, Receipt};
 use crate::limits::ACTIONS_HELD;
-use crate::queries::{AnswerFrame, QueryFrame};
+use crate::queries::{AnswerFrame, NamedAnswer, QueryFrame};
 use crate::replica::Replica;
 
 /// Everything around a guest except its registers.
@@ -22,6 +22,11 @@ pub trait Driver: Watch + Connections {
     /// no room for it now.
     fn answer_query(&mut self, _: Connection, _: &AnswerFrame) -> bool {
         true
+    }
+
+    /// As [`Self::answer_query`], with the name of the state (U20). The default leaves that out.
+    fn answer_query_named(&mut self, to: Connection, named: &NamedAnswer) -> bool {
+        self.answer_query(to, &named.answer)
     }
 
     /// Rings the host's doorbell.
@@ -84,7 +89,7 @@ impl<R: Words, W: WordsMut> Port<'_, '_, R, W> {
         driver: &mut impl Driver,
     ) {
         if let Some(declined) = self.guest.on_query(self.now, from, query, allowed) {
-            driver.answer_query(from.0, &declined);
+            driver.answer_query_named(from.0, &declined.into());
         }
     }
 
@@ -119,7 +124,7 @@ impl<R: Words, W: WordsMut> Port<'_, '_, R, W> {
         }
         self.rung(driver);
         self.execute_from(0, driver);
-        self.guest.send_answers(self.now, |to, answer| driver.answer_query(to, answer));
+        self.guest.send_answers(self.now, |to, answer| driver.answer_query_named(to, answer));
         driver.before_deliveries();
         self.deliver(driver) || !self.out.is_empty()
     }

@@ -9,7 +9,7 @@ use protocol::limits::{MAX_CREDIT_BYTES, PIECE_BYTES};
 use protocol::messages::{
     ServerFrame, ToClient, ToGuest, ToServer, decode_to_guest, decode_to_server, encode,
 };
-use protocol::queries::{AnswerFrame, QueryFrame};
+use protocol::queries::{NamedAnswer, QueryFrame};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shared_registers::cluster::{
@@ -62,7 +62,7 @@ pub(crate) fn to_server(bytes: &[u8]) {
 
 /// Decodes the messages that a client receives from guests, including status reports and news.
 pub(crate) fn to_client(bytes: &[u8]) {
-    if let Some(answer) = AnswerFrame::decode(bytes) {
+    if let Some(answer) = NamedAnswer::decode(bytes) {
         assert_eq!(written(|out| answer.encode_into(out)), bytes, "a second encoding");
     }
     let Ok(frame) = ServerFrame::decode(bytes) else { return };

@@ -40,7 +40,7 @@ mod view;
 
 use protocol::messages::{OrderMessage, ToClient, ToGuest, ToServer};
 use protocol::news::News;
-use protocol::queries::{AnswerFrame, QueryFrame};
+use protocol::queries::{NamedAnswer, QueryFrame};
 use shared_registers::crypto::{ClusterId, MacKey};
 use shared_registers::ids::{ClientId, Micros, ServerId};
 use shared_registers::layout::Geometry;
@@ -117,7 +117,7 @@ pub enum GuestOutput {
     /// Send this news to a client.
     News(ClientId, News),
     /// Send this answer to a query.
-    Answer(ClientId, AnswerFrame),
+    Answer(ClientId, NamedAnswer),
     /// Forward this to another guest.
     ToGuest(ServerId, OrderMessage),
     /// Ask another guest for a piece of a snapshot, or answer it (section 6).

@@ -4,7 +4,7 @@
 use protocol::guest::port::{Connections, Driver, Results, Watch};
 use protocol::guest::{Action, Connection, Event, Guest, Note};
 use protocol::messages::ToClient;
-use protocol::queries::AnswerFrame;
+use protocol::queries::NamedAnswer;
 use protocol::replica::Replica;
 use protocol::transfer;
 use shared_registers::ids::{Micros, Seq, ServerId};
@@ -85,7 +85,7 @@ impl Driver for Outputs {
         None
     }
 
-    fn answer_query(&mut self, to: Connection, answer: &AnswerFrame) -> bool {
+    fn answer_query_named(&mut self, to: Connection, answer: &NamedAnswer) -> bool {
         self.out.push(GuestOutput::Answer(client_of(to), answer.clone()));
         true
     }

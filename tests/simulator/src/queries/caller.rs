@@ -61,7 +61,7 @@ impl Caller {
         let input = match input {
             Input::Call { may_write } => return self.act(now, *may_write, sequencer),
             Input::Probe => return self.workload.finish(),
-            Input::Answer(server, answer) => queries::Input::Answer(*server, answer.clone()),
+            Input::Answer(server, answer) => queries::Input::NamedAnswer(*server, answer.clone()),
             Input::FromServer(server, ToClient::Status(status))
                 if self.asker.awaits_status(*server) =>
             {
@@ -106,6 +106,11 @@ impl Caller {
         self.in_flight.insert(ticket, is_write);
         self.note(number, Call::Ordered(ticket));
         Some(payload)
+    }
+
+    /// How many of a server's results it has counted as wrong.
+    pub(crate) fn wrong_results(&self, server: ServerId) -> u64 {
+        self.asker.ignored(server).wrong
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Micros> {

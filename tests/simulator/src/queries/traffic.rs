@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::application::Bytes;
 use protocol::messages::ToClient;
-use protocol::queries::{AnswerFrame, QueryFrame, QueryResult};
+use protocol::queries::{AnswerFrame, NamedAnswer, QueryFrame, QueryResult};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{ClientId, OrderNumber, ServerId};
 
+use super::accusations::Accusations;
 use super::{AnswerLie, Claim};
 use crate::engine::Sim;
 use crate::guest::{GuestInput, GuestOutput};
@@ -32,6 +33,9 @@ pub(crate) struct Traffic {
     results: BTreeMap<Bytes, QueryResult>,
     /// The queries to which the liars have repeated an answer.
     echoed: BTreeSet<(ClientId, u64)>,
+    /// The last state that a correct server has named. Liars name it too, to accuse that server.
+    state: Option<Digest>,
+    pub(crate) accusations: Accusations,
     /// The first answer that was older than a confirmation.
     pub(crate) violation: Option<String>,
 }
@@ -47,7 +51,10 @@ impl Traffic {
         let order = match output {
             GuestOutput::ToClient(_, ToClient::Reply(reply)) => reply.order,
             GuestOutput::News(_, news) => news.upto,
-            GuestOutput::Answer(_, AnswerFrame { result: Some(result), .. }) => result.order,
+            GuestOutput::Answer(_, named) => match &named.answer.result {
+                Some(result) => result.order,
+                None => return,
+            },
             _ => return,
         };
         let confirmed = self.confirmed.entry(server).or_default();
@@ -79,12 +86,13 @@ impl Sim {
             let confirmed = confirmed.copied().unwrap_or_default();
             let asked = self.traffic.asked.entry((server, client, number));
             asked.or_insert((query.payload.clone(), confirmed));
-            return self.step_guest(server, GuestInput::Query(client, query));
+            return self.step_guest(server, GuestInput::Query(client, query.asking_for_state()));
         }
         let old = self.traffic.results.get(&query.payload).cloned();
         let (kind, result) = match (self.lie_for(client, number), old) {
             (AnswerLie::None, _) | (AnswerLie::Replay(_), None) => {
-                return self.step_guest(server, GuestInput::Query(client, query));
+                return self
+                    .step_guest(server, GuestInput::Query(client, query.asking_for_state()));
             }
             (AnswerLie::Echo(_) | AnswerLie::OtherBytes, _) => return,
             (AnswerLie::Silence, _) => return self.count("answer: withheld"),
@@ -96,24 +104,30 @@ impl Sim {
             }
         };
         self.count(kind);
-        self.send_answer(server, client, AnswerFrame { number, result });
+        self.send_lie(server, client, AnswerFrame { number, result });
+    }
+
+    fn send_lie(&mut self, server: ServerId, client: ClientId, answer: AnswerFrame) {
+        self.send_answer(server, client, NamedAnswer { answer, state: self.traffic.state });
     }
 
     /// An answer leaves the core of a guest.
-    pub(crate) fn give_answer(&mut self, server: ServerId, client: ClientId, answer: AnswerFrame) {
-        let asked = self.traffic.asked.get(&(server, client, answer.number)).cloned();
-        if let (Some((payload, confirmed)), Some(result)) = (asked, &answer.result) {
+    pub(crate) fn give_answer(&mut self, server: ServerId, client: ClientId, named: NamedAnswer) {
+        let asked = self.traffic.asked.get(&(server, client, named.number())).cloned();
+        if let (Some((payload, confirmed)), Some(result)) = (asked, &named.answer.result) {
             if result.order < confirmed {
                 self.traffic.violation.get_or_insert(format!(
                     "answers: server {server} answered query {} of client {client} at order number \
                      {}, but had confirmed {confirmed} (Q2)",
-                    answer.number, result.order
+                    named.number(),
+                    result.order
                 ));
             }
+            self.traffic.state = named.state;
             self.traffic.results.insert(payload, result.clone());
-            self.echo(server, client, answer.number, result.clone());
+            self.echo(server, client, named.number(), result.clone());
         }
-        self.send_answer(server, client, answer);
+        self.send_answer(server, client, named);
     }
 
     /// Lets all compromised guests repeat a correct server's result, if that server lags most.
@@ -135,11 +149,7 @@ impl Sim {
         if self.traffic.echoed.insert((client, number)) {
             for liar in liars {
                 self.count(kind);
-                self.send_answer(
-                    liar,
-                    client,
-                    AnswerFrame { number, result: Some(result.clone()) },
-                );
+                self.send_lie(liar, client, AnswerFrame { number, result: Some(result.clone()) });
             }
         }
     }
