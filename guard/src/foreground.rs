@@ -99,16 +99,19 @@ fn run_generation(
     log: &mut Log<'_>,
 ) -> Result<(), GuardError> {
     let paths = Paths::new(&options.dir);
-    let (cluster, settings) = (Cluster::load(&paths)?, options.settings.or_file(&paths)?);
+    let cluster = Cluster::load(&paths)?;
+    let settings = options.settings.or_file(&paths)?;
     let me =
         options.id.map_or_else(|| only_server(&paths, &cluster), |id| Ok(cluster.server(id)?.0))?;
     // The folder must not look like a flag.
-    let (dir, id) = (Path::new(".").join(&options.dir).into_os_string(), me.to_string());
+    let dir = Path::new(".").join(&options.dir).into_os_string();
+    let id = me.to_string();
     let flags = ["--dir".into(), dir.clone(), "--id".into(), id.clone().into()];
     let [host, built_in] = programs.each_ref().map(|program| [&program[..], &flags].concat());
     let guest = options.guest.clone().map_or(built_in, |own| vec![own.into(), dir, id.into()]);
     let output = || Ok::<_, GuardError>([share(stderr)?, share(stderr)?]);
-    let (host, mut guest) = (Launch::new(host, output()?), Launch::new(guest, output()?));
+    let host = Launch::new(host, output()?);
+    let mut guest = Launch::new(guest, output()?);
     let label = |sandbox| Sandbox { label: format!("guest {me}: "), ..sandbox };
     guest.sandbox = settings.sandbox(&paths, &cluster, me).map(label);
     let checked = guest.sandbox.as_ref().map(|_| check_kernel().map(|()| "in the sandbox"));
@@ -182,7 +185,9 @@ fn serve(
             check((server, log), &exits)?;
             for Exit { role, status, lived, pause, .. } in exits {
                 let who = if role == Role::HostAgent { "host agent" } else { "guest" };
-                let (me, lived, pause) = (server.id(), lived.as_millis(), pause.as_millis());
+                let me = server.id();
+                let lived = lived.as_millis();
+                let pause = pause.as_millis();
                 let what = format!("{who} {me} ended by itself after {lived} ms ({status})");
                 log(Level::Warn, &format!("{what}; restarting it in {pause} ms"));
             }

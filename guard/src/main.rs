@@ -35,9 +35,13 @@ enum Mode {
 fn parse(mut args: Parser) -> Result<Mode, Error> {
     let [guarded, server] =
         ["guarded", "server"].map(|mode| args.try_raw_args()?.next_if(|word| word == mode));
-    let (guarded, server) = (guarded.is_some(), server.is_some());
-    let (mut dir, mut guard, mut tie) = (None, None, Tie::Guest);
-    let (mut options, mut command) = (ServerOptions::default(), Vec::new());
+    let guarded = guarded.is_some();
+    let server = server.is_some();
+    let mut dir = None;
+    let mut guard = None;
+    let mut tie = Tie::Guest;
+    let mut options = ServerOptions::default();
+    let mut command = Vec::new();
     let settings = &mut options.settings;
     while let Some(arg) = args.next()? {
         match arg {
@@ -75,7 +79,8 @@ fn parse(mut args: Parser) -> Result<Mode, Error> {
     if server {
         return Ok(Mode::Server(options));
     }
-    let (id, rejuvenate) = (options.id.ok_or_else(|| missing("--id"))?, settings.rejuvenate);
+    let id = options.id.ok_or_else(|| missing("--id"))?;
+    let rejuvenate = settings.rejuvenate;
     Ok(Mode::Guard(Options { dir: options.dir, id, rejuvenate, command }))
 }
 
@@ -100,10 +105,8 @@ fn main() -> ExitCode {
     }
     let stderr = io::stderr();
     // The guest gets the original stderr, because it may rely on blocking writes.
-    let (Ok(for_guest), Ok(mut lines)) = (stderr.as_fd().try_clone_to_owned(), Lines::new(&stderr))
-    else {
-        return ExitCode::FAILURE;
-    };
+    let Ok(for_guest) = stderr.as_fd().try_clone_to_owned() else { return ExitCode::FAILURE };
+    let Ok(mut lines) = Lines::new(&stderr) else { return ExitCode::FAILURE };
     // Panics and system messages take the same path as log lines.
     let _ = dup2_stderr(&lines.to);
     let mut log = |level, line: &str| lines.write(&log_line(level, line));

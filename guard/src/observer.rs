@@ -43,15 +43,23 @@ impl Observer {
             let turns = Turns::new(me, cluster.n(), period, wall());
             turns.ok_or(GuardError::Period { period, servers: cluster.n() as u32 })
         });
-        let core = Replacement::new(cluster.geometry(me), turns.transpose()?);
-        let (paths, began, period) = (paths.clone(), Instant::now(), period.unwrap_or_default());
-        let (cause, (follow_at, mapping, host, host_hangs)) = (Cause::Start, Default::default());
-        Ok(Observer { paths, began, follow_at, mapping, core, period, cause, host, host_hangs })
+        Ok(Observer {
+            paths: paths.clone(),
+            began: Instant::now(),
+            follow_at: Duration::ZERO,
+            mapping: None,
+            core: Replacement::new(cluster.geometry(me), turns.transpose()?),
+            period: period.unwrap_or_default(),
+            cause: Cause::Start,
+            host: Silence::default(),
+            host_hangs: 0,
+        })
     }
 
     /// Call this between the end of a process and the start of the next.
     pub(crate) fn on_start(&mut self, role: Role) {
-        let (now, me) = (self.began.elapsed(), self.core.me);
+        let now = self.began.elapsed();
+        let me = self.core.me;
         follow(&self.paths.read_file(me), &mut self.mapping, &mut self.core);
         if role == Role::HostAgent {
             return self.host.on_start(host_hangs::pulse(&self.core));
@@ -75,7 +83,8 @@ impl Observer {
 
     /// Returns why the guest is to be replaced now. Only one that `runs` can hang.
     pub(crate) fn reason(&mut self, runs: bool, log: &mut Log<'_>) -> Option<(Cause, String)> {
-        let (now, me) = (self.began.elapsed(), self.core.me);
+        let now = self.began.elapsed();
+        let me = self.core.me;
         if self.follow_at.is_zero() {
             self.warn_if_short(log);
         }
@@ -83,7 +92,8 @@ impl Observer {
             self.follow_at = now + FILES_INTERVAL;
             follow(&self.paths.read_file(me), &mut self.mapping, &mut self.core);
         }
-        let (core, ms) = (&mut self.core, self.period.as_millis() as u64);
+        let core = &mut self.core;
+        let ms = self.period.as_millis() as u64;
         let notice = [self.cause as u64, ms, core.turns_missed, core.blocked_by, self.host_hangs];
         // The guest must be the first to change the header, which shows that it has started.
         let notice = if core.silence.quiet.is_some() { &notice[..] } else { &[] };

@@ -125,7 +125,8 @@ impl Opener {
 
     /// Never waits for another process. The requests about limits and ticks fail.
     pub fn open(&self, request: Request) -> io::Result<Opened> {
-        let (paths, me) = (&self.paths, self.me);
+        let paths = &self.paths;
+        let me = self.me;
         let address = |id| self.places.of(id).ok_or(Errno::EAGAIN);
         match request {
             Request::Configuration => Opened::file(open_regular(&paths.cluster_toml())?),

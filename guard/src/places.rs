@@ -30,7 +30,9 @@ impl Places {
         mut log: impl FnMut(Level, &str) + Send + 'static,
     ) -> Places {
         let all = Arc::new(Mutex::new(configured(cluster)));
-        let (known, paths, cluster) = (Arc::downgrade(&all), paths.clone(), cluster.clone());
+        let known = Arc::downgrade(&all);
+        let paths = paths.clone();
+        let cluster = cluster.clone();
         thread::spawn(move || follow(&known, &paths, &cluster, me, &mut log));
         Places(all)
     }
@@ -59,7 +61,8 @@ fn follow(
             known.lock().unwrap_or_else(PoisonError::into_inner)[id.index()] = address;
         }
     };
-    let (mut places, mut version) = (configured(cluster), None);
+    let mut places = configured(cluster);
+    let mut version = None;
     let mut found = names::look_up(places.clone());
     while known.strong_count() > 0 {
         match found.recv_timeout(MOVES_POLL) {

@@ -25,7 +25,8 @@ pub(crate) struct Mapping {
 impl Mapping {
     fn open(path: &Path) -> Option<Mapping> {
         let file = open_regular(path).ok()?;
-        let (inode, file) = (file.metadata().ok()?.ino(), MappedReadOnly::map(&file).ok()?);
+        let inode = file.metadata().ok()?.ino();
+        let file = MappedReadOnly::map(&file).ok()?;
         Some(Mapping { sigbus: SigbusGuard::new(&file, None), file: Arc::new(file), inode })
     }
 }

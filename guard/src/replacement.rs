@@ -37,14 +37,18 @@ pub struct Replacement<R: Words = Arc<MappedReadOnly>> {
 impl<R: Words + Clone> Replacement<R> {
     /// Without `turns`, only a guest that is convicted or hangs is replaced.
     pub fn new(geometry: Geometry, turns: Option<Turns>) -> Replacement<R> {
-        let (me, f) = (geometry.server, geometry.n / 2);
-        let (watch, silence) = (Watch::new(geometry), Silence::default());
+        let me = geometry.server;
+        let f = geometry.n / 2;
+        let watch = Watch::new(geometry);
+        let silence = Silence::default();
         Replacement { me, f, turns, watch, silence, back: None, turns_missed: 0, blocked_by: 0 }
     }
 
     /// A clean guest is about to start. What was read so far concerns earlier guests.
     pub fn on_start(&mut self, now: Duration, wait_word: u64) {
-        (self.back, self.turns_missed, self.watch.convicted) = (Some(now), 0, None);
+        self.back = Some(now);
+        self.turns_missed = 0;
+        self.watch.convicted = None;
         self.silence.on_start(wait_word);
     }
 

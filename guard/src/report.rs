@@ -59,7 +59,8 @@ impl Report {
 /// The wall around the guest of this server, if a guard runs the server in this folder, and this
 /// release knows that wall.
 pub fn running_isolation(paths: &Paths, id: ServerId) -> Option<Isolation> {
-    let (mut file, mut lock) = (open_regular(&path(paths, id)).ok()?, WHOLE_FILE);
+    let mut file = open_regular(&path(paths, id)).ok()?;
+    let mut lock = WHOLE_FILE;
     fcntl(&file, FcntlArg::F_OFD_GETLK(&mut lock)).ok()?;
     let mut word = [0; 8];
     file.read_exact(&mut word).ok()?;

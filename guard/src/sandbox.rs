@@ -126,11 +126,13 @@ impl Sandbox {
         self.trim_write_file();
         let mut limits =
             Limits::choose(&self, (state, machine.is_some()), &mut |line| log(Level::Warn, line));
-        let ((output, input), mut port) = (pipe()?, None);
+        let (output, input) = pipe()?;
+        let mut port = None;
         if let Some(machine) = machine {
             let run = Run::new((machine, &self), launch, (limits, tick), &input);
             let (run, relays) = run.map_err(GuardError::system("prepare the machine"))?;
-            (walled.machine, port) = (Some(run), Some(relays));
+            walled.machine = Some(run);
+            port = Some(relays);
             limits = Limits { memory: RELAY_MEMORY, ..Limits::default() };
         } else if self.disk_bytes() < limits.disk {
             walled.disk_full = limits.disk;
@@ -173,7 +175,8 @@ impl Sandbox {
         mut control: UnixStream,
     ) -> Result<Option<u64>, GuardError> {
         control.set_read_timeout(Some(PREPARE_TIMEOUT)).map_err(GuardError::system("wait"))?;
-        let (mut hello, mut size) = ([0], [0; 8]);
+        let mut hello = [0];
+        let mut size = [0; 8];
         let program = launch.command[0].display();
         if control.read_exact(&mut hello).is_ok() && machine.is_some() && hello == [HELLO] {
             Err(ConfigError(format!("{program} is too old for the wall `vm`; build it again")))?;

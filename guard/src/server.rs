@@ -49,7 +49,8 @@ impl Server {
         let host = host.map(|host| Slot::new(Role::HostAgent, host, None));
         let tick = observer.core.turns.as_ref().map(Turns::tick);
         let guest = Slot::new(Role::GuestReplica, guest, tick);
-        let (slots, before) = (host.into_iter().chain([guest]).collect(), Signs::read(paths, me));
+        let slots = host.into_iter().chain([guest]).collect();
+        let before = Signs::read(paths, me);
         Ok(Server { me, slots, observer, before: Some(before), report })
     }
 

@@ -56,7 +56,8 @@ impl Settings {
             let _ = fs::DirBuilder::new().mode(0o700).create(paths.run());
             let _ = fs::File::create_new(&marks[0]);
         } else if self.isolation.is_none() && marks.iter().any(|mark| mark.exists()) {
-            let (file, walls) = (paths.server_toml(), r#""sandbox", "vm" or "none""#);
+            let file = paths.server_toml();
+            let walls = r#""sandbox", "vm" or "none""#;
             let why = format!("{} names no wall, but server {me} has had one", file.display());
             return Err(ConfigError(format!("{why}; set `wall` there to {walls}")));
         }
@@ -66,7 +67,9 @@ impl Settings {
     /// The sandbox of a guest that has the machine to itself, if that is its wall.
     pub fn sandbox(&self, paths: &Paths, cluster: &Cluster, me: ServerId) -> Option<Sandbox> {
         let Settings { wall, memory, disk, .. } = *self;
-        let (paths, cluster, label) = (paths.clone(), cluster.clone(), String::new());
+        let paths = paths.clone();
+        let cluster = cluster.clone();
+        let label = String::new();
         let sandbox = Sandbox { paths, cluster, me, memory, disk, servers: 1, label };
         (wall == Some(Wall::Sandbox)).then_some(sandbox)
     }

@@ -49,7 +49,8 @@ impl Silence {
             if long_step { LONG_STEP } else { SILENCE } * 2u32.saturating_pow(self.hangs);
         let hangs = self.quiet.take_if(|quiet| *quiet >= patience).is_some();
         if hangs && !broken(Canary::U6NoDoubling) {
-            (self.hangs, self.hung) = (self.hangs + 1, now);
+            self.hangs += 1;
+            self.hung = now;
         }
         hangs
     }

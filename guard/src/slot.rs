@@ -119,7 +119,8 @@ impl Slot {
     /// Makes the next start due after a delay, which grows while processes are short-lived.
     fn delay(&mut self, lived: Duration) -> Duration {
         let pause = if lived > SETTLED { PAUSE } else { self.pause };
-        (self.due, self.pause) = (Some(Instant::now() + pause), (pause * 2).min(LONGEST_PAUSE));
+        self.due = Some(Instant::now() + pause);
+        self.pause = (pause * 2).min(LONGEST_PAUSE);
         pause
     }
 
@@ -145,7 +146,8 @@ impl Slot {
     /// Kills a sandboxed guest that has done what no correct one does, and returns what that was.
     pub(crate) fn stop_offender(&mut self) -> Option<&'static str> {
         let run = self.run.as_ref()?;
-        let (offence, began) = (run.walled.as_ref()?.offence()?, run.began);
+        let offence = run.walled.as_ref()?.offence()?;
+        let began = run.began;
         self.kill();
         self.delay(began.elapsed());
         Some(offence)
@@ -155,7 +157,8 @@ impl Slot {
     /// guest that asks to be replaced, unless that happens too often.
     pub(crate) fn take_exit(&mut self) -> Option<Exit> {
         let run = self.run.as_mut()?;
-        let (status, lived) = (run.process.ended()?, run.began.elapsed());
+        let status = run.process.ended()?;
+        let lived = run.began.elapsed();
         let asks = run.walled.is_some() && status.code() == Some(REPLACE_ME.into());
         // This also kills the children that it has left.
         let pid = self.kill()?;

@@ -62,7 +62,8 @@ struct Open<R: Words> {
 
 impl<R: Words + Clone> Watch<R> {
     pub(crate) fn new(geometry: Geometry) -> Watch<R> {
-        let (wrote, convictions) = (vec![None; geometry.n], Convictions::default());
+        let wrote = vec![None; geometry.n];
+        let convictions = Convictions::default();
         Watch { geometry, f: geometry.n / 2, open: None, wrote, convictions, convicted: None }
     }
 
@@ -212,9 +213,11 @@ mod tests {
             let read = MappedReadWrite::map(&file).unwrap();
             HostRegisters::create(geometry(), read, write).unwrap()
         });
-        let (mut body, mut bytes) = (Vec::new(), Vec::new());
+        let mut body = Vec::new();
+        let mut bytes = Vec::new();
         Body::Change(Change { term: Term(1), reason: Reason::Dead }).encode(&mut body);
-        let (time, seen) = (Micros(0), Box::from([0; 3]));
+        let time = Micros(0);
+        let seen = Box::from([0; 3]);
         let stamp = Stamp { writer, seq: Seq(1), time, elapsed: 0, incarnation: 0, seen };
         Record::encode(&stamp, &body, &mut bytes);
         host.append(&Record { stamp, body: &body }, &bytes).unwrap();
@@ -227,7 +230,9 @@ mod tests {
     fn nothing_is_missed_in_a_file_that_is_made_later_or_anew_and_nobody_is_convicted_twice() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("read");
-        let (mut core, mut mapping, mut host) = (core(), None, None);
+        let mut core = core();
+        let mut mapping = None;
+        let mut host = None;
         let mut refresh = |core: &mut Replacement| {
             follow(&path, &mut mapping, core);
             core.watch.read_all(Some(MOMENT));
@@ -275,7 +280,8 @@ mod tests {
     fn whoever_is_silent_while_f_plus_1_others_write_is_away_long_before_its_turn_is_over() {
         let mut watch = core().watch;
         let then = MOMENT;
-        let (since, later) = (then, then + LEFT_BEHIND + MOMENT);
+        let since = then;
+        let later = then + LEFT_BEHIND + MOMENT;
         let mut away = |wrote: [Duration; 3]| {
             watch.wrote = wrote.map(Some).to_vec();
             watch.away(since)
@@ -296,7 +302,8 @@ mod tests {
         let mut host = None;
         vote_dead(&mut host, &path, ServerId(0));
         let host = host.unwrap();
-        let (mut core, mut mapping) = (core(), None);
+        let mut core = core();
+        let mut mapping = None;
         follow(&path, &mut mapping, &mut core);
         let watch = &mut core.watch;
         let now = MOMENT;

@@ -48,7 +48,8 @@ fn runs(pid: i32) -> bool {
 
 #[test]
 fn a_guest_is_started_again_when_it_ends_and_ends_with_its_guard() {
-    let (dir, log) = (cluster(), tempfile::NamedTempFile::new().unwrap());
+    let dir = cluster();
+    let log = tempfile::NamedTempFile::new().unwrap();
     let lives = dir.path().join("lives");
     let guest = "echo $$ >>\"$0\"; exec sleep 1000";
     let mut command = Command::new(GUARD);

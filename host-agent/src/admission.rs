@@ -147,8 +147,11 @@ impl Admission {
 
     /// Checks every request, so that the guest learns of all failures at once.
     fn check_orders(&self, orders: &[OrderView<'_>], paths: &[u8]) -> Result<(), Refusal> {
-        let (roots, mut proven) = (roots(orders, paths).ok_or(DropReason::Malformed)?, None);
-        let (mut failed, mut first, mut bad_macs) = (Vec::new(), None, 0);
+        let roots = roots(orders, paths).ok_or(DropReason::Malformed)?;
+        let mut proven = None;
+        let mut failed = Vec::new();
+        let mut first = None;
+        let mut bad_macs = 0;
         for (i, order) in orders.iter().enumerate() {
             // Neighbours often share a signature, and it is verified once.
             let claim = Some((order.id.client, roots[i], order.proof));

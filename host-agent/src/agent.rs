@@ -69,7 +69,8 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     let (me, addresses) = cluster.server(options.id)?;
     let settings = ServerSettings::load(&paths)?;
     let (order_keys, links) = load_host_keys(&paths.host_keys(me), &cluster, me)?;
-    let (path, key) = (paths.host_keys(me).with_extension("clients"), order_keys[0].shared.clone());
+    let path = paths.host_keys(me).with_extension("clients");
+    let key = order_keys[0].shared.clone();
     let mut clients = ClientFile { path, key, stamp: None, version: 0 };
     // These steps may take long, so do them before signals are blocked.
     let lock = files::lock(&paths, me, log)?;
@@ -90,7 +91,8 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     let leftovers = Leftovers::find(&paths, cluster.geometry(me));
     let durability = cluster.limits.durability;
     let opened = files::open(&paths, cluster.geometry(me), durability, settings.record_tags)?;
-    let (start, exchange) = (Instant::now(), Micros::from_ms(cluster.timing.exchange_ms));
+    let start = Instant::now();
+    let exchange = Micros::from_ms(cluster.timing.exchange_ms);
     let config = HostConfig { order_keys, exchange, lease_clock: cluster.lease_clock };
     if opened.damaged {
         opened.registers.note_damage(now(start).wall);
@@ -101,11 +103,13 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     host.registers().set_header(read::ONLY_TICKETS, cluster.keys_expire().into());
     clients.refresh(&mut host, &mut net).map_err(AgentError::file(&clients.path))?;
     clients::publish(&mut net, &host, &opened.read).map_err(system("writing the client list"))?;
-    let (held, lost_at) = (host.registers().copied(me), host.registers().header(read::LOST_AT));
+    let held = host.registers().copied(me);
+    let lost_at = host.registers().header(read::LOST_AT);
     let started = format!("host agent {me} started: listens on {address}, holds {held} records");
     log(Level::Info, &format!("{started} of its own stream"));
     if settings.record_tags && !opened.had_tags && held > Seq(0) {
-        let (file, what) = (paths.tags(me), "the records so far were checked by CRC alone");
+        let file = paths.tags(me);
+        let what = "the records so far were checked by CRC alone";
         log(Level::Info, &format!("there was no usable {}, so {what}", file.display()));
     }
     apply_settings(settings, &mut host, &paths, log);
@@ -120,7 +124,8 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
             ),
         );
     }
-    let (path, kept) = (paths.read_file(me), cluster.geometry(me).kept_bytes());
+    let path = paths.read_file(me);
+    let kept = cluster.geometry(me).kept_bytes();
     let syncs = Syncs::start(&path, kept, &net.epoll, SYNCED).map_err(system("sync"))?;
     let mut agent = Agent {
         me,

@@ -23,7 +23,8 @@ pub(crate) struct Checkpoints {
 
 impl Checkpoints {
     pub(crate) fn new(n: usize) -> Checkpoints {
-        let (looked, found) = (vec![0; n], vec![None; n]);
+        let looked = vec![0; n];
+        let found = vec![None; n];
         Checkpoints { claims: Claims::new(n, None), looked, found, bytes: Vec::new() }
     }
 
@@ -42,7 +43,8 @@ impl Checkpoints {
         let mut stable = 0;
         loop {
             for (k, found) in self.found.iter_mut().enumerate() {
-                let (writer, looked) = (ServerId(k as u16), &mut self.looked[k]);
+                let writer = ServerId(k as u16);
+                let looked = &mut self.looked[k];
                 *looked = registers.first(writer).0.max(*looked);
                 while found.is_none() && *looked < registers.exposed(writer).0 {
                     *looked += 1;

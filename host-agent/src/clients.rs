@@ -51,13 +51,15 @@ impl ClientFile {
 
     fn load(&mut self, file: &[u8], host: &mut MappedHost, net: &mut Net) -> Result<(), Malformed> {
         let (mac, rest) = file.split_first_chunk().ok_or(Malformed)?;
-        let (mut from, mut keys) = (Reader::new(rest), Vec::new());
+        let mut from = Reader::new(rest);
+        let mut keys = Vec::new();
         let version = from.u32()?;
         if !self.key.verify(&[b"difato clients\0", rest], mac) || version < self.version {
             return Err(Malformed);
         }
         let mut part = || from.u32().and_then(|bytes| from.bytes(bytes as usize));
-        let (table, notice) = (part()?, part()?);
+        let table = part()?;
+        let notice = part()?;
         while from.left() > 0 {
             let shared = Secret::new(*from.array()?).mac_key();
             keys.push(PublicKey::new(*from.array()?).map(|public| OrderKey { shared, public }));

@@ -108,7 +108,8 @@ pub(crate) fn open(
         write.map_err(AgentError::file(&path))
     };
     let boot = boot_id().map_err(AgentError::file(Path::new(BOOT_ID)))?;
-    let (read, fresh) = (paths.read_file(geometry.server), paths.fresh(geometry.server));
+    let read = paths.read_file(geometry.server);
+    let fresh = paths.fresh(geometry.server);
     let exists = |path: &Path| path.try_exists().map_err(AgentError::file(path));
     let tags_file = paths.tags(geometry.server);
     let tags = tags::load(&tags_file, geometry.n).map_err(AgentError::file(&tags_file))?;
@@ -161,7 +162,8 @@ pub(crate) fn open_file(path: &Path) -> io::Result<File> {
 /// Opens the write file and sets its size. A wrong size is not an error: a guest that resizes the
 /// file only loses its own frames, as if it had never written them.
 fn open_write_file(path: &Path, geometry: Geometry) -> io::Result<File> {
-    let (file, bytes) = (open_file(path)?, geometry.write_file_bytes());
+    let file = open_file(path)?;
+    let bytes = geometry.write_file_bytes();
     let found = file.metadata()?.len();
     if found != bytes {
         file.set_len(bytes)?;
@@ -181,7 +183,8 @@ fn reserve(file: &File, bytes: u64) -> io::Result<()> {
     match reserved {
         Err(Errno::EOPNOTSUPP) | Ok(()) => Ok(()),
         Err(error) => {
-            let (error, mib) = (io::Error::from(error), bytes.div_ceil(1 << 20));
+            let error = io::Error::from(error);
+            let mib = bytes.div_ceil(1 << 20);
             let why = format!("cannot reserve {mib} MiB on the disk ({error})");
             Err(io::Error::new(error.kind(), why))
         }
@@ -191,7 +194,8 @@ fn reserve(file: &File, bytes: u64) -> io::Result<()> {
 /// XFS refuses a range that is larger than its free space, even if the file has all those blocks
 /// already. This asks in small steps, and accepts a full disk if no block is missing.
 fn reserve_rest(file: &File, bytes: u64, blocks: u64) -> nix::Result<()> {
-    let (missing, disk) = (bytes.saturating_sub(512 * blocks), fstatvfs(file)?);
+    let missing = bytes.saturating_sub(512 * blocks);
+    let disk = fstatvfs(file)?;
     if missing.div_ceil(disk.fragment_size().max(1)) > disk.blocks_available() {
         return Err(Errno::ENOSPC);
     }

@@ -141,7 +141,8 @@ pub struct Host<R: WordsMut, W: Words> {
 impl<R: WordsMut, W: Words> Host<R, W> {
     /// Starts or resumes a host from the contents of its registers.
     pub fn new(config: HostConfig, registers: HostRegisters<R, W>, now: Now) -> Self {
-        let (me, n) = (registers.geometry().server, registers.geometry().n);
+        let me = registers.geometry().server;
+        let n = registers.geometry().n;
         let keeps = ServerId::all(n).any(|writer| registers.copied(writer) > Seq(0));
         let mut this = Host {
             me,
@@ -315,9 +316,10 @@ impl<R: WordsMut, W: Words> Host<R, W> {
 
     /// The name, length and bound of each collection that the host keeps outside the registers.
     pub fn queues(&self) -> [(&'static str, usize, usize); 5] {
-        let (geometry, [here, waiting, changes]) =
-            (self.registers.geometry(), self.registers.longest());
-        let (records, body) = (geometry.max_records(), geometry.limits.max_body_bytes());
+        let geometry = self.registers.geometry();
+        let [here, waiting, changes] = self.registers.longest();
+        let records = geometry.max_records();
+        let body = geometry.limits.max_body_bytes();
         [
             ("records of one stream", here, records),
             ("records that are not exposed", waiting, here),
@@ -458,7 +460,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         for (server, floor) in ServerId::all(self.n).zip(&said.floors) {
             self.raise_floor(server, *floor)?;
         }
-        let (theirs, ours) = (Seq(said.counts[self.me.index()]), self.registers.copied(self.me));
+        let theirs = Seq(said.counts[self.me.index()]);
+        let ours = self.registers.copied(self.me);
         let floor = self.registers.floor(peer);
         let lives = self.peers.note_incarnation(peer, said, floor);
         // A retired host that comes back with its old files may hold what this one lost since.
@@ -527,7 +530,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
 
     /// R6: advances the recovery, if there is one.
     fn advance_recovery(&mut self) {
-        let (registers, me) = (&self.registers, self.me);
+        let registers = &self.registers;
+        let me = self.me;
         let Some(recovery) = &mut self.recovery else { return };
         match recovery.step(&registers.floors(), registers.copied(me), &registers.exposed_all()) {
             Step::Wait(hosts) => self.registers.set_waits(hosts),
@@ -554,7 +558,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let record = Record::decode(bytes, self.n)?;
         self.peers.note_activity(peer, now.mono);
         self.registers.count(Counter::RecordFramesReceived, 1);
-        let (writer, seq) = (record.stamp.writer, record.stamp.seq);
+        let writer = record.stamp.writer;
+        let seq = record.stamp.seq;
         let next = self.registers.appended(writer).next();
         if seq < next {
             self.registers.count(Counter::RecordsDuplicate, 1);
@@ -585,7 +590,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         // `registers.jump` syncs pending records without exposing them, so commit them first.
         self.commit();
         let cut = &jump.checkpoint.cut;
-        let (theirs, ours) = (Seq(cut[self.me.index()]), self.registers.copied(self.me));
+        let theirs = Seq(cut[self.me.index()]);
+        let ours = self.registers.copied(self.me);
         if theirs > ours && self.recovery.is_none() {
             return Err(PeerFault::Rollback { theirs, ours });
         }
@@ -618,7 +624,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             self.reclaim();
         }
         self.registers.publish_commit();
-        let (copied, exposed) = (self.registers.copied(self.me), self.registers.exposed(self.me));
+        let copied = self.registers.copied(self.me);
+        let exposed = self.registers.exposed(self.me);
         let whole = copied == exposed || self.recovery.is_some();
         assert!(whole, "own records see nothing that is not exposed");
     }
@@ -638,7 +645,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     fn release(&mut self, checkpoint: Option<Checkpoint>) {
         let Some(checkpoint) = checkpoint else { return };
         self.registers.release(&checkpoint.cut);
-        (self.synced, self.syncing) = (Some(checkpoint), None);
+        self.synced = Some(checkpoint);
+        self.syncing = None;
     }
 
     /// Lets the streams that waited for room try again.

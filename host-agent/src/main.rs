@@ -14,7 +14,8 @@ const _: () = assert!(!host_agent::canary::BUILT_IN, "the feature `canaries` is 
 const USAGE: &str = "usage: host-agent --dir DIR --id I   (DIR holds cluster.toml, I is a server)";
 
 fn parse(mut args: impl Iterator<Item = std::ffi::OsString>) -> Result<Options, String> {
-    let (mut dir, mut id) = (None, None);
+    let mut dir = None;
+    let mut id = None;
     while let Some(flag) = args.next() {
         let flag = flag.to_string_lossy().into_owned();
         if flag != "--dir" && flag != "--id" {

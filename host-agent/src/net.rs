@@ -167,7 +167,8 @@ impl Net {
         let (from, _) = self.config.hosts[self.config.me.index()];
         let socket = connect(SocketAddr::new(from.ip(), 0), *address)?;
         let parties = (Party::Host(self.config.me), Party::Host(to));
-        let (mut hello, nonce) = (Vec::new(), nonce()?);
+        let mut hello = Vec::new();
+        let nonce = nonce()?;
         let NetConfig { cluster, max_frame, .. } = self.config;
         let channel = Channel::dial(parties, key, cluster, nonce, max_frame, &mut hello);
         self.add(Link::new(socket, channel, hello), Some(to), now)
@@ -232,7 +233,9 @@ impl Net {
             Party::Host(id) if id > self.config.me => self.config.hosts.get(id.index())?.1.clone(),
             _ => None,
         };
-        let (mut peer, mut turn, mut fault) = (conn.peer, Turn::default(), None);
+        let mut peer = conn.peer;
+        let mut turn = Turn::default();
+        let mut fault = None;
         let read = conn.link.read(&mut self.scratch, &keys, |event| {
             let input = match (event, peer) {
                 (Event::Established(Party::Host(id)), _) => {
@@ -252,7 +255,9 @@ impl Net {
         });
         let received = read.as_ref().map_or(0, |bytes| *bytes as u64);
         host.registers().count(Counter::LinkBytesReceived, received);
-        if let (None, Some(id)) = (conn.peer, peer) {
+        if conn.peer.is_none()
+            && let Some(id) = peer
+        {
             conn.peer = Some(id);
             let remote = &mut self.remotes[id.index()];
             remote.backoff = Micros::from_ms(REDIAL_MIN_MS);
@@ -284,7 +289,9 @@ impl Net {
 
     /// Extends the deadline of an authenticated link that received data.
     fn extend_deadline(&mut self, token: u64, peer: Option<ServerId>, now: Micros) {
-        if let (Some(conn), Some(_)) = (self.conns.get_mut(&token), peer) {
+        if peer.is_some()
+            && let Some(conn) = self.conns.get_mut(&token)
+        {
             conn.deadline = now.plus(self.config.dead);
         }
     }
@@ -292,7 +299,8 @@ impl Net {
     /// Sends what the host owes its peers, as far as links and sockets have room. Returns whether
     /// there may be more for a socket that has room.
     pub(crate) fn send(&mut self, now: Now, host: &mut MappedHost, log: &mut Log<'_>) -> bool {
-        let (mut more, mut over) = (false, Vec::new());
+        let mut more = false;
+        let mut over = Vec::new();
         for (token, conn) in &mut self.conns {
             let mut sent = true;
             while let Some(peer) = conn.peer.filter(|_| sent && conn.link.has_room()) {

@@ -106,9 +106,11 @@ impl Jump {
     }
 
     fn decode(from: &mut Reader<'_>, n: usize) -> Result<Jump, Malformed> {
-        let (term, batch) = (Term(from.u64()?), Batch(from.u64()?));
+        let term = Term(from.u64()?);
+        let batch = Batch(from.u64()?);
         let digest = Digest(*from.array()?);
-        let (mut cut, mut changes) = (Vec::with_capacity(n), Vec::with_capacity(n));
+        let mut cut = Vec::with_capacity(n);
+        let mut changes = Vec::with_capacity(n);
         for _ in 0..n {
             cut.push(Some(from.u64()?).filter(|cut| *cut <= MAX_RECORDS).ok_or(Malformed)?);
             changes.push(from.u64()?.checked_sub(1).map(Term));
@@ -130,7 +132,9 @@ impl<'a> PeerFrame<'a> {
         let mut from = Reader::new(bytes);
         match from.u8()? {
             LENGTHS => {
-                let (linked, full, recovering) = (from.u32()?, from.u32()?, from.u8()?);
+                let linked = from.u32()?;
+                let full = from.u32()?;
+                let recovering = from.u8()?;
                 let each = (0..n).map(|_| Ok((from.u64()?, from.u32()?)));
                 let (counts, floors): (Vec<u64>, Vec<u32>) =
                     each.collect::<Result<Vec<_>, Malformed>>()?.into_iter().unzip();
@@ -138,8 +142,10 @@ impl<'a> PeerFrame<'a> {
                 if (linked | full) >> n != 0 || recovering > 2 || !floors.iter().all(in_range) {
                     return Err(Malformed);
                 }
-                let (counts, floors) = (counts.into(), floors.into());
-                let (recovering, unnamed) = (recovering > 0, recovering > 1);
+                let counts = counts.into();
+                let floors = floors.into();
+                let unnamed = recovering > 1;
+                let recovering = recovering > 0;
                 let lengths = Lengths { counts, floors, recovering, unnamed, linked, full };
                 Ok(PeerFrame::Lengths(lengths))
             }
@@ -237,14 +243,19 @@ impl Peers {
 
     pub(crate) fn up(&mut self, peer: ServerId, now: Micros) {
         let entry = &mut self.peers[peer.index()];
-        (entry.state, entry.heard, entry.deserted) = (LinkState::Up, now, false);
-        (entry.incarnation, entry.session) = (None, None);
+        entry.state = LinkState::Up;
+        entry.heard = now;
+        entry.deserted = false;
+        entry.incarnation = None;
+        entry.session = None;
         self.announce();
     }
 
     pub(crate) fn down(&mut self, peer: ServerId) {
         let entry = &mut self.peers[peer.index()];
-        (entry.state, entry.incarnation, entry.session) = (LinkState::Lost, None, None);
+        entry.state = LinkState::Lost;
+        entry.incarnation = None;
+        entry.session = None;
         self.announce();
     }
 
@@ -334,7 +345,8 @@ impl Peers {
         held: Box<[u64]>,
         now: Micros,
     ) {
-        let (me, exchange) = (self.me.index(), self.exchange);
+        let me = self.me.index();
+        let exchange = self.exchange;
         self.peers[peer.index()].deserted = lengths.linked >> peer.index() & 1 == 1;
         self.peers[peer.index()].recovering = Some(lengths.recovering);
         let session = self.peers[peer.index()].session.get_or_insert_with(|| Session {
@@ -368,7 +380,8 @@ impl Peers {
         }
         if judge {
             session.filled = if lengths.full == 0 { 0 } else { session.filled.saturating_add(1) };
-            (session.judged, session.held) = (now, held);
+            session.judged = now;
+            session.held = held;
         }
     }
 
@@ -458,7 +471,9 @@ mod tests {
 
     #[test]
     fn a_jump_comes_back_as_it_went_and_no_other_bytes_are_one() {
-        let (term, batch, digest) = (Term(3), Batch(9), Digest([7; 32]));
+        let term = Term(3);
+        let batch = Batch(9);
+        let digest = Digest([7; 32]);
         let checkpoint = Checkpoint { term, batch, digest, cut: vec![5, MAX_RECORDS, 0] };
         let jump = Jump { checkpoint, changes: vec![None, Some(Term(0)), Some(Term(8))] };
         let mut bytes = Vec::new();
@@ -479,12 +494,16 @@ mod tests {
 
     #[test]
     fn what_a_peer_refused_is_sent_again_once_it_has_room() {
-        let (me, peer) = (ServerId(0), ServerId(1));
+        let me = ServerId(0);
+        let peer = ServerId(1);
         let mut peers = Peers::new(me, 3, Micros(10), Micros(0));
         peers.up(peer, Micros(0));
         let mut say = |count, full| {
-            let (counts, floors) = ([count, 0, 0].into(), [0; 3].into());
-            let (recovering, unnamed, linked) = (false, false, 0b101);
+            let counts = [count, 0, 0].into();
+            let floors = [0; 3].into();
+            let recovering = false;
+            let unnamed = false;
+            let linked = 0b101;
             let lengths = Lengths { counts, floors, recovering, unnamed, linked, full };
             peers.lengths(peer, &lengths, [9, 0, 0].into(), Micros(0));
             let mut sent = Vec::new();
@@ -504,14 +523,19 @@ mod tests {
     /// Simulator, seed 3100620682.
     #[test]
     fn a_peer_that_stays_full_is_told_of_the_stable_checkpoint_now_and_then() {
-        let (me, peer, exchange) = (ServerId(0), ServerId(1), Micros(10));
+        let me = ServerId(0);
+        let peer = ServerId(1);
+        let exchange = Micros(10);
         let mut peers = Peers::new(me, 3, exchange, Micros(0));
         peers.up(peer, Micros(0));
         let mut jumps = |from: u64, full| {
             let mut jumps = Vec::new();
             for i in from..from + 30 {
-                let (counts, floors) = ([5, 0, 0].into(), [0; 3].into());
-                let (recovering, unnamed, linked) = (false, false, 0b101);
+                let counts = [5, 0, 0].into();
+                let floors = [0; 3].into();
+                let recovering = false;
+                let unnamed = false;
+                let linked = 0b101;
                 let lengths = Lengths { counts, floors, recovering, unnamed, linked, full };
                 peers.lengths(peer, &lengths, [9, 0, 0].into(), Micros(i * exchange.0));
                 let held = |w: ServerId| (Seq(0), Seq([9, 0, 0][w.index()]));
@@ -532,10 +556,12 @@ mod tests {
         let mut peers = Peers::new(ServerId(0), 3, Micros(10), Micros(0));
         peers.up(ServerId(1), Micros(0));
         let told = |peers: &mut Peers, full| {
-            let (mut bits, held) = (Vec::new(), |_| (Seq(0), Seq(0)));
+            let mut bits = Vec::new();
+            let held = |_| (Seq(0), Seq(0));
             while peers.owed(ServerId(1), held, None) == Some(Owed::Lengths) {
                 let mut out = Vec::new();
-                let (recovering, unnamed) = (false, false);
+                let recovering = false;
+                let unnamed = false;
                 let own = OwnLengths { held: &[0; 3], floors: &[0; 3], recovering, unnamed };
                 peers.encode_lengths(ServerId(1), &own, full, &mut out);
                 match PeerFrame::decode(&out, 3) {

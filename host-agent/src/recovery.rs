@@ -84,14 +84,15 @@ pub(crate) enum Step {
 impl Recovery {
     pub(crate) fn new(me: ServerId, n: usize, keeps: bool) -> Recovery {
         let answers = (0..n).map(|_| None).collect();
-        let (others, retired) = Default::default();
-        Recovery { me, keeps, incarnation: None, answers, others, retired }
+        let others = (0, Micros(0));
+        Recovery { me, keeps, incarnation: None, answers, others, retired: BTreeMap::new() }
     }
 
     /// A peer sent LENGTHS, at this time since 1970.
     pub(crate) fn answer(&mut self, peer: ServerId, said: &Lengths, at: Micros) {
         self.others = (self.others.0 | u64::from(said.recovering) << peer.index(), at);
-        let (floors, counts) = (said.floors.clone(), said.counts.clone());
+        let floors = said.floors.clone();
+        let counts = said.counts.clone();
         let answer = Answer { unnamed: said.unnamed, floors, counts };
         self.answers[peer.index()] = Some(answer);
     }
@@ -105,7 +106,8 @@ impl Recovery {
     /// takes it for retired, floors can rise without its answer. Then only peers that know of its
     /// return count.
     pub(crate) fn knows_floors(&self) -> bool {
-        let (me, answers) = (self.me.index(), self.answers.iter().flatten());
+        let me = self.me.index();
+        let answers = self.answers.iter().flatten();
         let returns = answers.clone().any(|answer| is_retired(answer.floors[me]));
         let aware = answers.filter(|a| !returns || Some(a.floors[me]) == self.incarnation);
         aware.filter(|a| !(a.unnamed && self.unnamed())).count() >= self.answers.len() / 2
@@ -135,7 +137,8 @@ impl Recovery {
     /// count.
     pub(crate) fn step(&mut self, floors: &[u32], copied: Seq, exposed: &[u64]) -> Step {
         let own = self.me.index();
-        let (mut silent, mut longer) = (0_u64, 0);
+        let mut silent = 0_u64;
+        let mut longer = 0;
         for (k, answer) in self.answers.iter().enumerate() {
             if k == self.me.index() || is_retired(floors[k]) {
                 continue;

@@ -26,8 +26,9 @@ pub(crate) struct SyncFirst {
 
 impl SyncFirst {
     pub(crate) fn new(exchange: Micros, now: Micros) -> SyncFirst {
-        let (linger, until, stall) =
-            (Micros::from_ms(SYNC_FIRST_MS), Micros(0), Default::default());
+        let linger = Micros::from_ms(SYNC_FIRST_MS);
+        let until = Micros(0);
+        let stall = (Micros(0), Micros(0));
         SyncFirst { always: false, linger, until, exchange, looked: now, stall }
     }
 
@@ -56,7 +57,10 @@ impl SyncFirst {
                 Presence::Ready => {}
                 // A peer that has not failed in this host's sight is no reason to linger.
                 Presence::NotHeardYet => needed |= !broken(Canary::R10Restart),
-                Presence::Failed => (needed, self.until) = (true, now.plus(self.linger)),
+                Presence::Failed => {
+                    needed = true;
+                    self.until = now.plus(self.linger);
+                }
             }
         }
         needed

@@ -46,9 +46,11 @@ impl Syncs {
     pub(crate) fn start(path: &Path, bytes: u64, epoll: &Epoll, token: u64) -> io::Result<Syncs> {
         // Linux reports a write error once to each open file. The thread opens its own, so that it
         // cannot hide an error from a sync of the main thread.
-        let (read, (ask, asked), (tell, done)) =
-            (MappedReadWrite::map(&open_file(path)?)?, sync_channel(1), sync_channel(1));
-        let (path, slow) = (path.to_owned(), read.load(SLOW_SYNC, Ordering::Relaxed));
+        let read = MappedReadWrite::map(&open_file(path)?)?;
+        let (ask, asked) = sync_channel(1);
+        let (tell, done) = sync_channel(1);
+        let path = path.to_owned();
+        let slow = read.load(SLOW_SYNC, Ordering::Relaxed);
         let wake = EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)?;
         // Each write is an event, read or not.
         epoll.add(&wake, EpollEvent::new(EpollFlags::EPOLLIN | EpollFlags::EPOLLET, token))?;
@@ -61,8 +63,16 @@ impl Syncs {
         // The thread keeps the default time slice. A shorter one gains little, and would add a raw
         // system call to the trusted code.
         thread::Builder::new().name("sync".to_owned()).spawn(work)?;
-        let (under_way, began, failure_logged, slow_logged) = Default::default();
-        Ok(Syncs { ask, done, under_way, began, failure_logged, path, slow, slow_logged })
+        Ok(Syncs {
+            ask,
+            done,
+            under_way: None,
+            began: None,
+            failure_logged: None,
+            path,
+            slow,
+            slow_logged: None,
+        })
     }
 
     /// Tells the host when a sync is done, and begins the next if it is time to.
@@ -109,7 +119,8 @@ impl Syncs {
     fn log_slow(&mut self, now: Micros, how: &str, time: Micros, log: &mut Log<'_>) {
         if self.slow_logged.is_none_or(|at| now.since(at) >= Micros::from_ms(SLOW_SYNC_LOG_MS)) {
             self.slow_logged = Some(now);
-            let (path, ms) = (self.path.display(), time.0 / 1_000);
+            let path = self.path.display();
+            let ms = time.0 / 1_000;
             let what = format!("the disk is slow: a sync of {path} {how} {ms} ms");
             log(Level::Error, &format!("{what}; check the disk, and what else writes to it"));
         }

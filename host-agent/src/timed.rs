@@ -11,7 +11,8 @@ use shared_registers::words::{MappedReadWrite, Words, WordsMut};
 
 /// Runs `sync`. `word` is the calling thread's word of [`read::SYNCING`].
 pub(crate) fn timed<T>(file: &MappedReadWrite, word: usize, sync: impl FnOnce() -> T) -> T {
-    let (began, running) = (Instant::now(), file.load(word, Relaxed).wrapping_add(1) | 1);
+    let began = Instant::now();
+    let running = file.load(word, Relaxed).wrapping_add(1) | 1;
     file.store(word, running, Relaxed);
     let result = sync();
     file.store(word, running.wrapping_add(1), Relaxed);

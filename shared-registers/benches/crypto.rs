@@ -71,10 +71,12 @@ fn signatures(criterion: &mut Criterion) {
 
 /// Both ends of a channel whose handshake is done.
 fn channel() -> (Channel, Channel) {
-    let (client, guest) = (Party::Client(ClientId(3)), Party::Guest(ServerId(1)));
+    let client = Party::Client(ClientId(3));
+    let guest = Party::Guest(ServerId(1));
     let key = Secret::new([9; 32]).mac_key();
     let keys = |_| Some(key.clone());
-    let (mut forth, mut back) = (Vec::new(), Vec::new());
+    let mut forth = Vec::new();
+    let mut back = Vec::new();
     let mut dialer = Channel::dial((client, guest), &key, CLUSTER, [1; 16], 1 << 20, &mut forth);
     let mut acceptor = Channel::accept(guest, CLUSTER, [2; 16], 1 << 20);
     let hear = |channel: &mut Channel, heard: &mut Vec<u8>, said: &mut Vec<u8>| {

@@ -24,7 +24,8 @@ fn propose(orders: usize, payload: &[u8]) -> Body<'_> {
         let id = OrderId { client: ClientId(i as u32), session: 1, count: 1 };
         OrderView { id, digest: Digest([2; 32]), proof: Proof::Mac(&[3; 32]), payload }
     };
-    let (term, batch) = (Term(0), Batch(1));
+    let term = Term(0);
+    let batch = Batch(1);
     Body::Propose(Propose {
         term,
         batch,
@@ -59,7 +60,8 @@ fn coding(criterion: &mut Criterion) {
             bodies.push((name, propose(orders, &payload[..bytes])));
         }
     }
-    let (stamp, mut room) = (stamp(), [Vec::new(), Vec::new()]);
+    let stamp = stamp();
+    let mut room = [Vec::new(), Vec::new()];
     for (name, body) in bodies {
         let bytes = encode(&body, &stamp, &mut room).to_vec();
         group.throughput(Throughput::Bytes(bytes.len() as u64));
@@ -91,7 +93,8 @@ fn rings(criterion: &mut Criterion) {
     ring.put(&writes, 0, &vec![0; ring.bytes as usize]);
     // An ACCEPT, a PROPOSE of one empty request, one of 4 KiB, and one of 16 of these.
     for bytes in [114, 176, 4272, 67032] {
-        let (record, mut copy) = (vec![5; bytes], Vec::new());
+        let record = vec![5; bytes];
+        let mut copy = Vec::new();
         group.throughput(Throughput::Bytes(bytes as u64));
         let mut at = 0;
         group.bench_function(BenchmarkId::new("put", bytes), |bencher| {

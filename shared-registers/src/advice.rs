@@ -17,7 +17,8 @@ pub fn unset_durability(paths: &Paths, cluster: &Cluster) -> Option<String> {
 
 /// As [`unset_durability`], for a caller that has the `text` of `cluster.toml`.
 pub fn unset_durability_in(text: &str, paths: &Paths, cluster: &Cluster) -> Option<String> {
-    let (path, settings) = (paths.cluster_toml(), toml::from_str::<toml::Table>(text).ok()?);
+    let path = paths.cluster_toml();
+    let settings = toml::from_str::<toml::Table>(text).ok()?;
     let unset = settings.get("limits").and_then(|limits| limits.get("durability")).is_none();
     let warning = || format!("{} has no `durability` line: {SET_DURABILITY}", path.display());
     (unset && cluster.application == "coordination").then(warning)

@@ -39,9 +39,9 @@ pub fn connect(path: &Path) -> io::Result<UnixStream> {
 
 /// Calls `open` with a short path that names the same file.
 fn through_folder<T>(path: &Path, open: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
-    let (Some(folder), Some(name)) = (path.parent(), path.file_name()) else {
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, "not a path of a socket"));
-    };
+    let invalid = || io::Error::new(io::ErrorKind::InvalidInput, "not a path of a socket");
+    let folder = path.parent().ok_or_else(invalid)?;
+    let name = path.file_name().ok_or_else(invalid)?;
     let here = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
     let folder = File::open(here)?;
     open(&Path::new("/proc/self/fd").join(folder.as_raw_fd().to_string()).join(name))

@@ -250,7 +250,8 @@ impl Channel {
         let Some(hello) = here.first_chunk::<HELLO_BYTES>().copied() else { return Ok(None) };
         let mut from = Reader::new(&hello[MAGIC.len()..]);
         let mut party = || Party::parse(from.array().ok()?);
-        let (peer, meant) = (party(), party());
+        let peer = party();
+        let meant = party();
         let known = peer.filter(|_| meant == Some(self.me)).and_then(|p| Some((p, keys(p)?)));
         let (peer, key) = known.ok_or(ChannelError::Unknown)?;
         self.start += HELLO_BYTES;
@@ -266,7 +267,8 @@ impl Channel {
         let here = &self.buffer[self.start..];
         let Some(answer) = here.first_chunk::<ANSWER_BYTES>().copied() else { return Ok(None) };
         let State::AwaitAnswer { key, hello } = &self.state else { return Ok(None) };
-        let (key, hello) = (key.clone(), *hello);
+        let key = key.clone();
+        let hello = *hello;
         let mut nonce = [0; NONCE_BYTES];
         nonce.copy_from_slice(&answer[..NONCE_BYTES]);
         let mut proof = [0; MAC_BYTES];
@@ -285,7 +287,9 @@ impl Channel {
         let here = &self.buffer[self.start..];
         let Some(proof) = here.first_chunk::<MAC_BYTES>().copied() else { return Ok(None) };
         let State::AwaitConfirm { key, hello, nonce } = &self.state else { return Ok(None) };
-        let (key, hello, nonce) = (key.clone(), *hello, *nonce);
+        let key = key.clone();
+        let hello = *hello;
+        let nonce = *nonce;
         if !key.verify(&[b"difato confirm\0", &self.cluster.0, &hello, &nonce], &proof) {
             return Err(ChannelError::BadMac);
         }

@@ -117,19 +117,23 @@ mod tests {
     fn stamp(writer: u16, seq: u64) -> Stamp {
         let mut seen = vec![50; 5];
         seen[usize::from(writer)] = seq - 1;
-        let (writer, seq) = (ServerId(writer), Seq(seq));
+        let writer = ServerId(writer);
+        let seq = Seq(seq);
         Stamp { writer, seq, time: Micros(0), elapsed: 0, incarnation: 0, seen: seen.into() }
     }
 
     fn claim(batch: u64, digest: u8, cut: [u64; 5]) -> Checkpoint {
-        let (term, batch, digest) = (Term(0), Batch(batch), Digest([digest; 32]));
+        let term = Term(0);
+        let batch = Batch(batch);
+        let digest = Digest([digest; 32]);
         Checkpoint { term, batch, digest, cut: cut.into() }
     }
 
     #[test]
     fn f_plus_1_equal_claims_of_distinct_writers_are_stable() {
         let mut claims = Claims::new(5, None);
-        let (a, b) = (claim(9, 1, [10; 5]), claim(9, 2, [10; 5]));
+        let a = claim(9, 1, [10; 5]);
+        let b = claim(9, 2, [10; 5]);
         assert!(claims.count(&stamp(0, 20), &a).is_none());
         assert!(claims.count(&stamp(0, 21), &a).is_none(), "its own again");
         assert!(claims.count(&stamp(1, 20), &a).is_none());
@@ -158,7 +162,8 @@ mod tests {
     #[test]
     fn a_stable_checkpoint_is_adopted_if_it_is_news() {
         let mut claims = Claims::new(5, None);
-        let (old, new) = (claim(9, 1, [10; 5]), claim(20, 1, [20; 5]));
+        let old = claim(9, 1, [10; 5]);
+        let new = claim(20, 1, [20; 5]);
         for claim in [&old, &new] {
             claims.count(&stamp(0, 40), claim);
         }

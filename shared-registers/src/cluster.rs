@@ -337,7 +337,8 @@ impl Cluster {
     }
 
     fn check(&self) -> Result<(), String> {
-        let (t, limits) = (self.timing, self.limits);
+        let t = self.timing;
+        let limits = self.limits;
         let bounds = [
             ("f", self.f as u64, 0, (MAX_SERVERS as u64 - 1) / 2),
             ("clients", self.clients.into(), 1, MAX_CLIENTS as u64),
@@ -357,14 +358,17 @@ impl Cluster {
         }
         let ids = self.servers.iter().map(|server| server.id);
         if !ids.clone().eq(0..self.n() as u16) {
-            let (f, n, ids) = (self.f, self.n(), Vec::from_iter(ids));
+            let f = self.f;
+            let n = self.n();
+            let ids = Vec::from_iter(ids);
             return Err(format!(
                 "f = {f} needs {n} [[server]] tables with id = 0 to {}, but the ids are {ids:?}",
                 n - 1
             ));
         }
         if t.change_ms < 4 * t.exchange_ms {
-            let (change, exchange) = (t.change_ms, t.exchange_ms);
+            let change = t.change_ms;
+            let exchange = t.exchange_ms;
             return Err(format!(
                 "change_ms = {change} is less than four times exchange_ms = {exchange}, so healthy \
                  hosts would appear silent"

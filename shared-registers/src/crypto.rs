@@ -262,7 +262,8 @@ mod tests {
         // The same `S`, as a number that is not below the group's order: 2^252 + ...
         let order = hex::decode("edd3f55c1a631258d69cf7a2def9de14").unwrap();
         let order = order.into_iter().chain([0; 15]).chain([0x10]);
-        let (mut other, mut carry) = (right, 0);
+        let mut other = right;
+        let mut carry = 0;
         for (byte, more) in other[32..].iter_mut().zip(order) {
             carry += u16::from(*byte) + u16::from(more);
             *byte = carry as u8;
@@ -287,7 +288,8 @@ mod tests {
         small.extend([[0; 32], neutral]);
         for low in 0xec..=0xff {
             let mut key = [0xff; 32];
-            (key[0], key[31]) = (low, 0x7f);
+            key[0] = low;
+            key[31] = 0x7f;
             small.push(key);
         }
         for mut key in small {

@@ -212,7 +212,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if this.recovering() {
             return Err(ReopenError::Recovering);
         }
-        let (crc, crcs) = (crc_of(this.consumed), this.header(read::CONSUMED_CRCS));
+        let crc = crc_of(this.consumed);
+        let crcs = this.header(read::CONSUMED_CRCS);
         let fits = crc == crcs >> 32 || crc == crcs & 0xffff_ffff || broken(Canary::T4Unchecked);
         if this.kept_checks() && !fits {
             return Err(ReopenError::Header);
@@ -451,7 +452,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// [`Canary::R1DoubleFetch`].
     pub fn fetch_again(&self) -> Option<Vec<u8>> {
         broken(Canary::R1DoubleFetch).then(|| {
-            let (ring, mut again) = (self.geometry.frame_ring(), Vec::new());
+            let ring = self.geometry.frame_ring();
+            let mut again = Vec::new();
             ring.get(&self.write, self.consumed + 8, self.copy.len(), &mut again);
             again.split_off(FRAME_HEADER_BYTES - 8)
         })
@@ -610,7 +612,8 @@ mod tests {
             let mut host = HostRegisters::create(geometry, read.clone(), write.clone()).unwrap();
             // This server's record depends on one of server 1.
             for (writer, seen) in [(1, [0, 0, 0]), (0, [0, 1, 0])] {
-                let (writer, seen) = (ServerId(writer), Box::from(seen));
+                let writer = ServerId(writer);
+                let seen = Box::from(seen);
                 let stamp = Stamp {
                     writer,
                     seq: Seq(1),

@@ -159,7 +159,8 @@ impl<'a> Body<'a> {
 fn decode_propose<'a>(from: &mut Reader<'a>, n: usize) -> Result<Propose<'a>, Malformed> {
     let cited = usize::from(from.u16()?);
     let count = from.u32()? as usize;
-    let (term, batch) = (Term(from.u64()?), Batch(from.u64()?));
+    let term = Term(from.u64()?);
+    let batch = Batch(from.u64()?);
     // A batch has both requests and a number, or neither. So an empty batch cannot claim a number.
     if cited > n || count > MAX_ORDERS_PER_BATCH || (count == 0) != (batch == Batch(0)) {
         return Err(Malformed);
@@ -191,7 +192,8 @@ fn decode_accept(from: &mut Reader<'_>, flags: u8, n: usize) -> Result<Accept, M
     let checkpoint = match flags & HAS_CHECKPOINT {
         0 => None,
         _ => {
-            let (term, batch) = (Term(from.u64()?), Batch(from.u64()?));
+            let term = Term(from.u64()?);
+            let batch = Batch(from.u64()?);
             let digest = Digest(*from.array()?);
             if usize::from(from.u16()?) != n {
                 return Err(Malformed);
@@ -283,14 +285,18 @@ impl<'a> Record<'a> {
     /// stamp is possible (`seen[self] = seq - 1`, R4).
     pub fn decode(bytes: &'a [u8], n: usize) -> Result<Record<'a>, Malformed> {
         let mut from = Reader::new(bytes);
-        let (len, crc) = (from.u32()?, from.u32()?);
+        let len = from.u32()?;
+        let crc = from.u32()?;
         if len as usize != bytes.len() || crc32fast::hash(&bytes[8..]) != crc {
             return Err(Malformed);
         }
-        let (seq, time) = (Seq(from.u64()?), Micros(from.u64()?));
+        let seq = Seq(from.u64()?);
+        let time = Micros(from.u64()?);
         let incarnation = from.u32()?;
-        let (writer, servers) = (ServerId(from.u16()?), usize::from(from.u16()?));
-        let (body_len, elapsed) = (from.u32()? as usize, from.u32()?);
+        let writer = ServerId(from.u16()?);
+        let servers = usize::from(from.u16()?);
+        let body_len = from.u32()? as usize;
+        let elapsed = from.u32()?;
         if servers != n || n > MAX_SERVERS || writer.index() >= n {
             return Err(Malformed);
         }

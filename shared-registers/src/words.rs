@@ -287,7 +287,8 @@ impl WordsMut for MappedReadWrite {
         self.0.words()[index].store(value, order);
     }
     fn copy_in(&self, start: usize, bytes: &[u8]) {
-        let ((whole, rest), at) = (bytes.as_chunks::<8>(), 8 * start as u64);
+        let (whole, rest) = bytes.as_chunks::<8>();
+        let at = 8 * start as u64;
         let words = &self.0.words()[start..start + whole.len() + usize::from(!rest.is_empty())];
         self.0.ensure_populated(start, words.len(), Advice::PopulateWrite);
         // A write would lengthen a file that was cut short. This load ends the process instead, as
@@ -299,7 +300,9 @@ impl WordsMut for MappedReadWrite {
         for (word, bytes) in words.iter().zip(whole) {
             word.store(u64::from_le_bytes(*bytes), Ordering::Relaxed);
         }
-        if let (Some(word), false) = (words.last(), rest.is_empty()) {
+        if !rest.is_empty()
+            && let Some(word) = words.last()
+        {
             let mut last = [0; 8];
             last[..rest.len()].copy_from_slice(rest);
             word.store(u64::from_le_bytes(last), Ordering::Relaxed);
@@ -311,7 +314,8 @@ impl WordsMut for MappedReadWrite {
     fn clear(&self, start: usize, count: usize) {
         // A file system can zero whole pages without stores. A device cannot.
         let page = PAGE_BYTES / 8;
-        let (first, last) = (start.next_multiple_of(page), (start + count) / page * page);
+        let first = start.next_multiple_of(page);
+        let last = (start + count) / page * page;
         let done = first < last && zero(&self.1, first * 8, (last - first) * 8).is_ok();
         let (before, after) = if done { (first, last) } else { (start, start) };
         for index in (start..before).chain(after..start + count) {
@@ -364,7 +368,8 @@ impl Ring {
     /// Appends `len` bytes from offset `at` to `out`. The caller must validate the copy.
     pub fn get<W: Words>(&self, words: &W, at: u64, len: usize, out: &mut Vec<u8>) {
         let start = out.len();
-        let (padded, room) = (padded(len), self.before_wrap(at));
+        let padded = padded(len);
+        let room = self.before_wrap(at);
         out.reserve(padded as usize);
         words.copy_out(self.word(at), (padded.min(room) / 8) as usize, out);
         if padded > room {
@@ -375,7 +380,8 @@ impl Ring {
 
     /// Zeroes the ring except for `bytes` bytes from offset `at`.
     pub fn clear_but<W: WordsMut>(&self, words: &W, at: u64, bytes: u64) {
-        let (start, len) = (at + bytes, self.bytes - bytes);
+        let start = at + bytes;
+        let len = self.bytes - bytes;
         let first = self.before_wrap(start).min(len);
         words.clear(self.word(start), (first / 8) as usize);
         words.clear(self.base, ((len - first) / 8) as usize);
@@ -500,7 +506,8 @@ mod tests {
     fn a_read_only_mapping_sees_what_a_read_write_one_stores() {
         let file = tempfile::tempfile().unwrap();
         file.set_len(4096).unwrap();
-        let (rw, ro) = (MappedReadWrite::map(&file).unwrap(), MappedReadOnly::map(&file).unwrap());
+        let rw = MappedReadWrite::map(&file).unwrap();
+        let ro = MappedReadOnly::map(&file).unwrap();
         rw.store(5, 42, Ordering::Release);
         assert_eq!(ro.load(5, Ordering::Acquire), 42);
     }
@@ -514,9 +521,11 @@ mod tests {
         for (fill, written) in [(1, 0), (2, 100), (3, usize::MAX)] {
             let writes = MappedReadWrite::map_synced(&file, written).unwrap();
             // Every record follows the one before, and one of them wraps.
-            let (mut at, mut out) = (ring.bytes - 200, Vec::new());
+            let mut at = ring.bytes - 200;
+            let mut out = Vec::new();
             let records = [3, 8, 99, 301, 100].map(|len| {
-                let (place, bytes) = (at, vec![fill + len as u8; len]);
+                let place = at;
+                let bytes = vec![fill + len as u8; len];
                 at += padded(len);
                 (place, bytes)
             });
@@ -544,7 +553,8 @@ mod tests {
     /// KiB that are resident of the mappings of a file with these permissions, in this process.
     fn resident(file: &tempfile::NamedTempFile, permissions: &str) -> u64 {
         let maps = std::fs::read_to_string("/proc/self/smaps").unwrap();
-        let (mut ours, mut sum) = (false, 0);
+        let mut ours = false;
+        let mut sum = 0;
         for line in maps.lines() {
             let words: Vec<&str> = line.split_whitespace().collect();
             match words[..] {
@@ -569,10 +579,8 @@ mod tests {
         file.as_file().set_len(PAGE_BYTES as u64 + 4 * CHUNK + CHUNK / 2).unwrap();
         let writes = MappedReadWrite::map(file.as_file()).unwrap();
         let reads = MappedReadOnly::map(file.as_file()).unwrap();
-        let (ring, rest) = (
-            Ring { base: PAGE_BYTES / 8, bytes: 4 * CHUNK },
-            Ring { base: (PAGE_BYTES + 4 * POPULATED_BYTES) / 8, bytes: CHUNK / 2 },
-        );
+        let ring = Ring { base: PAGE_BYTES / 8, bytes: 4 * CHUNK };
+        let rest = Ring { base: (PAGE_BYTES + 4 * POPULATED_BYTES) / 8, bytes: CHUNK / 2 };
         let are = |written, read, what: &str| {
             // Pages above 4 KiB reach over both ends of a chunk.
             let page = bus::page_bytes() as u64 >> 10;
@@ -606,7 +614,8 @@ mod tests {
     #[test]
     fn a_sleeper_is_rung_once_a_nap() {
         let words = VecWords::new(1);
-        let (mut sleeper, mut ringer) = (Doorbell::default(), Doorbell::default());
+        let mut sleeper = Doorbell::default();
+        let mut ringer = Doorbell::default();
         assert!(!ringer.must_ring(&words, 0, News::of(ServerId(2))));
         sleeper.doze(&words, 0, News::ALL);
         assert!(ringer.must_ring(&words, 0, News::of(ServerId(2))));
@@ -620,7 +629,8 @@ mod tests {
     #[test]
     fn a_sleeper_is_rung_for_what_it_waits_for_and_nothing_else() {
         let words = VecWords::new(1);
-        let (mut sleeper, mut ringer) = (Doorbell::default(), Doorbell::default());
+        let mut sleeper = Doorbell::default();
+        let mut ringer = Doorbell::default();
         let last = ServerId(MAX_SERVERS as u16 - 1);
         let mut wanted = News::of(last);
         wanted |= News::ELSE;

@@ -49,7 +49,8 @@ pub(super) fn check(paths: &Paths) -> Result<(), &'static str> {
 /// Does nothing unless the guard has asked for it. Only three descriptors may be open.
 pub(crate) fn enter(program: &Path) -> Result<(), Box<dyn Error + Send + Sync>> {
     let Ok(me) = env::var(SERVER_VARIABLE) else { return Ok(()) };
-    let (here, me) = (Paths::new("."), ServerId(me.parse()?));
+    let here = Paths::new(".");
+    let me = ServerId(me.parse()?);
     // The doorbell and the port make way for the console, and stay open.
     let _ = [dup(io::stdin())?.into_raw_fd(), dup(io::stdout())?.into_raw_fd()];
     dup2_stdin(File::open("/dev/null")?)?;

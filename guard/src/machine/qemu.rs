@@ -39,7 +39,8 @@ impl Machine {
         let mut words = Vec::from_iter(guest[1..].iter().map(|word| word.to_string_lossy()));
         let dir = words.iter().position(|word| word == "--dir").map_or(0, |flag| flag + 1);
         words[dir] = FOLDER.into();
-        let (tick, emulated) = (tick.unwrap_or_default().as_millis(), u8::from(self.is_emulated));
+        let tick = tick.unwrap_or_default().as_millis();
+        let emulated = u8::from(self.is_emulated);
         let level = std::env::var("DIFATO_LOG").unwrap_or("info".into());
         let variables =
             format!("{INIT_VARIABLE}={memory},{tick},{emulated},{ceiling} DIFATO_LOG={level}");
@@ -50,7 +51,8 @@ impl Machine {
 
 /// The options for a guest's devices. The jail makes the doorbell descriptor 3, and the port 4.
 pub(super) fn devices(Sandbox { cluster, me, .. }: &Sandbox) -> Vec<OsString> {
-    let (here, geometry) = (Paths::new("."), cluster.geometry(*me));
+    let here = Paths::new(".");
+    let geometry = cluster.geometry(*me);
     let options = format!(
         "-name difato-guest-{me} -initrd {} \
          -object memory-backend-file,id=write,mem-path={},share=on,size={} \

@@ -43,8 +43,9 @@ impl Run {
         (limits, tick): (Limits, Option<Duration>),
         log: &PipeWriter,
     ) -> io::Result<(Run, UnixStream)> {
-        let (paths, me, geometry) =
-            (&sandbox.paths, sandbox.me, sandbox.cluster.geometry(sandbox.me));
+        let paths = &sandbox.paths;
+        let me = sandbox.me;
+        let geometry = sandbox.cluster.geometry(sandbox.me);
         prepare_disk(&paths.snapshot_disk(me), limits.disk)?;
         let files = archive(paths, me).metadata()?.len();
         let memory = limits.memory.saturating_add(limits.memory / 20 + KERNEL_MEMORY + files);
@@ -63,7 +64,7 @@ impl Run {
 
     /// Call this often, on the main thread. It never waits.
     pub(crate) fn tend(&mut self) -> Option<Ended> {
-        let (Some(qemu), Some(bell)) = (&mut self.qemu, &self.bell) else {
+        let Some((qemu, bell)) = self.qemu.as_mut().zip(self.bell.as_ref()) else {
             return self.start_at_first_ring().err().map(|_| Ended::Qemu);
         };
         let hung_up = poll(&mut [PollFd::new(bell.as_fd(), PollFlags::empty())], PollTimeout::ZERO);
@@ -92,7 +93,8 @@ impl Run {
 
 /// The kernel looks for partitions in the first MiB, which the last guest may have written.
 fn prepare_disk(path: &Path, bytes: u64) -> io::Result<()> {
-    let (disk, mut start) = (File::options().read(true).write(true).open(path)?, vec![0; 1 << 20]);
+    let disk = File::options().read(true).write(true).open(path)?;
+    let mut start = vec![0; 1 << 20];
     disk.set_len(bytes)?;
     disk.read_exact_at(&mut start, 0)?;
     // A hole stays, because the host's disk may be full.

@@ -57,11 +57,13 @@ impl Broker {
         grants: Option<Grants>,
     ) -> Result<Broker, GuardError> {
         let start = || -> io::Result<Broker> {
-            let (lines, label) = (Lines::new(&launch.output[1])?, sandbox.label.clone());
+            let lines = Lines::new(&launch.output[1])?;
+            let label = sandbox.label.clone();
             let log =
                 GuestLog { pipe, lines, label, unfinished: Vec::new(), room: LOG_BURST_BYTES };
             let desk = grants.map(|grants| Desk::new(sandbox, launch, grants)).transpose()?;
-            let ((stopped, stop), offence) = (io::pipe()?, Arc::new(OnceLock::new()));
+            let (stopped, stop) = io::pipe()?;
+            let offence = Arc::new(OnceLock::new());
             let found = Arc::clone(&offence);
             let thread =
                 thread::Builder::new().spawn(move || serve(log, desk, &stopped, &found))?;
@@ -90,8 +92,11 @@ fn serve(
     stopped: &PipeReader,
     offence: &OnceLock<&'static str>,
 ) {
-    let (mut requests, mut bytes, mut log_is_open) = (0, 0, true);
-    let (mut second_ends, mut floods) = (Instant::now(), 0);
+    let mut requests = 0;
+    let mut bytes = 0;
+    let mut log_is_open = true;
+    let mut second_ends = Instant::now();
+    let mut floods = 0;
     loop {
         let spent = [requests >= REQUESTS_PER_SECOND, bytes >= LOG_BYTES_PER_SECOND];
         if Instant::now() >= second_ends {
@@ -99,7 +104,9 @@ fn serve(
             if floods >= FLOOD_SECONDS {
                 let _ = offence.set("it floods its guard");
             }
-            (requests, bytes, second_ends) = (0, 0, Instant::now() + Duration::from_secs(1));
+            requests = 0;
+            bytes = 0;
+            second_ends = Instant::now() + Duration::from_secs(1);
             log.room = LOG_BURST_BYTES.min(log.room + LOG_BYTES_KEPT);
             continue;
         }
@@ -114,7 +121,8 @@ fn serve(
         }
         if logs {
             let count = log.copy();
-            (bytes, log_is_open) = (bytes + count, count > 0);
+            bytes += count;
+            log_is_open = count > 0;
         }
         if let Some(Err(why)) = desk.as_mut().filter(|_| asks).map(Desk::answer) {
             why.inspect(|why| _ = offence.set(why));
@@ -221,9 +229,11 @@ impl Desk {
             Err(error) => (error.raw_os_error().unwrap_or(Errno::EINVAL as i32), Opened::default()),
         };
         let words: [_; ANSWER_WORDS] = [errno as u64, opened.size, opened.inode.0, opened.inode.1];
-        let (bytes, fd) = (words.map(u64::to_le_bytes), opened.fd.as_ref().map(AsRawFd::as_raw_fd));
+        let bytes = words.map(u64::to_le_bytes);
+        let fd = opened.fd.as_ref().map(AsRawFd::as_raw_fd);
         let rights = fd.and(Some(ControlMessage::ScmRights(fd.as_slice())));
-        let (to, bytes) = (self.grants.control.as_raw_fd(), [IoSlice::new(bytes.as_flattened())]);
+        let to = self.grants.control.as_raw_fd();
+        let bytes = [IoSlice::new(bytes.as_flattened())];
         match sendmsg::<()>(to, &bytes, rights.as_slice(), MsgFlags::MSG_NOSIGNAL, None) {
             Ok(_) => Ok(()),
             Err(Errno::EPIPE) => Err(None),

@@ -110,7 +110,8 @@ fn forms(name: &str, pid: u32, holes_from: u64) -> Result<Vec<SeccompRule>, Back
             .into(),
         "mprotect" => vec![vec![masked(2, PROT_EXEC, 0)]],
         "madvise" => {
-            let [read, write] = [MADV_POPULATE_READ, MADV_POPULATE_WRITE];
+            let read = MADV_POPULATE_READ;
+            let write = MADV_POPULATE_WRITE;
             one_of(2, &[MADV_RANDOM, MADV_SEQUENTIAL, MADV_DONTNEED, MADV_FREE, read, write])
         }
         // With an address, or with MSG_FASTOPEN, this call would dial.
@@ -134,7 +135,8 @@ mod tests {
     fn verdict(program: &BpfProgram, arch: u32, number: i64, arguments: [u64; 6]) -> u32 {
         let mut data = vec![number as u32, arch, 0, 0];
         data.extend(arguments.iter().flat_map(|word| [*word as u32, (word >> 32) as u32]));
-        let (mut at, mut value) = (0, 0);
+        let mut at = 0;
+        let mut value = 0;
         loop {
             let step = &program[at];
             at += 1;
@@ -202,7 +204,8 @@ mod tests {
             };
             header.lines().find_map(defined).unwrap_or(ABSENT)
         };
-        let (generic, x86) = (read("asm-generic/unistd.h").unwrap(), read("asm/unistd_64.h"));
+        let generic = read("asm-generic/unistd.h").unwrap();
+        let x86 = read("asm/unistd_64.h");
         for (name, x86_64, arm64) in CALLS.into_iter().filter(|call| call.1 != ABSENT) {
             assert_eq!(number(&generic, name), arm64, "{name} on arm64");
             if let Some(x86) = x86.as_ref().filter(|_| cfg!(target_arch = "x86_64")) {

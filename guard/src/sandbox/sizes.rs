@@ -36,7 +36,8 @@ impl Limits {
         // The requests after the stable snapshot fit into a ring.
         let state = stored.saturating_add(sandbox.cluster.limits.ring_bytes);
         let needed = |base| state.saturating_mul(STATE_FACTOR).saturating_add(base);
-        let (me, machine) = (sandbox.me, machine_memory() / sandbox.servers);
+        let me = sandbox.me;
+        let machine = machine_memory() / sandbox.servers;
         let (memory, ceiling) = memory(sandbox.memory, needed(BASE_MEMORY), machine, is_vm);
         let room = share(room_for_disk(sandbox) / sandbox.servers);
         // X11: a machine's disk has its whole length from the start, so its default is smaller.
@@ -46,11 +47,13 @@ impl Limits {
         for (name, set, got) in [("memory", sandbox.memory, memory), ("disk", sandbox.disk, disk)] {
             let Some(set) = set.filter(|set| *set != got) else { continue };
             let why = if set < got { "least for its stored state" } else { "most on this machine" };
-            let (set, got) = (set >> 20, got >> 20);
+            let set = set >> 20;
+            let got = got >> 20;
             warn(&format!("`{name}` is {set} MiB, but guest {me} gets {got} MiB: the {why}"));
         }
         if stored > share(memory) {
-            let (stored, memory) = (stored >> 20, memory >> 20);
+            let stored = stored >> 20;
+            let memory = memory >> 20;
             warn(&format!(
                 "guest {me} has {memory} MiB for a state of {stored} MiB, and may run out; raise \
                  `memory` in server.toml, or give the machine more"

@@ -64,7 +64,8 @@ impl Bell {
     pub(super) fn take_presence_change(&mut self, now: Micros, period: Micros) -> Option<bool> {
         let here = self.guest.is_some();
         (here != self.attended && now >= self.quiet_until).then(|| {
-            (self.attended, self.quiet_until) = (here, now.plus(period));
+            self.attended = here;
+            self.quiet_until = now.plus(period);
             here
         })
     }
@@ -92,7 +93,8 @@ mod tests {
         let (guest, mut other) = UnixStream::pair().unwrap();
         guest.set_nonblocking(true).unwrap();
         other.set_nonblocking(true).unwrap();
-        let (attended, quiet_until) = (true, Micros(0));
+        let attended = true;
+        let quiet_until = Micros(0);
         let mut bell = Bell { listener, guest: Some(guest), attended, quiet_until, rings: 0 };
         let rings = other.write(&[1; 3 * BELL_READS * BELL_BYTES]).unwrap();
         assert!(rings > BELL_READS * BELL_BYTES, "the socket takes {rings} bytes");

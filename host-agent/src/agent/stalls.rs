@@ -18,7 +18,8 @@ const MAY_BE_GONE: &str = "more than f servers lost their unsynced records; requ
 impl Agent {
     /// R6: logs which hosts a recovery waits for, and when it is complete.
     pub(super) fn log_recovery(&mut self, now: Micros, log: &mut Log<'_>) {
-        let (me, waits) = (self.me, self.host.waits_for());
+        let me = self.me;
+        let waits = self.host.waits_for();
         let Some(hosts) = waits else {
             if self.waits_logged.take().is_some() {
                 let held = self.host.registers().copied(me);
@@ -44,7 +45,8 @@ impl Agent {
 
     /// R10: logs why requests take longer than usual.
     pub(super) fn log_sync_mode(&mut self, now: Micros, log: &mut Log<'_>) {
-        let (me, misses) = (self.me, self.host.misses_a_peer(now));
+        let me = self.me;
+        let misses = self.host.misses_a_peer(now);
         if std::mem::replace(&mut self.missed_a_peer, misses) != misses {
             let what = match misses {
                 true => "another host is away, so each record is synced before it is passed on",
@@ -57,7 +59,8 @@ impl Agent {
     /// R7: logs a full ring, since nothing else shows why the server stalls. It resumes by itself.
     pub(super) fn log_full(&mut self, turn: Turn, log: &mut Log<'_>) {
         let Some(full @ StreamFull(writer)) = turn.full else { return };
-        let (me, now) = (self.me, self.mono());
+        let me = self.me;
+        let now = self.mono();
         if self.full_logged.is_some_and(|at| now.since(at) < Micros::from_ms(FULL_LOG_MS)) {
             return;
         }

@@ -31,7 +31,9 @@ pub(super) fn load_host_keys(
 ) -> Result<Keys, AgentError> {
     let keys: HostKeys = load_keys(path)?;
     let misfit = |why| AgentError::Keys { path: path.to_owned(), why };
-    let (orders, publics, clients) = (keys.orders.len(), keys.publics.len(), cluster.clients);
+    let orders = keys.orders.len();
+    let publics = keys.publics.len();
+    let clients = cluster.clients;
     if [orders, publics] != [clients as usize; 2] {
         let why = format!("{orders} request keys and {publics} public keys for {clients} clients");
         return Err(misfit(why));
@@ -61,7 +63,8 @@ pub(super) fn listen(
     me: ServerId,
     log: &mut Log<'_>,
 ) -> Result<(TcpListener, SocketAddr), AgentError> {
-    let (mut looks, mut taken) = (0, 0);
+    let mut looks = 0;
+    let mut taken = 0;
     loop {
         let why = match names::find(trusted, 0) {
             Ok(address) => match TcpListener::bind(address) {
@@ -111,7 +114,8 @@ pub(super) fn apply_settings(
     paths: &Paths,
     log: &mut Log<'_>,
 ) {
-    let (file, f) = (paths.server_toml(), host.registers().geometry().n / 2);
+    let file = paths.server_toml();
+    let f = host.registers().geometry().n / 2;
     let mut say = |what: &str| log(Level::Info, &format!("{}: {what}", file.display()));
     if !settings.record_tags {
         say("without `record_tags = true`, a power failure can alter a client's value unnoticed");

@@ -89,11 +89,13 @@ fn a_shared_signature_admits_its_own_requests_and_no_others() {
     assert_eq!(world.counter(0, Counter::Proposes), 3);
 
     // Each forgery follows a request whose signature the host has just verified.
-    let (macs, signature) = (group[1].macs.clone(), group[1].signature);
+    let macs = group[1].macs.clone();
+    let signature = group[1].signature;
     let invented = OrderMessage { macs, signature, ..order(3, 0, 1, 2, b"pay more") };
     let altered = OrderMessage { payload: b"pay more".to_vec(), ..group[1].clone() };
     let without_path = OrderMessage { macs: Vec::new(), ..group[1].clone() };
-    let (mut own, mut foreign) = (order(3, 0, 1, 1, b"a"), order(3, 1, 1, 1, b"b"));
+    let mut own = order(3, 0, 1, 1, b"a");
+    let mut foreign = order(3, 1, 1, 1, b"b");
     signing_key(ClientId(0)).sign_together(&mut [&mut own, &mut foreign]);
     let first = &group[0];
     for (right, forged) in

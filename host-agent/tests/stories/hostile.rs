@@ -58,7 +58,8 @@ fn acts() -> impl Strategy<Value = Vec<Act>> {
 }
 
 fn act(world: &mut Hosts, act: Act) {
-    let (consumed, ring) = (world.peek(0, read::CONSUMED), world.shape.geometry(0).frame_ring());
+    let consumed = world.peek(0, read::CONSUMED);
+    let ring = world.shape.geometry(0).frame_ring();
     let server = &mut world.servers[0];
     match act {
         Act::Write(seq, drops, body) => {

@@ -183,7 +183,8 @@ impl Model {
                         let first = guest.first(writer);
                         assert!(first.0 > *read, "record {} is here", *read + 1);
                         guest.seek(writer, first).unwrap();
-                        (*read, self.told) = (first.0, self.told + 1);
+                        *read = first.0;
+                        self.told += 1;
                         continue;
                     }
                     Next::Record(record) => {
@@ -278,7 +279,10 @@ fn the_laps_have_jumps_full_rings_and_slow_readers() {
     use proptest::test_runner::{TestRng, TestRunner};
     let rng = TestRng::deterministic_rng(proptest::test_runner::RngAlgorithm::ChaCha);
     let mut runner = TestRunner::new_with_rng(ProptestConfig::default(), rng);
-    let (mut told, mut jumps, mut checkpoints, mut records) = (0, 0, 0, 0);
+    let mut told = 0;
+    let mut jumps = 0;
+    let mut checkpoints = 0;
+    let mut records = 0;
     for _ in 0..10 {
         let acts = proptest::collection::vec(act(), 600).new_tree(&mut runner).unwrap().current();
         let model = run(acts);

@@ -12,7 +12,8 @@ fn hosts() -> Hosts {
 }
 
 fn propose(term: u64) -> Vec<u8> {
-    let (term, batch) = (Term(term), Batch(0));
+    let term = Term(term);
+    let batch = Batch(0);
     encoded(&Body::Propose(Propose { term, batch, evidence: vec![], orders: vec![] }))
 }
 

@@ -22,7 +22,8 @@ fn lines_that_find_no_room_are_lost_and_counted() {
     // Far more than a pipe holds.
     let long = "x".repeat(10_000);
     (0..100).for_each(|_| lines.write(&long));
-    let (mut came, mut all) = (0, String::new());
+    let mut came = 0;
+    let mut all = String::new();
     while !all.contains("last") {
         all = next(&mut reader);
         let whole = all.len() == 4096 && all.ends_with("x\n");

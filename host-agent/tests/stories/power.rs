@@ -131,7 +131,8 @@ fn power(world: &mut Hosts, i: usize, seed: u64) {
     read.power_failure(&mut written);
     write.power_failure(&mut written);
     // With durability `disk` it needs to ask nobody, unless it was at it.
-    let (geometry, files) = (world.shape.geometry(i), world.files(i));
+    let geometry = world.shape.geometry(i);
+    let files = world.files(i);
     let whole = HostRegisters::reopen(geometry, files.0, files.1);
     match whole {
         Ok(_) if world.shape.durable => world.restart(i),
@@ -220,7 +221,8 @@ fn say(world: &mut Hosts, i: usize, body: &[u8], reserve: u64) {
 /// power fails everywhere.
 #[test]
 fn a_blackout_costs_what_came_after_the_last_sync_and_no_stream() {
-    let (mut blackouts, mut laps) = (0, 0);
+    let mut blackouts = 0;
+    let mut laps = 0;
     for seed in 1..=100_u64 {
         let mut draw = bits(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let mut shape = Shape::small(N);

@@ -27,7 +27,8 @@ pub(crate) const AGENT: &str = env!("CARGO_BIN_EXE_host-agent");
 pub(crate) fn folder() -> Folder {
     Folder::made(1, 1, |cluster| {
         cluster.limits.max_payload_bytes = 1000;
-        (cluster.limits.ring_bytes, cluster.limits.write_ring_bytes) = (4 << 20, 4 << 20);
+        cluster.limits.ring_bytes = 4 << 20;
+        cluster.limits.write_ring_bytes = 4 << 20;
     })
 }
 
@@ -129,7 +130,8 @@ fn what_one_guest_writes_all_guests_read_through_kills_and_restarts() {
     guests[2].await_records(1, 1);
     // Its guest goes on writing; the host takes it when it is back, once (R3, R6).
     guests[0].written += 1;
-    let (seq, body) = (Seq(guests[0].written), accept(51));
+    let seq = Seq(guests[0].written);
+    let body = accept(51);
     guests[0].seat.registers.write(seq, &body).unwrap();
     agents[0] = host(&folder, 0).spawn();
     let fresh = Guest::attach(&folder, 0);

@@ -40,7 +40,9 @@ fn a_full_ring_goes_on_after_a_checkpoint() {
     assert_eq!(world.copied(0, 0), full, "one claim is none");
     world.write(2, &claim(1, 7, &cut));
     // The frame that waited is looked at by the host whose peer's frame made room for it.
-    let (now, mut frame, mut more) = (world.now, Vec::new(), false);
+    let now = world.now;
+    let mut frame = Vec::new();
+    let mut more = false;
     while world.host(2).next_frame(ServerId(0), &mut frame) {
         more |= world.host(0).step(now, Input::PeerFrame(ServerId(2), &frame)).unwrap().more;
     }
@@ -75,7 +77,9 @@ fn what_a_full_peer_refused_is_sent_again_once_a_checkpoint_is_stable() {
     world.send_all(1, 0);
     world.poll_write_file(0);
     assert_eq!(world.copied(0, 0), full + 2);
-    let (now, mut frame, mut told) = (world.now, Vec::new(), Vec::new());
+    let now = world.now;
+    let mut frame = Vec::new();
+    let mut told = Vec::new();
     while world.host(0).next_frame(ServerId(2), &mut frame) {
         told.extend(world.host(2).step(now, Input::PeerFrame(ServerId(0), &frame)).unwrap().full);
     }
@@ -159,7 +163,8 @@ fn a_host_that_was_away_jumps_and_then_gets_the_rest() {
     world.settle();
     world.write(4, &accept(2)); // its own stream goes on
     let cut = laps(&mut world, 4);
-    let (here, there) = (world.copied_all(0), world.copied_all(4));
+    let here = world.copied_all(0);
+    let there = world.copied_all(4);
     assert!(world.first(0)[0] > there[0], "else it would just be sent");
     world.connect(4, 1);
     world.settle();
@@ -179,7 +184,8 @@ fn a_host_that_was_away_jumps_and_then_gets_the_rest() {
     }
     // R1: CHANGEs that it jumped over count, each as far as it went.
     let last = |world: &mut Hosts, i, writer| {
-        let (writer, host) = (id(writer), world.host(i).registers());
+        let writer = id(writer);
+        let host = world.host(i).registers();
         host.last_change(writer, host.exposed(writer))
     };
     assert_eq!(last(&mut world, 4, 1), Some(Term(1)));
@@ -210,7 +216,8 @@ fn a_jump_that_brings_nothing_new_changes_nothing_and_one_past_the_own_stream_st
     // A host whose file was lost is no host that was away.
     world.crash(0);
     world.servers[0] = world.server(0);
-    let (now, mut frame) = (world.now, vec![3]);
+    let now = world.now;
+    let mut frame = vec![3];
     world.connect(0, 1);
     // LENGTHS that say nothing: whatever comes before them is not listened to (R6).
     let mut lengths = vec![1];
@@ -289,7 +296,8 @@ fn a_guest_that_reads_nothing_is_told_and_one_that_keeps_up_reads_all() {
     assert!(!world.guest(2).has_news(News::ALL) || world.copied(2, 1) > 0);
     // What is still there it reads whole, from the first on.
     world.guest(2).rewind(ServerId(0));
-    let (first, all) = (world.first(2)[0], world.read(2, 0));
+    let first = world.first(2)[0];
+    let all = world.read(2, 0);
     assert_eq!(all.len() as u64, world.exposed(2)[0] - first);
     assert!(all.iter().all(|(_, body)| *body == large()));
     // The slow one has delayed nobody (R7).

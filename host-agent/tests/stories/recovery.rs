@@ -160,7 +160,8 @@ fn a_damaged_record_cuts_its_stream_there_and_no_bytes_behind_it_come_back() {
         let end = world.peek(0, stream_word(id(writer), read::COPIED_AT));
         world.poke(0, ring.base + (end / 5 * 2 / 8) as usize + 8, |word| word ^ 1);
     }
-    let (files, geometry) = (world.files(0), world.shape.geometry(0));
+    let files = world.files(0);
+    let geometry = world.shape.geometry(0);
     let reopened = HostRegisters::reopen(geometry, files.0, files.1);
     let error = reopened.map(|_| ()).unwrap_err().to_string();
     assert!(error.contains("damaged record: number 3 of stream 0"), "{error}");
@@ -213,7 +214,8 @@ fn a_late_record_that_comes_before_the_answer_is_answered_with() {
     let mut world = Hosts::new(5);
     write_some(&mut world, 0, 2);
     world.write(0, &accept(3));
-    let (now, mut late) = (world.now, Vec::new());
+    let now = world.now;
+    let mut late = Vec::new();
     assert!(world.host(0).next_frame(ServerId(1), &mut late));
     // Host 1 still holds the connection of host 0's earlier life; the others have a new one.
     world.servers[0].host = None;
@@ -348,7 +350,8 @@ fn an_answer_counts_only_if_it_knows_of_anothers_loss() {
     world.exchanges(4);
     assert_eq!((world.waits(0), world.waits(4), world.copied(0, 0)), (None, None, 2));
     // The earlier life of host 4 comes too late.
-    let (now, mut said) = (world.now, Vec::new());
+    let now = world.now;
+    let mut said = Vec::new();
     let mut zombie = world.zombie(4, files);
     zombie.step(now, Input::PeerUp(ServerId(3))).unwrap();
     world.host(3).step(now, Input::PeerUp(ServerId(4))).unwrap();
@@ -372,7 +375,8 @@ fn nobody_waits_for_a_retired_host_and_nobody_listens_to_it() {
     // It comes back with its old files.
     world.restart(4);
     world.join(4);
-    let (mut told, mut said) = (Vec::new(), Vec::new());
+    let mut told = Vec::new();
+    let mut said = Vec::new();
     assert!(world.host(4).next_frame(ServerId(1), &mut said));
     world.host(1).step(now, Input::PeerFrame(ServerId(4), &said)).unwrap();
     assert!(world.host(1).next_frame(ServerId(4), &mut told));
@@ -528,7 +532,8 @@ fn a_host_that_is_killed_as_it_recovers_recovers_again() {
     world.exchanges(3);
     assert_eq!((world.waits(0), world.copied(0, 0)), (Some(vec![2]), 4));
     world.crash(0);
-    let (files, geometry) = (world.files(0), world.shape.geometry(0));
+    let files = world.files(0);
+    let geometry = world.shape.geometry(0);
     let again = HostRegisters::reopen(geometry, files.0, files.1);
     assert!(again.is_err_and(|error| error.to_string().contains("only partly recovered")));
     world.recover(0);

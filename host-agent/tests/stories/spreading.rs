@@ -213,7 +213,8 @@ fn a_peers_ring_that_is_full_is_told_once_and_nothing_goes_in_circles() {
     let mut told = Vec::new();
     for upto in 1..=20 {
         world.write(0, &accept(upto));
-        let (now, mut frame) = (world.now, Vec::new());
+        let now = world.now;
+        let mut frame = Vec::new();
         while world.host(0).next_frame(ServerId(1), &mut frame) {
             let input = Input::PeerFrame(ServerId(0), &frame);
             told.extend(world.host(1).step(now, input).unwrap().full);
@@ -294,7 +295,8 @@ fn a_host_that_lost_its_own_records_stops_rather_than_fork_its_history() {
     world.crash(0);
     world.servers[0] = world.server(0);
     world.connect(0, 1);
-    let (now, mut frame) = (world.now, Vec::new());
+    let now = world.now;
+    let mut frame = Vec::new();
     assert!(world.host(1).next_frame(ServerId(0), &mut frame));
     let fault = world.host(0).step(now, Input::PeerFrame(ServerId(1), &frame)).unwrap_err();
     assert_eq!(fault, PeerFault::Rollback { theirs: Seq(1), ours: Seq(0) });
@@ -302,9 +304,11 @@ fn a_host_that_lost_its_own_records_stops_rather_than_fork_its_history() {
 
 #[test]
 fn the_own_stream_is_never_taken_from_a_peer() {
-    let (mut world, mut other) = (Hosts::new(3), Hosts::new(3));
+    let mut world = Hosts::new(3);
+    let mut other = Hosts::new(3);
     other.write(0, &accept(1));
-    let (now, mut frame) = (world.now, Vec::new());
+    let now = world.now;
+    let mut frame = Vec::new();
     assert!(other.host(0).next_frame(ServerId(1), &mut frame));
     world.host(0).step(now, Input::PeerFrame(ServerId(1), &frame)).unwrap();
     assert_eq!((world.copied(0, 0), world.counter(0, Counter::RecordsOutOfOrder)), (0, 1));

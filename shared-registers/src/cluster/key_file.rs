@@ -28,7 +28,8 @@ pub fn load_keys<K: DeserializeOwned>(path: &Path) -> Result<K, ConfigError> {
     let file = fs::metadata(path).map_err(|error| cannot(error.to_string()))?;
     let text = text::read(path).map_err(|error| match error.kind() {
         ErrorKind::PermissionDenied => {
-            let (user, group) = (file.uid(), file.gid());
+            let user = file.uid();
+            let group = file.gid();
             cannot(format!("{error}; it belongs to user {user} and group {group}"))
         }
         _ => cannot(error.to_string()),
@@ -41,7 +42,8 @@ pub fn load_keys<K: DeserializeOwned>(path: &Path) -> Result<K, ConfigError> {
 }
 
 fn check_access(path: &Path, file: &Metadata) -> Result<(), ConfigError> {
-    let (at, mode) = (path.display().to_string(), file.mode() & 0o777);
+    let at = path.display().to_string();
+    let mode = file.mode() & 0o777;
     if mode & 0o026 == 0 {
         return Ok(());
     }

@@ -115,7 +115,8 @@ impl Stream {
         self.places.truncate((upto - self.first) as usize + 1);
         self.changes.retain(|(seq, _)| *seq <= upto);
         self.waiting.truncate((upto - self.exposed) as usize);
-        (self.copied, self.counted) = (upto, self.counted.min(upto));
+        self.copied = upto;
+        self.counted = self.counted.min(upto);
     }
 
     /// Removes the oldest stored record.
@@ -215,7 +216,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// look like a record: one that a kill left uncounted, or a payload of the previous lap. The
     /// last record's `trailer` goes into the same write.
     pub(super) fn mark_end(&self, writer: ServerId, trailer: &[u8]) {
-        let (stream, ring) = (&self.streams[writer.index()], self.geometry.stream_ring(writer));
+        let stream = &self.streams[writer.index()];
+        let ring = self.geometry.stream_ring(writer);
         let mark = if self.lasts && stream.end() - stream.safe < ring.bytes { 8 } else { 0 };
         let mut bytes = [0; TRAILER_BYTES as usize + 8];
         bytes[..trailer.len()].copy_from_slice(trailer);
@@ -225,14 +227,16 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// Whether a reopened stream continues beyond its count. The header may then be the disk's old
     /// copy, as after a disk was detached and mounted again without a reboot.
     pub fn has_uncounted(&self, writer: ServerId) -> bool {
-        let (at, next) = (self.streams[writer.index()].end(), self.appended(writer).next());
+        let at = self.streams[writer.index()].end();
+        let next = self.appended(writer).next();
         self.intact_record(writer, at, u64::MAX, &mut vec![]).is_some_and(|r| r.0.stamp.seq == next)
     }
 
     /// Sets the record count to `copied` and zeroes the rest of the ring.
     fn trim_ring(&self, writer: ServerId, copied: u64) {
         self.store(writer, read::COPIED_SEQ, copied);
-        let (stream, ring) = (&self.streams[writer.index()], self.geometry.stream_ring(writer));
+        let stream = &self.streams[writer.index()];
+        let ring = self.geometry.stream_ring(writer);
         // The disk may still say that the stream begins with records that are reclaimed.
         let from = if self.lasts { stream.safe } else { stream.places[0] };
         ring.clear_but(&self.read, from, stream.end() - from);
@@ -242,8 +246,10 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// Records after `exposed` wait for their causal past.
     fn find(&self, writer: ServerId, exposed: u64) -> (Stream, Option<u64>) {
         let word = |which| self.load(writer, which);
-        let (reclaimed, copied) = (word(read::FIRST_SEQ), word(read::COPIED_SEQ));
-        let (first_at, end) = (word(read::FIRST_AT), word(read::COPIED_AT));
+        let reclaimed = word(read::FIRST_SEQ);
+        let copied = word(read::COPIED_SEQ);
+        let first_at = word(read::FIRST_AT);
+        let end = word(read::COPIED_AT);
         let ring = self.geometry.stream_ring(writer);
         let nothing = || (Stream::empty(0, 0, None), Some(copied));
         let fits = end.checked_sub(first_at).is_some_and(|bytes| bytes <= ring.bytes);
@@ -277,7 +283,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let end = if count_lags { first_at + ring.bytes } else { end };
         let mut damaged = None;
         while stream.copied < copied || count_lags {
-            let (seq, at) = (stream.copied + 1, stream.end());
+            let seq = stream.copied + 1;
+            let at = stream.end();
             let (record, behind) = match self.intact_record(writer, at, end, &mut bytes) {
                 Some(whole) if whole.0.stamp.seq.0 == seq => whole,
                 _ => {
@@ -312,7 +319,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     /// Makes a reloaded stream the current one and publishes its state.
     fn install(&mut self, writer: ServerId, stream: Stream) {
-        let (end, exposed) = (stream.end(), stream.exposed);
+        let end = stream.end();
+        let exposed = stream.exposed;
         let exposed_at = stream.place(exposed + 1);
         // The caller syncs a newly opened file before it appends anything.
         let safe = stream.places[0];
@@ -348,7 +356,9 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// Checks that the causal past of this server's last record is stored or reclaimed. It must be,
     /// because that record depends only on records that were exposed here (R4).
     pub(super) fn check_own_past(&self) -> Result<(), ReopenError> {
-        let (me, n, mut bytes) = (self.geometry.server, self.geometry.n, Vec::new());
+        let me = self.geometry.server;
+        let n = self.geometry.n;
+        let mut bytes = Vec::new();
         if self.record(me, self.copied(me), &mut bytes)
             && let Ok(last) = Record::decode(&bytes, n)
         {
@@ -380,7 +390,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let stream = &mut self.streams[writer.index()];
         if stream.counted < stream.copied || self.unsynced_copies {
             stream.counted = stream.copied;
-            let (seq, end) = (stream.counted, stream.end());
+            let seq = stream.counted;
+            let end = stream.end();
             self.store(writer, read::COPIED_AT, end);
             self.store(writer, read::COPIED_SEQ, seq);
             if self.missing_trailers(writer) > 0 {
@@ -422,7 +433,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let ring = self.geometry.stream_ring(writer);
         let stream = &self.streams[writer.index()];
         assert_eq!(record.stamp.seq.0, stream.copied + 1, "record out of sequence");
-        let (at, trailer) = (stream.end(), self.new_trailer(stream.end(), bytes));
+        let at = stream.end();
+        let trailer = self.new_trailer(stream.end(), bytes);
         let trailer = trailer.as_ref().map_or(&[][..], |trailer| trailer);
         let len = padded(bytes.len() + trailer.len());
         if !self.make_room(writer, len) {
@@ -497,7 +509,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             let some = stream.exposed < stream.copied;
             if some {
                 stream.truncate(stream.exposed);
-                let (copied, end) = (stream.copied, stream.end());
+                let copied = stream.copied;
+                let end = stream.end();
                 self.trim_ring(*writer, copied);
                 self.store(*writer, read::COPIED_AT, end);
             }
@@ -534,7 +547,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     fn publish_stable(&self, writer: ServerId) {
         let stream = &self.streams[writer.index()];
         let missing = self.missing_trailers(writer);
-        let (seq, at) = (stream.stable, stream.place(stream.stable + 1).wrapping_sub(missing));
+        let seq = stream.stable;
+        let at = stream.place(stream.stable + 1).wrapping_sub(missing);
         self.read.store(hint_word(writer, read::STABLE_SEQ), seq, Ordering::Relaxed);
         self.read.store(hint_word(writer, read::STABLE_AT), at, Ordering::Relaxed);
     }
@@ -564,7 +578,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             let safe = self.streams[writer.index()].safe;
             self.streams[writer.index()] = Stream { safe, ..Stream::empty(*cut, end, changed) };
             self.publish_stable(writer);
-            (any, self.header_changed) = (true, true);
+            any = true;
+            self.header_changed = true;
         }
         if any && self.durable {
             self.must_sync(); // As in `make_room`.
@@ -654,7 +669,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if seq.0 <= stream.first || seq.0 > stream.copied {
             return None;
         }
-        let (n, ring) = (self.geometry.n, self.geometry.stream_ring(writer));
+        let n = self.geometry.n;
+        let ring = self.geometry.stream_ring(writer);
         let body = stream.place(seq.0) + (record::HEADER_BYTES + 8 * n) as u64;
         let [kind, flags, ..] = ring.get_word(&self.read, body).to_le_bytes();
         if !record::claims([kind, flags]) {

@@ -132,7 +132,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
         self.commit();
         self.mark_exposed_synced();
-        (self.durable, self.shows_copies) = (false, false);
+        self.durable = false;
+        self.shows_copies = false;
         true
     }
 
@@ -169,12 +170,14 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         // Each page makes a sync slower. The counts on disk only serve to notice damage.
         self.commits += 1;
         let header = self.unsynced.replace(false) || self.commits.is_multiple_of(SYNCS_PER_HEADER);
-        let (from, to) = (if header { 0 } else { HEADER_BYTES }, self.geometry.kept_bytes());
+        let from = if header { 0 } else { HEADER_BYTES };
+        let to = self.geometry.kept_bytes();
         if !self.recovering() || !broken(Canary::R6Unsynced) {
             self.read.sync_part(from, to).unwrap_or_else(|error| self.fail(&error));
         }
         ServerId::all(self.geometry.n).for_each(|writer| self.count_appended(writer));
-        (self.uncounted, self.unsynced_copies) = (false, false);
+        self.uncounted = false;
+        self.unsynced_copies = false;
         true
     }
 
@@ -215,7 +218,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     fn needs_room(&self) -> bool {
         let soon = |writer: ServerId| {
-            let (stream, bytes) = (&self.streams[writer.index()], self.geometry.limits.ring_bytes);
+            let stream = &self.streams[writer.index()];
+            let bytes = self.geometry.limits.ring_bytes;
             let used = stream.end() - stream.safe;
             used + bytes / SYNC_AHEAD > bytes && stream.safe < stream.place(stream.stable + 1)
         };
@@ -242,7 +246,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         // Each page makes a sync slower, and answers wait for it. So the sync skips the header,
         // unless the start of a stream may have moved.
         let from = if self.header_changed { 0 } else { HEADER_BYTES };
-        (self.starved, self.header_changed) = (false, false);
+        self.starved = false;
+        self.header_changed = false;
         let first = self.streams.iter().map(|stream| stream.places[0]).collect();
         let exposed = match broken(Canary::R9Unexposed) {
             false => self.exposed_all(),

@@ -65,7 +65,8 @@ impl Tags {
     ) -> Trailer {
         let key = if broken(Canary::T1Unkeyed) { &[0; 32] } else { self.key.bytes() };
         let record = if broken(Canary::T1HeaderOnly) { &record[..HEADER_BYTES] } else { record };
-        let (mut hash, mut done) = (blake3::Hasher::new_keyed(key), 0);
+        let mut hash = blake3::Hasher::new_keyed(key);
+        let mut done = 0;
         if record.len() >= DIGESTED_BYTES
             && let Ok(Body::Propose(propose)) = Body::decode(&record[HEADER_BYTES + 8 * n..], n)
         {
@@ -112,7 +113,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// T2: where a stored record ends, with its trailer. `None` if the trailer is wrong or missing.
     /// A record from before the first tagged offset may have one, which is not checked.
     pub(super) fn end_of_trailer(&self, writer: ServerId, at: u64, record: &[u8]) -> Option<u64> {
-        let (behind, mut found) = (at + padded(record.len()), Vec::new());
+        let behind = at + padded(record.len());
+        let mut found = Vec::new();
         let ring = self.geometry.stream_ring(writer);
         ring.get(&self.read, behind, TRAILER_BYTES as usize, &mut found);
         let is_trailer = found[..16] == u128::from(TRAILER_BYTES).to_le_bytes();

@@ -80,7 +80,8 @@ pub(super) fn page_bytes() -> usize {
 
 /// The address and size of the page at `at`, if it is part of this mapping.
 fn page_of(at: usize, [start, bytes]: &[AtomicUsize; 2]) -> Option<(usize, usize)> {
-    let (bytes, start) = (bytes.load(Ordering::Acquire), start.load(Ordering::Relaxed));
+    let bytes = bytes.load(Ordering::Acquire);
+    let start = start.load(Ordering::Relaxed);
     let page = PAGE_BYTES.load(Ordering::Relaxed);
     let offset = at.checked_sub(start).filter(|offset| *offset < bytes)?;
     let first = offset - offset.checked_rem(page)?;

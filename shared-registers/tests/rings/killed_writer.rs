@@ -154,11 +154,9 @@ fn read_all<R: Words, W: WordsMut>(guest: &mut GuestRegisters<R, W>, mut count: 
 #[test]
 #[ignore = "the other process of the tests here, which start it"]
 fn doomed() {
-    let (Ok(role), Ok(folder), Ok(stores)) =
-        (std::env::var(ROLE), std::env::var(FOLDER), std::env::var(STORES))
-    else {
-        return;
-    };
+    let Ok(role) = std::env::var(ROLE) else { return };
+    let Ok(folder) = std::env::var(FOLDER) else { return };
+    let Ok(stores) = std::env::var(STORES) else { return };
     // Whoever kills the test kills this too.
     nix::sys::prctl::set_pdeathsig(Signal::SIGKILL).unwrap();
     let folder = PathBuf::from(folder);
@@ -259,9 +257,11 @@ fn lives(seed: u64) -> impl Iterator<Item = u64> {
 fn a_guest_reads_old_or_new_while_its_host_is_killed() {
     let folder = tempfile::tempdir().unwrap();
     make(folder.path(), files());
-    let (read, write) = (map_read_only(folder.path(), "read"), map(folder.path(), "write"));
+    let read = map_read_only(folder.path(), "read");
+    let write = map(folder.path(), "write");
     let mut guest = GuestRegisters::attach(files(), read, write).unwrap();
-    let (mut count, mut written) = (0, 0);
+    let mut count = 0;
+    let mut written = 0;
     for stores in lives(1) {
         let status = live("host", folder.path(), stores, || {
             let before = (count, written);
@@ -280,9 +280,12 @@ fn a_guest_reads_old_or_new_while_its_host_is_killed() {
 fn a_guest_reads_old_or_new_or_is_told_while_its_reclaiming_host_is_killed() {
     let folder = tempfile::tempdir().unwrap();
     make(folder.path(), laps());
-    let (read, write) = (map_read_only(folder.path(), "read"), map(folder.path(), "write"));
+    let read = map_read_only(folder.path(), "read");
+    let write = map(folder.path(), "write");
     let mut guest = GuestRegisters::attach(laps(), read, write).unwrap();
-    let (mut last, mut count, mut told) = (0, 0, 0);
+    let mut last = 0;
+    let mut count = 0;
+    let mut told = 0;
     for stores in lives(3) {
         // The process takes milliseconds to start and microseconds to die: read all the time.
         let status = live("reclaiming host", folder.path(), stores, || {
@@ -296,14 +299,16 @@ fn a_guest_reads_old_or_new_or_is_told_while_its_reclaiming_host_is_killed() {
                         assert!(first.0 > last, "record {} is here", last + 1);
                         // It may be gone again by now.
                         let _ = guest.seek(WRITER, first);
-                        (last, told) = (first.0, told + 1);
+                        last = first.0;
+                        told += 1;
                         continue;
                     }
                     Next::Record(record) => {
                         let seq = record.stamp.seq.0;
                         assert_eq!(seq, last + 1);
                         assert_eq!(record.body, body_of(seq), "a mixture of records");
-                        (last, count) = (seq, count + 1);
+                        last = seq;
+                        count += 1;
                     }
                 }
                 guest.advance(WRITER);
@@ -320,7 +325,8 @@ fn a_guest_reads_old_or_new_or_is_told_while_its_reclaiming_host_is_killed() {
 fn a_host_takes_old_or_new_while_its_guest_is_killed() {
     let folder = tempfile::tempdir().unwrap();
     make(folder.path(), files());
-    let (read, write) = (map(folder.path(), "read"), map(folder.path(), "write"));
+    let read = map(folder.path(), "read");
+    let write = map(folder.path(), "write");
     let mut host = HostRegisters::reopen(files(), read, write).unwrap();
     for stores in lives(2) {
         let status = live("guest", folder.path(), stores, || host_turn(&mut host));
@@ -336,7 +342,8 @@ fn a_host_takes_old_or_new_while_its_guest_is_killed() {
 fn a_guest_that_publishes_before_it_stores_is_caught() {
     let folder = tempfile::tempdir().unwrap();
     make(folder.path(), files());
-    let (read, write) = (map(folder.path(), "read"), map(folder.path(), "write"));
+    let read = map(folder.path(), "read");
+    let write = map(folder.path(), "write");
     let mut host = HostRegisters::reopen(files(), read, write).unwrap();
     live("careless", folder.path(), 2, || host_turn(&mut host));
 }

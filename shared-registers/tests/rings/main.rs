@@ -40,7 +40,8 @@ fn body(seq: u64, words: usize) -> Vec<u8> {
 
 /// The record `seq` of the one stream.
 fn record(seq: u64, body: &[u8]) -> (Record<'_>, Vec<u8>) {
-    let (writer, seen) = (ServerId(0), Box::from([seq - 1]));
+    let writer = ServerId(0);
+    let seen = Box::from([seq - 1]);
     let stamp =
         Stamp { writer, seq: Seq(seq), time: Micros(seq), elapsed: 0, incarnation: 0, seen };
     let mut bytes = Vec::new();

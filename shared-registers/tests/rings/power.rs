@@ -17,7 +17,8 @@ struct Machine {
 }
 
 fn record(writer: usize, seen: [u64; 3], body: &[u8]) -> Vec<u8> {
-    let (seq, seen) = (Seq(seen[writer] + 1), Box::from(seen));
+    let seq = Seq(seen[writer] + 1);
+    let seen = Box::from(seen);
     let stamp =
         Stamp { writer: id(writer), seq, time: Micros(0), elapsed: 0, incarnation: 0, seen };
     let mut bytes = Vec::new();
@@ -51,7 +52,8 @@ impl Machine {
 
     /// Cuts the power and starts as the host agent does. Returns the length of each stream.
     fn after_power_failure(self, mut header_written: bool) -> Vec<u64> {
-        let (geometry, (read, write)) = (*self.host.geometry(), self.files);
+        let geometry = *self.host.geometry();
+        let (read, write) = self.files;
         read.power_failure(|| std::mem::take(&mut header_written));
         drop(HostRegisters::reopen(geometry, read.clone(), write.clone()));
         HostRegisters::recover(geometry, read, write).unwrap().exposed_all().into()
@@ -73,7 +75,8 @@ fn an_old_header_is_noticed_without_a_reboot() {
     let mut machine = Machine::new();
     machine.append(&record(1, [0, 0, 0], b"synced"));
     machine.sync();
-    let (geometry, (read, write)) = (*machine.host.geometry(), machine.files);
+    let geometry = *machine.host.geometry();
+    let (read, write) = machine.files;
     let reopen = || HostRegisters::reopen(geometry, read.clone(), write.clone()).unwrap();
     assert!(!reopen().has_uncounted(id(1)), "a killed host finds the header in memory");
     read.power_failure(|| false);

@@ -113,7 +113,8 @@ fn append(host: &mut Host, writer: ServerId) -> Result<(), StreamFull> {
     let mut seen: Box<[u64]> = Box::from([0; N]);
     seen[writer.index()] = seq - 1;
     let stamp = Stamp { writer, seq: Seq(seq), time: Micros(0), elapsed: 0, incarnation: 0, seen };
-    let (body, mut bytes) = (body(seq), Vec::new());
+    let body = body(seq);
+    let mut bytes = Vec::new();
     Record::encode(&stamp, &body, &mut bytes);
     host.append(&Record { stamp, body: &body }, &bytes)
 }
@@ -305,7 +306,8 @@ fn a_guest_at_the_end_of_a_stream_is_told_of_a_jump_and_is_not_kept_awake_by_it(
     let files = Files::new();
     let mut host = files.create();
     fill(&mut host, OTHER, 0, 3);
-    let (mut guest, mut next) = (files.guest(), 1);
+    let mut guest = files.guest();
+    let mut next = 1;
     assert!(!read(&mut guest, OTHER, &mut next) && !guest.has_news(News::ALL));
     host.jump(&[0, 9, 0], &[None, change(9), None]);
     assert!(guest.has_news(News::ALL), "nothing comes after it, and yet the guest lacks records");

@@ -26,7 +26,8 @@ struct Machine {
 
 /// Record `seq` of stream 1.
 fn record(seq: u64, body: &[u8]) -> Vec<u8> {
-    let (writer, seen) = (id(1), Box::from([0, seq - 1, 0]));
+    let writer = id(1);
+    let seen = Box::from([0, seq - 1, 0]);
     let stamp = Stamp { writer, seq: Seq(seq), time: Micros(0), elapsed: 0, incarnation: 0, seen };
     let mut bytes = Vec::new();
     Record::encode(&stamp, body, &mut bytes);
@@ -50,18 +51,21 @@ impl Machine {
     fn new() -> Machine {
         let mut shape = Shape::small(3);
         shape.limits.max_payload_bytes = 16 << 10;
-        let (geometry, (read, write)) = (shape.geometry(0), shape.files(0));
+        let geometry = shape.geometry(0);
+        let (read, write) = shape.files(0);
         HostRegisters::create(geometry, read.clone(), write.clone()).unwrap();
         Machine { geometry, read, write, tags: None }
     }
 
     fn reopen(&self) -> Result<Registers, ReopenError> {
-        let (read, write) = (self.read.clone(), self.write.clone());
+        let read = self.read.clone();
+        let write = self.write.clone();
         HostRegisters::reopen_tagged(self.geometry, read, write, self.tags.clone())
     }
 
     fn recover(&self) -> Registers {
-        let (read, write) = (self.read.clone(), self.write.clone());
+        let read = self.read.clone();
+        let write = self.write.clone();
         HostRegisters::recover_tagged(self.geometry, read, write, self.tags.clone()).unwrap()
     }
 
@@ -114,7 +118,8 @@ fn t2_bytes_that_look_like_the_next_record_are_none() {
     for with_trailer in [false, true] {
         let mut machine = Machine::new();
         append(&mut machine.start(true), b"real");
-        let (ring, forged) = (machine.geometry.stream_ring(id(1)), record(2, b"forged"));
+        let ring = machine.geometry.stream_ring(id(1));
+        let forged = record(2, b"forged");
         ring.put(&machine.read, machine.end(), &forged);
         if with_trailer {
             let guess = Tags::decode(&[0; 32 + 24], 3).unwrap();
@@ -127,7 +132,8 @@ fn t2_bytes_that_look_like_the_next_record_are_none() {
 
 #[test]
 fn t2_tags_go_on_and_off_and_a_guest_reads_every_record() {
-    let (mut machine, mut written) = (Machine::new(), Vec::new());
+    let mut machine = Machine::new();
+    let mut written = Vec::new();
     for tags in [false, true, true, false, true] {
         let mut host = machine.start(tags);
         assert!(!host.recovering());
@@ -161,7 +167,8 @@ fn t2_a_stream_that_is_cut_below_its_first_tag_is_tagged_from_there() {
 fn t2_records_without_tags_are_whole_if_an_earlier_release_wrote_them() {
     let mut machine = Machine::new();
     drop(machine.start(true));
-    let (tags, checks) = (machine.tags.clone(), machine.word(read::CHECKS_KEPT));
+    let tags = machine.tags.clone();
+    let checks = machine.word(read::CHECKS_KEPT);
     append(&mut machine.start(false), b"no trailer");
     machine.tags = tags;
     assert!(machine.reopen().is_err());

@@ -134,7 +134,8 @@ fn story(looks_again: bool) {
     let owner = GuestRegisters::attach(geometry, read_file.clone(), write_file).unwrap();
     let scratch = words(geometry.write_file_bytes(), &[], 0);
     let mut reader = GuestRegisters::attach(geometry, read_file, scratch).unwrap();
-    let ((to_host, host_bell), (to_guest, guest_bell)) = (channel(), channel());
+    let (to_host, host_bell) = channel();
+    let (to_guest, guest_bell) = channel();
 
     let host = shuttle::thread::spawn(move || host(registers, &to_guest, &host_bell, looks_again));
     let reader = shuttle::thread::spawn(move || {

@@ -41,7 +41,8 @@ fn check(test: impl Fn() + Sync + Send + 'static) {
 /// Both sides of both files, with these words of the read file and the write file modelled.
 fn files(read: &[usize], write: &[usize], (weak_read, weak_write): (Weakness, Weakness)) -> Files {
     let geometry = geometry(RING_BYTES, WRITE_RING_BYTES);
-    let (read, write) = (read.iter().copied(), write.iter().copied());
+    let read = read.iter().copied();
+    let write = write.iter().copied();
     let read = Arc::new(Modelled::new(geometry.read_file_bytes(), read, weak_read));
     let write = Arc::new(Modelled::new(geometry.write_file_bytes(), write, weak_write));
     let host = HostRegisters::create(geometry, read.clone(), write.clone()).unwrap();
