@@ -1,6 +1,6 @@
-//! The event loop around a [`Host`]. [`run`] takes a cluster folder and a server id, opens the
-//! register files, and serves until a signal arrives. It produces records in the read file, frames
-//! for the peers, and log lines.
+//! The event loop around a [`Host`](crate::host::Host). [`run`] takes a cluster folder and a server
+//! id, opens the register files, and serves until a signal arrives. It produces records in the read
+//! file, frames for the peers, and log lines.
 //!
 //! The loop runs on one thread and blocks only to wait for events: the guest's doorbell, the peers'
 //! links, signals and completed syncs. Name lookups and background syncs have their own threads.
@@ -25,23 +25,20 @@ use std::sync::mpsc::Receiver;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use nix::errno::Errno;
-use nix::sys::epoll::{EpollEvent, EpollFlags, EpollTimeout};
+use nix::sys::epoll::{EpollEvent, EpollTimeout};
 use nix::sys::signalfd::SignalFd;
 use nix::time::ClockId;
-use shared_registers::advice::unset_durability;
-use shared_registers::cluster::{Cluster, Paths, ServerSettings, names};
-use shared_registers::ids::{Micros, Seq, ServerId};
-use shared_registers::layout::read;
-use shared_registers::words::explain_bus_errors;
+use shared_registers::cluster::Paths;
+use shared_registers::ids::{Micros, ServerId};
 
 use self::doorbell::Bell;
 pub use self::error::AgentError;
 use self::error::system;
 use self::leftovers::Leftovers;
-use self::startup::{apply_settings, block_signals, listen, load_host_keys, net_config};
-use crate::clients::{self, ClientFile, Stamp, has_changed};
+use self::startup::Setup;
+use crate::clients::{self, ClientFile, Stamp};
 use crate::files;
-use crate::host::{Host, HostConfig, Input, Now, PeerFault};
+use crate::host::{Input, Now, PeerFault};
 use crate::limits::{CLIENTS_POLL_MS, EVENTS_PER_TURN};
 use crate::net::{FIRST_TOKEN, Level, Log, MappedHost, Net};
 use crate::syncs::Syncs;
@@ -62,96 +59,12 @@ pub struct Options {
 ///
 /// Every error is a message for the operator. The caller prints it and exits with code 2.
 pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), AgentError> {
-    let paths = Paths::new(&options.dir);
-    let mut cluster_stamp = None;
-    has_changed(&paths.cluster_toml(), &mut cluster_stamp);
-    let mut cluster = Cluster::load(&paths)?;
-    let (me, addresses) = cluster.server(options.id)?;
-    let settings = ServerSettings::load(&paths)?;
-    let (order_keys, links) = load_host_keys(&paths.host_keys(me), &cluster, me)?;
-    let path = paths.host_keys(me).with_extension("clients");
-    let key = order_keys[0].shared.clone();
-    let mut clients = ClientFile { path, key, stamp: None, version: 0 };
-    // These steps may take long, so do them before signals are blocked.
-    let lock = files::lock(&paths, me, log)?;
-    let (listener, address) = listen(&addresses.trusted, &paths, me, log)?;
-    cluster.servers[me.index()].trusted = address;
-    let signals = block_signals()?;
-    explain_bus_errors().map_err(system("SIGBUS"))?;
-
-    let mut net =
-        Net::new(net_config(&cluster, me, links), listener, LISTENER).map_err(system("epoll"))?;
-    files::make_folder(&paths.run())?;
-    let bell = Bell::listen(&paths.bell(me), &net.epoll)?;
-    let event = EpollEvent::new(EpollFlags::EPOLLIN, SIGNALS);
-    net.epoll.add(&signals, event).map_err(system("epoll"))?;
-    if let Some(warning) = unset_durability(&paths, &cluster) {
-        log(Level::Error, &warning);
-    }
-    let leftovers = Leftovers::find(&paths, cluster.geometry(me));
-    let durability = cluster.limits.durability;
-    let opened = files::open(&paths, cluster.geometry(me), durability, settings.record_tags)?;
-    let start = Instant::now();
-    let exchange = Micros::from_ms(cluster.timing.exchange_ms);
-    let config = HostConfig { order_keys, exchange, lease_clock: cluster.lease_clock };
-    if opened.damaged {
-        opened.registers.note_damage(now(start).wall);
-    }
-    let mut host = Host::new(config, opened.registers, now(start));
-    host.registers().set_header(read::TAKES_PATHS, 1);
-    host.registers().set_header(read::MAX_PAYLOAD, cluster.limits.max_payload_bytes as u64);
-    host.registers().set_header(read::ONLY_TICKETS, cluster.keys_expire().into());
-    clients.refresh(&mut host, &mut net).map_err(AgentError::file(&clients.path))?;
-    clients::publish(&mut net, &host, &opened.read).map_err(system("writing the client list"))?;
-    let held = host.registers().copied(me);
-    let lost_at = host.registers().header(read::LOST_AT);
-    let started = format!("host agent {me} started: listens on {address}, holds {held} records");
-    log(Level::Info, &format!("{started} of its own stream"));
-    if settings.record_tags && !opened.had_tags && held > Seq(0) {
-        let file = paths.tags(me);
-        let what = "the records so far were checked by CRC alone";
-        log(Level::Info, &format!("there was no usable {}, so {what}", file.display()));
-    }
-    apply_settings(settings, &mut host, &paths, log);
-    if let Some(wrong) = opened.wrong {
-        let path = paths.read_file(me);
-        log(
-            Level::Error,
-            &format!(
-                "host agent {me} is recovering: {} {wrong}; it admits no records from its guest \
-                 until all other hosts have reported where its stream ends",
-                path.display()
-            ),
-        );
-    }
-    let path = paths.read_file(me);
-    let kept = cluster.geometry(me).kept_bytes();
-    let syncs = Syncs::start(&path, kept, &net.epoll, SYNCED).map_err(system("sync"))?;
-    let mut agent = Agent {
-        me,
-        paths,
-        host,
-        net,
-        names: names::look_up(cluster.servers.iter().map(|server| server.trusted).collect()),
-        bell,
-        signals,
-        start,
-        exchange,
-        spin: Micros(cluster.timing.spin_us),
-        tick_at: Micros(0),
-        full_logged: None,
-        waits_logged: None,
-        missed_a_peer: false,
-        lost_at,
-        retired_at: Micros(0),
-        clients,
-        clients_at: Micros(0),
-        cluster_stamp,
-        syncs,
-        leftovers,
-    };
-    agent.serve(&opened.read, log)?;
-    agent.close(&opened.read)?;
+    let setup = Setup::load(options)?;
+    let me = setup.me;
+    let lock = files::lock(&setup.paths, me, log)?;
+    let (mut agent, read_file) = Agent::start(setup, log)?;
+    agent.serve(&read_file, log)?;
+    agent.close(&read_file)?;
     drop(lock);
     log(Level::Info, &format!("host agent {me} stopped"));
     Ok(())
@@ -191,7 +104,7 @@ struct Agent {
     waits_logged: Option<(u64, Micros)>,
     /// What was logged last about R10.
     missed_a_peer: bool,
-    /// The last value of [`read::LOST_AT`] that was logged.
+    /// The last value of `read::LOST_AT` that was logged.
     lost_at: u64,
     /// When to look for retired servers.
     retired_at: Micros,

@@ -1,34 +1,185 @@
-//! The steps of a host agent's start: its keys, its address, its links and its signals.
+//! The steps of a host agent's start: its keys, its address, its links, its signals and its files.
 
+use std::fs::File;
 use std::io::ErrorKind;
+use std::mem::take;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use nix::sys::epoll::{EpollEvent, EpollFlags};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use shared_registers::advice::unset_durability;
 use shared_registers::cluster::{Cluster, HostKeys, Paths, ServerSettings, load_keys, names};
 use shared_registers::crypto::MacKey;
-use shared_registers::ids::{Micros, ServerId};
+use shared_registers::ids::{Micros, Seq, ServerId};
+use shared_registers::layout::read;
 use shared_registers::order::OrderKey;
+use shared_registers::words::explain_bus_errors;
 
+use super::doorbell::Bell;
 use super::error::{AgentError, system};
+use super::leftovers::Leftovers;
+use super::{Agent, LISTENER, Options, SIGNALS, SYNCED, now};
+use crate::clients::{self, ClientFile, Stamp, has_changed};
+use crate::files;
+use crate::host::{Host, HostConfig};
 use crate::limits::{
     LINK_DEAD_HEARTBEATS, LINK_DEAD_MS, LISTEN_RETRY_MS, PORT_TRIES, TRIES_PER_LINE,
 };
-use crate::net::{Level, Log, MappedHost, NetConfig};
+use crate::net::{Level, Log, MappedHost, Net, NetConfig};
+use crate::syncs::Syncs;
 
 type Links = Vec<Option<MacKey>>;
 
 /// A host's request keys, by client, and its link keys, by server.
 type Keys = (Vec<OrderKey>, Links);
 
-pub(super) fn load_host_keys(
-    path: &Path,
-    cluster: &Cluster,
-    me: ServerId,
-) -> Result<Keys, AgentError> {
+/// What the cluster's folder says about this host.
+pub(super) struct Setup {
+    pub(super) paths: Paths,
+    pub(super) me: ServerId,
+    cluster: Cluster,
+    /// `cluster.toml` just before it was read.
+    cluster_stamp: Stamp,
+    settings: ServerSettings,
+    clients: ClientFile,
+    /// These move into the host.
+    order_keys: Vec<OrderKey>,
+    /// These move into the network.
+    links: Links,
+}
+
+impl Setup {
+    pub(super) fn load(options: &Options) -> Result<Setup, AgentError> {
+        let paths = Paths::new(&options.dir);
+        let mut cluster_stamp = None;
+        has_changed(&paths.cluster_toml(), &mut cluster_stamp);
+        let cluster = Cluster::load(&paths)?;
+        let (me, _) = cluster.server(options.id)?;
+        let settings = ServerSettings::load(&paths)?;
+        let (order_keys, links) = load_host_keys(&paths.host_keys(me), &cluster, me)?;
+        let clients = ClientFile {
+            path: paths.host_keys(me).with_extension("clients"),
+            key: order_keys[0].shared.clone(),
+            stamp: None,
+            version: 0,
+        };
+        Ok(Setup { paths, me, cluster, cluster_stamp, settings, clients, order_keys, links })
+    }
+
+    /// Opens what the event loop waits for: the trusted network, the doorbell and the signals.
+    fn open_events(&mut self, log: &mut Log<'_>) -> Result<(Net, Bell, SignalFd), AgentError> {
+        let trusted = &mut self.cluster.servers[self.me.index()].trusted;
+        // This may take long, so do it before signals are blocked.
+        let (listener, address) = listen(trusted, &self.paths, self.me, log)?;
+        *trusted = address;
+        let signals = block_signals()?;
+        explain_bus_errors().map_err(system("SIGBUS"))?;
+        let config = net_config(&self.cluster, self.me, take(&mut self.links));
+        let net = Net::new(config, listener, LISTENER).map_err(system("epoll"))?;
+        files::make_folder(&self.paths.run())?;
+        let bell = Bell::listen(&self.paths.bell(self.me), &net.epoll)?;
+        let event = EpollEvent::new(EpollFlags::EPOLLIN, SIGNALS);
+        net.epoll.add(&signals, event).map_err(system("epoll"))?;
+        Ok((net, bell, signals))
+    }
+
+    /// Opens the register files. Returns the host, its read file, and the zero of its clock.
+    fn open_host(
+        &mut self,
+        net: &mut Net,
+        log: &mut Log<'_>,
+    ) -> Result<(MappedHost, File, Instant), AgentError> {
+        let Setup { paths, cluster, settings, clients, .. } = self;
+        let geometry = cluster.geometry(self.me);
+        let opened = files::open(paths, geometry, cluster.limits.durability, settings.record_tags)?;
+        let start = Instant::now();
+        if opened.damaged {
+            opened.registers.note_damage(now(start).wall);
+        }
+        let config = HostConfig {
+            order_keys: take(&mut self.order_keys),
+            exchange: Micros::from_ms(cluster.timing.exchange_ms),
+            lease_clock: cluster.lease_clock,
+        };
+        let mut host = Host::new(config, opened.registers, now(start));
+        host.registers().set_header(read::TAKES_PATHS, 1);
+        host.registers().set_header(read::MAX_PAYLOAD, cluster.limits.max_payload_bytes as u64);
+        host.registers().set_header(read::ONLY_TICKETS, cluster.keys_expire().into());
+        clients.refresh(&mut host, net).map_err(AgentError::file(&clients.path))?;
+        clients::publish(net, &host, &opened.read).map_err(system("writing the client list"))?;
+        self.log_start(&host, opened.had_tags, log);
+        apply_settings(&self.settings, &mut host, &self.paths, log);
+        if let Some(wrong) = opened.wrong {
+            let line = format!(
+                "host agent {} is recovering: {} {wrong}; it admits no records from its guest \
+                 until all other hosts have reported where its stream ends",
+                self.me,
+                self.paths.read_file(self.me).display()
+            );
+            log(Level::Error, &line);
+        }
+        Ok((host, opened.read, start))
+    }
+
+    fn log_start(&self, host: &MappedHost, had_tags: bool, log: &mut Log<'_>) {
+        let me = self.me;
+        let address = self.cluster.servers[me.index()].trusted;
+        let held = host.registers().copied(me);
+        let started = format!("host agent {me} started: listens on {address}");
+        log(Level::Info, &format!("{started}, holds {held} records of its own stream"));
+        if self.settings.record_tags && !had_tags && held > Seq(0) {
+            let file = self.paths.tags(me);
+            let what = "the records so far were checked by CRC alone";
+            log(Level::Info, &format!("there was no usable {}, so {what}", file.display()));
+        }
+    }
+}
+
+impl Agent {
+    /// Returns an agent that is ready to serve, and its read file. The caller holds the lock.
+    pub(super) fn start(mut setup: Setup, log: &mut Log<'_>) -> Result<(Agent, File), AgentError> {
+        let (mut net, bell, signals) = setup.open_events(log)?;
+        if let Some(warning) = unset_durability(&setup.paths, &setup.cluster) {
+            log(Level::Error, &warning);
+        }
+        let geometry = setup.cluster.geometry(setup.me);
+        let leftovers = Leftovers::find(&setup.paths, geometry);
+        let (host, read_file, start) = setup.open_host(&mut net, log)?;
+        let Setup { paths, me, cluster, cluster_stamp, clients, .. } = setup;
+        let syncs = Syncs::start(&paths.read_file(me), geometry.kept_bytes(), &net.epoll, SYNCED)
+            .map_err(system("sync"))?;
+        let agent = Agent {
+            me,
+            paths,
+            lost_at: host.registers().header(read::LOST_AT),
+            host,
+            net,
+            names: names::look_up(cluster.servers.iter().map(|server| server.trusted).collect()),
+            bell,
+            signals,
+            start,
+            exchange: Micros::from_ms(cluster.timing.exchange_ms),
+            spin: Micros(cluster.timing.spin_us),
+            tick_at: Micros(0),
+            full_logged: None,
+            waits_logged: None,
+            missed_a_peer: false,
+            retired_at: Micros(0),
+            clients,
+            clients_at: Micros(0),
+            cluster_stamp,
+            syncs,
+            leftovers,
+        };
+        Ok((agent, read_file))
+    }
+}
+
+fn load_host_keys(path: &Path, cluster: &Cluster, me: ServerId) -> Result<Keys, AgentError> {
     let keys: HostKeys = load_keys(path)?;
     let misfit = |why| AgentError::Keys { path: path.to_owned(), why };
     let orders = keys.orders.len();
@@ -57,7 +208,7 @@ pub(super) fn load_host_keys(
 
 /// Listens on this host's trusted address. Retries if the name does not resolve yet, the machine
 /// does not have the address yet, or another program holds the port briefly.
-pub(super) fn listen(
+fn listen(
     trusted: &SocketAddr,
     paths: &Paths,
     me: ServerId,
@@ -95,7 +246,7 @@ pub(super) fn listen(
     }
 }
 
-pub(super) fn net_config(cluster: &Cluster, me: ServerId, links: Links) -> NetConfig {
+fn net_config(cluster: &Cluster, me: ServerId, links: Links) -> NetConfig {
     let dead = (cluster.timing.exchange_ms * LINK_DEAD_HEARTBEATS).max(LINK_DEAD_MS);
     NetConfig {
         me,
@@ -108,8 +259,8 @@ pub(super) fn net_config(cluster: &Cluster, me: ServerId, links: Links) -> NetCo
 }
 
 /// Applies `server.toml`, and says what follows from it and from a reboot.
-pub(super) fn apply_settings(
-    settings: ServerSettings,
+fn apply_settings(
+    settings: &ServerSettings,
     host: &mut MappedHost,
     paths: &Paths,
     log: &mut Log<'_>,
@@ -129,7 +280,7 @@ pub(super) fn apply_settings(
     }
 }
 
-pub(super) fn block_signals() -> Result<SignalFd, AgentError> {
+fn block_signals() -> Result<SignalFd, AgentError> {
     let mut mask = SigSet::empty();
     mask.add(Signal::SIGTERM);
     mask.add(Signal::SIGINT);
