@@ -14,6 +14,8 @@ pub(crate) const SAFE_TURN: Duration =
     Duration::from_micros(2 * protocol::limits::TICKET_LIFETIME.0);
 /// The period in which a server's guest is replaced, unless its settings name another.
 pub(crate) const DEFAULT_PERIOD: Duration = Duration::from_secs(12 * 60 * 60);
+/// U18: a guard skips at most this many turns in a row.
+pub const SKIPPED_TURNS: u64 = 2;
 /// The delay before restarting a process that exited. It doubles if the process soon exits again.
 pub(crate) const PAUSE: Duration = Duration::from_millis(250);
 /// The maximum restart delay.

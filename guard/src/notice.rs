@@ -4,6 +4,9 @@
 /// The status counters in the notice, in the order of its words. The first is never 0.
 pub const COUNTERS: [&str; 5] =
     ["replaced_for", "rejuvenate_ms", "turns_missed", "turn_blocked_by", "host_agent_hangs"];
+/// U18: the counter in the word after them. It is the time of the forced turn in milliseconds since
+/// 1970, or 0 if no turn was missed. Guards up to release 0.4 do not write it.
+pub const FORCED_TURN: &str = "forced_turn_at_ms";
 
 /// Why the present guest was started. The number is the counter `replaced_for`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,4 +30,6 @@ pub enum Cause {
     Exited,
     /// Its machine had lost the host agent (X6).
     HostEnded,
+    /// It had outlasted two turns, and went although other guests were away (U18).
+    Forced,
 }

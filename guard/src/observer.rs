@@ -94,7 +94,9 @@ impl Observer {
         }
         let core = &mut self.core;
         let ms = self.period.as_millis() as u64;
-        let notice = [self.cause as u64, ms, core.turns_missed, core.blocked_by, self.host_hangs];
+        let forced_at = core.forced_turn_at(wall()).unwrap_or_default().as_millis() as u64;
+        let notice =
+            [self.cause as u64, ms, core.turns_missed, core.blocked_by, self.host_hangs, forced_at];
         // The guest must be the first to change the header, which shows that it has started.
         let notice = if core.silence.quiet.is_some() { &notice[..] } else { &[] };
         let word = exchange(&self.paths.write_file(me), notice).filter(|_| runs);

@@ -1,17 +1,18 @@
 //! The guard's core: decides when a guest is replaced by a clean one. That is in its turn, when it
-//! is convicted, and when it hangs (U6).
+//! is convicted, and when it hangs (U6). At most two turns in a row are skipped (U18).
 //!
 //! [`Replacement::step`] takes the time and the guest's wait word, and reads the streams in memory.
 //! It does no I/O and reads no clock, so the simulator runs it too.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use protocol::canary::{Canary, broken};
 use shared_registers::ids::ServerId;
 use shared_registers::layout::Geometry;
 use shared_registers::words::{MappedReadOnly, Words};
 
+use crate::limits::SKIPPED_TURNS;
 use crate::notice::Cause;
 use crate::silence::Silence;
 pub use crate::turns::Turns;
@@ -77,28 +78,68 @@ impl<R: Words + Clone> Replacement<R> {
         if !waits && self.silence.hangs(now, wait_word, wait_word % 2 == 1) {
             return Some((Cause::Silent, "it hangs".to_owned()));
         }
-        self.takes_turn(now, wall, log).then(|| (Cause::Turn, "it is its turn".to_owned()))
+        self.take_turn(now, wall, log)
     }
 
     /// A guest is replaced in its turn, if enough other guests are active, as their beats show
     /// (U4). Otherwise the cluster could lose the in-memory state of one guest after another. The
     /// check is repeated throughout the first half of the turn. A server that has just started
     /// waits for part of that time, so that it is not replaced at once.
-    fn takes_turn(&mut self, now: Duration, wall: Duration, log: &mut Log<'_>) -> bool {
-        let Some(turns) = &mut self.turns else { return false };
-        let away = self.watch.away(now.saturating_sub(turns.since_all_are_back(wall)));
+    fn take_turn(
+        &mut self,
+        now: Duration,
+        wall: Duration,
+        log: &mut Log<'_>,
+    ) -> Option<(Cause, String)> {
+        let turns = self.turns.as_mut()?;
+        let all_back = now.saturating_sub(turns.since_all_are_back(wall));
+        let away = self.watch.away(all_back);
         // At most f guests may be away, including this one.
         if turns.due(wall) && away.len() < self.f && now >= turns.turn / 4 {
             turns.mark_taken(wall);
-            return true;
+            return Some((Cause::Turn, "it is its turn".to_owned()));
         }
         if turns.missed(wall) {
+            let recently = now.saturating_sub(turns.recent());
+            if self.forces_turn(if broken(Canary::U18OldRecord) { all_back } else { recently }) {
+                let why = format!("its turn is forced after {} skipped ones", self.turns_missed);
+                return Some((Cause::Forced, why));
+            }
             self.turns_missed += 1;
-            let away = Vec::from_iter(away.iter().map(|id| format!("guest {id}"))).join(", ");
-            let what = format!("guest {} was not replaced in its turn", self.me);
-            log(Level::Warn, &format!("{what}: {away} may be down"));
+            self.log_missed_turn(&away, wall, log);
         }
         self.blocked_by = away.iter().filter(|_| self.turns_missed > 0).map(|id| 1 << id.0).sum();
-        false
+        None
+    }
+
+    /// U18: whether the guest goes at the middle of a turn that would be skipped. Another guest
+    /// must have written after `since`, or this one may hold the last copy of the state.
+    fn forces_turn(&self, since: Duration) -> bool {
+        let is_due = self.turns_missed >= SKIPPED_TURNS || broken(Canary::U18AtOnce);
+        let has_copy = self.watch.has_active_peer(since) || broken(Canary::U18LastCopy);
+        is_due && has_copy && !broken(Canary::U18Never)
+    }
+
+    /// U18: after a missed turn, the time since 1970 at which the guest goes although others are
+    /// away.
+    pub fn forced_turn_at(&self, wall: Duration) -> Option<Duration> {
+        let turns = self.turns.as_ref().filter(|_| self.turns_missed > 0)?;
+        Some(turns.middle_after(SKIPPED_TURNS.saturating_sub(self.turns_missed) as u32, wall))
+    }
+
+    fn log_missed_turn(&self, away: &[ServerId], wall: Duration, log: &mut Log<'_>) {
+        let why = if self.turns_missed > SKIPPED_TURNS {
+            "no other guest writes records, so it may hold the last copy of the state".to_owned()
+        } else {
+            Vec::from_iter(away.iter().map(|id| format!("guest {id}"))).join(", ") + " may be down"
+        };
+        let at = UNIX_EPOCH + self.forced_turn_at(wall).unwrap_or_default();
+        let line = format!(
+            "guest {} was not replaced in its turn: {why}; at {} it goes if any other guest \
+             writes, and the cluster pauses unless enough are back",
+            self.me,
+            humantime::format_rfc3339_seconds(at)
+        );
+        log(Level::Warn, &line);
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use shared_registers::ids::ServerId;
 
-use crate::limits::MIN_TURN;
+use crate::limits::{MIN_TURN, SILENCE};
 
 /// The turns of one server.
 pub struct Turns {
@@ -47,6 +47,21 @@ impl Turns {
     /// from its own replacement.
     pub(crate) fn since_all_are_back(&self, wall: Duration) -> Duration {
         self.elapsed_in_turn(wall) + self.turn / 2
+    }
+
+    /// U18: for how long a record shows that its guest is active. At the middle of a turn, this
+    /// excludes the guest that was ended at the middle of the last one.
+    pub(crate) fn recent(&self) -> Duration {
+        SILENCE.min(self.turn / 4 * 3)
+    }
+
+    /// The middle of this server's next turn, after it has skipped `skipped` more.
+    pub(crate) fn middle_after(&self, skipped: u32, wall: Duration) -> Duration {
+        let present = self.at(wall);
+        let ahead = (0u32..).take_while(|i| !self.is_pending(present + u128::from(*i))).count();
+        let turns = ahead as u32 + skipped * self.n as u32;
+        let middle = wall - self.elapsed_in_turn(wall) + self.turn / 2;
+        middle.saturating_add(self.turn.saturating_mul(turns))
     }
 
     /// How often every guest must write, so that each turn begins with all known to be active.
@@ -112,6 +127,10 @@ mod tests {
         assert!(turns.due(at(100)) && turns.due(at(149)) && !turns.missed(at(149)));
         assert!(!turns.due(at(150)) && turns.missed(at(150)) && !turns.missed(at(151)));
         assert!(turns.due(at(400)));
+        for now in [151, 399, 400, 450] {
+            assert_eq!(turns.middle_after(0, at(now)), at(450));
+            assert_eq!(turns.middle_after(1, at(now)), at(750));
+        }
     }
 
     #[test]

@@ -126,14 +126,23 @@ impl<R: Words + Clone> Watch<R> {
     /// `since`, they were left behind, or their host is disconnected. Retired servers (R6) do not
     /// count.
     pub(crate) fn away(&self, since: Duration) -> Vec<ServerId> {
-        let active = |server: ServerId| {
-            let wrote = self.wrote(server).filter(|at| *at >= since);
-            wrote.is_some_and(|at| !self.left_behind(at)) && !self.is_cut_off(server)
-        };
         let away = |server: &ServerId| {
-            *server != self.geometry.server && !active(*server) && !self.is_retired(*server)
+            *server != self.geometry.server
+                && !self.is_active(*server, since)
+                && !self.is_retired(*server)
         };
         ServerId::all(self.geometry.n).filter(away).collect()
+    }
+
+    /// Whether any other guest is known to be active.
+    pub(crate) fn has_active_peer(&self, since: Duration) -> bool {
+        let mut others = ServerId::all(self.geometry.n).filter(|id| *id != self.geometry.server);
+        others.any(|server| self.is_active(server, since))
+    }
+
+    fn is_active(&self, server: ServerId, since: Duration) -> bool {
+        let wrote = self.wrote(server).filter(|at| *at >= since);
+        wrote.is_some_and(|at| !self.left_behind(at)) && !self.is_cut_off(server)
     }
 
     /// Whether `f + 1` guests wrote long after `at`, the time of some guest's last record. That

@@ -9,6 +9,7 @@
 mod answers;
 mod disks;
 mod driver;
+mod forced_turn;
 mod queries;
 mod report;
 mod tickets;
@@ -240,6 +241,7 @@ fn run_once(
         out: Vec::new(),
         status: None,
         is_outgrown: false,
+        prepared_at_turn: 0,
         poll,
     };
     tracing::info!("guest {} is listening on the payload network", setup.me);
@@ -291,6 +293,8 @@ struct Guest<'a> {
     /// The status reply, cached for this turn.
     status: Option<ToClient>,
     is_outgrown: bool,
+    /// U18: how many turns were missed when the state was last stored anew.
+    prepared_at_turn: u64,
 }
 
 impl Guest<'_> {
@@ -505,6 +509,7 @@ impl Guest<'_> {
             self.is_outgrown = self.observed.wall.is_outgrown(now, &self.store, fetched);
             self.registers.drain_bell(now, &mut self.counters);
             self.observe(now);
+            self.prepare_for_forced_turn();
             self.hints_at = now.plus(HINTS_EVERY);
             self.registers.check_full();
         }

@@ -186,6 +186,11 @@ impl Store {
         self.writer.shared.work_ready.notify_one();
     }
 
+    /// Makes the next snapshot write all its parts, also those that were stored before (U18).
+    pub(crate) fn distrust_parts(&self) {
+        lock(&self.writer.shared.verified_parts).clear();
+    }
+
     /// Gives up the snapshots that are not written yet, so that they pin no outdated state (U14).
     pub(crate) fn abandon(&self) {
         let mut wanted = self.writer.shared.wanted();

@@ -172,6 +172,8 @@ tests:
       - {series: 'difato_guest_replaced{server="2", cause="state_differs"}', values: 1x300}
       - {series: 'difato_guest_replacement_overdue{server="0"}', values: 1x10 0x290}
       - {series: 'difato_guest_replacement_overdue{server="1"}', values: 0x3 1 0x290}
+      - {series: 'difato_guest_turns_missed{server="0"}', values: 3x10 0x290}
+      - {series: 'difato_guest_turns_missed{server="1"}', values: 2x10 0x290}
       - {series: 'difato_host_agent_hangs_total{server="0"}', values: 0 1x300}
       - {series: 'difato_guest_crashing_request{server="0"}', values: 0x300}
       - {series: 'difato_guest_crashing_request{server="1"}', values: 7x10 0x290}
@@ -184,6 +186,7 @@ tests:
         eval_time: 20m
         exp_samples:
           - {labels: '{alertname="DifatoReplacementOverdue", server="0"}', value: 1}
+          - {labels: '{alertname="DifatoReplacementStuck", server="0"}', value: 1}
           - {labels: '{alertname="DifatoGuestReplacedForFault", server="1"}', value: 1}
           - {labels: '{alertname="DifatoStateDiffers", server="2"}', value: 1}
           - {labels: '{alertname="DifatoHostAgentHung", server="0"}', value: 1}

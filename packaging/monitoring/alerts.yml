@@ -183,6 +183,15 @@ groups:
             A break-in would last. A guard waits while other servers are away:
             `difato status` and difato_guest_replacement_blocked name them.
 
+      - alert: DifatoReplacementStuck
+        expr: difato_guest_turns_missed > 2
+        labels: {severity: critical}
+        annotations:
+          summary: The guard could not force the turn of guest {{ $labels.server }}.
+          description: >-
+            No other guest wrote records, or the guard is of release 0.4. This guest may hold the
+            last copy of the state, so do not restart it. Bring back the other servers.
+
       - alert: DifatoGuestReplacedForFault
         expr: >-
           difato_guest_replaced{cause=~"convicted|offence|silent|exited"}

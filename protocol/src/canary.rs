@@ -372,6 +372,14 @@ canaries! {
     U7IgnoresCheckpoint,
     /// U8: unchanged parts are never hashed again.
     U8Unchecked,
+    /// U18: a guard skips any number of turns.
+    U18Never,
+    /// U18: a guard forces a turn without skipping any.
+    U18AtOnce,
+    /// U18: a guard forces a turn although no other guest writes.
+    U18LastCopy,
+    /// U18: a record that is a whole turn old shows that another guest writes.
+    U18OldRecord,
     /// U12: removed items that segments still hold do not count.
     U12LiveOnly,
     /// U12: the footprint counts what this process has allocated.

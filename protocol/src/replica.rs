@@ -344,6 +344,7 @@ impl Replica {
         }
         let follows = self.deserted == Some(self.term)
             || self.is_rejoin_due(now)
+            || self.wants_renewed_checkpoint()
             || self.must_close_claim(now)
             || self.wants_smaller_checkpoint(now);
         if let Some(reason) = self.suspects(now).or(follows.then_some(Reason::Follow)) {

@@ -1,6 +1,8 @@
 //! Tests that `difato guard` replaces guests on schedule and after a conviction, while service
 //! continues.
 
+mod forced_turns;
+
 use std::fs::{self, OpenOptions};
 use std::path::Path;
 use std::process::Command;

@@ -137,7 +137,8 @@ impl Guest<'_> {
         let observed = observed.chain(damage::counters(&self.registers.write_header));
         let from_guard =
             notice::COUNTERS.into_iter().zip(self.guard_notice().into_iter().flatten());
-        let observed = observed.chain(from_guard);
+        let forced_turn = self.guard_notice().map(|_| (notice::FORCED_TURN, self.forced_turn_at()));
+        let observed = observed.chain(from_guard).chain(forced_turn);
         status.counters.extend(observed.map(|(name, value)| (name.to_owned(), value)));
         status.counters.extend(self.observed.invalid_proposals(self.now));
         #[cfg(feature = "faulty-guest")]

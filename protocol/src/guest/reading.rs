@@ -84,6 +84,13 @@ impl Guest<'_> {
         }
     }
 
+    /// U18: has the state stored anew, if need be through a new term.
+    pub fn renew_checkpoint(&mut self) {
+        if let Core::Replica { replica, .. } = &mut self.core {
+            replica.renew_checkpoint();
+        }
+    }
+
     /// U14: executes what has waited for the store, if it may.
     pub(super) fn resume(&mut self, now: Micros, out: &mut Vec<Action>) {
         let (Core::Replica { replica, active }, len) = (&mut self.core, out.len()) else { return };

@@ -9,6 +9,7 @@
 //! share the content.
 
 mod pins;
+mod renewal;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -79,6 +80,8 @@ pub(super) struct Checkpoints {
     /// Those of them that the application does not keep itself.
     unkept: Vec<Arc<Part>>,
     pins: Pins,
+    /// U18: the term that this replica leaves to get a new checkpoint.
+    renews_in: Option<Term>,
     /// Own snapshots that differed from the stable checkpoint. Nonzero means a local fault.
     differing: u64,
     /// `None` if this replica has no store: then it claims at once.

@@ -40,15 +40,23 @@ fn an_overdue_replacement_is_shown_with_what_blocks_it_until_it_is_made() {
     let folder = Builder::new(DIFATO).init();
     let start = |id| command(&folder, id, &["--rejuvenate", "6s"]).spawn();
     let _two = [0, 1].map(start);
-    await_json(&folder, "/0/guest/blocked_by", json!([2]));
     await_json(&folder, "/0/guest/replaced_for", json!("start"));
-    await_verdict(&folder, "this cluster orders requests");
-    let piped = await_verdict(&folder, "the replacement of guest 0 is overdue").done();
-    assert!(piped.contains("its guard waits for server 2"), "{piped}");
     let brief = on_terminal(&folder, "");
-    for words in [" start ", "2 of 3 servers are healthy", "* the replacement of guest 0"] {
-        assert!(brief.contains(words), "no `{words}`: {brief}");
-    }
+    assert!(brief.contains(" start "), "{brief}");
+    await_json(&folder, "/0/guest/blocked_by", json!([2]));
+    await_verdict(&folder, "this cluster orders requests");
+    // Each third turn is forced, and interrupts these reports (U18).
+    until_ok("the status names the server that is away", || {
+        let piped = await_verdict(&folder, "the replacement of guest 0 is overdue");
+        let is_named =
+            piped.code == Some(0) && piped.stdout.contains("its guard waits for server 2");
+        is_named.then_some(()).ok_or(piped.stdout)
+    });
+    until_ok("a terminal shows it too", || {
+        let brief = on_terminal(&folder, "");
+        let wanted = ["2 of 3 servers are healthy", "* the replacement of guest 0"];
+        wanted.iter().all(|words| brief.contains(words)).then_some(()).ok_or(brief)
+    });
     let exporter = Web::start(&folder, "exporter");
     let is = |name, wanted| exporter.await_metric(name, |value| value == wanted);
     is(r#"difato_guest_replacement_overdue{server="0"}"#, 1.0);

@@ -44,6 +44,11 @@ impl Guard {
         self.core.on_start(duration(now.since(self.began)), wait_word(&write));
     }
 
+    /// The time that it announces for a forced turn (U18).
+    pub(crate) fn forced_turn_at(&self, now: Micros) -> Option<Micros> {
+        self.core.forced_turn_at(duration(now)).map(|at| Micros(at.as_micros() as u64))
+    }
+
     pub(crate) fn step(&mut self, now: Micros, (read, write): (Memory, Memory)) -> Option<Cause> {
         if !self.core.watch.is_attached() {
             self.core.watch.attach(Some(read));

@@ -1,10 +1,11 @@
-//! Mishaps that take minutes to repair (U1 to U8). A seed goes in, and a [`Report`] comes out.
+//! Mishaps that take minutes to repair (U1 to U8, U18). A seed goes in, and a [`Report`] comes out.
 //!
 //! This world moves in steps of 100 ms, and its networks have no delay. Hosts, guests and the
 //! guards' decisions are the production code, with the real time-outs. Each seed has one
 //! mishap, which says what must happen, and by when. Afterwards, all servers must vote
 //! and deliver, and every guest must be replaced in its turn. No other replacement may occur.
 
+mod forced_turns;
 mod mishaps;
 mod world;
 

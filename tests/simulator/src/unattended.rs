@@ -2,12 +2,13 @@
 //! stopped (U1 to U8).
 //!
 //! * Every correct server votes again.
-//! * Every guest is replaced within its period.
+//! * Every guest is replaced within its period, or within three while `f` hosts stay down (U18).
 //! * At no time is a correct guest replaced out of turn.
 //!
 //! A run is too short for a turn of the default period. So for the second check, the guards start
 //! again with a period of seconds. A guest that they replace then stops attacking.
 
+use guard::limits::SKIPPED_TURNS;
 use guard::notice::Cause;
 use rand::RngExt;
 use shared_registers::ids::{Micros, ServerId};
@@ -52,7 +53,7 @@ impl Sim {
     }
 
     fn replace_guest(&mut self, server: ServerId, cause: Cause) {
-        if cause == Cause::Turn {
+        if matches!(cause, Cause::Turn | Cause::Forced) {
             self.unattended.replaced.push(server);
             self.servers[server.index()].config.strategies.clear();
         } else if !self.is_byzantine(server) {
@@ -92,8 +93,8 @@ impl Sim {
     fn await_replacements(&mut self, correct: &[ServerId]) {
         let is_up = |id: &ServerId| self.servers[id.index()].host.is_some();
         let up = Vec::from_iter(ServerId::all(self.plan.n).filter(is_up));
-        if self.plan.n - up.len() >= self.plan.f {
-            return; // No guest can be spared.
+        if up.len() < 2 {
+            return; // The last copy stays.
         }
         let period = Micros(TURN.0 * self.plan.n as u64);
         self.history.push(self.now, Event::TurnsBegin);
@@ -101,6 +102,9 @@ impl Sim {
         // A guard skips the turn in which it starts. A compromised guest can hold up the others
         // until its own turn, and can leave its successor a full ring (U1).
         let mut end = self.now.plus(period).plus(TURN);
+        if self.plan.n - up.len() >= self.plan.f {
+            end = end.plus(Micros(period.0 * SKIPPED_TURNS));
+        }
         if up != correct
             || self.servers.iter().any(|it| it.guest.as_ref().is_some_and(Guest::lacks_room))
         {

@@ -8,11 +8,12 @@ use testing::bodies::{accept, change, propose};
 use testing::hosts::id;
 use testing::keys::order;
 
+use super::forced_turns;
 use super::world::{Checked, STEP, Trouble, World};
 
 type Mishap = fn(&mut World) -> Checked;
 
-pub(super) const ALL: [(&str, Mishap); 17] = [
+pub(super) const ALL: [(&str, Mishap); 20] = [
     ("a server leaves its term alone", leaves_alone),
     ("a sequencer keeps a server out", kept_out),
     ("a liar leaves every term", liar_leaves),
@@ -30,14 +31,17 @@ pub(super) const ALL: [(&str, Mishap); 17] = [
     ("a state goes wrong before a checkpoint", wrong_checkpoint),
     ("memory is damaged, while liars send false digests", damaged_memory),
     ("a request needs the server that has left", needed_at_once),
+    ("f machines are dead", forced_turns::dead_machines),
+    ("f + 1 guests are silent", forced_turns::silent_guests),
+    ("one guest has the last copy", forced_turns::last_copy),
 ];
 
-fn forge(world: &mut World, server: usize, body: &[u8]) {
+pub(super) fn forge(world: &mut World, server: usize, body: &[u8]) {
     let next = Seq(world.guests.hosts.copied(server, server) + 1);
     world.guests.forge_at(server, next, body);
 }
 
-fn isolate(world: &mut World, server: usize) {
+pub(super) fn isolate(world: &mut World, server: usize) {
     (0..world.guests.n()).for_each(|other| world.guests.hosts.cut(server, other));
 }
 

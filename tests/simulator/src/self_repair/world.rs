@@ -21,7 +21,7 @@ use crate::guard::{Guard, votes};
 pub(super) const STEP: Micros = Micros::from_ms(100);
 const STEPS_PER_SECOND: u64 = 10;
 /// One server's part of the guards' period, in seconds.
-const TURN: u64 = 30;
+pub(super) const TURN: u64 = 30;
 
 /// The first violation ends a run.
 pub(super) type Checked = Result<(), String>;
@@ -61,6 +61,10 @@ pub(super) enum Trouble {
     GoesWrong,
     /// The attacker writes for its guest: beats with a false digest, and what the mishap adds.
     Compromised,
+    /// The attacker writes no record, but keeps raising the wait word.
+    Silent,
+    /// Neither its guest nor its guard runs.
+    Dead,
 }
 
 pub(super) struct World {
@@ -115,7 +119,7 @@ impl World {
         (self.expected, self.load) = (None, None);
         self.guests.hosts.connect_all();
         for server in 0..self.guests.n() {
-            if self.troubles[server].take() == Some(Trouble::Compromised) {
+            if matches!(self.troubles[server].take(), Some(Trouble::Compromised | Trouble::Dead)) {
                 self.start_guest(server);
             }
         }
@@ -173,7 +177,7 @@ impl World {
         self.troubles[server] = Some(Trouble::Compromised);
     }
 
-    fn start_guards(&mut self, period: Option<Micros>) {
+    pub(super) fn start_guards(&mut self, period: Option<Micros>) {
         let (hosts, now) = (&self.guests.hosts, self.guests.now());
         let guard = |server| {
             let mut guard = Guard::new(hosts.shape.geometry(server), period, now);
@@ -222,6 +226,11 @@ impl World {
     }
 
     fn supervise(&mut self, server: usize) -> Checked {
+        match self.troubles[server] {
+            Some(Trouble::Dead) => return Ok(()),
+            Some(Trouble::Silent) => self.guests.hosts.guest(server).raise_wait_word(false),
+            _ => {}
+        }
         let live = self.guests.live().find(|live| *live == server);
         let fault = live.and_then(|_| self.guests.guest(server).replica()?.state_fault());
         let verdict = self.guards[server].step(self.guests.now(), self.guests.hosts.files(server));

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use guard::limits::SKIPPED_TURNS;
 use guest_replica::Crash;
 use protocol::messages::Status;
 use serde::Serialize;
@@ -34,15 +35,18 @@ pub(crate) struct Replacement {
     pub(crate) overdue: bool,
     /// The servers that an overdue replacement waits for.
     pub(crate) blocked_by: Vec<u16>,
+    /// U18: when its guard stops waiting for them, since 1970.
+    forced_at_ms: Option<u64>,
     #[serde(skip)]
-    has_missed_turn: bool,
+    turns_missed: u64,
 }
 
 impl Replacement {
     /// What server `id` of `n` reports.
     pub(crate) fn reported_by(id: ServerId, n: usize, status: &Status) -> Option<Replacement> {
         let (age_ms, rejuvenate_ms) = (status.uptime_ms()?, status.rejuvenate_ms());
-        let has_missed_turn = status.turns_missed() > Some(0);
+        let turns_missed = status.turns_missed().unwrap_or(0);
+        let has_missed_turn = turns_missed > 0;
         // A guard that hangs counts no turns.
         let is_too_old = rejuvenate_ms.is_some_and(|period| period > 0 && age_ms / 2 > period);
         let away = status.turn_blocked_by().filter(|_| has_missed_turn).unwrap_or(0);
@@ -53,7 +57,8 @@ impl Replacement {
             rejuvenate_ms,
             overdue: has_missed_turn || is_too_old,
             blocked_by: blocked_by.map(|other| other.0).collect(),
-            has_missed_turn,
+            forced_at_ms: status.forced_turn_at_ms().filter(|at| has_missed_turn && *at > 0),
+            turns_missed,
         })
     }
 
@@ -66,12 +71,29 @@ impl Replacement {
         self.replaced_for.map(|cause| cause.name.replace('_', " "))
     }
 
-    fn warning(&self, id: ServerId) -> Option<Warning> {
+    /// What follows if the servers stay away (U18). Earlier releases do not tell.
+    fn outlook(&self, now: SystemTime) -> Option<String> {
+        let at = Duration::from_millis(self.forced_at_ms?);
+        let left = roughly(at.saturating_sub(now.duration_since(UNIX_EPOCH).ok()?));
+        Some(if self.turns_missed > SKIPPED_TURNS {
+            format!(
+                "; it could not force the last turn, because no other guest wrote records, and \
+                 tries again in {left}"
+            )
+        } else {
+            format!("; in {left} it forces the turn, which pauses the cluster and can cost locks")
+        })
+    }
+
+    fn warning(&self, id: ServerId, now: SystemTime) -> Option<Warning> {
         let remedy = match &self.blocked_by[..] {
             _ if !self.overdue => return None,
-            [] if self.has_missed_turn => "nothing blocks its next turn".to_owned(),
+            [] if self.turns_missed > 0 => "nothing blocks its next turn".to_owned(),
             [] => "its guard takes no turns; read that server's log, and restart it".to_owned(),
-            away => format!("its guard waits for {} to come back", servers(away)),
+            away => {
+                let outlook = self.outlook(now).unwrap_or_default();
+                format!("its guard waits for {} to come back{outlook}", servers(away))
+            }
         };
         Some(Warning {
             what: format!("the replacement of guest {id} is overdue"),
@@ -179,7 +201,7 @@ pub(crate) fn past_hangs(id: ServerId, status: &Status) -> Option<String> {
 
 /// The warnings about server `id` of `n`.
 pub(crate) fn warnings(id: ServerId, n: usize, status: &Status, now: SystemTime) -> Vec<Warning> {
-    let overdue = Replacement::reported_by(id, n, status).and_then(|it| it.warning(id));
+    let overdue = Replacement::reported_by(id, n, status).and_then(|it| it.warning(id, now));
     let mended = Mended::reported_by(status).and_then(|it| it.warning(id, now));
     [overdue, mended, survived_crash(id, status)].into_iter().flatten().collect()
 }
@@ -208,6 +230,18 @@ mod tests {
         assert!(guest(u64::MAX, u64::MAX, u64::MAX).contains("waits for servers 1, 2 to"));
         assert!(guest(2_000, 1, 0).contains("nothing blocks"));
         assert!(guest(2_000, 0, 0).contains("takes no turns"));
+    }
+
+    #[test]
+    fn u18_a_forced_turn_is_announced_only_if_the_guard_knows_the_rule() {
+        let guest = |missed, at| {
+            let turns = [("turns_missed", missed), ("forced_turn_at_ms", at)];
+            said(&[[("uptime_ms", 5_000), ("turn_blocked_by", 4)], turns].concat())
+        };
+        assert!(guest(1, 11 * DAY_MS).contains("in 24 h it forces the turn"));
+        assert!(guest(2, 1).contains("in 0 s it forces the turn"));
+        assert!(guest(3, u64::MAX).contains("could not force the last turn"));
+        assert!(!guest(3, 0).contains("force"));
     }
 
     #[test]

@@ -13,7 +13,7 @@ pub(crate) struct ReplacementCause {
     pub(crate) description: &'static str,
 }
 
-const CAUSES: [(Cause, &str, &str); 9] = [
+const CAUSES: [(Cause, &str, &str); 10] = [
     (Cause::Start, "start", "the server started"),
     (Cause::Turn, "turn", "it was its turn"),
     (Cause::Convicted, "convicted", "it made an invalid proposal"),
@@ -23,6 +23,7 @@ const CAUSES: [(Cause, &str, &str); 9] = [
     (Cause::Offence, "offence", "it broke a rule of the sandbox"),
     (Cause::Exited, "exited", "it crashed or was killed"),
     (Cause::HostEnded, "host_ended", "its machine had lost the host agent"),
+    (Cause::Forced, "forced", "it had outlasted two turns"),
 ];
 
 impl ReplacementCause {

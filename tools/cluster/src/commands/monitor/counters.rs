@@ -130,6 +130,7 @@ pub(super) const LEVELS: &[(&str, &str)] = &[
     ("version", "The guest's version: 1002003 for 1.2.3"),
     ("rejuvenate_ms", "The period in which the guard replaces its guest, or 0"),
     ("turns_missed", "Turns in which this guest should have been replaced"),
+    ("forced_turn_at_ms", "When the guard will stop waiting for other servers, or 0"),
     ("snapshot_mended_at_ms", "When a damaged snapshot file was last replaced, or 0"),
     ("host_mended_at_ms", "When a damaged register file was last mended, or 0"),
     ("connections", "Open incoming connections"),

@@ -72,7 +72,8 @@ server, and the code says whether it is healthy.
   catching_up  null, or the progress: stage (reading, looking or fetching); parts, all_parts,
                bytes and all_bytes of the snapshot; from (the last server that sent data)
   guest        age_ms; replaced_for (why the last guest went) and rejuvenate_ms, or null without
-               a guard; whether its replacement is overdue, and blocked_by which servers
+               a guard; whether its replacement is overdue, and blocked_by which servers;
+               forced_at_ms (when the guard stops waiting for them), or null
   mended       only if it has mended damaged files: snapshot_files, register_files, and at_ms
   counters     the server's counters, by name
   service      only for the coordination service: level, capacity_bytes (0 at level 0),
