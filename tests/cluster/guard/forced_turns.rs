@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use guard::notice::Cause;
+use guard::read_file::{attach, open_regular};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use protocol::limits::WAIT_OFF;
@@ -14,6 +15,7 @@ use serde_json::Value;
 use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
 use shared_registers::layout::write;
+use shared_registers::words::MappedReadOnly;
 use testing::bodies::accept;
 use testing::processes::clients::Caller;
 use testing::processes::command::{Running, runs};
@@ -30,21 +32,28 @@ const PERIOD: &str = "9s";
 const SKIPPED: &str = "was not replaced in its turn";
 const FORCED: &str = "is replaced by a clean one: its turn is forced";
 const LAST_COPY: &str = "no other guest writes records";
-/// So many values of [`BYTES`] overwrite the oldest records. Then only snapshots have the state.
-const VALUES: usize = 200;
-const BYTES: usize = 15_000;
 
 fn service() -> Builder {
-    Builder::new(DIFATO).application("coordination").encrypted()
+    Builder::new(DIFATO).application("coordination").encrypted().set("ring_bytes", 64 << 20)
 }
 
-fn small_rings(builder: Builder) -> Builder {
-    builder.set("max_payload_bytes", 16 << 10).set("ring_bytes", 2 << 20)
-}
-
+/// Sends requests until records are reclaimed, so that a new guest needs a snapshot. Returns the
+/// last order number.
 fn wrap_rings(folder: &Folder) -> u64 {
-    let orders = Caller::new(folder, 2).invoke_many((0..VALUES).map(|_| vec![b'x'; BYTES]));
-    orders[VALUES - 1]
+    let bytes = folder.description().limits.max_payload_bytes / 2;
+    let caller = Caller::new(folder, 2);
+    let has_reclaimed = |id: u16| {
+        let file = open_regular(&folder.paths().read_file(ServerId(id))).unwrap();
+        let geometry = folder.description().geometry(ServerId(id));
+        let streams = attach(geometry, MappedReadOnly::map(&file).unwrap()).unwrap();
+        ServerId::all(geometry.n).any(|writer| streams.first(writer).0 > 0)
+    };
+    let mut last = 0;
+    await_turns("records are reclaimed", || {
+        last = caller.invoke_many((0..8).map(|_| vec![b'x'; bytes]))[7];
+        has_reclaimed(0) && has_reclaimed(1)
+    });
+    last
 }
 
 fn start(folder: &Folder, id: u16, period: &str) -> Running {
@@ -142,7 +151,7 @@ fn u18_two_silent_guests_are_replaced() {
 #[ignore = "takes 20 s or more: .ci/run slow"]
 fn u18_a_silent_guest_that_ruins_its_disk_beside_a_dead_machine_is_replaced() {
     let _permit = Permit::wait();
-    let folder = small_rings(service()).init();
+    let folder = service().init();
     let [victim, correct] = [0, 1].map(|id| start(&folder, id, "off"));
     await_verdict(&folder, "this cluster orders requests");
     put(&folder, "before");
@@ -162,7 +171,7 @@ fn u18_a_silent_guest_that_ruins_its_disk_beside_a_dead_machine_is_replaced() {
 #[ignore = "takes 20 s or more: .ci/run slow"]
 fn u18_a_forced_turn_loses_nothing_when_both_remaining_disks_are_damaged() {
     let _permit = Permit::wait();
-    let folder = small_rings(service()).init();
+    let folder = service().init();
     let [first, _second] = [0, 1].map(|id| start(&folder, id, "off"));
     await_verdict(&folder, "this cluster orders requests");
     put(&folder, "before");
@@ -188,7 +197,8 @@ fn u18_a_forced_turn_loses_nothing_when_both_remaining_disks_are_damaged() {
 #[ignore = "takes 20 s or more: .ci/run slow"]
 fn u18_the_last_copy_stays_and_survives_a_damaged_disk_when_only_an_intruder_writes() {
     let _permit = Permit::wait();
-    let folder = small_rings(Builder::new(DIFATO)).init();
+    let folder =
+        Builder::new(DIFATO).set("max_payload_bytes", 16 << 10).set("ring_bytes", 2 << 20).init();
     let [correct, victim] = [0, 1].map(|id| start(&folder, id, "off"));
     await_verdict(&folder, "this cluster orders requests");
     let last = wrap_rings(&folder);
@@ -233,7 +243,7 @@ fn first_has_full_disk(dir: &Path, id: u16) -> Command {
 #[test]
 #[ignore = "needs namespaces: .ci/run privileged"]
 fn u18_a_forced_turn_loses_nothing_when_the_disk_is_full() {
-    let mut cluster = small_rings(service()).guest(first_has_full_disk).start();
+    let mut cluster = service().guest(first_has_full_disk).start();
     put(&cluster.folder, "before");
     wrap_rings(&cluster.folder);
     cluster.kill(Role::Guest, 2);
