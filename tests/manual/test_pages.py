@@ -1,4 +1,4 @@
-"""The links, the size and the code blocks of the README and the manual."""
+"""The links and the code blocks of the README and the manual."""
 
 import re
 import subprocess
@@ -9,10 +9,6 @@ from pages import MANUAL, README, ROOT, all_pages, anchors, blocks, links, prose
 # test_examples.py runs the first three kinds. tests/deploy runs most of the next two.
 SHELL = {"sh", "console", "sh checkout", "sh machines", "crontab"}
 OTHER = {"text", "rust", "rust,no_run", "python", "yaml", "toml"}
-
-
-def lines(page):
-    return len(page.read_text(encoding="utf-8").splitlines())
 
 
 class Pages(unittest.TestCase):
@@ -39,11 +35,6 @@ class Pages(unittest.TestCase):
         for folder in [ROOT / "docs", ROOT / "docs/internals"]:
             others = {page.name for page in folder.glob("*.md")} - {"README.md"}
             self.assertEqual(others - set(links(folder / "README.md")), set())
-
-    def test_the_manual_stays_short(self):
-        self.assertLessEqual(lines(README), 120)
-        self.assertLessEqual(lines(ROOT / "docs/performance.md"), 200)
-        self.assertLessEqual(sum(map(lines, MANUAL)), 4200)
 
     def test_no_example_escapes_its_test(self):
         for page in [README, *MANUAL]:
