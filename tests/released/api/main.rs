@@ -1,9 +1,12 @@
-//! Compiles only while the public API of release 937869b is there. It names every public item and
-//! method, builds each struct by literal, matches each enum exhaustively, and implements traits
-//! with only their required methods. Never change the lists to make it compile.
+//! Compiles only while the public API of the releases 937869b, b4d88ef and d0164e9 is there. It
+//! names every public item and method, builds each struct by literal, matches each enum
+//! exhaustively, and implements traits with only their required methods. The lists in this folder
+//! are those of 937869b, and each later release has a folder with what it added. Never change the
+//! lists to make it compile.
 //!
-//! Left out are what 937869b does not allow (private fields, `non_exhaustive`), generic methods,
-//! and the contents of the modules `canary`, which are for the simulator and grow with each rule.
+//! Left out are what a release does not allow (private fields, `non_exhaustive`), generic methods,
+//! the members of generic types, what needs a further feature, the crates for tests, and the
+//! contents of the modules `canary`, which are for the simulator and grow with each rule.
 
 /// `MODULE: ITEM...;`
 macro_rules! items {
@@ -62,6 +65,9 @@ mod protocol_api;
 mod rivals_api;
 mod shared_registers_api;
 mod traits;
+
+mod b4d88ef;
+mod d0164e9;
 
 items! {
     client::application: Application Bytes Delivered EchoSized KeyValue Log;

@@ -16,7 +16,7 @@ use shared_registers::words::{Words, WordsMut};
 use crate::any;
 
 #[allow(dead_code)]
-struct User;
+pub(crate) struct User;
 
 impl Application for User {
     fn execute(&mut self, _: &Delivered<'_>) -> Vec<u8> {

@@ -1,0 +1,25 @@
+//! The public API of the crate `coordination-client` at b4d88ef, beyond the earlier lists.
+
+items! {
+    coordination_client: Compaction Import ImportedChange ImportedVersion LimitsInfo Pages
+        QueryReply SpaceIdentity SpaceLimits;
+    coordination_client::limits: BYTES_PER_EXAMINED BYTES_PER_SWEPT CHANGES_PER_COUNT
+        CHANGE_COST_BYTES COMPACTIONS_PER_PERIOD DEFAULT_ENTRY_BYTES DEFAULT_SPACE_BYTES
+        ENTRY_COST_BYTES ETCD_SPACE_BYTES EXAMINED_IN_VAIN EXAMINED_PER_PREVIEW EXAMINED_PER_READ
+        EXAMINED_PER_REQUEST EXPIRED_PER_REQUEST FILTERED_PER_CHANGE HISTORY_BYTES HISTORY_CHANGES
+        HISTORY_TOTAL_BYTES HISTORY_WARNING_US IMPORT_PAUSE_US INDEXED_PREFIX_BYTES
+        LARGE_ENTRY_BYTES LARGE_MESSAGE_BYTES LARGE_TOTAL_BYTES LEASES_PER_CLIENT LEASES_PER_PAGE
+        MASS_DELETION_KEYS MAX_BOUNDARIES MAX_DECODED_PARTS MAX_DEPTH MAX_ENTRY_BYTES
+        MAX_IMPORTED_NUMBER MAX_KEY_BYTES MAX_LISTED_CLIENTS MAX_NAME_BYTES MAX_OPERATIONS
+        MAX_SPACES MAX_SPACE_BYTES MAX_STEPS MAX_TESTS MAX_TTL_MS MIN_ENTRY_BYTES PASSED_PER_DELETED
+        QUERY_IDLE_US READ_BYTES REPORTED_SPACES REPORTED_WAITS SEGMENT_BYTES SMALLEST_MASS_PART
+        SWEPT_PER_BATCH TOTAL_BYTES WAITING_BYTES_PER_CLIENT WAITS_PER_CLIENT WAITS_PER_KEY
+        WATCHES_PER_CLIENT WATCHES_PER_KEY;
+}
+
+methods! {
+    coordination_client::Coordination: shares_key raise_limits has_large_replies;
+    coordination_client::Import: add finish abort;
+    coordination_client::Pages: new query are_of_another;
+    coordination_client::Space: import limits set_limits lease_keys query query_any_age;
+}
