@@ -1,7 +1,10 @@
 //! Tests clusters in which some processes are of release 937869b. `.ci/released` builds those
 //! programs and runs these tests, and those of [`guarded`] with release b4d88ef.
+//! `.ci/previous-release` runs those of [`previous`].
 
 mod guarded;
+mod previous;
+mod servers;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,8 @@
-//! Tests compatibility with the releases e720b25, 937869b and b4d88ef. `tests/released` holds
-//! unchanged programs that were written for them, and the folders of clusters that they stopped.
+//! Tests compatibility with the releases e720b25, 937869b, b4d88ef and d0164e9. `tests/released`
+//! holds unchanged programs that were written for them, and the folders of clusters that they
+//! stopped.
+
+mod encrypted;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -7,14 +10,15 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use coordination_client::Coordination;
 use ring::digest::{SHA256, digest};
 use ruzstd::decoding::StreamingDecoder;
 use testing::processes::clients::runtime;
-use testing::processes::command::CommandLine;
+use testing::processes::command::{CommandLine, Running};
 use testing::processes::permit::Permit;
-use testing::processes::{Builder, Folder, Role, path, until_ok};
+use testing::processes::{Builder, Folder, Role, path, poll, until_ok};
 
 use crate::backup::{back_up, restore, token};
 use crate::server_run::{await_line, stop};
@@ -230,19 +234,12 @@ fn read_coordination_state(folder: &Folder, title: &str) -> String {
 #[test]
 fn the_servers_of_b4d88ef_and_their_backup_open_whole() {
     let _permit = Permit::wait();
-    // The old client takes the addresses from the signed plan. So they stay, and runs take turns.
-    let _addresses = until_ok("no other run uses the stored addresses", || {
-        TcpListener::bind("127.0.0.1:27300").map_err(|error| error.to_string())
-    });
+    let _addresses = stored_addresses();
     let folder = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
     unpack(&released("data-b4d88ef.tar.zst"), folder.beside());
     let run = |text: &str| script(&folder, text).run().done();
-    let start = |name: &str| {
-        let flags = format!("--supervised-by {} --dir {name}", std::process::id());
-        [0, 1, 2].map(|id| script(&folder, &format!("exec \"$0\" server run {flags}{id}")).spawn())
-    };
     run("difato client install --dir app client.bundle");
-    let mut servers = start("s");
+    let mut servers = start_servers(&folder, "s");
     servers.iter_mut().for_each(|server| await_line(server, "is ready"));
     let read_all = format!(
         r#"echo == servers {READ_B4D88EF}
@@ -258,14 +255,7 @@ fn the_servers_of_b4d88ef_and_their_backup_open_whole() {
     assert_eq!(run(&read_all), read);
     drop(servers.map(stop));
 
-    run("for id in 0 1 2; do
-             difato server prepare --dir n$id --trusted 127.0.0.1:$((27301 + id)) \
-                 --payload 127.0.0.1:$((27401 + id)) >$id.pub
-         done
-         difato cluster plan --dir c --backup monday.backup 0.pub 1.pub 2.pub
-         for id in 0 1 2; do difato restore monday.backup --dir n$id --plan c/plan.toml; done");
-    let servers = start("n");
-    run("difato cluster seal --dir c");
+    let servers = restore_servers(&folder, "");
     read += &run(&format!("echo == restored {READ_B4D88EF}"));
     drop(servers.map(stop));
     assert_eq!(read, std::fs::read_to_string(released("expected-b4d88ef.txt")).unwrap());
@@ -282,6 +272,36 @@ const READ_B4D88EF: &str = r#"
     echo "secret: $(difato get --dir c --client 4 --space billing db-password)"
     difato get --dir c --client 6 greeting 2>&1 | grep -q revoked
 "#;
+
+/// Old clients take the addresses from a signed plan. So those stay, and tests take turns.
+fn stored_addresses() -> TcpListener {
+    let patience = Duration::from_secs(300);
+    poll("no other test uses the stored addresses", patience, Duration::from_millis(100), || {
+        TcpListener::bind("127.0.0.1:27300").ok()
+    })
+}
+
+/// Starts the three servers whose folders have this name and their id.
+fn start_servers(folder: &Folder, name: &str) -> [Running; 3] {
+    let flags = format!("--supervised-by {} --dir {name}", std::process::id());
+    [0, 1, 2].map(|id| script(folder, &format!("exec \"$0\" server run {flags}{id}")).spawn())
+}
+
+/// Restores `monday.backup` on three new servers. The plan and the seal get these flags.
+fn restore_servers(folder: &Folder, flags: &str) -> [Running; 3] {
+    let restore = format!(
+        "for id in 0 1 2; do
+             difato server prepare --dir n$id --trusted 127.0.0.1:$((27301 + id)) \
+                 --payload 127.0.0.1:$((27401 + id)) >$id.pub
+         done
+         difato cluster plan --dir c {flags} --backup monday.backup 0.pub 1.pub 2.pub
+         for id in 0 1 2; do difato restore monday.backup --dir n$id --plan c/plan.toml; done"
+    );
+    script(folder, &restore).run().done();
+    let servers = start_servers(folder, "n");
+    script(folder, &format!("difato cluster seal --dir c {flags}")).run().done();
+    servers
+}
 
 /// A script that runs beside the cluster's folder.
 fn script(folder: &Folder, text: &str) -> CommandLine {

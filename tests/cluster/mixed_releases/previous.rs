@@ -1,0 +1,73 @@
+//! Tests encrypted clusters in which some servers are of release d0164e9, with clients of both
+//! releases. `DIFATO_D0164E9` names its command.
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use testing::processes::permit::Permit;
+use testing::processes::{Folder, counter};
+
+use super::servers::{
+    GUEST, assert_they_take_turns, await_healthy, command, eventually, init, start, write_and_read,
+};
+use crate::DIFATO;
+use crate::server_run::{await_status, child, stop};
+
+fn old() -> String {
+    std::env::var("DIFATO_D0164E9").expect("DIFATO_D0164E9 names the command of that release")
+}
+
+/// A read that falls back on an ordered request would hide a query that a server cannot decode.
+fn assert_all_answer_queries(folder: &Folder, client: &str) {
+    let counters = |name| [0, 1, 2].map(|id| counter(&await_status(folder, id, |_| true), name));
+    let before = counters("queries_answered");
+    eventually(&format!("each server answers a query of {client}"), || {
+        assert_eq!(command(client, folder, "get first").run().done(), "old\n");
+        counters("queries_answered").iter().zip(&before).all(|(now, before)| now > before)
+    });
+    assert_eq!(counters("bad_frames"), [0; 3]);
+}
+
+fn assert_a_lock_excludes(folder: &Folder, holder: &str, other: &str) {
+    let lock = || command(holder, folder, "lock job --ttl 5m --").args([other]);
+    lock().args(["put", "fenced", "value", "--fenced"]).run().done();
+    let said = lock().args("lock job --no-wait -E 42 -- true".split(' ')).run();
+    assert_eq!(said.code, Some(42), "{said}");
+}
+
+fn assert_they_work_together(maker: &str, programs: [&str; 3]) {
+    let _permit = Permit::wait();
+    let old = &old();
+    let folder = &init(maker, Some("--encrypted"));
+    let servers = start(folder, programs, "");
+    write_and_read(old, folder, "first");
+    await_healthy(old, folder);
+    for (client, other) in [(DIFATO, old.as_str()), (old, DIFATO)] {
+        assert_a_lock_excludes(folder, client, other);
+        assert_all_answer_queries(folder, client);
+    }
+    for server in &servers {
+        let guest = child(server, GUEST);
+        kill(Pid::from_raw(guest), Signal::SIGKILL).unwrap();
+        write_and_read(old, folder, "killed");
+        eventually("the guest is replaced", || child(server, GUEST) != guest);
+        await_healthy(old, folder);
+    }
+    drop(servers.map(stop));
+
+    // By default, a guest's turn comes only after hours.
+    let servers = start(folder, programs, "--rejuvenate 1m");
+    await_healthy(old, folder);
+    assert_they_take_turns(old, folder, servers);
+}
+
+#[test]
+#[ignore = "needs the command of d0164e9: see .ci/previous-release"]
+fn one_new_server_works_in_a_cluster_of_d0164e9() {
+    assert_they_work_together(&old(), [&old(), DIFATO, &old()]);
+}
+
+#[test]
+#[ignore = "needs the command of d0164e9: see .ci/previous-release"]
+fn one_server_of_d0164e9_works_in_a_new_cluster() {
+    assert_they_work_together(DIFATO, [DIFATO, &old(), DIFATO]);
+}
