@@ -1,12 +1,22 @@
 # shellcheck shell=bash
-# Runs the steps of steps.sh, in turn or side by side, and reports what was not checked.
+# Runs the steps of steps.sh, in turn or side by side, and reports their times and what was not
+# checked.
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # The process group of each `start_with_nice`, by its first step.
 declare -A groups=()
+# The commands that `once` has run.
+declare -A has_run=()
 
 long() { [[ -n ${CI_LONG:-} ]]; }
-say() { printf '\n== %s (%d:%02d)\n' "$*" $((SECONDS / 60)) $((SECONDS % 60)); }
+minutes() { printf '%d:%02d' $(($1 / 60)) $(($1 % 60)); }
+say() { printf '\n== %s (%s)\n' "$*" "$(minutes "$SECONDS")"; }
+
+# usage: once COMMAND...   Even a build with nothing to do would wait for another step's cargo.
+once() {
+    [[ -n ${has_run[$*]:-} ]] || "$@"
+    has_run[$*]=yes
+}
 
 # Prints each step with the comment above its function.
 list_steps() {
@@ -15,10 +25,13 @@ list_steps() {
 }
 
 run() {
-    local step
+    local step began
     for step; do
         say "$(list_steps | sed -n "s/^$step  */$step: /p")"
+        began=$SECONDS
         "step_${step//-/_}"
+        printf '%-15s began at %6s, took %6s\n' "$step" "$(minutes "$began")" \
+            "$(minutes $((SECONDS - began)))" | tee -a "$durations"
     done
 }
 
@@ -27,6 +40,7 @@ run_if_long() {
         run "$@"
     else
         .ci/not-checked "the long steps: $* (CI_LONG=1)"
+        .ci/not-checked "programs of the profile dist in the sandbox, in machines and in packages (CI_LONG=1)"
         .ci/not-checked "etcd's Rust client, most checks of Kubernetes, and more seeds (CI_LONG=1)"
     fi
 }
@@ -45,9 +59,6 @@ start_with_nice() {
     set +m
 }
 
-# usage: set_nice NICENESS STEP   For steps that were started so. They may have ended.
-set_nice() { renice -n "$1" -g "${groups[$2]}" >/dev/null 2>&1 || true; }
-
 finish() {
     local status=0
     say "waiting for $1 and the steps after it"
@@ -60,11 +71,13 @@ finish() {
 summary() {
     local code=$? group
     for group in "${groups[@]}"; do kill -- "-$group" 2>/dev/null || true; done
+    say "the steps that passed; some ran side by side"
+    sort -b -V -k 4,4 "$durations"
     if [[ -s $NOT_CHECKED ]]; then
         say "NOT CHECKED on this machine:"
         cat "$NOT_CHECKED"
     fi
-    rm -f "$NOT_CHECKED"
+    rm -f "$NOT_CHECKED" "$durations"
     if [[ $code -eq 0 ]]; then say "passed"; else say "FAILED: see above"; fi
 }
 
@@ -80,6 +93,7 @@ main() {
             exit 2
         fi
     done
+    durations=$(mktemp)
     NOT_CHECKED=$(mktemp)
     export NOT_CHECKED
     trap summary EXIT

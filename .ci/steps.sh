@@ -5,6 +5,10 @@
 # Each commit uses different seeds. A failure prints the command that reproduces it.
 seed=$((16#$(git rev-parse --short=8 HEAD 2>/dev/null || echo 1)))
 export DIFATO_FAULTY=$target/debug/examples/faulty-guest
+etcd_suites=(etcdctl python node tls settings failover moving large monitoring
+    details differential users rights revocation policy)
+# Scripts for users take the image in target/vm-image, so only a release's programs go there.
+if long; then image=$PWD/target/vm-image; else image=$target/test-image; fi
 
 # usage: need COMMAND PACKAGE   Installs the Debian package unless the command is there.
 need() {
@@ -12,7 +16,7 @@ need() {
         -o DPkg::Lock::Timeout=300 --no-install-recommends "$2"; }
 } >/dev/null 2>&1
 need_component() { cargo "$1" --version >/dev/null 2>&1 || rustup component add "$2"; }
-build() { cargo build --workspace --locked --quiet --bin difato --bin replicated-sqlite --example faulty-guest; }
+build() { once cargo build --workspace --locked --quiet --bin difato --bin replicated-sqlite --example faulty-guest; }
 clippy() { cargo clippy --quiet --locked "$@" -- -D warnings; }
 ignored_tests() { step_build; .ci/ignored-tests "$1" --nocapture; }
 
@@ -23,6 +27,22 @@ repeat_panics() {
     say "why they failed"
     grep -a -m 8 -A 5 "^thread '.* panicked at" "$target/tests.log" | cut -c -300
     return 1
+}
+
+# If this machine cannot build it, $image has no image.txt afterwards.
+build_image() {
+    local -x PATH=$PATH:/usr/sbin:/sbin
+    local options=() status=0
+    rm -f "$image/image.txt"
+    if ! need cpio cpio || ! need depmod kmod; then
+        .ci/not-checked "virtual machines and packages (cpio or kmod cannot be installed here)"
+        return
+    fi
+    apt-cache show linux-image-cloud-amd64 >/dev/null 2>&1 || apt-get update -q >/dev/null 2>&1 || true
+    long || options=(--programs "$target/dynamic" --binary "$target/static/guest-replica")
+    vm/build-image --out "$image" "${options[@]}" || status=$?
+    [[ $status -eq 3 ]] || return "$status"
+    .ci/not-checked "virtual machines and packages (the kernel package cannot be fetched here)"
 }
 
 # takes the builds of third-party crates from the last run
@@ -67,24 +87,23 @@ step_dependencies() {
 }
 
 # builds the tests
-step_build() { cargo test --workspace --locked --no-run --quiet; build; }
+step_build() { once cargo test --workspace --locked --no-run --quiet; build; }
 
-# builds the programs as a release does
-step_shipped() {
-    local program version
-    root=$PWD bash -ec '. vm/lib.sh; . vm/programs.sh
-        build_programs difato guard guest-replica host-agent; build_init' .ci/run
-    for program in "$target"/dynamic/difato "$target"/{dynamic,static}/guest-replica; do
-        version=$("$program" --version)
-        if [[ ! $version =~ ^${program##*/}\ [0-9.]+$ ]]; then
-            echo "$program reports version \`$version\`; build releases without the faulty-guest feature" >&2
-            return 1
-        fi
-    done
+# installs the tools of later steps
+step_tools() {
+    .ci/debian-packages
+    .ci/etcd --build "${etcd_suites[@]}" patroni
+    .ci/kubernetes --install
 }
 
+# builds the guest image and the programs of the packages
+step_image() { build; once .ci/programs; once build_image; }
+
 # builds the programs of earlier releases
-step_old_programs() { .ci/released --build; }
+step_old_programs() {
+    .ci/previous-release --build
+    if long; then .ci/released --build; fi
+}
 
 # Clippy, with each set of features
 step_lints() {
@@ -92,7 +111,7 @@ step_lints() {
     # With --workspace, third-party crates keep their features and are checked once.
     clippy --workspace --all-targets
     clippy --workspace --no-default-features --features difato/faulty-guest --bin difato
-    clippy --workspace --features simulator/canaries --test={broken_rules,canaries,runs}
+    clippy --workspace --features simulator/canaries --test={broken_rules,canaries,models,runs}
     clippy --package client --features guest
 }
 
@@ -104,6 +123,9 @@ step_ansible() { .ci/ansible-lint; }
 
 # canaries and simulation
 step_simulate() { .ci/simulate "$seed"; }
+
+# exhaustive checks of the reader and of models of the protocol
+step_models() { .ci/models; }
 
 # unit, scenario and process tests, by the README's command
 step_tests() { repeat_panics cargo test --workspace --locked --no-fail-fast; }
@@ -120,8 +142,7 @@ step_privileged() { step_build; repeat_panics .ci/privileged; }
 
 # the etcd API with real clients
 step_etcd() {
-    local suites=(etcdctl python node tls settings failover moving large monitoring
-        details differential users rights revocation policy)
+    local suites=("${etcd_suites[@]}")
     if long; then
         suites+=(rust)
         export DIFFERENTIAL_SEEDS=${DIFFERENTIAL_SEEDS:-$seed-$((seed + 7))}
@@ -133,7 +154,7 @@ step_etcd() {
 # a Kubernetes control plane
 step_kubernetes() { build; .ci/kubernetes; }
 
-# links, size and examples of the manual
+# links and examples of the manual
 step_manual() { build; CI_LONG='' .ci/manual; }
 
 # replicated SQLite
@@ -152,12 +173,12 @@ step_python() { build; .ci/python; }
 # systemd units
 step_units() { need systemd-analyze systemd || true; .ci/units; }
 
-# the shipped programs in the sandbox: the demo, and cluster tests
+# the programs of the packages in the sandbox: the demo, and cluster tests
 step_sandbox() {
     local guest slow
     mapfile -t slow < <(.ci/ignored-tests --list slow)
     step_build
-    step_shipped
+    once .ci/programs
     "$target/dynamic/difato" demo --requests 500
     for guest in "$target"/{static,dynamic}/guest-replica; do
         if long; then
@@ -169,8 +190,12 @@ step_sandbox() {
     done
 }
 
-# the shipped programs in virtual machines
-step_vm() { step_build; .ci/vm; }
+# guests in virtual machines
+step_vm() {
+    step_build
+    step_image
+    [[ ! -f $image/image.txt ]] || .ci/vm "$image"
+}
 
 # clusters on three machines that repair themselves
 step_unattended() { build; UNATTENDED_SEED=${UNATTENDED_SEED:-$seed} .ci/unattended; }
@@ -178,14 +203,20 @@ step_unattended() { build; UNATTENDED_SEED=${UNATTENDED_SEED:-$seed} .ci/unatten
 # Patroni
 step_patroni() { build; .ci/etcd patroni; }
 
-# programs of releases 0.1 to 0.3; `tests` opens their data
-step_released() { step_build; .ci/released; }
+# servers and clients of release 0.4.0 beside new ones
+step_mixed() { step_build; .ci/previous-release; }
 
-# the shipped packages: installing and deploying
-step_install() { .ci/install debs; }
+# the packages: installing and deploying
+step_install() {
+    step_image
+    [[ ! -f $image/image.txt ]] || .ci/install debs --image "$image"
+}
 
 # the bytes that large values take on a slow link
 step_slow_link() { RUST_TEST_THREADS=1 ignored_tests slow-link; }
+
+# long: programs, examples and Python tests of releases 0.1 to 0.4; `tests` opens their data
+step_released() { step_build; .ci/released; }
 
 # long: processes that are killed and stopped
 step_storm() {

@@ -39,6 +39,7 @@ fn what_cannot_be_is_refused_in_a_sentence() {
     refused(&run("vm/cluster", &["up"]), "needs the cluster's folder");
     refused(&run("vm/demo", &["--requests", "many"]), "--requests many is not a number");
     refused(&run("vm/build-image", &["--kernel-deb", "/no/such"]), "there is no file /no/such");
+    refused(&run("vm/build-image", &["--programs", "/no/such"]), "--programs needs --binary");
 }
 
 #[test]
