@@ -79,6 +79,9 @@ step_dependencies() {
         micromamba create -q -y -p "$target/cargo-deny" -c conda-forge cargo-deny >/dev/null 2>&1 ||
         cargo install cargo-deny --version 0.20.2 --locked --debug
     cargo deny --log-level error check bans licenses sources
+    # Only this feature brings in the model checker.
+    cargo deny --log-level error --manifest-path tests/simulator/Cargo.toml --features canaries \
+        check bans licenses sources
     if cargo deny fetch db >/dev/null 2>&1; then
         cargo deny --log-level error check advisories
     else
