@@ -41,6 +41,7 @@ use crate::cli::{ClusterCommand, Command};
 const _: () = assert!(!shared_registers::canary::BUILT_IN, "`canaries` is for the simulator alone");
 
 fn main() -> ExitCode {
+    backup::use_decoders(output::eprint);
     let cli = match cli::usage::parse() {
         Ok(cli) => cli,
         Err(code) => return code,

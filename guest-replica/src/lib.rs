@@ -40,6 +40,7 @@
 //! | [`program`] | the entry point of the program `guest-replica` |
 //! | [`log`] | logging to standard error |
 //! | [`sandbox`] | the guest as a locked process |
+//! | [`decoder`] | a locked process that decodes what a guest has written |
 //! | [`machine`] | the guest behind the wall `vm`, and its relay |
 //! | [`vm`] | the guest as the only process of a virtual machine |
 //! | [`sizing`] | the machine that a capacity needs |
@@ -61,6 +62,7 @@ mod clients;
 mod connections;
 mod counters;
 mod crashes;
+pub mod decoder;
 mod error;
 #[cfg(feature = "faulty-guest")]
 mod faulty;
@@ -88,6 +90,8 @@ pub use error::GuestError;
 pub use guest::INVALID_PROPOSAL;
 pub use limits::{CONNECTIONS_PER_CLIENT, MAX_UNPROVEN, SLOW_WRITE_MS};
 pub use setup::{raise_open_files, replica_config};
+#[doc(hidden)]
+pub use store::fuzzing;
 pub use store::offline;
 
 use setup::Setup;

@@ -89,6 +89,14 @@ pub(crate) const UNCACHED_BYTES: usize = 2 << 20;
 pub(crate) const DISK_INDEX_BYTES: usize = 16 << 20;
 /// Bytes of the application's name in a guest's store.
 pub(crate) const OWNER_BYTES: usize = 200;
+/// The least address space of a decoder: for its program, a disk's indexes and the largest part.
+pub(crate) const DECODER_MEMORY: u64 = 1 << 30;
+/// How long a decoder may take for any answer.
+pub(crate) const DECODER_PATIENCE_MS: u64 = 60_000;
+/// It gets another second for so many bytes that it has to read.
+pub(crate) const DECODED_PER_SECOND: u64 = 1 << 20;
+/// What a decoder may say about a folder. Each request for a file takes 8 bytes.
+pub(crate) const SURVEY_ANSWER_BYTES: u64 = 64 << 20;
 /// The interval between retries of a failed write to the store.
 pub(crate) const STORE_RETRY_MS: u64 = 1_000;
 /// One in this many consecutive failures is logged.

@@ -1,7 +1,7 @@
 //! Runs a guest in the sandbox (W2, W5, W7). The guard gives the [`Step`], and a control socket.
 //!
 //! Whatever needs a forbidden system call is done before the lock. Whatever another party may have
-//! written is read after it, except for snapshots that a guest without a wall has left.
+//! written is decoded after it, or by a [`decoder`] (W9).
 
 mod state;
 
@@ -22,9 +22,9 @@ use crate::error::GuestError;
 use crate::guest::{self, Resources};
 use crate::machine::{archive, init, relaying};
 use crate::setup::{Setup, allow_connections};
-use crate::store::{convert, owner};
+use crate::store::{convert, owner, survey};
 use crate::supply::{Control, Supply};
-use crate::{Factory, Options, boxed, built_in, signals};
+use crate::{Factory, Options, boxed, built_in, decoder, signals};
 
 /// Like [`crate::run_with`], but locks the process first if a guard has given a `step`. See
 /// [`launch_sandboxed`](crate::program::launch_sandboxed) for what the application then may do. The
@@ -56,6 +56,13 @@ fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), G
     if init::is_init() {
         init::run(options, application);
         return Ok(());
+    }
+    if decoder::enter() {
+        let setup = Setup::load(&options.dir, options.id)?;
+        let mut make = application(&setup)?;
+        decoder::serve(|channel, disk| {
+            survey::answer(channel, disk, setup.cluster.n(), &setup.cluster.id(), &mut make)
+        });
     }
     let control = Control::of_this_process()
         .map_err(GuestError::system("use the control socket; only a guard may give --sandbox"))?;
@@ -93,14 +100,15 @@ fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), G
 
 /// Does all that needs a path. Then locks, and returns the size of the stored state.
 fn prepare(setup: &Setup, mut application: Factory) -> Result<u64, GuestError> {
-    let name = owner::check(setup, &mut application)?;
+    let name = owner::name_of(&mut application);
+    let name = owner::check_with(setup, name, || survey::is_restorable(setup))?;
     let has_snapshots = convert::is_needed(setup)?;
     let read_file = guard::read_file::open_regular(&setup.paths.read_file(setup.me));
     let read_file = read_file.and_then(|file| Ok((file.metadata()?.len(), file))).ok();
     // The locked guest cannot write the owner's name. As in `Store::set_owner`, a built-in
     // application may be running on another's requests by mistake.
     let has_written = read_file.as_ref().is_some_and(|(_, file)| state::has_written(setup, file));
-    // Nor has `owner::check` tried the snapshots on a disk.
+    // Nor has that check tried the snapshots on a disk.
     let is_empty = setup.paths.snapshot_disk(setup.me).metadata().map_or(true, |it| it.len() == 0);
     if (has_snapshots || is_empty && (!has_written || !built_in::is_built_in(&name)))
         && let Err(error) = owner::record(setup, &name)

@@ -20,6 +20,7 @@
 //! | `uncached` | writes its files past the page cache |
 //! | `disk` | the backend for the raw disk of a guest behind a wall |
 //! | `convert` | moves a folder's snapshots onto a disk |
+//! | `survey` | asks a decoder about that folder first |
 //! | `writer` | the thread that writes |
 //! | `timed` | shows the event loop when the writer waits for the disk |
 //! | `offline` | access from the host, for backups |
@@ -33,6 +34,7 @@ pub(crate) mod missing;
 pub mod offline;
 pub(crate) mod owner;
 mod snapshots;
+pub(crate) mod survey;
 mod timed;
 mod uncached;
 mod writer;
@@ -58,6 +60,7 @@ use crate::error::GuestError;
 use crate::limits::DISK_TOO_SMALL_TRIES;
 use damage::{Damage, Damaged};
 use disk::Disk;
+pub use disk::fuzzing;
 use files::{Files, Name};
 use folder::Folder;
 use owner::Owner;

@@ -20,6 +20,7 @@ mod backlog;
 mod check;
 mod continued;
 mod cut;
+mod opaque;
 mod restored;
 
 use std::sync::{Arc, OnceLock};
@@ -217,6 +218,11 @@ impl Manifest {
         let mut out = Vec::with_capacity(1024 + ENTRY_BYTES * content.parts.len());
         out.extend_from_slice(TAG);
         start.encode(&mut out);
+        Manifest::encode_content(content, &mut out);
+        out
+    }
+
+    fn encode_content(content: &Content, out: &mut Vec<u8>) {
         for number in [content.delivered.0, content.time.0, content.skipped, content.first.0] {
             out.put_u64(number);
         }
@@ -227,7 +233,6 @@ impl Manifest {
             out.put_u64(entry.size);
             out.extend_from_slice(&entry.digest.0);
         }
-        out
     }
 
     /// Decodes the manifest of `checkpoint`. Fails if its digest, term, batch or cut does not
@@ -282,7 +287,7 @@ impl Manifest {
 }
 
 /// The complete state at a checkpoint.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Snapshot {
     checkpoint: Checkpoint,
     delivered: OrderNumber,

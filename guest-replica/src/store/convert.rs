@@ -2,18 +2,21 @@
 //!
 //! The new disk gets its name only when it is whole, and the folder is emptied after that. So a
 //! conversion that a crash has interrupted loses nothing, and the next start finishes it.
+//!
+//! A decoder chooses the files (W9). This process only copies them.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use protocol::limits::MAX_MANIFEST_BYTES;
-
 use super::disk::Disk;
 use super::files::{Files, Name};
 use super::folder::Folder;
-use super::snapshots::{manifests, read_part};
+use super::snapshots::manifests;
+use super::survey;
+use crate::decoder::Decoder;
 use crate::error::GuestError;
 use crate::limits::SNAPSHOTS_STORED;
 use crate::setup::Setup;
@@ -31,21 +34,22 @@ pub(crate) fn is_needed(setup: &Setup) -> Result<bool, GuestError> {
 /// Keeps the snapshots of the folder, or those of an existing disk if they are as new.
 pub(crate) fn folder_to_disk(setup: &Setup) -> Result<(), GuestError> {
     let (folder, disk) = (Folder::new(&setup.folder()), setup.paths.snapshot_disk(setup.me));
-    convert(&folder, &disk, setup.cluster.n()).map_err(failed(setup))
+    convert(&folder, &disk, survey::start).map_err(failed(setup))
 }
 
-fn convert(folder: &Folder, path: &Path, n: usize) -> io::Result<()> {
-    let newest = |files: &dyn Files| -> io::Result<_> {
-        Ok(manifests(files, n)?.0.iter().map(|(at, _)| (at.term, at.batch)).max())
-    };
-    let on_disk = match File::open(path) {
-        Ok(file) => newest(&Disk::on(file, u64::MAX))?,
+fn convert(
+    folder: &Folder,
+    path: &Path,
+    start: fn(&Folder, Option<&File>) -> io::Result<Decoder>,
+) -> io::Result<()> {
+    let disk = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(error),
+        file => Some(file?),
     };
-    if newest(folder)? > on_disk {
+    let chosen = survey::what_to_move(start(folder, disk.as_ref())?, folder)?;
+    if !chosen.is_empty() {
         let unfinished = path.with_extension("disk.new");
-        copy(folder, &unfinished, n).inspect_err(|_| _ = fs::remove_file(&unfinished))?;
+        copy(folder, &unfinished, &chosen).inspect_err(|_| _ = fs::remove_file(&unfinished))?;
         fs::rename(&unfinished, path)?;
         sync_names(path)?;
         tracing::info!("moved the snapshots of {} to {}", folder.path().display(), path.display());
@@ -57,25 +61,36 @@ fn convert(folder: &Folder, path: &Path, n: usize) -> io::Result<()> {
     folder.sync()
 }
 
-fn copy(folder: &Folder, path: &Path, n: usize) -> io::Result<()> {
+/// The files of the folder that are to replace the disk, if any. This runs in the decoder.
+pub(super) fn choose(folder: &dyn Files, disk: &Disk, n: usize) -> io::Result<BTreeSet<Name>> {
+    let on_disk = manifests(disk, n)?.0.iter().map(|(at, _)| (at.term, at.batch)).max();
+    let (mut found, _) = manifests(folder, n)?;
+    found.sort_by_key(|(at, _)| (at.term, at.batch));
+    let mut chosen = BTreeSet::new();
+    if found.last().map(|(at, _)| (at.term, at.batch)) <= on_disk {
+        return Ok(chosen);
+    }
+    // As in the store, the oldest is the stable one, and stays.
+    found.drain(1..found.len().saturating_sub(SNAPSHOTS_STORED - 1).max(1));
+    for (checkpoint, manifest) in found {
+        let parts = manifest.parts.iter().map(|entry| (Name::Part(entry.digest), entry.size));
+        let fitting = parts.filter(|(name, size)| folder.size(*name) <= Some(*size));
+        chosen.extend(fitting.map(|(name, _)| name));
+        chosen.insert(Name::Manifest(checkpoint.digest));
+    }
+    Ok(chosen)
+}
+
+fn copy(folder: &Folder, path: &Path, names: &[Name]) -> io::Result<()> {
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(true).mode(0o600);
     let disk = Disk::on(options.open(path)?, u64::MAX);
-    let (mut found, _) = manifests(folder, n)?;
-    found.sort_by_key(|(at, _)| (at.term, at.batch));
-    // As in the store, the oldest is the stable one, and stays.
-    found.drain(found.len().min(1)..found.len().saturating_sub(SNAPSHOTS_STORED - 1).max(1));
-    for (checkpoint, manifest) in found {
-        for entry in &manifest.parts {
+    for name in names {
+        match survey::read(folder, *name) {
             // The guest fetches a missing part from another server.
-            if disk.size(Name::Part(entry.digest)).is_none()
-                && let Some(bytes) = read_part(folder, &entry.digest, entry.size)
-            {
-                disk.write(Name::Part(entry.digest), &[&bytes])?;
-            }
+            Err(_) if matches!(name, Name::Part(_)) => {}
+            bytes => disk.write(*name, &[&bytes?])?,
         }
-        let name = Name::Manifest(checkpoint.digest);
-        disk.write(name, &[&folder.read(name, 0, MAX_MANIFEST_BYTES)?])?;
     }
     disk.sync()
 }
@@ -89,10 +104,19 @@ pub(crate) fn sync_names(disk: &Path) -> io::Result<()> {
 mod tests {
     use std::sync::Arc;
 
+    use protocol::application::Log;
     use protocol::snapshot::Snapshot;
+    use shared_registers::crypto::ClusterId;
 
-    use super::super::snapshots::{Snapshots, VerifiedParts};
+    use super::super::snapshots::{Snapshots, VerifiedParts, read_part};
     use super::*;
+
+    fn in_thread(_: &Folder, disk: Option<&File>) -> io::Result<Decoder> {
+        let decoder = Decoder::in_thread("a test", disk, |channel, disk| {
+            survey::answer(channel, disk, 3, &ClusterId([1; 32]), &mut crate::boxed(|| Log))
+        });
+        Ok(decoder.unwrap())
+    }
 
     fn snapshot(batch: u64) -> Snapshot {
         Snapshot::of_chunks(3, batch, ["shared".into(), batch.to_string().into()])
@@ -129,7 +153,7 @@ mod tests {
             [(&[2, 3][..], [2, 3]), (&[3], [2, 3]), (&[1], [2, 3]), (&[4, 5], [4, 5])]
         {
             fill(&folder, in_folder);
-            convert(&folder, &disk, 3).unwrap();
+            convert(&folder, &disk, in_thread).unwrap();
             assert_eq!(batches(&disk), on_disk);
             assert_eq!(folder.names().unwrap(), []);
         }

@@ -15,6 +15,7 @@
 //! therefore loses only the changes since the last index. A disk without a valid index counts as
 //! empty.
 
+pub mod fuzzing;
 mod index;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -28,14 +28,25 @@ enum Backend {
 }
 
 impl StoreReader {
-    /// Opens a folder, or the disk file of a guest behind a wall as its index is now.
+    /// Opens a folder, or the disk file of a guest behind a wall as its index is now. The index is
+    /// decoded in this process, so only a [decoder](crate::decoder) should open a disk (W9).
     pub fn open(path: &Path) -> io::Result<StoreReader> {
         if path.is_dir() {
-            return Ok(StoreReader(Backend::Folder(path.to_owned())));
+            return Ok(StoreReader::of_folder(path));
         }
         let file = open_untrusted(path)?;
         let bytes = file.metadata()?.len();
-        Ok(StoreReader(Backend::Disk(Disk::on(file, bytes))))
+        Ok(StoreReader::of_disk(file, bytes))
+    }
+
+    /// Reads whole files from a folder, which needs no decoding.
+    pub fn of_folder(path: &Path) -> StoreReader {
+        StoreReader(Backend::Folder(path.to_owned()))
+    }
+
+    /// Decodes the index of a disk of this size. It works behind the lock.
+    pub fn of_disk(file: File, bytes: u64) -> StoreReader {
+        StoreReader(Backend::Disk(Disk::on(file, bytes)))
     }
 
     /// What is stored as the manifest with this digest.
@@ -63,12 +74,14 @@ impl StoreReader {
     }
 }
 
+/// Opens a guest's file for reading.
+///
 /// Does not follow a link to another user's file, and does not wait for a FIFO.
-fn open_untrusted(path: &Path) -> io::Result<File> {
+pub fn open_untrusted(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).custom_flags(O_NOFOLLOW | O_NONBLOCK).open(path)
 }
 
-fn read_untrusted(path: &Path, max: u64) -> io::Result<Vec<u8>> {
+pub(super) fn read_untrusted(path: &Path, max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     open_untrusted(path)?.take(max).read_to_end(&mut bytes)?;
     Ok(bytes)

@@ -60,7 +60,19 @@ impl Owner {
 /// Checks that the application owns the stored state or may take it over, and returns the
 /// application's name. Changes nothing.
 pub(crate) fn check(setup: &Setup, make: &mut Factory) -> Result<String, GuestError> {
-    let (path, started) = (setup.folder(), name_of(make));
+    let folder = Folder::new(&setup.folder());
+    check_with(setup, name_of(make), || {
+        is_restorable(&folder, setup.cluster.n(), &setup.cluster.id(), make)
+    })
+}
+
+/// As [`check`], for the application `started`. Only `is_restorable` decodes snapshots.
+pub(crate) fn check_with(
+    setup: &Setup,
+    started: String,
+    is_restorable: impl FnOnce() -> io::Result<bool>,
+) -> Result<String, GuestError> {
+    let path = setup.folder();
     if disk::is_disk(&path) {
         // A compromised guest may have written the disk, and must not be able to block a clean
         // guest. A snapshot that cannot be restored stops this guest later, once f + 1 servers
@@ -76,8 +88,7 @@ pub(crate) fn check(setup: &Setup, make: &mut Factory) -> Result<String, GuestEr
         // Two unnamed applications may be different programs.
         _ => {}
     }
-    let (n, cluster) = (setup.cluster.n(), setup.cluster.id());
-    match is_restorable(&Folder::new(&path), n, &cluster, make).map_err(failed)? {
+    match is_restorable().map_err(failed)? {
         true => Ok(started),
         false => Err(not_restored(setup, &started)),
     }
@@ -124,7 +135,7 @@ fn may_use_state(found: &str, started: &str) -> bool {
 }
 
 /// Whether a fresh application can restore a stored snapshot. Also true if none is intact.
-fn is_restorable(
+pub(super) fn is_restorable(
     files: &dyn Files,
     n: usize,
     cluster: &ClusterId,

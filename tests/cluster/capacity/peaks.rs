@@ -8,6 +8,7 @@ use coordination::{Capacity, Error, Request, SpaceRequest, Ticket};
 use coordination_client::{Batch, Bytes, ETCD_SPACE, Put, Range, key};
 use futures_util::future::join_all;
 use shared_registers::ids::ServerId;
+use testing::processes::command::children_of;
 use testing::processes::{path, poll};
 
 use super::patterns::{Pattern, Writer};
@@ -110,7 +111,9 @@ fn the_default_capacity_holds_2_gib_during_catch_up_and_backup() {
     let mut backup = difato(["backup", path(&file)]).args(flags).spawn();
     poll("the backup has ended", PATIENCE, Duration::from_millis(200), || {
         write_mib(&service, next.next()?);
-        most = memory_of(backup.pid(), "RssAnon").unwrap_or(0).max(most);
+        let decoders = children_of(backup.pid()).into_iter().map(|(pid, _)| pid);
+        let each = decoders.chain([backup.pid()]).filter_map(|pid| memory_of(pid, "RssAnon"));
+        most = each.sum::<u64>().max(most);
         backup.has_ended().then_some(())
     });
     backup.wait().done();

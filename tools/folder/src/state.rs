@@ -7,7 +7,8 @@
 //! | `hosts` | decides whether the local read files hold every answered request |
 //! | `capture` | turns one read file and a snapshot into the cluster's state |
 //! | `stores` | loads and verifies snapshots |
-//! | `in_flight` | commits the batches whose votes are not in the read file yet |
+//! | `decoding` | has locked processes decode all that a guest has written |
+//! | `keeper` | keeps large snapshots out of memory |
 //! | `archive` | the format of a backup |
 //! | `own_files` | what a backup takes from the folder, and not from a host |
 //! | `backup`, `restore` | a backup that is read and verified; a whole cluster from it |
@@ -17,8 +18,9 @@
 pub mod archive;
 pub mod backup;
 mod capture;
+pub mod decoding;
 mod hosts;
-mod in_flight;
+mod keeper;
 mod limits;
 mod own_files;
 pub mod planned;

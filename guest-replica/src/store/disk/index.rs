@@ -86,12 +86,17 @@ pub(super) fn encode(generation: u64, files: &BTreeMap<Name, Allocation>) -> Vec
             out.put_u32(run.blocks);
         }
     }
+    fill_head(&mut out);
+    out
+}
+
+/// Writes the head at the start of `out`, for the bytes after it.
+pub(super) fn fill_head(out: &mut [u8]) {
     let mut head = Vec::with_capacity(HEAD_BYTES);
     head.extend_from_slice(TAG);
     head.put_u32((out.len() - HEAD_BYTES) as u32);
     head.extend_from_slice(&Digest::of(&[&out[HEAD_BYTES..]]).0);
     out[..HEAD_BYTES].copy_from_slice(&head);
-    out
 }
 
 /// The header of an index.

@@ -11,6 +11,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use cluster_folder::state::archive::Archive;
+pub use cluster_folder::state::decoding::use_decoders;
 use cluster_folder::state::{cannot_create, date, exists, parent_of, save};
 use cluster_folder::{Folder, state};
 use nix::sys::signal::{SigSet, Signal};

@@ -17,7 +17,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use cluster_folder::retired;
+use cluster_folder::{Folder, retired};
 use shared_registers::advice::unset_durability;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
@@ -162,6 +162,10 @@ async fn ask_all(dir: &Path, operator: &Operator) -> Snapshot {
 /// Runs `difato status`.
 pub fn run(args: StatusArgs) -> Result<()> {
     let source = Source::load(&args.dir)?;
+    if matches!(source, Source::Server(_)) {
+        // W9: root reads no guest's report. A container's root may be unable to change its user.
+        let _ = Folder::become_owner(&args.dir);
+    }
     if args.watch {
         return watch::run(&args, source);
     }

@@ -9,17 +9,19 @@
 
 use std::io;
 use std::io::{BufReader, BufWriter, ErrorKind, Read, Write};
-use std::sync::Arc;
+use std::path::Path;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use client::directory::Directory;
 use protocol::limits::MAX_MANIFEST_BYTES;
-use protocol::snapshot::{Manifest, Part, Snapshot};
+use protocol::snapshot::Snapshot;
 use serde::{Deserialize, Serialize};
 use shared_registers::crypto::{Digest, PublicKey};
 use zeroize::Zeroizing;
 
-use super::limits::MAX_FILE_BYTES;
+use super::decoding::Verifier;
+use super::keeper::Keeper;
+use super::limits::{MAX_FILE_BYTES, SPOOL_ROOM};
 use crate::cluster_text::ClusterText;
 use crate::files::is_plain_name;
 
@@ -97,17 +99,15 @@ impl Archive {
     }
 
     /// A copy without key files. It shares the state's memory.
-    pub(crate) fn without_keys(&self) -> Result<Archive> {
-        let Archive { format, header, config, snapshot: of, .. } = self;
-        let snapshot =
-            Snapshot::assemble(of.checkpoint().clone(), of.manifest().clone(), of.parts().to_vec());
-        Ok(Archive {
+    pub(crate) fn without_keys(&self) -> Archive {
+        let Archive { format, header, config, snapshot, .. } = self;
+        Archive {
             format: *format,
             header: Header { keys: Vec::new(), ..header.clone() },
             config: config.clone(),
             key_contents: Vec::new(),
-            snapshot: snapshot.map_err(damaged)?,
-        })
+            snapshot: snapshot.clone(),
+        }
     }
 
     pub fn write(&self, to: impl Write) -> io::Result<()> {
@@ -124,6 +124,11 @@ impl Archive {
 
     /// Reads and verifies a whole backup. An error completes "cannot restore FILE: ".
     pub fn read(from: impl Read) -> Result<Archive> {
+        Archive::read_for(from, None)
+    }
+
+    /// As [`Self::read`]. A large state is kept on the disk of `dir`, where it is to be stored.
+    pub(super) fn read_for(from: impl Read, dir: Option<&Path>) -> Result<Archive> {
         let mut from = Sections { stream: BufReader::new(from), digest: Digest::default() };
         let mut name = Vec::new();
         from.stream.by_ref().take(NAME.len() as u64).read_to_end(&mut name)?;
@@ -142,15 +147,18 @@ impl Archive {
         let cluster = config.cluster()?;
         let keys = header.keys.iter().map(|_| from.read(MAX_FILE_BYTES).map(Zeroizing::new));
         let key_contents = keys.collect::<Result<_>>()?;
-        let encoded = from.read(MAX_MANIFEST_BYTES)?;
-        let (checkpoint, manifest) =
-            Manifest::decode_kept(&encoded, cluster.n()).map_err(damaged)?;
+        let mut verifier = Verifier::new(&cluster);
+        let outline = verifier.outline(from.read(MAX_MANIFEST_BYTES)?.into())?.context(DAMAGED)?;
+        // A restore may write a copy for each server.
+        let copies = SPOOL_ROOM.max(cluster.n() as u64 + 1);
+        let mut keeper = dir.map(|it| Keeper::new(it, outline.bytes(), copies)).unwrap_or_default();
         let mut parts = Vec::new();
-        for entry in manifest.parts {
-            let part = Part::verified(entry, from.read(entry.size)?.into(), &cluster.id());
-            parts.push(Arc::new(part.map_err(damaged)?));
+        for entry in &outline.entries {
+            keeper.count(entry.size);
+            let bytes = keeper.keep(from.read(entry.size)?);
+            parts.push(verifier.part(entry, bytes)?.context(DAMAGED)?);
         }
-        let snapshot = Snapshot::assemble(checkpoint, encoded.into(), parts).map_err(damaged)?;
+        let snapshot = outline.with(parts).map_err(damaged)?;
         if from.stream.read(&mut [0])? != 0 || !header.keys.iter().all(|name| is_plain_name(name)) {
             bail!(DAMAGED);
         }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, anyhow};
 use coordination::KeyId;
 use guest_replica::offline;
 use protocol::roster::GuestPublics;
-use protocol::snapshot::NotCut;
+use protocol::snapshot::{NotCut, Snapshot};
 use shared_registers::cluster::{decode, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
 use shared_registers::ids::{Micros, OrderNumber};
@@ -21,6 +21,7 @@ use crate::error::bad_input;
 use crate::state;
 use crate::state::archive::{Archive, GuestKind};
 use crate::state::date;
+use crate::state::decoding::{self, Failure};
 use crate::state::planned::{Target, write_read_file};
 use crate::state::restore;
 
@@ -36,18 +37,32 @@ pub struct Backup {
 impl Backup {
     /// Reads a file, or stdin for `-`, up to the request `before`. It may be a pipe.
     pub fn read(file: &Path, before: Option<OrderNumber>) -> Result<Backup> {
+        Backup::read_with(file, before, None)
+    }
+
+    /// As [`Self::read`], for a state that goes into `dir`, which need not exist yet. A large state
+    /// waits on that disk, so that a decoder has the memory to load it.
+    pub fn read_for(dir: &Path, file: &Path, before: Option<OrderNumber>) -> Result<Backup> {
+        let nearest = dir.ancestors().find(|it| it.is_dir()).unwrap_or(Path::new("."));
+        Backup::read_with(file, before, Some(nearest))
+    }
+
+    fn read_with(file: &Path, before: Option<OrderNumber>, dir: Option<&Path>) -> Result<Backup> {
         let read = || match file == Path::new("-") {
-            true => Archive::read(io::stdin()),
-            false => Archive::read(File::open(file)?),
+            true => Archive::read_for(io::stdin(), dir),
+            false => Archive::read_for(File::open(file)?, dir),
         };
-        let refused = |why| bad_input(format!("cannot restore {}: {why}", file.display()));
+        let refused = |why: anyhow::Error| {
+            let text = format!("cannot restore {}: {why}", file.display());
+            if why.is::<Failure>() { anyhow!(text) } else { bad_input(text) }
+        };
         read().and_then(|archive| Backup::cut(archive, before)).map_err(refused)
     }
 
     fn cut(mut archive: Archive, before: Option<OrderNumber>) -> Result<Backup> {
-        let for_hosts = Arc::new(archive.without_keys()?);
+        let for_hosts = Arc::new(archive.without_keys());
         if let Some(number) = before {
-            let cut = archive.snapshot.before(&archive.config.cluster()?.id(), number);
+            let cut = decoding::cut(&archive.snapshot, &archive.config.cluster()?, number)?;
             archive.snapshot = cut.map_err(|why| match why {
                 NotCut::Executed(_) => {
                     anyhow!("{why}; to drop request {number}, use an older backup")
@@ -104,18 +119,39 @@ impl Backup {
     /// Builds the state as a restore does, and drops it. Returns the encrypted spaces if the
     /// application's part was loaded too. Only the coordination service's can be.
     pub fn try_out(&self) -> Result<Option<Vec<(String, KeyId)>>> {
+        self.try_out_with(self.archive.snapshot.clone())
+    }
+
+    /// As [`Self::try_out`], with half the memory. The backup has no state afterwards.
+    pub fn use_up(&mut self) -> Result<Option<Vec<(String, KeyId)>>> {
+        let snapshot = self.archive.snapshot.clone();
+        self.archive.snapshot.take_parts();
+        self.for_hosts = Arc::new(self.archive.without_keys());
+        self.try_out_with(snapshot)
+    }
+
+    fn try_out_with(&self, snapshot: Snapshot) -> Result<Option<Vec<(String, KeyId)>>> {
         let cluster = self.settings().cluster()?;
         self.settings().first_settings()?;
-        (self.archive.snapshot.restored_as(&cluster.id(), state::now()))
-            .and_then(|first| restore::load_service(&self.archive, &first, &cluster).transpose())
-            .map(|service| service.map(|it| it.encrypted_spaces()))
-            .map_err(|_| bad_input("the state in this backup does not load; use another backup"))
+        let refused = |_| bad_input("the state in this backup does not load; use another backup");
+        let mut first = decoding::restored(&snapshot, &cluster, state::now())?.map_err(refused)?;
+        drop(snapshot);
+        if !restore::is_service(&self.archive, &cluster) {
+            return Ok(None);
+        }
+        let service = decoding::service(self.settings(), first.take_parts(), state::now())?;
+        Ok(Some(service.map_err(refused)?.encrypted))
     }
 
     /// The capacity of the coordination service in this backup, if it has one.
+    pub fn try_capacity(&self) -> Result<Option<u64>> {
+        let cluster = self.settings().cluster()?;
+        Ok(restore::load_service(&self.archive, &cluster, state::now())?.and_then(|it| it.capacity))
+    }
+
+    /// As [`Self::try_capacity`], but `None` after an error.
     pub fn capacity(&self) -> Option<u64> {
-        let cluster = self.settings().cluster().ok()?;
-        restore::load_service(&self.archive, &self.archive.snapshot, &cluster)?.ok()?.capacity()
+        self.try_capacity().ok()?
     }
 
     pub fn check_clock(&self, now: Micros) -> Result<()> {
@@ -126,11 +162,8 @@ impl Backup {
     /// Writes a server's records and its snapshot. `time` is the plan's, so all hosts agree.
     pub(crate) fn restore(&self, target: Target<'_>, time: Micros) -> Result<()> {
         let ((paths, cluster, id), Archive { header, snapshot, .. }) = (target, &self.archive);
-        let first = snapshot.restored_on(
-            cluster.n(),
-            &cluster.id(),
-            restore::inspect(&self.archive, cluster, time).0,
-        );
+        let (clock, _) = restore::try_inspect(&self.archive, cluster, time)?;
+        let first = decoding::restored(snapshot, cluster, clock)?;
         let first =
             first.map_err(|_| bad_input(format!("cannot restore the backup: {DAMAGED}")))?;
         let stored = match header.guests {

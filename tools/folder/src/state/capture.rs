@@ -1,26 +1,24 @@
-//! Reads a host's streams as a restarted guest would: from a stable snapshot to the last record.
-//! A [`Recorder`] takes the application's place. The state of that replica comes out.
+//! Finds a host's stable snapshot, and has a decoder add the later records. The state comes out.
+//!
+//! This process counts the claims itself, because they are what a snapshot is checked against. It
+//! uses the host agent's code for that, on records that this code has already admitted.
 
 use std::collections::VecDeque;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use protocol::guest::registers::Next;
-use protocol::replica::{Input, Replica};
-use protocol::snapshot::{Content, Recorder};
+use protocol::snapshot::Content;
 use shared_registers::checkpoint::Claims;
 use shared_registers::cluster::Cluster;
-use shared_registers::ids::{Batch, Micros, Seq, ServerId, Term};
+use shared_registers::ids::{Batch, Seq, ServerId, Term};
 use shared_registers::record::{Accept, Body, Checkpoint, Stamp};
 
+use super::decoding::{self, Failure, NotReplayed};
 use super::hosts::LocalHost;
-use super::in_flight;
 use super::limits::{CHECKPOINTS_TRIED, POLL};
 use super::stores::Stores;
-
-const DAMAGED: &str = "a record in it is damaged; run the command on another host";
-const OVERTAKEN: &str = "its records are replaced faster than they can be read; try again";
 
 /// The state of the cluster, as far as one host knows it.
 pub(super) struct State {
@@ -46,7 +44,8 @@ pub(super) fn capture(
             ServerId::all(cluster.n()).for_each(|writer| host.streams.rewind(writer));
             attempt(host, cluster, stores)
         });
-        if state.is_ok() || !host.runs || began.elapsed() > patience {
+        let is_final = state.as_ref().err().is_none_or(|error| error.is::<Failure>());
+        if is_final || !host.runs || began.elapsed() > patience {
             return state;
         }
         thread::sleep(POLL);
@@ -54,30 +53,17 @@ pub(super) fn capture(
 }
 
 fn attempt(host: &mut LocalHost, cluster: &Cluster, stores: &mut Stores) -> Result<State> {
-    let (n, incarnation) = (cluster.n(), host.streams.incarnation());
-    let (config, recorder) = (guest_replica::replica_config(cluster, host.id), Recorder::default());
-    let application = Box::new(recorder.clone());
-    let mut replica = match stable_checkpoints(host, n).iter().find_map(|at| stores.load(at)) {
-        Some(snapshot) => Replica::from_snapshot(config, application, snapshot)
-            .ok()
-            .context("its snapshot does not fit cluster.toml; undo your changes to that file")?,
-        None => Replica::new(config, application),
-    };
-    replica.set_admin_key(cluster.admin_key());
-    for writer in ServerId::all(n) {
-        host.streams.seek(writer, replica.reader().read_count(writer)).ok().context(
-            "no snapshot on this machine matches its stable checkpoint; restart the guest so that \
-             it fetches one, or run the command on another host",
-        )?;
+    let incarnation = host.streams.incarnation();
+    let stable = stable_checkpoints(host, cluster.n());
+    let snapshot = stable.iter().find_map(|at| stores.load(at).transpose()).transpose()?;
+    let state = decoding::replay(&host.file, cluster, host.id, snapshot.as_ref());
+    if snapshot.is_none() && state.is_err() {
+        stores.check_decoders()?;
     }
-    replay(host, &mut replica, n)?;
-    if host.streams.incarnation() != incarnation {
-        bail!(OVERTAKEN);
+    if state.is_ok() && host.streams.incarnation() != incarnation {
+        bail!(NotReplayed::Overtaken);
     }
-    let base = in_flight::commit(&mut replica, n).context(DAMAGED)?;
-    let mut content = replica.content();
-    content.parts.extend(recorder.take_parts());
-    Ok(State { progress: (base.parent, base.batch), content })
+    state
 }
 
 /// The checkpoints with `f + 1` equal claims from the streams' cursors on, newest first.
@@ -116,37 +102,4 @@ fn next_claim(
         }
     }
     None
-}
-
-/// Reads at least the records that are exposed now, in causal order (V0).
-fn replay(host: &mut LocalHost, replica: &mut Replica, n: usize) -> Result<()> {
-    let ends = Vec::from_iter(ServerId::all(n).map(|writer| (writer, host.exposed(writer))));
-    let unread = |replica: &Replica| {
-        let read = |writer| replica.reader().read_count(writer).0;
-        ends.iter().map(|(writer, end)| end.0.saturating_sub(read(*writer))).max().unwrap_or(0)
-    };
-    while unread(replica) > 0 {
-        let (mut advanced, mut blocked) = (false, false);
-        for writer in ServerId::all(n) {
-            match host.streams.next(writer) {
-                Next::Record(record) if replica.can_read(&record.stamp) => {
-                    replica.step(Micros(0), Input::Record(record), &mut Vec::new());
-                    host.streams.advance(writer);
-                    advanced = true;
-                }
-                Next::Record(_) => blocked = true,
-                Next::Nothing => {}
-                Next::Reclaimed => bail!(OVERTAKEN),
-                Next::Damaged => bail!(DAMAGED),
-            }
-        }
-        if !advanced {
-            // A host counts a record just before it exposes it, and may be killed in between.
-            if blocked || unread(replica) > 1 {
-                bail!(DAMAGED);
-            }
-            break;
-        }
-    }
-    Ok(())
 }

@@ -4,6 +4,7 @@
 //! hosts include one that has this record. It is enough to read the files of `f + 1` hosts, or the
 //! file of one that has caught up with `f` others. No guest is asked.
 
+use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -108,15 +109,17 @@ pub(super) struct LocalHost {
     /// Whether the host agent is running.
     pub(super) runs: bool,
     pub(super) streams: Streams,
+    pub(super) file: File,
     words: Arc<MappedReadOnly>,
 }
 
 impl LocalHost {
     pub(super) fn open(paths: &Paths, cluster: &Cluster, id: ServerId) -> Result<LocalHost> {
-        let words = Arc::new(MappedReadOnly::map(&open_regular(&paths.read_file(id))?)?);
+        let file = open_regular(&paths.read_file(id))?;
+        let words = Arc::new(MappedReadOnly::map(&file)?);
         let streams = registers::attach(cluster.geometry(id), words.clone());
         let streams = streams.map_err(|why| anyhow!("it {why}"))?;
-        Ok(LocalHost { id, runs: Folder::host_runs(paths, id), streams, words })
+        Ok(LocalHost { id, runs: Folder::host_runs(paths, id), streams, file, words })
     }
 
     fn word(&self, index: usize) -> u64 {

@@ -22,3 +22,9 @@ pub(super) const UNSPOOLED_BYTES: u64 = 16 << 20;
 pub(super) const SPOOLED_PARTS: usize = 50_000;
 /// The free space that this needs, in snapshots: for the file, the backup and the guest's next one.
 pub(super) const SPOOL_ROOM: u64 = 3;
+/// Any answer of a decoder may be this long. The entries of the largest manifest fit.
+pub(super) const ANSWER_BYTES: u64 = 16 << 20;
+/// It may add its input so many times: a request becomes history, a call and a client's entry.
+pub(super) const ANSWER_GROWTH: u64 = 3;
+/// The longest name of a space, or of a key, in an answer.
+pub(super) const NAME_BYTES: u64 = 256;

@@ -17,6 +17,7 @@ use shared_registers::record::Checkpoint;
 use shared_registers::words::explain_bus_errors;
 
 use super::capture::{capture, stable_checkpoints};
+use super::decoding::{self, Failure};
 use super::hosts::LocalHost;
 use super::read_file;
 use super::stores::Stores;
@@ -43,8 +44,13 @@ impl<'a> StableSnapshots<'a> {
     /// The newest one's snapshot, once the guest has stored bytes that match. Each comes once.
     pub fn take_newest(&mut self) -> Result<Option<Snapshot>> {
         self.find_newest()?;
-        let snapshot = self.wanted.as_ref().and_then(|wanted| self.stores.load(wanted));
-        Ok(snapshot.inspect(|_| self.wanted = None))
+        let Some(wanted) = &self.wanted else { return Ok(None) };
+        let snapshot = self.stores.load(wanted)?;
+        match snapshot {
+            Some(_) => self.wanted = None,
+            None => self.stores.check_decoders()?,
+        }
+        Ok(snapshot)
     }
 
     /// The size of the newest one's snapshot, if the guest has stored it.
@@ -128,10 +134,13 @@ pub(crate) fn save_sealed(ended: &Paths) -> Result<()> {
     let mut hosts = ServerId::all(cluster.n()).flat_map(|id| LocalHost::open(ended, &cluster, id));
     let mut stores = Stores::new(ended, &cluster);
     let state =
-        hosts.find_map(|mut it| capture(&mut it, &cluster, &mut stores, Duration::ZERO).ok());
-    let Some(state) = state else { return Ok(()) };
+        hosts.find_map(|mut it| match capture(&mut it, &cluster, &mut stores, Duration::ZERO) {
+            Err(error) if !error.is::<Failure>() => None,
+            state => Some(state),
+        });
+    let Some(state) = state.transpose()? else { return Ok(()) };
     let archive = super::archive_of((ended, &cluster), &stores, &state.content, super::now())?;
-    if archive.snapshot.successor().is_some() {
+    if decoding::successor(&archive.snapshot)?.is_some() {
         super::save(&archive, ended.dir(), &path)?;
     }
     Ok(())

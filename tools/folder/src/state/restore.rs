@@ -5,16 +5,15 @@ use std::path::Path;
 
 use anyhow::Result;
 use client::directory;
-use coordination::{KeyId, Service};
+use coordination::KeyId;
 use guest_replica::offline;
-use protocol::application::Malformed;
-use protocol::snapshot::{Snapshot, restore_application};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::{Micros, ServerId};
 
 use crate::new_folder::add_file;
 use crate::space_keys::SpaceKeys;
 use crate::state::archive::{Archive, Format, GuestKind};
+use crate::state::decoding::{self, ServiceFacts};
 use crate::state::limits::CLOCK_SKEW;
 use crate::state::planned::write_read_file;
 use crate::state::{cannot_create, date};
@@ -36,29 +35,44 @@ pub fn check_clock(archive: &Archive, now: Micros) -> Result<(), String> {
 /// revision, and may get another clock than the microseconds since 1970.
 ///
 /// Also returns the encrypted spaces, so that the state is loaded once.
+pub fn try_inspect(
+    archive: &Archive,
+    cluster: &Cluster,
+    now: Micros,
+) -> Result<(Micros, Vec<(String, KeyId)>)> {
+    let service = match archive.format {
+        Format::One => None,
+        Format::Two => load_service(archive, cluster, now)?,
+    };
+    Ok(service.map_or((now, Vec::new()), |it| (it.clock, it.encrypted)))
+}
+
+/// As [`try_inspect`], but a decoder that fails counts as a state that does not load.
 pub fn inspect(
     archive: &Archive,
     cluster: &Cluster,
     now: Micros,
 ) -> (Micros, Vec<(String, KeyId)>) {
-    let service = (archive.format != Format::One)
-        .then(|| load_service(archive, &archive.snapshot, cluster)?.ok());
-    service.flatten().map_or((now, Vec::new()), |it| (it.restore_clock(now), it.encrypted_spaces()))
+    try_inspect(archive, cluster, now).unwrap_or((now, Vec::new()))
 }
 
-/// The coordination service with the backup's state, if that is its application.
-pub(crate) fn load_service(
-    Archive { header, config, .. }: &Archive,
-    snapshot: &Snapshot,
-    cluster: &Cluster,
-) -> Option<Result<Service, Malformed>> {
+/// Whether the backup's application is the coordination service.
+pub(super) fn is_service(archive: &Archive, cluster: &Cluster) -> bool {
     // A user's guest program ignores `application`.
-    let is_service = cluster.application == coordination::NAME
-        && header.owner.as_ref().is_none_or(|owner| owner == coordination::NAME);
-    is_service.then(|| {
-        let mut service = config.first_state().map_err(|_| Malformed)?;
-        restore_application(&mut service, snapshot.parts()).map(|()| service)
-    })
+    cluster.application == coordination::NAME
+        && archive.header.owner.as_ref().is_none_or(|owner| owner == coordination::NAME)
+}
+
+/// `None` for another application, and for a state that does not load.
+pub(super) fn load_service(
+    archive: &Archive,
+    cluster: &Cluster,
+    now: Micros,
+) -> Result<Option<ServiceFacts>> {
+    if !is_service(archive, cluster) {
+        return Ok(None);
+    }
+    Ok(decoding::service(&archive.config, archive.snapshot.parts().to_vec(), now)?.ok())
 }
 
 /// Creates the folder `dir`, with all servers of `cluster` and the state of a backup. Its

@@ -19,10 +19,11 @@ use crate::output;
 
 pub(super) fn run(args: &BackupArgs) -> Result<()> {
     let saved = args.keys.as_deref().map(SavedKeys::read).transpose()?;
-    let backup = Backup::read(&args.file, None)?;
-    let (header, cluster) = (&backup.archive.header, backup.settings().cluster()?);
+    let mut backup = Backup::read(&args.file, None)?;
+    let cluster = backup.settings().cluster()?;
     backup.check_clock(state::now())?;
-    let encrypted = backup.try_out()?;
+    let encrypted = backup.use_up()?;
+    let header = &backup.archive.header;
     let (is_loaded, encrypted) = (encrypted.is_some(), encrypted.unwrap_or_default());
     let at_hand = match (&saved, &args.dir) {
         (Some(saved), _) => Some((saved.space_keys(), &saved.path)),

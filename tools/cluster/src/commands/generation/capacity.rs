@@ -50,7 +50,7 @@ pub(super) fn warn(
     let new = Vec::from_iter(file.new.servers.iter().zip(offers).filter(|it| !file.stays(it.0)));
     let capacity = match backup {
         _ if new.is_empty() => None,
-        Some(backup) => backup.capacity(),
+        Some(backup) => backup.try_capacity()?,
         None if file.needs_seal() => {
             let reports = sealing::query(&Operator::of_client_0(&file.old, &admin.client_0)?)?;
             Level::of(&reports).and_then(Level::capacity)

@@ -33,7 +33,8 @@ use crate::{addresses, output, remote};
 pub fn run(args: &ChangeArgs) -> Result<()> {
     args.package.as_deref().map_or(Ok(()), package::check)?;
     let saved = args.keys.read()?;
-    let backup = args.backup.as_deref().map(|it| Backup::read(it, args.before)).transpose()?;
+    let read_backup = |file| Backup::read_for(&args.dir, file, args.before);
+    let backup = args.backup.as_deref().map(read_backup).transpose()?;
     let admin = lost_folder::open(&args.dir, saved.as_ref(), backup.as_ref())?;
     admin.check_owner()?;
     let servers = args.machines.as_deref().map(|words| servers(&admin, words)).transpose()?;

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, bail};
 use cluster_folder::next::SwitchLock;
+use cluster_folder::state::decoding;
 use cluster_folder::state::planned::StableSnapshots;
 use cluster_folder::{Folder, clients, host};
 use shared_registers::cluster::Paths;
@@ -59,7 +60,7 @@ fn check_has_left(paths: &Paths) -> Result<()> {
     }
     if let Some((cluster, me)) = host::present(paths)? {
         let stable = StableSnapshots::new(paths, &cluster, me).take_newest()?;
-        if stable.is_none_or(|snapshot| snapshot.successor().is_none()) {
+        if stable.as_ref().map_or(Ok(None), decoding::successor)?.is_none() {
             return refuse("this server has not seen a seal; if it has left, delete its folder");
         }
     }

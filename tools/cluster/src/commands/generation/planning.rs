@@ -32,7 +32,8 @@ use crate::{addresses, output};
 pub fn run(args: &PlanArgs) -> Result<()> {
     let read = |path: &Path| Offer::parse(&read_text(path)?, &path.display().to_string());
     let offers = args.offers.iter().map(|path| read(path)).collect::<Result<Vec<_>>>()?;
-    let backup = args.backup.as_deref().map(|it| Backup::read(it, args.before)).transpose()?;
+    let read_backup = |file| Backup::read_for(&args.dir, file, args.before);
+    let backup = args.backup.as_deref().map(read_backup).transpose()?;
     let restored = backup.as_ref().map(Backup::describe).unwrap_or_default();
     let saved = args.keys.read()?;
     let admin = lost_folder::open(&args.dir, saved.as_ref(), backup.as_ref())?;

@@ -14,6 +14,7 @@ use cluster_folder::cluster_text::first_id;
 use cluster_folder::next::{NextFolder, SwitchLock};
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::state::backup::Backup;
+use cluster_folder::state::decoding::{self, Failure};
 use cluster_folder::state::planned;
 use cluster_folder::state::planned::StableSnapshots;
 use cluster_folder::{Folder, host};
@@ -63,7 +64,8 @@ pub(crate) fn restore(
     dir: &Path,
     plan: &Path,
 ) -> Result<()> {
-    let (file, backup) = (PlanFile::read(plan)?, Backup::read(backup, before)?);
+    let file = PlanFile::read(plan)?;
+    let backup = Backup::read_for(dir, backup, before)?;
     if file.plan().origin != Origin::Backup(backup.digest()) {
         return Err(bad_input(
             "the plan is not for this backup, or has another --before; see `difato cluster plan \
@@ -150,6 +152,11 @@ fn not_sealed(why: &str) -> anyhow::Error {
     Exit::with(NOT_SEALED, format!("nothing was changed, because {why}; {advice}"))
 }
 
+/// A guest that ends its decoder achieves no more than one that withholds the sealed state.
+fn blame_decoder(error: anyhow::Error) -> anyhow::Error {
+    if error.is::<Failure>() { not_sealed(&error.to_string()) } else { error }
+}
+
 /// Waits for an earlier run. If that waits for the same seal as this one, the host is ready.
 fn lock(
     paths: &Paths,
@@ -228,7 +235,8 @@ impl<'a> Next<'a> {
         match (source, &self.old) {
             (Source::Backup(backup), _) => next.restore(&backup)?,
             (Source::Seal, Some(old)) => {
-                next.continue_from(&self.await_seal(&next, old, lock, is_late)?)?
+                let first = self.await_seal(&next, old, lock, is_late).map_err(blame_decoder)?;
+                next.continue_from(&first)?
             }
             // G7: this one starts without files, and recovers.
             (Source::Seal, None) if self.file.needs_seal() => {
@@ -254,7 +262,8 @@ impl<'a> Next<'a> {
         let mut is_ready = false;
         loop {
             let snapshot = stable.take_newest()?;
-            match snapshot.as_ref().map(|snapshot| (snapshot, snapshot.continued_by(plan))) {
+            let first = snapshot.as_ref().map(|it| decoding::continued(it, plan)).transpose()?;
+            match snapshot.as_ref().zip(first) {
                 Some((_, Ok(first))) => {
                     return store.put(&first).map(|()| first).with_context(cannot);
                 }
