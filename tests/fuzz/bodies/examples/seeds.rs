@@ -47,6 +47,7 @@ fn main() -> io::Result<()> {
     frames.push([&[0, 3], &words[..]].concat());
     write("peer_frame", frames)?;
     write("snapshot", snapshots())?;
+    write("disk", guest_replica::fuzzing::seeds())?;
     write("replica", laps())?;
     // Polls, then answers from the old snapshot, from the new one, and with altered bytes.
     write("fetch", vec![vec![0; 64], [[0, 0, 0, 0, 1, 0], [0, 0, 0, 0, 2, 9]].concat().repeat(9)])?;

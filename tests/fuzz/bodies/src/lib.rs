@@ -18,6 +18,7 @@
 //! | `guests` | two correct guests on real hosts, against a third, clients and the network |
 //! | `session`, `listener` | the two sides of a client, against server messages |
 //! | `snapshots` | snapshots and their transfer |
+//! | `guest_replica::fuzzing` | a guest's disk, with the right digests over any index |
 //! | `coordination` | the coordination service, beside a twin that is restored from snapshots |
 //! | `etcd_files` | etcd's snapshot files |
 //! | `etcd` | the etcd API: protobuf, JSON, the framing of gRPC, the repair of `:authority` |
@@ -67,6 +68,7 @@ pub const TARGETS: &[Target] = &[
     ("listener", listener::run),
     ("snapshot", snapshots::snapshot),
     ("fetch", snapshots::fetch),
+    ("disk", |bytes| _ = guest_replica::fuzzing::run(bytes)),
     ("coordination", coordination::run),
     ("etcd_protobuf", etcd::protobuf),
     ("etcd_json", etcd::json),
