@@ -1,25 +1,22 @@
 //! Measures the stored state, for the guest's limits (W1). The disk and the read file go in.
 //!
-//! A compromised guest may have written the disk. So a snapshot counts only if `f + 1` servers have
-//! claimed its digest, which covers the sizes of its parts.
+//! A compromised guest may have written the disk. So a snapshot counts only if its checkpoint has
+//! become stable. Its digest covers the sizes of its parts.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::sync::Arc;
 
+use guard::read_file::Streams;
 use nix::libc::O_NOFOLLOW;
-use protocol::guest::registers::Next;
-use shared_registers::ids::ServerId;
 use shared_registers::layout::{read, stream_word};
-use shared_registers::record::{Accept, Body};
 use shared_registers::words::{MappedReadOnly, SigbusGuard};
 
 use crate::setup::Setup;
 use crate::store::offline::snapshot_sizes;
 
 /// The last size that was measured, in a file that no serving guest gets. It counts while the disk
-/// has no snapshot whose claims are still in the read file.
+/// has no snapshot whose later records are still in the read file.
 pub(super) struct KnownSize(Option<File>);
 
 impl KnownSize {
@@ -56,28 +53,7 @@ pub(super) fn size(setup: &Setup, disk: File, (bytes, read_file): (u64, File)) -
     let _sigbus = SigbusGuard::new(&words, None);
     let mut streams =
         guard::read_file::attach(setup.cluster.geometry(setup.me), words.clone()).ok()?;
-    let mut claims = vec![BTreeSet::new(); sizes.len()];
-    for writer in ServerId::all(n) {
-        let end = streams.copied(writer);
-        streams.rewind(writer);
-        loop {
-            let record = match streams.next(writer) {
-                Next::Record(record) if record.stamp.seq <= end => record,
-                Next::Reclaimed => {
-                    streams.rewind(writer);
-                    continue;
-                }
-                _ => break,
-            };
-            if let Ok(Body::Accept(Accept { checkpoint: Some(claim), .. })) =
-                Body::decode(record.body, n)
-                && let Some(index) = sizes.iter().position(|(digest, _)| *digest == claim.digest)
-            {
-                claims[index].insert(writer);
-            }
-            streams.advance(writer);
-        }
-    }
-    let claimed = sizes.iter().zip(claims).filter(|(_, writers)| writers.len() > setup.cluster.f);
-    claimed.map(|((_, bytes), _)| *bytes).max()
+    let stable = streams.stable_checkpoints(Streams::first);
+    let claimed = sizes.iter().filter(|(digest, _)| stable.iter().any(|it| it.digest == *digest));
+    claimed.map(|(_, bytes)| *bytes).max()
 }

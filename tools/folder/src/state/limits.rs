@@ -6,8 +6,6 @@ use shared_registers::ids::Micros;
 
 /// The largest configuration file, key file or header in a backup.
 pub(super) const MAX_FILE_BYTES: u64 = 64 << 20;
-/// How many of the newest stable checkpoints are tried.
-pub(super) const CHECKPOINTS_TRIED: usize = 16;
 /// The pause before the files of a running server are read again.
 pub(super) const POLL: Duration = Duration::from_millis(20);
 /// A host that sends only heartbeats for this long has no record left to send.

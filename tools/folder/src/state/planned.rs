@@ -7,6 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use guard::read_file::Streams;
 use guest_replica::offline::StoreWriter;
 use nix::errno::Errno;
 use nix::fcntl::{FallocateFlags, fallocate};
@@ -16,7 +17,7 @@ use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::record::Checkpoint;
 use shared_registers::words::explain_bus_errors;
 
-use super::capture::{capture, stable_checkpoints};
+use super::capture::capture;
 use super::decoding::{self, Failure};
 use super::hosts::LocalHost;
 use super::read_file;
@@ -67,11 +68,8 @@ impl<'a> StableSnapshots<'a> {
             .with_context(|| format!("cannot read {}", paths.read_file(id).display()))?;
         let cut = Vec::from_iter(ServerId::all(cluster.n()).map(|it| host.streams.stable(it)));
         if cut != self.cut {
-            for (writer, after) in ServerId::all(cluster.n()).zip(&cut) {
-                // If the records are reclaimed just now, the next look finds a later cut.
-                let _ = host.streams.seek(writer, *after);
-            }
-            self.wanted = stable_checkpoints(&mut host, cluster.n()).pop_front();
+            // If the records are reclaimed just now, the next look finds a later cut.
+            self.wanted = host.streams.stable_checkpoints(Streams::stable).into_iter().next();
             if self.wanted.is_some() {
                 self.cut = cut;
             }
