@@ -176,8 +176,8 @@ fn files_are_as_they_were_written_also_when_the_disk_is_opened_again() {
         assert_eq!((disk.size(a), disk.size(b)), (Some(long.len() as u64), Some(0)));
         assert_eq!(disk.read(a, 0, u64::MAX).unwrap(), long);
         assert_eq!(disk.read(a, BLOCK + 1, 5000).unwrap(), long[BLOCK as usize + 1..][..5000]);
-        assert_eq!(disk.read(a, u64::MAX, 1).unwrap(), []);
-        assert_eq!(disk.read(b, 0, 1).unwrap(), []);
+        assert_eq!(disk.read(a, u64::MAX, 1).unwrap(), b"");
+        assert_eq!(disk.read(b, 0, 1).unwrap(), b"");
     };
     check(&disk);
     assert_eq!(platter.disk().names().unwrap(), [], "nothing is there before the index is");
