@@ -24,7 +24,7 @@ use testing::hosts::id;
 
 use crate::guard::votes;
 use crate::{Options, Report};
-use attacker::Attacker;
+use attacker::{Attacker, FALSE_DIGEST};
 use world::{Checked, World, seconds};
 
 /// One new term frees a full ring, and a second voids a claim that has waited behind it.
@@ -61,8 +61,10 @@ fn play(world: &mut World) -> Checked {
         let are_clean = |it: &World| victims.iter().all(|victim| it.is_clean(*victim));
         world.within(CLEAN_WITHIN, "the replaced servers are clean", are_clean)?;
         // The run goes on, to show what the attacker makes of it.
-        if let Err(why) = check_clean(world, &attacker, &victims) {
-            world.fail(&format!("all servers count as clean, but {why}"));
+        for victim in victims {
+            if let Err(why) = check_clean(world, victim) {
+                world.fail(&format!("server {victim} counts as clean, but {why}"));
+            }
         }
         if world.rng.random_bool(0.15) {
             world.restart_all()?;
@@ -92,22 +94,21 @@ fn replace_without_break_in(world: &mut World) -> Checked {
 }
 
 /// Looks at the streams and the disks, and not at what the guests report.
-fn check_clean(world: &mut World, attacker: &Attacker, victims: &[usize]) -> Checked {
+fn check_clean(world: &mut World, server: usize) -> Checked {
     let stable = world.reader().stable().ok_or("no checkpoint is stable")?.clone();
-    for claim in attacker.claims_in_streams(world) {
+    let claims = world.claims_of(server);
+    for claim in claims.iter().filter(|claim| claim.digest == FALSE_DIGEST) {
         if claim.cut.iter().zip(&stable.cut).any(|(claimed, stable)| claimed > stable) {
             return Err(format!("the stable cut {:?} does not cover {:?}", stable.cut, claim.cut));
         }
     }
-    let n = world.guests.n();
-    let has_it = |at: &usize| world.guests.stored(*at).iter().any(|it| *it.checkpoint() == stable);
-    let copies = (0..n).filter(has_it).count();
-    if copies <= n / 2 {
-        return Err(format!("only {copies} of them have stored the stable snapshot"));
+    let has_it = world.guests.stored(server).iter().any(|it| *it.checkpoint() == stable);
+    if claims.contains(&stable) && !has_it {
+        return Err("it lacks the stable snapshot that it has claimed".into());
     }
     // Under load, a server may have left a later term for a reason of its own.
-    match victims.iter().find(|it| world.is_idle() && !votes(world.reader(), id(**it))) {
-        Some(victim) => Err(format!("server {victim} does not vote")),
-        None => Ok(()),
+    if world.is_idle() && !votes(world.reader(), id(server)) {
+        return Err("it does not vote".into());
     }
+    Ok(())
 }

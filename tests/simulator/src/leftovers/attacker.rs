@@ -8,7 +8,7 @@ use rand::RngExt;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, Seq};
 use shared_registers::layout::HEADER_BYTES;
-use shared_registers::record::{Accept, Body, Checkpoint, Record};
+use shared_registers::record::{Accept, Body, Checkpoint};
 use shared_registers::words::WordsMut;
 use testing::bodies::{accept, change, encoded};
 
@@ -89,19 +89,6 @@ impl Attacker {
                 trick(self, world, server);
             }
         }
-    }
-
-    /// The false claims of the last victims that a count could take: their records have seen the cut.
-    pub(super) fn claims_in_streams(&self, world: &World) -> Vec<Checkpoint> {
-        let n = world.guests.n();
-        let records = self.victims.iter().flat_map(|it| world.guests.hosts.records(*it, *it));
-        let claim_in = |(_, bytes): (u64, Vec<u8>)| {
-            let record = Record::decode(&bytes, n).ok()?;
-            let Ok(Body::Accept(accept)) = Body::decode(record.body, n) else { return None };
-            let claim = accept.checkpoint.filter(|claim| claim.digest == FALSE_DIGEST)?;
-            claim.cut.iter().zip(&record.stamp.seen).all(|(cut, seen)| cut <= seen).then_some(claim)
-        };
-        records.filter_map(claim_in).collect()
     }
 
     /// Invents a checkpoint, and remembers it.

@@ -5,6 +5,7 @@ use protocol::reader::Reader;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::Micros;
+use shared_registers::record::{Body, Checkpoint, Record};
 use testing::guests::{self, Guests};
 use testing::hosts::id;
 use testing::keys::order;
@@ -87,6 +88,18 @@ impl World {
         let replicas = self.guests.live().filter_map(|server| self.guests.guest(server).replica());
         let readers = replicas.map(|replica| replica.reader());
         readers.max_by_key(|it| (it.entered(), it.committed())).expect("some guest has the state")
+    }
+
+    /// The claims in a server's stream that a count could take: their records have seen the cut.
+    pub(super) fn claims_of(&self, server: usize) -> Vec<Checkpoint> {
+        let n = self.guests.n();
+        let claim_in = |(_, bytes): (u64, Vec<u8>)| {
+            let record = Record::decode(&bytes, n).ok()?;
+            let Ok(Body::Accept(accept)) = Body::decode(record.body, n) else { return None };
+            let claim = accept.checkpoint?;
+            claim.cut.iter().zip(&record.stamp.seen).all(|(cut, seen)| cut <= seen).then_some(claim)
+        };
+        self.guests.hosts.records(server, server).filter_map(claim_in).collect()
     }
 
     pub(super) fn draw_backup(&mut self) -> usize {
