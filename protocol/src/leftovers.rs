@@ -1,14 +1,17 @@
-//! Decides whether the records and snapshots of a server's earlier guests still count (U17). The
-//! status reports of all servers go in, of which `f` may be lies.
+//! Decides whether the records, snapshots or tickets of a server's earlier guests still count (U17).
+//! The status reports of all servers go in, of which `f` may be lies.
 
-use shared_registers::ids::ServerId;
+use shared_registers::ids::{Micros, ServerId};
 
+use crate::limits::TICKET_LIFETIME;
 use crate::messages::Status;
 
 /// The status counter with a bit for each server whose stream holds an open claim.
 pub const OPEN_CLAIMS: &str = "open_claims";
 /// The status counter that is 1 once a guest has made up for its predecessors.
 pub const TAKEN_OVER: &str = "taken_over";
+/// The status counter with the milliseconds since a guest has caught up and begun to act.
+pub const ACTIVE_MS: &str = "active_ms";
 
 /// What remains of a server's earlier guests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +19,8 @@ pub const TAKEN_OVER: &str = "taken_over";
 pub enum Leftovers {
     /// Nothing, by the word of its guest and of `f` others.
     Gone,
+    /// Only tickets, and what other guests remember. They end within this time.
+    Expiring(Micros),
     /// A claim that the next intruder could complete.
     OpenClaim,
     /// Its guest has yet to vote, or to store a snapshot that was claimed.
@@ -34,10 +39,16 @@ impl Leftovers {
         if sees_claim(own) == Some(true) || saying(true) > f {
             return Leftovers::OpenClaim;
         }
+        // Its age would not do: an earlier guest's frames can wait for minutes behind a full ring.
+        let active = Micros(counter(own, ACTIVE_MS).unwrap_or(0).saturating_mul(1_000));
         match counter(own, TAKEN_OVER) {
+            None => Leftovers::Unknown,
             Some(0) => Leftovers::Pending,
-            Some(_) if saying(false) > f => Leftovers::Gone,
-            _ => Leftovers::Unknown,
+            Some(_) if saying(false) <= f => Leftovers::Unknown,
+            Some(_) if active < TICKET_LIFETIME => {
+                Leftovers::Expiring(TICKET_LIFETIME.since(active))
+            }
+            Some(_) => Leftovers::Gone,
         }
     }
 }
@@ -55,7 +66,8 @@ mod tests {
     /// What remains on server 0. A report has the open claims, and whether its guest has taken over.
     fn judge(reports: [Option<(u64, u64)>; 3]) -> Leftovers {
         let status = |(open, taken_over)| {
-            let counters = vec![(OPEN_CLAIMS.into(), open), (TAKEN_OVER.into(), taken_over)];
+            let counters = [(OPEN_CLAIMS, open), (TAKEN_OVER, taken_over), (ACTIVE_MS, u64::MAX)];
+            let counters = counters.map(|(name, value)| (name.to_owned(), value)).into();
             Status { host_up: true, counters, ..Status::default() }
         };
         let reports = reports.map(|report| report.map(status));

@@ -3,6 +3,7 @@
 use shared_registers::ids::Micros;
 
 use super::{Core, Counters, Guest};
+use crate::leftovers::ACTIVE_MS;
 use crate::messages::{CatchingUp, Stage, Status};
 
 impl Counters {
@@ -35,6 +36,7 @@ impl Guest<'_> {
                 let mut status = Status { catching_up, delivered, ..replica.status() };
                 let stalled = replica.stalled_for(now).0 / 1_000;
                 status.counters.push(("stalled_ms".to_owned(), stalled));
+                status.counters.push((ACTIVE_MS.to_owned(), replica.active_for(now).0 / 1_000));
                 status
             }
             Core::CatchingUp(_) => {

@@ -242,6 +242,11 @@ impl Replica {
         Some(term_began.max(started?.plus(FIRST_LINK)).plus(wait))
     }
 
+    /// How long ago this replica began to act.
+    pub(crate) fn active_for(&self, now: Micros) -> Micros {
+        now.since(self.suspicion.started.unwrap_or(now))
+    }
+
     /// How long nothing has been delivered although a request was deliverable.
     pub fn stalled_for(&self, now: Micros) -> Micros {
         let watched = self.pool.holding().flat_map(|client| self.watched_requests(client));

@@ -28,7 +28,7 @@ use attacker::{Attacker, FALSE_DIGEST};
 use world::{Checked, World, seconds};
 
 /// One new term frees a full ring, and a second voids a claim that has waited behind it.
-const CLEAN_WITHIN: Micros = Micros(2 * REJOIN_AGE_CAP.0 + seconds(180).0);
+const CLEAN_WITHIN: Micros = Micros(2 * REJOIN_AGE_CAP.0 + seconds(300).0);
 
 /// Runs one seed.
 pub fn run(seed: u64, options: &Options) -> Report {
@@ -57,7 +57,6 @@ fn play(world: &mut World) -> Checked {
             attacker.leave(world, *victim);
             world.guests.restart_guest(*victim);
         }
-        world.run_for(TICKET_LIFETIME)?;
         let are_clean = |it: &World| victims.iter().all(|victim| it.is_clean(*victim));
         world.within(CLEAN_WITHIN, "the replaced servers are clean", are_clean)?;
         // The run goes on, to show what the attacker makes of it.
@@ -90,7 +89,7 @@ fn replace_without_break_in(world: &mut World) -> Checked {
     if world.guests.counter(backup, "changes_written") > 0 {
         return Err(format!("guest {backup} has left its term after an ordinary replacement"));
     }
-    world.within(seconds(10), "the replaced server is clean", |it| it.is_clean(backup))
+    world.within(TICKET_LIFETIME, "the replaced server is clean", |it| it.is_clean(backup))
 }
 
 /// Looks at the streams and the disks, and not at what the guests report.

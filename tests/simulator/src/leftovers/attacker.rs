@@ -28,7 +28,7 @@ const TRICKS: [(&str, f64, Trick); 8] = [
     ("left: false digests of future batches", 0.6, Attacker::beat_ahead),
     ("left: a CHANGE", 0.15, Attacker::leave_term),
     ("left: an empty, slow disk", 0.25, Attacker::wipe_disk),
-    ("left: a false claim behind a full ring", 0.15, Attacker::claim_behind_full_ring),
+    ("left: lies behind a full ring", 0.15, Attacker::lie_behind_full_ring),
     ("left: noise in the write file's header", 0.3, Attacker::scribble),
 ];
 
@@ -122,8 +122,8 @@ impl Attacker {
         world.guests.forge(server, &body);
     }
 
-    /// The host admits it only after the checkpoint that frees the ring, whose cut does not cover it.
-    fn claim_behind_full_ring(&mut self, world: &mut World, server: usize) {
+    /// The host admits a claim and the digests only after the checkpoint that frees the ring.
+    fn lie_behind_full_ring(&mut self, world: &mut World, server: usize) {
         while !world.guests.hosts.guest(server).stream_full() {
             write(world, server, 1, &accept(0));
         }
@@ -131,6 +131,10 @@ impl Attacker {
         cut[server] += 1;
         let body = self.invent(world, cut);
         write(world, server, 2, &encoded(&body));
+        let term = world.reader().entered();
+        for (ahead, beat) in (3..).zip(&self.beats) {
+            write(world, server, ahead, &encoded(&beat.to_body(term)));
+        }
     }
 
     fn beat_ahead(&mut self, world: &mut World, server: usize) {

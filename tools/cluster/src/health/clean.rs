@@ -6,7 +6,6 @@
 use std::fmt;
 
 use protocol::leftovers::Leftovers;
-use protocol::limits::TICKET_LIFETIME;
 use shared_registers::ids::ServerId;
 
 use crate::health::counters::Counters;
@@ -17,7 +16,7 @@ use crate::health::{StatusReport, is_verified};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Clean {
     Yes,
-    /// The last guest's tickets are valid for so many more seconds.
+    /// What is left expires within so many seconds.
     In(u64),
     No,
     Unknown,
@@ -25,19 +24,14 @@ pub(crate) enum Clean {
 
 impl Clean {
     pub(crate) fn of(id: ServerId, now: &Snapshot) -> Clean {
-        let leftovers = leftovers(id, &now.reports);
-        if leftovers == Leftovers::Unknown {
-            return Clean::Unknown;
-        }
-        let Ok(own) = &now.reports[id.index()] else { return Clean::No };
         // Q9: a server that is cut off may not have executed all that its last guest confirmed.
-        let is_healthy = now.problem(id).is_none();
-        if leftovers != Leftovers::Gone || !is_healthy || own.accepts_fixed_keys() != Some(0) {
-            return Clean::No;
-        }
-        match (TICKET_LIFETIME.0 / 1_000).saturating_sub(own.uptime_ms().unwrap_or(0)) {
-            0 => Clean::Yes,
-            ms => Clean::In(ms.div_ceil(1_000)),
+        let can_be = now.problem(id).is_none()
+            && now.reports[id.index()].as_ref().is_ok_and(|it| it.accepts_fixed_keys() == Some(0));
+        match leftovers(id, &now.reports) {
+            Leftovers::Gone if can_be => Clean::Yes,
+            Leftovers::Expiring(left) if can_be => Clean::In(left.0.div_ceil(1_000_000)),
+            Leftovers::Unknown => Clean::Unknown,
+            _ => Clean::No,
         }
     }
 
@@ -83,15 +77,15 @@ mod tests {
     /// The column for server 0, and its warnings, if all report this in place of the usual value.
     fn shown(counter: (&str, u64)) -> (String, usize) {
         let usual = [("open_claims", 0), ("taken_over", 1), ("accepts_fixed_keys", 0)];
-        let counters = [&[counter, ("uptime_ms", 90_000)][..], &usual].concat();
+        let counters = [&[counter, ("active_ms", 90_000)][..], &usual].concat();
         let now = of([&counters; 3].map(Vec::as_slice));
         (Clean::of(ServerId(0), &now).to_string(), warnings(&now.reports).count())
     }
 
     #[test]
     fn u17_a_server_is_clean_once_claims_and_keys_have_ended() {
-        assert_eq!(shown(("uptime_ms", u64::MAX)), ("yes".into(), 0));
-        assert_eq!(shown(("uptime_ms", 89_999)), ("in 1 s".into(), 0));
+        assert_eq!(shown(("active_ms", u64::MAX)), ("yes".into(), 0));
+        assert_eq!(shown(("active_ms", 89_999)), ("in 1 s".into(), 0));
         assert_eq!(shown(("open_claims", 1)), ("no".into(), 1));
         assert_eq!(shown(("open_claims", 2)), ("yes".into(), 1));
         for counter in [("taken_over", 0), ("accepts_fixed_keys", 1), ("host_recovers", 1)] {

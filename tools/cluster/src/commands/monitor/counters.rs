@@ -142,6 +142,7 @@ pub(super) const LEVELS: &[(&str, &str)] = &[
     ("snapshot_write_ms", "The longest recent write to the guest's disk"),
     ("snapshot_write_hangs", "1 while a write to the guest's disk does not end"),
     ("open_claims", "A bit for each server whose stream holds a false checkpoint claim"),
+    ("active_ms", "The time since the guest has caught up and begun to act"),
     ("taken_over", "1 once the records and snapshots of earlier guests count no more"),
     ("term_left", "1 while the guest has left its term, and does not vote"),
     ("durability_unset", "1 if the coordination service runs without a durability line"),
