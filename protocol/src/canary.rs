@@ -380,6 +380,8 @@ canaries! {
     U18LastCopy,
     /// U18: a record that is a whole turn old shows that another guest writes.
     U18OldRecord,
+    /// U18: before a forced turn, a guest relies on what it has stored.
+    U18TrustsDisk,
     /// U12: removed items that segments still hold do not count.
     U12LiveOnly,
     /// U12: the footprint counts what this process has allocated.

@@ -47,6 +47,7 @@ fn play(world: &mut World) -> Checked {
     world.wrap_rings()?;
     replace_without_break_in(world)?;
     former_liar::fetch_from_it(world)?;
+    lose_all_disks_before_a_forced_turn(world)?;
     world.draw_load_and_stores();
     let mut attacker = Attacker::default();
     for _ in 0..4 {
@@ -90,6 +91,14 @@ fn replace_without_break_in(world: &mut World) -> Checked {
         return Err(format!("guest {backup} has left its term after an ordinary replacement"));
     }
     world.within(TICKET_LIFETIME, "the replaced server is clean", |it| it.is_clean(backup))
+}
+
+/// U18: the one guest that prepares for its turn saves the state for all.
+fn lose_all_disks_before_a_forced_turn(world: &mut World) -> Checked {
+    (0..world.guests.n()).for_each(|server| world.guests.stored(server).clear());
+    world.guests.guest_mut(0).renew_checkpoint();
+    world.run_for(seconds(1))?;
+    world.restart_all()
 }
 
 /// Looks at the streams and the disks, and not at what the guests report.

@@ -146,7 +146,8 @@ fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
     let run = match rule(canary).chars().next() {
         _ if is_about_encryption(canary) => encryption::run,
         Some('E') => break_ins::steal_keys,
-        _ if rule(canary) == "U17" || canary == Canary::U7Remembers => leftovers::run,
+        _ if rule(canary) == "U17" => leftovers::run,
+        _ if matches!(canary, Canary::U7Remembers | Canary::U18TrustsDisk) => leftovers::run,
         _ if options.overrides.queries => run,
         Some('G') => generations::run,
         Some('M') => sharing::run,
