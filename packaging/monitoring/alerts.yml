@@ -185,12 +185,13 @@ groups:
 
       - alert: DifatoReplacementStuck
         expr: difato_guest_turns_missed > 2
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: The guard could not force the turn of guest {{ $labels.server }}.
           description: >-
-            No other guest wrote records, or the guard is of release 0.4. This guest may hold the
-            last copy of the state, so do not restart it. Bring back the other servers.
+            No other guest wrote records, or the guard is of release 0.4. Confirm that in the
+            server's log. This guest may then hold the last copy of the state, so bring back the
+            other servers before you restart it.
 
       - alert: DifatoGuestReplacedForFault
         expr: >-
