@@ -20,7 +20,7 @@ use std::{env, process, thread};
 use caps::CapSet;
 use guard::launch::Tie;
 use guard::process::Process;
-use guard::sandbox::{drop_rights, lock};
+use guard::sandbox::{check_kernel, drop_rights, lock};
 use nix::unistd::{getpid, getsid};
 
 use crate::limits::{DECODED_PER_SECOND, DECODER_MEMORY, DECODER_PATIENCE_MS};
@@ -101,6 +101,10 @@ impl Decoder {
         let mut decoder = spawned.map_err(|error| Failure::at_start(subject, &error))?;
         // It has read nothing of a guest yet, so this answer is true.
         decoder.is_locked = decoder.ask(Budget::new(0, 8), Channel::flag)?;
+        if !decoder.is_locked && check_kernel().is_ok() {
+            let what = "cannot lock itself, although this system has the sandbox".to_owned();
+            return Err(Failure { subject: subject.to_owned(), what });
+        }
         Ok(decoder)
     }
 

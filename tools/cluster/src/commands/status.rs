@@ -163,7 +163,7 @@ async fn ask_all(dir: &Path, operator: &Operator) -> Snapshot {
 pub fn run(args: StatusArgs) -> Result<()> {
     let source = Source::load(&args.dir)?;
     if matches!(source, Source::Server(_)) {
-        // W9: root reads no guest's report. A container's root may be unable to change its user.
+        // W9: the folder's owner reads the report. A container may forbid that change of user.
         let _ = Folder::become_owner(&args.dir);
     }
     if args.watch {
