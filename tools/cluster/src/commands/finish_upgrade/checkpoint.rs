@@ -80,10 +80,10 @@ fn is_stable(reports: &[StatusReport], order: OrderNumber, broken: Option<Canary
 async fn displace_first_records(operator: &Operator, dir: &Path, client: &Client) -> Result<()> {
     let ring_bytes = operator.cluster.limits.ring_bytes;
     let requests_per_look = ring_bytes.div_ceil((LOOKS_PER_RING * PADDING_BYTES) as u64);
+    let ask_all = || readiness::all_have_switched(operator, dir, |it| Ok(starts_from_snapshot(it)));
     for look in 0..operator.cluster.n() * LOOKS_PER_RING {
-        let all = readiness::all_have_switched(operator, dir, |it| Ok(starts_from_snapshot(it)));
-        if all.await.unwrap_or(false) {
-            break;
+        if ask_all().await.unwrap_or(false) {
+            return Ok(());
         }
         if look == 0 {
             let size = mebibytes(ring_bytes);
@@ -93,7 +93,10 @@ async fn displace_first_records(operator: &Operator, dir: &Path, client: &Client
             client.broadcast(vec![0; PADDING_BYTES]).await.context(UNANSWERED)?;
         }
     }
-    Ok(())
+    // A host that is down has seen none of the padding.
+    ask_all().await.map(drop).map_err(|_| {
+        anyhow!("the upgrade is unfinished, because a server is down; start it, and run this again")
+    })
 }
 
 /// Release 0.4 lacks the first counter.
