@@ -57,6 +57,8 @@ fn is_clean(folder: &Folder, id: u16) -> Option<bool> {
 /// Writes more than a ring holds, so that a restarted guest needs a stable snapshot.
 fn wrap_rings(folder: &Folder) {
     let value = vec![b'x'; 1_400_000];
+    let allow = "space change default --client 0 --max-entry-bytes 1500000 --dir";
+    difato(allow.split(' ')).args([path(&folder.dir)]).run().done();
     for _ in 0..=folder.description().limits.ring_bytes / value.len() as u64 {
         difato(["put", "--dir", path(&folder.dir), "filler"]).stdin(&value).run().done();
     }

@@ -56,7 +56,7 @@ fn listen_and_status_speak_json() {
         let object = server.as_object().unwrap();
         let mut keys: Vec<&str> = object.keys().map(String::as_str).collect();
         keys.sort_unstable();
-        let promised = "behind catching_up chain committed counters delivered guest held id \
+        let promised = "behind catching_up chain clean committed counters delivered guest held id \
                         rings sequencer stable term up version wall window";
         let promised: Vec<&str> = promised.split(' ').collect();
         assert_eq!(keys, promised);

@@ -131,11 +131,11 @@ fn has_succeeded(calls: &str, call: &str) -> bool {
     calls.lines().any(|line| line.starts_with(call) && line.ends_with("= 0"))
 }
 
-/// A command has written the disk in `next` itself.
+/// A command has written the disk in `next` or `.next` itself.
 fn reads_a_disk(calls: &str) -> bool {
     calls
         .lines()
-        .any(|it| it.starts_with("pread64") && it.contains(".disk>") && !it.contains("/next/"))
+        .any(|it| it.starts_with("pread64") && it.contains(".disk>") && !it.contains("next/"))
 }
 
 /// Checks that nothing reads a disk before a lock, and that each decoder makes the call `drops` and

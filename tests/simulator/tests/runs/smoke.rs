@@ -206,7 +206,7 @@ fn reads_without_ordering_pass_and_everything_happened_to_them() {
         let report = checked(seed, &Options { overrides, ..Options::default() });
         kinds.extend(report.service.into_iter().filter(|it| it.1 > 0).map(|(kind, _)| kind));
         lies.extend(report.faults.into_keys().filter(|kind| kind.starts_with("answer: ")));
-        if seed >= 20 && kinds.len() == 6 && lies.len() == 6 {
+        if seed >= 20 && kinds.len() == 6 && lies.len() == 7 {
             return;
         }
     }
