@@ -141,6 +141,12 @@ fn u18_two_silent_guests_are_replaced() {
     await_verdict(&folder, "this cluster orders requests");
     put(&folder, "before");
     let intruders = [0, 1].map(|id| silence(&folder, id, &servers[usize::from(id)]));
+    // Until then, their last records could allow an ordinary turn.
+    for server in &servers {
+        let skipped = || server.stderr().matches(SKIPPED).count();
+        let before = skipped();
+        await_turns("a turn is skipped", || skipped() > before);
+    }
     let _correct = start(&folder, 2, PERIOD);
     await_turns("both intruders are gone", || !intruders.into_iter().any(runs));
     await_turns("a turn was forced", || servers.iter().any(|it| it.stderr().contains(FORCED)));
