@@ -9,6 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::lanes;
 use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer};
 use protocol::news::News;
 use protocol::queries::{NamedAnswer, QueryFrame};
@@ -114,6 +115,14 @@ fn streams_up(message: &ToServer) -> bool {
     !single && !matches!(message, ToServer::Sent { .. })
 }
 
+/// M8: whether a message tells a server whose connection this is. A client repeats it only on a new
+/// connection, because a real one cannot lose a frame and stay open.
+fn names_lane(message: &ToServer) -> bool {
+    let is_naming = |(_, count)| count == 1 || count == lanes::BIND;
+    matches!(message, ToServer::FetchReply { .. })
+        && lanes::named_by(message).is_some_and(is_naming)
+}
+
 fn streams_down(message: &ToClient) -> bool {
     matches!(message, ToClient::Delivery(_) | ToClient::TooOld { .. } | ToClient::Status(_))
 }
@@ -170,9 +179,13 @@ impl Sim {
             self.break_connection(client, server);
             return;
         };
-        let (direction, stream) = (Direction::Up, streams_up(&message));
+        let stream = streams_up(&message);
+        let is_sent_once = names_lane(&message);
         let event = |generation| Event::ToServer { client, server, generation, message };
-        self.send(client, server, direction, stream, event);
+        let is_lost = self.send(client, server, Direction::Up, stream, event);
+        if is_lost && is_sent_once {
+            self.break_connection(client, server);
+        }
     }
 
     pub(crate) fn send_to_client(&mut self, server: ServerId, client: ClientId, message: ToClient) {
@@ -250,7 +263,7 @@ impl Sim {
     }
 
     /// Sends something on a connection, if it is up: `event` is its arrival, on the connection of
-    /// this generation.
+    /// this generation. Returns whether it was lost on a connection that stays open.
     fn send(
         &mut self,
         client: ClientId,
@@ -258,10 +271,10 @@ impl Sim {
         direction: Direction,
         stream: bool,
         event: impl FnOnce(u64) -> Event,
-    ) {
+    ) -> bool {
         let connection = self.payload.connection(client, server);
         if !connection.up {
-            return;
+            return false;
         }
         let generation = connection.generation;
         let (mut from, mut to) = (Node::Client(client), Node::Guest(server));
@@ -269,10 +282,10 @@ impl Sim {
             (from, to) = (to, from);
         }
         let (first, second) = match self.fate(from, to, stream) {
-            Fate::Lost => return,
+            Fate::Lost => return true,
             Fate::Closed => {
                 self.break_connection(client, server);
-                return;
+                return false;
             }
             Fate::Comes(first, second) => (first, second),
         };
@@ -287,6 +300,7 @@ impl Sim {
             self.after(again, event.clone());
         }
         self.at(at, event);
+        false
     }
 
     pub(crate) fn send_forward(&mut self, from: ServerId, to: ServerId, order: OrderMessage) {

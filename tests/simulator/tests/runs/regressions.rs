@@ -111,3 +111,10 @@ fn a_returning_host_keeps_no_record_that_a_recovery_gave_up() {
 fn a_preview_may_change_between_two_requests() {
     passes(771_373, &Options::default());
 }
+
+/// The network lost the frame that names a lane, and left its connection open. That server then
+/// sent no news.
+#[test]
+fn a_lost_name_of_a_lane_ends_its_connection() {
+    passes(7_201_507, &Options::default());
+}
