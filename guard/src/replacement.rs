@@ -135,8 +135,8 @@ impl<R: Words + Clone> Replacement<R> {
         };
         let at = UNIX_EPOCH + self.forced_turn_at(wall).unwrap_or_default();
         let line = format!(
-            "guest {} was not replaced in its turn: {why}; at {} it goes if any other guest \
-             writes, and the cluster pauses unless enough are back",
+            "guest {} was not replaced in its turn: {why}; at {} the guard will force the turn, if \
+             another guest is active. The cluster then pauses, unless the missing servers are back",
             self.me,
             humantime::format_rfc3339_seconds(at)
         );
