@@ -56,11 +56,26 @@ impl Sim {
             return Some(Tampered::Consumed);
         }
         let word = stream_word(writer, read::FIRST_SEQ);
-        let (before, raised) = (load(word), load(word) | (load(word) + 1));
-        (raised < load(stream_word(writer, read::EXPOSED_SEQ))).then(|| {
-            file.store(word, raised, Ordering::Relaxed);
-            Tampered::Reclaimed(writer, Seq(before))
-        })
+        let before = load(word);
+        let raised = before | (before + 1);
+        if raised >= load(stream_word(writer, read::EXPOSED_SEQ)) {
+            return None;
+        }
+        file.store(word, raised, Ordering::Relaxed);
+        // T4 corrects the count by the first record, which the same loss may have hit.
+        self.has_first_record(host, writer).then_some(Tampered::Reclaimed(writer, Seq(before)))
+    }
+
+    /// Whether the oldest record of a stream is intact in a stopped host's file.
+    fn has_first_record(&self, host: ServerId, writer: ServerId) -> bool {
+        let server = &self.servers[host.index()];
+        let geometry = server.config.geometry;
+        let ring = geometry.stream_ring(writer);
+        let at = server.read.load(stream_word(writer, read::FIRST_AT), Ordering::Relaxed) & !7;
+        let len = (ring.get_word(&server.read, at) & 0xffff_ffff).min(ring.bytes);
+        let mut bytes = Vec::new();
+        ring.get(&server.read, at, len as usize, &mut bytes);
+        Record::decode(&bytes, geometry.n).is_ok()
     }
 
     /// Changes the middle of a stream's longest record, and leaves its CRC right.

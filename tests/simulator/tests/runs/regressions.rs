@@ -118,3 +118,10 @@ fn a_preview_may_change_between_two_requests() {
 fn a_lost_name_of_a_lane_ends_its_connection() {
     passes(7_201_507, &Options::default());
 }
+
+/// T4: one loss damaged both a stream's first record and its count of reclaimed records. The
+/// checker blamed the host for giving up that record.
+#[test]
+fn a_damaged_first_record_cannot_correct_a_count() {
+    passes(7_204_608, &Options::default());
+}
