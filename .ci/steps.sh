@@ -115,7 +115,10 @@ step_lints() {
 }
 
 # the documentation of the crates
-step_docs() { RUSTDOCFLAGS="-D warnings" cargo doc --quiet --locked --workspace --no-deps; }
+step_docs() {
+    RUSTDOCFLAGS="-D warnings --cfg internals" cargo doc --quiet --locked --workspace --no-deps
+    python3 tests/front_pages.py "$target/doc"
+}
 
 # the linter of Ansible
 step_ansible() { .ci/ansible-lint; }

@@ -16,7 +16,7 @@ from typing import NamedTuple, TextIO
 import costs
 import tables
 from difato_servers import located
-from processes import START_TIMEOUT_S, Group, run
+from processes import START_TIMEOUT_S, Group, run, stop
 from tables import Result
 
 ROUNDS = 11
@@ -77,8 +77,7 @@ def start(program: str, client: str, application: str, parent: Path) -> Iterator
         group = Group(program, parent, stack)
         up = group.start(program, "cluster", "up", folder)
         # It stops its servers before the group kills it.
-        stack.callback(up.wait, START_TIMEOUT_S)
-        stack.callback(up.terminate)
+        stack.callback(stop, up)
         group.wait_until(is_up)
         yield Running(client, folder, costs.find_servers(up.pid))
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from network import LOCALHOST
-from processes import START_TIMEOUT_S, Group, run
+from processes import START_TIMEOUT_S, Group, run, stop
 from servers import MEMBERS, Cluster, Setup
 
 # The name and the password of a user who is not root.
@@ -57,14 +57,12 @@ def native(program: str, setup: Setup, quick: bool = False,
             servers.append(group.start(*network.servers[i], program, "server", "run",
                                        "--dir", folder, "--id", i))
             # It stops its host agent and its guest before the group kills it.
-            stack.callback(servers[-1].wait, START_TIMEOUT_S)
-            stack.callback(servers[-1].terminate)
+            stack.callback(stop, servers[-1])
         group.wait_until(lambda log: log.count("its guest runs in the sandbox") >= len(MEMBERS)
                          and len(status()) == len(MEMBERS))
         if setup.one_down:
             follower = servers.pop((status()[0]["sequencer"] - 1) % len(MEMBERS))
-            follower.terminate()
-            follower.wait(START_TIMEOUT_S)
+            stop(follower)
         pids = [pid for server in servers for pid in children(server.pid)]
         yield Cluster("difato", str(folder), pids, figures=figures)
 

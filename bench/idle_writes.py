@@ -19,7 +19,7 @@ sys.dont_write_bytecode = True
 
 # ruff: noqa: E402
 from difato_servers import located
-from processes import START_TIMEOUT_S, Group, run
+from processes import Group, run, stop
 from servers import MEMBERS
 from tables import show
 
@@ -64,8 +64,7 @@ def measure(program: str, seconds: int, stack: ExitStack) -> None:
 
     def start(*words: object) -> None:
         process = group.start(program, *words)
-        stack.callback(process.wait, START_TIMEOUT_S)
-        stack.callback(process.terminate)
+        stack.callback(stop, process)
 
     run(program, "cluster", "init", cluster, "--application", "coordination")
     disks = [mount_disk(folder / str(i), stack) for i in MEMBERS]

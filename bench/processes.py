@@ -3,23 +3,37 @@
 import select
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import NoReturn
+from typing import NoReturn, TypeVar
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests/support/python"))
+
+from framework import commands, waiting
 
 START_TIMEOUT_S = 90
 TIMEOUT_S = 3600
 
+T = TypeVar("T")
+
 
 def run(*command: object) -> str:
     """Returns a command's output, or exits with it if the command fails."""
-    words = list(map(str, command))
-    done = subprocess.run(words, capture_output=True, text=True, timeout=TIMEOUT_S)
+    done = commands.capture(*command, timeout_s=TIMEOUT_S)
     if done.returncode != 0:
-        sys.exit(f"{' '.join(words)} failed:\n{done.stdout}{done.stderr}")
+        sys.exit(f"{' '.join(done.args)} failed:\n{done.stdout}{done.stderr}")
     return done.stdout
+
+
+def stop(process: "subprocess.Popen[bytes]") -> None:
+    """Sends SIGTERM, and waits until the process has ended."""
+    commands.stop(process, timeout_s=START_TIMEOUT_S)
+
+
+def poll(condition: Callable[[], T | None]) -> T | None:
+    """Returns the first true value of the condition, or None after the timeout for a start."""
+    return waiting.poll(condition, timeout_s=START_TIMEOUT_S, interval_s=0.1)
 
 
 class Group:
@@ -55,12 +69,14 @@ class Group:
 
     def wait_until(self, ready: Callable[[str], bool]) -> None:
         """Waits until the log shows that the cluster is ready."""
-        deadline = time.monotonic() + START_TIMEOUT_S
-        while not ready(self.logged()):
+        def is_ready() -> bool:
+            if ready(self.logged()):
+                return True
             self.check()
-            if time.monotonic() > deadline:
-                self.fail(f"is not ready after {START_TIMEOUT_S} s")
-            time.sleep(0.1)
+            return False
+
+        if not poll(is_ready):
+            self.fail(f"is not ready after {START_TIMEOUT_S} s")
 
     def line(self, process: "subprocess.Popen[bytes]", timeout_s: float = START_TIMEOUT_S) -> str:
         """The next line of a process that talks."""

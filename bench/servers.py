@@ -5,15 +5,14 @@ import os
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, NoReturn
 
 from network import LOCALHOST, PROBES, Network
-from processes import START_TIMEOUT_S, run
+from processes import START_TIMEOUT_S, poll, run
 
 MEMBERS = range(3)
 ZOOKEEPER_JAR = "/usr/share/java/zookeeper.jar"
@@ -90,19 +89,19 @@ def running(protocol: str, setup: Setup, commands: list[list[str]], ports: list[
             stack.callback(member.kill)
             members[f"{network.hosts[i]}:{ports[i]}"] = member
 
-        def check(holds: bool, problem: str) -> None:
-            if not holds:
-                sys.exit(f"{protocol} {problem}:\n{(folder / 'log').read_text()[-2000:]}")
+        def fail(problem: str) -> NoReturn:
+            sys.exit(f"{protocol} {problem}:\n{(folder / 'log').read_text()[-2000:]}")
+
+        def find_leader() -> str | None:
+            if any(each.poll() is not None for each in members.values()):
+                fail("has lost a member")
+            roles: list[str] = json.loads(run(*network.client, *PROBES, *probe, *members))
+            if all(roles) and roles.count("leader") == 1:
+                return list(members)[roles.index("leader")]
+            return None
 
         def leader() -> str:
-            deadline = time.monotonic() + START_TIMEOUT_S
-            while True:
-                check(all(each.poll() is None for each in members.values()), "has lost a member")
-                roles: list[str] = json.loads(run(*network.client, *PROBES, *probe, *members))
-                if all(roles) and roles.count("leader") == 1:
-                    return list(members)[roles.index("leader")]
-                check(time.monotonic() < deadline, f"has no leader after {START_TIMEOUT_S} s")
-                time.sleep(0.1)
+            return poll(find_leader) or fail(f"has no leader after {START_TIMEOUT_S} s")
 
         address = leader()
         first = list(members).index(address)

@@ -23,9 +23,9 @@ use shared_registers::cluster::Timing;
 use shared_registers::ids::ServerId;
 use tokio::time::sleep;
 
-use crate::campaign::turns;
 use crate::failover::{AnswerTimes, under_load};
 use crate::hostile::{Hostile, Misbehavior};
+use crate::rounds::alternating;
 
 /// The number of honest clients.
 const CLIENTS: u32 = 4;
@@ -122,13 +122,11 @@ async fn measure_attack(
     };
     let mut unanswered = 0;
     let mut tallies = [(); 2].map(|()| Tally::new(Shape::EMPTY, CLIENTS as usize, OUTSTANDING));
-    for round in 0..rounds {
-        for turn in turns(round, tallies.len()) {
-            let attacked = turn == 1;
-            liar.iter().for_each(|liar| liar.set_active(attacked));
-            let who = if attacked { &honest } else { calm };
-            unanswered += who.send(slice, &mut tallies[turn]).await?;
-        }
+    for turn in alternating(0..rounds, tallies.len()) {
+        let attacked = turn == 1;
+        liar.iter().for_each(|liar| liar.set_active(attacked));
+        let who = if attacked { &honest } else { calm };
+        unanswered += who.send(slice, &mut tallies[turn]).await?;
     }
     drop(liar);
     let [fault_free, attacked] = tallies.map(|tally| tally.row(CLUSTER));

@@ -30,6 +30,7 @@ use shared_registers::cluster::{ClientAuth, Durability};
 use shared_registers::ids::{ServerId, Term};
 
 use crate::floor::Floor;
+use crate::rounds::alternating;
 
 /// The payloads of the targets.
 pub(crate) const SHAPES: [Shape; 3] = [Shape::EMPTY, ANSWER, FULL];
@@ -168,17 +169,13 @@ impl Series {
     }
 }
 
-/// The order in which `count` things take their turn in this round.
-pub(super) fn turns(round: u64, count: usize) -> impl Iterator<Item = usize> {
-    (0..count).map(move |i| if round.is_multiple_of(2) { i } else { count - 1 - i })
-}
-
 async fn latency(plan: &Plan) -> Result<Measured> {
     output::print("Latency: alternating between the floor, all servers alive, and f dead ...")?;
     let load = plan.slice(plan.requests, 1, 1);
     let series = |scenario| SHAPES.map(|shape| Series::new(shape, 1, load, scenario));
     let mut floors = SHAPES.map(|shape| Floor::new(shape, 2 * plan.f + 1));
-    let (mut alive, mut dead) = (DEAD.map(series), DEAD.map(series));
+    let mut alive = DEAD.map(series);
+    let mut dead = DEAD.map(series);
     let mut changes = [CLUSTER, DEAD[0], DEAD[1], DEAD[2]].map(|kind| (kind, 0));
     let mut older = plan.start(1).await?;
     for pair in 0..PAIRS {
@@ -191,14 +188,13 @@ async fn latency(plan: &Plan) -> Result<Measured> {
         ensure_live_sequencer(&older, &victims).await?;
         let watched = [Watched::begin(&newer).await?, Watched::begin(&older).await?];
         let rounds = plan.rounds / PAIRS + u64::from(pair < plan.rounds % PAIRS);
-        for round in 0..rounds {
-            for turn in turns(round, 3 * SHAPES.len()) {
-                let (shape, kind) = (turn % SHAPES.len(), turn / SHAPES.len());
-                match kind {
-                    0 => floors[shape].measure(load.requests).await?,
-                    1 => alive[which][shape].slice(&whole).await?,
-                    _ => dead[which][shape].slice(&halved).await?,
-                }
+        for turn in alternating(0..rounds, 3 * SHAPES.len()) {
+            let shape = turn % SHAPES.len();
+            let kind = turn / SHAPES.len();
+            match kind {
+                0 => floors[shape].measure(load.requests).await?,
+                1 => alive[which][shape].slice(&whole).await?,
+                _ => dead[which][shape].slice(&halved).await?,
             }
         }
         changes[0].1 += watched[0].changes().await?;
@@ -255,11 +251,9 @@ async fn throughput(plan: &Plan) -> Result<Measured> {
     };
     let mut all = MANY.map(series);
     let watched = Watched::begin(&cluster).await?;
-    for round in 0..plan.rounds {
-        for turn in turns(round, all.len()) {
-            let (_, clients, _) = MANY[turn];
-            all[turn].slice(&groups[&clients]).await?;
-        }
+    for turn in alternating(0..plan.rounds, all.len()) {
+        let (_, clients, _) = MANY[turn];
+        all[turn].slice(&groups[&clients]).await?;
     }
     let changes = vec![("throughput", watched.changes().await?)];
     cluster.close()?;
@@ -293,11 +287,10 @@ async fn paired(plan: &Plan, requests: u64, pair: [(&'static str, Spec); 2]) -> 
     let scenarios = pair.map(|(scenario, _)| scenario);
     let mut all = scenarios.map(series);
     let watched = [Watched::begin(&owns[0]).await?, Watched::begin(&owns[1]).await?];
-    for round in 0..plan.rounds {
-        for turn in turns(round, 2 * PAIRED.len()) {
-            let (kind, load) = (turn % 2, turn / 2);
-            all[kind][load].slice(&groups[kind]).await?;
-        }
+    for turn in alternating(0..plan.rounds, 2 * PAIRED.len()) {
+        let kind = turn % 2;
+        let load = turn / 2;
+        all[kind][load].slice(&groups[kind]).await?;
     }
     let mut changes = Vec::new();
     for (scenario, watched) in scenarios.into_iter().zip(watched) {
@@ -314,8 +307,9 @@ mod tests {
 
     #[test]
     fn every_other_round_goes_backwards() {
-        assert_eq!(turns(0, 3).collect::<Vec<_>>(), [0, 1, 2]);
-        assert_eq!(turns(1, 3).collect::<Vec<_>>(), [2, 1, 0]);
+        assert_eq!(alternating([0], 3).collect::<Vec<_>>(), [0, 1, 2]);
+        assert_eq!(alternating([1], 3).collect::<Vec<_>>(), [2, 1, 0]);
+        assert_eq!(alternating(0..3, 2).collect::<Vec<_>>(), [0, 1, 1, 0, 0, 1]);
     }
 
     #[test]

@@ -27,12 +27,13 @@ use cluster_tools::temp_cluster::{Spec, Statuses, TempCluster};
 use cluster_tools::{output, registers, session};
 use nix::sys::signal::Signal;
 use protocol::guest::registers::Next;
-use protocol::percentile::percentile;
 use shared_registers::cluster::Paths;
 use shared_registers::ids::{ServerId, Term};
 use shared_registers::record::Body;
 use shared_registers::words::MappedReadOnly;
 use tokio::time::sleep;
+
+use crate::distribution::Distribution;
 
 /// Requests that the client has outstanding.
 const OUTSTANDING: usize = 16;
@@ -243,9 +244,8 @@ fn verdict(role: Role, kills: &[Kill]) -> String {
 
 /// The median gap and the worst.
 fn median_and_worst(kills: &[Kill]) -> (Duration, Duration) {
-    let mut gaps: Vec<_> = kills.iter().map(|kill| kill.gap).collect();
-    gaps.sort_unstable();
-    [50, 100].map(|percent| percentile(&gaps, percent).copied().unwrap_or_default()).into()
+    let gaps = Distribution::new(kills.iter().map(|kill| kill.gap), Duration::cmp);
+    [50, 100].map(|percent| gaps.percentile(percent).unwrap_or_default()).into()
 }
 
 fn ms(duration: Duration) -> String {

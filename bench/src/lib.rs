@@ -14,6 +14,8 @@
 //! | `path` | turns those timestamps into a table of hops |
 //! | `targets` | compares results with their targets |
 //! | `campaign` | all loads that the targets need, in alternating slices |
+//! | `rounds` | the order in which compared sides are measured |
+//! | `distribution` | sorted samples and their percentiles |
 //! | `failover` | how long service pauses when the sequencer is killed |
 //! | `fairness` | what a client that floods costs a quiet one |
 //! | `faulty` | a sequencer that proposes wrongly on purpose |
@@ -35,6 +37,7 @@ mod campaign;
 mod comparison;
 mod coordination;
 mod cost;
+mod distribution;
 mod failover;
 mod fairness;
 mod faulty;
@@ -50,6 +53,7 @@ mod platform;
 mod plot;
 pub mod relayed_guest;
 mod result_file;
+mod rounds;
 mod scale;
 mod targets;
 mod trace;
@@ -59,6 +63,8 @@ use anyhow::{Result, ensure};
 use cluster_tools::load::rows::{Row, render};
 use cluster_tools::output;
 use cluster_tools::session::unless_interrupted;
+// For `distribution`.
+use protocol::percentile;
 use serde::Serialize;
 
 use self::args::{BenchArgs, Benchmark};

@@ -16,11 +16,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_tools::table::columns;
-use protocol::percentile::percentile;
 use protocol::trace::{Moment, Point};
 use serde::Serialize;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Micros, OrderId, OrderNumber, Seq, ServerId};
+
+use crate::distribution::Distribution;
 
 /// The hops, each from one point of a path to the next.
 pub(crate) const HOPS: [&str; 14] = [
@@ -312,11 +313,11 @@ pub(crate) struct Times {
 
 impl Times {
     /// Zeros if there are none.
-    fn of(mut times_ns: Vec<u64>) -> Times {
-        times_ns.sort_unstable();
-        let micros = |percent| *percentile(&times_ns, percent).unwrap_or(&0) as f64 / 1000.0;
-        let sum: f64 = times_ns.iter().map(|ns| *ns as f64).sum();
-        let mean_us = sum / times_ns.len().max(1) as f64 / 1000.0;
+    fn of(times_ns: Vec<u64>) -> Times {
+        let times_ns = Distribution::new(times_ns, u64::cmp);
+        let micros = |percent| times_ns.percentile(percent).unwrap_or(0) as f64 / 1000.0;
+        let sum: f64 = times_ns.samples().iter().map(|ns| *ns as f64).sum();
+        let mean_us = sum / times_ns.samples().len().max(1) as f64 / 1000.0;
         Times { mean_us, p50_us: micros(50), p99_us: micros(99) }
     }
 

@@ -15,14 +15,15 @@ use cluster_tools::load::tally::Tally;
 use cluster_tools::output;
 use cluster_tools::table::columns;
 use cluster_tools::temp_cluster::{Spec, TempCluster};
-use protocol::percentile::percentile;
 use serde::Serialize;
 use shared_registers::cluster::Wall;
 use shared_registers::ids::ServerId;
 
 use crate::args::Rounds;
-use crate::campaign::{FULL, turns};
+use crate::campaign::FULL;
+use crate::distribution::Distribution;
 use crate::relayed_guest;
+use crate::rounds::alternating;
 
 /// Payload, outstanding requests, and the multiplier of `--requests`.
 const LOADS: [(Shape, usize, u64); 4] =
@@ -92,7 +93,7 @@ impl Series {
 
     async fn run(&self, round: u64, groups: &[Group; 2]) -> Result<[Tally; 2]> {
         let mut tallies = SIDES.map(|_| Tally::new(self.shape, 1, self.load.outstanding));
-        for side in turns(round, SIDES.len()) {
+        for side in alternating([round], SIDES.len()) {
             groups[side].measure(self.shape, self.load, &mut tallies[side]).await?;
         }
         Ok(tallies)
@@ -106,9 +107,9 @@ impl Series {
     fn spread(&self, value: fn(&Row) -> f64) -> Spread {
         let ratios =
             self.rounds.iter().map(|[with_part, no_wall]| value(with_part) / value(no_wall));
-        let mut ratios = Vec::from_iter(ratios.map(|ratio| (ratio * 1000.0).round() / 1000.0));
-        ratios.sort_by(f64::total_cmp);
-        let at = |percent| *percentile(&ratios, percent).expect("there is at least one round");
+        let rounded = ratios.map(|ratio| (ratio * 1000.0).round() / 1000.0);
+        let ratios = Distribution::new(rounded, f64::total_cmp);
+        let at = |percent| ratios.percentile(percent).expect("there is at least one round");
         Spread { median: at(50), low: at(25), high: at(75) }
     }
 
@@ -141,7 +142,7 @@ pub(super) async fn measure(
     for (pair, rounds) in (0..).zip(rounds.chunks(ROUNDS_PER_PAIR)) {
         let mut clusters = Vec::new();
         // Each wall gets the older cluster equally often.
-        for side in turns(pair, SIDES.len()) {
+        for side in alternating([pair], SIDES.len()) {
             clusters.insert(side.min(clusters.len()), start(SIDES[side].then_some(part)).await?);
         }
         let groups = [connect(&clusters[0])?, connect(&clusters[1])?];

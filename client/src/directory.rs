@@ -5,6 +5,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
+#[doc(inline)]
 pub use protocol::roster::{Directory, FormerKeys, SealingKey};
 use shared_registers::cluster::{Cluster, ConfigError, Paths, decode, load_keys, parse_keys};
 use shared_registers::ids::ClientId;

@@ -12,15 +12,15 @@ mod lane;
 mod listening;
 mod news;
 mod outcomes;
+mod queue;
 mod reading;
 mod renewing;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::Future;
-use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::AtomicUsize;
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -33,17 +33,19 @@ use protocol::signing::SigningKey;
 use protocol::tickets::{Endpoint, Renewals};
 use shared_registers::channel::Party;
 use shared_registers::ids::{Micros, OrderId, ServerId};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::config::ClientConfig;
 use crate::connection::{Connection, Incoming, Peer};
 use crate::error::ClientError;
-use crate::limits::{ANSWER_GAP, BYTES_PER_PASS, DROPPED_CALLS, MESSAGES_PER_PASS};
+use crate::limits::{ANSWER_GAP, BYTES_PER_PASS, MESSAGES_PER_PASS};
 use crate::{Delivered, Reply};
 use following::Probe;
 use listening::Listening;
 use news::NewsFeed;
+pub(crate) use queue::Request;
+use queue::RequestQueue;
 pub(crate) use reading::Reader;
 use reading::Reading;
 
@@ -63,28 +65,6 @@ pub(crate) enum Command {
 
 /// A closure that the task runs with the current time.
 pub(crate) type Action = Box<dyn FnOnce(&mut Driver, Instant) + Send>;
-
-/// A request without an answer.
-pub(crate) struct Request {
-    /// Empty once the session has it.
-    pub(crate) payload: Vec<u8>,
-    pub(crate) deadline: Instant,
-    pub(crate) answer: oneshot::Sender<Result<Reply, ClientError>>,
-    /// Dropped when the request gets a slot. Present only if the caller waits for that.
-    pub(crate) slot_waiter: Option<oneshot::Sender<()>>,
-    /// The bytes that this request adds to `load`.
-    pub(crate) bytes: usize,
-    /// As in [`Client`](crate::Client).
-    pub(crate) load: Arc<AtomicUsize>,
-}
-
-impl Request {
-    /// Takes the request off its client's load, and returns the channel for its answer.
-    fn finish(self) -> oneshot::Sender<Result<Reply, ClientError>> {
-        self.load.fetch_sub(self.bytes, Ordering::Relaxed);
-        self.answer
-    }
-}
 
 pub(crate) struct Driver {
     config: Arc<ClientConfig>,
@@ -113,20 +93,7 @@ pub(crate) struct Driver {
     receives_until: Instant,
     listening: Option<Listening>,
     pub(crate) news: NewsFeed,
-    /// The queue: all unanswered requests, in call order. At most the first `max_in_flight` have a
-    /// *slot*. Their callers continue, and the session gets these requests when it has room. The
-    /// rest wait for a slot: one per waiting call, plus those of [`DROPPED_CALLS`].
-    requests: BTreeMap<Ticket, Request>,
-    last: Ticket,
-    /// The last request that was given a slot.
-    last_slotted: Ticket,
-    /// The last request that the session got.
-    given: Ticket,
-    free_slots: usize,
-    /// Payload bytes still available for slots. An oversized request is in flight alone.
-    free_bytes: usize,
-    /// When this ticket is issued, the requests of dropped calls are removed.
-    sweep_at: Ticket,
+    queue: RequestQueue,
     timer: Pin<Box<Sleep>>,
     scratch: Vec<u8>,
     session_outputs: Vec<session::Output>,
@@ -181,13 +148,7 @@ impl Driver {
             receives_until: now,
             listening: None,
             news: NewsFeed::new(config.servers.len()),
-            requests: BTreeMap::new(),
-            last: Ticket(0),
-            last_slotted: Ticket(0),
-            given: Ticket(0),
-            free_slots: config.max_in_flight,
-            free_bytes: config.max_bytes_in_flight,
-            sweep_at: Ticket(DROPPED_CALLS),
+            queue: RequestQueue::new(&config),
             timer: Box::pin(sleep_until(now + IDLE)),
             scratch: vec![0; READ_BYTES],
             session_outputs: Vec::new(),
@@ -206,7 +167,7 @@ impl Driver {
                 Poll::Ready(Some(Command::Submit(request))) => {
                     self.step_asker(queries::Input::BeforeRequest, now);
                     self.enqueue(request, now);
-                    self.reading.last_write = self.last;
+                    self.reading.last_write = self.queue.last_issued();
                 }
                 Poll::Ready(Some(Command::Read(payload, freshness, reader))) => {
                     self.read((payload, freshness), reader, now);
@@ -219,23 +180,20 @@ impl Driver {
     }
 
     fn enqueue(&mut self, request: Request, now: Instant) {
-        self.last.0 += 1;
-        self.requests.insert(self.last, request);
-        if self.last == self.sweep_at {
+        self.queue.push(request);
+        if self.queue.is_sweep_due() {
             self.remove_dropped(now);
-            // A longer queue is swept less often.
-            self.sweep_at.0 += DROPPED_CALLS.max(self.requests.len() as u64);
+            self.queue.on_swept();
         }
     }
 
     /// Removes unsent requests whose callers have stopped waiting.
     fn remove_dropped(&mut self, now: Instant) {
-        let dropped = self.requests.iter().rev().filter(|(_, request)| request.answer.is_closed());
-        for ticket in dropped.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
-            if ticket <= self.given && !self.withdraw(ticket, now) {
+        for ticket in self.queue.dropped() {
+            if ticket <= self.queue.last_given() && !self.withdraw(ticket, now) {
                 return; // It was sent, and so were those before it.
             }
-            self.remove(ticket);
+            self.queue.remove(ticket);
         }
     }
 
@@ -327,7 +285,7 @@ impl Driver {
             }
             Incoming::News(news, bytes) => {
                 count = bytes;
-                if !self.news.justify(server, self.given) {
+                if !self.news.justify(server, self.queue.last_given()) {
                     connection.count_useless(now, bytes);
                 }
                 self.news.hear(server, news);
@@ -457,43 +415,9 @@ impl Driver {
     }
 
     fn answer(&mut self, ticket: Ticket, answer: Result<Reply, ClientError>) {
-        if let Some(caller) = self.remove(ticket) {
+        if let Some(caller) = self.queue.remove(ticket) {
             // The caller may have stopped waiting.
             let _ = caller.send(answer);
-        }
-    }
-
-    /// Removes a request from the queue and returns the channel for its answer.
-    fn remove(&mut self, ticket: Ticket) -> Option<oneshot::Sender<Result<Reply, ClientError>>> {
-        let request = self.requests.remove(&ticket)?;
-        if ticket <= self.last_slotted {
-            self.free_slots += 1;
-            self.free_bytes += request.bytes;
-        }
-        Some(request.finish())
-    }
-
-    /// Assigns free slots to the next waiting requests.
-    fn assign_slots(&mut self) {
-        if self.last_slotted == self.last {
-            return;
-        }
-        let mut dropped = Vec::new();
-        for (&ticket, next) in self.requests.range_mut((Excluded(self.last_slotted), Unbounded)) {
-            if next.answer.is_closed() {
-                dropped.push(ticket);
-            } else if self.free_slots > 0 && self.free_bytes >= next.bytes {
-                self.last_slotted = ticket;
-                self.free_slots -= 1;
-                self.free_bytes -= next.bytes;
-                next.slot_waiter = None;
-            } else {
-                break;
-            }
-        }
-        for ticket in dropped {
-            // It has no slot to give back, even if a later request got one.
-            self.requests.remove(&ticket).map(Request::finish);
         }
     }
 
@@ -502,28 +426,20 @@ impl Driver {
         loop {
             // A request that fails at once frees its slot.
             self.apply_outputs();
-            self.assign_slots();
-            if self.given == self.last_slotted {
+            self.queue.assign_slots();
+            if self.queue.has_given_all() {
                 return;
             }
             self.want_room(now);
-            let (at, mut dropped) = (self.micros_at(now), Vec::new());
-            let slotted = (Excluded(self.given), Included(self.last_slotted));
-            let next = self.requests.range_mut(slotted).filter_map(|(&ticket, next)| {
-                self.given = ticket;
-                // A request that was dropped before it was sent is never sent.
-                if next.answer.is_closed() {
-                    dropped.push(ticket);
-                    return None;
-                }
-                Some((ticket, std::mem::take(&mut next.payload)))
-            });
+            let at = self.micros_at(now);
+            let mut dropped = Vec::new();
+            let next = self.queue.give(&mut dropped);
             let taken = self.session.broadcast_together(at, next, &mut self.session_outputs);
             if taken == 0 && dropped.is_empty() {
                 return;
             }
             for ticket in dropped {
-                self.remove(ticket);
+                self.queue.remove(ticket);
             }
         }
     }
@@ -541,8 +457,8 @@ impl Driver {
             self.step_listener(listener::Input::Tick, now);
         }
         self.run_read_timers(now);
-        while let Some((&ticket, first)) = self.requests.first_key_value()
-            && first.deadline <= now
+        while self.queue.next_deadline().is_some_and(|at| at <= now)
+            && let Some(ticket) = self.queue.oldest()
         {
             self.expire(ticket, now);
         }
@@ -551,14 +467,14 @@ impl Driver {
 
     /// Fails all requests and the subscription if more than `f` servers hold different keys.
     fn fail_on_wrong_keys(&mut self, now: Instant) {
-        if self.requests.is_empty() && self.listening.is_none() {
+        if self.queue.is_empty() && self.listening.is_none() {
             return;
         }
         let servers = self.connections.iter().filter(|c| c.has_wrong_key()).count();
         if servers > self.config.f {
             let (n, key_file) = (self.connections.len(), self.config.key_file.clone());
             let error = ClientError::WrongKey { servers, n, key_file };
-            while let Some((&ticket, _)) = self.requests.last_key_value() {
+            while let Some(ticket) = self.queue.newest() {
                 self.withdraw(ticket, now);
                 self.answer(ticket, Err(error.clone()));
             }
@@ -575,7 +491,7 @@ impl Driver {
             cores.into_iter().flatten().map(|at| self.started + Duration::from_micros(at.0));
         let sockets = self.connections.iter().filter_map(Connection::next_deadline);
         let sockets = sockets.chain(self.probes.iter().map(Probe::next_deadline));
-        let first = self.requests.first_key_value().map(|(_, request)| request.deadline);
+        let first = self.queue.next_deadline();
         let next = cores.chain(sockets).chain(first).chain(renewal).min().unwrap_or(now + IDLE);
         if next < self.timer.deadline() || self.timer.is_elapsed() {
             self.timer.as_mut().reset(next);
@@ -593,9 +509,7 @@ impl Driver {
     }
 
     fn is_finished(&self) -> bool {
-        self.commands_closed
-            && self.reading.is_idle()
-            && self.requests.values().all(|request| request.answer.is_closed())
+        self.commands_closed && self.reading.is_idle() && !self.queue.is_awaited()
     }
 }
 

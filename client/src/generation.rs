@@ -5,6 +5,7 @@ mod settings;
 
 pub(crate) use keys::request_keys_in;
 pub use keys::{HostSecret, request_keys};
+#[doc(inline)]
 pub use protocol::generation::{Origin, Plan, PlannedServer, SignedPlan};
 pub(crate) use settings::save;
 pub use settings::{advance, has_only_clients};

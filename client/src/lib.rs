@@ -31,19 +31,30 @@
 //!
 //! A program needs no other crate of DifATo. This one exports every type of its interface.
 //!
-//! | module | purpose |
+//! # The main types
+//!
+//! | type | purpose |
 //! |---|---|
-//! | [`application`] | what an application of your own needs |
-//! | [`cluster`], [`messages`] | types for keys from elsewhere, status queries and witnesses |
-//! | `config` | the cluster, the keys, the time-outs |
-//! | [`generation`] | the keys and the settings that follow from a plan |
-//! | `error` | what went wrong, and which server did what |
-//! | `outcome` | whether a request that failed was ordered |
-//! | `connection` | one server's connection |
-//! | `driver` | the background task |
-//! | `reading` | reads that need no ordering |
-//! | `subscription` | receiving the ordered messages |
-//! | `status` | status and trace queries |
+//! | [`ClientConfig`] | the cluster, the keys and the time-outs |
+//! | [`Client`] | sends requests and subscribes |
+//! | [`Pending`], [`Reply`] | a request in flight, and what the application replied |
+//! | [`Delivered`] | the order number of a request that was broadcast |
+//! | [`Subscription`], [`Message`] | the ordered messages, and one of them |
+//! | [`ClientError`], [`Outcome`] | why a request failed, and whether it was ordered |
+//! | [`Application`] | a replicated state machine of your own |
+//!
+//! For locks, entries and watches, use the crate `coordination-client` instead.
+
+// | module | purpose |
+// |---|---|
+// | `config` | the cluster, the keys, the time-outs |
+// | `error` | what went wrong, and which server did what |
+// | `outcome` | whether a request that failed was ordered |
+// | `connection` | one server's connection |
+// | `driver` | the background task |
+// | `reading` | reads that need no ordering |
+// | `subscription` | receiving the ordered messages |
+// | `status` | status and trace queries |
 
 #![forbid(unsafe_code)]
 
@@ -73,21 +84,42 @@ use tokio::time::Instant;
 
 use driver::{Command, Driver, Request};
 
-pub use config::{ClientConfig, Witness};
-pub use error::{ClientError, NoAnswer, Reach, SHARE_KEYS, ServerAccount, name_liars};
+pub use config::ClientConfig;
+pub use error::{ClientError, NoAnswer, Reach, ServerAccount};
 pub use outcome::Outcome;
-pub use protocol::application::{Application, Bytes, Malformed};
-pub use protocol::client_session::{Fallback, MAX_IN_FLIGHT, NoLane};
-pub use protocol::ignored::Ignored;
-pub use protocol::messages::{Refusal, Status};
-pub use protocol::news::News;
-pub use protocol::queries::Freshness;
+#[doc(inline)]
+pub use protocol::{
+    client_session::{Fallback, MAX_IN_FLIGHT, NoLane},
+    messages::Refusal,
+    news::News,
+    queries::Freshness,
+};
 pub use reading::Read;
-pub use shared_registers::cluster::ConfigError;
-pub use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId};
-pub use status::{StatusError, query_plans, query_server, query_status, query_trace};
+#[doc(inline)]
+pub use shared_registers::{
+    cluster::ConfigError,
+    ids::{ClientId, Micros, OrderId, OrderNumber, ServerId},
+};
 pub use subscription::{Message, Subscription};
 pub use tokio;
+
+// Released programs use these paths.
+#[doc(hidden)]
+pub use self::{
+    admin::*,
+    application::{Application, Bytes, Malformed},
+    raw as messages,
+    raw::Witness,
+};
+
+/// What an operator's tool needs: status queries, and reports of servers that lie.
+pub mod admin {
+    #[doc(inline)]
+    pub use protocol::{ignored::Ignored, messages::Status};
+
+    pub use crate::error::{SHARE_KEYS, name_liars};
+    pub use crate::status::{StatusError, query_plans, query_server, query_status, query_trace};
+}
 
 /// What an [`Application`] needs. The feature `guest` adds `launch`, the whole `main` of a program
 /// that replicates it.
@@ -97,6 +129,8 @@ pub mod application {
     #[cfg(feature = "guest")]
     pub use guest_replica::{GuestError, Options, run_until, run_with};
     pub use protocol::application::*;
+    #[doc(inline)]
+    pub use protocol::snapshot::Part;
 }
 
 /// A cluster's description and keys, for [`ClientConfig::new`] and [`query_status`].
@@ -108,14 +142,18 @@ pub mod cluster {
 }
 
 /// What servers send: the parts of a [`Status`] and of a trace, and what a [`Witness`] sees.
-pub mod messages {
+pub mod raw {
+    #[doc(inline)]
     pub use protocol::messages::{
         Body, CatchingUp, Delivery, Held, Reply, StableAt, Stage, ToClient,
     };
+    #[doc(inline)]
     pub use protocol::trace::{Moment, Point, Points};
     pub use shared_registers::channel::ChannelError;
     pub use shared_registers::crypto::Digest;
     pub use shared_registers::ids::{Batch, Term};
+
+    pub use crate::config::Witness;
 }
 
 /// Longer deadlines are capped at this value.

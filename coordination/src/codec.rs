@@ -1,4 +1,4 @@
-//! The bytes of requests, replies and previews: a format byte, then the value in postcard.
+//! Values in postcard, for messages and for the state, and the bounds on decoding them.
 
 use std::cell::Cell;
 use std::fmt;
@@ -7,13 +7,7 @@ use std::marker::PhantomData;
 use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Deserializer, Serialize, de};
 
-use crate::limits::{
-    LARGE_MESSAGE_BYTES, MAX_DECODED_PARTS, MAX_DEPTH, MAX_MESSAGE_BYTES, MAX_OPERATIONS,
-};
-use crate::{Error, Measure, Mistake, Preview, Reply, Request};
-
-/// UTF-8 never contains this byte, so text from `difato send` is never taken for a request.
-pub(crate) const FORMAT: u8 = 0xc1;
+use crate::limits::{MAX_DECODED_PARTS, MAX_DEPTH, MAX_OPERATIONS};
 
 /// Appends the encoding of `value` to `out`.
 pub(crate) fn append(value: &impl Serialize, out: &mut Vec<u8>) {
@@ -110,9 +104,10 @@ where
     from.deserialize_seq(List(PhantomData))
 }
 
-pub(crate) fn parse_message<T: de::DeserializeOwned>(bytes: &[u8], format: u8) -> Option<T> {
+/// Like [`parse`], for what follows the format byte of a message. Its lists are [`counted`].
+pub(crate) fn parse_message<T: de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     PARTS_LEFT.set(Some(MAX_DECODED_PARTS));
-    let message = bytes.strip_prefix(&[format]).and_then(parse);
+    let message = parse(bytes);
     PARTS_LEFT.set(None);
     message
 }
@@ -144,31 +139,3 @@ impl<'de, T: de::DeserializeOwned> Deserialize<'de> for Encoded<T> {
         Ok(Encoded(bytes.into(), PhantomData))
     }
 }
-
-macro_rules! message {
-    ($($name:ident: $most:ident),+) => {$(
-        impl $name {
-            /// Its bytes.
-            pub fn encode(&self) -> Vec<u8> {
-                let mut out = Vec::with_capacity(1 + size(self));
-                out.push(FORMAT);
-                append(self, &mut out);
-                out
-            }
-
-            /// Decodes what [`Self::encode`] gave.
-            ///
-            /// # Errors
-            ///
-            /// [`Error::Malformed`] or [`Error::TooLarge`].
-            pub fn decode(bytes: &[u8]) -> Result<$name, Error> {
-                if bytes.len() > $most {
-                    return Err(Error::TooLarge(Measure::Request, $most as u64));
-                }
-                parse_message(bytes, FORMAT).ok_or(Mistake::Encoding.into())
-            }
-        }
-    )+};
-}
-
-message!(Request: MAX_MESSAGE_BYTES, Reply: LARGE_MESSAGE_BYTES, Preview: MAX_MESSAGE_BYTES);

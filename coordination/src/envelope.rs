@@ -7,14 +7,7 @@ use std::str::FromStr;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{self, FORMAT};
-use crate::limits::MAX_ENVELOPE_BYTES;
-use crate::{Action, Error, Key, Mistake, Reply, key};
-
-/// The format byte of an envelope. The request or the query follows it, with its own format byte.
-const ENVELOPE: u8 = 0xf7;
-/// Precedes a [`Protection`] in a reply.
-pub(crate) const PROTECTION_MARK: u8 = 0xfe;
+use crate::Key;
 
 /// The bytes that encryption adds to a value: its kind, its nonce and its tag.
 pub const ENCRYPTION_BYTES: usize = HEADER_BYTES + 16;
@@ -99,29 +92,10 @@ pub struct Envelope {
     pub guard: Guard,
 }
 
-impl Envelope {
-    /// The bytes that precede a request or a query.
-    pub fn encode(key: KeyId, guard: &Guard) -> Vec<u8> {
-        let mut out = vec![ENVELOPE];
-        codec::append(&(key, guard), &mut out);
-        out
-    }
-
-    /// Takes the envelope off a payload. A damaged one stays on, and makes the payload invalid.
-    pub fn split(payload: &[u8]) -> (Option<Envelope>, &[u8]) {
-        let [ENVELOPE, rest @ ..] = payload else { return (None, payload) };
-        let start = &rest[..rest.len().min(MAX_ENVELOPE_BYTES)];
-        match postcard::take_from_bytes(start) {
-            Ok((envelope, left)) => (Some(envelope), &rest[start.len() - left.len()..]),
-            Err(_) => (None, payload),
-        }
-    }
-}
-
 /// Why the service refuses a request to an encrypted space, or one with an envelope.
 ///
-/// [`Error`] cannot get a new variant, so each travels as an [`Error::Denied`] that has no other
-/// meaning.
+/// [`Error`](crate::Error) cannot get a new variant, so each travels as an
+/// [`Error::Denied`](crate::Error::Denied) that has no other meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Objection {
@@ -137,43 +111,6 @@ pub enum Objection {
     Stale,
     /// The policy has another stamp.
     OldPolicy,
-}
-
-impl Objection {
-    /// Each has an id that no client has, from `u32::MAX` downwards. New ones go last.
-    const NUMBERED: [Objection; 5] = [
-        Objection::NotEncrypted,
-        Objection::NewerKey,
-        Objection::OtherKey,
-        Objection::Stale,
-        Objection::OldPolicy,
-    ];
-
-    /// Programs of earlier releases print this, so it reads well.
-    fn unreadable() -> Key {
-        key!["this encrypted space"]
-    }
-
-    /// The error that tells it to this client.
-    pub fn to_error(self, client: u32) -> Error {
-        match Objection::NUMBERED.iter().position(|it| *it == self) {
-            Some(index) => Error::Denied { client: u32::MAX - index as u32, action: Action::Use },
-            None => Error::Denied { client, action: Action::ReadEntry(Objection::unreadable()) },
-        }
-    }
-
-    /// The objection that an error stands for, if any.
-    pub fn of(error: &Error) -> Option<Objection> {
-        match error {
-            Error::Denied { action: Action::ReadEntry(key), .. } => {
-                (*key == Objection::unreadable()).then_some(Objection::NoKey)
-            }
-            Error::Denied { client, .. } => {
-                Objection::NUMBERED.get((u32::MAX - client) as usize).copied()
-            }
-            _ => None,
-        }
-    }
 }
 
 /// The operand of a test of values in an encrypted space: the client has read them, and decided.
@@ -199,19 +136,4 @@ pub struct Protection {
     pub key: KeyId,
     /// Its encrypted policy, if the request has asked for it. It is empty if there is none.
     pub policy: Bytes,
-}
-
-impl Reply {
-    /// Decodes the reply to [`LargeRequest::Protection`](crate::LargeRequest::Protection) for a
-    /// space that is encrypted.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Malformed`] for any other reply.
-    pub fn decode_with_protection(bytes: &[u8]) -> Result<(Reply, Protection), Error> {
-        match codec::parse_message(bytes, FORMAT) {
-            Some((reply, PROTECTION_MARK, protection)) => Ok((reply, protection)),
-            _ => Err(Mistake::Encoding.into()),
-        }
-    }
 }

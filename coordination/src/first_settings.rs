@@ -5,6 +5,8 @@
 //! settings. They are one comment line of that file, because clients of earlier releases refuse an
 //! unknown key, and because the file reaches every guest, bundle, plan and backup.
 
+mod origin;
+
 use std::fmt;
 
 use protocol::lanes::{shares_from_the_start, sharing_from_the_start};
@@ -14,6 +16,7 @@ use crate::large::ID_MARK;
 use crate::level::{ENCRYPTION_LEVEL, LEVEL};
 use crate::limits::MAX_CAPACITY;
 use crate::{DEFAULT_SPACE, ETCD_SPACE, KeyId, Service, has_large_mark};
+pub use origin::ClusterOrigin;
 
 /// The line begins with this. Words of the form `NAME=VALUE` follow.
 pub const PREFIX: &str = "# first-settings:";

@@ -82,12 +82,6 @@ pub struct ImportedVersion {
 }
 
 impl ImportStep {
-    /// Whether only a cluster of level 2 knows it.
-    pub(crate) fn needs_encryption(&self) -> bool {
-        use ImportStep::{Abort, Begin, Changes, Finish};
-        !matches!(self, Begin { .. } | Changes(_) | Finish { .. } | Abort)
-    }
-
     /// Checks the limits that do not depend on the state.
     ///
     /// # Errors

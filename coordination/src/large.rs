@@ -7,15 +7,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{self, FORMAT};
-use crate::limits::{LARGE_ENTRY_BYTES, MAX_MESSAGE_BYTES, MAX_SPACE_BYTES, MIN_ENTRY_BYTES};
+use crate::limits::{LARGE_ENTRY_BYTES, MAX_SPACE_BYTES, MIN_ENTRY_BYTES};
 use crate::validation::{at_most, require};
-use crate::{Error, ImportStep, Key, LeaseId, Measure, Mistake, Reply, Request};
-
-/// Replaces the format byte of a request whose sender takes large replies.
-const MARKED: u8 = 0xc0;
-/// The format byte of a [`LargeRequest`]. UTF-8 contains neither byte.
-const LARGE: u8 = 0xf5;
+use crate::{Error, ImportStep, Key, LeaseId, Measure, Mistake};
 
 /// These bytes of a cluster's id say that it has the large limits from its start. The first state
 /// must never change, because requests are replayed on it. So no setting selects it.
@@ -142,45 +136,4 @@ pub enum LargeRequest {
     /// From level 2 on: replaces the policy of an encrypted space (right `take`). The envelope must
     /// have the stamp of the present one. Answer: `Done`.
     Policy(String, Bytes),
-}
-
-impl LargeRequest {
-    /// Its bytes.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = vec![LARGE];
-        codec::append(self, &mut out);
-        out
-    }
-
-    pub(crate) fn decode(bytes: &[u8]) -> Option<LargeRequest> {
-        codec::parse_message(bytes, LARGE).filter(|_| bytes.len() <= MAX_MESSAGE_BYTES)
-    }
-}
-
-impl Request {
-    /// Marks an [encoded](Self::encode) request: its sender takes replies of
-    /// [`LARGE_MESSAGE_BYTES`](crate::limits::LARGE_MESSAGE_BYTES), and counts in pages.
-    pub fn mark(encoded: &mut [u8]) {
-        if let Some(format @ &mut FORMAT) = encoded.first_mut() {
-            *format = MARKED;
-        }
-    }
-
-    /// Decodes a marked request. Returns `None` for any other.
-    pub(crate) fn decode_marked(bytes: &[u8]) -> Option<Request> {
-        codec::parse_message(bytes, MARKED).filter(|_| bytes.len() <= MAX_MESSAGE_BYTES)
-    }
-}
-
-impl Reply {
-    /// Decodes any reply, with the limits that follow the answer to [`LargeRequest::Limits`].
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Malformed`].
-    pub fn decode_with_limits(bytes: &[u8]) -> Result<(Reply, Option<LimitsInfo>), Error> {
-        let plain = codec::parse_message(bytes, FORMAT).map(|reply| (reply, None));
-        let with_limits = || codec::parse_message(bytes, FORMAT).map(|(all, of)| (all, Some(of)));
-        plain.or_else(with_limits).ok_or(Mistake::Encoding.into())
-    }
 }

@@ -5,16 +5,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{self, FORMAT};
-use crate::{Error, Mistake, Reply};
-
 /// The highest level that this release knows. Level 1 has the large limits, and a capacity.
 pub const LEVEL: u32 = 2;
 /// From this level on, spaces can be encrypted, and batches can be wide.
 pub const ENCRYPTION_LEVEL: u32 = 2;
-
-/// Precedes a [`LevelInfo`] in a reply. No [`LimitsInfo`](crate::LimitsInfo) begins with it.
-pub(crate) const INFO_MARK: u8 = 0xff;
 
 /// The level of the service, and how much of its capacity is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,18 +37,4 @@ pub const fn history_limit(capacity: u64) -> u64 {
 /// The least capacity that holds so many bytes of data.
 pub const fn capacity_for_data(data_bytes: u64) -> u64 {
     data_bytes.div_ceil(3).saturating_mul(4)
-}
-
-impl Reply {
-    /// Decodes the reply to a request about the level or the capacity, if that has succeeded.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Malformed`] for any other reply.
-    pub fn decode_with_level(bytes: &[u8]) -> Result<(Reply, LevelInfo), Error> {
-        match codec::parse_message(bytes, FORMAT) {
-            Some((reply, INFO_MARK, info)) => Ok((reply, info)),
-            _ => Err(Mistake::Encoding.into()),
-        }
-    }
 }

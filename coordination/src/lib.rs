@@ -12,11 +12,11 @@
 //! | [`encryption`] | what clients do in an encrypted space |
 //! | `query` | the reads that need no ordering |
 //! | `reply`, `error` | what the service answers |
-//! | `codec`, `validation` | their bytes, and the checks that need no state |
+//! | `wire`, `codec`, `validation` | their bytes, and the checks that need no state |
 //! | `service` | the state machine that servers run |
-//! | [`level`] | the rules that a cluster follows, and its capacity |
+//! | [`level`], `rules` | a cluster's level and capacity, and the rules of each level |
 //! | [`first_settings`] | the level and the capacity with which a cluster begins |
-//! | [`usage`], [`waiters`] | how full the spaces are and who waits for a lock, for the operator |
+//! | `usage`, `waiters` | how full the spaces are and who waits for a lock, for the operator |
 //! | [`session`] | the state machine that clients run: renewals, news, ticks |
 
 #![forbid(unsafe_code)]
@@ -37,11 +37,15 @@ mod query;
 mod range;
 mod reply;
 mod request;
+mod rules;
 mod service;
 pub mod session;
+#[doc(hidden)]
 pub mod usage;
 mod validation;
+#[doc(hidden)]
 pub mod waiters;
+mod wire;
 
 pub use batch::{Batch, Compare, Content, Delete, Get, LeaseChange, Operation, Put, Subject, Test};
 pub use bytes::Bytes;

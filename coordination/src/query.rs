@@ -1,15 +1,11 @@
-//! The reads that servers answer without ordering them, and their bytes.
+//! The reads that servers answer without ordering them.
 //!
 //! Each request that [only reads](Request::only_reads) is a query as it is. A [`StaleQuery`] needs
 //! only `f + 1` equal answers. The result of both is a [`QueryReply`].
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{self, FORMAT};
 use crate::{Batch, Get, Key, LimitsInfo, Operation, Reply, Request, SpaceRequest};
-
-/// The format byte of a [`StaleQuery`]. UTF-8 never contains it.
-const STALE: u8 = 0xf6;
 
 /// Tells a space from earlier and later ones with its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,20 +81,6 @@ pub enum StaleRead {
     },
 }
 
-impl StaleQuery {
-    /// Its bytes.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = vec![STALE];
-        codec::append(self, &mut out);
-        out
-    }
-
-    /// Decodes what [`Self::encode`] gave.
-    pub fn decode(bytes: &[u8]) -> Option<StaleQuery> {
-        codec::parse_message(bytes, STALE)
-    }
-}
-
 /// The result of a query. It holds no clock and no news, so servers with one state agree on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueryReply {
@@ -108,19 +90,4 @@ pub struct QueryReply {
     pub limits: Option<LimitsInfo>,
     /// The space that was read, if the caller has a right in it.
     pub space: Option<SpaceIdentity>,
-}
-
-impl QueryReply {
-    /// Its bytes.
-    pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(1 + codec::size(self));
-        out.push(FORMAT);
-        codec::append(self, &mut out);
-        out
-    }
-
-    /// Decodes what [`Self::encode`] gave.
-    pub fn decode(bytes: &[u8]) -> Option<QueryReply> {
-        codec::parse_message(bytes, FORMAT)
-    }
 }

@@ -3,6 +3,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
+//! | `dispatch` | which code answers an ordered command |
 //! | `store`, `items`, `snapshot` | the state as bytes |
 //! | `spaces`, `space`, `entries`, `history`, `sorted` | spaces, their history and their indexes |
 //! | `large`, `retention` | the large limits, and how long history is kept with them |
@@ -23,6 +24,7 @@ mod collecting;
 mod conditions;
 mod converting;
 mod defragmentation;
+mod dispatch;
 mod entries;
 mod execution;
 mod footprint;
@@ -60,28 +62,25 @@ use protocol::snapshot::Part;
 use serde::{Deserialize, Serialize};
 
 use self::budget::Budget;
-use self::execution::Run;
 use self::lanes::Lanes;
-use self::large::Room;
 use self::leases::Leases;
-use self::levels::Level;
 use self::protection::Caller;
 use self::reading::View;
-use self::rights::{Rights, require};
+use self::rights::Rights;
 use self::space::SpaceId;
 use self::spaces::Spaces;
 use self::store::Store;
-use self::tickets::{Handle, Tickets};
+use self::tickets::Tickets;
 use self::waits::Queues;
-use self::watches::Watch;
 use crate::limits::{
-    DEFAULT_ENTRY_BYTES, HISTORY_CHANGES, MASS_DELETION_KEYS, MAX_REPLY_BYTES, MAX_SPACE_BYTES,
-    PASSED_PER_DELETED, READ_BYTES, SEGMENT_BYTES, TOTAL_BYTES,
+    DEFAULT_ENTRY_BYTES, HISTORY_CHANGES, MASS_DELETION_KEYS, MAX_REPLY_BYTES, PASSED_PER_DELETED,
+    READ_BYTES, SEGMENT_BYTES, TOTAL_BYTES,
 };
-use crate::usage::{LARGE_LIMITS, STORED_BYTES};
+use crate::rules::{self, Rules};
+use crate::wire::{self, Command, Delivery};
 use crate::{
-    Action, Answer, DEFAULT_SPACE, ETCD_SPACE, Error, LargeRequest, LeaseId, NAME, Position,
-    Preview, Reply, Request, Revision, Settings, SpaceOptions, SpaceRequest, Who, codec,
+    DEFAULT_SPACE, ETCD_SPACE, Error, LeaseId, NAME, Position, Preview, Request, Revision,
+    Settings, SpaceOptions, Who,
 };
 
 /// The limits that tests and simulations shrink, to reach them with little data. They must be the
@@ -127,7 +126,9 @@ pub struct Service {
     head: Head,
     /// New spaces begin above this revision. It is 0 unless the cluster was restored.
     revision_floor: Revision,
-    level: Option<Level>,
+    rules: &'static Rules,
+    /// The most bytes of the footprint. It is set if and only if the level is above 0.
+    capacity: Option<u64>,
     store: Store,
     spaces: Spaces,
     leases: Leases,
@@ -179,7 +180,8 @@ impl Service {
             lanes: Lanes::default(),
             order: 0,
             footprint_before: 0,
-            level: None,
+            rules: &rules::SMALL,
+            capacity: None,
             announced: BTreeSet::new(),
             warn: |_| {},
             warned_us: BTreeMap::new(),
@@ -209,97 +211,7 @@ impl Service {
     }
 
     fn validate(&self, request: &Request) -> Result<(), Error> {
-        let space_bytes = if self.store.is_large() { MAX_SPACE_BYTES } else { TOTAL_BYTES };
-        request.validate_within(space_bytes, self.knows_encryption())
-    }
-
-    /// Returns the answer, and the revision of the space that the request names.
-    fn answer(
-        &mut self,
-        caller: Caller<'_>,
-        request: Request,
-        room: Room,
-    ) -> (Result<Answer, Error>, Revision) {
-        let client = caller.client;
-        if let Err(error) = self.validate(&request) {
-            return (Err(error), 0);
-        }
-        let answer = match request {
-            Request::Space(name, request) => {
-                let answer = self.answer_in_space(caller, &name, request, room);
-                let id = self.spaces.find(&name);
-                let id = id.filter(|&id| self.rights(id, client).to_use().is_ok());
-                return (answer, id.map_or(0, |id| self.spaces.get(id).head.revision));
-            }
-            Request::Tick => Answer::Done,
-            Request::Collect { run, after } => {
-                Answer::Collected(self.collect(client, run, after, room))
-            }
-            Request::Cancel { ticket, give_back } => {
-                self.cancel(Handle { client, ticket }, give_back)
-            }
-            Request::Spaces { after } => self.list_spaces(client, after.as_deref()),
-            Request::Settings(new) => return (self.configure(client, new), 0),
-        };
-        (Ok(answer), 0)
-    }
-
-    fn answer_in_space(
-        &mut self,
-        caller: Caller<'_>,
-        name: &str,
-        request: SpaceRequest,
-        room: Room,
-    ) -> Result<Answer, Error> {
-        let Caller { client, envelope } = caller;
-        if let SpaceRequest::Create(options) = request {
-            let created = self.create_space(client, name, options)?;
-            envelope.inspect(|envelope| self.encrypt_new_space(name, envelope.key));
-            return Ok(created);
-        }
-        let id = self.spaces.find(name).ok_or_else(|| Error::NoSpace(name.to_owned()))?;
-        let (rights, mut run) = (self.rights(id, client), Run::new(id, client, room));
-        rights.to_use()?;
-        // A space whose key is lost can still be deleted.
-        if !matches!(request, SpaceRequest::Delete) {
-            self.check_envelope(id, caller)?;
-            self.check_leases(id, caller, &request)?;
-        }
-        match request {
-            SpaceRequest::Batch(batch) => self.run_batch(run, &batch).map(Answer::Batch),
-            SpaceRequest::Wait { ticket, lease, tests, then } => {
-                self.wait(Handle { client, ticket }, (id, lease), tests, then)
-            }
-            SpaceRequest::Watch { ticket, lease, range, after, old } => {
-                let is_stamped = envelope.is_some_and(|it| it.guard.stamp.is_some());
-                let watch = Watch::new(range, old, is_stamped);
-                self.watch(Handle { client, ticket }, (id, lease), watch, after)
-            }
-            SpaceRequest::Changes { range, from, old } => {
-                let mut view = self.view(id, client, &mut run.work);
-                view.changes(&range, from, old, room).map(Answer::Changes)
-            }
-            SpaceRequest::Forget(before) => {
-                rights.to_forget().and_then(|()| self.forget(id, before))
-            }
-            SpaceRequest::Lease { number, ttl_ms } => self.create_lease(id, client, number, ttl_ms),
-            SpaceRequest::Keep(lease) => self.keep_lease(id, rights, lease),
-            SpaceRequest::End(lease) => self.revoke_lease(id, rights, lease),
-            SpaceRequest::ShowLease { number, keys } => self.show_lease(id, client, number, keys),
-            SpaceRequest::Leases { after } => Ok(self.list_leases(id, after)),
-            SpaceRequest::Change(options) => self.change_space(client, (id, name), options),
-            SpaceRequest::Show => Ok(Answer::Space(self.spaces.get(id).info(name))),
-            SpaceRequest::Delete => rights.to_administer().map(|()| self.delete_space(id, name)),
-            SpaceRequest::Create(_) => unreachable!("handled above"),
-        }
-    }
-
-    fn configure(&mut self, client: u32, new: Option<Settings>) -> Result<Answer, Error> {
-        if let Some(settings) = new {
-            require(client, client == 0, Action::Configure)?;
-            self.head.settings = settings;
-        }
-        Ok(Answer::Settings(self.head.settings.clone()))
+        request.validate_within(self.rules.space_bytes, self.rules.allows_wide_batches)
     }
 
     fn rights(&self, space: SpaceId, client: u32) -> Rights {
@@ -308,7 +220,7 @@ impl Service {
 
     fn view<'a>(&'a self, space: SpaceId, client: u32, work: &'a mut Budget) -> View<'a> {
         let rights = self.rights(space, client);
-        View { store: &self.store, space: self.spaces.get(space), rights, work }
+        View { rules: self.rules, store: &self.store, space: self.spaces.get(space), rights, work }
     }
 
     /// With large limits, the number of keys from which a deletion is a mass deletion. That may
@@ -316,7 +228,7 @@ impl Service {
     fn mass_deletion_keys(&self, id: SpaceId) -> Option<usize> {
         let least = MASS_DELETION_KEYS * self.sizes.history_changes.min(HISTORY_CHANGES);
         let for_space = self.spaces.get(id).entries.len() / PASSED_PER_DELETED;
-        self.store.is_large().then(|| least.div_ceil(HISTORY_CHANGES).max(for_space).max(1))
+        self.rules.has_mass_deletions.then(|| least.div_ceil(HISTORY_CHANGES).max(for_space).max(1))
     }
 
     fn commit_if_changed(&mut self, id: SpaceId) {
@@ -355,37 +267,20 @@ impl Service {
         self.footprint_before = self.measure().all();
         self.expire_leases();
         self.serve_waits();
-        let (client, (envelope, payload)) =
-            (message.id.client, self.split_envelope(message.payload));
+        let client = message.id.client;
+        let (envelope, command) =
+            wire::decode(message.payload, client.0, Delivery::Ordered, self.rules);
+        if let (Some(lane), Command::Basic { request, .. }) = (lane, &command) {
+            self.follow_run(lane, client.0, request);
+        }
         let caller = Caller { client: client.0, envelope: envelope.as_ref() };
-        let (mut appendix, mut revision) = (None, 0);
-        let answer = match LargeRequest::decode(payload).filter(|it| self.knows(client.0, it)) {
-            Some(request) => self.answer_large(caller, request).map(|(answer, at, info)| {
-                (revision, appendix) = (at, info);
-                answer
-            }),
-            None => self.decode(payload).and_then(|(request, room)| {
-                lane.inspect(|&lane| self.follow_run(lane, client.0, &request));
-                let answer;
-                (answer, revision) = self.answer(caller, request, room);
-                answer
-            }),
-        };
+        let response = self.dispatch(caller, command);
         self.serve_waits();
         self.settle();
         let next_expiry_us =
             self.leases.next_end_us().map(|end| end.saturating_sub(self.head.clock_us));
         let news = lane.map_or_else(|| self.news(client).0, |lane| self.news_in_reply(lane));
-        let mut reply = Reply { revision, news, next_expiry_us, answer }.encode();
-        appendix.inspect(|appendix| codec::append(appendix, &mut reply));
-        reply
-    }
-
-    fn decode(&self, payload: &[u8]) -> Result<(Request, Room), Error> {
-        match self.store.is_large().then(|| Request::decode_marked(payload)).flatten() {
-            Some(request) => Ok((request, self.room(true))),
-            None => Ok((Request::decode(payload)?, self.room(false))),
-        }
+        response.encode(news, next_expiry_us)
     }
 }
 
@@ -465,11 +360,8 @@ impl Application for Service {
     }
 
     fn gauges(&self) -> Vec<(String, u64)> {
-        let stored = (STORED_BYTES.to_owned(), self.store.counted_bytes());
-        let large = (LARGE_LIMITS.to_owned(), self.store.is_large().into());
         let waits = crate::waiters::to_gauges(self.waits_for_locks());
-        let own = [stored, large].into_iter().chain(self.level_gauges());
-        own.chain(self.spaces.gauges()).chain(waits).collect()
+        self.level_gauges().chain(self.spaces.gauges()).chain(waits).collect()
     }
 
     fn order_is_public(&self) -> bool {

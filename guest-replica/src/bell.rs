@@ -19,9 +19,9 @@ use guard::opener::Request;
 use nix::libc::O_NONBLOCK;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::epoll::EpollFlags;
+use protocol::counters::ProcessCounters;
 use shared_registers::ids::Micros;
 
-use crate::counters::Counters;
 use crate::error::GuestError;
 use crate::limits::{BELL_RETRY, RING_READS, RINGS_READ, RINGS_UNREAD};
 use crate::net::{BELL, Poll};
@@ -89,14 +89,14 @@ impl Doorbell {
         &mut self,
         now: Micros,
         flags: EpollFlags,
-        counters: &mut Counters,
+        counters: &mut ProcessCounters,
     ) -> bool {
         let heard = self.bell.as_mut().map(|bell| bell.on_event(flags));
         self.update_state(heard, now, counters)
     }
 
     /// Reads pending rings. Returns whether the host agent has just become ready.
-    pub(crate) fn drain(&mut self, now: Micros, counters: &mut Counters) -> bool {
+    pub(crate) fn drain(&mut self, now: Micros, counters: &mut ProcessCounters) -> bool {
         let heard = self.bell.as_mut().map(Bell::drain);
         self.update_state(heard, now, counters)
     }
@@ -105,7 +105,7 @@ impl Doorbell {
         &mut self,
         heard: Option<io::Result<bool>>,
         now: Micros,
-        counters: &mut Counters,
+        counters: &mut ProcessCounters,
     ) -> bool {
         match heard {
             Some(Ok(true)) => !std::mem::replace(&mut self.answered, true),
@@ -122,7 +122,7 @@ impl Doorbell {
         self.bell.as_ref().is_some_and(|bell| !bell.port)
     }
 
-    fn disconnect(&mut self, now: Micros, counters: &mut Counters) {
+    fn disconnect(&mut self, now: Micros, counters: &mut ProcessCounters) {
         if std::mem::take(&mut self.answered) {
             tracing::warn!("lost the connection to the host agent; waiting for it to come back");
             counters.bells_lost += 1;
@@ -132,7 +132,7 @@ impl Doorbell {
     }
 
     /// Rings the host agent.
-    pub(crate) fn ring(&mut self, now: Micros, counters: &mut Counters) {
+    pub(crate) fn ring(&mut self, now: Micros, counters: &mut ProcessCounters) {
         let Some(bell) = &mut self.bell else { return };
         counters.bells_rung += 1;
         match bell.stream.write(&[1]) {

@@ -18,6 +18,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use nix::sys::epoll::EpollFlags;
+use protocol::counters::ProcessCounters;
 use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer};
 use protocol::queries::{NamedAnswer, QueryFrame};
 use protocol::tickets::{Endpoint, Expiry, KeyKind, Opening, Succession};
@@ -26,7 +27,6 @@ use shared_registers::ids::{ClientId, Micros, ServerId};
 use shared_registers::limits::{LINK_SEND_BYTES, MAX_CLIENTS};
 use shared_registers::link::{Link, LinkError, Party};
 
-use crate::counters::Counters;
 use crate::keys::Keys;
 use crate::limits;
 use crate::net::{FIRST_CONNECTION, Poll, Socket, Token};
@@ -240,7 +240,7 @@ impl Connections {
     }
 
     /// Ends the handshakes that have timed out, and resumes the connections whose pause is over.
-    pub(crate) fn run_timers(&mut self, now: Micros, counters: &mut Counters) {
+    pub(crate) fn run_timers(&mut self, now: Micros, counters: &mut ProcessCounters) {
         self.time_out_handshakes(now, counters);
         while self.throttled.first().is_some_and(|(until, _)| *until <= now) {
             let Some((_, token)) = self.throttled.pop_first() else { return };
@@ -253,7 +253,12 @@ impl Connections {
     }
 
     /// Handles an epoll event for a connection.
-    pub(crate) fn on_event(&mut self, token: Token, flags: EpollFlags, counters: &mut Counters) {
+    pub(crate) fn on_event(
+        &mut self,
+        token: Token,
+        flags: EpollFlags,
+        counters: &mut ProcessCounters,
+    ) {
         self.continue_handshake(token, Opening::advance, counters);
         if flags.contains(EpollFlags::EPOLLOUT) {
             self.mark_unflushed(token);
@@ -268,7 +273,7 @@ impl Connections {
         }
     }
 
-    fn read(&mut self, token: Token, counters: &mut Counters) {
+    fn read(&mut self, token: Token, counters: &mut ProcessCounters) {
         let Some(connection) = self.table.get_mut(&token) else { return };
         if connection.over || !connection.inbox.is_empty() {
             return;
@@ -306,7 +311,7 @@ impl Connections {
         token: Token,
         link: Link<Socket>,
         (party, from, expiry): (Party, IpAddr, Expiry),
-        counters: &mut Counters,
+        counters: &mut ProcessCounters,
     ) {
         let is_fixed = expiry == Expiry::NEVER;
         let route = if let Party::Client(id) = party { self.routes.get(id.index()) } else { None };
@@ -387,7 +392,7 @@ impl Connections {
         self.table.iter().filter(move |(_, c)| c.party == party).map(|(token, _)| *token)
     }
 
-    fn evict(&mut self, token: Token, counters: &mut Counters) {
+    fn evict(&mut self, token: Token, counters: &mut ProcessCounters) {
         counters.connections_dropped += 1;
         self.close(token);
     }

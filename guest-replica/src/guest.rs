@@ -24,6 +24,7 @@ use std::time::Instant;
 
 use nix::errno::Errno;
 use nix::sys::epoll::EpollFlags;
+use protocol::counters::ProcessCounters;
 use protocol::guest::port;
 use protocol::guest::{self as core, Action, NotRestored};
 use protocol::limits::HINTS_EVERY;
@@ -38,7 +39,6 @@ use shared_registers::words::News;
 use crate::Factory;
 use crate::clients::Clients;
 use crate::connections::{Bounds, Connections};
-use crate::counters::Counters;
 use crate::crashes::{self, Noting};
 use crate::error::GuestError;
 use crate::limits::{
@@ -189,7 +189,7 @@ fn run_once(
     let (store, mut observed) = (setup.store(writer)?, Observations::new(setup));
     poll.watch(&stop, STOP, EpollFlags::EPOLLIN)
         .map_err(GuestError::system("watch for the stop signal"))?;
-    let (clock, mut counters) = (Clock(Instant::now()), Counters::default());
+    let (clock, mut counters) = (Clock(Instant::now()), ProcessCounters::default());
     let Some(mut registers) = waiting::for_host(setup, &mut poll, &clock, &mut counters)? else {
         return Ok(End::Stopped);
     };
@@ -280,7 +280,7 @@ struct Guest<'a> {
     /// The tickets that the host has been asked for.
     questions: Questions,
     store: Store,
-    counters: Counters,
+    counters: ProcessCounters,
     observed: Observations,
     trace: Trace,
     listener: Listener,

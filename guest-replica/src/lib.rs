@@ -1,9 +1,12 @@
 //! The guest process of a DifATo server.
 //!
+//! Programs use `client::application`. All modules here but [`program`] are internal and hidden.
+//! `RUSTDOCFLAGS="--cfg internals" cargo doc` shows them.
+//!
 //! A guest runs behind a wall on its host. Up to `f` guests may be compromised and behave
 //! arbitrarily. A guest rebuilds all its state from registers and snapshots (P6).
 //!
-//! The pure [core](protocol::guest) makes all decisions. This crate passes messages and records to
+//! The pure core, `protocol::guest`, makes all decisions. This crate passes messages and records to
 //! the core and executes its actions. One thread does everything except waiting for the disk,
 //! because waking another thread would cost more than the work itself.
 //!
@@ -33,17 +36,16 @@
 //! | `supply` | gets files and sockets, by itself or from the guard |
 //! | `rate` | rate limits |
 //! | `net` | sockets and epoll |
-//! | `counters` | status counters |
 //! | `crashes` | finds the request that crashes a guest |
 //! | `trace` | timestamps for latency measurements |
 //! | `faulty` | fault injection, only in builds for figures and tests |
 //! | [`program`] | the entry point of the program `guest-replica` |
-//! | [`log`] | logging to standard error |
-//! | [`sandbox`] | the guest as a locked process |
-//! | [`decoder`] | a locked process that decodes what a guest has written |
-//! | [`machine`] | the guest behind the wall `vm`, and its relay |
-//! | [`vm`] | the guest as the only process of a virtual machine |
-//! | [`sizing`] | the machine that a capacity needs |
+//! | `log` | logging to standard error |
+//! | `sandbox` | the guest as a locked process |
+//! | `decoder` | a locked process that decodes what a guest has written |
+//! | `machine` | the guest behind the wall `vm`, and its relay |
+//! | `vm` | the guest as the only process of a virtual machine |
+//! | `sizing` | the machine that a capacity needs |
 //! | `limits` | every bound |
 
 #![forbid(unsafe_code)]
@@ -60,8 +62,8 @@ mod bell;
 mod built_in;
 mod clients;
 mod connections;
-mod counters;
 mod crashes;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod decoder;
 mod error;
 #[cfg(feature = "faulty-guest")]
@@ -69,20 +71,26 @@ mod faulty;
 mod guest;
 mod keys;
 mod limits;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod log;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod machine;
 mod net;
 mod peers;
 pub mod program;
 mod rate;
 mod registers;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod release;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod sandbox;
 mod setup;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod sizing;
 mod store;
 mod supply;
 mod trace;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod vm;
 
 pub use crashes::Crash;
@@ -92,6 +100,7 @@ pub use limits::{CONNECTIONS_PER_CLIENT, MAX_UNPROVEN, SLOW_WRITE_MS};
 pub use setup::{raise_open_files, replica_config};
 #[doc(hidden)]
 pub use store::fuzzing;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub use store::offline;
 
 use setup::Setup;

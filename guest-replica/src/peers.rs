@@ -15,6 +15,7 @@ use std::io;
 use std::mem::take;
 use std::rc::Rc;
 
+use protocol::counters::ProcessCounters;
 use protocol::guest::Event;
 use protocol::messages::{self, OrderMessage, ToGuest};
 use protocol::tickets::{Endpoint, Expiry, KeyKind, Question};
@@ -24,7 +25,6 @@ use shared_registers::ids::{Micros, ServerId};
 use shared_registers::link::LinkError;
 use shared_registers::ticket::boot_time;
 
-use crate::counters::Counters;
 use crate::keys::Keys;
 use crate::limits::{
     FORWARD_BYTES_QUEUED, FORWARDS_QUEUED, HANDSHAKE, QUESTIONS_QUEUED, READ_BYTES_PER_TURN,
@@ -94,7 +94,12 @@ impl Peers {
     }
 
     /// Queues a request for another guest.
-    pub(crate) fn forward(&mut self, to: ServerId, order: OrderMessage, counters: &mut Counters) {
+    pub(crate) fn forward(
+        &mut self,
+        to: ServerId,
+        order: OrderMessage,
+        counters: &mut ProcessCounters,
+    ) {
         let Some(peer) = self.peer(to) else { return };
         let message = messages::encode(&ToGuest::Forward(order));
         while peer.orders.len() >= FORWARDS_QUEUED
@@ -176,7 +181,12 @@ impl Peers {
     }
 
     /// Dials the peers that are due, sends queued messages, and drops timed-out handshakes.
-    pub(crate) fn dial_and_send(&mut self, now: Micros, poll: &Poll, counters: &mut Counters) {
+    pub(crate) fn dial_and_send(
+        &mut self,
+        now: Micros,
+        poll: &Poll,
+        counters: &mut ProcessCounters,
+    ) {
         for peer in self.peers.iter_mut().flatten() {
             let is_old = peer.retire_if_old(now, &mut self.events);
             if peer.link.is_none() && peer.has_queued() && now >= peer.due {
@@ -271,7 +281,12 @@ impl Peer {
         self.questions.clear();
     }
 
-    fn send(&mut self, is_old: bool, poll: &Poll, counters: &mut Counters) -> io::Result<()> {
+    fn send(
+        &mut self,
+        is_old: bool,
+        poll: &Poll,
+        counters: &mut ProcessCounters,
+    ) -> io::Result<()> {
         let Some(peer_link) = &mut self.link else { return Ok(()) };
         let Stage::Open(link, _) = &mut peer_link.stage else { return peer_link.watch(poll) };
         while !is_old && link.has_room() {

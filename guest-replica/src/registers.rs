@@ -16,13 +16,13 @@ use std::sync::Arc;
 
 use guard::opener::Request;
 use nix::sys::epoll::EpollFlags;
+use protocol::counters::ProcessCounters;
 use protocol::guest::registers::GuestRegisters;
 use shared_registers::ids::{Micros, ServerId};
 use shared_registers::layout::LayoutError;
 use shared_registers::words::{MappedReadOnly, MappedReadWrite, SigbusGuard};
 
 use crate::bell::Doorbell;
-use crate::counters::Counters;
 use crate::error::GuestError;
 use crate::net::Poll;
 use crate::setup::Setup;
@@ -177,7 +177,7 @@ impl Registers {
         &mut self,
         now: Micros,
         poll: &Poll,
-        counters: &mut Counters,
+        counters: &mut ProcessCounters,
     ) -> Result<(), GuestError> {
         if self.doorbell.reconnect(now, poll)? {
             self.on_answer(now, counters);
@@ -187,12 +187,12 @@ impl Registers {
 
     /// Makes the host agent check the write file. It may have slept through writes that had no
     /// ring.
-    pub(crate) fn ring(&mut self, now: Micros, counters: &mut Counters) {
+    pub(crate) fn ring(&mut self, now: Micros, counters: &mut ProcessCounters) {
         self.doorbell.ring(now, counters);
     }
 
     /// The host agent is back.
-    fn on_answer(&mut self, now: Micros, counters: &mut Counters) {
+    fn on_answer(&mut self, now: Micros, counters: &mut ProcessCounters) {
         if self.reads_only() {
             // It has begun to recover once more.
             self.over = true;
@@ -245,14 +245,19 @@ impl Registers {
     }
 
     /// Handles an epoll event for the doorbell.
-    pub(crate) fn on_bell(&mut self, now: Micros, flags: EpollFlags, counters: &mut Counters) {
+    pub(crate) fn on_bell(
+        &mut self,
+        now: Micros,
+        flags: EpollFlags,
+        counters: &mut ProcessCounters,
+    ) {
         if self.doorbell.on_event(now, flags, counters) {
             self.on_answer(now, counters);
         }
     }
 
     /// Drains the doorbell, because a full one loses rings.
-    pub(crate) fn drain_bell(&mut self, now: Micros, counters: &mut Counters) {
+    pub(crate) fn drain_bell(&mut self, now: Micros, counters: &mut ProcessCounters) {
         if self.doorbell.drain(now, counters) {
             self.on_answer(now, counters);
         }

@@ -47,6 +47,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use protocol::counters::ProcessCounters;
 use protocol::limits::PIECE_BYTES;
 use protocol::snapshot::Snapshot;
 use shared_registers::cluster::Paths;
@@ -55,7 +56,6 @@ use shared_registers::ids::{Batch, ServerId, Term};
 use shared_registers::record::Checkpoint;
 use shared_registers::words::WordsMut;
 
-use crate::counters::Counters;
 use crate::error::GuestError;
 use crate::limits::DISK_TOO_SMALL_TRIES;
 use damage::{Damage, Damaged};
@@ -217,7 +217,7 @@ impl Store {
     }
 
     /// Takes the checkpoints stored since the last call.
-    pub(crate) fn take_stored(&self, counters: &mut Counters) -> Vec<Checkpoint> {
+    pub(crate) fn take_stored(&self, counters: &mut ProcessCounters) -> Vec<Checkpoint> {
         // An empty eventfd is not an error.
         let _ = self.writer.shared.wake.read();
         let stored = std::mem::take(&mut *lock(&self.writer.shared.stored));
@@ -257,7 +257,7 @@ impl Store {
     }
 
     /// Copies the writer thread's counts into `counters`.
-    pub(crate) fn count(&self, counters: &mut Counters) {
+    pub(crate) fn count(&self, counters: &mut ProcessCounters) {
         counters.snapshot_bytes_stored = self.writer.shared.bytes.load(Ordering::Relaxed);
         counters.snapshot_store_failures = self.writer.shared.failures.load(Ordering::Relaxed);
         counters.snapshot_files_damaged = self.damage.found();

@@ -40,6 +40,8 @@ mod renewal;
 mod room;
 mod route;
 mod sampling;
+mod server;
+mod signing;
 pub(crate) mod slow_link;
 mod together;
 
@@ -49,8 +51,8 @@ use shared_registers::crypto::{ClusterId, Digest, MacKey};
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId, Term};
 
 use crate::canary::{Canary, broken};
-use crate::ignored::{Ignored, Recent};
-use crate::limits::{DECISIONS_KEPT, SIGN_ALONE_FOR};
+use crate::ignored::Recent;
+use crate::limits::DECISIONS_KEPT;
 use crate::messages::{Body, OrderMessage, Refusal, Reply, ToClient, ToServer, reply_digest};
 use crate::signing::SigningKey;
 
@@ -63,6 +65,8 @@ use outcomes::Resumed;
 use own_end::{Load, LocalDelay};
 use room::Replies;
 use sampling::Sampling;
+use server::{Connection, Server};
+use signing::Signing;
 pub use slow_link::TRANSFER_CAP;
 use slow_link::{Link, transfer_time};
 
@@ -242,14 +246,6 @@ pub struct Counters {
     pub signed: u64,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Connection {
-    /// Neither made nor failed yet.
-    Unknown,
-    Up,
-    Down,
-}
-
 /// The state machine: see the [module](self).
 pub struct ClientSession {
     config: SessionConfig,
@@ -258,32 +254,19 @@ pub struct ClientSession {
     /// By session and count, which is the order in which they are sent. Boxed, because the map
     /// moves its values with each removal.
     entries: BTreeMap<(u64, u64), Box<Entry>>,
-    connections: Vec<Connection>,
-    /// The highest term that each server named.
-    terms: Vec<Term>,
+    /// By server id.
+    servers: Vec<Server>,
     sequencer: ServerId,
-    stale: Vec<Option<(u64, u64)>>,
-    /// Reply bytes held, by server.
-    held: Vec<usize>,
     /// Bytes of the payloads of all entries.
     under_way: usize,
     /// No entry is due before this.
     quiet_until: Micros,
-    /// Whether a server has asked for signatures. If so, resent requests are signed.
-    asked: bool,
-    /// Set within [`Self::broadcast_together`]: new requests are signed at its end.
-    signs_later: bool,
-    /// Until then, no requests share a signature.
-    signs_alone_until: Micros,
+    signing: Signing,
     own_end: LocalDelay,
     link: Link,
     sampling: Sampling,
     replies: Replies,
     counters: Counters,
-    /// What was ignored, by server.
-    ignored: Vec<Ignored>,
-    /// By server, the latest of the requests that it replied to.
-    replied: Vec<(u64, u64)>,
     /// The most recent answers, by session and count.
     answered: Recent<((OrderNumber, Digest), usize)>,
     /// When the first input came: by then the client's clock showed `config.session`.
@@ -295,8 +278,6 @@ pub struct ClientSession {
     resumed: Option<Resumed>,
     /// Set if this process shares its key, or has yet to learn whether it can.
     lane: Option<Lane>,
-    /// By server: the session's last count when that server said that the session is over.
-    doubted: Vec<Option<u64>>,
     /// Why the last request failed that servers have refused.
     refusal: Option<Failure>,
 }
@@ -317,23 +298,16 @@ impl ClientSession {
             session: config.session,
             last_count: 0,
             entries: BTreeMap::new(),
-            connections: vec![Connection::Unknown; n],
-            terms: vec![Term(0); n],
+            servers: vec![Server::default(); n],
             sequencer: Term(0).sequencer(n),
-            stale: vec![None; n],
-            held: vec![0; n],
             under_way: 0,
             quiet_until: Micros(u64::MAX),
-            asked: config.signs,
-            signs_later: false,
-            signs_alone_until: Micros(0),
+            signing: Signing::new(config.signs),
             own_end: LocalDelay::default(),
             link: Link::default(),
             sampling: Sampling::new(config.note_every, config.session),
             replies: Replies::new(),
             counters: Counters::default(),
-            ignored: vec![Ignored::default(); n],
-            replied: vec![(0, 0); n],
             answered: Recent::new(DECISIONS_KEPT),
             began: None,
             session_delivered: false,
@@ -341,7 +315,6 @@ impl ClientSession {
             resumed: None,
             lane: None,
             refusal: None,
-            doubted: vec![None; n],
             config,
         }
     }
@@ -364,10 +337,7 @@ impl ClientSession {
             Input::Broadcast { ticket, payload } => self.on_broadcast(now, ticket, payload, out),
             Input::FromServer(server, _) if server.index() >= self.config.n => {}
             Input::FromServer(server, ToClient::Reply(reply)) => {
-                let news = reply.term > self.terms[server.index()];
-                if news {
-                    self.terms[server.index()] = reply.term;
-                }
+                let news = self.servers[server.index()].raise_term(reply.term);
                 self.on_reply(now, server, reply, out);
                 if news {
                     self.follow_term(out);
@@ -380,7 +350,7 @@ impl ClientSession {
                 self.on_refused(now, server, (session, count), reason, out);
             }
             Input::FromServer(server, ToClient::Sign) => self.on_sign(server, out),
-            Input::FromServer(server, _) => self.ignored[server.index()].unknown += 1,
+            Input::FromServer(server, _) => self.servers[server.index()].ignored_mut().unknown += 1,
             Input::Connected(server) => self.on_connected(server, out),
             Input::Disconnected(server) => self.on_disconnected(server, out),
             Input::Tick => self.on_tick(now, out),
@@ -415,7 +385,7 @@ impl ClientSession {
 
     /// The largest number of reply bytes held for any one server.
     pub fn held_bytes(&self) -> usize {
-        self.held.iter().copied().max().unwrap_or(0)
+        self.servers.iter().map(Server::held_bytes).max().unwrap_or(0)
     }
 
     /// What the servers said about each unanswered request, in their order.
@@ -430,11 +400,11 @@ impl ClientSession {
     }
 
     fn summary(&self, entry: &Entry) -> Unanswered {
-        let said = entry.responses.iter().zip(&self.stale).map(|(response, stale)| {
-            match (response.vote, response.refused, stale) {
+        let said = entry.responses.iter().zip(&self.servers).map(|(response, server)| {
+            match (response.vote, response.refused, server.stale()) {
                 (Some((order, _)), _, _) => ServerResponse::Replied(order),
                 (None, Some(reason), _) => ServerResponse::Refused(reason),
-                (None, None, Some((session, _))) => ServerResponse::Stale(*session),
+                (None, None, Some((session, _))) => ServerResponse::Stale(session),
                 (None, None, None) => ServerResponse::Nothing,
             }
         });
@@ -479,8 +449,10 @@ impl ClientSession {
         payload: Vec<u8>,
         out: &mut Vec<Output>,
     ) {
-        let load =
-            |orders, bytes| Load { signatures: orders * usize::from(self.config.signs), bytes };
+        let load = |orders, bytes| Load {
+            signatures: orders * usize::from(self.signing.signs_all()),
+            bytes,
+        };
         let ahead = load(self.entries.len(), self.under_way);
         let left = self.own_end.estimate_departure(now, load(1, payload.len()), ahead);
         let may_wait = self.may_wait_for_link(now, payload.len());
@@ -491,10 +463,10 @@ impl ClientSession {
         let SessionConfig { client, cluster, order_keys, signing, n, resend, .. } = &self.config;
         self.last_count += 1;
         let id = OrderId { client: *client, session: self.session, count: self.last_count };
-        let message = if self.config.signs {
+        let message = if self.signing.signs_all() {
             self.counters.signed += 1;
             let message = OrderMessage::new(cluster, id, payload, &[]);
-            if self.signs_later { message } else { message.signed(signing) }
+            if self.signing.is_deferred() { message } else { message.signed(signing) }
         } else {
             OrderMessage::new(cluster, id, payload, order_keys)
         };
@@ -513,7 +485,7 @@ impl ClientSession {
             failed: false,
         };
         self.quiet_until = self.quiet_until.min(entry.resend_at);
-        match self.connections[self.sequencer.index()] {
+        match self.servers[self.sequencer.index()].connection() {
             Connection::Up => {
                 out.push(Output::Send(self.sequencer, ToServer::Order(entry.message.clone())));
                 entry.left = true;
@@ -522,7 +494,7 @@ impl ClientSession {
             Connection::Down => {
                 // P7: a sequencer that refuses connections still counts as slow. At least one of
                 // `f + 1` servers forwards the request at once.
-                let told = entry.send_to_all(&self.connections, out);
+                let told = entry.send_to_all(&self.servers, out);
                 let left = left.filter(|_| told > self.config.f as u64);
                 entry.sent = left.map(|at| (at, self.sequencer));
             }
@@ -533,29 +505,27 @@ impl ClientSession {
 
     fn on_reply(&mut self, now: Micros, server: ServerId, reply: Reply, out: &mut Vec<Output>) {
         let key = (reply.session, reply.count);
-        let ignored = &mut self.ignored[server.index()];
         let Some(entry) = self.entries.get_mut(&key).filter(|e| !e.failed) else {
             return self.count_unexpected(server, &reply);
         };
-        self.replied[server.index()] = key.max(self.replied[server.index()]);
+        let sender = &mut self.servers[server.index()];
+        sender.on_reply(key);
         // P5: the bytes must match the digest in the same reply.
         if matches!(&reply.body, Body::Here(bytes) if reply_digest(bytes) != reply.digest) {
-            ignored.wrong += 1;
+            sender.ignored_mut().wrong += 1;
             return;
         }
         let response = &mut entry.responses[server.index()];
         let value = (reply.order, reply.digest);
         let said_before = response.vote.is_some();
         if *response.vote.get_or_insert(value) != value {
-            ignored.wrong += 1;
+            sender.ignored_mut().wrong += 1;
             return;
         }
         let news = match reply.body {
             Body::Here(bytes) if response.bytes.is_none() => {
-                let held = &mut self.held[server.index()];
                 let agreed = entry.agreed.as_ref().is_some_and(|a| a.value == value);
-                if agreed || *held + bytes.len() <= HELD_BYTES_PER_SERVER {
-                    *held += bytes.len();
+                if sender.try_hold(bytes.len(), agreed) {
                     response.bytes = Some(bytes.into());
                 }
                 true
@@ -564,7 +534,7 @@ impl ClientSession {
             Body::Here(_) | Body::Elsewhere => false,
         };
         if said_before && !news {
-            ignored.stray += 1;
+            sender.ignored_mut().stray += 1;
             return;
         }
         self.counters.replies += 1;
@@ -626,8 +596,8 @@ impl ClientSession {
     fn remove(&mut self, key: (u64, u64)) -> Option<Box<Entry>> {
         let entry = self.entries.remove(&key)?;
         self.under_way -= entry.message.payload.len();
-        for (held, response) in self.held.iter_mut().zip(&entry.responses) {
-            *held -= response.bytes.as_ref().map_or(0, Vec::len);
+        for (server, response) in self.servers.iter_mut().zip(&entry.responses) {
+            server.release(response.bytes.as_ref().map_or(0, Vec::len));
         }
         Some(entry)
     }
@@ -636,14 +606,15 @@ impl ClientSession {
     /// requests are signed when they go to all, because only then can they cause suspicion. A
     /// needless or repeated `SIGN` therefore costs nothing for requests that are answered in time.
     fn on_sign(&mut self, server: ServerId, out: &mut Vec<Output>) {
-        if std::mem::replace(&mut self.asked, true) {
-            self.ignored[server.index()].stray += 1;
+        if self.signing.signs_resends() {
+            self.servers[server.index()].ignored_mut().stray += 1;
             return;
         }
+        self.signing.on_asked();
         let open = self.entries.values_mut().filter(|e| e.agreed.is_none() && !e.failed);
         for entry in open.filter(|entry| entry.spread) {
             self.counters.signed += entry.sign(&self.config.signing);
-            self.counters.resends += entry.send_to_all(&self.connections, out);
+            self.counters.resends += entry.send_to_all(&self.servers, out);
         }
     }
 
@@ -660,14 +631,14 @@ impl ClientSession {
         for entry in self.entries.values_mut().filter(|e| !e.failed) {
             self.link.put_off_resend(now, entry);
             if entry.resend_at <= now {
-                if self.asked && entry.agreed.is_none() {
+                if self.signing.signs_resends() && entry.agreed.is_none() {
                     if !entry.message.path().is_empty() {
-                        self.signs_alone_until = now.plus(SIGN_ALONE_FOR);
+                        self.signing.pause_sharing(now);
                     }
                     self.counters.signed += entry.sign(&self.config.signing);
                 }
                 let busy = self.link.busy_with(now, entry);
-                let copies = entry.send_to_all_but(busy, &self.connections, out);
+                let copies = entry.send_to_all_but(busy, &self.servers, out);
                 let bytes = copies as usize * entry.message.payload.len();
                 self.link.on_copies(now, bytes);
                 self.counters.resends += copies;
@@ -680,7 +651,7 @@ impl ClientSession {
                     entry.agreed.iter_mut().for_each(|agreed| agreed.fetch_at = now.plus(fetch));
                 } else {
                     let (times, first) = ((now, fetch, again), self.sequencer);
-                    self.counters.fetches += entry.fetch(times, first, &self.connections, out);
+                    self.counters.fetches += entry.fetch(times, first, &self.servers, out);
                 }
             }
             quiet_until = quiet_until.min(entry.resend_at);

@@ -42,11 +42,11 @@
 //! | P8 | count the own vote early | `guest/acting`, `replica/frames` |
 //! | L2 | advance the lease clock | `replica/reading` |
 //! | L3 | tick while idle | `replica/ticks` |
-//! | U1-U3 | end a useless term | `replica/rejoining`, `replica/suspicion` |
-//! | U4, U5 | show that the guest lives | `replica/beats`, `guest/acting` |
-//! | U7, U8 | check the state | `replica/digests`, `replica/scrubbing` |
-//! | U14, U16 | spare memory and disk | `replica/checkpoints/pins`, `replica/shrinking` |
-//! | U17 | end what earlier guests have claimed | `replica/open_claims` |
+//! | U1-U3 | end a useless term | `replica/repair/rejoining`, `replica/suspicion` |
+//! | U4, U5 | show that the guest lives | `replica/repair/beats`, `guest/acting` |
+//! | U7, U8 | check the state | `replica/repair/digests`, `replica/repair/scrubbing` |
+//! | U14, U16 | spare memory and disk | `replica/checkpoints/pins`, `replica/repair/shrinking` |
+//! | U17 | end what earlier guests have claimed | `replica/repair/open_claims` |
 //! | N1 | send news | `replica/news`, `guest/answers` |
 //! | N3 | keep the order private | `guest/answers` |
 //! | Q2, Q4 | answer queries | `guest/queries`, `replica/answers` |

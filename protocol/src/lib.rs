@@ -1,7 +1,10 @@
 //! The DifATo protocol as pure state machines: no sockets, files, threads, clocks or randomness.
 //!
+//! Programs use the crate `client`. All modules here but [`application`] are internal and hidden.
+//! `RUSTDOCFLAGS="--cfg internals" cargo doc` shows them.
+//!
 //! A driver (the guest process, the client library or a simulator) passes in the time, messages and
-//! records. It gets back actions to carry out. Start reading at [`guest`].
+//! records. It gets back actions to carry out. Start reading at `guest`.
 //!
 //! On a server, the reader turns records into committed batches, and the ledger turns those into
 //! deliveries. The replica contains both and decides what to write. On a client, a session sends
@@ -13,62 +16,92 @@
 //!
 //! | module | purpose | rules |
 //! |---|---|---|
-//! | [`guest`] | connects a replica to registers, network and store | P6, R9 |
-//! | [`replica`] | proposes, votes, changes terms, executes | P1-P8 |
-//! | [`reader`] | finds committed batches in the streams | V0-V3, B1, C1 |
-//! | [`ledger`] | delivers requests and caches replies | C2 |
-//! | [`lanes`] | lets processes share a key | M1-M8 |
-//! | [`pool`] | holds requests until delivery | P1, P3 |
-//! | [`history`] | retains deliveries for listeners | P5 |
+//! | `guest` | connects a replica to registers, network and store | P6, R9 |
+//! | `replica` | proposes, votes, changes terms, executes | P1-P8 |
+//! | `reader` | finds committed batches in the streams | V0-V3, B1, C1 |
+//! | `ledger` | delivers requests and caches replies | C2 |
+//! | `lanes` | lets processes share a key | M1-M8 |
+//! | `pool` | holds requests until delivery | P1, P3 |
+//! | `history` | retains deliveries for listeners | P5 |
 //! | [`application`] | defines the replicated state machine | |
-//! | [`snapshot`] | encodes and verifies snapshots | section 6 |
-//! | [`transfer`] | fetches a snapshot from other guests | section 6 |
-//! | [`oracle`] | compares a restored replica with a full replay | section 6 |
-//! | [`client_session`] | sends requests and collects replies | section 3, P1, P5 |
-//! | [`queries`] | reads without ordering | Q1-Q9 |
-//! | [`listener`] | subscribes to deliveries | section 3, P5 |
-//! | [`news`] | compares the servers' news | N2 |
-//! | [`ignored`] | counts messages that a client ignored | P5 |
-//! | [`messages`] | encodes the payload network's messages | section 3 |
-//! | [`bodies`] | encodes the bodies of records | section 3 |
-//! | [`beat`] | encodes a guest's sign of life | U4, U7 |
-//! | [`leftovers`] | decides whether earlier guests still count | U17 |
-//! | [`roster`] | lists added, revoked and rotated clients | K1-K3 |
-//! | [`tickets`] | opens connections with keys that expire | E1-E6 |
-//! | [`generation`] | gives a cluster new keys or another size | G1-G10 |
-//! | [`signing`] | signs and verifies requests | section 7 |
-//! | [`trace`] | defines timestamps for latency measurements | |
-//! | [`percentile`] | finds percentiles of measured times | |
-//! | [`canary`] | breaks rules on purpose, in the simulator alone | |
-//! | [`limits`] | names every fixed bound | |
+//! | `snapshot` | encodes and verifies snapshots | section 6 |
+//! | `transfer` | fetches a snapshot from other guests | section 6 |
+//! | `oracle` | compares a restored replica with a full replay | section 6 |
+//! | `client_session` | sends requests and collects replies | section 3, P1, P5 |
+//! | `queries` | reads without ordering | Q1-Q9 |
+//! | `listener` | subscribes to deliveries | section 3, P5 |
+//! | `news` | compares the servers' news | N2 |
+//! | `ignored` | counts messages that a client ignored | P5 |
+//! | `messages` | encodes the payload network's messages | section 3 |
+//! | `bodies` | encodes the bodies of records | section 3 |
+//! | `beat` | encodes a guest's sign of life | U4, U7 |
+//! | `leftovers` | decides whether earlier guests still count | U17 |
+//! | `roster` | lists added, revoked and rotated clients | K1-K3 |
+//! | `tickets` | opens connections with keys that expire | E1-E6 |
+//! | `generation` | gives a cluster new keys or another size | G1-G10 |
+//! | `signing` | signs and verifies requests | section 7 |
+//! | `counters` | declares the counters of a status | |
+//! | `trace` | defines timestamps for latency measurements | |
+//! | `percentile` | finds percentiles of measured times | |
+//! | `canary` | breaks rules on purpose, in the simulator alone | |
+//! | `limits` | names every fixed bound | |
 
 #![forbid(unsafe_code)]
 
 pub mod application;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod beat;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod bodies;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod canary;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod client_session;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod counters;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod generation;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod guest;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod history;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod ignored;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod lanes;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod ledger;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod leftovers;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod limits;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod listener;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod messages;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod news;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod oracle;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod percentile;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod pool;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod queries;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod reader;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod replica;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod roster;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod signing;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod snapshot;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod tickets;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod trace;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod transfer;

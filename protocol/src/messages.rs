@@ -268,9 +268,9 @@ pub enum ToClient {
         /// The reason.
         reason: Refusal,
     },
-    /// The answer to [`ToServer::Status`].
+    /// The answer to `ToServer::Status`.
     Status(Box<Status>),
-    /// The answer to [`ToServer::Trace`].
+    /// The answer to `ToServer::Trace`.
     Trace(Points),
     /// Asks the client to sign. Its requests with MACs no longer make this server suspect the
     /// sequencer (section 7).
@@ -386,7 +386,7 @@ pub struct Delivery {
     pub order: OrderNumber,
     /// The request's id: client, session and count.
     pub id: OrderId,
-    /// The request's digest: see [`order::digest`].
+    /// The request's digest: see `order::digest`.
     #[serde(with = "digest")]
     pub digest: Digest,
     /// The delivery time, by the trusted clock (C2).
@@ -396,7 +396,7 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// The bytes of [`Credit`] that it takes to send this.
+    /// The bytes of `Credit` that it takes to send this.
     pub fn cost(&self) -> u64 {
         let payload = match &self.payload {
             Body::Here(bytes) => bytes.len() as u64,

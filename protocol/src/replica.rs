@@ -9,7 +9,7 @@
 //! | module | purpose | rules |
 //! |---|---|---|
 //! | `intake` | holds and forwards incoming requests | P1, P3, P5 |
-//! | `answers` | sends replies and `STALE`, and executes queries | P1, P5, Q4 |
+//! | `answers` | sends replies, `STALE` and news, and executes queries | P1, P5, Q4 |
 //! | `news` | decides when a client gets `NEWS` | N1 |
 //! | `clients` | follows added, revoked and rotated clients | K3, K4 |
 //! | `lanes` | executes `OPEN`, `KEEP` and `CLOSE`, and answers for lanes | M1 to M7 |
@@ -23,35 +23,25 @@
 //! | `suspicion` | decides when to write a CHANGE | P3, P4, U2 |
 //! | `pace` | detects a slow sequencer | P7 |
 //! | `ticks` | proposes ticks while nothing else happens | L3 |
-//! | `rejoining` | ends a term for a server that is out | U1 |
 //! | `window_excuse` | limits what a full window excuses | U3 |
-//! | `beats` | shows guards that this guest works | U4 |
-//! | `digests` | compares the state with the others' | U7 |
-//! | `scrubbing` | finds damage in memory | U8 |
-//! | `shrinking` | ends a term for a smaller checkpoint | U16 |
-//! | `open_claims` | ends a term for an earlier guest's claim | U17 |
+//! | `repair` | beats, checks the state, and ends a term to mend something | U1 to U8, U16 to U18 |
 //! | `queues` | reports the sizes of collections | |
 
 mod answers;
-mod beats;
 mod checkpoints;
 mod clients;
-mod digests;
 mod frames;
 mod intake;
 mod lanes;
 mod news;
-mod open_claims;
 mod pace;
 mod probation;
 mod queues;
 mod reading;
-mod rejoining;
+mod repair;
 mod room;
-mod scrubbing;
 mod sealing;
 mod sequencing;
-mod shrinking;
 mod suspicion;
 mod ticks;
 mod window_excuse;
@@ -60,15 +50,16 @@ use std::sync::Arc;
 
 use shared_registers::crypto::{ClusterId, PublicKey};
 use shared_registers::ids::{Batch, Micros, OrderId, OrderNumber, ServerId, Term};
+use shared_registers::limits::RegisterLimits;
 use shared_registers::record::{Accept, Body, Change, Reason, Record, Stamp, Vote};
 use shared_registers::words::News;
 
 use crate::application::{Application, Footprint};
 use crate::canary::{Canary, broken};
+use crate::counters::ReplicaCounters;
 use crate::guest::Action;
 use crate::guest::registers::{DropNotice, HostHint};
 use crate::history::History;
-use crate::lanes::SHARES_KEYS;
 use crate::ledger::Ledger;
 use crate::messages::{self, Status, ToClient};
 use crate::pool::Pool;
@@ -80,6 +71,7 @@ use frames::{FrameSummary, Frames};
 use pace::Pace;
 use probation::Probation;
 pub use queues::Queue;
+use repair::Repair;
 use room::Room;
 use sequencing::Sequencing;
 use suspicion::Suspicion;
@@ -171,28 +163,6 @@ pub enum StateFault {
     Damaged,
 }
 
-/// Counters of the core; see [`Replica::status`].
-#[derive(Default)]
-struct Counters {
-    orders_taken: u64,
-    orders_known: u64,
-    orders_over_limit: u64,
-    orders_forwarded: u64,
-    orders_refused: u64,
-    replies_repeated: u64,
-    batches_proposed: u64,
-    votes_written: u64,
-    changes_written: u64,
-    changes_as_slow: u64,
-    drops_noticed: u64,
-    records_read: u64,
-    checkpoints_claimed: u64,
-    replies_too_large: u64,
-    previews_too_large: u64,
-    beats_written: u64,
-    state_digests: u64,
-}
-
 /// A replica.
 pub struct Replica {
     config: Config,
@@ -210,25 +180,15 @@ pub struct Replica {
     probation: Probation,
     pace: Pace,
     ticks: ticks::Ticks,
-    rejoining: rejoining::Rejoining,
-    digests: digests::Digests,
-    scrubbing: scrubbing::Scrubbing,
-    shrinking: shrinking::Shrinking,
-    open_claims: open_claims::OpenClaims,
+    repair: Repair,
     /// U14: the batch whose next request waits for the store.
     paused: Option<reading::Running>,
-    /// When the last beat was written, or the replica first acted.
-    beat_at: Option<Micros>,
-    state_fault: Option<StateFault>,
     /// P6: the old records are replayed.
     has_started: bool,
     news: news::NewsSchedule,
     unasked: answers::UnaskedBudget,
     checkpoints: Checkpoints,
-    /// The free space in the own ring; `None` until it is reported.
-    room: Option<Room>,
-    /// The free space in the fullest ring of all.
-    least_room: u64,
+    room: Room,
     /// The term that `f + 1` CHANGEs let it enter last.
     term: Term,
     /// P6: the term that this replica leaves, because it found on its start that another had left.
@@ -237,7 +197,8 @@ pub struct Replica {
     left: Option<(Term, Reason)>,
     /// When the last batch was executed.
     executed_at: Micros,
-    counters: Counters,
+    /// The counts of events. [`Replica::status`] fills in the other fields, in a copy.
+    counters: ReplicaCounters,
 }
 
 impl Replica {
@@ -267,32 +228,25 @@ impl Replica {
             probation: Probation::new(&config),
             pace: Pace::new(&config),
             ticks: ticks::Ticks::default(),
-            rejoining: rejoining::Rejoining::default(),
-            digests: digests::Digests::new(config.n),
-            scrubbing: scrubbing::Scrubbing::default(),
-            shrinking: shrinking::Shrinking::default(),
-            open_claims: open_claims::OpenClaims::new(config.n),
+            repair: Repair::new(&config),
             paused: None,
-            beat_at: None,
-            state_fault: None,
             has_started: false,
             news: news::NewsSchedule::default(),
             unasked: answers::UnaskedBudget::new(config.clients),
             checkpoints: Checkpoints::default(),
-            room: None,
-            least_room: u64::MAX,
+            room: Room::new(&config),
             term: Term(0),
             deserted: None,
             left: None,
             executed_at: Micros(0),
-            counters: Counters::default(),
+            counters: ReplicaCounters::default(),
             config,
         }
     }
 
     /// Handles an input and appends the actions to `out`, in execution order.
     pub fn step(&mut self, now: Micros, input: Input<'_>, out: &mut Vec<Action>) {
-        self.digests.on_time(now);
+        self.repair.on_time(now);
         match input {
             Input::Order(order) => _ = self.on_order(now, order, out),
             Input::FetchReply(id) => self.on_fetch_reply(id, out),
@@ -310,6 +264,17 @@ impl Replica {
         self.has_started = true;
         let is_deserted = self.is_sequencer() && self.some_server_has_left();
         self.deserted = (is_deserted && !broken(Canary::P6Stays)).then_some(self.term);
+    }
+
+    /// Sets the free bytes in the own ring. Call this before [`Input::Idle`]. If it is never
+    /// called, the replica assumes that there is room.
+    pub fn on_room(&mut self, free: u64, limits: &RegisterLimits) {
+        self.room.set_own(free, limits, &self.config);
+    }
+
+    /// Sets the free bytes in the fullest ring of any server.
+    pub(crate) fn on_least_room(&mut self, free: u64) {
+        self.room.set_least(free);
     }
 
     /// Whether a record may be passed in now (V0). If not, other streams must be read first.
@@ -342,14 +307,10 @@ impl Replica {
             }
             return;
         }
-        let follows = self.deserted == Some(self.term)
-            || self.is_rejoin_due(now)
-            || self.wants_renewed_checkpoint()
-            || self.must_close_claim(now)
-            || self.wants_smaller_checkpoint(now);
+        let follows = self.deserted == Some(self.term) || self.repair_wants_new_term(now);
         if let Some(reason) = self.suspects(now).or(follows.then_some(Reason::Follow)) {
             self.write_change(self.term, reason, out);
-            return self.ask_to_sign(out);
+            return self.probation.ask_to_sign(out);
         }
         if self.is_sequencer() {
             self.propose(out);
@@ -373,6 +334,10 @@ impl Replica {
 
     fn is_sequencer(&self) -> bool {
         self.term.sequencer(self.config.n) == self.config.me
+    }
+
+    fn some_server_has_left(&self) -> bool {
+        ServerId::all(self.config.n).any(|server| self.reader.segment(server) > self.term)
     }
 
     // P4: f + 1 servers have left the previous term, so this replica leaves it too. A replica that
@@ -410,7 +375,7 @@ impl Replica {
         if nothing_yet || voted >= Some(upto) || self.frames.full() {
             return;
         }
-        if !self.has_room_for_a_vote(term) {
+        if !self.room.fits_vote(&self.frames, voted.is_some()) {
             return;
         }
         let vote = Some(Vote { upto, chain: state.chain() });
@@ -427,11 +392,6 @@ impl Replica {
         self.left.take()
     }
 
-    /// Why this replica must be replaced, if it must (U7, U8).
-    pub fn state_fault(&self) -> Option<StateFault> {
-        self.state_fault
-    }
-
     /// The events for which the host should ring: those that may make the replica act or deliver.
     /// Each ring costs as much as a hop, so other records wait for the next wake-up. Examples are
     /// the sequencer's own proposal, and votes when everything is already committed.
@@ -441,7 +401,7 @@ impl Replica {
         let calm = self.is_active()
             && !self.window_full()
             && !self.frames.full()
-            && self.has_room_for_a_batch()
+            && self.room.fits_batch(&self.frames)
             && !self.suspicion.misses_host(term.sequencer(n))
             && !self.pace.is_timing_round();
         let state = self.reader.term(term).filter(|s| calm && s.is_open() && !s.is_dead());
@@ -531,41 +491,26 @@ impl Replica {
 
     /// The replica's status report.
     pub fn status(&self) -> Status {
-        let c = &self.counters;
         let [round, wait, fair] = self.pace.measured();
-        let counters = [
-            ("sequencer_changes", self.term.0),
-            ("orders_skipped", self.ledger.skipped()),
-            ("orders_taken", c.orders_taken),
-            ("orders_known", c.orders_known),
-            ("orders_over_limit", c.orders_over_limit),
-            ("orders_forwarded", c.orders_forwarded),
-            ("orders_refused", c.orders_refused),
-            ("replies_repeated", c.replies_repeated),
-            ("replies_too_large", c.replies_too_large),
-            ("previews_too_large", c.previews_too_large),
-            ("clients_on_probation", self.probation.len() as u64),
-            (SHARES_KEYS, u64::from(self.ledger.shares_keys())),
-            ("lanes_open", self.ledger.open_lanes() as u64),
-            ("batches_proposed", c.batches_proposed),
-            ("votes_written", c.votes_written),
-            ("changes_written", c.changes_written),
-            ("changes_as_slow", c.changes_as_slow),
-            ("drops_noticed", c.drops_noticed),
-            ("records_read", c.records_read),
-            ("checkpoints_claimed", c.checkpoints_claimed),
-            ("checkpoints_differing", self.checkpoints.differing()),
-            ("beats_written", c.beats_written),
-            ("state_digests", c.state_digests),
-            ("parts_checked", self.scrubbing.parts_checked),
-            ("stable_batch", self.reader.stable().map_or(0, |stable| stable.batch.0)),
-            ("window_used", self.window().0),
-            ("register_round_us", round),
-            ("order_wait_us", wait),
-            ("order_wait_fair_us", fair),
-        ];
-        let counters =
-            counters.into_iter().chain(self.seal_counters()).chain(self.leftover_counters());
+        let own = ReplicaCounters {
+            sequencer_changes: self.term.0,
+            orders_skipped: self.ledger.skipped(),
+            clients_on_probation: self.probation.len() as u64,
+            shares_keys: u64::from(self.ledger.shares_keys()),
+            lanes_open: self.ledger.open_lanes() as u64,
+            checkpoints_differing: self.checkpoints.differing(),
+            parts_checked: self.repair.parts_checked(),
+            stable_batch: self.reader.stable().map_or(0, |stable| stable.batch.0),
+            window_used: self.window().0,
+            register_round_us: round,
+            order_wait_us: wait,
+            order_wait_fair_us: fair,
+            ..self.counters
+        };
+        let mut counters = Vec::new();
+        own.list(&mut counters);
+        let named = self.seal_counters().into_iter().chain(self.leftover_counters());
+        counters.extend(named.map(|(name, value)| (name.to_owned(), value)));
         let (_, chain) = self.reader.taken();
         Status {
             id: self.config.me,
@@ -579,7 +524,7 @@ impl Replica {
             rings: Vec::new(),
             held: self.held(),
             catching_up: None,
-            counters: counters.map(|(name, value)| (name.to_owned(), value)).collect(),
+            counters,
         }
     }
 }

@@ -10,7 +10,7 @@
 use serde::{Deserialize, Serialize};
 use shared_registers::ids::{Micros, OrderId, Seq, ServerId};
 
-/// One page of a guest's trace: see [`ToServer::Trace`](crate::messages::ToServer::Trace).
+/// One page of a guest's trace: see `ToServer::Trace`.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct Points {
     /// The number of the first point in this page. Points are numbered from 0. Points older than
@@ -18,7 +18,7 @@ pub struct Points {
     pub first: u64,
     /// The number of the next point to be recorded. If this page ends before it, more pages follow.
     pub end: u64,
-    /// At most [`TRACE_PAGE_POINTS`](crate::limits::TRACE_PAGE_POINTS), in the order in which they
+    /// At most `TRACE_PAGE_POINTS`, in the order in which they
     /// were noted.
     pub points: Vec<Point>,
 }

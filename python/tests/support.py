@@ -6,10 +6,13 @@ import os
 import subprocess
 import sys
 import textwrap
-import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/support/python"))
+
+from framework import commands, waiting
 
 ROOT = Path(__file__).parents[2]
 DIFATO = os.environ.get("DIFATO", str(ROOT / "target/debug/difato"))
@@ -18,9 +21,7 @@ PATIENCE = 60
 
 def command(*args: str | Path, code: int = 0) -> str:
     """Runs `difato`, checks its exit code, and returns its output."""
-    done = subprocess.run([DIFATO, *args], capture_output=True, text=True, timeout=PATIENCE)
-    assert done.returncode == code, done.stderr
-    return done.stdout.strip()
+    return commands.output(DIFATO, *args, timeout_s=PATIENCE, code=code).strip()
 
 
 @contextmanager
@@ -30,11 +31,7 @@ def process(*args: str | Path, stderr: int | None = None) -> Iterator[subprocess
         try:
             yield child
         finally:
-            child.terminate()
-            try:
-                child.wait(PATIENCE)
-            finally:
-                child.kill()
+            commands.stop(child, timeout_s=PATIENCE)
 
 
 def program(source: str, before_import: str = "") -> AbstractContextManager[subprocess.Popen[str]]:
@@ -67,7 +64,4 @@ def running(folder: Path, application: str) -> Iterator[Path]:
 
 def until(condition: Callable[[], object]) -> None:
     """Waits until the condition holds."""
-    deadline = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < deadline, "the condition did not come true"
-        time.sleep(0.01)
+    waiting.until("the condition holds", condition, timeout_s=PATIENCE, interval_s=0.01)

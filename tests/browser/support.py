@@ -7,8 +7,8 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
-import time
 import unittest
 from collections.abc import Callable
 from pathlib import Path
@@ -17,6 +17,10 @@ from typing import TypeVar
 from selenium import webdriver
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/support/python"))
+
+from framework import commands, waiting
 
 DIFATO = os.environ["DIFATO"]
 PATIENCE = 90
@@ -37,12 +41,7 @@ T = TypeVar("T")
 
 def until(what: str, condition: Callable[[], T | None]) -> T:
     """Waits until the condition returns a true value, and returns that."""
-    deadline = time.monotonic() + PATIENCE
-    while not (value := condition()):
-        if time.monotonic() > deadline:
-            raise AssertionError(f"waited {PATIENCE} s for this: {what}")
-        time.sleep(0.1)
-    return value
+    return waiting.until(what, condition, timeout_s=PATIENCE, interval_s=0.1)
 
 
 class Process:
@@ -76,11 +75,7 @@ class Process:
 
     def stop(self) -> int:
         """Sends SIGTERM, and returns the exit code."""
-        self.child.terminate()
-        try:
-            return self.child.wait(PATIENCE)
-        finally:
-            self.child.kill()
+        return commands.stop(self.child, timeout_s=PATIENCE)
 
 
 class CommandTest(unittest.TestCase):
@@ -91,11 +86,7 @@ class CommandTest(unittest.TestCase):
 
     def difato(self, *args: str | Path) -> str:
         """Runs a command that must succeed, and returns its stdout."""
-        done = subprocess.run(
-            [DIFATO, *args], input="", capture_output=True, text=True, timeout=PATIENCE, check=False
-        )
-        self.assertEqual(done.returncode, 0, done.stderr)
-        return done.stdout
+        return commands.output(DIFATO, *args, timeout_s=PATIENCE, stdin="")
 
     def start(self, *args: str | Path) -> Process:
         """Starts a command."""

@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use client::{Client, ClientConfig, ClientError};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::OrderNumber;
+use testing::processes::background::Background;
 use testing::processes::clients::runtime;
 use testing::processes::command::{CommandLine, Running};
 use testing::processes::permit::Permit;
@@ -49,10 +49,9 @@ struct Answer {
 
 /// A client that keeps running through all power failures.
 struct Sender {
-    stop: Arc<AtomicBool>,
     answers: Arc<Mutex<Vec<Answer>>>,
-    failed: Arc<AtomicU64>,
-    thread: JoinHandle<()>,
+    /// Returns the number of failed requests.
+    writer: Background<u64>,
 }
 
 impl Sender {
@@ -60,10 +59,10 @@ impl Sender {
         let mut config = ClientConfig::load(dir, id).unwrap();
         // Detecting the loss of answered requests takes several resends with backoff.
         config.deadline = Duration::from_secs(60);
-        let (stop, answers, failed) =
-            <(Arc<AtomicBool>, Arc<Mutex<Vec<_>>>, Arc<AtomicU64>)>::default();
-        let (stopped, answered, failures) = (stop.clone(), answers.clone(), failed.clone());
-        let thread = thread::spawn(move || {
+        let answers = Arc::new(Mutex::new(Vec::new()));
+        let answered = answers.clone();
+        let writer = Background::start(move |stop| {
+            let mut failed = 0;
             runtime().block_on(async {
                 let client = Client::connect(config);
                 let mut under_way = std::collections::VecDeque::new();
@@ -72,7 +71,7 @@ impl Sender {
                     let pending = client.submit(payload.clone()).await.unwrap();
                     under_way.push_back((payload, pending));
                     tokio::time::sleep(PAUSE).await;
-                    while under_way.len() >= UNDER_WAY || stopped.load(Ordering::Relaxed) {
+                    while under_way.len() >= UNDER_WAY || stop.is_requested() {
                         let Some((payload, pending)) = under_way.pop_front() else { return };
                         match pending.await {
                             Ok(reply) => {
@@ -83,14 +82,15 @@ impl Sender {
                             // It was under way when the power failed.
                             Err(error) => {
                                 assert!(error.to_string().contains("stays unknown"), "{error}");
-                                failures.fetch_add(1, Ordering::Relaxed);
+                                failed += 1;
                             }
                         }
                     }
                 }
             });
+            failed
         });
-        Sender { stop, answers, failed, thread }
+        Sender { answers, writer }
     }
 
     fn answered(&self) -> usize {
@@ -101,23 +101,22 @@ impl Sender {
 /// A listener that keeps running through all power failures. When messages are reported lost, it
 /// discards them and listens again from there.
 struct Follower {
-    stop: Arc<AtomicBool>,
     heard: Arc<Mutex<BTreeMap<u64, Vec<u8>>>>,
-    losses: Arc<AtomicU64>,
-    thread: JoinHandle<()>,
+    /// Returns how often messages were reported lost.
+    listener: Background<u64>,
 }
 
 impl Follower {
     fn start(dir: &Path) -> Follower {
         let config = ClientConfig::load(dir, LISTENER).unwrap();
-        let (stop, losses) = <(Arc<AtomicBool>, Arc<AtomicU64>)>::default();
         let heard = Arc::new(Mutex::new(BTreeMap::new()));
-        let (stopped, lost, all) = (stop.clone(), losses.clone(), heard.clone());
-        let thread = thread::spawn(move || {
+        let all = heard.clone();
+        let listener = Background::start(move |stop| {
+            let mut losses = 0;
             runtime().block_on(async {
                 let client = Client::connect(config);
                 let mut messages = client.subscribe(OrderNumber(1));
-                while !stopped.load(Ordering::Relaxed) {
+                while !stop.is_requested() {
                     let next = tokio::time::timeout(PAUSE, messages.next()).await;
                     let mut heard = all.lock().unwrap();
                     match next {
@@ -129,15 +128,16 @@ impl Follower {
                         Ok(Err(ClientError::Deadline(why))) => {
                             let first = why.lost_messages.expect("why a subscription ends");
                             heard.split_off(&first.0);
-                            lost.fetch_add(1, Ordering::Relaxed);
+                            losses += 1;
                             messages = client.subscribe(first);
                         }
                         Ok(Err(error)) => panic!("{error}"),
                     }
                 }
             });
+            losses
         });
-        Follower { stop, heard, losses, thread }
+        Follower { heard, listener }
     }
 
     /// Whether it has received exactly these messages, and possibly later ones.
@@ -267,14 +267,11 @@ fn blackouts(durability: &str, always_sync_first: bool, down_from: Option<u32>, 
         all_answered(1);
         until("the listener has heard what is there", || follower.agrees(&there));
     }
-    follower.stop.store(true, Ordering::Relaxed);
-    follower.thread.join().unwrap();
-    let losses = follower.losses.load(Ordering::Relaxed);
+    let losses = follower.listener.finish();
     assert!(durability == "process" || losses == 0, "a message that was heard is lost");
-    senders.iter().for_each(|sender| sender.stop.store(true, Ordering::Relaxed));
+    senders.iter().for_each(|sender| sender.writer.request_stop());
     for sender in senders {
-        sender.thread.join().unwrap();
-        let failed = sender.failed.load(Ordering::Relaxed);
+        let failed = sender.writer.finish();
         assert!(durability == "process" || failed == 0, "{failed} requests failed");
     }
     running.kill_with_children();

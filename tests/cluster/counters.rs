@@ -3,6 +3,8 @@
 
 use std::time::{Duration, Instant};
 
+use protocol::application::GAUGE_PREFIX;
+use protocol::counters::DECLARED;
 use testing::processes::clients::Caller;
 use testing::processes::{Builder, Cluster};
 
@@ -67,16 +69,19 @@ fn a_request_costs_what_the_protocol_says() {
 }
 
 #[test]
-fn a_guest_reports_every_counter_that_the_tools_decide_by() {
-    let source = include_str!("../../tools/cluster/src/health/counters.rs");
-    let table = source.split("\ncounters! {").nth(1).unwrap().split('}').next().unwrap();
-    let mut names = Vec::from_iter(table.split_whitespace().filter_map(|it| it.strip_suffix(',')));
+fn a_guest_reports_every_declared_counter_and_no_other() {
+    let mut names = Vec::from_iter(DECLARED.iter().map(|counter| counter.name));
     assert!(names.len() > 40);
     let folder = Builder::new(DIFATO).init();
     let _servers = start_all(&folder, &[]);
     let said = await_status(&folder, 0, |said| {
         said.catching_up.is_none() && said.counters.iter().any(|it| it.0 == "replaced_for")
     });
+    for (name, _) in &said.counters {
+        let is_computed = name.starts_with(GAUGE_PREFIX) || name.contains([':', '/']);
+        let is_declared = names.contains(&name.as_str());
+        assert!(is_computed || is_declared, "add `{name}` to protocol/src/counters/table.rs");
+    }
     names.retain(|name| !said.counters.iter().any(|it| it.0 == *name));
     // The client library adds this one.
     assert_eq!(names, ["unverified"]);

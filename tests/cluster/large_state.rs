@@ -4,12 +4,14 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use coordination_client::{Bytes, Coordination, ETCD_SPACE, Range, Space, key, persist};
 use shared_registers::ids::ServerId;
+use testing::processes::background::{Background, Stop};
 use testing::processes::{Builder, Folder, counter, poll};
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use crate::DIFATO;
@@ -27,12 +29,22 @@ fn setting(name: &str, default: u64) -> u64 {
 struct Load {
     written: AtomicU64,
     longest_ms: AtomicU64,
-    ends: AtomicBool,
 }
 
 impl Load {
-    async fn write(self: Arc<Self>, space: Space, keys: u64, value: Bytes) {
-        while !self.ends.load(Relaxed) {
+    /// The writers are tasks of the current runtime, which also runs their connection.
+    fn start(self: Arc<Self>, space: Space, keys: u64, value: Bytes) -> Background<()> {
+        let runtime = Handle::current();
+        Background::start(move |stop| {
+            let writer = |_| self.clone().write(space.clone(), keys, value.clone(), stop.clone());
+            runtime.block_on(async {
+                JoinSet::from_iter((0..WRITERS).map(writer)).join_all().await;
+            });
+        })
+    }
+
+    async fn write(self: Arc<Self>, space: Space, keys: u64, value: Bytes, stop: Stop) {
+        while !stop.is_requested() {
             let name =
                 format!("/registry/pods/web-{:08x}", self.written.fetch_add(1, Relaxed) % keys);
             let put = || space.put(key![name.as_bytes()], value.to_vec()).into_future();
@@ -66,13 +78,14 @@ fn a_guest_without_snapshots_catches_up_with_2_gib_under_load() {
     let [first, second, third] = start_all(&folder, &flags);
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    let (runtime, load) = (runtime.unwrap(), Arc::new(Load::default()));
+    let runtime = runtime.unwrap();
+    let load = Arc::new(Load::default());
     let _entered = runtime.enter();
     let space = Coordination::connect(&folder.dir, Some(1)).unwrap().space_unchecked(ETCD_SPACE);
-    let writer = |_| load.clone().write(space.clone(), keys, value.clone());
-    let writers = JoinSet::from_iter((0..WRITERS).map(writer));
+    let writers = load.clone().start(space.clone(), keys, value.clone());
     let phase = |what: &str, holds: &dyn Fn() -> bool| {
-        let (began, before) = (Instant::now(), load.written.load(Relaxed));
+        let began = Instant::now();
+        let before = load.written.load(Relaxed);
         await_long(what, holds);
         let seconds = began.elapsed().as_secs_f64();
         let rate = (load.written.load(Relaxed) - before) as f64 / seconds;
@@ -92,8 +105,7 @@ fn a_guest_without_snapshots_catches_up_with_2_gib_under_load() {
         print!("{}", &log[shown.replace(log.len())..]);
         keeps_up(&folder, &before)
     });
-    load.ends.store(true, Relaxed);
-    runtime.block_on(writers.join_all());
+    writers.finish();
     let said = await_status(&folder, 2, |_| true);
     let fetched = counter(&said, "snapshot_bytes_fetched") >> 20;
     println!("it has fetched {fetched} MiB, and uses {} MiB", counter(&said, "memory_bytes") >> 20);

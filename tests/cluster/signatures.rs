@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use protocol::messages::{self, Refusal, ToClient, max_frame_bytes};
@@ -18,6 +18,7 @@ use shared_registers::link::{Link, Party};
 
 use crate::DIFATO;
 use crate::attacker::RawClient;
+use testing::processes::background::Background;
 use testing::processes::clients::{Caller, Traffic, one_order};
 use testing::processes::{Builder, Cluster, Role, until};
 
@@ -75,10 +76,9 @@ fn a_client_that_pleases_one_host_at_a_time_has_few_sequencers_changed() {
 
 /// A compromised guest that only asks every client to sign, repeatedly.
 struct SignatureDemander {
-    stop: Arc<AtomicBool>,
     /// Set when a client is asked to sign.
     asks: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
+    guest: Background<()>,
 }
 
 impl SignatureDemander {
@@ -93,12 +93,12 @@ impl SignatureDemander {
         listener.set_nonblocking(true).unwrap();
         let keys: GuestKeys = load_keys(&cluster.folder.paths().guest_keys(ServerId(id))).unwrap();
         let max = max_frame_bytes(cluster.description.limits.max_payload_bytes);
-        let (of, stop) = (cluster.description.id(), Arc::new(AtomicBool::new(false)));
-        let (stopped, asks) = (stop.clone(), Arc::<AtomicBool>::default());
+        let of = cluster.description.id();
+        let asks = Arc::<AtomicBool>::default();
         let asking = asks.clone();
-        let thread = thread::spawn(move || {
+        let guest = Background::start(move |stop| {
             let mut links: Vec<Link<TcpStream>> = Vec::new();
-            while !stopped.load(Ordering::Relaxed) {
+            while !stop.is_requested() {
                 if let Ok((stream, _)) = listener.accept() {
                     stream.set_nonblocking(true).unwrap();
                     let channel = Channel::accept(Party::Guest(ServerId(id)), of, [9; 16], max);
@@ -109,15 +109,14 @@ impl SignatureDemander {
                 thread::sleep(Duration::from_millis(1));
             }
         });
-        SignatureDemander { stop, asks, thread: Some(thread) }
+        SignatureDemander { asks, guest }
     }
 }
 
 impl Drop for SignatureDemander {
     fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-        let ended = self.thread.take().map(JoinHandle::join);
-        assert!(thread::panicking() || ended.is_some_and(|ended| ended.is_ok()));
+        let ended = self.guest.try_finish();
+        assert!(thread::panicking() || ended.is_ok());
     }
 }
 

@@ -5,10 +5,15 @@ import os
 import queue
 import socket
 import subprocess
+import sys
 import tempfile
 import threading
-import time
 import unittest
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/support/python"))
+
+from framework import commands, waiting
 
 HOST = "127.0.0.1"
 PATIENCE_S = 60
@@ -21,19 +26,13 @@ MARKER = "a-value-that-only-clients-may-know"
 
 def until(condition):
     """Waits until the function returns something true, and returns that."""
-    deadline = time.monotonic() + PATIENCE_S
-    while not (result := condition()):
-        assert time.monotonic() < deadline, f"waited {PATIENCE_S} s for {condition.__qualname__}"
-        time.sleep(0.05)
-    return result
+    return waiting.until(repr(condition), condition, timeout_s=PATIENCE_S, interval_s=0.05)
 
 
 def run(*command, stdin="", fails=False):
     """Returns the output of a command, or the errors of one that must fail."""
-    done = subprocess.run(list(map(str, command)), input=stdin, capture_output=True, text=True,
-                          timeout=2 * PATIENCE_S)
-    assert (done.returncode != 0) == fails, \
-        f"{command} exited with {done.returncode}:\n{done.stdout}{done.stderr}"
+    done = commands.capture(*command, timeout_s=2 * PATIENCE_S, stdin=stdin)
+    assert (done.returncode != 0) == fails, commands.describe(done)
     return done.stderr if fails else done.stdout
 
 

@@ -4,12 +4,11 @@ use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::process::{Command, Stdio};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use guard::process::Process;
+use testing::processes::background::Background;
 use testing::processes::machines::{Machines, clean_image, intruder_image, run, try_run, until};
 
 /// Under TCG a machine needs several seconds to become active. This period gives each twenty.
@@ -25,8 +24,7 @@ const EVERY: Duration = Duration::from_millis(20);
 /// Requests of client 0, `load 0` and so on, without end: many may wait for an answer at a time.
 struct Load {
     send: Process,
-    stop: Arc<AtomicBool>,
-    sends: JoinHandle<u64>,
+    sends: Background<u64>,
     answers: JoinHandle<Answers>,
 }
 
@@ -40,18 +38,20 @@ impl Load {
     fn start(cluster: &Machines) -> Load {
         let mut send = in_client(cluster, &["send", "--client", "0", "--lines"]);
         let mut send = Process::spawn(send.stdin(Stdio::piped()).stdout(Stdio::piped())).unwrap();
-        let (mut to, from) = (send.take_stdin().unwrap(), send.take_stdout().unwrap());
-        let stop = Arc::new(AtomicBool::new(false));
-        let stopped = Arc::clone(&stop);
-        let sends = thread::spawn(move || {
-            (0..).take_while(|_| !stopped.load(Ordering::Relaxed)).fold(0, |_, i| {
-                writeln!(to, "load {i}").unwrap();
+        let mut to = send.take_stdin().unwrap();
+        let from = send.take_stdout().unwrap();
+        let sends = Background::start(move |stop| {
+            let mut sent = 0;
+            while !stop.is_requested() {
+                writeln!(to, "load {sent}").unwrap();
                 thread::sleep(EVERY);
-                i + 1
-            })
+                sent += 1;
+            }
+            sent
         });
         let answers = thread::spawn(move || {
-            let (mut orders, mut longest_pause) = (Vec::new(), Duration::ZERO);
+            let mut orders = Vec::new();
+            let mut longest_pause = Duration::ZERO;
             let mut last = None;
             for line in BufReader::new(from).lines() {
                 orders.push(line.unwrap().trim().parse().unwrap());
@@ -61,17 +61,16 @@ impl Load {
             }
             Answers { orders, longest_pause }
         });
-        Load { send, stop, sends, answers }
+        Load { send, sends, answers }
     }
 
     fn is_running(&self) -> bool {
-        !self.sends.is_finished() && !self.answers.is_finished()
+        !self.sends.has_ended() && !self.answers.is_finished()
     }
 
     /// Sends no more, and waits for all answers. None may be lost, and none given twice.
     fn finish(mut self) -> Answers {
-        self.stop.store(true, Ordering::Relaxed);
-        let sent = self.sends.join().unwrap();
+        let sent = self.sends.finish();
         let answers = self.answers.join().unwrap();
         assert!(self.send.wait().unwrap().success(), "the client did not get all its answers");
         assert!(answers.orders.iter().copied().eq(1..=sent), "{sent}: {:?}", answers.orders);

@@ -6,6 +6,8 @@
 #![forbid(unsafe_code)]
 #![allow(unexpected_cfgs, reason = "tests/etcd/rust has no feature `tls`")]
 
+#[path = "../../src/distribution.rs"]
+mod distribution;
 mod etcd;
 #[path = "../../../protocol/src/percentile.rs"]
 mod percentile;

@@ -12,7 +12,8 @@ use serde::Serialize;
 
 use super::workloads::timing::{repeat, settle};
 use super::workloads::{OUTSTANDING, System, VALUE};
-use crate::campaign::turns;
+use crate::distribution::Distribution;
+use crate::rounds::alternating;
 
 /// The spaces. Each pair of figures has this order.
 const SIDES: [&str; 2] = ["plain", "encrypted"];
@@ -106,7 +107,7 @@ impl Workload {
     ) -> Result<EncryptionCost> {
         let mut pairs = vec![[0.0; 2]; usize::from(rounds) + 1];
         for (round, pair) in (0..).zip(&mut pairs) {
-            for side in turns(round, SIDES.len()) {
+            for side in alternating([round], SIDES.len()) {
                 pair[side] = self.run(spaces[side].clone(), time).await?;
             }
         }
@@ -115,14 +116,15 @@ impl Workload {
 
     fn summarise(self, pairs: &[[f64; 2]]) -> EncryptionCost {
         let quantile = |percent: usize, value: fn(&[f64; 2]) -> f64| {
-            let mut all = Vec::from_iter(pairs.iter().map(value));
-            all.sort_by(f64::total_cmp);
+            let values = Distribution::new(pairs.iter().map(value), f64::total_cmp);
+            let all = values.samples();
             // Between two rounds it takes their mean, which favours neither space.
             let at = (all.len() - 1) * percent;
             ((all[at / 100] + all[at.div_ceil(100)]) / 2.0 * 1e3).round() / 1e3
         };
         let [low, ratio, high] = [25, 50, 75].map(|at| quantile(at, |it| it[1] / it[0]));
-        let (plain, encrypted) = (quantile(50, |it| it[0]), quantile(50, |it| it[1]));
+        let plain = quantile(50, |it| it[0]);
+        let encrypted = quantile(50, |it| it[1]);
         let (workload, figure, target) = self.describe();
         let met = match target {
             Target::AtMost(most) => ratio <= most,

@@ -18,6 +18,7 @@ use tokio::time::sleep;
 
 use super::workloads::timing::{Report, Samples, repeat, settle};
 use super::workloads::{OUTSTANDING, System, VALUE};
+use crate::rounds::alternating;
 
 /// One client works before the restart, and one after it.
 pub(super) const CLIENTS: u32 = 2;
@@ -26,7 +27,7 @@ const SPACE: &str = "bench";
 const GROUP: u32 = 100;
 /// Outstanding batches while a space is filled.
 const FILL_LANES: usize = 8;
-const SLICES: usize = 5;
+const SLICES: u64 = 5;
 /// What a request weighs besides its payload (section 6 of the protocol).
 const REQUEST_WEIGHT: usize = 512;
 const RESTART_TIMEOUT: Duration = Duration::from_secs(300);
@@ -38,12 +39,11 @@ pub(super) async fn measure(spec: &Spec, sizes: &[u32], time: Duration) -> Resul
     for &entries in sizes {
         clusters.push(Filled::start(spec, entries).await?);
     }
-    for _ in 0..SLICES {
-        for cluster in &mut clusters {
-            cluster.slice(time).await?;
-        }
-        clusters.reverse();
+    for side in alternating(0..SLICES, clusters.len()) {
+        clusters[side].slice(time).await?;
     }
+    // Of two clusters of one size, the later one finishes first.
+    clusters.reverse();
     clusters.sort_by_key(|cluster| cluster.entries);
     let mut reports = Vec::new();
     for cluster in clusters {

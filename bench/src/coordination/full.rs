@@ -11,6 +11,7 @@ use coordination_client::{Coordination, Space};
 
 use super::workloads::OUTSTANDING;
 use super::workloads::timing::{Report, Samples, repeat};
+use crate::rounds::alternating;
 
 const CAPACITY: u64 = 200 << 20;
 const VALUE: &[u8] = &[7; 1024];
@@ -18,7 +19,7 @@ const VALUE: &[u8] = &[7; 1024];
 const CLUSTERS: [(&str, u64); 3] =
     [("empty", 1000), ("full-of-history", 1000), ("full-of-data", 123_000)];
 const PUTS_PER_BATCH: u64 = 100;
-const SLICES: usize = 9;
+const SLICES: u64 = 9;
 
 fn random_key(keys: u64) -> u64 {
     RandomState::new().hash_one(()) % keys
@@ -50,16 +51,16 @@ pub(super) async fn measure(spec: &Spec, time: Duration) -> Result<Vec<Report>> 
         }
         all.push((cluster, space, Samples::default()));
     }
-    for slice in 0..SLICES {
-        for index in crate::campaign::turns(slice as u64, CLUSTERS.len()) {
-            let ((_, space, samples), (_, keys)) = (&mut all[index], CLUSTERS[index]);
-            let space = space.clone();
-            let write =
-                async move |_| Ok(space.put(key_of(random_key(keys)), VALUE).await.map(drop)?);
-            *samples += repeat(OUTSTANDING, time, write).await?;
-        }
+    for index in alternating(0..SLICES, CLUSTERS.len()) {
+        let (_, space, samples) = &mut all[index];
+        let (_, keys) = CLUSTERS[index];
+        let space = space.clone();
+        let write =
+            async move |_| Ok(space.put(key_of(random_key(keys)), VALUE).await.map(drop)?);
+        *samples += repeat(OUTSTANDING, time, write).await?;
     }
-    let (mut reports, mut empty) = (Vec::new(), None);
+    let mut reports = Vec::new();
+    let mut empty = None;
     for ((cluster, _, samples), (name, _)) in all.into_iter().zip(CLUSTERS) {
         let mut report = samples.report(name);
         let rate = report.figures.iter().find(|it| it.0 == "per_s").map_or(0.0, |it| it.1);

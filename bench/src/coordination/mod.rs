@@ -15,8 +15,6 @@ use cluster_tools::error::bad_input;
 use cluster_tools::output;
 use cluster_tools::table::columns;
 use cluster_tools::temp_cluster::{Spec, TempCluster};
-// For `workloads`.
-use protocol::percentile;
 use shared_registers::cluster::Durability;
 use tokio::task::LocalSet;
 
@@ -25,6 +23,8 @@ use self::native::Running;
 use self::workloads::Plan;
 use self::workloads::timing::Report;
 use crate::args::{EncryptedArgs, ServiceOptions, Workloads};
+// For `workloads`.
+use crate::distribution;
 
 /// Runs the workloads on the cluster in `dir`, or on a temporary one.
 pub(super) async fn measure_workloads(

@@ -1,7 +1,5 @@
 //! Tells a session in a lane what waits for it, and closes the lane at the end (M2, M4).
 
-use std::ops::Bound::{Excluded, Included};
-
 use protocol::client_session::{Failure, Fallback, NoLane};
 use protocol::lanes::{Token, is_lane};
 use shared_registers::ids::Micros;
@@ -22,8 +20,8 @@ impl Driver {
         if self.config.lane.is_none() {
             return;
         }
-        let waiting = self.requests.range((Excluded(self.given), Included(self.last_slotted)));
-        let (at, waiting) = (self.micros_at(now), waiting.count());
+        let waiting = self.queue.ready();
+        let at = self.micros_at(now);
         if let Err(why) = self.session.want_room(at, waiting, &mut self.session_outputs) {
             self.fail_unsent(why);
         }
@@ -49,7 +47,7 @@ impl Driver {
 
     fn fail_unsent(&mut self, why: NoLane) {
         let error = self.no_lane(why);
-        while let Some((&ticket, _)) = self.requests.last_key_value() {
+        while let Some(ticket) = self.queue.newest() {
             self.answer(ticket, Err(error.clone()));
         }
     }

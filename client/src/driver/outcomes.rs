@@ -56,7 +56,7 @@ impl Driver {
     pub(super) fn expire(&mut self, ticket: Ticket, now: Instant) {
         let order = self.session.unanswered().find(|order| order.ticket == ticket);
         let said = order.as_ref().map(|order| &order.said[..]).unwrap_or_default();
-        let left = self.requests.get(&ticket).map(|request| request.deadline - now);
+        let left = self.queue.deadline_of(ticket).map(|deadline| deadline - now);
         let waited = self.config.deadline.saturating_sub(left.unwrap_or_default());
         let no_lane = self.reach().no_lane.filter(|why| *why == NoLane::Full);
         let no_answer = NoAnswer { waited, no_lane, ..self.no_answer(said) };
@@ -81,9 +81,9 @@ impl Driver {
     /// Calls [`Self::expire`] for every request that has a slot.
     pub(crate) fn expire_all(&mut self, now: Instant) {
         self.step_asker(queries::Input::BeforeRequest, now);
-        self.assign_slots();
+        self.queue.assign_slots();
         // Go backwards, because withdrawing a request renumbers the later ones.
-        while let Some((&ticket, _)) = self.requests.range(..=self.last_slotted).next_back() {
+        while let Some(ticket) = self.queue.newest_with_slot() {
             self.expire(ticket, now);
         }
     }

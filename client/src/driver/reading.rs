@@ -58,7 +58,7 @@ impl Driver {
 
     fn in_flight(&self) -> InFlight {
         // The session keeps a request whose caller has given up, because it may still be ordered.
-        let queued = self.requests.first_key_value().map(|(ticket, _)| *ticket);
+        let queued = self.queue.oldest();
         match queued.into_iter().chain(self.session.oldest_unanswered()).min() {
             None => InFlight::Nothing,
             Some(oldest) if oldest > self.reading.last_write => InFlight::Reads,

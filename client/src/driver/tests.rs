@@ -1,11 +1,14 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::sync::atomic::Ordering;
 
 use shared_registers::cluster::{ClientKeys, Cluster, ServerAddresses};
 use shared_registers::crypto::{ClusterId, Secret};
 use shared_registers::ids::ClientId;
+use tokio::sync::oneshot;
 
 use super::*;
+use crate::limits::DROPPED_CALLS;
 
 /// A client whose servers are unreachable.
 fn config() -> ClientConfig {
@@ -41,8 +44,8 @@ fn what_nobody_waits_for_any_more_is_not_kept() {
             let answer = submit(&mut driver, &load, Duration::ZERO).await;
             assert!(matches!(answer.await.unwrap(), Err(ClientError::Deadline(_))));
         }
-        assert_eq!((driver.requests.len(), driver.free_slots), (0, 4));
-        assert_eq!(driver.free_bytes, driver.config.max_bytes_in_flight);
+        assert_eq!((driver.queue.len(), driver.queue.free_slots()), (0, 4));
+        assert_eq!(driver.queue.free_bytes(), driver.config.max_bytes_in_flight);
         assert_eq!((load.load(Ordering::Relaxed), Arc::strong_count(&load)), (0, 1));
         assert_eq!(driver.session.unanswered().count(), 0, "nobody was sent any of it");
         // Calls that wait for a place and are dropped, some behind others that still wait.
@@ -52,7 +55,7 @@ fn what_nobody_waits_for_any_more_is_not_kept() {
             if waiting.len() > 20 {
                 waiting.remove(10);
             }
-            assert!(driver.requests.len() <= 20 + 20 + DROPPED_CALLS as usize);
+            assert!(driver.queue.len() <= 20 + 20 + DROPPED_CALLS as usize);
         }
     });
 }
@@ -96,9 +99,12 @@ fn a_dropped_call_gives_back_no_slot_that_it_never_had() {
         }
         // Four have a slot. Of those that wait, the first is dropped, and the second gets one.
         calls.remove(4);
-        driver.remove(Ticket(1));
-        driver.assign_slots();
-        assert_eq!((driver.last_slotted, driver.free_slots), (Ticket(6), 0));
-        assert_eq!((driver.requests.len(), load.load(Ordering::Relaxed)), (5, 5000));
+        driver.queue.remove(Ticket(1));
+        driver.queue.assign_slots();
+        assert_eq!(
+            (driver.queue.newest_with_slot().unwrap(), driver.queue.free_slots()),
+            (Ticket(6), 0)
+        );
+        assert_eq!((driver.queue.len(), load.load(Ordering::Relaxed)), (5, 5000));
     });
 }

@@ -221,7 +221,7 @@ impl Coordination {
         let _ = tokio::time::timeout(Duration::from_micros(TRANSFER_CAP.0), transfers).await;
     }
 
-    /// Counts of the ignored messages, by server. [`client::name_liars`] formats them.
+    /// Counts of the ignored messages, by server. `client::admin::name_liars` formats them.
     pub async fn ignored(&self) -> Result<Vec<Ignored>> {
         Ok(self.0.driver.transport.client()?.ignored().await?)
     }

@@ -1,36 +1,103 @@
 //! The client library of the DifATo coordination service: entries, locks, watches and secrets.
 //!
-//! ```no_run
-//! use coordination_client::{Coordination, key, pattern, secret};
+//! # Take a lock and watch a prefix
 //!
-//! # async fn example(password: String) -> coordination_client::Result<()> {
-//! let coordination = Coordination::connect("cluster", None)?;
-//! let space = coordination.space("billing").await?;
-//! space.put(key!["db-password"], secret(password)).readers(&[4, 5]).await?;
-//! let mut members = space.watch(pattern!["member", any]).await?;
-//! println!("{}", members.next().await?.key);
-//! coordination.close().await;
-//! # Ok(())
-//! # }
+//! The crate needs Linux and tokio. In your `Cargo.toml`, replace `URL` with that of DifATo's
+//! repository. For a checkout, write `path = "CHECKOUT/coordination/client"` in place of `git`.
+//!
+//! ```toml
+//! [dependencies]
+//! coordination-client = { git = "URL" }
+//! tokio = { version = "1", features = ["macros", "rt"] }
 //! ```
 //!
-//! `docs/coordination-library.md` has an example of each use. Every call can fail with an
-//! [`Error`], which says whether the request may have been executed.
+//! ```no_run
+//! use coordination_client::{Coordination, Range, Result, key};
 //!
-//! | module | purpose |
+//! #[tokio::main(flavor = "current_thread")]
+//! async fn main() -> Result<()> {
+//!     // The folder has `cluster.toml` and the keys. With `None`, the library picks a client id.
+//!     let coordination = Coordination::connect("cluster", None)?;
+//!     // A new cluster has this space for all clients.
+//!     let space = coordination.space("default").await?;
+//!
+//!     // This waits until the lock is free. A background task then keeps it.
+//!     let lock = space.lock("reloader").await?;
+//!     println!("locked, with fencing token {}", lock.token());
+//!     space.put(key!["config", "workers"], "4").await?;
+//!
+//!     // A watch gives the current entries first, and then every change.
+//!     let mut watch = space.watch(Range::Under(key!["config"])).await?;
+//!     loop {
+//!         let event = tokio::select! {
+//!             event = watch.next() => event?,
+//!             why = lock.lost() => return Err(why),
+//!         };
+//!         // A deletion has no new entry. This program ends at the first one.
+//!         let Some(entry) = event.new else { break };
+//!         println!("{} is {}", entry.key, String::from_utf8_lossy(&entry.value));
+//!     }
+//!
+//!     lock.release().await?;
+//!     coordination.close().await;
+//!     Ok(())
+//! }
+//! ```
+//!
+//! To try it, start a cluster in the folder in which you run the program:
+//!
+//! ```text
+//! export DIFATO_DIR=cluster
+//! difato cluster init --application coordination
+//! difato cluster up &
+//! ```
+//!
+//! While the program runs, try `difato put config/workers 8` and `difato delete config/workers`.
+//!
+//! # Keys and prefixes
+//!
+//! A key is a list of fields. The command `difato` writes `key!["config", "workers"]` as
+//! `config/workers`. In Rust, `key!["config/workers"]` is another key, with one field.
+//!
+//! | to watch, list or delete | pass |
 //! |---|---|
-//! | `config`, `identity` | the cluster's files, and one process for each client id |
-//! | `connection`, `space` | the two main handles |
-//! | `reading`, `writing`, `tuples`, `secrets` | entries |
-//! | `querying`, `pages` | reads that pass other calls, and long reads |
-//! | `large`, `import` | the large limits, and entries from elsewhere |
-//! | [`key_file`], `space_keys` | the keys of encrypted spaces |
-//! | `encrypting`, `turns` | the values and comparisons of such a space |
-//! | `conversion`, `policy` | its new key, and its users |
-//! | `lease`, `wait`, `watch`, `lock` | what lasts longer than one request |
-//! | [`key_text`], [`escape`] | keys and bytes as the command `difato` reads and prints them |
-//! | `transport` | sending one request |
-//! | `driver`, `inbox`, `clock` | I/O around `coordination::session` |
+//! | only the key `config` | `key!["config"]` |
+//! | `config` and all keys below it | `Range::Under(key!["config"])` |
+//! | those, and also `config-old` and `configs/a` | `Range::Prefix(key!["config"])` |
+//! | the keys exactly one field below `config` | `pattern!["config", any]` |
+//!
+//! # The main types
+//!
+//! | type | purpose |
+//! |---|---|
+//! | [`Coordination`] | the connection, which opens spaces |
+//! | [`Space`] | a set of entries, with `get`, `put`, `list`, `delete`, `lock` and `watch` |
+//! | [`Key`], [`Range`] | the name of one entry, and a set of such names |
+//! | [`Entry`] | a key with its value and its revisions |
+//! | [`Lock`] | a held lock, which is released when you drop it |
+//! | [`Watch`] | the changes of a range, each as an [`Event`] |
+//! | [`Lease`] | keeps entries for as long as your program runs |
+//! | [`Batch`] | tests and operations that are executed as one step |
+//! | [`Error`] | why a call failed, and whether its request may have been executed |
+//!
+//! Many [`calls`] take options before `.await`, as in `space.lock("a").timeout(time).await`.
+//! Do not block the runtime, because its tasks renew your locks and leases.
+//! `docs/coordination-library.md` in the repository has an example of each use.
+
+// | module | purpose |
+// |---|---|
+// | `config`, `identity` | the cluster's files, and one process for each client id |
+// | `connection`, `space` | the two main handles |
+// | `reading`, `writing`, `tuples`, `secrets` | entries |
+// | `querying`, `pages` | reads that pass other calls, and long reads |
+// | `large`, `import` | the large limits, and entries from elsewhere |
+// | `key_file`, `space_keys` | the keys of encrypted spaces |
+// | `encrypting`, `turns` | the values and comparisons of such a space |
+// | `conversion`, `policy` | its new key, and its users |
+// | `lease`, `wait`, `watch`, `lock` | what lasts longer than one request |
+// | `key_text`, `escape` | keys and bytes as the command `difato` reads and prints them |
+// | `transport` | sending one request |
+// | `driver`, `inbox`, `clock` | I/O around `coordination::session` |
 
 #![forbid(unsafe_code)]
 
@@ -94,36 +161,90 @@ mod writing;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use client::{ClientConfig, ClientError, Ignored, Reach};
-pub use coordination::encryption::{Forgery, SpaceKey};
-pub use coordination::level::{capacity_for_data, data_limit};
-pub use coordination::session::{Executed, Loss};
+#[doc(inline)]
 pub use coordination::{
-    Action, Answer, Batch, BatchOutcome, Bytes, Capacity, Changes, Compaction, Compare, Content,
-    DEFAULT_SPACE, Delete, ETCD_SPACE, Entry, Error as Refusal, Event, Field, FieldPattern, Found,
-    Get, ImportedChange, ImportedVersion, Key, LeaseChange, LeaseId, LeaseInfo, LevelInfo,
-    LimitsInfo, Measure, Mistake, Operation, Outcome, Position, Put, QueryReply, Range, Reply,
-    Request, Revision, Settings, SpaceIdentity, SpaceInfo, SpaceLimits, SpaceOptions, SpaceRequest,
-    Subject, Taken, Test, Who, key, pattern,
+    Batch, Bytes, DEFAULT_SPACE, Entry, Error as Refusal, Event, Field, Key, Range, Revision, key,
+    pattern,
 };
-pub use coordination::{Guard, KeyId, Stamp};
 
-pub use clock::boot_time;
 pub use config::Config;
 pub use connection::Coordination;
-pub use conversion::Conversion;
 pub use error::{Error, Result};
-pub use import::Import;
 pub use lease::Lease;
-pub use lock::{Lock, LockBuilder, lock_key};
-pub use pages::Pages;
-pub use reading::{ListBuilder, Listing};
-pub use secrets::{SecretValue, sealing_key, secret};
+pub use lock::{Lock, lock_key};
+pub use secrets::{SecretValue, secret};
 pub use space::Space;
 pub use tuples::Tuples;
-pub use wait::{WaitBuilder, persist};
-pub use watch::{Revisions, Watch, WatchBuilder};
-pub use writing::{DeleteBuilder, Deleted, PutBuilder, Value, Written};
+pub use watch::Watch;
+
+// Released programs name these items at the root.
+#[doc(hidden)]
+pub use self::{admin::*, batch::*, calls::*, failure::*, raw::*};
+
+/// The options, arguments and results of the calls of a [`Space`].
+///
+/// A builder does nothing until you await it.
+pub mod calls {
+    #[doc(inline)]
+    pub use coordination::{Changes, FieldPattern, LeaseId, LeaseInfo, Position};
+
+    pub use crate::clock::boot_time;
+    pub use crate::lock::LockBuilder;
+    pub use crate::reading::{ListBuilder, Listing};
+    pub use crate::wait::{WaitBuilder, persist};
+    pub use crate::watch::{Revisions, WatchBuilder};
+    pub use crate::writing::{DeleteBuilder, Deleted, PutBuilder, Value, Written};
+}
+
+/// The tests, operations and results of a [`Batch`].
+pub mod batch {
+    #[doc(inline)]
+    pub use coordination::{
+        BatchOutcome, Compare, Content, Delete, Found, Get, LeaseChange, Operation, Outcome, Put,
+        Subject, Test, session::Executed,
+    };
+}
+
+/// The details of an [`Error`] or a [`Refusal`], and of servers that fail.
+pub mod failure {
+    #[doc(inline)]
+    pub use client::admin::Ignored;
+    #[doc(no_inline)]
+    pub use client::{ClientError, Reach};
+    #[doc(inline)]
+    pub use coordination::{
+        Action, Capacity, Measure, Mistake, Taken, encryption::Forgery, session::Loss,
+    };
+}
+
+/// What an administrator needs: the rights and limits of spaces, imports, and encryption keys.
+pub mod admin {
+    #[doc(inline)]
+    pub use coordination::level::{capacity_for_data, data_limit};
+    #[doc(inline)]
+    pub use coordination::{
+        Compaction, ETCD_SPACE, ImportedChange, ImportedVersion, KeyId, LevelInfo, LimitsInfo,
+        Settings, SpaceInfo, SpaceLimits, SpaceOptions, Who, encryption::SpaceKey,
+    };
+
+    pub use crate::conversion::Conversion;
+    pub use crate::import::Import;
+    pub use crate::secrets::sealing_key;
+}
+
+/// Requests and replies as they are sent, for [`Coordination::request`] and [`Space::query`].
+///
+/// A front end such as the etcd API needs them. Most programs do not.
+pub mod raw {
+    #[doc(no_inline)]
+    pub use client::ClientConfig;
+    #[doc(inline)]
+    pub use coordination::{
+        Answer, Guard, QueryReply, Reply, Request, SpaceIdentity, SpaceRequest, Stamp,
+    };
+
+    pub use crate::pages::Pages;
+}
 
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/coordination-library.md")]

@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use coordination::Objection;
 use coordination::encryption::SpaceKey;
-use coordination::first_settings::{FIRST_SPACES, FirstSettings};
+use coordination::first_settings::{ClusterOrigin, FIRST_SPACES};
 use shared_registers::cluster::{Cluster, Paths, decode};
 
 use crate::key_file::{self, GET_IT, KeyFile};
@@ -33,7 +33,8 @@ impl SpaceKeys {
     /// Reads all files now, because a program may later lose the right to.
     pub(crate) fn load(paths: &Paths, cluster: &Cluster) -> SpaceKeys {
         let text = fs::read(paths.cluster_toml()).ok().and_then(|bytes| decode(&bytes).ok());
-        let first = text.and_then(|text| FirstSettings::read(&cluster.id().0, &text).ok()?);
+        let first =
+            text.and_then(|text| ClusterOrigin::of(cluster.id()).first_settings(&text).ok()?);
         let keys = SpaceKeys {
             paths: Paths::new(paths.dir()),
             began_encrypted: first.is_some_and(|first| first.keys.is_some()),

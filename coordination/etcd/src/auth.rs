@@ -1,8 +1,8 @@
 //! etcd's users and roles (A1 to A11). They are the *policy* of an encrypted space.
 //!
-//! Each call runs under a [`Permit`]. Each of its requests is checked against the policy that the
-//! front end knows, and carries that policy's stamp. The service refuses an old stamp. The front
-//! end then loads the policy, checks again, and repeats the request.
+//! The context of each call has a [`Permit`]. Each of its requests is checked against the policy
+//! that the front end knows, and carries that policy's stamp. The service refuses an old stamp. The
+//! front end then loads the policy, checks again, and repeats the request.
 //!
 //! | module | purpose |
 //! |---|---|

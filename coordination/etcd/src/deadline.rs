@@ -6,10 +6,6 @@ use tokio::time::Instant;
 
 use crate::limits::MAX_CALLER_TIMEOUT;
 
-tokio::task_local! {
-    static CURRENT: Deadline;
-}
-
 /// The default is that of a caller who has named none.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Deadline {
@@ -21,19 +17,6 @@ pub(crate) struct Deadline {
 impl Deadline {
     pub(crate) fn new(timeout: Option<Duration>, needs_quorum: bool) -> Deadline {
         Deadline { at: timeout.and_then(|it| Instant::now().checked_add(it)), needs_quorum }
-    }
-
-    /// That of the running call. The front end's own work has none.
-    pub(crate) fn current() -> Deadline {
-        CURRENT.try_with(|deadline| *deadline).unwrap_or_default()
-    }
-
-    pub(crate) fn apply<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
-        CURRENT.scope(self, work)
-    }
-
-    pub(crate) fn apply_now<T>(self, work: impl FnOnce() -> T) -> T {
-        CURRENT.sync_scope(self, work)
     }
 
     /// Until when the caller waits for a request that was sent at `sent`.

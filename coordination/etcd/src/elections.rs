@@ -14,8 +14,8 @@ use futures_util::{StreamExt, stream};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
-use crate::auth::{Permit, needs};
-use crate::deadline::Deadline;
+use crate::auth::needs;
+use crate::context::Context;
 use crate::errors::{
     LEASE_NOT_FOUND, Messages, NO_LEADER, NO_LEADER_KEY, NOT_LEADER, Result, SESSION_EXPIRED,
     STOPPED, UNEXPECTED, require,
@@ -53,10 +53,12 @@ impl Drop for Candidate {
         let Some(place) = self.to_delete.take() else { return };
         let unchanged = Test::new(&self.key, Compare::Equal, Subject::Changed(self.written));
         let delete = Batch::default().when(unchanged).then(Delete::new(&self.key));
-        let (front, unfinished) = (self.front.clone(), self.front.stopping.subscribe());
+        // The key must go even if the caller has lost its right to it.
+        let context = Context::own_work(self.front.clone());
+        let unfinished = self.front.stopping.subscribe();
         tokio::spawn(async move {
             // If this is refused, the key ends with its lease.
-            let _ = persist(|| front.batch(delete.clone())).await;
+            let _ = persist(|| context.batch(delete.clone())).await;
             drop((place, unfinished));
         });
     }
@@ -64,7 +66,7 @@ impl Drop for Candidate {
 
 /// Writes a candidate's key, and reads the queue.
 async fn enter(
-    front: Arc<Front>,
+    context: Context,
     place: Arc<OwnedSemaphorePermit>,
     put: PutRequest,
     queue: RangeRequest,
@@ -74,76 +76,78 @@ async fn enter(
         RequestOp { request_put: Some(put.into()), ..RequestOp::default() },
         RequestOp { request_range: Some(queue.into()), ..RequestOp::default() },
     ];
-    let mut done = match kv::txn(&front, TxnRequest { success, ..TxnRequest::default() }).await {
+    let mut done = match kv::txn(&context, TxnRequest { success, ..TxnRequest::default() }).await {
         Err(error) if LEASE_NOT_FOUND.is(&error) => Err(Status::unknown(error.message()))?,
         done => done?,
     };
     let queue = done.responses.pop().and_then(|op| op.response_range).ok_or(UNEXPECTED)?;
     let led_before = queue.kvs.first().is_some_and(|kv| kv.key == key && kv.version > 1);
-    let (written, to_delete) = (revision_of(&done.header), (!led_before).then_some(place));
-    Ok((Candidate { front, key: key![&key[..]], written, to_delete }, queue))
+    let written = revision_of(&done.header);
+    let to_delete = (!led_before).then_some(place);
+    Ok((Candidate { front: context.front, key: key![&key[..]], written, to_delete }, queue))
 }
 
 pub(crate) async fn campaign(
-    front: &Arc<Front>,
+    context: &Context,
     place: Arc<OwnedSemaphorePermit>,
     CampaignRequest { name, mut lease, value }: CampaignRequest,
 ) -> Result<CampaignResponse> {
-    Permit::grant(front).await?;
+    context.grant().await?;
     if lease == 0 {
-        lease = leases::grant(front, LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
+        lease = leases::grant(context, LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
     }
     let suffix = format!("/{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
     let key = Bytes::from([&name, suffix.as_bytes()].concat());
     let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
     let read = RangeRequest { keys_only: true, ..candidates(&name) };
-    let permit = Permit::further(needs::candidate(&read, &key));
+    let context = context.with_need(needs::candidate(&read, &key));
     // The task finishes even if the caller gives up meanwhile, and then drops the candidate.
-    let entering = permit.clone().apply(enter(front.clone(), place, put, read.clone()));
-    let entered = tokio::spawn(Deadline::current().apply(entering));
+    let entered = tokio::spawn(enter(context.clone(), place, put, read.clone()));
     let (mut candidate, queue) = entered.await.map_err(|_| STOPPED)??;
     let rev = queue.kvs.iter().find(|kv| kv.key == key).ok_or(UNEXPECTED)?.create_revision;
-    let revision = permit.apply(await_lead(front, &read, (&key, rev), queue)).await?;
+    let revision = await_lead(&context, &read, (&key, rev), queue).await?;
     candidate.to_delete = None;
     let leader = Some(LeaderKey { name, key, rev, lease });
-    Ok(CampaignResponse { header: front.header(revision), leader })
+    Ok(CampaignResponse { header: context.front.header(revision), leader })
 }
 
 /// Returns a revision at which the key that was created at `rev` leads.
 async fn await_lead(
-    front: &Arc<Front>,
+    context: &Context,
     read: &RangeRequest,
     (key, rev): (&Bytes, i64),
     mut queue: RangeResponse,
 ) -> Result<Revision> {
     loop {
         let own = queue.kvs.iter().position(|kv| kv.key == key && kv.create_revision == rev);
-        let (own, revision) = (own.ok_or(SESSION_EXPIRED)?, revision_of(&queue.header));
+        let own = own.ok_or(SESSION_EXPIRED)?;
+        let revision = revision_of(&queue.header);
         let nearest = queue.kvs.into_iter().take(own).rev().map(|kv| kv.key);
         if own <= NEAR_THE_FRONT {
-            if let Some(revision) = outlast(front, read, key, nearest.collect(), revision).await? {
+            if let Some(revision) = outlast(context, read, key, nearest.collect(), revision).await?
+            {
                 return Ok(revision);
             }
         } else {
             // Further back, a candidate is woken by one deletion instead of by each.
-            let mut deletions = Watches::new(front.clone());
+            let mut deletions = Watches::new(context.clone());
             for (watch_id, key) in
                 (0..).zip(nearest.skip(NEAR_THE_FRONT).take(1).chain([key.clone()]))
             {
                 let filters = vec![filter::NOPUT];
                 let watch = WatchCreateRequest { key, watch_id, filters, ..Default::default() };
-                deletions.add(watch, revision)?;
+                deletions.add(context, watch, revision)?;
             }
             deletions.next().await;
         }
-        queue = persist(|| kv::range(front, read.clone())).await?;
+        queue = persist(|| kv::range(context, read.clone())).await?;
     }
 }
 
 /// Waits until the keys `ahead` are deleted, and returns a revision at which `own` leads. That
 /// needs no further request. Returns `None` if the history is gone.
 async fn outlast(
-    front: &Arc<Front>,
+    context: &Context,
     queue: &RangeRequest,
     own: &[u8],
     mut ahead: Vec<Bytes>,
@@ -153,9 +157,10 @@ async fn outlast(
         return Ok(Some(revision));
     }
     let RangeRequest { key, range_end, .. } = queue.clone();
-    let (filters, mut deletions) = (vec![filter::NOPUT], Watches::new(front.clone()));
-    deletions
-        .add(WatchCreateRequest { key, range_end, filters, ..Default::default() }, revision)?;
+    let filters = vec![filter::NOPUT];
+    let mut deletions = Watches::new(context.clone());
+    let watch = WatchCreateRequest { key, range_end, filters, ..Default::default() };
+    deletions.add(context, watch, revision)?;
     while !ahead.is_empty() {
         let answer = deletions.next().await;
         if answer.canceled {
@@ -171,17 +176,18 @@ async fn outlast(
 }
 
 pub(crate) async fn lock(
-    front: &Arc<Front>,
+    context: &Context,
     place: Arc<OwnedSemaphorePermit>,
     LockRequest { name, lease }: LockRequest,
 ) -> Result<LockResponse> {
-    let won = campaign(front, place, CampaignRequest { name, lease, value: Bytes::new() }).await?;
+    let won =
+        campaign(context, place, CampaignRequest { name, lease, value: Bytes::new() }).await?;
     Ok(LockResponse { header: won.header, key: won.leader.unwrap_or_default().key })
 }
 
-pub(crate) async fn unlock(front: &Front, request: UnlockRequest) -> Result<HeaderResponse> {
+pub(crate) async fn unlock(context: &Context, request: UnlockRequest) -> Result<HeaderResponse> {
     let delete = DeleteRangeRequest { key: request.key, ..DeleteRangeRequest::default() };
-    Ok(HeaderResponse { header: kv::delete(front, delete).await?.header })
+    Ok(HeaderResponse { header: kv::delete(context, delete).await?.header })
 }
 
 /// The leader's key, and a batch that tests whether it is still there.
@@ -192,31 +198,35 @@ fn if_still(leader: Option<LeaderKey>) -> Result<(Key, Batch)> {
     Ok((key.clone(), Batch::default().when(same).when(Test::exists(key))))
 }
 
-pub(crate) async fn proclaim(front: &Front, request: ProclaimRequest) -> Result<HeaderResponse> {
+pub(crate) async fn proclaim(
+    context: &Context,
+    request: ProclaimRequest,
+) -> Result<HeaderResponse> {
     let (key, batch) = if_still(request.leader)?;
     let put = Put { lease: LeaseChange::Keep, ..Put::new(key, request.value) };
-    let (revision, outcome) = front.batch(batch.then(put)).await?;
-    require(outcome.passed, NOT_LEADER).map(|()| front.done(revision))
+    let (revision, outcome) = context.batch(batch.then(put)).await?;
+    require(outcome.passed, NOT_LEADER).map(|()| context.front.done(revision))
 }
 
-pub(crate) async fn resign(front: &Front, request: ResignRequest) -> Result<HeaderResponse> {
+pub(crate) async fn resign(context: &Context, request: ResignRequest) -> Result<HeaderResponse> {
     let (key, batch) = if_still(request.leader)?;
-    Ok(front.done(front.batch(batch.then(Delete::new(key))).await?.0))
+    Ok(context.front.done(context.batch(batch.then(Delete::new(key))).await?.0))
 }
 
-pub(crate) async fn leader(front: &Front, request: LeaderRequest) -> Result<LeaderResponse> {
-    let RangeResponse { header, kvs, .. } = kv::range(front, candidates(&request.name)).await?;
+pub(crate) async fn leader(context: &Context, request: LeaderRequest) -> Result<LeaderResponse> {
+    let RangeResponse { header, kvs, .. } = kv::range(context, candidates(&request.name)).await?;
     Ok(LeaderResponse { header, kv: Some(kvs.into_iter().next().ok_or(NO_LEADER)?) })
 }
 
 pub(crate) async fn observe(
-    front: Arc<Front>,
+    context: Context,
     request: LeaderRequest,
 ) -> Result<Messages<LeaderResponse>> {
-    let (read, watches) = (candidates(&request.name), Watches::new(front.clone()));
-    let first = kv::range(&front, read.clone()).await?;
+    let read = candidates(&request.name);
+    let watches = Watches::new(context.clone());
+    let first = kv::range(&context, read.clone()).await?;
     let (queue, told, answers) = Default::default();
-    let mut observer = Observer { front, read, watches, queue, told, answers };
+    let mut observer = Observer { context, read, watches, queue, told, answers };
     observer.start(first)?;
     let next = |mut observer: Observer| async move { Some((observer.next().await, observer)) };
     Ok(stream::unfold(observer, next).boxed())
@@ -224,7 +234,7 @@ pub(crate) async fn observe(
 
 /// Keeps a copy of an election's keys, so that it misses no leader and no value.
 struct Observer {
-    front: Arc<Front>,
+    context: Context,
     read: RangeRequest,
     watches: Watches,
     /// By the revision that created the key.
@@ -241,7 +251,7 @@ impl Observer {
         self.tell(revision_of(&all.header));
         let RangeRequest { key, range_end, .. } = self.read.clone();
         let watch = WatchCreateRequest { key, range_end, prev_kv: true, ..Default::default() };
-        self.watches.add(watch, revision_of(&all.header))
+        self.watches.add(&self.context, watch, revision_of(&all.header))
     }
 
     fn rank(kv: &KeyValue) -> (i64, Bytes) {
@@ -251,7 +261,7 @@ impl Observer {
     fn tell(&mut self, revision: Revision) {
         let Some(kv) = self.queue.values().next().cloned() else { return };
         if std::mem::replace(&mut self.told, (kv.key.clone(), kv.mod_revision)) != self.told {
-            let header = self.front.header(revision);
+            let header = self.context.front.header(revision);
             self.answers.push_back(LeaderResponse { header, kv: Some(kv) });
         }
     }
@@ -263,7 +273,7 @@ impl Observer {
             }
             let changes = self.watches.next().await;
             if changes.canceled {
-                let all = persist(|| kv::range(&self.front, self.read.clone())).await?;
+                let all = persist(|| kv::range(&self.context, self.read.clone())).await?;
                 self.start(all)?;
             }
             for revision in changes.events.chunk_by(|a, b| a.revision() == b.revision()) {

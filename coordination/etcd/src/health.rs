@@ -2,14 +2,12 @@
 //!
 //! A check of liveness never needs the cluster, because restarting a front end brings no quorum.
 
-use std::sync::Arc;
-
 use futures_util::{StreamExt, stream};
 use serde_json::json;
 use tonic::Status;
 
+use crate::context::Context;
 use crate::errors::{Messages, Result, TIMED_OUT};
-use crate::front::Front;
 use crate::messages::serving_status::{SERVICE_UNKNOWN, SERVING};
 use crate::messages::{HealthCheckRequest, HealthCheckResponse};
 
@@ -31,28 +29,30 @@ fn has(query: &str, name: &str, value: &str) -> bool {
 }
 
 /// Answers `/health`.
-pub(crate) async fn health(front: &Arc<Front>, query: &str) -> Verdict {
+pub(crate) async fn health(context: &Context, query: &str) -> Verdict {
     let excluded = has(query, "exclude", "NOSPACE");
     let info = match has(query, "serializable", "true") {
         true if excluded => Ok(None),
-        true => Ok(front.recent_usage().await.map(|usage| (usage.info, usage.level))),
-        false => tokio::try_join!(front.check_quorum(), front.level()).map(Some),
+        true => Ok(context.front.recent_usage().await.map(|usage| (usage.info, usage.level))),
+        false => tokio::try_join!(context.check_quorum(), context.level()).map(Some),
     };
     let reason = match info {
-        Ok(Some((info, level))) if !excluded && front.alarms.no_space(&info, level) => {
+        Ok(Some((info, level))) if !excluded && context.front.alarms.no_space(&info, level) => {
             "ALARM NOSPACE".into()
         }
         Ok(_) => String::new(),
-        Err(error) if TIMED_OUT.is(&error) && !front.has_quorum() => "RAFT NO LEADER".into(),
+        Err(error) if TIMED_OUT.is(&error) && !context.front.has_quorum() => {
+            "RAFT NO LEADER".into()
+        }
         Err(error) => format!("RANGE ERROR:{}", error.message()),
     };
     let passed = reason.is_empty();
-    front.metrics.count_health(passed);
+    context.front.metrics.count_health(passed);
     (passed, json!({"health": passed.to_string(), "reason": reason}).to_string())
 }
 
 /// Answers `/livez`, `/readyz` or one of their checks. `None` if the path is none of these.
-pub(crate) async fn checks(front: &Front, path: &str, query: &str) -> Option<Verdict> {
+pub(crate) async fn checks(context: &Context, path: &str, query: &str) -> Option<Verdict> {
     let path = path.strip_prefix('/')?;
     let (kind, single) = path.split_once('/').map_or((path, None), |it| (it.0, Some(it.1)));
     let mut chosen = Vec::from(CHECKS);
@@ -60,11 +60,11 @@ pub(crate) async fn checks(front: &Front, path: &str, query: &str) -> Option<Ver
     chosen.first()?;
     chosen.retain(|check| single.is_some() || !has(query, "exclude", check.1));
     let failure =
-        if chosen.iter().any(|check| check.2) { front.check_quorum().await.err() } else { None };
+        if chosen.iter().any(|check| check.2) { context.check_quorum().await.err() } else { None };
     let mut lines = String::new();
     for (kind, name, reads) in chosen {
         let failure = failure.as_ref().filter(|_| reads);
-        front.metrics.count_check(kind, name, failure.is_none());
+        context.front.metrics.count_check(kind, name, failure.is_none());
         lines += &match failure {
             Some(error) => format!("[-]{name} failed: {}\n", error.message()),
             None => format!("[+]{name} ok\n"),
@@ -79,7 +79,7 @@ pub(crate) async fn checks(front: &Front, path: &str, query: &str) -> Option<Ver
 }
 
 /// As in etcd, only the empty name is known, and it serves whether or not there is a quorum.
-pub(crate) async fn check(_: &Front, request: HealthCheckRequest) -> Result<HealthCheckResponse> {
+pub(crate) async fn check(_: &Context, request: HealthCheckRequest) -> Result<HealthCheckResponse> {
     if !request.service.is_empty() {
         return Err(Status::not_found("unknown service"));
     }
@@ -88,7 +88,7 @@ pub(crate) async fn check(_: &Front, request: HealthCheckRequest) -> Result<Heal
 
 /// The status does not change until the front end stops, which ends the stream.
 pub(crate) async fn watch(
-    _: Arc<Front>,
+    _: Context,
     request: HealthCheckRequest,
 ) -> Result<Messages<HealthCheckResponse>> {
     let status = if request.service.is_empty() { SERVING } else { SERVICE_UNKNOWN };

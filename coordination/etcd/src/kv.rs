@@ -12,8 +12,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 use self::pages::Reader;
 pub(crate) use self::scan::{hash, hash_kv, range_stream};
 pub(crate) use self::txn::txn;
+use crate::context::Context;
 use crate::errors::{COMPACTED, OVERTAKEN, Result, UNEXPECTED};
-use crate::front::{Front, batch_outcome, is_too_long, single_outcome};
+use crate::front::{batch_outcome, is_too_long, single_outcome};
 use crate::keys::{Keys, key_value};
 use crate::limits::{READ_ATTEMPTS, REQUEST_TIMEOUT};
 use crate::messages::{
@@ -21,71 +22,76 @@ use crate::messages::{
     PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest,
 };
 
-pub(crate) async fn range(front: &Front, request: RangeRequest) -> Result<RangeResponse> {
+pub(crate) async fn range(context: &Context, request: RangeRequest) -> Result<RangeResponse> {
     for _ in 0..READ_ATTEMPTS {
         let first = Batch::default().then(check::range(&request)?);
-        let (reply, space) = front.read(first, request.serializable).await?;
+        let (reply, space) = context.read(first, request.serializable).await?;
         let (revision, Outcome::Get(found)) = single_outcome(reply)? else { Err(UNEXPECTED)? };
-        match Reader::new(front, space).complete(&request, found, revision, None).await {
+        match Reader::new(context, space).complete(&request, found, revision, None).await {
             Err(error) if OVERTAKEN.is(&error) => {}
             answer => {
-                front.metrics.ranges.inc();
-                return Ok(RangeResponse { header: front.header(revision), ..answer? });
+                context.front.metrics.ranges.inc();
+                return Ok(RangeResponse { header: context.front.header(revision), ..answer? });
             }
         }
     }
     Err(OVERTAKEN.into())
 }
 
-pub(crate) async fn put(front: &Front, request: PutRequest) -> Result<PutResponse> {
+pub(crate) async fn put(context: &Context, request: PutRequest) -> Result<PutResponse> {
     let put = Batch::default().then(check::put(&request)?);
-    let (revision, Outcome::Put { old, .. }) = front.single(put).await? else { Err(UNEXPECTED)? };
-    front.metrics.puts.inc();
-    Ok(PutResponse { header: front.header(revision), prev_kv: old.and_then(key_value) })
+    let (revision, Outcome::Put { old, .. }) = context.single(put).await? else { Err(UNEXPECTED)? };
+    context.front.metrics.puts.inc();
+    Ok(PutResponse { header: context.front.header(revision), prev_kv: old.and_then(key_value) })
 }
 
 pub(crate) async fn delete(
-    front: &Front,
+    context: &Context,
     request: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse> {
     let delete = Batch::default().then(check::delete(&request)?);
-    let reply = front.request(SpaceRequest::Batch(delete)).await?;
+    let reply = context.request(SpaceRequest::Batch(delete)).await?;
     if is_too_long(&reply) {
-        if front.keeps_old_values().await? {
-            return Box::pin(delete_and_read(front, request)).await;
+        if context.keeps_old_values().await? {
+            return Box::pin(delete_and_read(context, request)).await;
         }
-        return Box::pin(read_and_delete(front, request)).await;
+        return Box::pin(read_and_delete(context, request)).await;
     }
     let (revision, mut done) = batch_outcome(reply)?;
     let Some(Outcome::Delete { deleted, old }) = done.outcomes.pop() else { Err(UNEXPECTED)? };
-    front.metrics.deletes.inc();
+    context.front.metrics.deletes.inc();
     let prev_kvs = old.into_iter().filter_map(key_value).collect();
-    Ok(DeleteRangeResponse { header: front.header(revision), deleted: deleted as i64, prev_kvs })
+    Ok(DeleteRangeResponse {
+        header: context.front.header(revision),
+        deleted: deleted as i64,
+        prev_kvs,
+    })
 }
 
 /// For previous entries that fit no reply: deletes them, then reads them from the history.
 async fn delete_and_read(
-    front: &Front,
+    context: &Context,
     request: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse> {
     let success =
         vec![RequestOp { request_delete_range: Some(request.into()), ..Default::default() }];
-    let mut done = txn(front, TxnRequest { success, ..TxnRequest::default() }).await?;
+    let mut done = txn(context, TxnRequest { success, ..TxnRequest::default() }).await?;
     let answer = done.responses.pop().and_then(|op| op.response_delete_range).ok_or(UNEXPECTED)?;
     Ok(DeleteRangeResponse { header: done.header, ..answer })
 }
 
 /// The same with a short history: reads them, then deletes them if none has changed.
 async fn read_and_delete(
-    front: &Front,
+    context: &Context,
     DeleteRangeRequest { key, range_end, .. }: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse> {
     let all = RangeRequest { key, range_end, ..RangeRequest::default() };
     for _ in 0..READ_ATTEMPTS {
-        let RangeResponse { header, kvs, .. } = range(front, all.clone()).await?;
+        let RangeResponse { header, kvs, .. } = range(context, all.clone()).await?;
         let unchanged = Subject::Changed(revision_of(&header) + 1);
         let delete = Delete::new(Keys::new(&all.key, &all.range_end).exact());
-        let (mut batch, mut start) = (Batch::default().then(delete), &all.key);
+        let mut batch = Batch::default().then(delete);
+        let mut start = &all.key;
         let mut parts = kvs.chunks(EXAMINED_PER_READ / 2);
         let mut part = Some(parts.next().unwrap_or_default());
         while let Some(count) = part.map(|part| Subject::Count(part.len() as u64)) {
@@ -96,25 +102,29 @@ async fn read_and_delete(
             batch.tests.push(Test::new(keys.clone(), Compare::Equal, count));
             batch.tests.push(Test::new(keys, Compare::Less, unchanged.clone()));
         }
-        let (revision, done) = front.batch(batch).await?;
+        let (revision, done) = context.batch(batch).await?;
         if let [Outcome::Delete { deleted, .. }] = done.outcomes[..] {
-            front.metrics.deletes.inc();
-            let (header, deleted) = (front.header(revision), deleted as i64);
+            context.front.metrics.deletes.inc();
+            let header = context.front.header(revision);
+            let deleted = deleted as i64;
             return Ok(DeleteRangeResponse { header, deleted, prev_kvs: kvs });
         }
     }
     Err(OVERTAKEN.into())
 }
 
-pub(crate) async fn compact(front: &Front, request: CompactionRequest) -> Result<HeaderResponse> {
+pub(crate) async fn compact(
+    context: &Context,
+    request: CompactionRequest,
+) -> Result<HeaderResponse> {
     let before = Revision::try_from(request.revision).map_err(|_| COMPACTED)?;
     // In etcd, a compaction never ends a watch that is up to date.
-    let info = front.info().await?;
+    let info = context.info().await?;
     if info.oldest <= before && before <= info.revision {
-        sleep_until(front.ages.old_at(before, Instant::now())).await;
-        let _ = timeout(REQUEST_TIMEOUT / 2, front.hub.reached(before)).await;
+        sleep_until(context.front.ages.old_at(before, Instant::now())).await;
+        let _ = timeout(REQUEST_TIMEOUT / 2, context.front.hub.reached(before)).await;
     }
-    Ok(front.done(front.ask(SpaceRequest::Forget(before)).await?.0))
+    Ok(context.front.done(context.ask(SpaceRequest::Forget(before)).await?.0))
 }
 
 #[cfg(feature = "fuzzing")]

@@ -1,12 +1,12 @@
 //! The service `Lease`. Every renewal is ordered: the front end never answers one by itself.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use coordination_client::{Answer, Error, LeaseId, LeaseInfo, Refusal, Reply, SpaceRequest};
 use futures_util::StreamExt;
 
-use crate::auth::{Permit, needs};
+use crate::auth::needs;
+use crate::context::Context;
 use crate::errors::{DENIED, Messages, Result, UNEXPECTED, failed, refused, require};
 use crate::front::{Front, is_too_long};
 use crate::keys::visible;
@@ -50,69 +50,72 @@ fn read(front: &Front, id: LeaseId, reply: Reply) -> Result<(LeaseResponse, Opti
     }
 }
 
-async fn renew(front: &Front, id: LeaseId, request: SpaceRequest) -> Result<LeaseResponse> {
-    let (answer, lease) = read(front, id, front.request(request).await?)?;
+async fn renew(context: &Context, id: LeaseId, request: SpaceRequest) -> Result<LeaseResponse> {
+    let (answer, lease) = read(&context.front, id, context.request(request).await?)?;
     Ok(LeaseResponse { ttl: lease.map_or(0, |lease| seconds(lease.ttl_ms)), ..answer })
 }
 
-pub(crate) async fn grant(front: &Front, request: LeaseGrantRequest) -> Result<LeaseResponse> {
+pub(crate) async fn grant(context: &Context, request: LeaseGrantRequest) -> Result<LeaseResponse> {
     let id = if request.id == 0 { random_id().map_err(failed)? } else { not_own(request.id)? };
     // The library raises it to the shortest lease.
     let ttl_ms = (request.ttl.max(1) as u64).saturating_mul(1000);
-    renew(front, id, SpaceRequest::Lease { number: Some(id), ttl_ms }).await
+    renew(context, id, SpaceRequest::Lease { number: Some(id), ttl_ms }).await
 }
 
 pub(crate) fn keep_alive(
-    front: Arc<Front>,
+    context: Context,
     requests: Messages<LeaseNumber>,
 ) -> Messages<LeaseResponse> {
     let keep = move |request: Result<LeaseNumber>| {
-        let front = front.clone();
+        let context = context.clone();
         async move {
             let id = not_own(request?.id)?;
-            renew(&front, id, SpaceRequest::Keep(id)).await
+            renew(&context, id, SpaceRequest::Keep(id)).await
         }
     };
     requests.map(keep).buffered(RENEWALS_IN_FLIGHT).boxed()
 }
 
-pub(crate) async fn revoke(front: &Front, request: LeaseNumber) -> Result<HeaderResponse> {
-    Ok(front.done(front.ask(SpaceRequest::End(not_own(request.id)?)).await?.0))
+pub(crate) async fn revoke(context: &Context, request: LeaseNumber) -> Result<HeaderResponse> {
+    Ok(context.front.done(context.ask(SpaceRequest::End(not_own(request.id)?)).await?.0))
 }
 
 pub(crate) async fn time_to_live(
-    front: &Front,
+    context: &Context,
     LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
 ) -> Result<LeaseResponse> {
     let id = not_own(id)?;
-    let show = |keys| front.request(SpaceRequest::ShowLease { number: id, keys });
-    let (mut reply, mut many) = (show(keys).await?, Vec::new());
+    let show = |keys| context.request(SpaceRequest::ShowLease { number: id, keys });
+    let mut reply = show(keys).await?;
+    let mut many = Vec::new();
     if is_too_long(&reply) {
-        many = match Box::pin(front.while_answered(front.space.lease_keys(id))).await {
+        let space = context.unchecked_space();
+        many = match Box::pin(context.while_answered(space.lease_keys(id))).await {
             Err(Error::Refused(Refusal::Expired(_))) => Vec::new(),
             all => all.map_err(failed)?,
         };
         reply = show(false).await?;
     }
-    let (answer, lease) = read(front, id, reply)?;
+    let (answer, lease) = read(&context.front, id, reply)?;
     let Some(lease) = lease else { return Ok(LeaseResponse { ttl: -1, ..answer }) };
     let keys = Vec::from_iter(lease.keys.into_iter().chain(many).filter_map(|key| visible(&key)));
     // The request has just confirmed the policy.
-    Permit::further(needs::reading(&keys)).check(front, front.auth.current())?;
-    let (ttl, granted_ttl) = (seconds(lease.left_ms), seconds(lease.ttl_ms));
+    context.with_need(needs::reading(&keys)).check_known_policy()?;
+    let ttl = seconds(lease.left_ms);
+    let granted_ttl = seconds(lease.ttl_ms);
     Ok(LeaseResponse { ttl, granted_ttl, keys, ..answer })
 }
 
-pub(crate) async fn list(front: &Front, _: Empty) -> Result<LeaseLeasesResponse> {
+pub(crate) async fn list(context: &Context, _: Empty) -> Result<LeaseLeasesResponse> {
     let mut all: Vec<LeaseNumber> = Vec::new();
     loop {
         let after = all.last().map(|lease| lease.id);
-        let page = front.ask(SpaceRequest::Leases { after }).await?;
+        let page = context.ask(SpaceRequest::Leases { after }).await?;
         let (revision, Answer::Leases { leases, more }) = page else { Err(UNEXPECTED)? };
         all.extend(leases.iter().map(|lease| LeaseNumber { id: lease.number }));
         if !more {
             all.retain(|lease| !OWN_LEASES.contains(&lease.id));
-            return Ok(LeaseLeasesResponse { header: front.header(revision), leases: all });
+            return Ok(LeaseLeasesResponse { header: context.front.header(revision), leases: all });
         }
     }
 }

@@ -16,6 +16,7 @@
 //! | `deadline`, `ages` | how long a caller waits, and how long a compaction does |
 //! | `bundles` | reads that share a query |
 //! | `keys` | etcd's keys and ranges as those of the service |
+//! | `context` | for whom a request runs: a caller, or the front end itself |
 //! | `front` | what all calls share: the connection to the cluster, and whether it answers |
 
 #![forbid(unsafe_code)]
@@ -25,6 +26,7 @@ mod alarms;
 mod auth;
 mod bulk;
 mod bundles;
+mod context;
 mod deadline;
 mod elections;
 mod encoding;

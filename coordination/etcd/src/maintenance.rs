@@ -3,6 +3,7 @@
 use tonic::Status;
 
 use crate::alarms::reached_limit;
+use crate::context::Context;
 use crate::errors::{Result, SPACE_EXCEEDED};
 use crate::front::{Front, RAFT_TERM};
 use crate::messages::alarm_action::{ACTIVATE, DEACTIVATE, GET};
@@ -16,7 +17,7 @@ pub(crate) const SERVER_VERSION: &str = "3.5.24";
 pub(crate) const CLUSTER_VERSION: &str = "3.5.0";
 
 pub(crate) fn members(front: &Front, client_urls: Vec<String>) -> MemberListResponse {
-    let by_client = || format!("difato-{}", front.space.coordination().client_id());
+    let by_client = || format!("difato-{}", front.coordination().client_id());
     let name = front.member_name.get().cloned().unwrap_or_else(by_client);
     // It has no peers, but clients take the first of these URLs.
     let peer_urls = client_urls.clone();
@@ -24,9 +25,11 @@ pub(crate) fn members(front: &Front, client_urls: Vec<String>) -> MemberListResp
     MemberListResponse { header: front.header(0), members }
 }
 
-pub(crate) async fn status(front: &Front, _: Empty) -> Result<StatusResponse> {
-    let usage = front.usage().await?;
-    let (info, db_size) = (&usage.info, usage.db_size());
+pub(crate) async fn status(context: &Context, _: Empty) -> Result<StatusResponse> {
+    let front = &context.front;
+    let usage = context.usage().await?;
+    let info = &usage.info;
+    let db_size = usage.db_size();
     let budget = usage.limits.map_or(0, |limits| limits.history_bytes);
     let alarm = || format!("memberID:{} alarm:NOSPACE ", front.member_id);
     Ok(StatusResponse {
@@ -44,13 +47,14 @@ pub(crate) async fn status(front: &Front, _: Empty) -> Result<StatusResponse> {
 }
 
 /// Answers with the alarms that are on, or with those that it has disarmed.
-pub(crate) async fn alarm(front: &Front, request: AlarmRequest) -> Result<AlarmResponse> {
+pub(crate) async fn alarm(context: &Context, request: AlarmRequest) -> Result<AlarmResponse> {
     match request.action {
         GET | DEACTIVATE => {}
         ACTIVATE => Err(Status::unimplemented("difato etcd raises its alarm only by itself"))?,
         _ => Err(Status::invalid_argument("the alarm request has an unknown action"))?,
     }
-    let (info, level) = tokio::try_join!(front.info(), front.level())?;
+    let front = &context.front;
+    let (info, level) = tokio::try_join!(context.info(), context.level())?;
     let mut listed = matches!(request.alarm, NONE | NOSPACE) && front.alarms.no_space(&info, level);
     if listed && request.action == DEACTIVATE {
         front.alarms.disarm();
@@ -64,6 +68,6 @@ pub(crate) async fn alarm(front: &Front, request: AlarmRequest) -> Result<AlarmR
     Ok(AlarmResponse { header: front.header(info.revision), alarms })
 }
 
-pub(crate) async fn defragment(_: &Front, _: Empty) -> Result<Empty> {
+pub(crate) async fn defragment(_: &Context, _: Empty) -> Result<Empty> {
     Ok(Empty {})
 }

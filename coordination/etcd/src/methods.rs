@@ -11,7 +11,10 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 use tonic::Status;
 
+use crate::auth::needs::Need;
 use crate::auth::{Caller, Permit, needs, service as auth};
+use crate::context::Context;
+use crate::deadline::Deadline;
 use crate::encoding::{Encoded, Format};
 use crate::errors::{Messages, Result, SLOW_BODY, too_large};
 use crate::front::Front;
@@ -38,8 +41,7 @@ pub(crate) struct Call {
     pub(crate) front: Arc<Front>,
     pub(crate) caller: Caller,
     pub(crate) format: Format,
-    /// The caller has sent `hasleader`.
-    pub(crate) needs_quorum: bool,
+    pub(crate) deadline: Deadline,
     /// The URLs of the front end, if the method lists them.
     pub(crate) urls: Vec<String>,
     pub(crate) place: Arc<OwnedSemaphorePermit>,
@@ -73,9 +75,13 @@ impl Call {
         }
     }
 
+    fn context(&self, need: Need) -> Context {
+        Context::new(self.front.clone(), Permit::new(self.caller.clone(), need), self.deadline)
+    }
+
     /// Ends a stream after its first error, or with an error when the front end interrupts it.
     fn stream(&self, answers: Messages<Encoded>) -> Answers {
-        let interrupted = Box::pin(self.front.clone().interrupted(self.needs_quorum));
+        let interrupted = Box::pin(self.front.clone().interrupted(self.deadline.needs_quorum));
         let mut open = Some((answers, interrupted, self.place.clone()));
         Answers::Stream(Box::pin(stream::poll_fn(move |context| {
             let Some((answers, interrupted, _)) = &mut open else { return Poll::Ready(None) };
@@ -93,7 +99,7 @@ impl Call {
         tokio::select! {
             biased;
             result = work => result,
-            error = self.front.clone().interrupted(self.needs_quorum) => Err(error),
+            error = self.front.clone().interrupted(self.deadline.needs_quorum) => Err(error),
         }
     }
 }
@@ -108,25 +114,25 @@ async fn only(mut requests: Messages<Bytes>) -> Result<Bytes> {
 
 /// Each macro takes the function in [`needs`] that says what the caller needs (A7).
 macro_rules! unary {
-    ($need:ident, |$call:ident, $request:pat_param| $answer:expr) => {
+    ($need:ident, |$call:ident, $context:ident, $request:pat_param| $answer:expr) => {
         Method::Single(|$call, request| {
             Box::pin(async move {
                 let request = $call.format.decode(request)?;
-                let permit = Permit::new($call.caller.clone(), needs::$need(&request));
+                let $context = $call.context(needs::$need(&request));
                 let $request = request;
-                let answer = permit.clone().apply(async { $answer }).await?;
-                permit.check_at_least_once(&$call.front).await?;
+                let answer = $answer?;
+                $context.check_at_least_once().await?;
                 Ok(Answers::One($call.format.encode(answer).await?))
             })
         })
     };
     ($need:ident, waiting $function:path) => {
-        unary!($need, |call, request| {
-            call.waiting($function(&call.front, call.place.clone(), request)).await
+        unary!($need, |call, context, request| {
+            call.waiting($function(&context, call.place.clone(), request)).await
         })
     };
     ($need:ident, $function:path) => {
-        unary!($need, |call, request| $function(&call.front, request).await)
+        unary!($need, |call, context, request| $function(&context, request).await)
     };
 }
 
@@ -134,10 +140,10 @@ macro_rules! streaming {
     ($need:ident, $function:path) => {
         Method::Single(|call, request| {
             Box::pin(async move {
-                let (format, request) = (call.format, call.format.decode(request)?);
-                let permit = Permit::new(call.caller.clone(), needs::$need(&request));
-                let answers = permit.clone().apply($function(call.front.clone(), request)).await?;
-                let answers = permit.apply_to(answers);
+                let format = call.format;
+                let request = call.format.decode(request)?;
+                let context = call.context(needs::$need(&request));
+                let answers = $function(context, request).await?;
                 Ok(call.stream(answers.and_then(move |answer| format.encode(answer)).boxed()))
             })
         })
@@ -146,10 +152,10 @@ macro_rules! streaming {
 
 macro_rules! duplex {
     ($need:ident, $function:path) => {
-        Method::Duplex(|&Call { ref front, ref caller, format, .. }, requests| {
+        Method::Duplex(|call, requests| {
+            let format = call.format;
             let requests = requests.map(move |request| format.decode(request?)).boxed();
-            let permit = Permit::new(caller.clone(), needs::$need(&()));
-            let answers = permit.apply_to($function(front.clone(), requests));
+            let answers = $function(call.context(needs::$need(&())), requests);
             answers.and_then(move |answer| format.encode(answer)).boxed()
         })
     };
@@ -217,7 +223,7 @@ pub(crate) fn find(path: &str) -> Result<Option<Method>> {
         "Auth/RoleGrantPermission" | "auth/role/grant" => unary!(root, auth::grant_permission),
         "Auth/RoleRevokePermission" | "auth/role/revoke" => unary!(root, auth::revoke_permission),
         _ if MEMBER_LIST.contains(&path) => {
-            unary!(nothing, |call, Empty {}| Result::<_>::Ok(maintenance::members(
+            unary!(nothing, |call, context, Empty {}| Result::<_>::Ok(maintenance::members(
                 &call.front,
                 call.urls
             )))

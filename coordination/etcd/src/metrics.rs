@@ -68,7 +68,7 @@ impl Metrics {
 pub(crate) async fn render(front: &Arc<Front>) -> String {
     let usage = front.recent_usage().await;
     // A connection that is closed has no counts.
-    let ignored = front.space.coordination().ignored().await.unwrap_or_default();
+    let ignored = front.coordination().ignored().await.unwrap_or_default();
     let scrape = Scrape { usage, ignored, front: front.clone() };
     let (mut registry, mut text) = (Registry::default(), String::new());
     registry.register_collector(Box::new(scrape));

@@ -6,7 +6,7 @@
 //! | `authority` | repairs a header that Go clients get wrong |
 //! | `cores` | on which threads connections and calls run |
 //! | `routing` | which requests are admitted, and who answers them |
-//! | `admitted` | the deadline, the counts and the log of a call |
+//! | `admitted` | the counts and the log of a call |
 //! | `grpc`, `gateway` | the framing of gRPC and of JSON |
 
 mod address;
@@ -43,6 +43,7 @@ use self::cores::{Cores, HelperGuard};
 use self::ports::{Listener, Names};
 pub use self::ports::{PortSettings, Ports};
 pub use self::tls::{Tls, TlsPolicy, TlsVersion};
+use crate::context::Context;
 use crate::front::Front;
 use crate::limits::{
     CLOSE_TIMEOUT, CLUSTER_DEADLINE, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, MAX_CALLS, MAX_CONNECTIONS,
@@ -103,15 +104,16 @@ impl Server {
             calls: Arc::new(Semaphore::new(MAX_CALLS)),
             next_warning: Mutex::new(Instant::now()),
         });
+        let context = Context::own_work(front.clone());
         let mut tasks = JoinSet::new();
-        tasks.spawn(front.clone().probe());
-        tasks.spawn(front.clone().await_large_limits());
+        tasks.spawn(context.clone().probe());
+        tasks.spawn(context.clone().await_large_limits());
         for listener in ports.listeners {
             tasks.spawn(shared.clone().accept(listener));
         }
         // Ordered, so that it shows whether this process can write.
-        let show = Request::Space(front.space.name().into(), SpaceRequest::Show);
-        let reply = front.space.coordination().request_within(show, START_TIMEOUT).await;
+        let show = Request::Space(front.options.space.clone(), SpaceRequest::Show);
+        let reply = front.coordination().request_within(show, START_TIMEOUT).await;
         match reply.and_then(|reply| Ok(reply.answer?)) {
             Err(error) if !error.is_transient() => return Err(error),
             // The command reports that from `Coordination::reach`.
@@ -119,7 +121,7 @@ impl Server {
             Err(_) if front.waits_for_a_lane().await => {}
             Err(_) => shared.warn("the cluster does not answer; requests time out until it does"),
             // This loads the policy, so that even an idle front end refuses an older one (A11).
-            Ok(_) if front.space.is_encrypted()? => drop(front.info().await),
+            Ok(_) if front.is_encrypted()? => drop(context.info().await),
             Ok(_) => {}
         }
         Ok(Server { front, tasks, _helpers })
@@ -127,7 +129,7 @@ impl Server {
 
     /// Its connection to the cluster.
     pub fn coordination(&self) -> &Coordination {
-        self.front.space.coordination()
+        self.front.coordination()
     }
 
     /// Closes the ports, ends the streams, and answers the requests that have begun. The leases of

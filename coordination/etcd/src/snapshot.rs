@@ -7,11 +7,10 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, ErrorKind, Write};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use coordination_client::{
-    Answer, Batch, Entry, Get, LeaseId, Outcome, Pages, Position, Range, Revision, SpaceRequest,
+    Answer, Batch, Entry, Get, LeaseId, Outcome, Position, Range, Revision, SpaceRequest,
 };
 use etcd_snapshot::{Change, Lease, Output, Version, Writer};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -20,8 +19,8 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit, mpsc};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tonic::Status;
 
-use crate::auth::Permit;
 use crate::bulk::in_background;
+use crate::context::Context;
 use crate::errors::{
     COMPACTED, Messages, OVERTAKEN, Result, SNAPSHOT_UNANSWERED, TIMED_OUT, UNEXPECTED, require,
 };
@@ -37,18 +36,18 @@ use crate::messages::{Empty, SnapshotResponse};
 static PLACES: Semaphore = Semaphore::const_new(MAX_SNAPSHOTS);
 
 /// No error has the code `Unavailable`, because etcdctl would try again and again, and a job hang.
-pub(crate) async fn snapshot(front: Arc<Front>, _: Empty) -> Result<Messages<SnapshotResponse>> {
+pub(crate) async fn snapshot(context: Context, _: Empty) -> Result<Messages<SnapshotResponse>> {
     let start = async move {
-        require(front.has_quorum(), SNAPSHOT_UNANSWERED)?;
+        require(context.front.has_quorum(), SNAPSHOT_UNANSWERED)?;
         // Strangers take no place.
-        Permit::grant(&front).await?;
+        context.grant().await?;
         let place = PLACES.acquire().await.expect("nothing closes it");
         for _ in 0..READ_ATTEMPTS {
-            match collect(&front).await {
+            match collect(&context).await {
                 Err(error) if COMPACTED.is(&error) || OVERTAKEN.is(&error) => {}
                 Err(error) if TIMED_OUT.is(&error) => Err(SNAPSHOT_UNANSWERED)?,
                 Err(error) => return Err(error),
-                Ok((revision, output)) => return Ok(send(front, revision, output, place)),
+                Ok((revision, output)) => return Ok(send(&context.front, revision, output, place)),
             }
         }
         Err(Status::aborted(
@@ -60,19 +59,19 @@ pub(crate) async fn snapshot(front: Arc<Front>, _: Empty) -> Result<Messages<Sna
 }
 
 /// Reads the space at its current revision.
-async fn collect(front: &Front) -> Result<(Revision, Output)> {
-    let revision = patiently(|| front.info()).await?.revision;
+async fn collect(context: &Context) -> Result<(Revision, Output)> {
+    let revision = patiently(|| context.info()).await?.revision;
     // That request has confirmed the policy.
-    let auth = front.auth.current().for_snapshot();
-    let mut leases = leases(front).await?;
+    let auth = context.front.auth.current().for_snapshot();
+    let mut leases = leases(context).await?;
     let mut writer = on_disk(|| tempfile::tempfile().map(Writer::new)).await?;
     writer.set_auth(auth);
     let mut get = Get { revision: Some(revision), ..Get::new(Range::ALL) };
-    let first = patiently(|| front.read(Batch::default().then(get.clone()), false));
+    let first = patiently(|| context.read(Batch::default().then(get.clone()), false));
     let (reply, space) = first.await?;
     let (_, Outcome::Get(mut page)) = single_outcome(reply)? else { Err(UNEXPECTED)? };
     // Each attempt borrows it.
-    let pages = Mutex::new(Pages::new(front.space.clone(), space, &page.entries));
+    let pages = Mutex::new(context.pages(space, &page.entries));
     let writer = loop {
         for id in page.entries.iter().filter_map(|entry| entry.lease) {
             // If it is not listed, it has ended since the revision. Its keys must end in etcd too.
@@ -84,20 +83,20 @@ async fn collect(front: &Front) -> Result<(Revision, Output)> {
             break stored.await?;
         }
         // The cluster works on the next pages while this one is stored.
-        let next = patiently(|| async { front.page(&mut *pages.lock().await, &get).await });
+        let next = patiently(|| async { context.page(&mut *pages.lock().await, &get).await });
         (page, writer) = tokio::try_join!(next, stored)?;
     };
-    let writer = store_deletions(front, writer, revision).await?;
+    let writer = store_deletions(context, writer, revision).await?;
     let leases = Vec::from_iter(leases.into_iter().map(|(id, ttl_s)| Lease { id, ttl_s }));
     Ok((revision, on_disk(move || writer.finish(revision, &leases)).await?))
 }
 
 /// The seconds of each lease.
-async fn leases(front: &Front) -> Result<BTreeMap<LeaseId, u64>> {
+async fn leases(context: &Context) -> Result<BTreeMap<LeaseId, u64>> {
     let mut all = BTreeMap::new();
     loop {
         let after = all.keys().next_back().copied();
-        let page = patiently(|| front.ask(SpaceRequest::Leases { after })).await?;
+        let page = patiently(|| context.ask(SpaceRequest::Leases { after })).await?;
         let (_, Answer::Leases { leases, more }) = page else { Err(UNEXPECTED)? };
         all.extend(leases.iter().map(|lease| (lease.number, lease.ttl_ms.div_ceil(1000))));
         if !more {
@@ -115,13 +114,13 @@ fn write(entry: Entry) -> Option<Change> {
 
 /// Adds what the revision itself has deleted, because etcd lets a watch start at that revision.
 async fn store_deletions(
-    front: &Front,
+    context: &Context,
     mut writer: Writer<File>,
     revision: Revision,
 ) -> Result<Writer<File>> {
     let mut from = Position { revision, index: 0 };
     while from.revision == revision {
-        let request = || front.ask(SpaceRequest::Changes { range: Range::ALL, from, old: false });
+        let request = || context.ask(SpaceRequest::Changes { range: Range::ALL, from, old: false });
         let page = match patiently(request).await {
             Ok((_, Answer::Changes(page))) => page,
             Ok(_) => Err(UNEXPECTED)?,
@@ -176,7 +175,7 @@ type Sending = (mpsc::Receiver<Bytes>, JoinHandle<io::Result<()>>, u64);
 
 /// A thread writes the file for as long as the receiver takes it.
 fn send(
-    front: Arc<Front>,
+    front: &Front,
     revision: Revision,
     output: Output,
     place: SemaphorePermit<'static>,

@@ -16,8 +16,6 @@ mod hub;
 mod index;
 mod watches;
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use coordination_client::limits::MAX_KEY_BYTES;
 use coordination_client::{Measure, Revision, SpaceInfo};
@@ -29,9 +27,10 @@ use tonic::Status;
 pub(crate) use self::hub::Hub;
 pub(crate) use self::watches::Watches;
 use self::watches::denial_reason;
-use crate::auth::{Permit, needs};
+use crate::auth::needs;
+use crate::context::Context;
 use crate::errors::{COMPACTED, Messages, Result, at_most, require};
-use crate::front::{Front, persist};
+use crate::front::persist;
 use crate::keys::Keys;
 use crate::limits::MAX_PROGRESS_REQUESTS;
 use crate::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
@@ -39,21 +38,19 @@ use crate::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
 /// The id in answers that concern no single watch.
 const NO_WATCH: i64 = -1;
 
-pub(crate) fn watch(
-    front: Arc<Front>,
-    requests: Messages<WatchRequest>,
-) -> Messages<WatchResponse> {
-    let period = front.options.progress_interval;
+pub(crate) fn watch(context: Context, requests: Messages<WatchRequest>) -> Messages<WatchResponse> {
+    let period = context.front.options.progress_interval;
     let mut idle = interval_at(Instant::now() + period, period);
     idle.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (requests, watches) = (requests.fuse(), Watches::new(front.clone()));
-    let stream = Stream { front, requests, watches, idle, next_id: 0, asked: 0, progress: None };
+    let requests = requests.fuse();
+    let watches = Watches::new(context.clone());
+    let stream = Stream { context, requests, watches, idle, next_id: 0, asked: 0, progress: None };
     let next = |mut stream: Box<Stream>| async move { Some((stream.next().await, stream)) };
     stream::unfold(Box::new(stream), next).boxed()
 }
 
 struct Stream {
-    front: Arc<Front>,
+    context: Context,
     requests: Fuse<Messages<WatchRequest>>,
     watches: Watches,
     idle: Interval,
@@ -86,11 +83,12 @@ impl Stream {
                 continue;
             }
             let awaited = self.progress.map(|(revision, _)| revision.max(self.watches.newest));
+            let hub = &self.context.front.hub;
             tokio::select! {
                 Some(request) = self.requests.next() => self.handle(request?).await?,
                 () = self.watches.ready() => self.watches.advance().await,
                 _ = self.idle.tick() => self.watches.notify_idle(),
-                () = self.front.hub.reached(awaited.unwrap_or(0)), if awaited.is_some() => {}
+                () = hub.reached(awaited.unwrap_or(0)), if awaited.is_some() => {}
             }
         }
     }
@@ -107,8 +105,12 @@ impl Stream {
 
     /// An error would end all watches of the stream. So if it has any, this waits out an outage.
     async fn info(&mut self) -> Result<SpaceInfo> {
-        let front = &self.front;
-        if self.watches.is_empty() { front.info().await } else { persist(|| front.info()).await }
+        let context = &self.context;
+        if self.watches.is_empty() {
+            context.info().await
+        } else {
+            persist(|| context.info()).await
+        }
     }
 
     async fn handle(&mut self, request: WatchRequest) -> Result<()> {
@@ -116,7 +118,7 @@ impl Stream {
             let info = self.info().await?;
             let key = create.key.clone();
             if let Err(why) = self.create(create, &info) {
-                self.front.log_refusal(&why, "Watch", || Some(key.into()));
+                self.context.front.log_refusal(&why, "Watch", || Some(key.into()));
                 let answer = self.watches.answer(NO_WATCH, info.revision);
                 (answer.created, answer.canceled) = (true, true);
                 answer.cancel_reason = why.message().into();
@@ -137,9 +139,9 @@ impl Stream {
             Bytes::copy_from_slice(if request.key.is_empty() { &[0] } else { &request.key });
         request.range_end = Bytes::copy_from_slice(&request.range_end);
         // The request for `info` has confirmed the policy.
-        let permit = Permit::further(needs::watch(&request));
+        let watcher = self.context.with_need(needs::watch(&request));
         let denied = |why: Status| Status::new(why.code(), denial_reason(&why));
-        permit.check(&self.front, self.front.auth.current()).map_err(denied)?;
+        watcher.check_known_policy().map_err(denied)?;
         if !Keys::new(&request.key, &request.range_end).contains(&request.key) {
             return Err(Status::unknown("mvcc: watcher range is empty"));
         }
@@ -152,8 +154,9 @@ impl Stream {
         } else if self.watches.has(request.watch_id) {
             return Err(Status::unknown("mvcc: duplicate watch ID provided on the WatchStream"));
         }
-        let (id, start) = (request.watch_id, request.start_revision);
-        permit.apply_now(|| self.watches.add(request, info.revision))?;
+        let id = request.watch_id;
+        let start = request.start_revision;
+        self.watches.add(&watcher, request, info.revision)?;
         self.watches.hide_values_before(id, info.oldest);
         self.watches.answer(id, info.revision).created = true;
         if start != 0 && start < info.oldest as i64 {

@@ -107,7 +107,7 @@ impl Service {
         let mut work = Budget::of(Measure::Examined, EXAMINED_PER_PREVIEW);
         let mut room = Budget::of(Measure::Reply, MAX_PREVIEW_BYTES - PREVIEW_FRAMING_BYTES);
         let mut page = Room { page_bytes: MAX_PREVIEW_BYTES, ..self.room(false) };
-        if self.store.is_large() {
+        if self.rules.bounds_change_bytes {
             // A larger change would be copied in vain.
             page.change_bytes = MAX_PREVIEW_BYTES;
         }

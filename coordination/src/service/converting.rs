@@ -40,7 +40,7 @@ impl Service {
         written: Vec<Entry>,
         deleted: Vec<Key>,
     ) -> Result<(), Error> {
-        check_total(&self.store)?;
+        check_total(&self.store, self.rules)?;
         let current = self.spaces.get(target).head.revision;
         let limit = EntryLimit::of_stored(self.spaces.get(hidden));
         for entry in &written {
@@ -53,7 +53,8 @@ impl Service {
         let content = |it: &Entry| it.value.len() + Version::of(it).readers_bytes() * 2;
         let puts = written.iter().map(|it| put_bytes(&it.key, content(it)));
         self.make_room_for(puts.chain(deleted.iter().map(|key| put_bytes(key, 0))).sum());
-        let (space, count) = (self.spaces.get_mut(hidden), written.len() + deleted.len());
+        let space = self.spaces.get_mut(hidden);
+        let count = written.len() + deleted.len();
         // A space writes into its next revision.
         space.head.revision = 0;
         for key in deleted {

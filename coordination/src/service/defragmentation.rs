@@ -33,16 +33,16 @@ impl Service {
     }
 
     pub(super) fn is_defragmenting(&self) -> bool {
-        self.level.is_some() && (self.store.defragmentation.left > 0 || self.has_shrunk())
+        self.rules.defragments && (self.store.defragmentation.left > 0 || self.has_shrunk())
     }
 
     /// One batch's share. It waits for the garbage, or it would rewrite segments twice.
     pub(super) fn defragment(&mut self) {
-        if self.level.is_none() {
+        if !self.rules.defragments {
             return;
         }
-        let (live, Defragmentation { peak, left }) =
-            (self.live_bytes(), self.store.defragmentation);
+        let live = self.live_bytes();
+        let Defragmentation { peak, left } = self.store.defragmentation;
         let mut next = Defragmentation { peak: peak.max(live), left };
         if self.spaces.with_garbage().is_none() {
             if self.has_shrunk() {

@@ -14,9 +14,9 @@ use super::space::{Space, SpaceId};
 use super::store::{ItemId, Store};
 use super::tickets::Handle;
 use crate::limits::{
-    BYTES_PER_EXAMINED, EXAMINED_PER_REQUEST, LARGE_ENTRY_BYTES, LARGE_TOTAL_BYTES,
-    SMALLEST_MASS_PART, TOTAL_BYTES,
+    BYTES_PER_EXAMINED, EXAMINED_PER_REQUEST, LARGE_ENTRY_BYTES, SMALLEST_MASS_PART,
 };
+use crate::rules::Rules;
 use crate::{
     Batch, BatchOutcome, Capacity, Content, Delete, Error, Key, LeaseChange, Measure, Mistake,
     Operation, Outcome, Put, Range, codec,
@@ -55,7 +55,9 @@ impl Service {
         mut run: Run,
         branch: &[Operation],
     ) -> Result<Vec<Outcome>, Error> {
-        let (id, grant, mut verdicts) = (run.space, run.grant, Vec::new());
+        let id = run.space;
+        let grant = run.grant;
+        let mut verdicts = Vec::new();
         self.view(id, run.client, &mut run.work).decide(branch, &mut verdicts)?;
         if let [Operation::Get(_)] = branch {
             run.room = run.room.for_lone_read();
@@ -68,6 +70,7 @@ impl Service {
         let head = space.head;
         let one_pass = space.entries.len() + space.entries.used(None) as usize / BYTES_PER_EXAMINED;
         let mut execution = Execution {
+            rules: self.rules,
             rights: Rights::of(run.client, &space.options),
             deleting: Budget::of(Measure::Examined, EXAMINED_PER_REQUEST + one_pass),
             entry_limit,
@@ -120,12 +123,13 @@ impl EntryLimit {
     }
 }
 
-pub(super) fn check_total(store: &Store) -> Result<(), Error> {
-    let most = if store.is_large() { LARGE_TOTAL_BYTES } else { TOTAL_BYTES };
-    if store.counted_bytes() < most { Ok(()) } else { Err(Error::Full(Capacity::Service, most)) }
+pub(super) fn check_total(store: &Store, rules: &Rules) -> Result<(), Error> {
+    let has_room = store.counted_bytes(rules) < rules.total_bytes;
+    if has_room { Ok(()) } else { Err(Error::Full(Capacity::Service, rules.total_bytes)) }
 }
 
 struct Execution<'a> {
+    rules: &'static Rules,
     store: &'a mut Store,
     space: &'a mut Space,
     leases: &'a Leases,
@@ -205,8 +209,13 @@ impl Execution<'_> {
     fn operation(&mut self, operation: &Operation) -> Result<Outcome, Error> {
         let outcome = match operation {
             Operation::Get(get) => {
-                let (store, space, rights) = (&*self.store, &*self.space, self.rights);
-                let mut view = View { store, space, rights, work: &mut self.run.work };
+                let mut view = View {
+                    rules: self.rules,
+                    store: self.store,
+                    space: self.space,
+                    rights: self.rights,
+                    work: &mut self.run.work,
+                };
                 Outcome::Get(view.get(get, self.run.room)?)
             }
             Operation::Put(put) => self.put(put)?,
@@ -242,7 +251,7 @@ impl Execution<'_> {
 
     fn put(&mut self, put: &Put) -> Result<Outcome, Error> {
         self.entry_limit.check_put(put)?;
-        check_total(self.store)?;
+        check_total(self.store, self.rules)?;
         let number = put.numbered.then(|| self.next_number(&put.key)).transpose()?;
         let key = number.map_or_else(|| put.key.clone(), |number| put.key.with(number));
         let current = self.space.entries.get(&key);
@@ -307,18 +316,24 @@ impl Execution<'_> {
     }
 
     fn delete(&mut self, delete: &Delete) -> Result<Outcome, Error> {
-        let (store, space, rights) = (&*self.store, &*self.space, self.rights);
+        let space = &*self.space;
+        let rights = self.rights;
         rights.to_take()?;
         if delete.old {
             rights.to_read()?;
         }
-        let mut view = View { store, space, rights, work: &mut self.deleting };
+        let mut view =
+            View { rules: self.rules, store: self.store, space, rights, work: &mut self.deleting };
         // Many small deletes in one batch must not add up either.
         let mass = self.mass_deletion_keys.map_or(usize::MAX, |least| {
             least.saturating_sub(space.count_uncommitted()).max(least.div_ceil(SMALLEST_MASS_PART))
         });
-        let (selection, mut doomed, mut old) = (delete.range.selection(), Vec::new(), Vec::new());
-        let (mut deleted, mut last, mut keeps_unreadable) = (0, None, false);
+        let selection = delete.range.selection();
+        let mut doomed = Vec::new();
+        let mut old = Vec::new();
+        let mut deleted = 0;
+        let mut last = None;
+        let mut keeps_unreadable = false;
         let is_one_key = matches!(delete.range, Range::Key(_));
         for (key, entry) in space.entries.within(&selection.span) {
             if delete.limit == Some(deleted) {
@@ -328,9 +343,8 @@ impl Execution<'_> {
             if !selection.admits_counted(key, entry.fields) {
                 continue;
             }
-            // Without large limits, the length of its readers counts against the budget.
-            let version =
-                (delete.old || !store.is_large()).then(|| view.load(entry.id)).transpose()?;
+            let must_load = delete.old || self.rules.delete_pays_for_readers;
+            let version = must_load.then(|| view.load(entry.id)).transpose()?;
             let version = version.filter(|_| delete.old);
             let is_takeable = rights.only_owner().is_none_or(|owner| owner == entry.owner);
             let is_readable = version.as_ref().is_none_or(|version| rights.reads(version));
@@ -348,14 +362,16 @@ impl Execution<'_> {
             if doomed.len() < mass || delete.old {
                 doomed.push((key.clone(), entry.id));
             }
-            (deleted, last) = (deleted + 1, Some(key));
+            deleted += 1;
+            last = Some(key);
             if let Some(version) = version {
                 self.run.reply.spend(codec::size(&version))?;
                 old.push(version.into_entry(key));
             }
         }
         if let Some(last) = last.filter(|_| doomed.len() >= mass && !keeps_unreadable).cloned() {
-            let (range, owner) = (delete.range.clone(), rights.only_owner());
+            let range = delete.range.clone();
+            let owner = rights.only_owner();
             self.space.delete_all(self.store, &Doomed::Range { range, last, owner });
             return Ok(Outcome::Delete { deleted, old });
         }

@@ -146,10 +146,11 @@ impl Service {
         Import { target, client, oldest, .. }: Import,
         changes: Vec<ImportedChange>,
     ) -> Result<(), Error> {
-        check_total(&self.store)?;
+        check_total(&self.store, self.rules)?;
         let value = |it: &ImportedChange| it.new.as_ref().map_or(0, |new| new.value.len());
         self.make_room_for(changes.iter().map(|it| put_bytes(&it.key, value(it))).sum());
-        let (limit, count) = (self.entry_limit(target), changes.len());
+        let limit = self.entry_limit(target);
+        let count = changes.len();
         let space = self.spaces.get_mut(hidden);
         for ImportedChange { key, revision, new } in changes {
             limit.check(&key, new.as_ref().map_or(0, |new| new.value.len()))?;

@@ -14,7 +14,7 @@ use super::rights::Rights;
 use super::space::SpaceId;
 use super::store::{ItemId, Store};
 use super::tickets::State;
-use crate::limits::{EXPIRED_PER_REQUEST, LEASES_PER_CLIENT, LEASES_PER_PAGE};
+use crate::limits::{LEASES_PER_CLIENT, LEASES_PER_PAGE};
 use crate::{Answer, Capacity, Error, Key, LeaseId, LeaseInfo, Taken, codec};
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -101,7 +101,7 @@ impl Service {
         number: Option<LeaseId>,
         ttl_ms: u64,
     ) -> Result<Answer, Error> {
-        check_total(&self.store)?;
+        check_total(&self.store, self.rules)?;
         self.leases.check_room(owner, 1)?;
         self.admit_bytes(LEASE_CHARGE + ITEM_BYTES)?;
         let taken = |number| self.leases.get(space, number).is_ok();
@@ -226,7 +226,7 @@ impl Service {
         let mut ended = 0;
         while let Some(&(ends_us, space, number)) = self.leases.by_end.first()
             && ends_us <= self.head.clock_us
-            && !(self.store.is_large() && ended >= EXPIRED_PER_REQUEST)
+            && ended < self.rules.expired_per_request
         {
             ended += 1 + self.spaces.get(space).entries.count_of_lease(number);
             self.end_lease(space, number);

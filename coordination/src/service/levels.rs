@@ -5,15 +5,9 @@ use super::capacity::full;
 use super::rights::require;
 use crate::level::{LEVEL, capacity_for_data};
 use crate::limits::{MAX_CAPACITY, MIN_CAPACITY, SEGMENT_BYTES};
+use crate::rules::Rules;
 use crate::validation::at_most;
 use crate::{Action, Error, LevelInfo, Measure, usage};
-
-/// What the state has from level 1 on.
-#[derive(Clone, Copy)]
-pub(super) struct Level {
-    pub(super) number: u32,
-    pub(super) capacity: u64,
-}
 
 impl Service {
     /// The first state of a cluster that begins at this level, if this release knows it.
@@ -30,24 +24,30 @@ impl Service {
     pub fn raise_level(&mut self, number: u32, capacity: u64) -> Result<(), Error> {
         at_most(number.into(), LEVEL.into(), Measure::Setting)?;
         at_most(capacity, MAX_CAPACITY, Measure::Setting)?;
-        if number > self.level_info().level {
+        if number > self.rules.level {
             self.raise_limits();
             let capacity = self.capacity().unwrap_or(capacity.max(self.least_capacity()));
-            self.level = Some(Level { number, capacity });
+            self.capacity = Some(capacity);
+            self.set_rules(Rules::of_level(number).expect("each level has a row"));
         }
         Ok(())
     }
 
+    pub(super) fn set_rules(&mut self, rules: &'static Rules) {
+        self.rules = rules;
+        self.store.set_segment_bytes(self.sizes.segment_bytes * rules.segment_factor);
+    }
+
     /// The most bytes of the footprint, from level 1 on.
     pub fn capacity(&self) -> Option<u64> {
-        self.level.map(|level| level.capacity)
+        self.capacity
     }
 
     /// The level, and the use of the capacity.
     pub fn level_info(&self) -> LevelInfo {
-        let (level, capacity) = self.level.map_or((0, 0), |it| (it.number, it.capacity));
+        let capacity = self.capacity.unwrap_or(0);
         let now = self.measure();
-        LevelInfo { level, capacity, footprint: now.all(), data_bytes: now.data }
+        LevelInfo { level: self.rules.level, capacity, footprint: now.all(), data_bytes: now.data }
     }
 
     fn least_capacity(&self) -> u64 {
@@ -61,19 +61,21 @@ impl Service {
         if capacity < self.least_capacity() && Some(capacity) < self.capacity() {
             return Err(full(capacity));
         }
-        self.level.iter_mut().for_each(|level| level.capacity = capacity);
+        if let Some(present) = &mut self.capacity {
+            *present = capacity;
+        }
         Ok(())
     }
 
-    pub(super) fn level_gauges(&self) -> [(String, u64); 5] {
-        let LevelInfo { level, capacity, footprint, data_bytes } = self.level_info();
-        [
-            (usage::KNOWN_LEVEL, LEVEL.into()),
-            (usage::LEVEL, level.into()),
-            (usage::CAPACITY_BYTES, capacity),
-            (usage::FOOTPRINT_BYTES, footprint),
-            (usage::DATA_BYTES, data_bytes),
-        ]
-        .map(|(name, value)| (name.to_owned(), value))
+    pub(super) fn level_gauges(&self) -> impl Iterator<Item = (String, u64)> {
+        let info = self.level_info();
+        let stored = [(usage::STORED_BYTES, self.store.counted_bytes(self.rules))];
+        let sizes = [
+            (usage::CAPACITY_BYTES, info.capacity),
+            (usage::FOOTPRINT_BYTES, info.footprint),
+            (usage::DATA_BYTES, info.data_bytes),
+        ];
+        let all = stored.into_iter().chain(self.rules.gauges()).chain(sizes);
+        all.map(|(name, value)| (name.to_owned(), value))
     }
 }

@@ -13,7 +13,6 @@ use super::items::Item;
 use super::rights::require;
 use super::space::{Space, SpaceId};
 use super::store::ItemId;
-use crate::level::ENCRYPTION_LEVEL;
 use crate::limits::{EXAMINED_PER_REQUEST, MAX_POLICY_BYTES};
 use crate::validation::at_most;
 use crate::{
@@ -77,15 +76,6 @@ fn add_leases(operations: &[Operation], leases: &mut BTreeSet<LeaseId>) {
 }
 
 impl Service {
-    pub(super) fn knows_encryption(&self) -> bool {
-        self.level.is_some_and(|level| level.number >= ENCRYPTION_LEVEL)
-    }
-
-    /// Below that level, an envelope is an invalid request, as it is for earlier releases.
-    pub(super) fn split_envelope<'a>(&self, payload: &'a [u8]) -> (Option<Envelope>, &'a [u8]) {
-        if self.knows_encryption() { Envelope::split(payload) } else { (None, payload) }
-    }
-
     /// Gives a space its key before anything is written there.
     pub(crate) fn encrypt_new_space(&mut self, name: &str, key: KeyId) {
         self.protect(self.spaces.find(name).expect("the space was just created"), key, &[]);

@@ -12,6 +12,7 @@ use super::reading::View;
 use super::space::SpaceId;
 use crate::limits::{EXAMINED_PER_READ, QUERY_IDLE_US};
 use crate::query::{QueryReply, SpaceIdentity, StaleQuery, StaleRead};
+use crate::wire::{self, Command, Delivery};
 use crate::{
     Answer, Batch, BatchOutcome, Error, LargeRequest, Measure, Mistake, Operation, Outcome, Reply,
     Request, SpaceRequest, codec,
@@ -19,20 +20,27 @@ use crate::{
 
 impl Service {
     pub(super) fn answer_query(&self, query: &Query<'_>) -> Option<QueryReply> {
-        let (envelope, payload) = self.split_envelope(query.payload);
-        let caller = Caller { client: query.client.0, envelope: envelope.as_ref() };
-        if let Some(stale) = StaleQuery::decode(payload) {
-            let result = self.answer_stale(caller, stale)?;
-            return (result.reply.answer.is_ok() || broken(Canary::Q8Error)).then_some(result);
+        let client = query.client.0;
+        let (envelope, command) = wire::decode(query.payload, client, Delivery::Query, self.rules);
+        let caller = Caller { client, envelope: envelope.as_ref() };
+        match command {
+            Command::Stale(stale) => {
+                let result = self.answer_stale(caller, stale)?;
+                (result.reply.answer.is_ok() || broken(Canary::Q8Error)).then_some(result)
+            }
+            _ if self.may_have_expired(query.idle.0) => None,
+            Command::Basic { request, is_marked } => {
+                self.read_only(caller, request, self.room(is_marked))
+            }
+            Command::Large(LargeRequest::Limits(name, None)) => {
+                Some(self.read_limits(caller, &name))
+            }
+            // This tells a client without ordering that the cluster has no large limits.
+            Command::TooEarly(LargeRequest::Limits(_, None)) => {
+                Some(self.query_reply(None, Err(Mistake::Encoding.into())))
+            }
+            Command::Large(_) | Command::TooEarly(_) | Command::Invalid(_) => None,
         }
-        if self.may_have_expired(query.idle.0) {
-            return None;
-        }
-        if let Some(LargeRequest::Limits(name, None)) = LargeRequest::decode(payload) {
-            return Some(self.read_limits(caller, &name));
-        }
-        let (request, room) = self.decode(payload).ok()?;
-        self.read_only(caller, request, room)
     }
 
     /// Q5: whether an ordered request might end a lease. Only such a request moves the clock.
@@ -64,7 +72,6 @@ impl Service {
 
     fn read_limits(&self, caller: Caller<'_>, name: &str) -> QueryReply {
         match self.usable_space(caller, name) {
-            _ if !self.store.is_large() => self.query_reply(None, Err(Mistake::Encoding.into())),
             Ok(id) => {
                 let limits = Some(self.limits_info(id));
                 QueryReply { limits, ..self.query_reply(Some(id), Ok(Answer::Done)) }

@@ -11,6 +11,7 @@ use super::space::Space;
 use super::store::{ItemId, Store};
 use crate::limits::{CHANGES_PER_COUNT, EXAMINED_PER_READ, MAX_BOUNDARIES};
 use crate::range::Span;
+use crate::rules::Rules;
 use crate::{Changes, Error, Event, Found, Get, Key, Measure, Position, Range, Revision, codec};
 
 /// A key that a read examines.
@@ -26,6 +27,7 @@ type Candidates<'a> = Box<dyn Iterator<Item = Candidate<'a>> + 'a>;
 
 /// A space, and the client that reads it.
 pub(super) struct View<'a> {
+    pub(super) rules: &'static Rules,
     pub(super) store: &'a Store,
     pub(super) space: &'a Space,
     pub(super) rights: Rights,
@@ -131,7 +133,8 @@ impl<'a> View<'a> {
         filters: bool,
         room: Room,
     ) -> Result<Option<usize>, Error> {
-        let (space, mut count) = (self.space, self.space.entries.count(span));
+        let space = self.space;
+        let mut count = space.entries.count(span);
         let Some(revision) = revision else { return Ok((!filters).then_some(count)) };
         space.check_exists(revision)?;
         if revision < space.head.revision {
@@ -143,7 +146,7 @@ impl<'a> View<'a> {
             count += removed.count(removed.places(span));
             singles -= removed.len();
         }
-        if self.store.is_large() {
+        if self.rules.counts_by_visiting {
             let most = singles.min(EXAMINED_PER_READ).saturating_sub(count);
             let is_narrow = space.history.versions_within(span).take(most).count() < most;
             if filters || is_narrow || (room.counts_in_pages && singles > CHANGES_PER_COUNT) {
@@ -152,7 +155,8 @@ impl<'a> View<'a> {
         }
         for change in space.history.singles_after(revision) {
             self.examine(change.key)?;
-            let (was, is) = (change.old.is_some(), change.new.is_some());
+            let was = change.old.is_some();
+            let is = change.new.is_some();
             if was != is && span.contains(change.key.as_bytes()) {
                 count = count + usize::from(was) - usize::from(is);
             }
@@ -162,7 +166,8 @@ impl<'a> View<'a> {
 
     /// The keys of a span at the revision and in the direction of `get`.
     fn candidates(&self, span: &Span, get: &Get) -> Candidates<'a> {
-        let (Space { entries, history, .. }, backwards) = (self.space, get.backwards);
+        let Space { entries, history, .. } = self.space;
+        let backwards = get.backwards;
         let later = get.revision.and_then(|at| history.first_item_from(at + 1));
         let limit = later.unwrap_or(ItemId::MAX);
         let unchanged = move |mass_deletions| {
@@ -188,11 +193,12 @@ impl<'a> View<'a> {
         let merged = sources
             .kmerge_by(move |a, b| if backwards { a.key > b.key } else { a.key < b.key })
             .coalesce(|a, b| {
-                let (id, mass_deletions) = (a.id.or(b.id), a.mass_deletions + b.mass_deletions);
+                let id = a.id.or(b.id);
+                let mass_deletions = a.mass_deletions + b.mass_deletions;
                 if a.key == b.key { Ok(Candidate { id, mass_deletions, ..a }) } else { Err((a, b)) }
             });
         // In a long history, keys that did not exist then must count as examined too.
-        let keeps_absent = self.store.is_large();
+        let keeps_absent = self.rules.keeps_absent;
         Box::new(merged.filter(move |candidate| keeps_absent || candidate.id.is_some()))
     }
 

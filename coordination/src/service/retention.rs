@@ -148,9 +148,11 @@ impl Service {
         // A periodic compaction must still reach the current revision, to free it if it is large.
         let is_periodic = matches!(space.limits().compaction, Compaction::Periodic { .. });
         let last = space.head.revision - u64::from(is_periodic);
-        let is_cut = space.history.first_within(budget).is_some_and(|first| match self.level {
-            Some(_) => space.give_way(first.min(last)),
-            None => space.compact(first),
+        let is_cut = space.history.first_within(budget).is_some_and(|first| {
+            match self.rules.history_gives_way {
+                true => space.give_way(first.min(last)),
+                false => space.compact(first),
+            }
         });
         space.sweep(&mut self.store, &mut (2 * added_changes).min(SWEPT_PER_BATCH));
         // Large revisions in a row must not add more than the steps free.

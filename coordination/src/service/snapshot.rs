@@ -12,8 +12,8 @@ use super::protection::Protected;
 use super::retention::Retention;
 use super::space::{Space, SpaceHead, SpaceId, Stored};
 use super::store::{ItemId, Layout, Store};
-use super::{Head, Lanes, Level, Service, Sizes};
-use crate::level::LEVEL;
+use super::{Head, Lanes, Service, Sizes};
+use crate::rules::{self, Rules};
 use crate::{Key, Stamp, codec};
 
 /// A new layout gets a new number.
@@ -39,34 +39,37 @@ struct FirstChunk<'a> {
     open_segment: &'a [u8],
 }
 
-/// The level at the start of a first chunk, if this release knows it, and what follows.
-fn split_level(first: &[u8]) -> Option<(Level, &[u8])> {
+/// The rules and the capacity at the start of a first chunk, and what follows. `None` at level 0,
+/// and at a level that this release does not know.
+fn split_level(first: &[u8]) -> Option<(&'static Rules, u64, &[u8])> {
     let (number, rest) = first.strip_prefix(LEVEL_TAG)?.split_first_chunk()?;
     let (capacity, rest) = rest.split_first_chunk()?;
-    let level =
-        Level { number: u32::from_le_bytes(*number), capacity: u64::from_le_bytes(*capacity) };
-    (1..=LEVEL).contains(&level.number).then_some((level, rest))
+    let rules = Rules::of_level(u32::from_le_bytes(*number))?;
+    Some((rules, u64::from_le_bytes(*capacity), rest))
 }
 
 impl Service {
     /// The capacity in a snapshot, from the start of its first chunk.
     pub fn capacity_in(first_chunk: &[u8]) -> Option<u64> {
-        split_level(first_chunk).map(|(level, _)| level.capacity)
+        split_level(first_chunk).map(|(_, capacity, _)| capacity)
     }
 
     pub(super) fn to_chunks(&self) -> Vec<Bytes> {
         let (layout, open_segment, sealed) = self.store.snapshot();
-        let (head, spaces) = (self.head.clone(), self.spaces.heads());
-        let (floor, lanes) = (self.revision_floor.to_le_bytes(), &self.lanes.all);
-        let is_large = self.store.is_large();
+        let head = self.head.clone();
+        let spaces = self.spaces.heads();
+        let floor = self.revision_floor.to_le_bytes();
+        let lanes = &self.lanes.all;
+        let is_large = self.rules.is_large;
         let mut first = match (self.revision_floor, lanes.is_empty()) {
             _ if is_large => [LARGE_TAG, &floor].concat(),
             (0, true) => TAG.to_vec(),
             (_, true) => [RESTORED_TAG, &floor].concat(),
             (_, false) => [LANES_TAG, &floor].concat(),
         };
-        if let Some(Level { number, capacity }) = self.level {
-            first = [LEVEL_TAG, &number.to_le_bytes(), &capacity.to_le_bytes(), &floor].concat();
+        if let Some(capacity) = self.capacity {
+            let level = self.rules.level.to_le_bytes();
+            first = [LEVEL_TAG, &level, &capacity.to_le_bytes(), &floor].concat();
         }
         codec::append(&FirstChunk { head, spaces, layout, open_segment }, &mut first);
         if is_large || !lanes.is_empty() {
@@ -77,7 +80,7 @@ impl Service {
                 self.spaces.all().map(|space| Some((space.head.id, space.retention.as_ref()?)));
             let all = BTreeMap::from_iter(all.flatten());
             codec::append(&all, &mut first);
-            if self.level.is_some() {
+            if self.capacity.is_some() {
                 codec::append(
                     &Vec::from_iter(all.values().map(|it| (it.cut, it.asked))),
                     &mut first,
@@ -91,14 +94,18 @@ impl Service {
     pub(super) fn from_chunks(sizes: Sizes, chunks: &[Bytes]) -> Option<Service> {
         let (first, sealed) = chunks.split_first()?;
         let (tag, rest) = first.split_at_checked(TAG.len())?;
-        let (level, rest) = split_level(first).map_or((None, rest), |(it, rest)| (Some(it), rest));
+        let (rules, capacity, rest) = match split_level(first) {
+            Some((rules, capacity, rest)) => (rules, Some(capacity), rest),
+            None if tag == LARGE_TAG => (&rules::LARGE, None, rest),
+            None => (&rules::SMALL, None, rest),
+        };
         let (floor, rest) = if tag == TAG { (&[0; 8], rest) } else { rest.split_first_chunk()? };
         let mut defragmentation = Default::default();
         let ((first, lanes), mut retentions): ((FirstChunk<'_>, _), Retentions) = match tag {
             TAG | RESTORED_TAG => ((codec::parse(rest)?, BTreeMap::new()), BTreeMap::new()),
             LANES_TAG => (codec::parse(rest)?, BTreeMap::new()),
             LARGE_TAG => codec::parse(rest)?,
-            LEVEL_TAG if level.is_some() => {
+            LEVEL_TAG if capacity.is_some() => {
                 let (first, mut all, cuts, last): (_, Retentions, Vec<_>, _) = codec::parse(rest)?;
                 defragmentation = last;
                 (all.len() == cuts.len()).then_some(())?;
@@ -109,9 +116,6 @@ impl Service {
         };
         let mut store =
             Store::restore(sizes.segment_bytes, &first.layout, first.open_segment, sealed)?;
-        if tag == LARGE_TAG || tag == LEVEL_TAG {
-            store.enlarge();
-        }
         let mut service = Service::without_spaces(sizes, first.head);
         service.revision_floor = u64::from_le_bytes(*floor);
         service.lanes = Lanes::new(lanes);
@@ -121,7 +125,7 @@ impl Service {
             if let Some(head) = heads.remove(&id) {
                 let Item::Space(name, options) = codec::parse(item)? else { return None };
                 let retention = retentions.remove(&head.id);
-                (retention.is_some() == store.is_large()).then_some(())?;
+                (retention.is_some() == rules.has_retention).then_some(())?;
                 retention.iter().all(|it| it.cut <= head.oldest.saturating_add(1)).then_some(())?;
                 let space = Space { retention, ..Space::new(head, options.into_owned()) };
                 service.spaces.insert(name, space);
@@ -131,9 +135,13 @@ impl Service {
         for (id, item) in store.items() {
             history += service.index(&store, id, item)?;
         }
-        (store.history, store.defragmentation) = (history, defragmentation);
+        store.history = history;
+        store.defragmentation = defragmentation;
         service.spaces.heads().iter().for_each(|head| service.spaces.note_upkeep(head.id));
-        heads.is_empty().then_some(Service { store, level, ..service })
+        service.store = store;
+        service.capacity = capacity;
+        service.set_rules(rules);
+        heads.is_empty().then_some(service)
     }
 
     /// Returns the bytes that the item adds to a history.

@@ -134,7 +134,8 @@ impl Service {
         if let Who::Only(administrators) = &mut options.administer {
             administrators.insert(client);
         }
-        let id = self.add_space(name, options, self.store.is_large().then(Retention::default))?;
+        let id =
+            self.add_space(name, options, self.rules.has_retention.then(Retention::default))?;
         Ok(Answer::Space(self.spaces.get(id).info(name)))
     }
 

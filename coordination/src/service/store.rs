@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::defragmentation::Defragmentation;
 use crate::codec;
+use crate::rules::Rules;
 
 /// Later items have higher ids. An id is never used again.
 pub(super) type ItemId = u64;
@@ -172,7 +173,6 @@ pub(super) struct Store {
     segment_bytes: usize,
     /// The part of `live` that only histories need. Their spaces keep it up to date.
     pub(super) history: u64,
-    is_large: bool,
     /// The bytes of rewritten segments that were in a snapshot. It differs by server.
     pub(super) replaced: u64,
     pub(super) defragmentation: Defragmentation,
@@ -188,25 +188,18 @@ impl Store {
             all: 0,
             segment_bytes,
             history: 0,
-            is_large: false,
             replaced: 0,
             defragmentation: Defragmentation::default(),
         }
     }
 
-    /// Switches to the large limits. Larger segments keep a snapshot's parts within their bound.
-    pub(super) fn enlarge(&mut self) {
-        self.is_large = true;
-        self.segment_bytes *= 4;
-    }
-
-    pub(super) fn is_large(&self) -> bool {
-        self.is_large
+    pub(super) fn set_segment_bytes(&mut self, bytes: usize) {
+        self.segment_bytes = bytes;
     }
 
     /// The bytes that count against the total of the service.
-    pub(super) fn counted_bytes(&self) -> u64 {
-        self.live - if self.is_large { self.history } else { 0 }
+    pub(super) fn counted_bytes(&self, rules: &Rules) -> u64 {
+        if rules.total_includes_history { self.live } else { self.data_bytes() }
     }
 
     pub(super) fn segment_bytes(&self) -> u64 {

@@ -130,7 +130,7 @@ impl Service {
 
     /// Begins a wait or watch, if its client has room for it.
     pub(super) fn admit(&mut self, handle: Handle, new: Pending) -> Result<Answer, Error> {
-        check_total(&self.store)?;
+        check_total(&self.store, self.rules)?;
         let is_watch = |pending: &Pending| matches!(pending.state, State::Watching(_));
         let (what, of_process, of_key) = match is_watch(&new) {
             true => (Capacity::Watches, WATCHES_PER_CLIENT, WATCHES_PER_KEY),

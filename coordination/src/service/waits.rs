@@ -223,7 +223,7 @@ impl Service {
             let entry = Version::load(&self.store, id).into_entry(&key);
             space.write(&mut self.store, &entry.key, Version::of(&entry));
             // The commit would do that, after all of them were held twice.
-            if self.level.is_some() {
+            if self.rules.releases_held_at_once {
                 space.entries.release(&mut self.store, &key);
             }
         }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use coordination::first_settings::first_state;
+use coordination::first_settings::ClusterOrigin;
 use coordination::limits::{LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES};
 use guard::opener::Request;
 use shared_registers::cluster::{Cluster, ConfigError, decode};
@@ -24,9 +24,10 @@ pub(super) fn select(setup: &Setup) -> Result<Factory, ConfigError> {
 
 /// The service's constructor, if the settings in the file `path` suit it.
 fn constructor(cluster: &Cluster, path: &Path, text: &str) -> Result<Factory, ConfigError> {
-    let (path, payload) = (path.display(), cluster.limits.max_payload_bytes);
-    let is_large = coordination::has_large_mark(&cluster.id().0);
-    let least = if is_large { LARGE_MESSAGE_BYTES } else { MAX_MESSAGE_BYTES };
+    let path = path.display();
+    let payload = cluster.limits.max_payload_bytes;
+    let origin = ClusterOrigin::of(cluster.id());
+    let least = if origin.has_large_limits() { LARGE_MESSAGE_BYTES } else { MAX_MESSAGE_BYTES };
     if payload < least {
         return Err(ConfigError(format!(
             "the coordination service needs max_payload_bytes of at least {least}, but {path} has \
@@ -40,7 +41,7 @@ fn constructor(cluster: &Cluster, path: &Path, text: &str) -> Result<Factory, Co
              `lease_clock = true` above the first [table], and restart the host agent too"
         )));
     }
-    let make = first_state(&cluster.id().0, text);
+    let make = origin.first_state(text);
     let make = make.map_err(|why| ConfigError(format!("{path}: {why}")))?;
     Ok(Box::new(move || Box::new(make().warning_to(warn))))
 }

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 
 use nix::sys::epoll::EpollFlags;
+use protocol::counters::ProcessCounters;
 use protocol::tickets::{NoHost, Opening, Progress, Question};
 use shared_registers::channel::ChannelError;
 use shared_registers::crypto::MacKey;
@@ -12,7 +13,6 @@ use shared_registers::ids::Micros;
 use shared_registers::link::LinkError;
 
 use super::Connections;
-use crate::counters::Counters;
 use crate::keys::Choice;
 use crate::net::{Poll, Socket, Token, nonce};
 
@@ -30,7 +30,7 @@ impl Connections {
         (stream, from): (TcpStream, SocketAddr),
         now: Micros,
         poll: &Poll,
-        counters: &mut Counters,
+        counters: &mut ProcessCounters,
     ) -> io::Result<()> {
         counters.connections_accepted += 1;
         if self.unproven.len() >= self.bounds.unproven {
@@ -51,7 +51,7 @@ impl Connections {
     }
 
     /// Closes the connections whose handshake has timed out.
-    pub(super) fn time_out_handshakes(&mut self, now: Micros, counters: &mut Counters) {
+    pub(super) fn time_out_handshakes(&mut self, now: Micros, counters: &mut ProcessCounters) {
         while let Some(oldest) = self.unproven.first_entry().filter(|it| it.get().deadline <= now) {
             oldest.remove();
             counters.handshake_timeouts += 1;
@@ -64,12 +64,22 @@ impl Connections {
     }
 
     /// Continues a handshake with the ticket that it waits for.
-    pub(crate) fn use_ticket(&mut self, token: Token, ticket: &MacKey, counters: &mut Counters) {
+    pub(crate) fn use_ticket(
+        &mut self,
+        token: Token,
+        ticket: &MacKey,
+        counters: &mut ProcessCounters,
+    ) {
         self.continue_handshake(token, |opening| opening.use_key(ticket), counters);
     }
 
     /// Ends a handshake for which there will be no ticket, and tells the peer why.
-    pub(crate) fn say_no_host(&mut self, token: Token, notice: NoHost, counters: &mut Counters) {
+    pub(crate) fn say_no_host(
+        &mut self,
+        token: Token,
+        notice: NoHost,
+        counters: &mut ProcessCounters,
+    ) {
         if let Some(Unproven { opening, .. }) = self.unproven.remove(&token) {
             // The peer may have gone.
             let _ = opening.into_socket().write(&notice.encode());
@@ -82,7 +92,7 @@ impl Connections {
         &mut self,
         token: Token,
         step: impl FnOnce(&mut Opening<Socket>) -> Result<Progress, LinkError>,
-        counters: &mut Counters,
+        counters: &mut ProcessCounters,
     ) {
         let Some(Unproven { mut opening, from, deadline }) = self.unproven.remove(&token) else {
             return;

@@ -1,13 +1,13 @@
 //! Follows changes of keys, and closes the connections whose key is withdrawn or has expired (K3,
 //! E3, E6).
 
+use protocol::counters::ProcessCounters;
 use protocol::messages::ToClient;
 use protocol::tickets::{Expiry, KeyKind};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, Micros};
 
 use super::{Connections, Route};
-use crate::counters::Counters;
 use crate::keys::Keys;
 
 impl Connections {
@@ -61,7 +61,7 @@ impl Connections {
 
     /// Closes the connections whose ticket has expired. `boot_time` must be read after the sockets,
     /// and before their messages are handled.
-    pub(crate) fn close_expired(&mut self, boot_time: Micros, counters: &mut Counters) {
+    pub(crate) fn close_expired(&mut self, boot_time: Micros, counters: &mut ProcessCounters) {
         while let Some(&(expiry, token)) = self.expiries.first()
             && expiry.has_passed(boot_time)
         {

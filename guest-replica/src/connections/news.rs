@@ -1,5 +1,6 @@
 //! Queues NEWS frames on a client's connections, and tells the core who can get them (N1).
 
+use protocol::counters::ProcessCounters;
 use protocol::guest::Event;
 use protocol::lanes;
 use protocol::messages::ServerFrame;
@@ -7,12 +8,16 @@ use protocol::news::News;
 use shared_registers::ids::ClientId;
 
 use super::Connections;
-use crate::counters::Counters;
 
 impl Connections {
     /// Queues news on all connections of the client or lane: one that waits may never have sent a
     /// request to this server.
-    pub(crate) fn send_news(&mut self, client: ClientId, news: News, counters: &mut Counters) {
+    pub(crate) fn send_news(
+        &mut self,
+        client: ClientId,
+        news: News,
+        counters: &mut ProcessCounters,
+    ) {
         #[cfg(feature = "faulty-guest")]
         let Some(news) = self.faulty.news(news) else { return };
         let frame = ServerFrame::News(news);

@@ -14,7 +14,7 @@ struct Bench {
     listener: TcpListener,
     poll: Poll,
     connections: Connections,
-    counters: Counters,
+    counters: ProcessCounters,
 }
 
 fn secret(client: u32) -> Secret {
@@ -32,7 +32,7 @@ impl Bench {
             listener: TcpListener::bind("127.0.0.1:0").unwrap(),
             poll: Poll::new().unwrap(),
             connections: Connections::new(endpoint, keys, bounds),
-            counters: Counters::default(),
+            counters: ProcessCounters::default(),
         }
     }
 

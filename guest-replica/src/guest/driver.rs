@@ -1,6 +1,7 @@
 //! The [`Driver`] of a real guest. The core's actions go in. Messages, store operations, rings of
 //! the doorbell, trace points and log lines come out.
 
+use protocol::counters::ProcessCounters;
 use protocol::guest::port::{self, Driver, Port, Results, Watch};
 use protocol::guest::{Action, Event, Note};
 use protocol::messages::{ServerFrame, ToClient, ToGuest};
@@ -15,7 +16,6 @@ use super::report::{Observations, Transfer, log_note};
 use super::{Clock, Guest};
 use crate::bell::Doorbell;
 use crate::connections::Connections;
-use crate::counters::Counters;
 use crate::net::{Poll, Token};
 use crate::peers::Peers;
 use crate::rate::Rate;
@@ -32,7 +32,7 @@ pub(super) struct Io<'g> {
     poll: &'g Poll,
     store: &'g mut Store,
     doorbell: &'g mut Doorbell,
-    counters: &'g mut Counters,
+    counters: &'g mut ProcessCounters,
     observed: &'g mut Observations,
     trace: &'g mut Trace,
     transfer: &'g mut Option<Transfer>,

@@ -12,13 +12,13 @@ use std::time::Instant;
 
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use protocol::counters::ProcessCounters;
 use shared_registers::cluster::names;
 use shared_registers::ids::Micros;
 use shared_registers::limits::HUNG_SYNC_MS;
 
 use super::Clock;
 use crate::bell::Doorbell;
-use crate::counters::Counters;
 use crate::error::GuestError;
 use crate::limits::{PORT_TIMEOUT, WAIT_LOG_EVERY, WAIT_STEP};
 use crate::net::{BELL, Listener, Poll, STOP};
@@ -93,7 +93,7 @@ pub(super) fn for_host(
     setup: &Setup,
     poll: &mut Poll,
     clock: &Clock,
-    counters: &mut Counters,
+    counters: &mut ProcessCounters,
 ) -> Result<Option<Registers>, GuestError> {
     let (mut doorbell, mut logged, mut ready) =
         (Doorbell::new(setup), LastLogged::default(), Vec::new());

@@ -4,7 +4,7 @@
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Micros, OrderId, OrderNumber, ServerId};
 
-use super::{Connection, Output, Ticket};
+use super::{Output, Server, Ticket};
 use crate::messages::{OrderMessage, Refusal, ToServer};
 use crate::signing::SigningKey;
 
@@ -78,20 +78,20 @@ impl Entry {
     }
 
     /// Sends the request to every server that may still act on it; returns to how many.
-    pub(super) fn send_to_all(&mut self, connections: &[Connection], out: &mut Vec<Output>) -> u64 {
-        self.send_to_all_but(&[], connections, out)
+    pub(super) fn send_to_all(&mut self, servers: &[Server], out: &mut Vec<Output>) -> u64 {
+        self.send_to_all_but(&[], servers, out)
     }
 
     pub(super) fn send_to_all_but(
         &mut self,
         busy: &[ServerId],
-        connections: &[Connection],
+        servers: &[Server],
         out: &mut Vec<Output>,
     ) -> u64 {
         self.spread = true;
         let mut copies = 0;
-        for server in ServerId::all(connections.len()).filter(|it| !busy.contains(it)) {
-            if connections[server.index()] == Connection::Up && self.open_to(server) {
+        for server in ServerId::all(servers.len()).filter(|it| !busy.contains(it)) {
+            if servers[server.index()].is_up() && self.open_to(server) {
                 out.push(Output::Send(server, ToServer::Order(self.message.clone())));
                 copies += 1;
             }
@@ -106,15 +106,15 @@ impl Entry {
         &mut self,
         (now, interval, again): (Micros, Micros, Micros),
         first: ServerId,
-        connections: &[Connection],
+        servers: &[Server],
         out: &mut Vec<Output>,
     ) -> u64 {
         let Some(agreed) = &mut self.agreed else { return 0 };
-        let n = connections.len();
+        let n = servers.len();
         let first = first.index() + agreed.fetches as usize;
         let able = |i: &usize| {
             let response = &self.responses[*i];
-            connections[*i] == Connection::Up
+            servers[*i].is_up()
                 && response.vote == Some(agreed.value)
                 && !response.gone
                 && response.fetch_after <= now

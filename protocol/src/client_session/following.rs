@@ -4,8 +4,7 @@
 use shared_registers::crypto::{ClusterId, MacKey};
 use shared_registers::ids::{Micros, Term};
 
-use super::{ClientSession, Connection, ResponseState, TRANSFER_CAP, transfer_time};
-use crate::ignored::Ignored;
+use super::{ClientSession, ResponseState, Server, TRANSFER_CAP, transfer_time};
 use crate::messages::OrderMessage;
 
 impl ClientSession {
@@ -18,30 +17,33 @@ impl ClientSession {
         let n = order_keys.len();
         assert!(n % 2 == 1, "need 2f + 1 keys");
         let config = &mut self.config;
-        (config.n, config.f, config.cluster, config.order_keys) = (n, n / 2, cluster, order_keys);
-        self.connections = vec![Connection::Unknown; n];
-        (self.terms, self.sequencer) = (vec![Term(0); n], Term(0).sequencer(n));
-        (self.stale, self.doubted) = (vec![None; n], vec![None; n]);
-        (self.held, self.replied) = (vec![0; n], vec![(0, 0); n]);
-        self.ignored = vec![Ignored::default(); n];
-        self.asked = config.signs;
+        config.n = n;
+        config.f = n / 2;
+        config.cluster = cluster;
+        config.order_keys = order_keys;
+        self.servers = vec![Server::default(); n];
+        self.sequencer = Term(0).sequencer(n);
+        self.signing.forget_servers();
         self.lost.follow(n);
         self.resumed.iter_mut().for_each(|resumed| resumed.follow(n));
         self.lane.iter_mut().for_each(|lane| lane.follow(n));
         let mut queued = 0;
         for entry in self.entries.values_mut() {
-            let (id, payload) = (entry.message.id, std::mem::take(&mut entry.message.payload));
-            entry.message = match config.signs {
+            let id = entry.message.id;
+            let payload = std::mem::take(&mut entry.message.payload);
+            entry.message = match self.signing.signs_all() {
                 true => OrderMessage::new(&cluster, id, payload, &[]).signed(&config.signing),
                 false => OrderMessage::new(&cluster, id, payload, &config.order_keys),
             };
             entry.responses = vec![ResponseState::default(); n];
             queued += n * entry.message.payload.len();
             let due = now.plus(config.resend);
-            (entry.resend_at, entry.resends) = (due.plus(transfer_time(queued)), 0);
+            entry.resend_at = due.plus(transfer_time(queued));
+            entry.resends = 0;
             entry.patient_until = due.plus(TRANSFER_CAP);
             // Every server may have its reply. The pause is no sequencer's fault (P7).
-            (entry.spread, entry.sent) = (true, None);
+            entry.spread = true;
+            entry.sent = None;
         }
         self.quiet_until = now;
     }

@@ -11,14 +11,14 @@ use crate::messages::{Body, Reply};
 impl ClientSession {
     /// The counts of ignored messages from a server.
     pub fn ignored(&self, server: ServerId) -> Ignored {
-        let named = self.terms[server.index()];
+        let named = self.servers[server.index()].term();
         let far = named.0 > self.agreed_term().0.saturating_add(TERMS_AHEAD);
-        Ignored { term: far.then_some(named), ..self.ignored[server.index()] }
+        Ignored { term: far.then_some(named), ..self.servers[server.index()].ignored() }
     }
 
     /// The number of useless and unexpected messages from a server.
     pub fn useless(&self, server: ServerId) -> u64 {
-        self.ignored[server.index()].useless()
+        self.servers[server.index()].ignored().useless()
     }
 
     /// Whether no process can have sent this request. Another may have the same key, and may have
@@ -30,18 +30,13 @@ impl ClientSession {
             && self.lane.as_ref().is_none_or(Lane::is_own)
     }
 
-    /// Notes that a server calls the session over. Another process may have ended it, so that is a
-    /// lie only if a request that is sent later gets an answer.
-    pub(super) fn doubt(&mut self, server: ServerId) {
-        self.ignored[server.index()].stray += 1;
-        self.doubted[server.index()].get_or_insert(self.last_count);
-    }
-
     /// Counts a reply that matches no pending request.
     pub(super) fn count_unexpected(&mut self, server: ServerId, reply: &Reply) {
         let is_unsent = self.is_unsent((reply.session, reply.count));
-        let (key, last) = ((reply.session, reply.count), &mut self.replied[server.index()]);
-        let ignored = &mut self.ignored[server.index()];
+        let key = (reply.session, reply.count);
+        let sender = &mut self.servers[server.index()];
+        let last = sender.replied();
+        let ignored = sender.ignored_mut();
         let answered = self.answered.of(key);
         let bytes = if let Body::Here(bytes) = &reply.body { bytes.len() } else { 0 };
         if is_unsent {
@@ -50,12 +45,12 @@ impl ClientSession {
             ignored.stray += 1;
         } else if answered.is_some_and(|(value, _)| *value != (reply.order, reply.digest)) {
             ignored.wrong += 1;
-        } else if key > *last && bytes <= answered.map_or(self.replies.longest, |(_, bytes)| *bytes)
+        } else if key > last && bytes <= answered.map_or(self.replies.longest, |(_, bytes)| *bytes)
         {
             // One late reply per request is normal, and replies arrive in sequence. It may carry
             // bytes, because a server sends them unasked after a fetch.
-            *last = key;
             ignored.late += 1;
+            sender.on_reply(key);
         } else {
             ignored.stray += 1;
         }
@@ -69,19 +64,10 @@ impl ClientSession {
         entry: &Entry,
     ) {
         self.answered.note(key, (value, bytes));
-        for (ignored, doubted) in self.ignored.iter_mut().zip(&mut self.doubted) {
-            let refuted = doubted.take_if(|count| key > (self.session, *count));
-            ignored.unconfirmed += u64::from(refuted.is_some());
+        for (server, response) in self.servers.iter_mut().zip(&entry.responses) {
+            server.judge_doubt(key, self.session);
+            let differs = response.vote.is_some_and(|vote| vote != value);
+            server.ignored_mut().wrong += u64::from(differs);
         }
-        for (ignored, response) in self.ignored.iter_mut().zip(&entry.responses) {
-            ignored.wrong += u64::from(response.vote.is_some_and(|vote| vote != value));
-        }
-    }
-}
-
-/// Removes one `unconfirmed` count from each of these servers, because others now agree.
-pub(super) fn confirm(ignored: &mut [Ignored], who: impl Iterator<Item = bool>) {
-    for (ignored, said) in ignored.iter_mut().zip(who) {
-        ignored.unconfirmed -= u64::from(said);
     }
 }

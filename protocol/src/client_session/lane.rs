@@ -7,7 +7,7 @@ use shared_registers::crypto::Digest;
 use shared_registers::ids::{Micros, OrderId, ServerId};
 
 use super::lost::Lost;
-use super::{ClientSession, Connection, Failure, Output, SessionConfig, Ticket};
+use super::{ClientSession, Failure, Output, Server, SessionConfig, Ticket};
 use crate::canary::{Canary, broken};
 use crate::lanes::{BIND, Control, FIRST_LANE, OVER, PROBE, Token, is_lane};
 use crate::limits::{LANE_DOUBTED, LANE_WINDOW, MAX_IN_FLIGHT, OPEN_PAUSE, WINDOW_PAUSE};
@@ -236,8 +236,8 @@ impl ClientSession {
     }
 
     fn send_to_connected(&self, message: &ToServer, out: &mut Vec<Output>) {
-        let up = ServerId::all(self.config.n).zip(&self.connections);
-        let up = up.filter(|(_, connection)| **connection == Connection::Up);
+        let up = ServerId::all(self.config.n).zip(&self.servers);
+        let up = up.filter(|(_, server)| server.is_up());
         out.extend(up.map(|(server, _)| Output::Send(server, message.clone())));
     }
 
@@ -267,7 +267,7 @@ impl ClientSession {
         self.send_control(now, State::Opening, window, out);
         // The other servers get no request, so they do not know yet whose lane this is.
         for server in ServerId::all(self.config.n).filter(|server| *server != self.sequencer) {
-            if self.connections[server.index()] == Connection::Up {
+            if self.servers[server.index()].is_up() {
                 self.name_lane_to(server, out);
             }
         }
@@ -338,11 +338,11 @@ impl ClientSession {
             let has_lanes = is_lane(session) && count == 0;
             let offer = if has_lanes { Offer::Floor(session) } else { Offer::NotShared };
             let is_repeated = lane.offers[server.index()].replace(offer).is_some();
-            self.ignored[server.index()].stray += u64::from(is_repeated);
+            self.servers[server.index()].ignored_mut().stray += u64::from(is_repeated);
             return None;
         }
         if session != self.session || is_between_lanes {
-            self.ignored[server.index()].stray += 1;
+            self.servers[server.index()].ignored_mut().stray += 1;
             return None;
         }
         // A lane that has gone on without this process is another's.
@@ -357,7 +357,7 @@ impl ClientSession {
         if lane.over.iter().filter(|over| **over).count() > self.config.f {
             self.leave_lane(now, Some(&|id| Failure::Overtaken { id, by }), out);
         } else {
-            self.doubt(server);
+            self.servers[server.index()].doubt(self.last_count);
         }
         None
     }
@@ -389,7 +389,7 @@ impl ClientSession {
         (lane.state, lane.wanted, lane.grow_at) = (State::Closed, 0, Micros(0));
         (self.last_count, self.session_delivered) = (0, false);
         self.lost = Lost::new(self.config.n);
-        self.doubted.fill(None);
+        self.servers.iter_mut().for_each(Server::forget_doubt);
         if was_refused {
             let longest = OPEN_PAUSE.0 << lane.refusals.min(MAX_DOUBLINGS);
             let pause = Micros(longest / 2 + lane.draw(!self.session, longest / 2));

@@ -18,7 +18,7 @@
 
 use shared_registers::ids::{Micros, ServerId};
 
-use super::{ClientSession, Connection, Failure, Output, backoff};
+use super::{ClientSession, Failure, Output, backoff};
 use crate::limits::{DOUBT_EVERY, RESENDS_BEFORE_DOUBT, SAME_BEFORE_DOUBT};
 
 /// A request, by session and count.
@@ -129,7 +129,7 @@ impl ClientSession {
         (self.lost.asked, self.lost.ask_at) = (self.lost.asked.saturating_add(1), Some(next));
         self.quiet_until = self.quiet_until.min(next);
         for server in ServerId::all(self.config.n) {
-            if self.connections[server.index()] == Connection::Up {
+            if self.servers[server.index()].is_up() {
                 out.push(Output::Send(server, self.query_for_last()));
             }
         }

@@ -13,7 +13,7 @@
 
 use shared_registers::ids::{Micros, OrderId, ServerId};
 
-use super::{ClientSession, Connection, Entry, Failure, Output, SessionConfig, Ticket, backoff};
+use super::{ClientSession, Entry, Failure, Output, SessionConfig, Ticket, backoff};
 use super::{Fallback, Lane};
 use crate::lanes::{LAST, is_lane};
 use crate::limits::KEPT_REPLIES;
@@ -157,7 +157,7 @@ impl ClientSession {
         resumed.ask_at = now.plus(backoff(self.config.resend, resumed.times));
         resumed.times = resumed.times.saturating_add(1);
         for server in ServerId::all(self.config.n) {
-            if self.connections[server.index()] == Connection::Up {
+            if self.servers[server.index()].is_up() {
                 self.ask_for_last_of(server, out);
             }
         }
@@ -178,7 +178,7 @@ impl ClientSession {
         // Once the session is over, resent requests also get `STALE`.
         let news = said.is_none_or(|said| said < last);
         *said = (*said).max(Some(last));
-        let ignored = &mut self.ignored[server.index()];
+        let ignored = self.servers[server.index()].ignored_mut();
         ignored.stray += u64::from(*asked == 0 && !news);
         *asked = asked.saturating_sub(1);
         // One of `f + 1` is correct, and had delivered as much or more.

@@ -5,7 +5,7 @@
 use shared_registers::ids::{Micros, ServerId};
 
 use super::lost::Lost;
-use super::{CONTROL, ClientSession, Failure, Output, ResponseState, ignoring};
+use super::{CONTROL, ClientSession, Failure, Output};
 use crate::canary::{Canary, broken};
 use crate::messages::Refusal;
 
@@ -26,21 +26,21 @@ impl ClientSession {
         if self.resumed.is_some() {
             return self.on_last(server, newest, out);
         }
-        if self.lost.on_last(server, newest, self.replied[server.index()])
+        if self.lost.on_last(server, newest, self.servers[server.index()].replied())
             && newest.0 <= self.session
         {
             return;
         }
         // A correct server that reports our own session is answering a late copy from an older one.
         // Renumbering our requests could deliver them twice.
-        let ignored = &mut self.ignored[server.index()];
-        if newest.0 <= self.session || self.stale[server.index()] == Some(newest) {
-            ignored.stray += u64::from(!let_go);
+        let sender = &mut self.servers[server.index()];
+        if newest.0 <= self.session || sender.stale() == Some(newest) {
+            sender.ignored_mut().stray += u64::from(!let_go);
             return;
         }
-        self.stale[server.index()] = Some(newest);
-        self.doubt(server);
-        let equal = self.stale.iter().filter(|s| **s == Some(newest)).count();
+        sender.set_stale(Some(newest));
+        sender.doubt(self.last_count);
+        let equal = self.servers.iter().filter(|it| it.stale() == Some(newest)).count();
         if equal > self.config.f && newest.0 < u64::MAX {
             let leap = if broken(Canary::P1Leap) { 0 } else { self.config.leap };
             let leap = 1 + u64::from(leap);
@@ -82,11 +82,11 @@ impl ClientSession {
     ) {
         let Some(entry) = self.entries.get_mut(&key).filter(|e| !e.failed) else {
             let is_unsent = self.is_unsent(key);
-            let ignored = &mut self.ignored[server.index()];
+            let ignored = self.servers[server.index()].ignored_mut();
             *(if is_unsent { &mut ignored.unknown } else { &mut ignored.stray }) += 1;
             return;
         };
-        let ignored = &mut self.ignored[server.index()];
+        let ignored = self.servers[server.index()].ignored_mut();
         if entry.message.is_signed() && reason == Refusal::BadMac {
             ignored.stray += 1; // That was said of an earlier copy.
             return;
@@ -107,9 +107,12 @@ impl ClientSession {
         let said = |reason: &Refusal| refusals().filter(|r| r == reason).count();
         let reason = reasons.into_iter().max_by_key(said).unwrap_or(reason);
         entry.failed = true;
-        let confirmed = |response: &ResponseState| response.refused.is_some();
-        ignoring::confirm(&mut self.ignored, entry.responses.iter().map(confirmed));
-        let (ticket, why) = (entry.ticket, Failure::Refused { servers, reason });
+        // Others agree now with each server that has refused.
+        for (server, response) in self.servers.iter_mut().zip(&entry.responses) {
+            server.ignored_mut().unconfirmed -= u64::from(response.refused.is_some());
+        }
+        let ticket = entry.ticket;
+        let why = Failure::Refused { servers, reason };
         if ticket != CONTROL {
             out.push(Output::Failed { ticket, why });
         }
@@ -143,8 +146,10 @@ impl ClientSession {
         self.last_count = 0;
         self.session_delivered = false;
         self.lost = Lost::new(self.config.n);
-        self.stale.fill(None);
-        self.doubted.fill(None);
+        for server in &mut self.servers {
+            server.set_stale(None);
+            server.forget_doubt();
+        }
         self.counters.sessions += 1;
         let moved: Vec<_> = open.into_iter().filter_map(|key| self.remove(key)).collect();
         for entry in moved.into_iter().filter(|e| !e.failed) {

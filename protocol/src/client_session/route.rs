@@ -3,7 +3,7 @@
 
 use shared_registers::ids::{OrderId, ServerId, Term};
 
-use super::{CONTROL, ClientSession, Connection, Entry, Output};
+use super::{CONTROL, ClientSession, Connection, Entry, Output, Server};
 use crate::canary::{Canary, broken};
 use crate::messages::ToServer;
 
@@ -11,8 +11,9 @@ impl ClientSession {
     /// The `f + 1`-th highest term that servers named: `f` liars cannot raise it above what a
     /// correct server said.
     pub(super) fn agreed_term(&self) -> Term {
-        let reached = |term: &Term| self.terms.iter().filter(|named| *named >= term).count();
-        let agreed = self.terms.iter().copied().filter(|term| reached(term) > self.config.f);
+        let terms = || self.servers.iter().map(Server::term);
+        let reached = |term: &Term| terms().filter(|named| named >= term).count();
+        let agreed = terms().filter(|term| reached(term) > self.config.f);
         agreed.max().unwrap_or_default()
     }
 
@@ -23,7 +24,7 @@ impl ClientSession {
         }
         self.sequencer = sequencer;
         // The new sequencer may know nothing of the requests that went to the old one alone.
-        match self.connections[sequencer.index()] {
+        match self.servers[sequencer.index()].connection() {
             Connection::Up => self.resend_to(sequencer, |entry| !entry.spread, out),
             Connection::Down => self.send_pending_to_all(out),
             Connection::Unknown => {}
@@ -31,10 +32,10 @@ impl ClientSession {
     }
 
     pub(super) fn on_connected(&mut self, server: ServerId, out: &mut Vec<Output>) {
-        self.connections[server.index()] = Connection::Up;
+        self.servers[server.index()].set_connection(Connection::Up);
         self.discard_responses_of(server);
         // It may have lost data, and be in an earlier term.
-        self.terms[server.index()] = Term(0);
+        self.servers[server.index()].lower_term(Term(0));
         self.name_lane_to(server, out);
         self.ask_for_last_of(server, out);
         self.resend_due_to(server, out);
@@ -65,25 +66,26 @@ impl ClientSession {
         let i = server.index();
         for entry in self.entries.values_mut() {
             let said = std::mem::take(&mut entry.responses[i]);
-            self.held[i] -= said.bytes.map_or(0, |bytes| bytes.len());
+            self.servers[i].release(said.bytes.map_or(0, |bytes| bytes.len()));
         }
-        self.stale[i] = None;
+        self.servers[i].set_stale(None);
         self.lane.iter_mut().for_each(|lane| lane.forget_server(server));
         self.forget_last_of(server);
         self.lost.forget_server(server);
-        self.terms[i] = self.terms[i].min(self.agreed_term());
+        let agreed = self.agreed_term();
+        self.servers[i].lower_term(agreed);
     }
 
     /// If the server is connected, resends the requests that it should have and has not answered.
     pub(super) fn resend_due_to(&mut self, server: ServerId, out: &mut Vec<Output>) {
         let sequencer = server == self.sequencer;
-        if self.connections[server.index()] == Connection::Up {
+        if self.servers[server.index()].is_up() {
             self.resend_to(server, |entry| sequencer || entry.spread, out);
         }
     }
 
     pub(super) fn on_disconnected(&mut self, server: ServerId, out: &mut Vec<Output>) {
-        self.connections[server.index()] = Connection::Down;
+        self.servers[server.index()].set_connection(Connection::Down);
         if !broken(Canary::E5KeepsAnswers) {
             self.discard_responses_of(server);
         }
@@ -108,7 +110,7 @@ impl ClientSession {
 
     pub(super) fn send_pending_to_all(&mut self, out: &mut Vec<Output>) {
         for entry in self.entries.values_mut().filter(|e| !e.spread) {
-            self.counters.resends += entry.send_to_all(&self.connections, out);
+            self.counters.resends += entry.send_to_all(&self.servers, out);
         }
     }
 }

@@ -9,7 +9,7 @@
 use shared_registers::crypto::MacKey;
 use shared_registers::ids::{Micros, OrderId, ServerId};
 
-use super::{ClientSession, Connection, Entry, Output};
+use super::{ClientSession, Entry, Output};
 use crate::limits::heard_every;
 use crate::messages::ToServer;
 
@@ -80,7 +80,7 @@ impl ClientSession {
         }
         let (OrderId { session, count, .. }, ago) = (entry.message.id, ago.0);
         let others = ServerId::all(self.config.n).filter(|server| *server != self.sequencer);
-        for server in others.filter(|s| self.connections[s.index()] == Connection::Up) {
+        for server in others.filter(|s| self.servers[s.index()].is_up()) {
             out.push(Output::Send(server, ToServer::Sent { session, count, ago }));
         }
     }

@@ -101,7 +101,7 @@ impl ClientSession {
 
     /// Z1: when the request that was just added goes to all servers.
     pub(super) fn first_resend(&mut self, now: Micros, bytes: usize) -> Micros {
-        let is_spread = self.connections[self.sequencer.index()] == Connection::Down;
+        let is_spread = self.servers[self.sequencer.index()].connection() == Connection::Down;
         let copies = if is_spread { self.config.n - 1 } else { 1 };
         let queued = if is_broken(LinkCanary::Z1OwnBytes) { bytes } else { self.under_way };
         let sent_by = now.plus(transfer_time(copies * queued));

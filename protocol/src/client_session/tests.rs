@@ -3,6 +3,7 @@ use shared_registers::order;
 
 use super::entry::MAX_DOUBLINGS;
 use super::*;
+use crate::ignored::Ignored;
 
 mod expiry;
 mod lost;
@@ -494,7 +495,7 @@ fn a_flood_of_unproved_bytes_is_not_kept() {
         story.broadcast(ticket);
         story.reply(0, reply(ticket, ticket, &big, here(&big)));
     }
-    assert!(story.session.held[0] <= HELD_BYTES_PER_SERVER);
+    assert!(story.session.servers[0].held_bytes() <= HELD_BYTES_PER_SERVER);
     // The votes count all the same, and the bytes are asked for.
     story.reply(1, reply(5, 5, &big, Body::Elsewhere));
     assert_eq!(story.done(), []);
@@ -505,7 +506,14 @@ fn a_flood_of_unproved_bytes_is_not_kept() {
     for ticket in 1..=4 {
         story.reply(1, reply(ticket, ticket, &big, here(&big)));
     }
-    assert_eq!((story.done().len(), story.session.held[0], story.session.held[1]), (4, 0, 0));
+    assert_eq!(
+        (
+            story.done().len(),
+            story.session.servers[0].held_bytes(),
+            story.session.servers[1].held_bytes()
+        ),
+        (4, 0, 0)
+    );
 }
 
 #[test]

@@ -15,8 +15,10 @@ impl ClientSession {
         mut requests: impl Iterator<Item = (Ticket, Vec<u8>)>,
         out: &mut Vec<Output>,
     ) -> usize {
-        let (first, before, mut taken) = ((self.session, self.last_count + 1), out.len(), 0);
-        self.signs_later = self.config.signs && now >= self.signs_alone_until;
+        let first = (self.session, self.last_count + 1);
+        let before = out.len();
+        let mut taken = 0;
+        self.signing.begin_group(now);
         while taken < SIGNED_TOGETHER
             && self.has_room()
             && let Some((ticket, payload)) = requests.next()
@@ -24,7 +26,7 @@ impl ClientSession {
             self.step(now, Input::Broadcast { ticket, payload }, out);
             taken += 1;
         }
-        if std::mem::take(&mut self.signs_later) {
+        if self.signing.end_group() {
             self.sign_from(first, &mut out[before..]);
         }
         taken

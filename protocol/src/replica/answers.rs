@@ -1,5 +1,5 @@
 //! Builds `REPLY` and `STALE` messages from the ledger, and decides whether this server includes
-//! the reply bytes (section 3, P5). Also executes queries (Q4).
+//! the reply bytes (section 3, P5). Also executes queries (Q4), and sends news (N1).
 
 use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
 
@@ -107,5 +107,39 @@ impl Replica {
     pub(super) fn send_stale(&self, id: OrderId, out: &mut Vec<Action>) {
         let (session, count) = self.ledger.last_of(self.ledger.sender(id));
         out.push(Action::ToClient(id.client, ToClient::Stale { session, count }));
+    }
+
+    /// The client has a new connection.
+    pub(crate) fn on_connected(&mut self, client: ClientId) {
+        self.news.on_connected(client, &*self.application);
+    }
+
+    /// The client has no connection left.
+    pub(crate) fn on_disconnected(&mut self, client: ClientId) {
+        self.news.on_disconnected(client);
+    }
+
+    /// Schedules a frame for the client, although its number may not have changed.
+    pub(crate) fn repeat_news(&mut self, client: ClientId) {
+        self.news.repeat(client, &*self.application);
+    }
+
+    /// When [`Self::send_news`] is next due.
+    pub(crate) fn news_deadline(&self) -> Option<Micros> {
+        self.news.next_deadline()
+    }
+
+    /// Sends the news of the batch that was just executed. All replicas do this in the same state,
+    /// so their frames are equal.
+    pub(super) fn announce_batch(&mut self, now: Micros, out: &mut Vec<Action>) {
+        for client in self.application.take_clients_with_news() {
+            self.news.owe(client);
+        }
+        self.send_news(now, out);
+    }
+
+    /// Sends the frames that are due.
+    pub(crate) fn send_news(&mut self, now: Micros, out: &mut Vec<Action>) {
+        self.counters.previews_too_large += self.news.send_due(now, &*self.application, out);
     }
 }

@@ -217,7 +217,7 @@ impl Replica {
 
     /// The highest checkpoint that this replica can claim: it holds the content, the term's own
     /// votes commit the batch, and the cut lies after the last stable one.
-    fn claimable(&self) -> Option<(Term, Batch)> {
+    pub(super) fn claimable(&self) -> Option<(Term, Batch)> {
         self.checkpoints.pending.iter().filter_map(|held| self.claimable_of(held)).max()
     }
 
@@ -231,7 +231,7 @@ impl Replica {
     }
 
     /// The snapshot at `(term, batch)`, if its content is held.
-    fn snapshot_at(&self, (term, batch): (Term, Batch)) -> Option<Arc<Snapshot>> {
+    pub(super) fn snapshot_at(&self, (term, batch): (Term, Batch)) -> Option<Arc<Snapshot>> {
         let is_it = |snapshot: &&Arc<Snapshot>| {
             (snapshot.checkpoint().term, snapshot.checkpoint().batch) == (term, batch)
         };
@@ -241,14 +241,6 @@ impl Replica {
         let held = self.checkpoints.pending.iter().find(|held| held.batch == batch)?;
         let start = self.reader.start_at(term, batch)?;
         Some(Arc::new(Snapshot::new(&start, &held.content)))
-    }
-
-    /// U17: remembers each checkpoint that this replica reaches, also one that it will not store.
-    pub(super) fn note_reproduced(&mut self) {
-        let new = self.claimable().filter(|at| Some(*at) > self.open_claims.last_reproduced());
-        if let Some(snapshot) = new.and_then(|at| self.snapshot_at(at)) {
-            self.open_claims.on_reproduced(snapshot.checkpoint().clone());
-        }
     }
 
     /// The snapshot of the highest checkpoint that this replica can claim.
@@ -351,7 +343,7 @@ impl Replica {
             self.checkpoints.differing += 1;
             // U7. A successor would replay the same records, and exit for the same old checkpoint.
             if outline.is_new && !broken(Canary::U7IgnoresCheckpoint) {
-                self.state_fault.get_or_insert(StateFault::Differs(at.1));
+                self.repair.on_fault(StateFault::Differs(at.1));
             }
         }
         let own = own.filter(|own| own.checkpoint() == stable);
@@ -463,7 +455,7 @@ impl Replica {
         let term = reader.entered();
         let mut replica = Replica::with_ledger(config, application, ledger);
         replica.sequencing.reset();
-        replica.shrinking.peak = peak;
+        replica.repair.on_restored(peak);
         Ok(Replica { reader, history, checkpoints, term, ..replica })
     }
 }

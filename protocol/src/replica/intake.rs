@@ -7,9 +7,11 @@ use shared_registers::ids::{Micros, OrderId, ServerId};
 use super::{Action, Replica};
 use crate::canary::{Canary, broken};
 use crate::ledger::Verdict;
-use crate::limits::{EARLY_ORDERS, FORWARD_AGAIN_US, FORWARDED_AT_ONCE, FORWARDED_AT_ONCE_BYTES};
+use crate::limits::{
+    EARLY_ORDERS, FORWARD_AGAIN_US, FORWARDED_AT_ONCE, FORWARDED_AT_ONCE_BYTES, REMIND_PART,
+};
 use crate::messages::{OrderMessage, ToClient, well_formed};
-use crate::pool::{Offered, Source};
+use crate::pool::{Held, Offered, Source};
 use crate::signing::{CheckedOrder, Forged, Verifier};
 
 impl Replica {
@@ -159,5 +161,33 @@ impl Replica {
                 return;
             }
         }
+    }
+
+    /// The watched requests that are signed.
+    fn watched_signed(&self) -> impl Iterator<Item = &Held> {
+        self.pool.signing().flat_map(|client| {
+            let watched = self.watched_requests(client);
+            watched.map_while(|(source, held)| matches!(source, Source::Signed(_)).then_some(held))
+        })
+    }
+
+    /// When to forward waiting signed requests again.
+    pub(super) fn forward_again_deadline(&self) -> Option<Micros> {
+        let waits = !self.is_sequencer() && self.watched_signed().next().is_some();
+        waits.then_some(self.probation.next_reminder())
+    }
+
+    /// Forwards waiting signed requests again before they cause suspicion. A lying client can fill
+    /// the sequencer's pool so that the first copy is dropped, and then not resend it.
+    pub(super) fn forward_signed_again(&mut self, now: Micros, out: &mut Vec<Action>) {
+        let every = Micros(self.config.change.0 / REMIND_PART);
+        if !self.probation.take_reminder(now, every) {
+            return;
+        }
+        let sequencer = self.term.sequencer(self.config.n);
+        let before = out.len();
+        let due = self.watched_signed().filter(|held| now.since(held.refreshed) >= every);
+        out.extend(due.map(|held| Action::Forward(sequencer, held.message.clone())));
+        self.counters.orders_forwarded += (out.len() - before) as u64;
     }
 }

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shared_registers::ids::{ClientId, Micros, OrderNumber};
 
-use super::{Action, Replica};
-use crate::application::MAX_PREVIEW_BYTES;
+use super::Action;
+use crate::application::{Application, MAX_PREVIEW_BYTES};
 use crate::lanes;
 use crate::limits::NEWS_PAUSE;
 use crate::news::News;
@@ -25,7 +25,7 @@ pub(super) struct NewsSchedule {
 }
 
 impl NewsSchedule {
-    fn owe(&mut self, client: ClientId) {
+    pub(super) fn owe(&mut self, client: ClientId) {
         if self.connected.contains(&client) {
             self.owed.insert((self.pauses.get(&client).copied().unwrap_or_default(), client));
         }
@@ -42,62 +42,58 @@ impl NewsSchedule {
         self.owed.first().filter(|(at, _)| *at <= now)?;
         self.owed.pop_first().map(|(_, client)| client)
     }
-}
 
-impl Replica {
     /// The client has a new connection, which is owed the client's number at once.
-    pub(crate) fn on_connected(&mut self, client: ClientId) {
-        if lanes::client_of(client).is_some() && !self.application.has_news_by_lane() {
+    pub(super) fn on_connected(&mut self, client: ClientId, application: &dyn Application) {
+        if lanes::client_of(client).is_some() && !application.has_news_by_lane() {
             return;
         }
-        self.news.connected.insert(client);
-        self.news.end_pause(client);
-        self.repeat_news(client);
+        self.connected.insert(client);
+        self.end_pause(client);
+        self.repeat(client, application);
     }
 
     /// The client has no connection left.
-    pub(crate) fn on_disconnected(&mut self, client: ClientId) {
-        self.news.connected.remove(&client);
-        let until = self.news.pauses.remove(&client).unwrap_or_default();
-        self.news.owed.remove(&(until, client));
+    pub(super) fn on_disconnected(&mut self, client: ClientId) {
+        self.connected.remove(&client);
+        let until = self.pauses.remove(&client).unwrap_or_default();
+        self.owed.remove(&(until, client));
     }
 
     /// Schedules a frame for the client, although its number may not have changed.
-    pub(crate) fn repeat_news(&mut self, client: ClientId) {
-        if self.application.news(client) > OrderNumber(0) {
-            self.news.owe(client);
+    pub(super) fn repeat(&mut self, client: ClientId, application: &dyn Application) {
+        if application.news(client) > OrderNumber(0) {
+            self.owe(client);
         }
     }
 
-    /// When [`Self::send_news`] is next due.
-    pub(crate) fn news_deadline(&self) -> Option<Micros> {
-        self.news.owed.first().map(|(at, _)| *at)
+    /// When [`Self::send_due`] is next due.
+    pub(super) fn next_deadline(&self) -> Option<Micros> {
+        self.owed.first().map(|(at, _)| *at)
     }
 
-    /// Sends the news of the batch that was just executed. All replicas do this in the same state,
-    /// so their frames are equal.
-    pub(super) fn announce_batch(&mut self, now: Micros, out: &mut Vec<Action>) {
-        for client in self.application.take_clients_with_news() {
-            self.news.owe(client);
-        }
-        self.send_news(now, out);
-    }
-
-    /// Sends the frames that are due.
-    pub(crate) fn send_news(&mut self, now: Micros, out: &mut Vec<Action>) {
-        while let Some(client) = self.news.take_due(now) {
-            let upto = self.application.news(client);
+    /// Sends the frames that are due. Returns how many previews were too large.
+    pub(super) fn send_due(
+        &mut self,
+        now: Micros,
+        application: &dyn Application,
+        out: &mut Vec<Action>,
+    ) -> u64 {
+        let mut too_large = 0;
+        while let Some(client) = self.take_due(now) {
+            let upto = application.news(client);
             if upto == OrderNumber(0) {
                 continue;
             }
-            let mut preview = self.application.news_preview(client);
+            let mut preview = application.news_preview(client);
             if preview.len() > MAX_PREVIEW_BYTES {
-                self.counters.previews_too_large += 1;
+                too_large += 1;
                 preview = Vec::new();
             }
-            self.news.pauses.insert(client, now.plus(NEWS_PAUSE));
+            self.pauses.insert(client, now.plus(NEWS_PAUSE));
             let preview = preview.into_boxed_slice().into();
             out.push(Action::News(client, News { upto, preview }));
         }
+        too_large
     }
 }

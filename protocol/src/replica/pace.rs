@@ -17,9 +17,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use shared_registers::ids::{Batch, ClientId, Micros, OrderId, OrderNumber, ServerId};
+use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, ServerId, Term};
 
-use super::{Config, Replica};
+use super::Config;
 use crate::limits::{
     BYTES_PER_WORK_US, LEAST_WAITS, LONGEST_IN, LONGEST_WAITS, ORDER_WORK_US, PACE_DOUBLINGS,
     PACE_FORGIVEN, PACE_JUDGED_EVERY, PACE_SPAN, PACE_WINDOW, PIPELINE, PROPOSALS_TIMED,
@@ -27,6 +27,7 @@ use crate::limits::{
     WAITS_KEPT, WAITS_OF_EACH, WAITS_TOLERATED, heard_every, note_every,
 };
 use crate::percentile::percentile;
+use crate::reader::Reader;
 
 /// What was delivered up to some point.
 #[derive(Clone, Copy, Default)]
@@ -269,6 +270,21 @@ impl Pace {
         }
     }
 
+    /// Sees whether votes came that are timed.
+    pub(super) fn time_votes(&mut self, now: Micros, reader: &Reader, config: &Config, term: Term) {
+        if !self.is_timing_round() {
+            return;
+        }
+        let Config { me, n, .. } = *config;
+        let others = ServerId::all(n).filter(|s| *s != me && *s != term.sequencer(n));
+        let mut votes: Vec<_> = others.map(|writer| reader.vote(writer, term)).collect();
+        // Of 2f - 1 others f - 1 may lie: the f-th is as fast as some correct one, or between two.
+        votes.sort_unstable_by(|a, b| b.cmp(a));
+        if let Some(upto) = votes[n / 2 - 1].min(reader.vote(me, term)) {
+            self.on_votes(now, upto);
+        }
+    }
+
     /// This replica and `f` other backups have voted for all batches up to this one.
     fn on_votes(&mut self, now: Micros, upto: Batch) {
         let Some((_, read)) = self.timed.filter(|(batch, _)| *batch <= upto) else { return };
@@ -282,7 +298,13 @@ impl Pace {
     }
 
     /// Handles a report that the request with this order number was sent `ago` before now.
-    fn on_sent(&mut self, now: Micros, client: ClientId, order: OrderNumber, ago: Micros) {
+    pub(super) fn on_sent(
+        &mut self,
+        now: Micros,
+        client: ClientId,
+        order: OrderNumber,
+        ago: Micros,
+    ) {
         let every = note_every(self.heard.len());
         let Some(heard) = self.heard.get_mut(client.index()) else { return };
         if now.since(*heard) < heard_every(every) {
@@ -335,7 +357,7 @@ impl Pace {
     }
 
     /// Whether the sequencer has been too slow for long enough. This is evaluated periodically.
-    fn is_slow(&mut self, now: Micros) -> bool {
+    pub(super) fn is_slow(&mut self, now: Micros) -> bool {
         if now.since(self.judged) < self.judged_every || self.waits.is_empty() {
             return false;
         }
@@ -400,37 +422,6 @@ fn wait_ratio(mut waits: Vec<&Wait>) -> u64 {
     let chance = 4 * variance.isqrt();
     (time.max(0) as u64).saturating_sub(chance)
         / kept.iter().map(|wait| wait.fair).sum::<u64>().max(1)
-}
-
-impl Replica {
-    /// P7: handles a `SENT` report. Reports of unknown requests are ignored.
-    pub(super) fn on_sent(&mut self, now: Micros, id: OrderId, ago: Micros) {
-        if !self.is_sequencer()
-            && let Some(reply) = self.ledger.reply(id)
-        {
-            self.pace.on_sent(now, id.client, reply.order, ago);
-        }
-    }
-
-    /// Sees whether votes came that are timed.
-    pub(super) fn time_votes(&mut self, now: Micros) {
-        if !self.pace.is_timing_round() {
-            return;
-        }
-        let (me, n, term) = (self.config.me, self.config.n, self.term);
-        let others = ServerId::all(n).filter(|s| *s != me && *s != term.sequencer(n));
-        let mut votes: Vec<_> = others.map(|writer| self.reader.vote(writer, term)).collect();
-        // Of 2f - 1 others f - 1 may lie: the f-th is as fast as some correct one, or between two.
-        votes.sort_unstable_by(|a, b| b.cmp(a));
-        if let Some(upto) = votes[n / 2 - 1].min(self.reader.vote(me, term)) {
-            self.pace.on_votes(now, upto);
-        }
-    }
-
-    /// P7: whether the sequencer keeps requests waiting.
-    pub(super) fn sequencer_is_slow(&mut self, now: Micros) -> bool {
-        !self.is_sequencer() && self.pace.is_slow(now)
-    }
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ impl Replica {
             RecordEffect::Changed(_) if self.reader.entered() > self.term => {
                 self.term = self.reader.entered();
                 self.suspicion.on_term(now);
-                self.rejoining.on_term(now);
+                self.repair.on_term(now);
                 self.pace.on_term(now);
                 self.ticks.restart(now);
             }
@@ -76,7 +76,7 @@ impl Replica {
             }
             self.end_batch(now, &running, out);
         }
-        self.time_votes(now);
+        self.pace.time_votes(now, &self.reader, &self.config, self.term);
         self.prune_to_stable(now);
         self.suspicion.on_committed(self.reader.committed());
     }

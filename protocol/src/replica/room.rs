@@ -10,18 +10,27 @@
 //! frees space.
 
 use shared_registers::host_side::TRAILER_BYTES;
-use shared_registers::ids::Term;
 use shared_registers::limits::{MAX_ORDERS_PER_BATCH, RegisterLimits};
 use shared_registers::order::ORDER_HEADER_BYTES;
 use shared_registers::record::HEADER_BYTES;
 
-use super::{Config, Replica};
+use super::Config;
+use super::frames::Frames;
 use crate::canary::{Canary, broken};
 use crate::limits::{BEAT_BYTES, LAST_PART};
 
+/// The free space in the rings.
+pub(super) struct Room {
+    /// `None` until it is reported. There is room for everything until then.
+    own: Option<OwnRing>,
+    /// The free bytes in the fullest ring of all.
+    least_free: u64,
+    stamp_bytes: u64,
+}
+
 /// What the host said last.
 #[derive(Clone, Copy)]
-pub(super) struct Room {
+struct OwnRing {
     free: u64,
     last_part: u64,
     largest: u64,
@@ -40,48 +49,43 @@ impl Config {
     }
 }
 
-impl Replica {
-    /// Sets the free bytes in the own ring. Call this before [`Input::Idle`](super::Input::Idle).
-    /// If it is never called, the replica assumes that there is room.
-    pub fn on_room(&mut self, free: u64, limits: &RegisterLimits) {
-        let last_part = limits.ring_bytes / LAST_PART;
-        let largest = self.config.largest_batch(limits);
-        self.room = Some(Room { free, last_part, largest });
+impl Room {
+    pub(super) fn new(config: &Config) -> Room {
+        Room { own: None, least_free: u64::MAX, stamp_bytes: config.stamp_bytes() }
     }
 
-    /// Sets the free bytes in the fullest ring of any server.
-    pub(crate) fn on_least_room(&mut self, free: u64) {
-        self.least_room = free;
+    pub(super) fn set_own(&mut self, free: u64, limits: &RegisterLimits, config: &Config) {
+        let last_part = limits.ring_bytes / LAST_PART;
+        self.own = Some(OwnRing { free, last_part, largest: config.largest_batch(limits) });
+    }
+
+    pub(super) fn set_least(&mut self, free: u64) {
+        self.least_free = free;
     }
 
     /// U1: whether some server could not propose a batch.
     pub(super) fn some_ring_is_full(&self) -> bool {
-        self.room.is_some_and(|room| self.least_room < room.last_part + room.largest)
+        self.own.is_some_and(|own| self.least_free < own.last_part + own.largest)
     }
 
-    /// U4: whether the last part of the ring stays free after a beat.
-    pub(super) fn has_room_for_a_beat(&self) -> bool {
-        let needed = self.room_in_flight() + self.config.stamp_bytes() + BEAT_BYTES;
-        broken(Canary::U4InReserve)
-            || self.room.is_none_or(|room| room.free >= needed + room.last_part)
+    /// Whether the last part of the ring stays free after the frames in flight, and `more` bytes.
+    fn fits(&self, frames: &Frames, more: u64) -> bool {
+        let in_flight = frames.bytes() + frames.in_flight() as u64 * self.stamp_bytes;
+        self.own.is_none_or(|own| own.free >= in_flight + more + own.last_part)
     }
 
-    /// What frames in flight will take, or took already.
-    fn room_in_flight(&self) -> u64 {
-        self.frames.bytes() + self.frames.in_flight() as u64 * self.config.stamp_bytes()
+    /// U4: whether the last part stays free after a beat.
+    pub(super) fn fits_beat(&self, frames: &Frames) -> bool {
+        broken(Canary::U4InReserve) || self.fits(frames, self.stamp_bytes + BEAT_BYTES)
     }
 
-    /// Whether the last part of the ring stays free if one more batch is proposed, of any size.
-    pub(super) fn has_room_for_a_batch(&self) -> bool {
-        let needed = |room: Room| self.room_in_flight() + room.last_part + room.largest;
-        broken(Canary::R7Room) || self.room.is_none_or(|room| room.free >= needed(room))
+    /// Whether the last part stays free if one more batch is proposed, of any size.
+    pub(super) fn fits_batch(&self, frames: &Frames) -> bool {
+        broken(Canary::R7Room) || self.own.is_none_or(|own| self.fits(frames, own.largest))
     }
 
-    /// Whether another vote may be written in a term. The last part of the ring allows only one.
-    pub(super) fn has_room_for_a_vote(&self, term: Term) -> bool {
-        let needed = |room: Room| self.room_in_flight() + room.last_part;
-        let me = self.config.me;
-        let voted = || self.reader.vote(me, term).max(self.frames.voted(term)).is_some();
-        self.room.is_none_or(|room| room.free >= needed(room)) || !voted()
+    /// Whether another vote may be written in a term. The last part allows only the first.
+    pub(super) fn fits_vote(&self, frames: &Frames, has_voted: bool) -> bool {
+        !has_voted || self.fits(frames, 0)
     }
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::canary::{Canary, broken};
 use crate::guest::registers::HostHint;
-use shared_registers::ids::{Batch, ClientId, Micros, ServerId};
+use shared_registers::ids::{Batch, ClientId, Micros, OrderId, ServerId};
 use shared_registers::layout::LinkState;
 use shared_registers::record::Reason;
 
@@ -17,7 +17,7 @@ use crate::lanes::Sender;
 use crate::limits::{
     ABANDONED_US, FIRST_LINK, HALVE_AFTER_DELIVERIES, LANE_PATIENCE, OPENING_DOUBLINGS,
 };
-use crate::pool::Held;
+use crate::pool::{Held, Source};
 
 /// How a host looks from here (R8).
 #[derive(Clone, Copy)]
@@ -228,7 +228,10 @@ impl Replica {
         if opening.is_none() {
             self.suspicion.unopened = 0;
         }
-        self.overdue_order(now).or_else(|| self.sequencer_is_slow(now).then_some(Reason::Slow))
+        if let Some(overdue) = self.overdue_order(now) {
+            return Some(overdue);
+        }
+        (!self.is_sequencer() && self.pace.is_slow(now)).then_some(Reason::Slow) // P7
     }
 
     /// U2: when the term must have its opening, if it has none yet. The wait doubles beyond the cap
@@ -254,6 +257,36 @@ impl Replica {
         let Some(oldest) = waiting.map(|(_, held)| held.arrived).min() else { return Micros(0) };
         let last = self.suspicion.delivered_at.iter().copied().max();
         now.since(oldest.max(last.unwrap_or_default()))
+    }
+
+    /// The requests of a client that make this replica suspect its sequencer if they are not
+    /// delivered: the next one of each sender.
+    pub(super) fn watched_requests(
+        &self,
+        client: ClientId,
+    ) -> impl Iterator<Item = (Source, &Held)> {
+        let (signed, direct) = (Source::Signed(client), Source::Client(client));
+        let has_key = !self.sequencer_lacks_key(client);
+        let sources = [
+            has_key.then_some(signed),
+            (has_key && !self.probation.holds(client)).then_some(direct),
+        ];
+        sources.into_iter().flatten().flat_map(move |source| {
+            self.pool.senders(source, client, &self.ledger).filter_map(move |sender| {
+                let next = |of| self.pool.next_of_sender(of, sender, self.ledger.last_of(sender));
+                // A signed copy takes precedence.
+                Some((source, next(source).filter(|_| source == signed || next(signed).is_none())?))
+            })
+        })
+    }
+
+    /// P7: handles a `SENT` report. Reports of unknown requests are ignored.
+    pub(super) fn on_sent(&mut self, now: Micros, id: OrderId, ago: Micros) {
+        if !self.is_sequencer()
+            && let Some(reply) = self.ledger.reply(id)
+        {
+            self.pace.on_sent(now, id.client, reply.order, ago);
+        }
     }
 
     /// The timer of a watched request for lack of any delivery for its key, and the one that runs

@@ -1,12 +1,12 @@
 //! The large limits: in a new cluster, after a switch, after a restore, and for old programs.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 
 use coordination_client::{Coordination, key, persist};
 use serde_json::json;
+use testing::processes::background::{Background, Stop};
 use testing::processes::clients::runtime;
 use testing::processes::command::{CommandLine, CommandOutput};
 use testing::processes::permit::Permit;
@@ -102,43 +102,30 @@ fn sizes_that_the_guests_cannot_hold(folder: &Folder) {
 fn an_old_cluster_switches_under_a_writer_once_all_servers_are_ready() {
     let _permit = Permit::wait();
     let folder = builder().old_limits().init();
-    let (servers, etcd) = (start_all(&folder, &[]), shell(&folder, "etcd"));
+    let servers = start_all(&folder, &[]);
+    let etcd = shell(&folder, "etcd");
     let old_folder = machine(&folder, "writer", &["keys/client-50.key"]);
-    let stop = AtomicBool::new(false);
-    let write = async {
-        let space = Coordination::connect(&old_folder, Some(50)).unwrap().space_unchecked("etcd");
-        let mut last = 0;
-        while !stop.load(Ordering::Relaxed) {
-            last += 1;
-            persist(|| space.put(key!["count"], last.to_string())).await.unwrap();
-            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-        }
-        last
-    };
-    let (servers, last) = thread::scope(|scope| {
-        let writer = scope.spawn(|| runtime().block_on(write));
-        let _stop = SetOnDrop(&stop);
-        refusals_name_the_switch(&etcd);
-        folder.set("max_payload_bytes", "4194304");
-        let mut ids = 0..;
-        let servers = servers.map(|server| {
-            let id = ids.next().unwrap();
-            etcd.fails(SWITCH, 2, &format!("server {id} has a guest with max_payload_bytes = 2"));
-            server_run::stop(server);
-            let mut server = server_run::command(&folder, id, &[]).spawn();
-            await_line(&mut server, "is ready");
-            await_status(&folder, id, |it| counter(it, "application_large_limits") == 0);
-            server
-        });
-        etcd.fails("settings --large-limits", 2, "use client 0");
-        assert_ended(&put_large(&etcd, b'a'), 2, "--large-limits");
-        etcd.ok(SWITCH);
-        etcd.ok(SWITCH);
-        [b'a', b'b'].into_iter().for_each(|byte| drop(put_large(&etcd, byte).done()));
-        assert_has_large(&Shell { dir: old_folder.clone(), space: "etcd".into() }, b'b');
-        stop.store(true, Ordering::Relaxed);
-        (servers, writer.join().unwrap())
+    let dir = old_folder.clone();
+    let writer = Background::start(move |stop| runtime().block_on(count_up(&dir, stop)));
+    refusals_name_the_switch(&etcd);
+    folder.set("max_payload_bytes", "4194304");
+    let mut ids = 0..;
+    let servers = servers.map(|server| {
+        let id = ids.next().unwrap();
+        etcd.fails(SWITCH, 2, &format!("server {id} has a guest with max_payload_bytes = 2"));
+        server_run::stop(server);
+        let mut server = server_run::command(&folder, id, &[]).spawn();
+        await_line(&mut server, "is ready");
+        await_status(&folder, id, |it| counter(it, "application_large_limits") == 0);
+        server
     });
+    etcd.fails("settings --large-limits", 2, "use client 0");
+    assert_ended(&put_large(&etcd, b'a'), 2, "--large-limits");
+    etcd.ok(SWITCH);
+    etcd.ok(SWITCH);
+    [b'a', b'b'].into_iter().for_each(|byte| drop(put_large(&etcd, byte).done()));
+    assert_has_large(&Shell { dir: old_folder, space: "etcd".into() }, b'b');
+    let last = writer.finish();
     let shown = etcd.json("space show etcd");
     assert_eq!(shown["bytes"], 2u64 << 30);
     servers.into_iter().for_each(|server| drop(server_run::stop(server)));
@@ -159,13 +146,16 @@ fn an_old_cluster_switches_under_a_writer_once_all_servers_are_ready() {
     }
 }
 
-/// Ends the writer if the test fails.
-struct SetOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for SetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
+/// Writes rising numbers to the key `count`. Returns the last one.
+async fn count_up(dir: &Path, stop: Stop) -> u64 {
+    let space = Coordination::connect(dir, Some(50)).unwrap().space_unchecked("etcd");
+    let mut last = 0;
+    while !stop.is_requested() {
+        last += 1;
+        persist(|| space.put(key!["count"], last.to_string())).await.unwrap();
+        tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
+    last
 }
 
 fn refusals_name_the_switch(etcd: &Shell) {

@@ -3,14 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread::{self, JoinHandle};
+use std::sync::mpsc::{Receiver, channel};
+use std::thread;
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
+use testing::processes::background::Background;
 use testing::processes::command::{CommandLine, Running};
 use testing::processes::{PATIENCE, until, until_ok};
 
@@ -139,15 +140,18 @@ impl Clients {
 /// Puts new keys until it is dropped. A write that fails is not repeated.
 struct Writer {
     answers: Receiver<(u64, String)>,
-    stop: Sender<()>,
-    thread: Option<JoinHandle<()>>,
+    puts: Background<()>,
 }
 
 impl Writer {
     fn start(id: usize) -> Writer {
-        let ((answered, answers), (stop, stopped)) = (channel(), channel());
-        let thread = thread::spawn(move || {
-            for count in (0u64..).take_while(|_| stopped.recv_timeout(BETWEEN_WRITES).is_err()) {
+        let (answered, answers) = channel();
+        let puts = Background::start(move |stop| {
+            for count in 0u64.. {
+                thread::sleep(BETWEEN_WRITES);
+                if stop.is_requested() {
+                    break;
+                }
                 let key = STANDARD.encode(format!("{id}/{count}"));
                 if let Ok(answer) = ask("put", &json!({"key": key, "value": key})) {
                     let revision = text(&answer["header"]["revision"]).parse().unwrap();
@@ -155,14 +159,13 @@ impl Writer {
                 }
             }
         });
-        Writer { answers, stop, thread: Some(thread) }
+        Writer { answers, puts }
     }
 }
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        let _ = self.stop.send(());
-        let _ = self.thread.take().unwrap().join();
+        let _ = self.puts.try_finish();
     }
 }
 

@@ -188,11 +188,14 @@ struct Summary {
     section6: Section6,
     faults: FaultCounts,
     service: ServiceCounts,
+    /// The sum of the runs' hashes, which does not depend on their order.
+    hash: u64,
 }
 
 impl Summary {
     fn add(&mut self, report: Report, compared: bool, args: &Args) {
         self.seeds += 1;
+        self.hash = self.hash.wrapping_add(report.hash);
         self.defaults += u64::from(report.defaults);
         self.compared += u64::from(compared);
         self.time_us += report.time.0;
@@ -244,6 +247,7 @@ impl Summary {
         for (kind, count) in &self.faults {
             println!("  {count:>10}  {kind}");
         }
+        println!("hash of all runs: {:016x}", self.hash);
         let (worst, seed) = self.worst;
         println!(
             "worst time to recover: {:.3} s of virtual time (seed {seed})",

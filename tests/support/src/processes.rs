@@ -10,12 +10,14 @@
 //! | [`command`] | runs a command and captures its output |
 //! | [`test_process`] | runs the test executable as a child process |
 //! | [`clients`] | clients, through the library |
+//! | [`background`] | a writer or another loop that runs beside the test |
 //! | [`peer`] | a raw connection to a guest |
 //! | [`fake_guest`] | direct access to a guest's registers and doorbell |
 //! | [`resident`] | the memory use of a process |
 //! | [`permit`] | how many clusters run at a time |
 //! | [`wall`] | the sandbox, or virtual machines |
 
+pub mod background;
 pub mod clients;
 pub mod cluster;
 pub mod command;

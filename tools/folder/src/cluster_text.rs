@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
 use client::generation::advance;
-use coordination::first_settings::{FirstSettings, PREFIX, first_state};
-use coordination::{Service, with_large_mark};
+use coordination::Service;
+use coordination::first_settings::{ClusterOrigin, FirstSettings, PREFIX};
 use protocol::generation::SignedPlan;
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses, decode, names};
 use shared_registers::crypto::{ClusterId, PublicKey};
@@ -79,25 +79,28 @@ impl ClusterText {
         self.set_line("cluster_id", &hex::encode(id.0), comment)
     }
 
+    fn origin(&self) -> Result<ClusterOrigin> {
+        Ok(ClusterOrigin::of(self.cluster()?.id()))
+    }
+
     /// The settings with which the cluster began, unless that was at level 0.
     pub fn first_settings(&self) -> Result<Option<FirstSettings>> {
-        FirstSettings::read(&self.cluster()?.id().0, &self.0).map_err(|it| invalid(it.to_string()))
+        self.origin()?.first_settings(&self.0).map_err(|it| invalid(it.to_string()))
     }
 
     /// The coordination service before its first request.
     pub(crate) fn first_state(&self) -> Result<Service> {
-        let make = first_state(&self.cluster()?.id().0, &self.0);
+        let make = self.origin()?.first_state(&self.0);
         Ok(make.map_err(|why| invalid(why.to_string()))?())
     }
 
     /// Replaces the first settings, and so the id, of a cluster that has never run.
     pub fn replace_first_settings(&mut self, new: Option<&FirstSettings>) -> Result<()> {
-        let old = self.cluster()?.id().0;
-        let id = new.map_or_else(|| with_large_mark(old), |new| new.bind(old));
+        let id = self.origin()?.with_service(new).id();
         let start = self.0.find(PREFIX).context("cluster.toml has no first settings")?;
         let end = self.0[start..].find(['\r', '\n']).map_or(self.0.len(), |length| start + length);
         self.0.replace_range(start..end, &new.map(ToString::to_string).unwrap_or_default());
-        self.set_line("cluster_id", &hex::encode(id), "")
+        self.set_line("cluster_id", &hex::encode(id.0), "")
     }
 
     /// Sets `max_payload_bytes`. Fails if the rings are too small for it.

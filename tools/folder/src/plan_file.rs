@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use client::generation::advance;
-use coordination::first_settings::FirstSettings;
+use coordination::first_settings::{ClusterOrigin, FirstSettings};
 use protocol::generation::{Origin, Plan, SignedPlan};
 use protocol::messages;
 use serde::{Deserialize, Serialize};
@@ -102,7 +102,7 @@ impl PlanFile {
 
     /// The settings with which the cluster began, or begins now.
     pub fn first_settings(&self) -> Option<FirstSettings> {
-        FirstSettings::read(&self.new.id().0, &self.attachment.settings).ok()?
+        ClusterOrigin::of(self.new.id()).first_settings(&self.attachment.settings).ok()?
     }
 
     pub fn plan(&self) -> &Plan {

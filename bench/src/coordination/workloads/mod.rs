@@ -1,8 +1,8 @@
 //! The workloads for a coordination service. A [`System`] and a [`Plan`] go in, and rows come out.
 //!
 //! `bench/driver` compiles this folder too, so that the same code measures etcd and ZooKeeper. It
-//! must therefore use nothing else of this repository but `percentile`. Everything runs in a tokio
-//! `LocalSet`.
+//! must therefore use nothing else of this repository but `distribution`. Everything runs in a
+//! tokio `LocalSet`.
 
 mod locks;
 pub(crate) mod timing;

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 // A relative path, because bench/driver includes this module at another place.
-use super::super::percentile::percentile;
+use super::super::distribution::Distribution;
 
 /// The result of one workload. In JSON, it is one flat object.
 pub(crate) struct Report {
@@ -55,11 +55,11 @@ impl Samples {
     }
 
     /// The figures of at least one sample.
-    pub(crate) fn report(mut self, workload: &str) -> Report {
-        self.latencies.sort_unstable();
-        let count = self.latencies.len();
+    pub(crate) fn report(self, workload: &str) -> Report {
+        let latencies = Distribution::new(self.latencies, Duration::cmp);
+        let count = latencies.samples().len();
         let micros = |time: Duration| time.as_nanos() as f64 / 1e3;
-        let quantile = |percent| micros(*percentile(&self.latencies, percent).expect("one sample"));
+        let quantile = |percent| micros(latencies.percentile(percent).expect("one sample"));
         let figures = vec![
             ("operations", count as f64),
             ("p50_us", quantile(50)),

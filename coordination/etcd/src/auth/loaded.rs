@@ -12,14 +12,13 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
+use super::ROOT;
 use super::passwords::Passwords;
 use super::policy::{Policy, User};
 use super::rights::{Rights, RoleRights};
 use super::tokens::{TokenKey, Uses};
-use super::{Permit, ROOT};
-use crate::deadline::Deadline;
+use crate::context::Context;
 use crate::errors::{OLDER_POLICY, Result, TIMED_OUT, failed};
-use crate::front::Front;
 use crate::limits::RETRY_PAUSE;
 use crate::{Settings, locked};
 
@@ -106,13 +105,13 @@ impl Auth {
     }
 }
 
-impl Front {
+impl Context {
     /// Replaces a policy whose stamp the service has refused. The time-out counts from `sent`.
     pub(crate) async fn reload(&self, refused: &Arc<Loaded>, sent: Instant) -> Result<()> {
         let read = async {
-            let turn = self.auth.loading.lock().await;
-            let is_replaced = !Arc::ptr_eq(refused, &self.auth.current());
-            Ok((turn, if is_replaced { None } else { self.space.policy().await? }))
+            let turn = self.front.auth.loading.lock().await;
+            let is_replaced = !Arc::ptr_eq(refused, &self.front.auth.current());
+            Ok((turn, if is_replaced { None } else { self.unchecked_space().policy().await? }))
         };
         let (_turn, stored) = self.await_answer(sent, pin!(read)).await.map_err(failed)?;
         stored.map_or(Ok(()), |(stored, stamp)| self.install(refused, &stored, stamp))
@@ -124,16 +123,17 @@ impl Front {
         if policy.counter <= old.policy.counter && policy != old.policy {
             let error = Status::from(OLDER_POLICY);
             if !old.has_warned.swap(true, Ordering::Relaxed) {
-                (self.options.warn)(error.message());
+                (self.front.options.warn)(error.message());
             }
             return Err(error);
         }
-        let key = self.space.token_key().map_err(failed)?;
+        let space = self.unchecked_space();
+        let key = space.token_key().map_err(failed)?;
         let key = key.map_or_else(TokenKey::default, |key| TokenKey((*key.bytes()).into()));
-        let new = Loaded::new(&self.space, stamp, policy, key);
+        let new = Loaded::new(space, stamp, policy, key);
         new.keep_good_passwords(old);
-        *locked(&self.auth.current) = Arc::new(new);
-        self.hub.wake_all();
+        *locked(&self.front.auth.current) = Arc::new(new);
+        self.front.hub.wake_all();
         Ok(())
     }
 
@@ -141,10 +141,10 @@ impl Front {
     /// from then. Boxed, because the requests that it makes are checked too.
     pub(super) fn confirm_policy(&self) -> BoxFuture<'_, Result<Revision>> {
         Box::pin(async {
-            let deadline = Deadline::current();
+            let deadline = self.deadline();
             let end = deadline.end(Instant::now());
             let waits =
-                || !deadline.needs_quorum && !*self.stopping.borrow() && Instant::now() < end;
+                || !deadline.needs_quorum && !*self.front.stopping.borrow() && Instant::now() < end;
             loop {
                 match self.share_confirmation().await {
                     Err(error) if TIMED_OUT.is(&error) && waits() => sleep(RETRY_PAUSE).await,
@@ -157,13 +157,13 @@ impl Front {
     /// The result of a request that begins after now.
     async fn share_confirmation(&self) -> Result<Revision> {
         let asked = Instant::now();
-        let mut last = self.auth.last_confirmation.lock().await;
+        let mut last = self.front.auth.last_confirmation.lock().await;
         if let Some((_, result)) = last.as_ref().filter(|(began, _)| *began > asked) {
             return result.clone();
         }
         let began = Instant::now();
         // Other calls wait for it, so it runs without this caller's deadline.
-        let info = Permit::own_work(Deadline::default().apply(self.info())).await;
+        let info = Context::own_work(self.front.clone()).info().await;
         last.insert((began, info.map(|info| info.revision))).1.clone()
     }
 }

@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use coordination_client::limits::MAX_ENVELOPE_BYTES;
 use coordination_client::{Batch, Guard, LeaseChange, Operation, Revision, Space, SpaceRequest};
-use futures_util::{StreamExt, stream};
 
 use super::loaded::{Account, Loaded};
 use super::needs::{Need, Use};
 use super::tokens::{self, Time, Token};
+use crate::context::Context;
 use crate::errors::{
-    AUTHENTICATION_REQUIRED, DENIED, INVALID_TOKEN, Messages, NO_USER_NAME, Result,
-    TOO_MANY_RANGES, USER_NOT_FOUND, failed, require,
+    AUTHENTICATION_REQUIRED, DENIED, INVALID_TOKEN, NO_USER_NAME, Result, TOO_MANY_RANGES,
+    USER_NOT_FOUND, failed, require,
 };
 use crate::front::Front;
 use crate::keys::Keys;
@@ -23,10 +23,6 @@ use crate::keys::Keys;
 const ENVELOPE_HEAD_BYTES: usize = 64;
 /// The bytes that a range takes there besides its keys, at most.
 const RANGE_HEAD_BYTES: usize = 8;
-
-tokio::task_local! {
-    static CURRENT: Option<Arc<Permit>>;
-}
 
 /// Who a caller claims to be.
 #[derive(Clone, Default)]
@@ -85,7 +81,7 @@ impl Caller {
     }
 }
 
-/// What a call runs under. The front end's own work has none.
+/// Who calls, and what the call needs.
 pub(crate) struct Permit {
     caller: Caller,
     need: Need,
@@ -104,31 +100,9 @@ impl Permit {
         Arc::new(Permit { caller, need, was_checked: AtomicBool::new(false) })
     }
 
-    pub(crate) fn current() -> Option<Arc<Permit>> {
-        CURRENT.try_with(Clone::clone).ok().flatten()
-    }
-
-    /// One for a further need of the running call's caller.
-    pub(crate) fn further(need: Need) -> Arc<Permit> {
-        Permit::new(Permit::current().map(|it| it.caller.clone()).unwrap_or_default(), need)
-    }
-
-    pub(crate) fn apply<F: Future>(self: Arc<Self>, work: F) -> impl Future<Output = F::Output> {
-        CURRENT.scope(Some(self), work)
-    }
-
-    pub(crate) fn apply_now<T>(self: Arc<Self>, work: impl FnOnce() -> T) -> T {
-        CURRENT.sync_scope(Some(self), work)
-    }
-
-    pub(crate) fn apply_to<T: 'static>(self: Arc<Self>, mut answers: Messages<T>) -> Messages<T> {
-        stream::poll_fn(move |context| self.clone().apply_now(|| answers.poll_next_unpin(context)))
-            .boxed()
-    }
-
-    /// Runs work that needs no right, within a call.
-    pub(crate) fn own_work<F: Future>(work: F) -> impl Future<Output = F::Output> {
-        CURRENT.scope(None, work)
+    /// One for another need of the same caller.
+    pub(crate) fn with_need(&self, need: Need) -> Arc<Permit> {
+        Permit::new(self.caller.clone(), need)
     }
 
     /// Judges it by this policy, which may be old.
@@ -147,38 +121,39 @@ impl Permit {
         self.was_checked.store(true, Ordering::Relaxed);
         Ok(Grant { loaded, limited })
     }
+}
 
-    /// Checks the running call before one of its requests. Only the present policy denies (A3).
-    pub(crate) async fn grant(front: &Front) -> Result<Grant> {
-        let Some(permit) = Permit::current() else {
-            return Ok(Grant { loaded: front.auth.current(), limited: None });
-        };
-        match permit.check(front, front.auth.current()) {
-            Ok(grant) => Ok(grant),
-            Err(_) => {
-                front.confirm_policy().await.and_then(|_| permit.check(front, front.auth.current()))
-            }
-        }
+impl Context {
+    /// Judges the permit by the policy that the front end knows, which may be old.
+    pub(crate) fn check_known_policy(&self) -> Result<Grant> {
+        self.permit().check(&self.front, self.front.auth.current())
     }
 
-    /// Checks the running call before an answer from memory (A3). Also returns the revision.
-    pub(super) async fn confirm(front: &Front) -> Result<(Arc<Loaded>, Revision)> {
-        let (revision, loaded) = (front.confirm_policy().await?, front.auth.current());
-        match Permit::current() {
-            Some(permit) => Ok((permit.check(front, loaded)?.loaded, revision)),
-            None => Ok((loaded, revision)),
+    /// Checks the call before one of its requests. Only the present policy denies (A3).
+    pub(crate) async fn grant(&self) -> Result<Grant> {
+        if let Ok(grant) = self.check_known_policy() {
+            return Ok(grant);
         }
+        self.confirm_policy().await?;
+        self.check_known_policy()
+    }
+
+    /// Checks the call before an answer from memory (A3). Also returns the revision.
+    pub(super) async fn confirm(&self) -> Result<(Arc<Loaded>, Revision)> {
+        let revision = self.confirm_policy().await?;
+        Ok((self.check_known_policy()?.loaded, revision))
     }
 
     /// Checks a call that has made no request, before it is answered.
-    pub(crate) async fn check_at_least_once(&self, front: &Front) -> Result<()> {
-        if self.was_checked.load(Ordering::Relaxed) || matches!(self.need, Need::Nothing) {
+    pub(crate) async fn check_at_least_once(&self) -> Result<()> {
+        let permit = self.permit();
+        if permit.was_checked.load(Ordering::Relaxed) || matches!(permit.need, Need::Nothing) {
             return Ok(());
         }
-        if front.space.is_encrypted().map_err(failed)? {
-            front.confirm_policy().await?;
+        if self.front.is_encrypted().map_err(failed)? {
+            self.confirm_policy().await?;
         }
-        self.check(front, front.auth.current()).map(drop)
+        self.check_known_policy().map(drop)
     }
 }
 

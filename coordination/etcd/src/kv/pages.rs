@@ -6,8 +6,8 @@ use tokio::task::yield_now;
 
 use super::check::{self, Writes};
 use crate::bulk::{self, Bulk};
+use crate::context::Context;
 use crate::errors::{COMPACTED, OVERTAKEN, Result, TOO_LONG};
-use crate::front::Front;
 use crate::keys::key_value;
 use crate::limits::{INLINE_ITEMS, MAX_READ_BYTES, WHOLE_ANSWER_BYTES};
 use crate::messages::{KeyValue, RangeRequest, RangeResponse, sort_order, sort_target};
@@ -15,7 +15,7 @@ use crate::refusals::Limit;
 
 /// Reads the further pages for one request.
 pub(super) struct Reader<'a> {
-    front: &'a Front,
+    context: &'a Context,
     /// The space of the first page, if that is known.
     space: Option<SpaceIdentity>,
     /// At most [`MAX_READ_BYTES`] and one page.
@@ -23,8 +23,8 @@ pub(super) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    pub(super) fn new(front: &Front, space: Option<SpaceIdentity>) -> Reader<'_> {
-        Reader { front, space, bytes: 0 }
+    pub(super) fn new(context: &Context, space: Option<SpaceIdentity>) -> Reader<'_> {
+        Reader { context, space, bytes: 0 }
     }
 
     /// Reads the rest at `revision`, and returns the answer without a header.
@@ -46,15 +46,15 @@ impl Reader<'_> {
         let mut uncounted = first.uncounted;
         while uncounted.is_some() {
             let rest = Get { resume: uncounted, limit: Some(0), ..check::range(request)? };
-            let page = Box::pin(page((self.front, &mut pages), request, rest, revision)).await?;
+            let page = Box::pin(page((self.context, &mut pages), request, rest, revision)).await?;
             answer.count += page.count as i64;
             uncounted = page.uncounted;
         }
         if first.next.is_some() && !request.is_satisfied(&answer) {
             let rest = Get { resume: first.next, ..check::range(request)? };
             if let Some(written) = written.filter(|_| rest.revision.is_none()) {
-                let (unlimited, count) =
-                    (RangeRequest { limit: 0, ..request.clone() }, answer.count);
+                let unlimited = RangeRequest { limit: 0, ..request.clone() };
+                let count = answer.count;
                 for (revision, is_new) in [(revision - 1, false), (revision, true)] {
                     let rest = Get { limit: None, ..rest.clone() };
                     let wanted = |key: &[u8]| written.contains(key) == is_new;
@@ -71,7 +71,7 @@ impl Reader<'_> {
     }
 
     fn pages(&self, first: &[Entry]) -> Pages {
-        Pages::new(self.front.space.clone(), self.space, first)
+        self.context.pages(self.space, first)
     }
 
     async fn arrange(
@@ -107,7 +107,9 @@ impl Reader<'_> {
         answer: RangeResponse,
         wanted: impl Fn(&[u8]) -> bool + Copy,
     ) -> Result<RangeResponse> {
-        let (front, limit, mut answer) = (self.front, rest.limit, Bulk::new(answer));
+        let context = self.context;
+        let limit = rest.limit;
+        let mut answer = Bulk::new(answer);
         let mut entries = Vec::new();
         loop {
             // With a limit, each visible entry is part of the answer.
@@ -125,7 +127,7 @@ impl Reader<'_> {
                 yield_now().await;
                 self.append(request, entries, &mut answer, wanted)
             };
-            let next = page((front, &mut pages), request, rest.clone(), revision);
+            let next = page((context, &mut pages), request, rest.clone(), revision);
             let (page, ()) = tokio::try_join!(next, store)?;
             (entries, rest.resume) = (page.entries, page.next);
             if rest.resume.is_none() || request.is_satisfied(&answer) {
@@ -166,13 +168,13 @@ impl Reader<'_> {
 
 /// Reads one page, at `revision` unless the request names one.
 async fn page(
-    (front, pages): (&Front, &mut Pages),
+    (context, pages): (&Context, &mut Pages),
     request: &RangeRequest,
     mut get: Get,
     revision: Revision,
 ) -> Result<Found> {
     get.revision.get_or_insert(revision);
-    match front.page(pages, &get).await {
+    match context.page(pages, &get).await {
         Err(error) if COMPACTED.is(&error) && request.revision <= 0 => Err(OVERTAKEN.into()),
         page => page,
     }

@@ -1,15 +1,14 @@
 //! `RangeStream`, `Hash` and `HashKV`: a range at one revision goes by, a page at a time.
 
-use std::sync::Arc;
-
 use coordination_client::{Batch, Get, Outcome, Pages, Range, Revision};
 use futures_util::{StreamExt, stream};
 use prost::Message;
 use tonic::Status;
 
 use super::{check, range, revision_of};
+use crate::context::Context;
 use crate::errors::{COMPACTED, Messages, Result, UNEXPECTED, require};
-use crate::front::{Front, single_outcome};
+use crate::front::single_outcome;
 use crate::keys::key_value;
 use crate::messages::{
     Empty, HashRequest, HashResponse, KeyValue, RangeRequest, RangeResponse, RangeStreamResponse,
@@ -28,13 +27,14 @@ impl Scan {
         Scan { get: Get { revision: Some(revision), ..get }, pages: None, is_over: false }
     }
 
-    async fn next(&mut self, front: &Front) -> Result<Vec<KeyValue>> {
+    async fn next(&mut self, context: &Context) -> Result<Vec<KeyValue>> {
         let page = if let Some(pages) = &mut self.pages {
-            front.page(pages, &self.get).await?
+            context.page(pages, &self.get).await?
         } else {
-            let (reply, space) = front.read(Batch::default().then(self.get.clone()), false).await?;
+            let (reply, space) =
+                context.read(Batch::default().then(self.get.clone()), false).await?;
             let (_, Outcome::Get(page)) = single_outcome(reply)? else { Err(UNEXPECTED)? };
-            self.pages = Some(Pages::new(front.space.clone(), space, &page.entries));
+            self.pages = Some(context.pages(space, &page.entries));
             page
         };
         let kvs = Vec::from_iter(page.entries.into_iter().filter_map(key_value));
@@ -47,7 +47,7 @@ impl Scan {
 
 /// As in etcd, only the last chunk has the header, `more` and `count`.
 pub(crate) async fn range_stream(
-    front: Arc<Front>,
+    context: Context,
     request: RangeRequest,
 ) -> Result<Messages<RangeStreamResponse>> {
     check::range(&request)?;
@@ -59,7 +59,7 @@ pub(crate) async fn range_stream(
         return Err(Status::unimplemented("RangeStream does not support revision filters"));
     }
     let request = RangeRequest { sort_target: sort_target::KEY, ..request };
-    let mut last = range(&front, RangeRequest { count_only: true, ..request.clone() }).await?;
+    let mut last = range(&context, RangeRequest { count_only: true, ..request.clone() }).await?;
     let chunk = |answer| RangeStreamResponse { range_response: Some(answer) };
     if request.count_only || last.count == 0 {
         return Ok(stream::iter([Ok(chunk(last))]).boxed());
@@ -68,39 +68,40 @@ pub(crate) async fn range_stream(
     let get = check::range(&request)?;
     let revision = get.revision.unwrap_or(revision_of(&last.header));
     let limit = (request.limit > 0).then_some(request.limit as u64);
-    let next = move |(front, mut scan): (Arc<Front>, Scan)| {
+    let next = move |(context, mut scan): (Context, Scan)| {
         let last = last.clone();
         async move {
             if scan.is_over {
                 return Ok(None);
             }
-            let kvs = scan.next(&front).await?;
+            let kvs = scan.next(&context).await?;
             let rest = if scan.is_over { last } else { RangeResponse::default() };
-            Ok(Some((chunk(RangeResponse { kvs, ..rest }), (front, scan))))
+            Ok(Some((chunk(RangeResponse { kvs, ..rest }), (context, scan))))
         }
     };
-    Ok(stream::try_unfold((front, Scan::new(Get { limit, ..get }, revision)), next).boxed())
+    Ok(stream::try_unfold((context, Scan::new(Get { limit, ..get }, revision)), next).boxed())
 }
 
-pub(crate) async fn hash(front: &Front, _: Empty) -> Result<HashResponse> {
-    let HashResponse { header, hash, .. } = hash_kv(front, HashRequest { revision: 0 }).await?;
+pub(crate) async fn hash(context: &Context, _: Empty) -> Result<HashResponse> {
+    let HashResponse { header, hash, .. } = hash_kv(context, HashRequest { revision: 0 }).await?;
     Ok(HashResponse { header, hash, ..HashResponse::default() })
 }
 
 /// Hashes the entries of a revision. The history stays out, because its budget moves by itself.
-pub(crate) async fn hash_kv(front: &Front, request: HashRequest) -> Result<HashResponse> {
+pub(crate) async fn hash_kv(context: &Context, request: HashRequest) -> Result<HashResponse> {
     require(request.revision >= 0, COMPACTED)?;
-    let info = front.info().await?;
+    let info = context.info().await?;
     let revision = if request.revision == 0 { info.revision } else { request.revision as Revision };
-    let (mut scan, mut hash) = (Scan::new(Get::new(Range::ALL), revision), blake3::Hasher::new());
+    let mut scan = Scan::new(Get::new(Range::ALL), revision);
+    let mut hash = blake3::Hasher::new();
     while !scan.is_over {
-        for kv in scan.next(front).await? {
+        for kv in scan.next(context).await? {
             hash.update(&kv.encode_length_delimited_to_vec());
         }
     }
     let hash = hash.finalize();
     Ok(HashResponse {
-        header: front.header(info.revision),
+        header: context.front.header(info.revision),
         hash: u32::from_le_bytes(std::array::from_fn(|index| hash.as_bytes()[index])),
         compact_revision: if info.oldest == 0 { -1 } else { info.oldest as i64 },
         hash_revision: revision as i64,

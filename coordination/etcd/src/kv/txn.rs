@@ -7,8 +7,9 @@ use tonic::Status;
 
 use super::check::{self, Deferred, Op, Writes};
 use super::pages::Reader;
+use crate::context::Context;
 use crate::errors::{OVERTAKEN, Result, TIMED_OUT, UNEXPECTED};
-use crate::front::{Front, batch_outcome, is_too_long};
+use crate::front::{batch_outcome, is_too_long};
 use crate::keys::{Keys, key_value};
 use crate::limits::READ_ATTEMPTS;
 use crate::messages::{
@@ -17,27 +18,28 @@ use crate::messages::{
 };
 use crate::metrics::Metrics;
 
-pub(crate) async fn txn(front: &Front, request: TxnRequest) -> Result<TxnResponse> {
+pub(crate) async fn txn(context: &Context, request: TxnRequest) -> Result<TxnResponse> {
     for _ in 0..READ_ATTEMPTS {
         let mut deferred = Deferred::Nothing;
         let reply = loop {
-            let batch = check::txn(&request, deferred, front.settings.max_txn_ops)?;
-            let reply = front.request(SpaceRequest::Batch(batch)).await?;
+            let batch = check::txn(&request, deferred, context.front.settings.max_txn_ops)?;
+            let reply = context.request(SpaceRequest::Batch(batch)).await?;
             deferred = match deferred {
                 _ if !is_too_long(&reply) => break reply,
                 Deferred::Nothing => Deferred::Ranges,
-                Deferred::Ranges if Box::pin(front.keeps_old_values()).await? => Deferred::All,
+                Deferred::Ranges if Box::pin(context.keeps_old_values()).await? => Deferred::All,
                 _ => break reply,
             };
         };
         let (revision, outcome) = batch_outcome(reply)?;
-        front.metrics.txns.inc();
-        count_operations(&front.metrics, &outcome);
-        let (reader, changes) = (Reader::new(front, None), count_changes(&outcome));
+        context.front.metrics.txns.inc();
+        count_operations(&context.front.metrics, &outcome);
+        let reader = Reader::new(context, None);
+        let changes = count_changes(&outcome);
         let mut walk = Walk { reader, deferred, revision, changes, written: Writes::default() };
         match walk.answer(&request, outcome).await {
             Err(error) if changes > 0 && !TIMED_OUT.is(&error) => {
-                front.log_refusal(&error, "the ranges in Txn", || None);
+                context.front.log_refusal(&error, "the ranges in Txn", || None);
                 return Err(Status::unknown(format!(
                     "the transaction took effect at revision {revision}, but its ranges could not \
                      be read: {}",
@@ -45,7 +47,7 @@ pub(crate) async fn txn(front: &Front, request: TxnRequest) -> Result<TxnRespons
                 )));
             }
             Err(error) if OVERTAKEN.is(&error) => {}
-            answer => return Ok(TxnResponse { header: front.header(revision), ..answer? }),
+            answer => return Ok(TxnResponse { header: context.front.header(revision), ..answer? }),
         }
     }
     Err(OVERTAKEN.into())

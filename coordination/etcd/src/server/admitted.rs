@@ -1,4 +1,4 @@
-//! Runs a call under its caller's deadline, counts it, and logs it if a limit refuses it.
+//! Runs a call, counts it, and logs it if a limit refuses it.
 
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
@@ -7,7 +7,6 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tonic::{Code, Status};
 
-use crate::deadline::Deadline;
 use crate::encoding::{Encoded, Format};
 use crate::errors::{Messages, Result};
 use crate::front::Front;
@@ -54,13 +53,12 @@ impl Record {
 pub(super) struct Admitted {
     pub(super) call: Call,
     pub(super) method: Method,
-    pub(super) deadline: Deadline,
     pub(super) record: Arc<Record>,
 }
 
 impl Admitted {
     pub(super) async fn run(self, requests: Messages<Bytes>) -> Result<Answers> {
-        let Admitted { call, method, deadline, record } = self;
+        let Admitted { call, method, record } = self;
         let reader = record.clone();
         let requests = requests.inspect_ok(move |request| {
             reader.tally.counts.received.count(request.len());
@@ -68,7 +66,7 @@ impl Admitted {
                 reader.keep_request(request);
             }
         });
-        let answers = deadline.apply(call.run(method, requests.boxed())).await;
+        let answers = call.run(method, requests.boxed()).await;
         let mut answers = match answers.inspect_err(|error| record.fail(error))? {
             Answers::Stream(answers) => answers,
             Answers::One(answer) => {
@@ -78,7 +76,7 @@ impl Admitted {
             }
         };
         let next = move |context: &mut Context<'_>| {
-            let next = ready!(deadline.apply_now(|| answers.poll_next_unpin(context)));
+            let next = ready!(answers.poll_next_unpin(context));
             match &next {
                 Some(Ok(answer)) => record.count_answer(answer),
                 Some(Err(error)) => record.fail(error),

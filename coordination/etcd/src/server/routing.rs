@@ -16,6 +16,7 @@ use tonic::body::Body;
 use super::admitted::{Admitted, Record};
 use super::{Peer, Shared, gateway, grpc};
 use crate::auth::Caller;
+use crate::context::Context;
 use crate::deadline::{Deadline, parse_timeout};
 use crate::encoding::Format;
 use crate::errors::{NO_QUORUM, Result, TOO_MANY_REQUESTS, require};
@@ -77,20 +78,22 @@ impl Shared {
     }
 
     async fn answer_monitoring(&self, head: &Parts) -> Response<Body> {
-        let (front, query) = (&self.front, head.uri.query().unwrap_or_default());
+        let context = Context::own_work(self.front.clone());
+        let query = head.uri.query().unwrap_or_default();
         let status = |passed| if passed { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         match head.uri.path() {
             "/metrics" => {
-                let mut page = gateway::whole(StatusCode::OK, metrics::render(front).await.into());
+                let mut page =
+                    gateway::whole(StatusCode::OK, metrics::render(&self.front).await.into());
                 let text = HeaderValue::from_static(prometheus_text::CONTENT_TYPE);
                 page.headers_mut().insert(CONTENT_TYPE, text);
                 page
             }
             "/health" => {
-                let (passed, body) = health::health(front, query).await;
+                let (passed, body) = health::health(&context, query).await;
                 gateway::whole(status(passed), body.into())
             }
-            path => match health::checks(front, path, query).await {
+            path => match health::checks(&context, path, query).await {
                 Some((passed, lines)) => gateway::plain(status(passed), &lines),
                 None => gateway::plain(StatusCode::NOT_FOUND, "unknown check; see /readyz?verbose"),
             },
@@ -143,8 +146,9 @@ impl Shared {
         let lists = MEMBER_LIST.contains(&path);
         let urls = if lists { self.names.urls(authority(head).as_ref()) } else { Vec::new() };
         let caller = Caller::new(token.or(authorization), user);
-        let call = Call { front: self.front.clone(), caller, format, needs_quorum, urls, place };
-        Ok(Admitted { call, method, deadline: Deadline::new(timeout, needs_quorum), record })
+        let deadline = Deadline::new(timeout, needs_quorum);
+        let call = Call { front: self.front.clone(), caller, format, deadline, urls, place };
+        Ok(Admitted { call, method, record })
     }
 
     fn place(&self, needs_quorum: bool) -> Result<OwnedSemaphorePermit> {

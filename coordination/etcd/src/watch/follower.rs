@@ -4,8 +4,6 @@
 //! behind, it reads only the watched ranges from the history, each at its own pace. So no watch
 //! falls behind because of other keys.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use coordination_client::{Error, Range, Revision, Space};
 use futures_util::stream::FuturesUnordered;
@@ -15,29 +13,30 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::history::History;
 use super::hub::Lagging;
-use crate::front::{Front, persist};
+use crate::context::Context;
+use crate::front::persist;
 use crate::keys::Keys;
 use crate::limits::{
     GROUP_BYTES, GROUPS_IN_FLIGHT, LAG_BYTES, LAG_TIME, RETRY_PAUSE, WATCH_GROUPS,
 };
 
 /// Feeds the hub from a revision on, until no watch needs it or it fails.
-pub(super) async fn run(front: Arc<Front>, after: Revision) {
+pub(super) async fn run(context: Context, after: Revision) {
     let mut failure = None;
     tokio::select! {
-        end = feed(&front, after) => match end {
+        end = feed(&context, after) => match end {
             Some(error @ Error::SpaceReplaced(_)) => failure = Some(error.to_string()),
             // Each watch finds the cause when it reads the history.
             _ => sleep(RETRY_PAUSE).await,
         },
-        () = front.hub.unused() => {}
+        () = context.front.hub.unused() => {}
     }
-    front.hub.stop(failure);
+    context.front.hub.stop(failure);
 }
 
-async fn feed(front: &Arc<Front>, mut after: Revision) -> Option<Error> {
-    let info = || persist(|| front.info());
-    let id = match tokio::try_join!(follow(front, after), info().map(Ok)) {
+async fn feed(context: &Context, mut after: Revision) -> Option<Error> {
+    let info = || persist(|| context.info());
+    let id = match tokio::try_join!(follow(context, after), info().map(Ok)) {
         Ok(((), first)) => first.ok()?.id,
         Err(error) => return Some(error),
     };
@@ -48,10 +47,10 @@ async fn feed(front: &Arc<Front>, mut after: Revision) -> Option<Error> {
         }
         // Only a space that has lost revisions is behind its follower.
         now.revision.checked_sub(after)?;
-        read_watched(front, now.revision).await;
-        after = front.hub.skip_towards(now.revision);
+        read_watched(context, now.revision).await;
+        after = context.front.hub.skip_towards(now.revision);
         if after >= now.revision
-            && let Err(error) = follow(front, after).await
+            && let Err(error) = follow(context, after).await
         {
             return Some(error);
         }
@@ -59,17 +58,18 @@ async fn feed(front: &Arc<Front>, mut after: Revision) -> Option<Error> {
 }
 
 /// Follows the whole space. Returns when that has fallen behind, or when the policy has changed.
-async fn follow(front: &Arc<Front>, after: Revision) -> Result<(), Error> {
-    match follow_within(front, &front.auth.current().space, after).await {
+async fn follow(context: &Context, after: Revision) -> Result<(), Error> {
+    match follow_within(context, &context.front.auth.current().space, after).await {
         // The next request loads the new one (A4).
         Err(Error::OldPolicy) => Ok(()),
         end => end,
     }
 }
 
-async fn follow_within(front: &Arc<Front>, space: &Space, after: Revision) -> Result<(), Error> {
+async fn follow_within(context: &Context, space: &Space, after: Revision) -> Result<(), Error> {
     let mut changes = space.watch(Range::ALL).after(after).old().await?;
-    let (mut bytes, mut asked) = (0, JoinSet::new());
+    let mut bytes = 0;
+    let mut asked = JoinSet::new();
     loop {
         let Ok(next) = timeout(LAG_TIME, changes.next_revisions()).await else {
             // An event without the end of its revision is the beginning of a large one.
@@ -80,32 +80,33 @@ async fn follow_within(front: &Arc<Front>, space: &Space, after: Revision) -> Re
         };
         let next = next?;
         let complete = next.complete;
-        front.ages.note(complete);
-        bytes += front.hub.distribute(next);
+        context.front.ages.note(complete);
+        bytes += context.front.hub.distribute(next);
         if bytes >= LAG_BYTES {
             bytes = 0;
             if matches!(asked.try_join_next(), Some(Ok(Some(earlier))) if complete < earlier) {
                 return Ok(());
             }
             if asked.is_empty() {
-                let front = front.clone();
-                asked.spawn(async move { front.info().await.ok().map(|info| info.revision) });
+                let context = context.clone();
+                asked.spawn(async move { context.info().await.ok().map(|info| info.revision) });
             }
         }
     }
 }
 
 /// Brings each watch up to `current`, or as far as it gets in [`LAG_TIME`].
-async fn read_watched(front: &Front, current: Revision) {
-    let mut all = front.hub.lagging(current);
+async fn read_watched(context: &Context, current: Revision) {
+    let mut all = context.front.hub.lagging(current);
     all.sort_unstable_by(|a, b| a.range().cmp(&b.range()));
-    let (mut waiting, mut reading) = (split(&all), FuturesUnordered::new());
+    let mut waiting = split(&all);
+    let mut reading = FuturesUnordered::new();
     let deadline = Instant::now() + LAG_TIME;
     loop {
         while reading.len() < GROUPS_IN_FLIGHT
             && let Some(group) = waiting.pop()
         {
-            reading.push(read_group(front, group, current, deadline));
+            reading.push(read_group(context, group, current, deadline));
         }
         let Some(parts) = reading.next().await else { return };
         waiting.extend(parts);
@@ -121,7 +122,7 @@ fn split(mut watches: &[Lagging]) -> Vec<&[Lagging]> {
 
 /// Reads one range that covers the group. If that is too much at once, returns the group's parts.
 async fn read_group<'a>(
-    front: &Front,
+    context: &Context,
     group: &'a [Lagging],
     current: Revision,
     deadline: Instant,
@@ -134,17 +135,17 @@ async fn read_group<'a>(
     let mut history = History::new(range, old, after, current);
     history.stride = if alike { first.stride } else { 0 };
     loop {
-        let read = matches!(history.read(front).await, Ok(Ok(())));
+        let read = matches!(history.read(context).await, Ok(Ok(())));
         let complete = history.complete();
         if !alike && (!read || (complete < current && history.bytes > GROUP_BYTES)) {
             return split(group);
         }
         if !read {
             let last = group.iter().filter(|watch| watch.complete == after);
-            last.for_each(|watch| front.hub.release(watch.serial));
+            last.for_each(|watch| context.front.hub.release(watch.serial));
             return Vec::new();
         }
-        front.hub.distribute_to(group, history.take(), complete, history.stride);
+        context.front.hub.distribute_to(group, history.take(), complete, history.stride);
         if complete >= current || (complete > after && deadline <= Instant::now()) {
             return Vec::new();
         }

@@ -3,8 +3,9 @@
 use coordination_client::{Answer, Position, Range, Refusal, Revision, SpaceRequest};
 use futures_util::future::join_all;
 
+use crate::context::Context;
 use crate::errors::{Result, UNEXPECTED};
-use crate::front::{Front, persist};
+use crate::front::persist;
 use crate::limits::PAGES_IN_FLIGHT;
 use crate::messages::Event;
 use crate::{bulk, keys};
@@ -39,14 +40,15 @@ impl History {
     ///
     /// Many writers add more than one page in the time of one request. So this also asks for the
     /// next pages, from where they probably begin, and uses them up to the first gap.
-    pub(super) async fn read(&mut self, front: &Front) -> Result<Result<(), Refusal>> {
+    pub(super) async fn read(&mut self, context: &Context) -> Result<Result<(), Refusal>> {
         let guesses = (1..PAGES_IN_FLIGHT).map(|page| self.complete() + page * self.stride);
         let guesses = guesses.take_while(|after| self.stride > 0 && *after < self.newest);
         let starts = Vec::from_iter([self.next].into_iter().chain(guesses.map(Position::after)));
-        let (range, old) = (&self.range, self.old);
+        let range = &self.range;
+        let old = self.old;
         let page = |from| {
             let request = move || SpaceRequest::Changes { range: range.clone(), from, old };
-            persist(move || front.request(request()))
+            persist(move || context.request(request()))
         };
         let replies = join_all(starts.iter().copied().map(page)).await;
         let mut strides = Vec::new();

@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::follower;
 use super::index::Index;
+use crate::context::Context;
 use crate::front::Front;
 use crate::keys::{self, Keys};
 use crate::limits::{
@@ -345,7 +346,7 @@ pub(super) fn attach(
     let complete = complete.unwrap_or_else(|| {
         state.forgotten = current;
         front.hub.complete.send_replace(Some(current));
-        tokio::spawn(follower::run(front.clone(), current));
+        tokio::spawn(follower::run(Context::own_work(front.clone()), current));
         current
     });
     if interest.from <= state.forgotten {

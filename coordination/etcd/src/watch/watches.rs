@@ -10,8 +10,8 @@ use tonic::Status;
 use super::history::History;
 use super::hub::{self, Delivery, Interest, Mailbox};
 use crate::auth::{Loaded, Permit};
+use crate::context::Context;
 use crate::errors::{Result, TOO_MANY_REQUESTS, refused};
-use crate::front::Front;
 use crate::limits::{COMPACTED_WATCHES, WATCH_ANSWER_BYTES};
 use crate::locked;
 use crate::messages::{Event, WatchCreateRequest, WatchResponse, filter};
@@ -26,7 +26,7 @@ struct Watch {
     start: Revision,
     /// Events up to this revision have no `prev_kv`.
     compacted: Revision,
-    permit: Option<Arc<Permit>>,
+    permit: Arc<Permit>,
     /// [`History::stride`] of its last read.
     stride: u64,
     /// The hub has let it go. Only the history shows whether it can go on.
@@ -39,7 +39,8 @@ struct Watch {
 }
 
 pub(crate) struct Watches {
-    front: Arc<Front>,
+    /// For reads of the history. Each watch has a permit of its own.
+    context: Context,
     all: BTreeMap<i64, Watch>,
     /// Those that are not attached. They take turns.
     behind: VecDeque<i64>,
@@ -56,17 +57,20 @@ pub(crate) struct Watches {
 
 impl Drop for Watches {
     fn drop(&mut self) {
-        self.front.hub.streams.dec();
-        self.all.values().filter_map(|watch| watch.serial).for_each(|it| self.front.hub.detach(it));
+        self.context.front.hub.streams.dec();
+        self.all
+            .values()
+            .filter_map(|watch| watch.serial)
+            .for_each(|it| self.context.front.hub.detach(it));
     }
 }
 
 impl Watches {
-    pub(crate) fn new(front: Arc<Front>) -> Watches {
-        front.hub.streams.inc();
+    pub(crate) fn new(context: Context) -> Watches {
+        context.front.hub.streams.inc();
         let (all, behind, compacted, mailbox, answers) = Default::default();
-        let checked = front.auth.current();
-        Watches { front, all, behind, compacted, checked, mailbox, newest: 0, answers }
+        let checked = context.front.auth.current();
+        Watches { context, all, behind, compacted, checked, mailbox, newest: 0, answers }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -78,34 +82,35 @@ impl Watches {
     }
 
     /// Adds a watch whose id is free. Without a `start_revision`, it begins after `current`. It
-    /// lasts for as long as the policy allows the running call.
-    pub(crate) fn add(&mut self, request: WatchCreateRequest, current: Revision) -> Result<()> {
+    /// lasts for as long as the policy allows `watcher`.
+    pub(crate) fn add(
+        &mut self,
+        watcher: &Context,
+        request: WatchCreateRequest,
+        current: Revision,
+    ) -> Result<()> {
         let WatchCreateRequest { key, range_end, prev_kv, fragment, progress_notify, .. } = request;
-        let permit = Permit::current();
-        permit
-            .iter()
-            .try_for_each(|it| it.check(&self.front, self.front.auth.current()).map(drop))?;
-        let place = self.front.hub.places.clone().try_acquire_owned();
+        watcher.check_known_policy()?;
+        let place = self.context.front.hub.places.clone().try_acquire_owned();
         let _place = place.map_err(|_| Limit::Watches.causes(TOO_MANY_REQUESTS))?;
         let kinds = [filter::NOPUT, filter::NODELETE].map(|it| !request.filters.contains(&it));
         let start = request.start_revision.max(0) as Revision;
         let from = if start > 0 { start } else { current + 1 };
         let interest = Interest { key, range_end, kinds, from, prev_kv };
-        let (serial, stride, idle) = (None, 0, true);
         self.newest = if self.is_empty() { current } else { self.newest.max(current) };
         self.all.insert(
             request.watch_id,
             Watch {
                 interest,
-                serial,
+                serial: None,
                 start,
                 compacted: 0,
-                permit,
-                stride,
+                permit: watcher.permit().clone(),
+                stride: 0,
                 was_detached: false,
                 fragment,
                 progress_notify,
-                idle,
+                idle: true,
                 _place,
             },
         );
@@ -125,17 +130,17 @@ impl Watches {
     /// Each request for events carries a stamp. So no event is newer than the known policy, and
     /// this runs between fetching events and sending them.
     fn end_forbidden(&mut self) -> bool {
-        let current = self.front.auth.current();
+        let current = self.context.front.auth.current();
         if Arc::ptr_eq(&std::mem::replace(&mut self.checked, current.clone()), &current) {
             return false;
         }
         let denial = |(id, watch): (&i64, &Watch)| {
-            Some((*id, watch.permit.as_ref()?.check(&self.front, current.clone()).err()?))
+            Some((*id, watch.permit.check(&self.context.front, current.clone()).err()?))
         };
         let denied = Vec::from_iter(self.all.iter().filter_map(denial));
         for (id, why) in &denied {
             let serial = self.all.remove(id).and_then(|watch| watch.serial);
-            serial.into_iter().for_each(|serial| self.front.hub.detach(serial));
+            serial.into_iter().for_each(|serial| self.context.front.hub.detach(serial));
             let answer = self.answer(*id, self.newest);
             (answer.canceled, answer.cancel_reason) = (true, denial_reason(why));
         }
@@ -146,7 +151,7 @@ impl Watches {
     fn attach(&mut self, id: i64) -> bool {
         self.all.get_mut(&id).is_none_or(|watch| {
             watch.serial =
-                hub::attach(&self.front, (id, &watch.interest), &self.mailbox, self.newest);
+                hub::attach(&self.context.front, (id, &watch.interest), &self.mailbox, self.newest);
             watch.was_detached &= watch.serial.is_none();
             watch.serial.is_some()
         })
@@ -154,14 +159,14 @@ impl Watches {
 
     /// Appends an answer without events.
     pub(super) fn answer(&mut self, watch_id: i64, revision: Revision) -> &mut WatchResponse {
-        let header = self.front.header(revision);
+        let header = self.context.front.header(revision);
         self.answers.push_back(WatchResponse { header, watch_id, ..WatchResponse::default() });
         self.answers.back_mut().expect("it was just added")
     }
 
     fn remove(&mut self, id: i64) -> bool {
         let Some(watch) = self.all.get(&id) else { return false };
-        watch.serial.into_iter().for_each(|serial| self.front.hub.detach(serial));
+        watch.serial.into_iter().for_each(|serial| self.context.front.hub.detach(serial));
         // Nothing stays in the mailbox for a later watch with the same id.
         self.collect();
         self.behind.retain(|other| *other != id);
@@ -218,23 +223,24 @@ impl Watches {
             && let Err(error) = Box::pin(self.catch_up(id)).await
         {
             let key = || self.all.get(&id).map(|watch| watch.interest.key.to_vec());
-            self.front.log_refusal(&error, "Watch", key);
+            self.context.front.log_refusal(&error, "Watch", key);
             self.cancel(id, error.message());
         }
         self.collect();
     }
 
     fn may_attach_at_once(&self, id: i64) -> bool {
-        self.front.hub.follows() && self.all.get(&id).is_none_or(|watch| !watch.was_detached)
+        self.context.front.hub.follows()
+            && self.all.get(&id).is_none_or(|watch| !watch.was_detached)
     }
 
     /// Returns the revision up to which the attached watches have everything.
     fn collect(&mut self) -> Revision {
-        let (mut deliveries, mut complete) = self.front.hub.take(&self.mailbox);
+        let (mut deliveries, mut complete) = self.context.front.hub.take(&self.mailbox);
         // Nothing stays in the mailbox for a later watch with the same id.
         while self.end_forbidden() {
             let later;
-            (later, complete) = self.front.hub.take(&self.mailbox);
+            (later, complete) = self.context.front.hub.take(&self.mailbox);
             deliveries.extend(later);
         }
         for Delivery { id, events, complete } in deliveries {
@@ -252,11 +258,12 @@ impl Watches {
     /// Reads the history up to the end of a revision.
     async fn catch_up(&mut self, id: i64) -> Result<()> {
         let Watch { interest, stride, .. } = &self.all[&id];
-        let (range, after) = (interest.keys().exact(), interest.from - 1);
+        let range = interest.keys().exact();
+        let after = interest.from - 1;
         let mut history = History::new(range, interest.prev_kv, after, self.newest);
         history.stride = *stride;
         loop {
-            let read = history.read(&self.front).await?;
+            let read = history.read(&self.context).await?;
             self.newest = history.newest;
             match read {
                 Ok(()) if history.complete() > after || history.complete() >= self.newest => break,
@@ -285,7 +292,7 @@ impl Watches {
     fn send(&mut self, id: i64, mut events: Vec<Event>, complete: Revision) {
         let Some(watch) = self.all.get_mut(&id) else { return };
         watch.interest.from = watch.interest.from.max(complete + 1);
-        self.front.metrics.events.inc_by(events.len() as u64);
+        self.context.front.metrics.events.inc_by(events.len() as u64);
         watch.idle &= events.is_empty();
         self.newest = self.newest.max(complete);
         let is_shown = |event: &Event| watch.interest.prev_kv && event.revision() > watch.compacted;

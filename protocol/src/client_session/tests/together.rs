@@ -1,11 +1,12 @@
 //! Requests that are submitted together share a signature (section 7).
 
 use super::*;
+use crate::limits::SIGN_ALONE_FOR;
 use crate::signing::Verifier;
 
 fn signing_story() -> Story {
     let mut story = story(1);
-    (story.session.config.signs, story.session.asked) = (true, true);
+    story.session.signing = Signing::new(true);
     story
 }
 

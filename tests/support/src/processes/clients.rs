@@ -3,14 +3,14 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread::{self, JoinHandle};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use client::{Client, ClientConfig, ClientError, Message, Reply};
 use shared_registers::ids::OrderNumber;
 use tokio::runtime::{Builder, Runtime};
 
+use super::background::{Background, Stop};
 use super::{Cluster, Folder, PATIENCE, until};
 
 /// The pause between two requests of a [`Traffic`], which leaves CPU time for other processes.
@@ -109,9 +109,8 @@ pub struct Answer {
 /// A client that sends all the time, with several requests in flight.
 pub struct Traffic {
     client: u32,
-    stop: Arc<AtomicBool>,
     answered: Arc<AtomicUsize>,
-    thread: Option<JoinHandle<Result<Vec<Answer>, ClientError>>>,
+    writer: Background<Result<Vec<Answer>, ClientError>>,
 }
 
 impl Traffic {
@@ -123,21 +122,19 @@ impl Traffic {
     /// Like [`Self::start`], with requests of at least `bytes` bytes.
     pub fn start_large(folder: &Folder, client: u32, in_flight: usize, bytes: usize) -> Traffic {
         let config = ClientConfig::load(&folder.dir, client).unwrap();
-        let (stop, answered) = (Arc::<AtomicBool>::default(), Arc::<AtomicUsize>::default());
-        let (stopped, count) = (stop.clone(), answered.clone());
-        let thread = thread::spawn(move || {
-            runtime().block_on(send(config, (in_flight, bytes), &stopped, &count))
+        let answered = Arc::<AtomicUsize>::default();
+        let count = answered.clone();
+        let writer = Background::start(move |stop| {
+            runtime().block_on(send(config, (in_flight, bytes), &stop, &count))
         });
-        Traffic { client, stop, answered, thread: Some(thread) }
+        Traffic { client, answered, writer }
     }
 
     /// Waits for `count` more answers.
     pub fn await_more(&mut self, count: usize) {
         let wanted = self.answered.load(Ordering::Relaxed) + count;
-        let ended =
-            |thread: &Option<JoinHandle<_>>| thread.as_ref().is_none_or(|t| t.is_finished());
         until(&format!("{count} more answers for client {}", self.client), || {
-            self.answered.load(Ordering::Relaxed) >= wanted || ended(&self.thread)
+            self.answered.load(Ordering::Relaxed) >= wanted || self.writer.has_ended()
         });
         if self.answered.load(Ordering::Relaxed) < wanted {
             // The thread has failed. Joining it reports the cause.
@@ -147,33 +144,26 @@ impl Traffic {
 
     /// Sends no more, and waits for all answers.
     pub fn finish(mut self) -> Answers {
-        self.stop.store(true, Ordering::Relaxed);
         Answers { client: self.client, answers: self.join() }
     }
 
     fn join(&mut self) -> Vec<Answer> {
-        let ended = self.thread.take().expect("joined once").join().expect("no panic");
+        let ended = self.writer.try_finish().expect("no panic");
         ended.unwrap_or_else(|error| panic!("client {}: a request failed: {error}", self.client))
-    }
-}
-
-impl Drop for Traffic {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
     }
 }
 
 async fn send(
     config: ClientConfig,
     (in_flight, bytes): (usize, usize),
-    stop: &AtomicBool,
+    stop: &Stop,
     answered: &AtomicUsize,
 ) -> Result<Vec<Answer>, ClientError> {
     let client = Client::connect(config);
     let (mut under_way, mut answers) = (VecDeque::new(), Vec::new());
     let mut sent = 0;
     loop {
-        let stopped = stop.load(Ordering::Relaxed);
+        let stopped = stop.is_requested();
         if !stopped && under_way.len() < in_flight {
             let mut payload = format!("message {sent}").into_bytes();
             payload.resize(payload.len().max(bytes), b'.');

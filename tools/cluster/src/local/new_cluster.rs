@@ -9,10 +9,9 @@ use anyhow::{Context, Result};
 use cluster_folder::creation;
 use cluster_folder::creation::{random, secret_table};
 use cluster_folder::space_keys::SpaceKeys;
-use coordination::first_settings::{FIRST_SPACES, FirstSettings};
+use coordination::first_settings::{ClusterOrigin, FIRST_SPACES, FirstSettings};
 use coordination::limits::DEFAULT_CAPACITY;
 use coordination_client::key_file::KeyFile;
-use protocol::lanes::sharing_from_the_start;
 use shared_registers::cluster::{
     ClientAuth, Cluster, Durability, Isolation, ServerAddresses, names,
 };
@@ -63,16 +62,21 @@ pub(crate) enum Capacity {
 /// Creates the folder `dir` with a new cluster in it.
 pub(crate) fn create(dir: &Path, wanted: &ClusterSettings) -> Result<Cluster> {
     let signing = secret_table(1, wanted.clients as usize)?.remove(0);
-    let (servers, id) = (servers(wanted)?, new_id(wanted)?);
+    let servers = servers(wanted)?;
+    let mut origin = new_origin(wanted)?;
     let with_id = |id| build_config(wanted, id, servers.clone(), &signing);
-    let (mut first, mut spaces) = (first_settings(dir, wanted, &with_id(id)), SpaceKeys::default());
+    let mut first = first_settings(dir, wanted, &with_id(origin.id()));
+    let mut spaces = SpaceKeys::default();
     if let Some(first) = first.as_mut().filter(|_| wanted.encrypted) {
         let [default, etcd] = FIRST_SPACES.map(|space| KeyFile::generate(space, 1));
         let files = [default?, etcd?];
         first.keys = Some(files.each_ref().map(|file| file.id));
         spaces = SpaceKeys::of(files);
     }
-    let cluster = with_id(first.as_ref().map_or(id, |first| ClusterId(first.bind(id.0))));
+    if wanted.application == coordination::NAME {
+        origin = origin.with_service(first.as_ref());
+    }
+    let cluster = with_id(origin.id());
     creation::create(dir, &cluster, first.as_ref(), (&signing, &spaces), wanted.wall)?;
     Ok(cluster)
 }
@@ -125,14 +129,13 @@ fn servers(wanted: &ClusterSettings) -> Result<Vec<ServerAddresses>> {
     Ok(servers.map(|((trusted, payload), id)| ServerAddresses { id, trusted, payload }).collect())
 }
 
-fn new_id(wanted: &ClusterSettings) -> Result<ClusterId> {
+fn new_origin(wanted: &ClusterSettings) -> Result<ClusterOrigin> {
     let mut id = [0; 32];
     random(&mut id)?;
     // With fixed keys, the guests may be a user's programs of a release that knows no lanes.
     let shares_keys = !wanted.fixed_keys || wanted.application == coordination::NAME;
-    let id = if shares_keys { sharing_from_the_start(ClusterId(id)) } else { ClusterId(id) };
-    let is_large = wanted.application == coordination::NAME;
-    Ok(if is_large { ClusterId(coordination::with_large_mark(id.0)) } else { id })
+    let origin = ClusterOrigin::of(ClusterId(id));
+    Ok(if shares_keys { origin.with_shared_keys() } else { origin })
 }
 
 fn build_config(

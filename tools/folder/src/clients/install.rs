@@ -7,8 +7,10 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use client::directory;
 use client::generation::has_only_clients;
+use coordination::first_settings::ClusterOrigin;
 use protocol::generation::{Plan, SignedPlan};
 use shared_registers::cluster::{ClientKeys, Cluster, Paths, load_keys};
+use shared_registers::crypto::ClusterId;
 use zeroize::Zeroizing;
 
 use crate::bundle::Bundle;
@@ -95,8 +97,8 @@ fn is_later_generation(Folder { paths, cluster: own }: &Folder, cluster: &Cluste
         // The plan of a restore names only the generation of its backup.
         let is_newer = first_id(cluster) == first_id(own) && Some(plan.time) > own_time;
         // The set-up may have chosen other first settings.
-        let base = coordination::first_settings::inherit(plan.base, &own.id().0);
-        is_newer || base == own.id().0 || plan.continues().contains(&own.id())
+        let is_base = ClusterOrigin::of(own.id()).is_same_but_for_settings(ClusterId(plan.base));
+        is_newer || is_base || plan.continues().contains(&own.id())
     };
     Ok(has_only_clients(paths) && plan.is_some_and(replaces))
 }

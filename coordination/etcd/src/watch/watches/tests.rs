@@ -6,6 +6,7 @@ use testing::processes::Folder;
 
 use super::*;
 use crate::Options;
+use crate::front::Front;
 
 const CURRENT: Revision = 7;
 
@@ -17,16 +18,20 @@ const CURRENT: Revision = 7;
 async fn a_released_watch_reads_the_history_before_it_attaches_again() {
     let folder = Folder::made(1, 2, |cluster| cluster.application = "coordination".into());
     let service = Coordination::connect(&folder.dir, Some(1)).unwrap();
-    let (space, progress_interval) = ("etcd".into(), Duration::from_secs(5));
+    let space = "etcd".into();
+    let progress_interval = Duration::from_secs(5);
     let options = Options { space, cluster_id: Vec::new(), progress_interval, warn: |_| () };
     let front = Arc::new(Front::new(&service, options, Default::default()));
-    let mut watches = Watches::new(front.clone());
+    let context = Context::own_work(front.clone());
+    let mut watches = Watches::new(context.clone());
     let request = |watch_id| WatchCreateRequest { key: "a".into(), watch_id, ..Default::default() };
-    watches.add(request(1), CURRENT).unwrap();
+    watches.add(&context, request(1), CURRENT).unwrap();
 
     // A new watch in the past needs no history if the hub has its events.
     let start_revision = CURRENT as i64 + 1;
-    watches.add(WatchCreateRequest { start_revision, ..request(2) }, CURRENT + 1).unwrap();
+    watches
+        .add(&context, WatchCreateRequest { start_revision, ..request(2) }, CURRENT + 1)
+        .unwrap();
     assert_eq!(watches.behind, [2]);
     assert!(watches.advance().now_or_never().is_some());
 

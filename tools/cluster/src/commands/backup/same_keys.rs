@@ -14,8 +14,8 @@ use cluster_folder::state::backup::Backup;
 use cluster_folder::state::restore::{check_clock, missing_keys, try_inspect};
 use cluster_folder::state::{date, decoding, now};
 use cluster_folder::{new_folder, state};
-use coordination::{KeyId, first_settings};
-use protocol::lanes::{shares_from_the_start, sharing_from_the_start};
+use coordination::KeyId;
+use coordination::first_settings::ClusterOrigin;
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::crypto::ClusterId;
@@ -63,9 +63,7 @@ fn reconfigure(config: &mut ClusterText, args: &RestoreArgs) -> Result<Cluster> 
     let mut id = [0; 32];
     getrandom::fill(&mut id).map_err(|error| anyhow!("cannot get random bytes: {error}"))?;
     // A backup without a snapshot is replayed on the first state, which the marks select.
-    let (old, id) = (config.cluster()?.id(), ClusterId(id));
-    let id = if shares_from_the_start(&old) { sharing_from_the_start(id) } else { id };
-    config.set_id(ClusterId(first_settings::inherit(id.0, &old.0)))?;
+    config.set_id(ClusterOrigin::of(config.cluster()?.id()).pass_on(ClusterId(id)))?;
     config.first_settings()?;
     config.cluster()
 }

@@ -5,6 +5,7 @@ use anyhow::{Result, bail};
 use cluster_folder::Folder;
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::shell::quote_path;
+use coordination::first_settings::ClusterOrigin;
 use coordination::level::{LEVEL, capacity_for_data};
 use coordination::limits::{DEFAULT_CAPACITY, LARGE_MESSAGE_BYTES, MAX_CAPACITY};
 use protocol::messages::Status;
@@ -88,7 +89,7 @@ impl Plan {
     fn add_servers(&mut self, folder: &Folder, reports: &[StatusReport]) {
         let Folder { paths, cluster } = folder;
         // Such a cluster has had all these settings from its start.
-        let is_recent = protocol::lanes::shares_from_the_start(&cluster.id());
+        let is_recent = ClusterOrigin::of(cluster.id()).shares_keys();
         let mut restart_here = false;
         for (server, report) in cluster.servers.iter().zip(reports) {
             let Ok(status) = report else { continue };

@@ -1,160 +1,25 @@
-//! The status counters that are shown and exported, each with its meaning.
+//! Selects the status counters that are shown and exported.
 //!
-//! A guest chooses the names in its report. Only the names listed here are looked up, so a guest
-//! can add neither a time series nor a word to the page.
+//! A guest chooses the names in its report. Only the declared names are looked up, so a guest can
+//! add neither a time series nor a word to the page.
 
-/// Input that points to an attack or a wrong key. No crash, pause or overload causes it.
-pub(super) const REFUSALS: &[(&str, &str)] = &[
-    ("host_dropped_framing", "The register file held noise instead of a record"),
-    ("host_bad_heads", "The register file had an impossible write position"),
-    ("host_dropped_malformed", "A record was malformed"),
-    ("host_dropped_too_large", "A proposed request was too large"),
-    ("host_dropped_order_mac", "A proposed request did not match its client's current key"),
-    ("host_dropped_change", "A call for a new sequencer broke the rules"),
-    ("host_links_refused", "A peer on the trusted network had a wrong key or sent noise"),
-    ("refused_connections", "A connection had a wrong key or sent noise"),
-    ("bad_frames", "An authenticated connection sent invalid data"),
-    ("orders_forged", "A request's signature did not match its client's current key"),
-    ("subscriptions_refused", "A client asked to read private requests"),
-    ("forwards_unheard", "A request came from a guest that had forwarded forgeries"),
-];
+use protocol::counters::{DECLARED, Declaration, Kind};
 
-/// Input that was refused too, but that ordinary faults also cause.
-pub(super) const DROPS: &[(&str, &str)] = &[
-    ("host_dropped_number", "A record did not continue the stream, as after a lost write"),
-    ("host_dropped_unknown_client", "A proposed request named an unknown or revoked client"),
-    ("host_dropped_unacknowledged", "A record followed one that was dropped"),
-    ("host_dropped_stale", "A record came twice, as after a restart of the host agent"),
-    ("orders_over_limit", "A request was malformed, too far ahead, or found no room"),
-    ("snapshot_lies", "Another guest sent wrong snapshot data; its disk may be damaged"),
-];
+/// The counters of the kind [`Kind::Refusal`], in the order in which they are shown.
+pub(super) fn refusals() -> Vec<&'static Declaration> {
+    sorted(|kind| matches!(kind, Kind::Refusal(_)))
+}
 
-/// The records of a server's stream: counter and kind.
-pub(super) const RECORDS: [(&str, &str); 3] = [
-    ("host_records_propose", "propose"),
-    ("host_records_accept", "accept"),
-    ("host_records_change", "change"),
-];
+/// The counters of the kind [`Kind::Drop`], in the order in which they are shown.
+pub(super) fn drops() -> Vec<&'static Declaration> {
+    sorted(|kind| matches!(kind, Kind::Drop(_)))
+}
 
-/// All other counts of events.
-pub(super) const EVENTS: &[(&str, &str)] = &[
-    ("orders_taken", "Requests added to the pool of waiting requests"),
-    ("orders_known", "Requests that were already in the pool"),
-    ("orders_forwarded", "Requests passed on to the sequencer, including repeats"),
-    ("orders_refused", "Requests in this guest's proposals that its host refused"),
-    ("orders_skipped", "Committed requests skipped as duplicates or out of sequence, and ticks"),
-    ("replies_repeated", "Stored replies sent again for a repeated request"),
-    ("replies_too_large", "Replies over max_payload_bytes, replaced by empty ones"),
-    ("previews_too_large", "Previews over 8 KiB, left out of their news"),
-    ("batches_proposed", "Batches that this guest proposed"),
-    ("votes_written", "Votes that the guest wrote"),
-    ("records_read", "Records that the guest read from all streams"),
-    ("drops_noticed", "Dropped writes that the guest noticed"),
-    ("changes_written", "CHANGE records that the guest wrote to leave a term"),
-    ("changes_as_slow", "Terms left because the sequencer was slow"),
-    ("checkpoints_claimed", "Checkpoints that the guest claimed"),
-    ("checkpoints_differing", "Own snapshots that differed from the stable checkpoint"),
-    ("orders_received", "Requests received directly from clients"),
-    ("requests_timed", "Requests that were timed from their arrival to their reply"),
-    ("requests_timed_us", "The sum of those times"),
-    ("not_at_work", "Requests that arrived while the guest was catching up"),
-    ("rests", "Times that a connection waited because of a rate limit"),
-    ("signatures_checked", "Request signatures checked, from clients or other guests"),
-    ("replies_sent", "Answers sent to single clients"),
-    ("reply_bytes_sent", "Bytes of answers to single clients"),
-    ("dropped_replies", "Answers dropped because the client's connection was missing or full"),
-    ("queries_answered", "Reads that were answered without ordering"),
-    ("queries_declined", "Reads that were declined, so that their clients had them ordered"),
-    ("answers_given_up", "Answers dropped because too many were waiting for a disk sync"),
-    ("deliveries_sent", "Messages sent to listeners"),
-    ("delivery_bytes_sent", "Bytes sent to listeners"),
-    ("news_sent", "News frames sent to clients"),
-    ("news_dropped", "News frames for a connection that was full"),
-    ("status_sent", "Status queries answered"),
-    ("traces_sent", "Trace queries answered (difato bench load --trace)"),
-    ("connections_accepted", "Connections accepted"),
-    ("handshake_timeouts", "Connections that did not authenticate in time"),
-    ("handshakes_abandoned", "Connections that the other end gave up before authenticating"),
-    ("connections_dropped", "Connections closed at a limit, for a changed key, or without a host"),
-    ("connections_expired", "Connections closed because their key had expired"),
-    ("tickets_used", "Keys for single connections that the host has given"),
-    ("forwards_sent", "Requests sent to another guest"),
-    ("forwards_dropped", "Requests dropped while they waited to be sent to another guest"),
-    ("forwards_received", "Requests received from other guests"),
-    ("forwards_known", "Forwarded signed requests that were already known"),
-    ("snapshots_stored", "Snapshots written to the guest's disk"),
-    ("snapshot_bytes_stored", "Snapshot bytes written to the guest's disk"),
-    ("snapshot_store_failures", "Failed attempts to store a snapshot"),
-    ("snapshot_bytes_loaded", "Snapshot bytes loaded from the guest's disk"),
-    ("snapshot_files_damaged", "Snapshot files that this guest has found damaged"),
-    ("snapshot_files_mended", "Damaged snapshot files that this server's guests have replaced"),
-    ("host_files_mended", "Damaged register files that the host agent has mended"),
-    ("host_agent_hangs", "Times that the guard has restarted a host agent that hung"),
-    ("beats_written", "Records that the guest wrote to show that it is active"),
-    ("state_digests", "Digests of its state that the guest took, to compare them with others"),
-    ("parts_checked", "Parts of its state that the guest hashed again"),
-    ("times_behind", "Times that records were reclaimed before the guest had read them"),
-    ("snapshots_restored", "Times that the guest continued from a snapshot"),
-    ("snapshot_bytes_fetched", "Snapshot bytes fetched from other guests"),
-    ("pieces_sent", "Snapshot pieces sent to other guests"),
-    ("piece_bytes_sent", "Snapshot bytes sent to other guests"),
-    ("pieces_dropped", "Pieces not sent because the connection was full"),
-    ("frames_written", "Frames that the guest wrote"),
-    ("frames_given_up", "Frames discarded because too many were waiting"),
-    ("bells_rung", "Times that the guest woke the host agent through the doorbell"),
-    ("bells_lost", "Times that the guest lost the doorbell connection"),
-    ("host_admitted_bytes", "Bytes of all admitted records"),
-    ("host_orders_mac_failed", "Requests with a wrong MAC or digest"),
-    ("host_checkpoints", "Checkpoints that became stable on this host"),
-    ("host_jumps", "Skips over records that other hosts had reclaimed"),
-    ("host_record_frames_sent", "Record frames sent to other hosts"),
-    ("host_record_frames_received", "Record frames received from other hosts"),
-    ("host_records_duplicate", "Received records that the host already had"),
-    ("host_records_out_of_order", "Received records that did not continue a stream"),
-    ("host_link_bytes_sent", "Bytes sent to other hosts"),
-    ("host_link_bytes_received", "Bytes received from other hosts"),
-    ("host_link_ups", "Times that a link to another host came up"),
-    ("host_earlier_incarnation", "Frames ignored as from a host's earlier incarnation"),
-];
-
-/// Current values.
-pub(super) const LEVELS: &[(&str, &str)] = &[
-    ("stalled_ms", "How long a deliverable request has waited with nothing delivered"),
-    ("order_wait_us", "Mean time from sending a request to its proposal"),
-    ("order_wait_fair_us", "The wait that a correct sequencer may cause under this load"),
-    ("register_round_us", "Typical time that servers take to vote on a proposal"),
-    ("stable_batch", "The batch of the last stable checkpoint"),
-    ("client_list", "The version of the client list that this guest uses"),
-    ("clients_on_probation", "Clients that this server asks to sign"),
-    ("uptime_ms", "The time since the guest was started or replaced"),
-    ("version", "The guest's version: 1002003 for 1.2.3"),
-    ("rejuvenate_ms", "The period in which the guard replaces its guest, or 0"),
-    ("turns_missed", "Turns in which this guest should have been replaced"),
-    ("forced_turn_at_ms", "When the guard will stop waiting for other servers, or 0"),
-    ("snapshot_mended_at_ms", "When a damaged snapshot file was last replaced, or 0"),
-    ("host_mended_at_ms", "When a damaged register file was last mended, or 0"),
-    ("connections", "Open incoming connections"),
-    ("memory_bytes", "The memory that the guest uses, or 0 without a limit"),
-    ("memory_limit_bytes", "The most memory that it may use, or 0 without a limit"),
-    ("disk_bytes", "The used part of the guest's snapshot disk, or 0 without a limit"),
-    ("disk_limit_bytes", "The most of it that it may use, or 0 without a limit"),
-    ("disk_offer_bytes", "The limit that the free space would allow now, or 0"),
-    ("snapshots_fail", "1 while the guest cannot store snapshots"),
-    ("snapshot_write_ms", "The longest recent write to the guest's disk"),
-    ("snapshot_write_hangs", "1 while a write to the guest's disk does not end"),
-    ("open_claims", "A bit for each server whose stream holds a false checkpoint claim"),
-    ("active_ms", "The time since the guest has caught up and begun to act"),
-    ("taken_over", "1 once the records and snapshots of earlier guests count no more"),
-    ("term_left", "1 while the guest has left its term, and does not vote"),
-    ("durability_unset", "1 if the coordination service runs without a durability line"),
-    ("accepts_fixed_keys", "1 while the guest accepts keys that never expire"),
-    ("host_sync_ms", "The longest recent sync to the host's disk"),
-    ("host_sync_hangs", "1 while a sync to the host's disk does not end"),
-    ("host_recovers", "1 while the host recovers"),
-    ("host_stream_full", "1 while this server's own ring is full"),
-    ("host_still_ms", "How long the host agent has been unresponsive"),
-    ("host_lost_at_ms", "The last recovery that may have lost answered requests, or 0"),
-];
+fn sorted(is_wanted: fn(Kind) -> bool) -> Vec<&'static Declaration> {
+    let mut wanted = Vec::from_iter(DECLARED.iter().filter(|counter| is_wanted(counter.kind)));
+    wanted.sort_by_key(|counter| counter.kind);
+    wanted
+}
 
 /// Who counts a counter, `host` or `guest`, and the rest of its name.
 pub(super) fn split(counter: &str) -> (&'static str, &str) {

@@ -10,11 +10,11 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, prometheus_te
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::registry::Registry;
+use protocol::counters::{DECLARED, Kind};
 use protocol::messages::{Held, Status};
 use shared_registers::ids::ServerId;
 
 use super::counters;
-use super::counters::{DROPS, EVENTS, LEVELS, RECORDS, REFUSALS};
 use crate::health::counters::{Counters, by_name};
 use crate::health::fit;
 use crate::health::level::Level;
@@ -207,20 +207,24 @@ fn add_status(to: &mut Scope, of: &Snapshot, id: ServerId, status: &Status) {
 }
 
 fn add_counters(to: &mut Scope, status: &Status) {
-    for (name, _) in REFUSALS.iter().chain(DROPS) {
-        let (by, reason) = counters::split(name);
-        let (metric, count) = (format!("{by}_refusals_total"), by_name(status, name));
+    for counter in counters::refusals().into_iter().chain(counters::drops()) {
+        let (by, reason) = counters::split(counter.name);
+        let metric = format!("{by}_refusals_total");
+        let count = by_name(status, counter.name);
         to.with("reason", reason).number(&metric, count, "Input that was refused");
     }
-    for (name, kind) in RECORDS {
-        let count = by_name(status, name);
-        to.with("kind", kind).number("host_records_total", count, "Records added to its stream");
-    }
-    for (table, suffix) in [(EVENTS, "_total"), (LEVELS, "")] {
-        for (name, help) in table {
-            let Some(value) = by_name(status, name) else { continue };
-            let (metric, per_unit) = conventional(name);
-            to.float(&(metric + suffix), value as f64 / per_unit, help);
+    for counter in DECLARED {
+        let Some(value) = by_name(status, counter.name) else { continue };
+        let (metric, per_unit) = conventional(counter.name);
+        let value = value as f64 / per_unit;
+        match counter.kind {
+            Kind::Event => to.float(&(metric + "_total"), value, counter.meaning),
+            Kind::Gauge | Kind::Flag => to.float(&metric, value, counter.meaning),
+            Kind::Record(kind) => {
+                let help = "Records added to its stream";
+                to.with("kind", kind).float("host_records_total", value, help);
+            }
+            Kind::Refusal(_) | Kind::Drop(_) | Kind::StatusGauge | Kind::StatusFlag => {}
         }
     }
 }

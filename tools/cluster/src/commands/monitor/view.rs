@@ -6,13 +6,13 @@ use std::collections::VecDeque;
 use std::time::{Duration, SystemTime};
 
 use humantime::format_rfc3339_seconds;
+use protocol::counters::Declaration;
 use protocol::messages::Status;
 use serde::Serialize;
 use shared_registers::cluster::Cluster;
 use shared_registers::ids::ServerId;
 
 use super::counters;
-use super::counters::{DROPS, RECORDS, REFUSALS};
 use super::limits::{CHART_POINTS, EVENTS, RATE_POINTS};
 use crate::health::attention::Item;
 use crate::health::counters::{Counters, by_name};
@@ -118,7 +118,6 @@ struct Event {
 
 impl Report {
     fn new(id: ServerId, n: usize, status: &Status) -> Report {
-        let count = |name| by_name(status, name).unwrap_or(0);
         let host =
             match (status.host_up, status.host_still_ms().unwrap_or(0), status.host_recovers()) {
                 (false, ..) => "stopped",
@@ -126,12 +125,17 @@ impl Report {
                 (_, _, true) => "recovering",
                 _ => "running",
             };
-        let counted = |table: &[(&'static str, &'static str)]| {
-            let all = table.iter().map(|&(counter, why)| Refusal {
-                by: counters::split(counter).0,
-                counter,
-                why,
-                count: count(counter),
+        let records = [
+            status.host_records_propose(),
+            status.host_records_accept(),
+            status.host_records_change(),
+        ];
+        let counted = |declared: Vec<&Declaration>| {
+            let all = declared.into_iter().map(|counter| Refusal {
+                by: counters::split(counter.name).0,
+                counter: counter.name,
+                why: counter.meaning,
+                count: by_name(status, counter.name).unwrap_or(0),
             });
             all.filter(|refusal| refusal.count > 0).collect()
         };
@@ -142,11 +146,11 @@ impl Report {
             delivered: status.delivered.0,
             chain: status.chain.to_string(),
             links: links.map(|peer| peer.0).collect(),
-            records: RECORDS.map(|(name, _)| count(name)),
+            records: records.map(|count| count.unwrap_or(0)),
             stream_bytes: status.host_admitted_bytes().unwrap_or(0),
             percent_used: Resource::reported_by(status).map(Resource::percent),
-            refusals: counted(REFUSALS),
-            drops: counted(DROPS),
+            refusals: counted(counters::refusals()),
+            drops: counted(counters::drops()),
         }
     }
 }

@@ -10,10 +10,11 @@ use shared_registers::ids::{Batch, Micros, ServerId, Term};
 use shared_registers::limits::CLAIMS_HELD;
 use shared_registers::record::{Checkpoint, Stamp};
 
-use super::Replica;
 use crate::canary::{Canary, broken};
 use crate::leftovers::{OPEN_CLAIMS, TAKEN_OVER};
 use crate::limits::OPEN_CLAIM_FOR;
+use crate::reader::Reader;
+use crate::replica::checkpoints::Checkpoints;
 
 /// The lowest cut that covers some claims, however many. It is empty if there are none.
 #[derive(Clone, Default)]
@@ -35,6 +36,7 @@ fn covers(outer: &[u64], inner: &[u64]) -> bool {
 }
 
 pub(super) struct OpenClaims {
+    me: ServerId,
     /// The last [`CLAIMS_HELD`] checkpoints that this replica has reached, oldest first.
     reproduced: VecDeque<Checkpoint>,
     /// By writer, the claims that were none of those.
@@ -46,8 +48,9 @@ pub(super) struct OpenClaims {
 }
 
 impl OpenClaims {
-    pub(super) fn new(n: usize) -> OpenClaims {
+    pub(super) fn new(me: ServerId, n: usize) -> OpenClaims {
         OpenClaims {
+            me,
             reproduced: VecDeque::new(),
             doubted: vec![Reach::default(); n],
             inherited: Reach::default(),
@@ -65,67 +68,62 @@ impl OpenClaims {
         }
         self.reproduced.push_back(checkpoint);
     }
-}
 
-impl Replica {
     /// Judges the claim of the record that was just read, if it has one. A correct claim has seen
     /// the votes for its batch, so this replica has executed that batch by now (V0).
-    pub(super) fn judge_claim(&mut self, stamp: &Stamp) {
+    pub(super) fn judge(&mut self, reader: &Reader, stamp: &Stamp, has_started: bool) {
         // No count takes a claim beyond its record's `seen`, and no checkpoint might cover it.
-        let Some(claim) = self.reader.claim().filter(|it| covers(&stamp.seen, &it.cut)) else {
+        let Some(claim) = reader.claim().filter(|it| covers(&stamp.seen, &it.cut)) else {
             return;
         };
-        let is_own = stamp.writer == self.config.me;
-        if is_own && self.has_started || broken(Canary::U17Forgets) {
+        let is_own = stamp.writer == self.me;
+        if is_own && has_started || broken(Canary::U17Forgets) {
             return;
         }
-        let is_stable = self.reader.stable() == Some(claim);
-        if broken(Canary::U17OnlyAfterStable) && !is_stable && !self.reader.is_news(&claim.cut) {
+        let is_stable = reader.stable() == Some(claim);
+        if broken(Canary::U17OnlyAfterStable) && !is_stable && !reader.is_news(&claim.cut) {
             return;
         }
-        let claims = &mut self.open_claims;
         if is_own {
-            claims.inherited.include(&claim.cut);
+            self.inherited.include(&claim.cut);
         }
-        if !claims.reproduced.contains(claim) || broken(Canary::U17NoExemption) {
-            claims.doubted[stamp.writer.index()].include(&claim.cut);
+        if !self.reproduced.contains(claim) || broken(Canary::U17NoExemption) {
+            self.doubted[stamp.writer.index()].include(&claim.cut);
         }
     }
 
-    /// U17: whether this server's stream holds a claim that is neither reproduced nor covered.
-    pub fn has_open_claim(&self, server: ServerId) -> bool {
-        let doubted = self.open_claims.doubted.get(server.index());
-        doubted.is_some_and(|doubted| !doubted.is_covered_by(self.reader.stable()))
+    pub(super) fn is_open(&self, server: ServerId, stable: Option<&Checkpoint>) -> bool {
+        self.doubted.get(server.index()).is_some_and(|doubted| !doubted.is_covered_by(stable))
     }
 
-    /// No further term is needed while slow stores write a checkpoint that will close it. That one
-    /// must be higher, or this server's claim of it would not count.
-    pub(super) fn must_close_claim(&self, now: Micros) -> bool {
-        let doubted = &self.open_claims.doubted[self.config.me.index()];
-        let coming = || self.open_claims.reproduced.back().filter(|it| it.cut != doubted.0);
-        self.has_open_claim(self.config.me)
+    /// No further term is needed while slow stores write a checkpoint that will close the own open
+    /// claim. That one must be higher, or this server's claim of it would not count.
+    pub(super) fn wants_new_term(&self, stable: Option<&Checkpoint>, term_age: Micros) -> bool {
+        let doubted = &self.doubted[self.me.index()];
+        let coming = || self.reproduced.back().filter(|it| it.cut != doubted.0);
+        self.is_open(self.me, stable)
             && !doubted.is_covered_by(coming())
-            && self.suspicion.term_age(now) >= OPEN_CLAIM_FOR
+            && term_age >= OPEN_CLAIM_FOR
             && !broken(Canary::U17Stays)
     }
 
-    /// An intruder may also have left its term, filled its ring, or claimed a true checkpoint without
-    /// keeping the snapshot.
-    pub(super) fn note_takeover(&mut self) {
-        let OpenClaims { inherited, has_taken_over: false, .. } = &self.open_claims else { return };
-        let stable = self.reader.stable();
-        let owed = stable.filter(|it| it.cut == inherited.0 && !broken(Canary::U17Unstored));
-        self.open_claims.has_taken_over = inherited.is_covered_by(stable)
-            && owed.is_none_or(|owed| self.checkpoints.is_stored(owed))
-            && self.is_active()
-            && self.has_room_for_a_batch();
+    pub(super) fn has_taken_over(&self) -> bool {
+        self.has_taken_over
     }
 
-    pub(super) fn leftover_counters(&self) -> [(&'static str, u64); 2] {
-        let open = ServerId::all(self.config.n).filter(|server| self.has_open_claim(*server));
+    /// Call this while the replica can take part. An intruder may also have claimed a true
+    /// checkpoint without keeping the snapshot.
+    pub(super) fn try_take_over(&mut self, stable: Option<&Checkpoint>, own: &Checkpoints) {
+        let owed = stable.filter(|it| it.cut == self.inherited.0 && !broken(Canary::U17Unstored));
+        self.has_taken_over |=
+            self.inherited.is_covered_by(stable) && owed.is_none_or(|owed| own.is_stored(owed));
+    }
+
+    pub(super) fn counters(&self, stable: Option<&Checkpoint>) -> [(&'static str, u64); 2] {
+        let open = ServerId::all(self.doubted.len()).filter(|server| self.is_open(*server, stable));
         [
             (OPEN_CLAIMS, open.fold(0, |bits, server| bits | 1 << server.0)),
-            (TAKEN_OVER, self.open_claims.has_taken_over.into()),
+            (TAKEN_OVER, self.has_taken_over.into()),
         ]
     }
 }

@@ -7,9 +7,9 @@ use std::sync::{Arc, Weak};
 use shared_registers::crypto::ClusterId;
 use shared_registers::ids::Micros;
 
-use super::{Replica, StateFault};
 use crate::canary::{Canary, broken};
 use crate::limits::{SCRUB_BYTES_PER_US, SCRUB_EVERY, SCRUB_STEP_BYTES};
+use crate::replica::StateFault;
 use crate::snapshot::{Part, PartCheck};
 
 #[derive(Default)]
@@ -21,7 +21,7 @@ pub(super) struct Scrubbing {
     /// When the last pass began, or the replica first acted.
     began: Option<Micros>,
     next_step: Micros,
-    pub(super) parts_checked: u64,
+    parts_checked: u64,
 }
 
 impl Scrubbing {
@@ -47,33 +47,30 @@ impl Scrubbing {
         self.next_step = now.plus(Micros((hashed as u64).div_ceil(SCRUB_BYTES_PER_US)));
         Ok(())
     }
-}
 
-impl Replica {
-    pub(super) fn scrub_if_due(&mut self, now: Micros) {
-        let scrubbing = &mut self.scrubbing;
-        if now < scrubbing.next_step || broken(Canary::U8Unchecked) {
-            return;
+    /// Takes a step if one is due. A new pass gets its parts from `all_parts`.
+    pub(super) fn step_if_due(
+        &mut self,
+        now: Micros,
+        cluster: &ClusterId,
+        all_parts: impl FnOnce() -> Vec<Arc<Part>>,
+    ) -> Result<(), StateFault> {
+        if now < self.next_step || broken(Canary::U8Unchecked) {
+            return Ok(());
         }
-        if scrubbing.parts.is_empty() && scrubbing.current.is_none() {
-            scrubbing.next_step = scrubbing.began.get_or_insert(now).plus(SCRUB_EVERY);
-            if now < scrubbing.next_step {
-                return;
+        if self.parts.is_empty() && self.current.is_none() {
+            self.next_step = self.began.get_or_insert(now).plus(SCRUB_EVERY);
+            if now < self.next_step {
+                return Ok(());
             }
-            scrubbing.began = Some(now);
-            let parts = self.history.parts().chain(self.ledger.parts());
-            let parts = parts.chain(self.checkpoints.cached_parts());
-            scrubbing.parts = parts.map(|part| Arc::downgrade(&part)).collect();
+            self.began = Some(now);
+            self.parts = all_parts().iter().map(Arc::downgrade).collect();
         }
-        if let Err(fault) = scrubbing.step(now, &self.config.cluster) {
-            self.state_fault.get_or_insert(fault);
-        }
+        self.step(now, cluster)
     }
 
-    /// Flips a bit in a part whose digest is cached, as bad memory would.
-    #[cfg(feature = "canaries")]
-    pub(crate) fn damage_memory(&mut self) {
-        self.ledger.damage_cached_part();
+    pub(super) fn parts_checked(&self) -> u64 {
+        self.parts_checked
     }
 }
 

@@ -4,9 +4,8 @@
 //! A CHANGE cannot be withdrawn, so only a new term helps. A liar looks like a server that often
 //! stalls, so such terms become rarer, but never stop.
 
-use shared_registers::ids::{Micros, ServerId};
+use shared_registers::ids::Micros;
 
-use super::Replica;
 use crate::canary::{Canary, broken};
 use crate::limits::{OUT_FOR, REJOIN_AGE, REJOIN_AGE_CAP, REJOIN_FORGOTTEN};
 
@@ -37,26 +36,18 @@ impl Rejoining {
         }
         self.out_since = None;
     }
-}
 
-impl Replica {
     /// Notes whether any server is out, this one included.
-    pub(super) fn note_who_is_out(&mut self, now: Micros) {
-        let is_full = self.some_ring_is_full() && !broken(Canary::U1IgnoresRing);
-        let is_out = is_full || self.some_server_has_left();
-        self.rejoining.out_since = is_out.then(|| self.rejoining.out_since.unwrap_or(now));
+    pub(super) fn note_out(&mut self, now: Micros, is_out: bool) {
+        self.out_since = is_out.then(|| self.out_since.unwrap_or(now));
     }
 
-    pub(super) fn some_server_has_left(&self) -> bool {
-        ServerId::all(self.config.n).any(|server| self.reader.segment(server) > self.term)
-    }
-
-    pub(super) fn is_rejoin_due(&self, now: Micros) -> bool {
-        if broken(Canary::U1Never) || broken(Canary::U1OnlySequencer) && !self.is_sequencer() {
+    pub(super) fn wants_new_term(&self, now: Micros, term_age: Micros, is_sequencer: bool) -> bool {
+        if broken(Canary::U1Never) || broken(Canary::U1OnlySequencer) && !is_sequencer {
             return false;
         }
-        let is_old = self.suspicion.term_age(now) >= self.rejoining.least_age(now);
-        self.rejoining.out_for(now) >= OUT_FOR && (is_old || broken(Canary::U1AtOnce))
+        let is_old = term_age >= self.least_age(now);
+        self.out_for(now) >= OUT_FOR && (is_old || broken(Canary::U1AtOnce))
     }
 }
 

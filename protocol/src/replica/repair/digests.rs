@@ -5,17 +5,17 @@
 //! of the application, and its successor would only meet them again.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, Micros, ServerId};
-use shared_registers::record::Record;
 
-use super::{Replica, StateFault};
-use crate::beat::{Beat, StateDigest};
+use crate::beat::StateDigest;
 use crate::canary::{Canary, broken};
-use crate::limits::{
-    BEAT_EVERY, DIGEST_EVERY, DIGEST_PAUSE_FACTOR, DIGESTS_KEPT, GUEST_REMEMBERED,
-};
+use crate::ledger::Ledger;
+use crate::limits::{DIGEST_EVERY, DIGEST_PAUSE_FACTOR, DIGESTS_KEPT, GUEST_REMEMBERED};
+use crate::replica::StateFault;
+use crate::snapshot::Part;
 
 /// A server's state after a batch.
 #[derive(Clone, Copy)]
@@ -61,7 +61,7 @@ impl Digests {
 
     /// Whether a batch with this stamp is the first of its period. Costly digests double the
     /// period, so that slow and quick servers still have batches in common.
-    fn begins_period(&mut self, time: Micros) -> bool {
+    pub(super) fn begins_period(&mut self, time: Micros) -> bool {
         let periods = self.pause().0.div_ceil(DIGEST_EVERY.0).next_power_of_two();
         let period_of = |time: Micros| time.0 / DIGEST_EVERY.0 / periods;
         self.batch_time.replace(time).is_some_and(|last| period_of(last) != period_of(time))
@@ -98,53 +98,44 @@ impl Digests {
         let all = || ServerId::all(n).filter_map(|server| self.digest_at(server, batch));
         all().any(|other| other != own && all().filter(|it| *it == other).count() >= needed)
     }
-}
 
-impl Replica {
-    /// Call this before the batch is executed. `time` is its stamp.
-    pub(super) fn digest_before(&mut self, now: Micros, batch: Batch, time: Micros) {
-        if self.digests.begins_period(time) && self.has_started {
-            self.take_digest(now, Batch(batch.0 - 1));
-        }
+    /// Whether a further digest would keep them within their share.
+    pub(super) fn has_rested(&self, now: Micros) -> bool {
+        now.since(self.began) >= self.pause()
     }
 
-    /// A whole beat without a batch counts as idle. So a period's digest is in one beat at least.
-    pub(super) fn digest_if_idle(&mut self, now: Micros) {
-        let has_rested = now.since(self.digests.began) >= self.digests.pause();
-        if now.since(self.executed_at) >= BEAT_EVERY && has_rested {
-            self.take_digest(now, self.reader.taken().0);
-        }
-    }
-
-    /// The retained messages are left out, because their number is each server's own setting.
-    fn take_digest(&mut self, now: Micros, batch: Batch) {
-        (self.digests.began, self.digests.cost) = (now, None);
-        self.counters.state_digests += 1;
-        let parts = self.state_parts();
+    /// The digest of the state with these parts. The retained messages are left out, because their
+    /// number is each server's own setting.
+    pub(super) fn take(
+        &mut self,
+        now: Micros,
+        ledger: &Ledger,
+        parts: &[Arc<Part>],
+    ) -> StateDigest {
+        self.began = now;
+        self.cost = None;
         let parts = Vec::from_iter(parts.iter().flat_map(|part| part.entry().digest.0));
-        let numbers = [self.ledger.delivered().0, self.ledger.time().0, self.ledger.skipped()];
+        let numbers = [ledger.delivered().0, ledger.time().0, ledger.skipped()];
         let numbers = numbers.map(u64::to_le_bytes);
         let digest = Digest::of(&[b"difato state\0", numbers.as_flattened(), &parts]);
-        self.compare(now, self.config.me, batch, std::array::from_fn(|i| digest.0[i]));
+        std::array::from_fn(|i| digest.0[i])
     }
 
-    /// Takes a record that the reader ignores, in case it is another server's beat.
-    pub(super) fn read_beat(&mut self, now: Micros, record: &Record<'_>) {
-        let writer = record.stamp.writer;
-        if self.has_started
-            && writer != self.config.me
-            && let Some(Beat(Some((batch, digest)))) = Beat::in_body(record.body, self.config.n)
-        {
-            self.compare(now, writer, batch, digest);
+    /// Keeps a server's digest, which may be that of `me`. Fails if `me` is then outvoted.
+    pub(super) fn compare(
+        &mut self,
+        now: Micros,
+        me: ServerId,
+        server: ServerId,
+        batch: Batch,
+        digest: StateDigest,
+    ) -> Result<(), StateFault> {
+        self.forget_old_beats(now, me);
+        self.keep(now, server, batch, digest);
+        if self.is_outvoted(me, batch) && !broken(Canary::U7Stays) {
+            return Err(StateFault::Differs(batch));
         }
-    }
-
-    fn compare(&mut self, now: Micros, server: ServerId, batch: Batch, digest: StateDigest) {
-        self.digests.forget_old_beats(now, self.config.me);
-        self.digests.keep(now, server, batch, digest);
-        if self.digests.is_outvoted(self.config.me, batch) && !broken(Canary::U7Stays) {
-            self.state_fault.get_or_insert(StateFault::Differs(batch));
-        }
+        Ok(())
     }
 }
 

@@ -1,0 +1,46 @@
+//! For whom a request runs. A permit and a deadline go in, and apply to each request.
+//!
+//! Requests are methods of a [`Context`]. A call gets its context in `methods`, and hands it on to
+//! its tasks and streams.
+
+use std::sync::Arc;
+
+use crate::auth::needs::Need;
+use crate::auth::{Caller, Permit};
+use crate::deadline::Deadline;
+use crate::front::Front;
+
+/// The front end, as one call or one job of its own may use it.
+#[derive(Clone)]
+pub(crate) struct Context {
+    pub(crate) front: Arc<Front>,
+    permit: Arc<Permit>,
+    deadline: Deadline,
+}
+
+impl Context {
+    pub(crate) fn new(front: Arc<Front>, permit: Arc<Permit>, deadline: Deadline) -> Context {
+        Context { front, permit, deadline }
+    }
+
+    /// For the front end's own work. No policy denies its requests, and it has no deadline.
+    pub(crate) fn own_work(front: Arc<Front>) -> Context {
+        Context::new(front, Permit::new(Caller::default(), Need::Nothing), Deadline::default())
+    }
+
+    /// The same caller and deadline, with this need instead.
+    pub(crate) fn with_need(&self, need: Need) -> Context {
+        Context::new(self.front.clone(), self.permit.with_need(need), self.deadline)
+    }
+
+    pub(crate) fn permit(&self) -> &Arc<Permit> {
+        &self.permit
+    }
+
+    pub(crate) fn deadline(&self) -> Deadline {
+        self.deadline
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,302 @@
+//! Requests to the space go in, each under a context. Replies or etcd's errors come out.
+
+use std::pin::{Pin, pin};
+use std::sync::atomic::Ordering;
+
+use coordination_client::limits::{CHANGE_COST_BYTES, QUERY_IDLE_US};
+use coordination_client::{
+    Answer, Batch, BatchOutcome, Capacity, Compaction, Entry, Error, Found, Get, LevelInfo,
+    LimitsInfo, Operation, Outcome, Pages, Range, Refusal, Reply, Revision, Space, SpaceIdentity,
+    SpaceInfo, SpaceRequest,
+};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::{Usage, batch_outcome, persist, single_outcome};
+use crate::auth::needs::Need;
+use crate::bundles::bundled;
+use crate::context::Context;
+use crate::errors::{OVERTAKEN, Result, UNEXPECTED, failed, refused, require};
+use crate::limits::{
+    LIMITS_INTERVAL, PROBE_INTERVAL, QUERY_TIMEOUT, REQUEST_TIMEOUT, RETRY_PAUSE,
+    UNSEEN_BYTES_PER_WRITE, WAKE_PAUSES,
+};
+use crate::locked;
+
+impl Context {
+    /// Runs a request. The service's refusal is in the reply.
+    pub(crate) async fn request(&self, request: SpaceRequest) -> Result<Reply> {
+        let sent = Instant::now();
+        if request.only_reads() {
+            let loaded = self.grant().await?.loaded;
+            if let Some(result) = self.in_time(sent, loaded.space.query(&request)).await {
+                return Ok(result.reply);
+            }
+        }
+        self.order(request, sent).await
+    }
+
+    /// Runs a batch that only reads. Also returns its space, unless it had to be ordered.
+    pub(crate) async fn read(
+        &self,
+        batch: Batch,
+        is_serializable: bool,
+    ) -> Result<(Reply, Option<SpaceIdentity>)> {
+        let is_list =
+            matches!(&batch.then[..], [Operation::Get(get)] if !matches!(get.range, Range::Key(_)));
+        let sent = Instant::now();
+        let is_idle =
+            locked(&self.front.last_reply).elapsed().as_micros() > (QUERY_IDLE_US / 2).into();
+        let loaded = self.grant().await?.loaded;
+        let query = || async { loaded.space.query(&SpaceRequest::Batch(batch.clone())).await };
+        let mut result = if is_serializable {
+            self.in_time(sent, loaded.space.query_any_age(batch.clone())).await
+        } else if let Some(get) = bundled(&batch) {
+            self.in_time(sent, self.front.bundles.query(&loaded, get)).await
+        } else {
+            self.in_time(sent, query()).await
+        };
+        // A query tells the length of its result, so only one server sends that. The first long
+        // reply to an ordered read comes from several (Z3).
+        if result.is_none() && is_idle && is_list && Box::pin(self.wake_servers(sent)).await? {
+            result = self.in_time(sent, query()).await;
+        }
+        match result {
+            Some(result) => Ok((result.reply, result.space)),
+            None => Ok((self.order(SpaceRequest::Batch(batch), sent).await?, None)),
+        }
+    }
+
+    /// Q5: idle servers decline queries until a request is ordered. Returns whether all answer now.
+    async fn wake_servers(&self, sent: Instant) -> Result<bool> {
+        let reach = self.front.coordination().reach().await.map_err(failed)?;
+        if reach.servers.iter().any(Option::is_some) || sent.elapsed() >= QUERY_TIMEOUT {
+            return Ok(false);
+        }
+        self.order(SpaceRequest::Show, sent).await?;
+        for pause in WAKE_PAUSES {
+            sleep(pause).await;
+            if self.in_time(sent, self.front.space.query(&SpaceRequest::Show)).await.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Prepares the further pages of a long read, after its `first` entries.
+    pub(crate) fn pages(&self, space: Option<SpaceIdentity>, first: &[Entry]) -> Pages {
+        Pages::new(self.front.space.clone(), space, first)
+    }
+
+    /// Reads a further page of a long read. Fails as overtaken if the space was replaced.
+    pub(crate) async fn page(&self, pages: &mut Pages, get: &Get) -> Result<Found> {
+        if let Some(page) = self.in_time(Instant::now(), pages.query(get)).await {
+            return Ok(page);
+        }
+        // The caller had the right at the revision of the first page.
+        let unchecked = self.with_need(Need::Nothing);
+        let (reply, space) = unchecked.read(Batch::default().then(get.clone()), false).await?;
+        require(!pages.are_of_another(space), OVERTAKEN)?;
+        let (_, Outcome::Get(page)) = single_outcome(reply)? else { Err(UNEXPECTED)? };
+        Ok(page)
+    }
+
+    /// Only an ordered request shows that there is a quorum for writes. Its time-out counts from
+    /// `sent`.
+    async fn order(&self, request: SpaceRequest, sent: Instant) -> Result<Reply> {
+        let writes = match &request {
+            SpaceRequest::Batch(batch)
+                if !self.front.has_large_limits() && self.front.hub.follows() =>
+            {
+                written_bytes(batch)
+            }
+            _ => 0,
+        };
+        let credit = if writes > 0 { self.front.hub.pace(writes).await } else { None };
+        let reply = loop {
+            let grant = self.grant().await?;
+            let space = grant.space(&request)?;
+            match self.await_answer(sent, pin!(space.request(request.clone()))).await {
+                Err(Error::OldPolicy) => {
+                    *locked(&self.front.last_reply) = Instant::now();
+                    Box::pin(self.reload(&grant.loaded, sent)).await?;
+                }
+                reply => break reply.map_err(failed)?,
+            }
+        };
+        self.front.hub.await_write(reply.revision, credit);
+        *locked(&self.front.last_reply) = Instant::now();
+        if !self.front.has_quorum() {
+            self.front.set_quorum(true);
+        }
+        if matches!(reply.answer, Err(Refusal::Full(Capacity::Share, _))) {
+            self.note_full_share().await;
+        }
+        Ok(reply)
+    }
+
+    /// Boxed, because it makes a request itself.
+    fn note_full_share(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
+        Box::pin(async {
+            if let Ok(info) = self.info().await {
+                self.front.alarms.raise_for_share(&info);
+            }
+        })
+    }
+
+    /// Gives up a query after [`QUERY_TIMEOUT`].
+    async fn in_time<T>(&self, sent: Instant, query: impl Future<Output = Option<T>>) -> Option<T> {
+        self.front.before(sent + QUERY_TIMEOUT, pin!(query)).await?
+    }
+
+    /// Waits for [`REQUEST_TIMEOUT`], or until the caller's deadline if that is later. The deadline
+    /// does not delay finding out that the quorum is lost.
+    pub(crate) async fn await_answer<T>(
+        &self,
+        sent: Instant,
+        mut answer: Pin<&mut impl Future<Output = Result<T, Error>>>,
+    ) -> Result<T, Error> {
+        if let Some(answer) = self.front.before(sent + REQUEST_TIMEOUT, answer.as_mut()).await {
+            return answer;
+        }
+        if *locked(&self.front.last_reply) <= sent {
+            self.front.set_quorum(false);
+        }
+        let deadline = self.deadline();
+        // Boxed, so that this does not enlarge the future of every request.
+        Box::pin(async {
+            tokio::select! {
+                biased;
+                answer = answer => answer,
+                () = sleep_until(deadline.end(sent)) => Err(Error::Unknown),
+                _ = self.front.interruption(deadline.needs_quorum) => Err(Error::Unknown),
+            }
+        })
+        .await
+    }
+
+    /// Runs work of several requests, until the quorum is lost and the caller's deadline is over.
+    pub(crate) async fn while_answered<T>(
+        &self,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let deadline = self.deadline();
+        let began = Instant::now();
+        tokio::select! {
+            result = work => result,
+            _ = self.front.interruption(deadline.needs_quorum) => Err(Error::Unknown),
+            _ = async {
+                sleep_until(deadline.end(began)).await;
+                self.front.interruption(true).await
+            } => Err(Error::Unknown),
+        }
+    }
+
+    pub(crate) async fn usage(&self) -> Result<Usage> {
+        let (info, limits, level) = tokio::try_join!(self.info(), self.limits(), self.level())?;
+        Ok(Usage { info, limits, level })
+    }
+
+    /// How full the whole service is, if it has a capacity.
+    pub(crate) async fn level(&self) -> Result<Option<LevelInfo>> {
+        let level = pin!(self.front.coordination().level());
+        self.await_answer(Instant::now(), level).await.map_err(failed)
+    }
+
+    pub(crate) async fn ask(&self, request: SpaceRequest) -> Result<(Revision, Answer)> {
+        let reply = self.request(request).await?;
+        Ok((reply.revision, reply.answer.map_err(refused)?))
+    }
+
+    pub(crate) async fn batch(&self, batch: Batch) -> Result<(Revision, BatchOutcome)> {
+        batch_outcome(self.request(SpaceRequest::Batch(batch)).await?)
+    }
+
+    /// Runs a batch of one operation.
+    pub(crate) async fn single(&self, batch: Batch) -> Result<(Revision, Outcome)> {
+        single_outcome(self.request(SpaceRequest::Batch(batch)).await?)
+    }
+
+    pub(crate) async fn info(&self) -> Result<SpaceInfo> {
+        space_info(self.request(SpaceRequest::Show).await?)
+    }
+
+    /// Like [`Self::info`], but [ordered](Self::order).
+    pub(crate) async fn check_quorum(&self) -> Result<SpaceInfo> {
+        space_info(self.order(SpaceRequest::Show, Instant::now()).await?)
+    }
+
+    /// The limits of the space, if the cluster has the large ones. Once this has returned them, the
+    /// connection gets large replies.
+    pub(crate) async fn limits(&self) -> Result<Option<LimitsInfo>> {
+        let limits = self.await_answer(Instant::now(), pin!(self.front.space.limits())).await;
+        let limits = limits.map_err(failed)?;
+        if limits.is_some()
+            && !self.front.large_limits.swap(true, Ordering::Relaxed)
+            && !self.front.coordination().has_large_replies()
+        {
+            (self.front.options.warn)(
+                "the cluster has the large limits, but max_payload_bytes in this client's \
+                 cluster.toml is too low for them; copy the servers' value and restart",
+            );
+        }
+        Ok(limits)
+    }
+
+    /// Returns once the cluster has the large limits. It can get them at any time.
+    pub(crate) async fn await_large_limits(self) {
+        while !matches!(persist(|| self.limits()).await, Ok(Some(_))) {
+            sleep(LIMITS_INTERVAL).await;
+        }
+    }
+
+    /// Whether the history has room for all entries, so that a write's old values can be read
+    /// after it.
+    pub(crate) async fn keeps_old_values(&self) -> Result<bool> {
+        let (info, limits) = tokio::try_join!(self.info(), self.limits())?;
+        // A change holds its key twice, and costs more than its entry.
+        let needed = 2 * info.used_bytes + CHANGE_COST_BYTES * info.entries;
+        let keeps = |it: LimitsInfo| {
+            it.limits.compaction != Compaction::Revisions(0) && it.history_bytes >= needed
+        };
+        Ok(limits.is_some_and(keeps))
+    }
+
+    /// Finds out when the quorum is back, and when it is lost while calls need it. Never returns.
+    pub(crate) async fn probe(self) {
+        loop {
+            sleep(if self.front.has_quorum() { PROBE_INTERVAL } else { RETRY_PAUSE }).await;
+            self.front.refusals.end_intervals(Instant::now());
+            let silent = locked(&self.front.last_reply).elapsed() >= PROBE_INTERVAL;
+            if silent && (self.front.quorum.receiver_count() > 0 || !self.front.has_quorum()) {
+                // `order` takes note of the result.
+                let _ = self.check_quorum().await;
+            }
+        }
+    }
+
+    /// Its requests are not checked against the permit, and carry no stamp.
+    pub(crate) fn unchecked_space(&self) -> &Space {
+        &self.front.space
+    }
+}
+
+/// Estimates what a batch adds to the history.
+fn written_bytes(batch: &Batch) -> usize {
+    let bytes = |operation: &Operation| match operation {
+        Operation::Get(_) => 0,
+        Operation::Delete(_) => UNSEEN_BYTES_PER_WRITE,
+        Operation::Put(put) => {
+            let value = put.content.as_ref().map_or(0, |content| content.value.len());
+            UNSEEN_BYTES_PER_WRITE + put.key.as_bytes().len() + value
+        }
+        Operation::Batch(inner) => written_bytes(inner),
+    };
+    batch.then.iter().chain(&batch.otherwise).map(bytes).sum()
+}
+
+fn space_info(reply: Reply) -> Result<SpaceInfo> {
+    match reply.answer.map_err(refused)? {
+        Answer::Space(info) => Ok(info),
+        _ => Err(UNEXPECTED.into()),
+    }
+}

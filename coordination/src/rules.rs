@@ -1,0 +1,134 @@
+//! The table of all that depends on the large limits and on the level (U11). The service follows
+//! one row, and asks it for each rule by name.
+//!
+//! Servers of all releases must get the same results, so a released row never changes. A new rule
+//! is a new field, which has the old behaviour in [`SMALL`] and the new one in a new row.
+
+use crate::level::LEVEL;
+use crate::limits::{EXPIRED_PER_REQUEST, LARGE_TOTAL_BYTES, MAX_SPACE_BYTES, TOTAL_BYTES};
+use crate::usage;
+
+/// The rules by which the service executes requests.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Rules {
+    /// With `level`, this names the row in snapshots and reports. No result depends on the two.
+    pub(crate) is_large: bool,
+    pub(crate) level: u32,
+
+    /// Marked requests exist, and those for a space's limits, a lease's keys and imports.
+    pub(crate) knows_large_requests: bool,
+    /// The requests for the level and the capacity exist for all clients.
+    pub(crate) knows_capacity: bool,
+    /// Envelopes, policies and conversions exist.
+    pub(crate) knows_encryption: bool,
+
+    /// The most bytes that the service stores.
+    pub(crate) total_bytes: u64,
+    /// The history counts against `total_bytes`.
+    pub(crate) total_includes_history: bool,
+    /// The most bytes that a space can be given.
+    pub(crate) space_bytes: u64,
+    /// Multiplies the size of a segment, to keep a snapshot's parts within their bound.
+    pub(crate) segment_factor: usize,
+    /// One request ends no further lease once it has ended so many leases and keys.
+    pub(crate) expired_per_request: usize,
+    /// A batch may have [`WIDE_OPERATIONS`](crate::limits::WIDE_OPERATIONS).
+    pub(crate) allows_wide_batches: bool,
+    /// A reply has more room, most of all that to a marked request.
+    pub(crate) has_large_replies: bool,
+    /// A single change can be too large for a reply or a preview.
+    pub(crate) bounds_change_bytes: bool,
+
+    /// A read at an old revision also counts the keys that did not exist then as examined.
+    pub(crate) keeps_absent: bool,
+    /// Such a read may count the entries that it visits, in place of the changes since.
+    pub(crate) counts_by_visiting: bool,
+    /// A delete pays for the length of each entry's readers, even if it returns no entry.
+    pub(crate) delete_pays_for_readers: bool,
+    /// Many keys leave the indexes in one pass.
+    pub(crate) has_mass_deletions: bool,
+    /// A held entry that returns is released at once, and not with the commit.
+    pub(crate) releases_held_at_once: bool,
+
+    /// Each space has limits of its own, and a budget for its history.
+    pub(crate) has_retention: bool,
+    /// A compaction still succeeds after that budget has dropped the same history.
+    pub(crate) history_gives_way: bool,
+    /// Sparse segments are rewritten after the state has shrunk.
+    pub(crate) defragments: bool,
+}
+
+/// Level 0 without large limits.
+pub(crate) const SMALL: Rules = Rules {
+    is_large: false,
+    level: 0,
+    knows_large_requests: false,
+    knows_capacity: false,
+    knows_encryption: false,
+    total_bytes: TOTAL_BYTES,
+    total_includes_history: true,
+    space_bytes: TOTAL_BYTES,
+    segment_factor: 1,
+    expired_per_request: usize::MAX,
+    allows_wide_batches: false,
+    has_large_replies: false,
+    bounds_change_bytes: false,
+    keeps_absent: false,
+    counts_by_visiting: false,
+    delete_pays_for_readers: true,
+    has_mass_deletions: false,
+    releases_held_at_once: false,
+    has_retention: false,
+    history_gives_way: false,
+    defragments: false,
+};
+
+/// Level 0 with large limits.
+pub(crate) const LARGE: Rules = Rules {
+    is_large: true,
+    knows_large_requests: true,
+    total_bytes: LARGE_TOTAL_BYTES,
+    total_includes_history: false,
+    space_bytes: MAX_SPACE_BYTES,
+    segment_factor: 4,
+    expired_per_request: EXPIRED_PER_REQUEST,
+    has_large_replies: true,
+    bounds_change_bytes: true,
+    keeps_absent: true,
+    counts_by_visiting: true,
+    delete_pays_for_readers: false,
+    has_mass_deletions: true,
+    has_retention: true,
+    ..SMALL
+};
+
+/// From here on, the state also has a capacity.
+const LEVEL_1: Rules = Rules {
+    level: 1,
+    knows_capacity: true,
+    releases_held_at_once: true,
+    history_gives_way: true,
+    defragments: true,
+    ..LARGE
+};
+
+const LEVEL_2: Rules =
+    Rules { level: 2, knows_encryption: true, allows_wide_batches: true, ..LEVEL_1 };
+
+static LEVELS: [Rules; LEVEL as usize] = [LEVEL_1, LEVEL_2];
+
+impl Rules {
+    /// The row of a level above 0, if this release knows it.
+    pub(crate) fn of_level(level: u32) -> Option<&'static Rules> {
+        LEVELS.iter().find(|rules| rules.level == level)
+    }
+
+    /// The gauges that name this row, and the last one.
+    pub(crate) fn gauges(&self) -> [(&'static str, u64); 3] {
+        [
+            (usage::LARGE_LIMITS, self.is_large.into()),
+            (usage::KNOWN_LEVEL, LEVEL.into()),
+            (usage::LEVEL, self.level.into()),
+        ]
+    }
+}

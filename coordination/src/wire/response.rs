@@ -1,0 +1,83 @@
+//! The result of an ordered command goes in, and bytes come out. Clients decode them here too.
+
+use super::formats::{self, LEVEL_MARK, PLAIN, PROTECTION_MARK};
+use crate::{Answer, Error, LevelInfo, LimitsInfo, Mistake, Protection, Reply, Revision, codec};
+
+/// What follows a reply, because [`Answer`] cannot get a new variant.
+pub(crate) enum Appendix {
+    /// Only this one has no mark. It never begins with the mark of another.
+    Limits(LimitsInfo),
+    Level(LevelInfo),
+    Protection(Protection),
+}
+
+/// The result of any ordered command.
+pub(crate) struct Response {
+    pub(crate) answer: Result<Answer, Error>,
+    /// See [`Reply::revision`].
+    pub(crate) revision: Revision,
+    pub(crate) appendix: Option<Appendix>,
+}
+
+impl Response {
+    /// A response without a revision or an appendix.
+    pub(crate) fn new(answer: Result<Answer, Error>) -> Response {
+        Response { answer, revision: 0, appendix: None }
+    }
+
+    pub(crate) fn refusal(error: Error) -> Response {
+        Response::new(Err(error))
+    }
+
+    /// The arguments are the other fields of the [`Reply`].
+    pub(crate) fn encode(self, news: u64, next_expiry_us: Option<u64>) -> Vec<u8> {
+        let Response { answer, revision, appendix } = self;
+        let mut out = Reply { revision, news, next_expiry_us, answer }.encode();
+        match appendix {
+            Some(Appendix::Limits(info)) => codec::append(&info, &mut out),
+            Some(Appendix::Level(info)) => codec::append(&(LEVEL_MARK, info), &mut out),
+            Some(Appendix::Protection(info)) => codec::append(&(PROTECTION_MARK, info), &mut out),
+            None => {}
+        }
+        out
+    }
+}
+
+impl Reply {
+    /// Decodes any reply, with the limits that follow the answer to
+    /// [`LargeRequest::Limits`](crate::LargeRequest::Limits).
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Malformed`].
+    pub fn decode_with_limits(bytes: &[u8]) -> Result<(Reply, Option<LimitsInfo>), Error> {
+        let plain = formats::decode(PLAIN, bytes).map(|reply| (reply, None));
+        let with_limits = || formats::decode(PLAIN, bytes).map(|(all, of)| (all, Some(of)));
+        plain.or_else(with_limits).ok_or(Mistake::Encoding.into())
+    }
+
+    /// Decodes the reply to a request about the level or the capacity, if that has succeeded.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Malformed`] for any other reply.
+    pub fn decode_with_level(bytes: &[u8]) -> Result<(Reply, LevelInfo), Error> {
+        match formats::decode(PLAIN, bytes) {
+            Some((reply, LEVEL_MARK, info)) => Ok((reply, info)),
+            _ => Err(Mistake::Encoding.into()),
+        }
+    }
+
+    /// Decodes the reply to [`LargeRequest::Protection`](crate::LargeRequest::Protection) for a
+    /// space that is encrypted.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Malformed`] for any other reply.
+    pub fn decode_with_protection(bytes: &[u8]) -> Result<(Reply, Protection), Error> {
+        match formats::decode(PLAIN, bytes) {
+            Some((reply, PROTECTION_MARK, protection)) => Ok((reply, protection)),
+            _ => Err(Mistake::Encoding.into()),
+        }
+    }
+}

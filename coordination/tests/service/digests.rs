@@ -1,0 +1,82 @@
+//! Digests of all that servers compare, for seeded requests under each row of rules and across each
+//! switch. A digest that moves means that this release would disagree with earlier ones.
+//!
+//! Never rewrite a line of `digests.txt`. A new level gets new lines, which the failing test
+//! prints. The draws of `workload` and of `dice` must stay as they are for the rows that exist.
+
+mod recorder;
+mod workload;
+
+use std::collections::BTreeSet;
+
+use self::recorder::{Recorder, Row};
+use crate::support::*;
+
+const RECORDED: &str = include_str!("digests.txt");
+const SIZES: Sizes =
+    Sizes { segment_bytes: 256, history_changes: 24, page_bytes: 100, reply_bytes: 400 };
+const ROWS: [Row; 4] = [Row::Small, Row::Large, Row::Level1, Row::Level2];
+
+/// What the seeded requests must reach, in a row and in all later ones.
+const OUTCOMES: [(Row, &str); 4] = [
+    (
+        Row::Small,
+        "Done Batch Pending Collected Cancelled Changes Lease Leases Space Spaces Settings \
+         NoSpace Denied Exists NotFound Expired TooLarge Full TooOld FutureRevision Malformed \
+         grant update preview query:declined query:Batch query:Changes query:Space query:Spaces \
+         query:Settings query:NoSpace query:Malformed stale:Batch stale:Page stale:Boundaries",
+    ),
+    (Row::Large, "limits query:Done imported"),
+    (Row::Level1, "level"),
+    (
+        Row::Level2,
+        "protection converted NoKey NotEncrypted NewerKey OtherKey Stale OldPolicy \
+         query:NoKey query:NotEncrypted query:NewerKey query:OtherKey query:Stale \
+         query:OldPolicy update:OldPolicy",
+    ),
+];
+
+fn assert_recorded(kind: &str, lines: &[String]) {
+    let recorded = Vec::from_iter(RECORDED.lines().filter(|line| line.starts_with(kind)));
+    assert!(recorded == lines, "digests.txt differs from these lines:\n{}", lines.join("\n"));
+}
+
+#[test]
+fn seeded_requests_give_the_recorded_bytes_in_every_row_and_across_every_switch() {
+    let mut lines = Vec::new();
+    let mut reached = BTreeSet::new();
+    // The bits of a seed choose the rows that follow the first.
+    for seed in 0..8 {
+        let mut recorder = Recorder::new(Service::with_sizes(SIZES), seed);
+        for (index, row) in ROWS.into_iter().enumerate() {
+            if index == 0 || seed & (1 << (index - 1)) != 0 {
+                recorder.switch_to(row);
+                recorder.send_seeded();
+                assert_eq!(recorder.row(), row);
+                lines.push(format!("seeded {seed} {row:?} {}", recorder.digests()));
+                reached.extend(recorder.take_outcomes().into_iter().map(|name| (row, name)));
+            }
+        }
+    }
+    let mut missed = Vec::new();
+    for (first, names) in OUTCOMES {
+        for row in ROWS.into_iter().filter(|row| *row >= first) {
+            let wanted = names.split(' ').map(|name| (row, name.to_owned()));
+            missed.extend(wanted.filter(|outcome| !reached.contains(outcome)));
+        }
+    }
+    assert_eq!(missed, []);
+    assert_recorded("seeded", &lines);
+}
+
+#[test]
+fn requests_at_the_real_limits_give_the_recorded_bytes_from_every_first_state() {
+    let at_level = |level| Service::at_level(level, DEFAULT_CAPACITY).unwrap();
+    let first_states = [Service::default(), Service::with_large_limits(), at_level(1), at_level(2)];
+    let lines = first_states.map(|service| {
+        let mut recorder = Recorder::new(service, 0);
+        recorder.send_at_limits();
+        format!("limits {:?} {}", recorder.row(), recorder.digests())
+    });
+    assert_recorded("limits", &lines);
+}
