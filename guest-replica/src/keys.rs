@@ -8,6 +8,8 @@ use shared_registers::cluster::GuestKeys;
 use shared_registers::crypto::{MacKey, Secret};
 use shared_registers::ids::{ClientId, ServerId};
 
+use crate::legacy::fixed_keys::FixedKeys;
+
 /// The key for a handshake.
 pub(crate) enum Choice {
     /// The party's fixed key.
@@ -18,15 +20,6 @@ pub(crate) enum Choice {
     Wrong(MacKey),
     /// There is no such party.
     Unknown,
-}
-
-/// The keys that a guest shares with clients, the operator and other guests for good.
-struct FixedKeys {
-    /// By client.
-    replies: Vec<Option<MacKey>>,
-    operator: MacKey,
-    /// By server; none for this one.
-    forwards: Vec<Option<MacKey>>,
 }
 
 /// Who may connect to this guest.
@@ -41,14 +34,7 @@ pub(crate) struct Keys {
 impl Keys {
     /// Admits the initial `clients`. Without `fixed` keys, it accepts only tickets.
     pub(crate) fn new(me: ServerId, n: usize, clients: usize, fixed: Option<&GuestKeys>) -> Keys {
-        let fixed = fixed.map(|keys| {
-            let with = |id: ServerId| keys.forwards.iter().find(|peer| peer.server == id.0);
-            FixedKeys {
-                replies: keys.replies.iter().map(|key| Some(key.mac_key())).collect(),
-                operator: keys.operator.mac_key(),
-                forwards: ServerId::all(n).map(|id| Some(with(id)?.key.mac_key())).collect(),
-            }
-        });
+        let fixed = fixed.map(|keys| FixedKeys::new(keys, n));
         Keys { me, n, admitted: vec![true; clients], fixed }
     }
 
@@ -81,8 +67,7 @@ impl Keys {
         self.admitted.resize(clients, false);
         self.admitted[client.index()] = admitted;
         if let Some(fixed) = &mut self.fixed {
-            fixed.replies.resize(clients, None);
-            fixed.replies[client.index()] = reply.map(Secret::mac_key);
+            fixed.set_client(client, clients, reply);
         }
     }
 
@@ -90,14 +75,14 @@ impl Keys {
         let fixed = self.fixed.as_ref();
         let key = match party {
             Party::Client(client) => match self.admitted.get(client.index()) {
-                Some(true) => fixed.and_then(|keys| keys.replies[client.index()].as_ref()),
+                Some(true) => fixed.and_then(|keys| keys.of_client(client)),
                 Some(false) => return wrong_key(),
                 None => return Choice::Unknown,
             },
             Party::Guest(server) if server != self.me && server.index() < self.n => {
-                fixed.and_then(|keys| keys.forwards[server.index()].as_ref())
+                fixed.and_then(|keys| keys.of_guest(server))
             }
-            Party::Operator => fixed.map(|keys| &keys.operator),
+            Party::Operator => fixed.map(FixedKeys::of_operator),
             // Hosts speak on the trusted network alone.
             Party::Guest(_) | Party::Host(_) => return Choice::Unknown,
         };

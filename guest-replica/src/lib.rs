@@ -44,7 +44,8 @@
 //! | `sandbox` | the guest as a locked process |
 //! | `decoder` | a locked process that decodes what a guest has written |
 //! | `machine` | the guest behind the wall `vm`, and its relay |
-//! | `vm` | the guest as the only process of a virtual machine |
+//! | `vm` | the public names for booting a virtual machine |
+//! | `legacy` | what only fixed keys or the scripts in `vm/` need |
 //! | `sizing` | the machine that a capacity needs |
 //! | `limits` | every bound |
 
@@ -70,6 +71,7 @@ mod error;
 mod faulty;
 mod guest;
 mod keys;
+mod legacy;
 mod limits;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod log;

@@ -4,9 +4,10 @@
 //! |---|---|---|
 //! | `archive` | on the host, before it locks | packs the program and its files (X10) |
 //! | `relaying` | in the sandbox | carries the machine's connections (X2) |
-//! | `init` | in the machine | is the guest |
+//! | `init` | in the machine | is the guest, once `boot` has prepared the machine |
 
 pub(crate) mod archive;
+pub(crate) mod boot;
 pub(crate) mod init;
 pub mod plain;
 pub(crate) mod relaying;

@@ -8,8 +8,9 @@ use std::process::ExitCode;
 use lexopt::{Arg, Parser, ValueExt};
 use protocol::application::Application;
 
+use crate::legacy::networked_vm;
+use crate::machine::boot::{VmError, power_off};
 use crate::sandbox::{self, Step};
-use crate::vm::{self, VmError};
 use crate::{GuestError, Options, VERSION, log};
 
 /// Why the program ends.
@@ -153,7 +154,7 @@ fn run_guest(options: Option<Options>, runner: Runner) -> Result<(), ProgramErro
 
 /// Runs as init. An init cannot exit, so this logs any error to the console and powers off.
 fn run_machine(runner: Runner) -> Result<(), ProgramError> {
-    let ended = match vm::boot() {
+    let ended = match networked_vm::boot() {
         // The guest needs /proc, which `boot` mounts.
         Ok(options) => run_guest(Some(options), runner),
         Err(error @ VmError::NotInit) => return Err(error.into()),
@@ -162,6 +163,6 @@ fn run_machine(runner: Runner) -> Result<(), ProgramError> {
     if let Err(error) = &ended {
         tracing::error!("this guest is shutting down: {error}");
     }
-    vm::power_off();
+    power_off();
     ended
 }

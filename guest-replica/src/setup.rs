@@ -27,13 +27,13 @@ use shared_registers::cluster::{
 use shared_registers::crypto::PublicKey;
 use shared_registers::ids::{Micros, ServerId};
 
-use crate::Options;
 use crate::error::GuestError;
 use crate::keys::Keys;
 use crate::limits::{MAX_CONNECTIONS, RECORDS_PER_TURN, SOURCE_SILENCE};
 use crate::net::Listener;
 use crate::store::{self, Store, Writer};
 use crate::supply::{Control, Supply};
+use crate::{Options, legacy};
 
 /// A guest's id, configuration and keys.
 pub(crate) struct Setup {
@@ -272,28 +272,12 @@ pub fn replica_config(cluster: &Cluster, me: ServerId) -> replica::Config {
 
 /// Checks that the key file has a key for each client and each other server.
 fn check_keys(Setup { me, cluster, publics, fixed_keys, .. }: &Setup) -> Result<(), String> {
-    let (publics, clients) = (publics.len(), cluster.clients);
-    let Some(keys) = &*fixed_keys.borrow() else {
-        let wrong = || format!("it holds {publics} public keys for {clients} clients");
-        return (publics == clients as usize).then_some(()).ok_or_else(wrong);
-    };
-    let replies = keys.replies.len();
-    if [replies, publics] != [clients as usize; 2] {
-        return Err(format!(
-            "it holds {replies} reply keys and {publics} public keys for {clients} clients"
-        ));
+    if let Some(keys) = &*fixed_keys.borrow() {
+        return legacy::fixed_keys::check(keys, cluster, *me);
     }
-    let mut servers: Vec<u16> = keys.forwards.iter().map(|peer| peer.server).collect();
-    servers.sort_unstable();
-    let others = ServerId::all(cluster.n()).filter(|s| s != me).map(|s| s.0);
-    if !others.eq(servers.iter().copied()) {
-        return Err(format!(
-            "it holds forwarding keys for servers {servers:?}, but needs one for every other \
-             server in a cluster of {}",
-            cluster.n()
-        ));
-    }
-    Ok(())
+    let publics = publics.len();
+    let wrong = || format!("it holds {publics} public keys for {} clients", cluster.clients);
+    (publics == cluster.clients as usize).then_some(()).ok_or_else(wrong)
 }
 
 /// Makes room for all connections. The rest is for register files, bell, links to other guests, and

@@ -17,11 +17,11 @@ use shared_registers::ids::Micros;
 use shared_registers::memory::release_freed;
 
 use crate::limits::MEMORY_LOOK_EVERY;
+use crate::machine::boot;
 use crate::setup::Setup;
 use crate::sizing::{Needs, guest_needs};
 use crate::store::Store;
 use crate::supply::Supply;
-use crate::vm;
 use freed::Freed;
 use turn::{Turn, Usage};
 
@@ -55,7 +55,7 @@ pub(super) struct Wall {
 
 impl Wall {
     pub(super) fn new(setup: &Setup) -> Wall {
-        let is_init = std::process::id() == 1 && setup.paths.dir() == Path::new(vm::FOLDER);
+        let is_init = std::process::id() == 1 && setup.paths.dir() == Path::new(boot::FOLDER);
         let kind = match &*setup.supply {
             Supply::Guard(_) => Kind::Sandbox,
             Supply::Machine(devices) if devices.is_emulated => Kind::Emulator,

@@ -14,8 +14,8 @@ use shared_registers::cluster::ConfigError;
 use shared_registers::disk_space::{disable_copy_on_write, is_copy_on_write};
 
 use crate::error::GuestError;
+use crate::machine::boot::given;
 use crate::setup::Setup;
-use crate::vm::given;
 
 /// Where every dynamic program for x86-64 and the GNU C library has its loader.
 const LOADER: &str = "lib64/ld-linux-x86-64.so.2";

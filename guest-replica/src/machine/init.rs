@@ -18,10 +18,11 @@ use shared_registers::ids::ServerId;
 
 use crate::error::GuestError;
 use crate::guest::{self, Resources};
+use crate::machine::boot::{boot_without_network, power_off};
 use crate::program::ProgramError;
 use crate::setup::{Setup, raise_open_files};
 use crate::supply::Supply;
-use crate::{Factory, Options, signals, vm};
+use crate::{Factory, Options, signals};
 
 /// How long a machine that has sent its exit code waits to be killed.
 const LAST_WAIT: Duration = Duration::from_secs(10);
@@ -43,7 +44,7 @@ pub(crate) struct Devices {
 
 impl Devices {
     fn boot(me: ServerId) -> Result<Devices, ProgramError> {
-        let port = vm::boot_without_network(me)?;
+        let port = boot_without_network(me)?;
         // A connection has two sockets here, and the guest may still hold closed ones.
         raise_open_files(4 * relay::limits::PLACES as u64);
         let relay = File::options().read(true).write(true).open(port).and_then(Inside::start);
@@ -109,7 +110,7 @@ pub(crate) fn run(
         thread::sleep(LAST_WAIT);
     }
     let _ = tcdrain(io::stderr());
-    vm::power_off();
+    power_off();
 }
 
 fn serve(

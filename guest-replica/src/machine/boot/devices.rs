@@ -97,7 +97,7 @@ pub(super) fn disk() -> Option<PathBuf> {
 }
 
 /// Polls `look` until it returns a value or the time is up.
-pub(super) fn wait_for<T>(look: impl Fn() -> Option<T>) -> Option<T> {
+pub(crate) fn wait_for<T>(look: impl Fn() -> Option<T>) -> Option<T> {
     let end = Instant::now() + PATIENCE;
     loop {
         match look() {

@@ -11,8 +11,8 @@ use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, recv, send, socket,
 };
 
-use super::VmError;
-use super::devices::wait_for;
+use crate::machine::boot::VmError;
+use crate::machine::boot::devices::wait_for;
 
 /// The only network device that a guest has.
 const DEVICE: &str = "eth0";
