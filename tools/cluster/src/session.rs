@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use client::generation::request_keys;
 use client::{Client, ClientConfig, Ignored, StatusError, name_liars};
+use cluster_folder::KeyScheme;
 use cluster_folder::clients::operator_keys;
 use cluster_folder::cluster_text::ClusterText;
 use protocol::generation::SignedPlan;
@@ -157,7 +158,7 @@ impl Operator {
         Operator::load(dir).or_else(|error| {
             let paths = Paths::new(dir);
             let cluster = Cluster::load(&paths)?;
-            if !cluster.dials_with_tickets() {
+            if !KeyScheme::of(&cluster).operator_key_is_derived() {
                 return Err(error);
             }
             Operator::of_client_0(&cluster, &load_keys(&paths.client_keys(ClientId(0)))?)

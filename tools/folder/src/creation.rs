@@ -22,17 +22,18 @@ use coordination::first_settings::FirstSettings;
 use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;
 use shared_registers::cluster::{
-    ClientKeys, Cluster, GuestKeys, HostKeys, Isolation, OperatorKeys, Paths, PeerKey,
+    ClientKeys, Cluster, HostKeys, Isolation, OperatorKeys, Paths, PeerKey,
 };
 use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::ticket::operator_key;
 use zeroize::Zeroizing;
 
+use crate::legacy::fixed_keys;
 use crate::new_folder::{add_file, add_keys};
 use crate::space_keys::SpaceKeys;
 use crate::steps::sync_all;
-use crate::{Folder, new_folder, server_settings};
+use crate::{Folder, KeyScheme, new_folder, server_settings};
 
 /// The comment at the top of a new `cluster.toml`.
 const EXPLANATION: &str = "\
@@ -132,27 +133,15 @@ fn write_all(
     let first = first.map(|line| format!("{line}\n")).unwrap_or_default();
     add_file(paths, &path, format!("{EXPLANATION}{more}{first}{description}").as_bytes())
         .with_context(|| format!("cannot write {}", path.display()))?;
-    let (n, clients) = (cluster.n(), cluster.clients as usize);
+    let n = cluster.n();
+    let clients = cluster.clients as usize;
     let orders = secret_table(n, clients)?;
     let replies = secret_table(n, clients)?;
-    let links = pairwise_secrets(n)?;
-    let forwards = pairwise_secrets(n)?;
-    let operator = match cluster.keys_expire() {
-        true => orders.iter().map(|keys| operator_key(&keys[0].mac_key())).collect(),
-        false => secret_table(1, n)?.remove(0),
-    };
     let publics: Vec<_> = signing.iter().map(|seed| SigningKey::new(seed).public()).collect();
-    for (server, (links, forwards)) in ServerId::all(n).zip(links.into_iter().zip(forwards)) {
-        let i = server.index();
-        let host = HostKeys { orders: orders[i].clone(), publics: publics.clone(), links };
+    for (server, links) in ServerId::all(n).zip(pairwise_secrets(n)?) {
+        let orders = orders[server.index()].clone();
+        let host = HostKeys { orders, publics: publics.clone(), links };
         add_keys(paths, &paths.host_keys(server), &host)?;
-        let (path, publics) = (paths.guest_keys(server), publics.clone());
-        if cluster.keys_expire() {
-            add_keys(paths, &path, &GuestPublics::new(publics))?;
-        } else {
-            let (replies, operator) = (replies[i].clone(), operator[i].clone());
-            add_keys(paths, &path, &GuestKeys { replies, publics, operator, forwards })?;
-        }
         mark_fresh(paths, server)?;
     }
     for client in (0..cluster.clients).map(ClientId) {
@@ -165,11 +154,16 @@ fn write_all(
         };
         add_keys(paths, &paths.client_keys(client), &keys)?;
     }
-    if cluster.keys_expire() {
-        let mut folder = Folder::lock(paths.dir())?;
-        let key = folder.make_admin_key()?;
-        folder.edit(|text| text.set_admin_key(&key))?;
+    if KeyScheme::of(cluster).guests_have_secrets() {
+        return fixed_keys::add_to(paths, &publics, &replies);
     }
+    for server in ServerId::all(n) {
+        add_keys(paths, &paths.guest_keys(server), &GuestPublics::new(publics.clone()))?;
+    }
+    let mut folder = Folder::lock(paths.dir())?;
+    let key = folder.make_admin_key()?;
+    folder.edit(|text| text.set_admin_key(&key))?;
+    let operator = orders.iter().map(|keys| operator_key(&keys[0].mac_key())).collect();
     add_keys(paths, &paths.operator_keys(), &OperatorKeys { replies: operator })
 }
 
@@ -188,7 +182,7 @@ pub fn secret_table(servers: usize, clients: usize) -> Result<Vec<Vec<Secret>>> 
 }
 
 /// Fresh secrets for every pair of servers, by server: the same one at both.
-fn pairwise_secrets(n: usize) -> Result<Vec<Vec<PeerKey>>> {
+pub(crate) fn pairwise_secrets(n: usize) -> Result<Vec<Vec<PeerKey>>> {
     let mut keys: Vec<Vec<PeerKey>> = (0..n).map(|_| Vec::new()).collect();
     for one in 0..n {
         for other in one + 1..n {

@@ -12,7 +12,8 @@
 //! | `replace`, `steps` | the one way to replace a file; single writes, syncs and renames |
 //! | [`new_folder`], [`creation`] | a folder that appears whole; that of a new cluster |
 //! | [`cluster_text`], [`server_settings`], [`retired`] | the three files with settings |
-//! | [`clients`], `expiring_keys` | the client list and its keys; the end of fixed keys |
+//! | [`clients`] | the client list and its keys |
+//! | `key_scheme`, `legacy` | which key files a cluster has; fixed keys, and their end |
 //! | [`space_keys`] | the keys of encrypted spaces |
 //! | [`key_claim`] | which process of a machine was the first to use a key |
 //! | [`bundle`], [`server_bundle`] | files on their way to another machine |
@@ -34,12 +35,13 @@ pub mod cluster_text;
 mod crash_tests;
 pub mod creation;
 pub mod error;
-mod expiring_keys;
 pub mod files;
 mod folder;
 pub mod host;
 pub mod key_claim;
+mod key_scheme;
 mod kinds;
+mod legacy;
 pub mod new_folder;
 pub mod next;
 pub mod plan_file;
@@ -56,3 +58,4 @@ pub mod state;
 mod steps;
 
 pub use folder::{Folder, Lock, LockedFolder};
+pub use key_scheme::KeyScheme;

@@ -12,10 +12,7 @@ use std::{fs, io};
 use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::User;
-use protocol::roster::GuestPublics;
-use shared_registers::cluster::{
-    Cluster, GuestKeys, HostKeys, Paths, Retired, ServerSettings, load_keys,
-};
+use shared_registers::cluster::{Cluster, HostKeys, Paths, Retired, ServerSettings, load_keys};
 use shared_registers::ids::ServerId;
 
 use crate::bundle::{Bundle, Party, Writer};
@@ -23,7 +20,7 @@ use crate::error::bad_input;
 use crate::files::{cannot_replace, is_plain_name};
 use crate::shell::quote_path;
 use crate::steps::{sync, sync_all};
-use crate::{Folder, LockedFolder, admin, bundle, clients, host, new_folder, steps};
+use crate::{Folder, KeyScheme, LockedFolder, admin, bundle, clients, host, new_folder, steps};
 
 impl LockedFolder {
     /// Writes a server's bundle. Returns whether it is the first, with the marker or the records.
@@ -104,10 +101,7 @@ fn check_generation(paths: &Paths, cluster: &Cluster, id: ServerId) -> Result<()
 /// Fails unless the folder's settings and keys let the server start.
 fn check_files(paths: &Paths, id: ServerId) -> Result<()> {
     load_keys::<HostKeys>(&paths.host_keys(id))?;
-    match Cluster::load(paths)?.keys_expire() {
-        true => load_keys::<GuestPublics>(&paths.guest_keys(id)).map(drop)?,
-        false => load_keys::<GuestKeys>(&paths.guest_keys(id)).map(drop)?,
-    }
+    KeyScheme::of(&Cluster::load(paths)?).check_guest(paths, id)?;
     ServerSettings::load(paths)?;
     Retired::load(paths)?;
     clients::check_list(paths)

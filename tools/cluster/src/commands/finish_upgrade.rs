@@ -26,9 +26,8 @@ use self::plan::Plan;
 use crate::commands::members::keys::args::ExpireArgs;
 use crate::commands::members::{keys, sharing};
 use crate::health::counters::Counters;
-use crate::health::{
-    STATUS_TIMEOUT, fixed_keys, large_limits, level, operator_folder, readiness, restarts,
-};
+use crate::health::legacy::fixed_keys;
+use crate::health::{STATUS_TIMEOUT, large_limits, level, operator_folder, readiness, restarts};
 use crate::question::confirm;
 use crate::remote::ssh;
 use crate::session::Operator;
@@ -156,7 +155,7 @@ async fn raise_level(operator: &Operator, dir: &Path, capacity: u64) -> Result<(
 /// Refuses while a server names a client that uses fixed keys.
 fn expire_keys(args: &FinishUpgradeArgs, folder: &Folder) -> Result<()> {
     let dir = &args.dir;
-    keys::prepare(dir, None)?;
+    keys::legacy::prepare(dir, None)?;
     let operator = Operator::load(dir)?;
     session::runtime()?.block_on(async {
         // The steps before have used the fixed keys of client 0. Its last connection counts.
@@ -170,7 +169,7 @@ fn expire_keys(args: &FinishUpgradeArgs, folder: &Folder) -> Result<()> {
         anyhow::Ok(())
     })?;
     let ssh = !ServerId::all(folder.cluster.n()).all(|id| Folder::host_runs(&folder.paths, id));
-    keys::expire(&ExpireArgs { dir: dir.clone(), ssh, force: false, admin_key: None })?;
+    keys::legacy::expire(&ExpireArgs { dir: dir.clone(), ssh, force: false, admin_key: None })?;
     // Guests read the admin key at their start, and `cluster change` needs that.
     if ssh {
         restart(args, &folder.cluster.servers).context("the fixed keys have ended, but you must restart the remaining servers yourself, one at a time")?;

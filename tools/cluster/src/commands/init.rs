@@ -6,9 +6,9 @@ mod machines;
 use std::path::Path;
 
 use anyhow::Result;
-use cluster_folder::Folder;
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::shell::quote_path;
+use cluster_folder::{Folder, KeyScheme};
 use coordination::first_settings::FirstSettings;
 use coordination::limits::DEFAULT_CAPACITY;
 use serde_json::{Value, json};
@@ -131,7 +131,7 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
          \x20 {at}/keys/         a file for each host, guest and client, and the operator's\n",
         cluster.f, cluster.application
     );
-    if cluster.keys_expire() {
+    if KeyScheme::of(cluster).has_admin_key() {
         text += &format!(
             "  {at}/keys/admin.key  signs each change of servers; unless this is a trial, \
              put it away\n"

@@ -14,9 +14,10 @@ use shared_registers::ids::ServerId;
 use shared_registers::limits::SLOW_SYNC_MS;
 
 use crate::health::counters::Counters;
+use crate::health::legacy::fixed_keys;
 use crate::health::level::Level;
 use crate::health::walls::{Resource, ServerWall, WallKind, has_wall_vm};
-use crate::health::{StatusReport, clean, fit, fixed_keys, large_limits, level, repairs, usage};
+use crate::health::{StatusReport, clean, fit, large_limits, level, repairs, usage};
 
 /// A space, or a guest's memory or disk, is reported from this percentage on.
 /// `packaging/monitoring/alerts.yml` has the same.

@@ -30,7 +30,7 @@ use crate::error::bad_input;
 use crate::files::cannot_replace;
 use crate::replace::{move_into_place, replace};
 use crate::steps::{sync, sync_all};
-use crate::{Folder, LockedFolder, host, steps};
+use crate::{Folder, KeyScheme, LockedFolder, host, steps};
 
 impl Folder {
     pub fn list_path(&self) -> PathBuf {
@@ -271,7 +271,7 @@ impl LockedFolder {
             );
             self.write_keys(&self.host_file(host), &bytes)?;
         }
-        if self.cluster.dials_with_tickets()
+        if KeyScheme::of(&self.cluster).operator_key_is_derived()
             && self.paths.operator_keys().exists()
             && let Some(client_0) = self.rotated_keys_of_client_0(list)?
         {

@@ -20,6 +20,7 @@ use shared_registers::crypto::{ClusterId, Digest, MAC_BYTES, PublicKey, Secret};
 use shared_registers::ids::{ClientId, ServerId};
 use zeroize::Zeroizing;
 
+use crate::KeyScheme;
 use crate::creation::secret;
 use crate::error::bad_input;
 
@@ -169,7 +170,7 @@ impl ClientList {
     /// The slot that a host writes for its guest (K2).
     fn table(&self, cluster: &Cluster, server: ServerId) -> Zeroizing<Vec<u8>> {
         let (roster, seeds) = (self.roster.clone(), &self.attachment.seeds);
-        if cluster.keys_expire() {
+        if !KeyScheme::of(cluster).guests_have_secrets() {
             return Zeroizing::new(slots::encode_without_replies(roster));
         }
         let replies = seeds.iter().map(|(id, seed)| (*id, derive(seed, REPLY, server))).collect();

@@ -6,13 +6,13 @@ use client::directory;
 use client::directory::Directory;
 use shared_registers::cluster::{Paths, decode};
 
-use crate::cluster_text::{ClusterText, KeyMode};
+use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::is_plain_name;
 use crate::kinds::Rule;
 use crate::state::archive::Archive;
 use crate::state::read_whole;
-use crate::{Folder, LockedFolder, kinds};
+use crate::{Folder, KeyScheme, LockedFolder, kinds};
 
 impl Archive {
     /// The public keys and the addresses in `cluster.toml`.
@@ -23,8 +23,7 @@ impl Archive {
         self.config.take_trusted_lines(&ClusterText::load(paths)?)?;
         self.config.set_addresses(&cluster.servers)?;
         // The keys come from this folder, which may be prepared although the servers are not.
-        if cluster.dials_with_tickets() {
-            let mode = if cluster.keys_expire() { KeyMode::Expiring } else { KeyMode::Prepared };
+        if let Some(mode) = KeyScheme::of(cluster).mode() {
             self.config.set_guest_keys(mode)?;
         }
         self.config.cluster().map(drop)

@@ -9,7 +9,7 @@ use client::directory;
 use client::generation::HostSecret;
 use cluster_folder::cluster_text::first_id;
 use cluster_folder::state::planned::StableSnapshots;
-use cluster_folder::{Folder, clients, host, server_settings};
+use cluster_folder::{Folder, KeyScheme, clients, host, server_settings};
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses, names, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
@@ -105,7 +105,7 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
             id: id.0,
             cluster_id: cluster.id().0,
             first_cluster_id: first_id(&cluster),
-            keys_expire: cluster.keys_expire(),
+            keys_expire: KeyScheme::of(&cluster) == KeyScheme::Expiring,
             settings: settings_digest(&cluster),
             client_list: directory::load(&paths)?.version,
             state_bytes: StableSnapshots::new(&paths, &cluster, id).bytes().unwrap_or(0),

@@ -1,167 +1,22 @@
-//! `difato keys`: moves a cluster from fixed keys to keys that expire, while it serves (E6).
-//!
-//! A folder goes in. Its `cluster.toml` gets another `guest_keys`, and its key files follow.
-//! Each command can be repeated, and then finishes what an interrupted one has left.
+//! `difato keys`: runs the subcommand that the arguments name.
 
 pub mod args;
-
-use std::path::Path;
+pub(crate) mod legacy;
 
 use anyhow::Result;
-use args::{ExpireArgs, KeysCommand};
-use client::StatusError;
-use client::generation::request_keys;
-use cluster_folder::Folder;
-use cluster_folder::clients::{operator_keys, operator_keys_of_host};
-use cluster_folder::shell::quote_path;
-use shared_registers::cluster::{Cluster, OperatorKeys, load_keys};
-use shared_registers::crypto::PublicKey;
-use shared_registers::ids::{ClientId, ServerId};
+use args::KeysCommand;
 
-use super::servers;
+use crate::environment;
 use crate::error::bad_input;
-use crate::health::counters::Counters;
-use crate::health::{STATUS_TIMEOUT, StatusReport, fixed_keys, is_verified};
-use crate::remote::everywhere;
-use crate::{environment, output, session};
 
 /// Runs `difato keys`.
 pub fn run(command: &KeysCommand) -> Result<()> {
     match command {
         KeysCommand::Prepare(args) => match args.dir.clone().or_else(environment::client_dir) {
-            Some(dir) => prepare(&dir, args.admin_key),
+            Some(dir) => legacy::prepare(&dir, args.admin_key),
             None => Err(bad_input("this user has no home folder; name a folder with --dir")),
         },
-        KeysCommand::Expire(args) => expire(args),
+        KeysCommand::Expire(args) => legacy::expire(args),
         KeysCommand::Share(args) => super::sharing::run(&args.dir),
     }
-}
-
-pub(crate) fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
-    let (mut folder, at) = (Folder::lock_as_owner(dir)?, dir.display());
-    let operator = new_operator_keys(&folder)?;
-    check_servers(&folder, operator.as_ref())?;
-    let was_prepared = folder.cluster.dials_with_tickets();
-    let follow = match folder.prepare_keys(operator.as_ref(), admin_key)? {
-        Some(key) if operator.is_some() => format!(
-            "\nSo that a client can follow `difato cluster change`, run in its folder:\n  \
-             difato keys prepare --admin-key {}",
-            hex::encode(key.bytes())
-        ),
-        Some(_) => String::new(),
-        None => {
-            "\nThey cannot follow `difato cluster change` until you give --admin-key, with the \
-                 `admin_key` of the operator's cluster.toml."
-                .to_owned()
-        }
-    };
-    if was_prepared {
-        return output::print(&format!(
-            "The programs in {at} use keys that expire already.{follow}"
-        ));
-    }
-    let next = match operator {
-        Some(_) => format!(
-            "\nGive the exporter and the dashboard new copies of cluster.toml and keys/operator.key.\n\
-             When `difato status` names no client with fixed keys, run:\n  \
-             difato keys expire --dir {}{}",
-            quote_path(dir),
-            if folder.servers().count() == folder.cluster.n() { "" } else { " --ssh" }
-        ),
-        None => String::new(),
-    };
-    output::print(&format!(
-        "The programs in {at} use keys that expire once you restart them. Older ones need a \
-         rebuild.{follow}{next}"
-    ))
-}
-
-pub(crate) fn expire(args: &ExpireArgs) -> Result<()> {
-    if args.ssh {
-        everywhere::check_sudo(&args.dir)?;
-    }
-    let (mut folder, at) = (Folder::lock_as_owner(&args.dir)?, args.dir.display());
-    if !args.ssh && folder.servers().next().is_none() {
-        return Err(bad_input(format!(
-            "no server runs in {at}; give --ssh, or run this in the folder of each server"
-        )));
-    }
-    let operator = new_operator_keys(&folder)?;
-    if !args.force
-        && let Some(clients) = fixed_keys::clients(&check_servers(&folder, operator.as_ref())?)
-    {
-        return Err(bad_input(format!(
-            "nothing was changed, because {clients} last connected with fixed keys; run `difato \
-             keys prepare` for them and restart them, or give --force to have them refused until \
-             then"
-        )));
-    }
-    let admin_key = folder.expire_keys(operator.as_ref(), args.admin_key)?;
-    let folder = folder.unlock();
-    servers::await_only_tickets(&folder)?;
-    if args.ssh {
-        everywhere::expire_keys(&folder, args.force, admin_key).check(&folder)?;
-    }
-    let which = if args.ssh { "All servers".to_owned() } else { format!("The servers in {at}") };
-    output::print(&format!(
-        "{which} are set to accept only keys that expire. `difato status` warns of any that does not."
-    ))
-}
-
-/// The operator's keys for tickets, if this is a folder of the operator.
-fn new_operator_keys(Folder { paths, cluster }: &Folder) -> Result<Option<OperatorKeys>> {
-    let (operator, client_0) = (paths.operator_keys(), paths.client_keys(ClientId(0)));
-    if !operator.exists() {
-        return Ok(None);
-    }
-    match client_0.exists() {
-        true => {
-            Ok(Some(operator_keys(&request_keys(cluster, ClientId(0), &load_keys(&client_0)?)?)))
-        }
-        false if cluster.dials_with_tickets() => Ok(Some(load_keys(&operator)?)),
-        false => Err(bad_input(format!(
-            "the new {} derives from client 0's key, which is not in this folder; run `difato \
-             keys prepare` where that key is, and copy cluster.toml and keys/operator.key from there",
-            operator.display()
-        ))),
-    }
-}
-
-/// Fails if a running server cannot use tickets. Returns the servers' reports. `new` are the
-/// operator's keys for tickets, if this is its folder.
-fn check_servers(folder: &Folder, new: Option<&OperatorKeys>) -> Result<Vec<StatusReport>> {
-    let (Folder { paths, cluster }, runtime) = (folder, session::runtime()?);
-    let with_tickets = cluster.clone().with_expiring_keys();
-    let query = |cluster: &Cluster, keys: &OperatorKeys, id| {
-        runtime.block_on(client::query_server(cluster, keys, id, STATUS_TIMEOUT))
-    };
-    let old = new.map(|_| load_keys::<OperatorKeys>(&paths.operator_keys())).transpose()?;
-    let mut reports = Vec::new();
-    for id in ServerId::all(cluster.n()) {
-        // An older guest would take a query with a ticket for an attack, so ask without one first.
-        let before = old.as_ref().and_then(|keys| query(cluster, keys, id).ok());
-        let before = before.filter(|it| it.host_up && is_verified(it));
-        if before.as_ref().is_some_and(|it| it.accepts_fixed_keys().is_none()) {
-            return Err(bad_input(format!(
-                "guest {id} runs a release without expiring keys; upgrade all servers first"
-            )));
-        }
-        let report = match new {
-            Some(keys) => query(&with_tickets, keys, id),
-            None if folder.servers().any(|it| it == id) && paths.host_keys(id).exists() => {
-                query(&with_tickets, &operator_keys_of_host(paths, id)?, id)
-            }
-            None => continue,
-        };
-        match &report {
-            Err(why) if before.is_some() || matches!(why, StatusError::Ended) => {
-                return Err(bad_input(format!(
-                    "server {id} does not accept a key that expires: {why}; upgrade and restart its \
-                     host agent and its guest, or use the current keys/client-0.key"
-                )));
-            }
-            _ => reports.push(report),
-        }
-    }
-    Ok(reports)
 }

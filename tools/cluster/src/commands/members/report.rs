@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use client::directory;
 use client::directory::Directory;
-use cluster_folder::Folder;
 use cluster_folder::clients::list::ClientList;
 use cluster_folder::shell::quote_path;
+use cluster_folder::{Folder, KeyScheme};
 use protocol::roster::slots::Notice;
 use serde::Serialize;
 use shared_registers::ids::ClientId;
@@ -146,7 +146,7 @@ pub(super) fn changed(
             quote_path(paths.dir())
         ));
     }
-    if cluster.dials_with_tickets() && ids.contains(&0) {
+    if KeyScheme::of(cluster).operator_key_is_derived() && ids.contains(&0) {
         output::eprint(&format!(
             "the operator's key derives from client 0's, so `difato status` and the exporter in \
              other folders need a new copy of {}",

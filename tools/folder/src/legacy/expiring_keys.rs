@@ -5,14 +5,13 @@
 
 use anyhow::{Context, Result};
 use protocol::generation::SignedPlan;
-use protocol::roster::GuestPublics;
-use shared_registers::cluster::{HostKeys, OperatorKeys, load_keys};
+use shared_registers::cluster::OperatorKeys;
 use shared_registers::crypto::PublicKey;
-use shared_registers::ids::{ClientId, ServerId};
+use shared_registers::ids::ClientId;
 
 use crate::cluster_text::KeyMode;
 use crate::error::bad_input;
-use crate::{Folder, LockedFolder};
+use crate::{Folder, KeyScheme, LockedFolder};
 
 impl LockedFolder {
     /// Lets the folder's programs connect with tickets.
@@ -23,7 +22,7 @@ impl LockedFolder {
     ) -> Result<Option<PublicKey>> {
         operator.map_or(Ok(()), |keys| self.write_operator_keys(keys))?;
         let admin_key = self.set_admin_key(admin_key)?;
-        if !self.cluster.dials_with_tickets() {
+        if KeyScheme::of(&self.cluster) == KeyScheme::Fixed {
             self.edit(|text| text.set_guest_keys(KeyMode::Prepared))?;
         }
         Ok(admin_key)
@@ -37,7 +36,7 @@ impl LockedFolder {
     ) -> Result<Option<PublicKey>> {
         operator.map_or(Ok(()), |keys| self.write_operator_keys(keys))?;
         let admin_key = self.set_admin_key(admin_key)?;
-        if !self.cluster.keys_expire() {
+        if KeyScheme::of(&self.cluster) != KeyScheme::Expiring {
             self.edit(|text| text.set_guest_keys(KeyMode::Expiring))?;
         }
         self.remove_fixed_keys().context("the change is stored; run this again to finish it")?;
@@ -62,31 +61,5 @@ impl LockedFolder {
             self.edit(|text| text.set_admin_key(&key))?;
         }
         Ok(key)
-    }
-
-    /// If the folder's keys expire, removes all fixed keys that its guests could read.
-    pub(crate) fn remove_fixed_keys(&self) -> Result<()> {
-        if self.cluster.keys_expire() {
-            self.remove_guests_secrets()?;
-            self.finish_list()?;
-        }
-        Ok(())
-    }
-
-    /// E6: replaces each guest's key file by one without secrets.
-    fn remove_guests_secrets(&self) -> Result<()> {
-        for id in ServerId::all(self.cluster.n()).filter(|id| self.paths.guest_keys(*id).exists()) {
-            // Only root can read the file of a virtual machine. Its host has the same public keys.
-            let (path, of_host) = (self.paths.guest_keys(id), self.paths.host_keys(id));
-            let publics = match load_keys::<GuestPublics>(&path) {
-                Ok(keys) if !keys.has_secrets() => continue,
-                Ok(keys) => keys.publics,
-                Err(_) if of_host.exists() => load_keys::<HostKeys>(&of_host)?.publics,
-                Err(error) => return Err(error.into()),
-            };
-            let text = toml::to_string(&GuestPublics::new(publics))?;
-            self.write_keys(&path, text.as_bytes())?;
-        }
-        Ok(())
     }
 }

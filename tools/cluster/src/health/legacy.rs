@@ -1,0 +1,3 @@
+//! What only clusters with fixed keys need. It gets no new features.
+
+pub(crate) mod fixed_keys;
