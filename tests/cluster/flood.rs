@@ -1,7 +1,6 @@
 //! Tests a compromised guest that never reads, or that writes as fast as it can. Requests must
 //! still be served, and memory must stay bounded.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -13,6 +12,7 @@ use shared_registers::record::{Accept, Body, Vote};
 use crate::DIFATO;
 use crate::attacker::Attacker;
 use testing::bodies::encoded;
+use testing::processes::background::Background;
 use testing::processes::clients::{Caller, Traffic};
 use testing::processes::{Builder, Cluster, Role, counter};
 
@@ -48,7 +48,7 @@ fn resource_use(cluster: &Cluster) -> Vec<((Role, u16), u64, u64)> {
 
 /// The compromised sequencer repeats `harm` while a client fills all rings several times. Returns
 /// the attacker's admitted bytes and dropped frames.
-fn run_under_attack(harm: impl Fn(&mut Attacker) + Sync) -> (u64, u64) {
+fn run_under_attack(harm: impl Fn(&mut Attacker) + Send + 'static) -> (u64, u64) {
     let mut cluster = Builder::new(DIFATO)
         .set("ring_bytes", RING_BYTES)
         .set("max_payload_bytes", BYTES)
@@ -60,21 +60,19 @@ fn run_under_attack(harm: impl Fn(&mut Attacker) + Sync) -> (u64, u64) {
     let victim = cluster.sequencer();
     cluster.kill(Role::Guest, victim);
     let mut attacker = Attacker::attach(&cluster, victim);
-    let (stop, at_first) = (AtomicBool::new(false), attacker.counters());
+    let at_first = attacker.counters();
     let start = Instant::now();
-    let (before, after) = thread::scope(|scope| {
-        scope.spawn(|| {
-            while !stop.load(Ordering::Relaxed) {
-                harm(&mut attacker);
-            }
-        });
-        traffic.await_more(ENOUGH / 2);
-        let before = resource_use(&cluster);
-        traffic.await_more(2 * ENOUGH);
-        let after = resource_use(&cluster);
-        stop.store(true, Ordering::Relaxed);
-        (before, after)
+    let attack = Background::start(move |stop| {
+        while !stop.is_requested() {
+            harm(&mut attacker);
+        }
+        attacker
     });
+    traffic.await_more(ENOUGH / 2);
+    let before = resource_use(&cluster);
+    traffic.await_more(2 * ENOUGH);
+    let after = resource_use(&cluster);
+    let attacker = attack.finish();
     let at_last = attacker.counters();
     let rise = |counter: usize| at_last[counter] - at_first[counter];
     let dropped = DropReason::ALL.map(Counter::dropped).map(rise).iter().sum::<u64>()

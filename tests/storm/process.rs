@@ -6,8 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use client::{Client, ClientConfig, ClientError};
@@ -83,15 +82,11 @@ fn as_a_process() {
     }
 }
 
-/// A flag that is set when standard input closes.
-fn end_of_input() -> Arc<AtomicBool> {
-    let ended = Arc::<AtomicBool>::default();
-    let told = ended.clone();
-    thread::spawn(move || {
+/// A thread that ends when standard input closes.
+fn read_input() -> JoinHandle<()> {
+    thread::spawn(|| {
         let _ = std::io::stdin().read(&mut [0]);
-        told.store(true, Ordering::Relaxed);
-    });
-    ended
+    })
 }
 
 /// Configures the client to log every server's responses.
@@ -115,12 +110,12 @@ impl Sender {
     async fn run(mut self, config: ClientConfig, in_flight: usize) -> Result<(), ClientError> {
         let mut config = witnessed(config, self.id, &self.log);
         (config.deadline, config.max_in_flight) = (DEADLINE, in_flight);
-        let ended = end_of_input();
+        let input = read_input();
         self.log.lock().unwrap().started();
         let client = Client::connect(config);
         let mut waiting = tokio::task::JoinSet::new();
         let mut ticket = self.life * TICKETS;
-        while !ended.load(Ordering::Relaxed) {
+        while !input.is_finished() {
             ticket += 1;
             let wanted = Submission { client: self.id, ticket, bytes: self.bytes() };
             self.log.lock().unwrap().submitted(wanted);
@@ -168,13 +163,13 @@ async fn listen(
     from: u64,
     log: &Arc<Mutex<Log>>,
 ) -> Result<(), ClientError> {
-    let ended = end_of_input();
+    let input = read_input();
     log.lock().unwrap().started();
     log.lock().unwrap().listens(from);
     let client = Client::connect(witnessed(config, id, log));
     let mut messages = client.subscribe(OrderNumber(from));
     let mut flushed = Instant::now();
-    while !ended.load(Ordering::Relaxed) {
+    while !input.is_finished() {
         let heard = tokio::time::timeout(FLUSH, messages.next()).await;
         let mut log = log.lock().unwrap();
         if let Ok(message) = heard {

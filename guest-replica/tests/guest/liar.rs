@@ -2,8 +2,8 @@
 
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::thread::{self, JoinHandle};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
 use std::time::Duration;
 
 use protocol::messages::{self, ToGuest, max_frame_bytes};
@@ -12,6 +12,7 @@ use shared_registers::ids::ServerId;
 use shared_registers::link::{Link, Party};
 use testing::keys::forward_key;
 use testing::processes::Cluster;
+use testing::processes::background::Background;
 
 use crate::N;
 
@@ -28,21 +29,20 @@ pub(crate) enum Lie {
 
 /// In the place of a guest that is stopped.
 pub(crate) struct Liar {
-    stop: Arc<AtomicBool>,
     asked: Arc<AtomicU64>,
-    thread: JoinHandle<()>,
+    thread: Background<()>,
 }
 
 impl Liar {
     pub(crate) fn start(cluster: &Cluster, me: u16, lie: Lie) -> Liar {
         let listener = TcpListener::bind(cluster.payload(me)).unwrap();
         listener.set_nonblocking(true).unwrap();
-        let (stop, asked) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let asked = Arc::new(AtomicU64::new(0));
         let (id, max) = (cluster.description.id(), cluster.description.limits.max_payload_bytes);
-        let (stopped, count) = (stop.clone(), asked.clone());
-        let thread = thread::spawn(move || {
+        let count = asked.clone();
+        let thread = Background::start(move |stop| {
             let mut links: Vec<Link<TcpStream>> = Vec::new();
-            while !stopped.load(Ordering::Relaxed) {
+            while !stop.is_requested() {
                 if let Ok((stream, _)) = listener.accept() {
                     stream.set_nonblocking(true).unwrap();
                     let me = Party::Guest(ServerId(me));
@@ -53,7 +53,7 @@ impl Liar {
                 thread::sleep(Duration::from_micros(200));
             }
         });
-        Liar { stop, asked, thread }
+        Liar { asked, thread }
     }
 
     /// How often it was asked.
@@ -62,8 +62,7 @@ impl Liar {
     }
 
     pub(crate) fn stop(self) {
-        self.stop.store(true, Ordering::Relaxed);
-        self.thread.join().unwrap();
+        self.thread.finish();
     }
 }
 

@@ -1,13 +1,12 @@
 //! Tests of the trace points that a guest records for the operator.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use protocol::limits::TRACE_PAGE_POINTS;
 use protocol::messages::{ToClient, ToServer};
 use protocol::trace::{Moment, Points};
 use shared_registers::ids::{ClientId, OrderId, ServerId};
+use testing::processes::background::Background;
 use testing::processes::peer::Peer;
 
 use crate::{broadcast, start};
@@ -102,33 +101,21 @@ fn only_the_operator_may_have_points_noted() {
     assert_eq!(ask(&mut cluster.operator(0), 0), Points::default());
 }
 
-/// Also if what is between fails.
-struct End<'a>(&'a AtomicBool);
-
-impl Drop for End<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 #[test]
 fn who_asks_all_the_time_stops_nobody() {
     let cluster = start();
-    let over = AtomicBool::new(false);
-    thread::scope(|scope| {
-        let _end = End(&over);
-        for _ in 0..2 {
-            scope.spawn(|| {
-                let mut operator = cluster.operator(0);
-                while !over.load(Ordering::Relaxed) {
-                    // From the oldest on: every answer could be a full page.
-                    operator.send(&ToServer::Trace { from: 0 });
-                }
-            });
-        }
-        cluster.await_counter(0, "traces_sent", 100);
-        broadcast(&cluster, 0, 1..=200, b"meanwhile");
+    let askers = [cluster.operator(0), cluster.operator(0)].map(|mut operator| {
+        Background::start(move |stop| {
+            while !stop.is_requested() {
+                // From the oldest on: every answer could be a full page.
+                operator.send(&ToServer::Trace { from: 0 });
+            }
+        })
     });
+    cluster.await_counter(0, "traces_sent", 100);
+    broadcast(&cluster, 0, 1..=200, b"meanwhile");
+    askers.iter().for_each(Background::request_stop);
+    askers.into_iter().for_each(Background::finish);
     let mut operator = cluster.operator(0);
     assert!(ask(&mut operator, 0).end > 100, "what happened was noted");
 }
