@@ -11,8 +11,7 @@ from pathlib import Path
 
 from network import LOCALHOST
 from plain import LOADS, SOURCES, Client
-from processes import Group, run
-from servers import free_ports
+from processes import Group, ports_by_kind, run
 from tables import Result
 
 NEEDS = {"java": "default-jdk-headless", "javac": "default-jdk-headless"}
@@ -66,7 +65,7 @@ def configure(build: Path, config: Path, durable: bool) -> None:
         text = re.sub(rf"(?m)^system\.{re.escape(name)}\s*=.*", "", text)
         text += f"\nsystem.{name} = {value}\n"
     (config / "system.config").write_text(text, encoding="latin-1")
-    clients, replicas = free_ports(2, REPLICAS)
+    clients, replicas = ports_by_kind(2, REPLICAS)
     (config / "hosts.config").write_text(
         "".join(f"{i} {LOCALHOST} {clients[i]} {replicas[i]}\n" for i in REPLICAS))
     (config / "logback.xml").write_text(LOGBACK)

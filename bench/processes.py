@@ -10,7 +10,7 @@ from typing import NoReturn, TypeVar
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "tests/support/python"))
 
-from framework import commands, waiting
+from framework import commands, ports, waiting
 
 START_TIMEOUT_S = 90
 TIMEOUT_S = 3600
@@ -36,6 +36,11 @@ def poll(condition: Callable[[], T | None]) -> T | None:
     return waiting.poll(condition, timeout_s=START_TIMEOUT_S, interval_s=0.1)
 
 
+def ports_by_kind(kinds: int, members: range) -> list[list[int]]:
+    """Returns, for each kind, a free port for each member."""
+    return [ports.free_ports(len(members)) for _ in range(kinds)]
+
+
 class Group:
     """The processes of one cluster. They share a log, and are killed when the stack closes."""
 
@@ -44,10 +49,11 @@ class Group:
         self.log = stack.enter_context((folder / "log").open("a"))
         self.members: list[subprocess.Popen[bytes]] = []
 
-    def start(self, *command: object, talks: bool = False) -> "subprocess.Popen[bytes]":
+    def start(self, *command: object, talks: bool = False,
+              environment: dict[str, str] | None = None) -> "subprocess.Popen[bytes]":
         """Starts a process. If it talks, its stdin and stdout are pipes."""
         process = self.stack.enter_context(subprocess.Popen(
-            list(map(str, command)), bufsize=0, cwd=self.folder, stderr=self.log,
+            list(map(str, command)), bufsize=0, cwd=self.folder, env=environment, stderr=self.log,
             stdin=subprocess.PIPE if talks else subprocess.DEVNULL,
             stdout=subprocess.PIPE if talks else self.log))
         self.stack.callback(process.kill)

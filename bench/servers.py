@@ -2,17 +2,15 @@
 
 import json
 import os
-import socket
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple, NoReturn
+from typing import NamedTuple
 
-from network import LOCALHOST, PROBES, Network
-from processes import START_TIMEOUT_S, poll, run
+from network import PROBES, Network
+from processes import START_TIMEOUT_S, Group, poll, ports_by_kind, run
 
 MEMBERS = range(3)
 ZOOKEEPER_JAR = "/usr/share/java/zookeeper.jar"
@@ -56,13 +54,6 @@ class Peer(NamedTuple):
     jit: bool = False
 
 
-def free_ports(kinds: int, members: range = MEMBERS) -> list[list[int]]:
-    """Returns, for each kind, a loopback port for each member that is free now."""
-    with ExitStack() as stack:
-        return [[stack.enter_context(socket.create_server((LOCALHOST, 0))).getsockname()[1]
-                 for _ in members] for _ in range(kinds)]
-
-
 def share_of_cores(member: int) -> str:
     """A member's cores, as with `difato bench coordination --pin`. The leader is member 0."""
     cores = sorted(os.sched_getaffinity(0))
@@ -74,34 +65,27 @@ def share_of_cores(member: int) -> str:
 def running(protocol: str, setup: Setup, commands: list[list[str]], ports: list[int],
             probe: list[str], authority: str | None = None) -> Iterator[Cluster]:
     """Runs the commands, and yields the leader when all others follow it."""
-    folder, network = setup.folder, setup.network
+    network = setup.network
     if setup.pin:
         # Pinned from the start, Go and the JVM choose the number of their threads accordingly.
         commands = [["taskset", "--cpu-list", share_of_cores(i), *commands[i]] for i in MEMBERS]
     environment = {key: value for key, value in os.environ.items() if not key.startswith("ETCD_")}
     with ExitStack() as stack:
-        log = stack.enter_context((folder / "log").open("w"))
+        group = Group(protocol, setup.folder, stack)
         members = {}
         for i in MEMBERS:
-            member = stack.enter_context(subprocess.Popen(
-                [*network.servers[i], *commands[i]],
-                stdout=log, stderr=log, cwd=folder, env=environment))
-            stack.callback(member.kill)
+            member = group.start(*network.servers[i], *commands[i], environment=environment)
             members[f"{network.hosts[i]}:{ports[i]}"] = member
 
-        def fail(problem: str) -> NoReturn:
-            sys.exit(f"{protocol} {problem}:\n{(folder / 'log').read_text()[-2000:]}")
-
         def find_leader() -> str | None:
-            if any(each.poll() is not None for each in members.values()):
-                fail("has lost a member")
+            group.check()
             roles: list[str] = json.loads(run(*network.client, *PROBES, *probe, *members))
             if all(roles) and roles.count("leader") == 1:
                 return list(members)[roles.index("leader")]
             return None
 
         def leader() -> str:
-            return poll(find_leader) or fail(f"has no leader after {START_TIMEOUT_S} s")
+            return poll(find_leader) or group.fail(f"has no leader after {START_TIMEOUT_S} s")
 
         address = leader()
         first = list(members).index(address)
@@ -110,7 +94,9 @@ def running(protocol: str, setup: Setup, commands: list[list[str]], ports: list[
                 cores = share_of_cores((i - first) % len(MEMBERS))
                 run("taskset", "--all-tasks", "--pid", "--cpu-list", cores, member.pid)
         if setup.one_down:
-            members.pop(list(members)[first - 1]).kill()
+            follower = members.pop(list(members)[first - 1])
+            group.members.remove(follower)
+            follower.kill()
         yield Cluster(protocol, address, [member.pid for member in members.values()], authority)
         if leader() != address:
             print(f"warning: {protocol} changed its leader while it was measured", file=sys.stderr)
@@ -134,7 +120,9 @@ def certify(setup: Setup) -> list[str]:
 
 def etcd(setup: Setup, tls: bool = False) -> AbstractContextManager[Cluster]:
     """Runs etcd with default settings. TLS covers both the clients' and the members' links."""
-    ports, hosts, scheme = free_ports(2), setup.network.hosts, "https" if tls else "http"
+    ports = ports_by_kind(2, MEMBERS)
+    hosts = setup.network.hosts
+    scheme = "https" if tls else "http"
     clients, peers = ([f"{scheme}://{hosts[i]}:{kind[i]}" for i in MEMBERS] for kind in ports)
     flags, ca = certify(setup) if tls else [], setup.folder / "ca.crt"
     commands = [[setup.etcd, "--name", f"m{i}", "--data-dir", f"m{i}", *flags,
@@ -149,7 +137,7 @@ def etcd(setup: Setup, tls: bool = False) -> AbstractContextManager[Cluster]:
 
 def zookeeper(setup: Setup) -> AbstractContextManager[Cluster]:
     """Runs ZooKeeper with Debian's time-outs, without admin server and connection limit."""
-    clients, quorum, election = free_ports(3)
+    clients, quorum, election = ports_by_kind(3, MEMBERS)
     hosts, commands = setup.network.hosts, []
     for i in MEMBERS:
         data = setup.folder / f"m{i}"

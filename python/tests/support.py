@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import tempfile
 import textwrap
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -12,7 +13,7 @@ from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/support/python"))
 
-from framework import commands, waiting
+from framework import background, commands, waiting
 
 ROOT = Path(__file__).parents[2]
 DIFATO = os.environ.get("DIFATO", str(ROOT / "target/debug/difato"))
@@ -56,10 +57,15 @@ def line(child: subprocess.Popen[str]) -> str:
 def running(folder: Path, application: str) -> Iterator[Path]:
     """A new cluster of three servers."""
     command("cluster", "init", folder, "--application", application, "--durability", "process")
-    with process(DIFATO, "cluster", "up", folder) as cluster:
-        while "up and serving" not in line(cluster):
-            pass
-        yield folder
+    with tempfile.NamedTemporaryFile() as log:
+        cluster = background.LoggedProcess(
+            DIFATO, "cluster", "up", folder, log=Path(log.name), timeout_s=PATIENCE, stderr=None
+        )
+        try:
+            cluster.wait_for("up and serving")
+            yield folder
+        finally:
+            cluster.stop()
 
 
 def until(condition: Callable[[], object]) -> None:

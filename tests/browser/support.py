@@ -4,9 +4,7 @@ Run the tests with .ci/browser, which sets DIFATO and SCREENSHOTS.
 """
 
 import os
-import re
 import shutil
-import subprocess
 import sys
 import tempfile
 import unittest
@@ -20,7 +18,7 @@ from selenium.webdriver.remote.webelement import WebElement
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/support/python"))
 
-from framework import commands, waiting
+from framework import background, commands, waiting
 
 DIFATO = os.environ["DIFATO"]
 PATIENCE = 90
@@ -44,38 +42,18 @@ def until(what: str, condition: Callable[[], T | None]) -> T:
     return waiting.until(what, condition, timeout_s=PATIENCE, interval_s=0.1)
 
 
-class Process:
+class Process(background.LoggedProcess):
     """A difato command in the background. Its output and temporary files go into `folder`."""
 
     def __init__(self, folder: Path, *args: str | Path) -> None:
         with tempfile.NamedTemporaryFile(dir=folder, suffix=".log", delete=False) as log:
-            self.log = Path(log.name)
-            self.child = subprocess.Popen(
-                [DIFATO, *args],
-                env={**os.environ, "TMPDIR": str(folder)},
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
-
-    def wait_for(self, pattern: str) -> re.Match[str]:
-        """Waits until stdout or stderr matches."""
-
-        def search() -> re.Match[str] | None:
-            running = self.child.poll() is None
-            found = re.search(pattern, self.log.read_text())
-            assert found or running, f"the command ended: {self.log.read_text()}"
-            return found
-
-        return until(f"the output matches {pattern}", search)
+            path = Path(log.name)
+        variables = {"TMPDIR": str(folder)}
+        super().__init__(DIFATO, *args, log=path, timeout_s=PATIENCE, variables=variables)
 
     def url(self) -> str:
         """The first address that the command prints."""
         return self.wait_for(r'(http://[^\s"]+)[\s"]')[1]
-
-    def stop(self) -> int:
-        """Sends SIGTERM, and returns the exit code."""
-        return commands.stop(self.child, timeout_s=PATIENCE)
 
 
 class CommandTest(unittest.TestCase):

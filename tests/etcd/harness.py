@@ -3,7 +3,6 @@
 import json
 import os
 import queue
-import socket
 import subprocess
 import sys
 import tempfile
@@ -14,6 +13,7 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[2] / "tests/support/python"))
 
 from framework import commands, waiting
+from framework.ports import free_ports
 
 HOST = "127.0.0.1"
 PATIENCE_S = 60
@@ -67,17 +67,6 @@ class Process(subprocess.Popen):
         self.kill()
         self.wait()
         self.stdin.close()
-
-
-def free_ports(count):
-    """Each is left in TIME_WAIT, so for a minute nobody gets it by asking for any port."""
-    ports = []
-    for _ in range(count):
-        with socket.create_server((HOST, 0)) as server:
-            with socket.create_connection(server.getsockname()):
-                server.accept()[0].close()
-            ports.append(server.getsockname()[1])
-    return ports
 
 
 def lone_etcd(data, snapshot=None):
