@@ -117,6 +117,8 @@ step_lints() {
 # the documentation of the crates
 step_docs() {
     RUSTDOCFLAGS="-D warnings --cfg internals" cargo doc --quiet --locked --workspace --no-deps
+    # The pages as users get them.
+    RUSTDOCFLAGS="-A warnings" cargo doc --quiet --locked --workspace --no-deps
     python3 tests/front_pages.py "$target/doc"
 }
 
