@@ -10,7 +10,6 @@ mod handshakes;
 mod keys;
 mod memory;
 mod news;
-mod routes;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
@@ -21,6 +20,7 @@ use nix::sys::epoll::EpollFlags;
 use protocol::counters::ProcessCounters;
 use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer};
 use protocol::queries::{NamedAnswer, QueryFrame};
+use protocol::routes::Routes;
 use protocol::tickets::{Endpoint, Expiry, KeyKind, Opening, Succession};
 use shared_registers::channel::Event;
 use shared_registers::ids::{ClientId, Micros, ServerId};
@@ -31,7 +31,6 @@ use crate::keys::Keys;
 use crate::limits;
 use crate::net::{FIRST_CONNECTION, Poll, Socket, Token};
 use handshakes::Unproven;
-use routes::Route;
 
 /// Limits on the number of connections, and the handshake time-out.
 #[derive(Clone, Copy, Debug)]
@@ -116,10 +115,6 @@ struct Connection {
     party: Party,
     from: IpAddr,
     expiry: Expiry,
-    /// The lane that it has named last.
-    lane: Option<u64>,
-    /// It serves a process that has opened a lane, and does not only wait for one.
-    has_lane: bool,
     inbox: VecDeque<Message>,
     /// What the inbox took when it was filled.
     inbox_bytes: usize,
@@ -134,6 +129,15 @@ struct Connection {
     is_throttled: bool,
     /// No more I/O happens, but the messages in the inbox are still handled.
     over: bool,
+}
+
+/// What the connections of one client, or of the operator, have in common.
+#[derive(Clone, Default)]
+struct Account {
+    /// Earlier connections may have begun their handshake with a key that is withdrawn.
+    first_valid: Token,
+    /// The sum of their [`Connection::bytes`].
+    bytes: usize,
 }
 
 /// All accepted connections.
@@ -162,18 +166,16 @@ pub(crate) struct Connections {
     throttled: BTreeSet<(Micros, Token)>,
     /// Connections that may have output to flush.
     unflushed: Vec<Token>,
-    /// By client, where its answers go.
-    routes: Vec<Route>,
+    /// Where answers and news go. It has the clients' connections of the table.
+    pub(crate) routes: Routes,
+    /// By client.
+    accounts: Vec<Account>,
     /// The operator's connections have the limits of one client's.
-    operator: Route,
+    operator: Account,
+    /// The operator's connections, oldest first.
+    of_operator: Vec<Token>,
     /// The log says once that all clients together have too many connections.
     has_logged_limit: bool,
-    /// The connections that have named a lane, by the lane's recipient.
-    lanes: BTreeSet<(ClientId, Token)>,
-    /// A client's own news are not meant for its lanes.
-    pub(crate) has_news_by_lane: bool,
-    /// Clients and lanes that have gained a connection or lost their last, until the core is told.
-    came_or_left: BTreeSet<ClientId>,
     /// Clients with a connection that had no room for their news, until the core is told.
     missed_news: BTreeSet<ClientId>,
     scratch: Vec<u8>,
@@ -182,10 +184,17 @@ pub(crate) struct Connections {
 }
 
 impl Connections {
-    pub(crate) fn new(endpoint: Endpoint, keys: Keys, bounds: Bounds) -> Connections {
+    pub(crate) fn new(
+        endpoint: Endpoint,
+        keys: Keys,
+        bounds: Bounds,
+        routes: Routes,
+    ) -> Connections {
         Connections {
-            routes: vec![Route::default(); keys.clients()],
-            operator: Route::default(),
+            routes,
+            accounts: vec![Account::default(); keys.clients()],
+            operator: Account::default(),
+            of_operator: Vec::new(),
             has_logged_limit: false,
             endpoint,
             succession: None,
@@ -201,9 +210,6 @@ impl Connections {
             passed_over: Vec::new(),
             throttled: BTreeSet::new(),
             unflushed: Vec::new(),
-            lanes: BTreeSet::new(),
-            has_news_by_lane: false,
-            came_or_left: BTreeSet::new(),
             missed_news: BTreeSet::new(),
             scratch: vec![0; limits::READ_BYTES_PER_TURN],
             // The fault's name was validated at startup.
@@ -314,9 +320,9 @@ impl Connections {
         counters: &mut ProcessCounters,
     ) {
         let is_fixed = expiry == Expiry::NEVER;
-        let route = if let Party::Client(id) = party { self.routes.get(id.index()) } else { None };
+        let first_valid = self.account_mut(party).map_or(0, |it| it.first_valid);
         // The key may have been withdrawn during the handshake.
-        if route.is_some_and(|it| token < it.first_valid) || is_fixed && !self.keys.has_fixed() {
+        if token < first_valid || is_fixed && !self.keys.has_fixed() {
             return counters.connections_dropped += 1;
         }
         let connection = Connection {
@@ -324,8 +330,6 @@ impl Connections {
             party,
             from,
             expiry,
-            lane: None,
-            has_lane: false,
             inbox: VecDeque::new(),
             inbox_bytes: 0,
             bytes: 0,
@@ -338,23 +342,23 @@ impl Connections {
         self.table.insert(token, connection);
         *self.addresses.entry(from).or_default() += 1;
         self.expiries.insert((expiry, token));
-        if let Some(route) = self.route_mut(party) {
-            route.all.push(token);
+        if party == Party::Operator {
+            self.of_operator.push(token);
         }
         if let Party::Client(client) = party {
             if self.keys.has_fixed() {
                 self.kinds_used
                     .push((client, if is_fixed { KeyKind::Fixed } else { KeyKind::Ticket }));
             }
-            self.came_or_left.insert(client);
+            self.routes.open(token, client);
         }
         let client = matches!(party, Party::Client(_));
         match party {
-            Party::Client(id) if self.routes[id.index()].all.len() > self.bounds.per_client => {
-                self.evict(self.least_needed(id, token), counters);
+            Party::Client(id) if self.routes.of_client(id).len() > self.bounds.per_client => {
+                self.evict(self.routes.least_needed(id, token), counters);
             }
-            Party::Operator if self.operator.all.len() > self.bounds.per_client => {
-                self.evict(self.operator.all[0], counters);
+            Party::Operator if self.of_operator.len() > self.bounds.per_client => {
+                self.evict(self.of_operator[0], counters);
             }
             Party::Guest(_) | Party::Host(_) if self.of(party).count() > self.bounds.per_peer => {
                 let oldest = self.of(party).find(|t| *t != token);
@@ -383,7 +387,7 @@ impl Connections {
                     self.bounds.of_clients
                 );
             }
-            let victim = most.map(|(client, _)| self.least_needed(client, token));
+            let victim = most.map(|(client, _)| self.routes.least_needed(client, token));
             self.evict(victim.unwrap_or(token), counters);
         }
     }
@@ -398,24 +402,33 @@ impl Connections {
     }
 
     fn close(&mut self, token: Token) {
-        let Some(Connection { party, from, expiry, lane, bytes, .. }) = self.table.remove(&token)
-        else {
+        let Some(Connection { party, from, expiry, bytes, .. }) = self.table.remove(&token) else {
             return;
         };
         if let Some(others @ 1..) = self.addresses.remove(&from).map(|count| count - 1) {
             self.addresses.insert(from, others);
         }
         self.expiries.remove(&(expiry, token));
-        if let Some(route) = self.route_mut(party) {
-            route.bytes -= bytes;
-            route.last = route.last.filter(|t| *t != token);
-            route.all.retain(|t| *t != token);
+        if let Some(account) = self.account_mut(party) {
+            account.bytes -= bytes;
         }
-        if let Party::Client(client) = party {
-            self.leave_lane(client, lane, token);
-            if self.routes[client.index()].all.is_empty() {
-                self.came_or_left.insert(client);
-            }
+        self.of_operator.retain(|other| *other != token);
+        self.routes.close(token);
+    }
+
+    /// Closes the connections that carry requests, so that their clients resend to all servers.
+    pub(crate) fn hang_up(&mut self) {
+        for token in Vec::from_iter(self.routes.with_requests()) {
+            self.close(token);
+        }
+    }
+
+    /// Other servers have none.
+    fn account_mut(&mut self, party: Party) -> Option<&mut Account> {
+        match party {
+            Party::Client(client) => self.accounts.get_mut(client.index()),
+            Party::Operator => Some(&mut self.operator),
+            Party::Guest(_) | Party::Host(_) => None,
         }
     }
 

@@ -30,6 +30,7 @@ use protocol::guest::{self as core, Action, NotRestored};
 use protocol::limits::HINTS_EVERY;
 use protocol::messages::ToClient;
 use protocol::replica::{Replica, StateFault};
+use protocol::routes::Routes;
 use protocol::tickets::Questions;
 use shared_registers::ids::Micros;
 use shared_registers::limits::MAX_CLIENTS;
@@ -209,9 +210,10 @@ fn run_once(
     if observed.crash.is_some() {
         core.replay_cautiously();
     }
-    let mut connections = Connections::new(setup.endpoint(), setup.keys(), Bounds::default());
+    let routes = Routes::new(core.has_news_by_lane());
+    let mut connections =
+        Connections::new(setup.endpoint(), setup.keys(), Bounds::default(), routes);
     connections.succession = setup.succession();
-    connections.has_news_by_lane = core.has_news_by_lane();
     let client_rate = setup.cluster.limits.client_rate;
     let guest = Guest {
         clock,

@@ -21,6 +21,7 @@
 //! | `reader` | finds committed batches in the streams | V0-V3, B1, C1 |
 //! | `ledger` | delivers requests and caches replies | C2 |
 //! | `lanes` | lets processes share a key | M1-M8 |
+//! | `routes` | chooses the connections for answers and news | M8, N1 |
 //! | `pool` | holds requests until delivery | P1, P3 |
 //! | `history` | retains deliveries for listeners | P5 |
 //! | [`application`] | defines the replicated state machine | |
@@ -95,6 +96,8 @@ pub mod reader;
 pub mod replica;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod roster;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod routes;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod signing;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]

@@ -7,7 +7,7 @@ use protocol::tickets::{Expiry, KeyKind};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, Micros};
 
-use super::{Connections, Route};
+use super::{Account, Connections};
 use crate::keys::Keys;
 
 impl Connections {
@@ -20,10 +20,9 @@ impl Connections {
     /// fixed key, if it has one.
     pub(crate) fn set_client(&mut self, client: ClientId, admitted: bool, reply: Option<&Secret>) {
         self.keys.set_client(client, admitted, reply);
-        self.routes.resize(self.keys.clients(), Route::default());
-        let route = &mut self.routes[client.index()];
-        route.first_valid = self.next;
-        for token in route.all.clone() {
+        self.accounts.resize(self.keys.clients(), Account::default());
+        self.accounts[client.index()].first_valid = self.next;
+        for token in self.routes.of_client(client).to_vec() {
             self.send(token, &ToClient::KEY_WITHDRAWN);
             if let Some(connection) = self.table.get_mut(&token) {
                 // A client that misses the frame learns the cause at its deadline.
@@ -53,10 +52,9 @@ impl Connections {
         used_one_last: impl Fn(ClientId) -> bool,
     ) -> impl Iterator<Item = ClientId> {
         let is_fixed = |token| self.table.get(token).is_some_and(|it| it.expiry == Expiry::NEVER);
-        let all = (0..).map(ClientId).zip(&self.routes);
-        all.filter(|(id, _)| self.keys.has_fixed() && self.keys.admits(*id))
-            .filter(move |(id, route)| used_one_last(*id) || route.all.iter().any(is_fixed))
-            .map(|(id, _)| id)
+        let all = (0..).map(ClientId).take(self.accounts.len());
+        all.filter(|id| self.keys.has_fixed() && self.keys.admits(*id))
+            .filter(move |id| used_one_last(*id) || self.routes.of_client(*id).iter().any(is_fixed))
     }
 
     /// Closes the connections whose ticket has expired. `boot_time` must be read after the sockets,

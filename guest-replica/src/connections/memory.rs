@@ -4,7 +4,6 @@
 use shared_registers::link::Party;
 
 use super::Connections;
-use super::routes::Route;
 use crate::limits::{CLIENT_BUFFER_BYTES, CONNECTIONS_PER_CLIENT, UNBOUNDED_CONNECTIONS};
 use crate::net::Token;
 
@@ -12,8 +11,10 @@ impl Connections {
     /// Call this after the buffers of a connection may have grown.
     pub(super) fn limit_memory(&mut self, token: Token) {
         let Some(party) = self.measure(token) else { return };
-        let Some(route) = self.route_over_budget(party) else { return };
-        let all = route.all.clone();
+        if !self.is_over_budget(party) {
+            return;
+        }
+        let all = self.of_account(party).to_vec();
         for token in &all {
             self.table.entry(*token).and_modify(|connection| connection.link.shrink());
             self.measure(*token);
@@ -21,17 +22,24 @@ impl Connections {
         // The oldest may finish what they have begun.
         for token in all.into_iter().rev() {
             let bytes = self.table.get(&token).map_or(0, |connection| connection.bytes);
-            if bytes > CLIENT_BUFFER_BYTES / CONNECTIONS_PER_CLIENT
-                && self.route_over_budget(party).is_some()
-            {
+            if bytes > CLIENT_BUFFER_BYTES / CONNECTIONS_PER_CLIENT && self.is_over_budget(party) {
                 self.close(token);
             }
         }
     }
 
-    fn route_over_budget(&mut self, party: Party) -> Option<&mut Route> {
-        self.route_mut(party)
-            .filter(|it| it.bytes > CLIENT_BUFFER_BYTES && it.all.len() > UNBOUNDED_CONNECTIONS)
+    fn is_over_budget(&mut self, party: Party) -> bool {
+        self.account_mut(party).is_some_and(|it| it.bytes > CLIENT_BUFFER_BYTES)
+            && self.of_account(party).len() > UNBOUNDED_CONNECTIONS
+    }
+
+    /// The connections that share a budget, oldest first.
+    fn of_account(&self, party: Party) -> &[Token] {
+        match party {
+            Party::Client(client) => self.routes.of_client(client),
+            Party::Operator => &self.of_operator,
+            Party::Guest(_) | Party::Host(_) => &[],
+        }
     }
 
     /// Brings the sum of a connection's party up to date, and returns that party.
@@ -40,8 +48,8 @@ impl Connections {
         let inbox = if connection.inbox.is_empty() { 0 } else { connection.inbox_bytes };
         let (party, bytes) = (connection.party, connection.link.capacity() + inbox);
         let before = std::mem::replace(&mut connection.bytes, bytes);
-        let route = self.route_mut(party)?;
-        route.bytes = route.bytes + bytes - before;
+        let account = self.account_mut(party)?;
+        account.bytes = account.bytes + bytes - before;
         Some(party)
     }
 }

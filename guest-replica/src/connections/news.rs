@@ -2,7 +2,6 @@
 
 use protocol::counters::ProcessCounters;
 use protocol::guest::Event;
-use protocol::lanes;
 use protocol::messages::ServerFrame;
 use protocol::news::News;
 use shared_registers::ids::ClientId;
@@ -10,8 +9,7 @@ use shared_registers::ids::ClientId;
 use super::Connections;
 
 impl Connections {
-    /// Queues news on all connections of the client or lane: one that waits may never have sent a
-    /// request to this server.
+    /// Queues news on all connections of the client or lane.
     pub(crate) fn send_news(
         &mut self,
         client: ClientId,
@@ -21,9 +19,7 @@ impl Connections {
         #[cfg(feature = "faulty-guest")]
         let Some(news) = self.faulty.news(news) else { return };
         let frame = ServerFrame::News(news);
-        let skips_lanes = self.has_news_by_lane && lanes::client_of(client).is_none();
-        let is_meant = |token: &_| !skips_lanes || self.lane_of(*token).is_none();
-        for token in Vec::from_iter(self.of_recipient(client).filter(is_meant)) {
+        for token in Vec::from_iter(self.routes.route_news(client)) {
             if self.send_frame(token, &frame).is_some() {
                 counters.news_sent += 1;
             } else {
@@ -35,12 +31,6 @@ impl Connections {
 
     /// The next event about a client's connections that the core does not know yet.
     pub(crate) fn next_client_event(&mut self) -> Option<Event<'static>> {
-        let Some(client) = self.came_or_left.pop_first() else {
-            return self.missed_news.pop_first().map(Event::NewsDropped);
-        };
-        Some(match self.of_recipient(client).next().is_none() {
-            true => Event::Disconnected(client),
-            false => Event::Connected(client),
-        })
+        self.routes.next_event().or_else(|| self.missed_news.pop_first().map(Event::NewsDropped))
     }
 }

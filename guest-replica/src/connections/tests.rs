@@ -31,7 +31,7 @@ impl Bench {
         Bench {
             listener: TcpListener::bind("127.0.0.1:0").unwrap(),
             poll: Poll::new().unwrap(),
-            connections: Connections::new(endpoint, keys, bounds),
+            connections: Connections::new(endpoint, keys, bounds, Routes::new(false)),
             counters: ProcessCounters::default(),
         }
     }
@@ -247,7 +247,7 @@ fn the_buffers_of_a_client_that_does_not_read_are_bounded_together() {
     for token in Vec::from_iter(bench.connections.of(Party::Client(ClientId(1)))) {
         while bench.connections.send_with(token, |out| out.extend([0; 1000])).is_some() {}
         bench.turn();
-        assert!(bench.connections.routes[1].bytes <= limits::CLIENT_BUFFER_BYTES);
+        assert!(bench.connections.accounts[1].bytes <= limits::CLIENT_BUFFER_BYTES);
     }
     assert!((32..100).contains(&bench.count(1)) && bench.count(2) == 1, "{}", bench.count(1));
 }

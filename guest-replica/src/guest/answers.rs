@@ -120,7 +120,7 @@ impl Guest<'_> {
 
     fn handle_client(&mut self, token: Token, client: ClientId, message: ToServer) -> Receipt {
         let mut request = None;
-        self.connections.route(client, token, &message);
+        self.connections.routes.on_message(token, &message);
         match &message {
             ToServer::Order(order) => {
                 self.counters.orders_received += 1;

@@ -180,7 +180,7 @@ impl Io<'_> {
     /// Sends a reply on every connection of the client's route.
     fn reply_on_route(&mut self, client: ClientId, message: &ToClient) {
         let mut tokens = std::mem::take(self.route);
-        self.connections.route_of(client, message, &mut tokens);
+        self.connections.routes.route_answer(client, message, &mut tokens);
         self.counters.dropped_replies += u64::from(tokens.is_empty());
         for token in tokens.drain(..) {
             if self.reply(token, message) {
