@@ -3,7 +3,7 @@
 //!
 //! | default | where |
 //! |---|---|
-//! | lanes, large limits | [`Plan::cluster`]; `client`, `guest::network`, `application` |
+//! | lanes, large limits | [`Plan::cluster`]; `client`, `guest::outputs`, `application` |
 //! | expiring keys | `tickets` |
 //! | durability `disk`, record tags | [`Plan::hosts`] |
 //! | the service, reads without ordering | [`crate::service`], [`crate::queries`] |
@@ -35,7 +35,7 @@ pub enum Defaults {
     /// None. Each seed draws its settings, as recorded seeds need it.
     #[default]
     Never,
-    /// Four in seven. Only [`run`](crate::run) knows the seed; elsewhere this means none.
+    /// Four in seven. [`Self::for_seed`] chooses them; without a seed this means none.
     Mostly,
     /// All.
     Always,

@@ -30,7 +30,8 @@ use shared_registers::ids::{ClientId, Micros};
 use testing::keys::CLUSTER;
 
 use crate::plan::ms;
-use crate::sharing::process::{self, Kind};
+use crate::stepped::Level;
+use crate::stepped::process::{self, Kind};
 use crate::{Options, Report};
 use operator::Change;
 use world::{OPERATOR, STRANGER, World};
@@ -55,7 +56,7 @@ pub fn run(seed: u64, options: &Options) -> Report {
     crate::guarded(seed, || {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut n = [1, 3, 3, 3, 5][rng.random_range(0..5)];
-        let mut world = World::new(seed, n, rng, options.verbose);
+        let mut world = World::new(seed, n, Level::of(seed, options), rng, options.verbose);
         begin(&mut world);
         for _ in 0..if world.rng.random_bool(0.4) { 2 } else { 1 } {
             n = if n == 3 && world.rng.random_bool(0.5) { 5 } else { 3 };

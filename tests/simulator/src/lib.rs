@@ -29,6 +29,7 @@
 //! | [`encryption`] | encrypted spaces, in a world of their own |
 //! | [`slow_stores`] | the memory and the disk that snapshots take |
 //! | [`self_repair`] | mishaps that take minutes, in a world of their own |
+//! | `stepped` | the network, the process and the report that such worlds share |
 //! | [`history`], [`checkers`] | the events of a run and their verification |
 //! | [`recorded`] | histories of real processes, for the same checkers |
 //! | [`rivals`] | Streamlet and BFT2F under the same faults and checkers |
@@ -57,6 +58,7 @@ mod hosts;
 pub mod key_changes;
 pub mod leftovers;
 mod liar;
+mod mode;
 mod network;
 pub mod pace;
 pub mod phases;
@@ -72,11 +74,13 @@ mod servers;
 pub mod service;
 pub mod sharing;
 pub mod slow_stores;
+mod stepped;
 mod sync_first;
 mod tampering;
 mod tickets;
 mod unattended;
 
+pub use mode::Mode;
 pub use protocol::canary;
 
 use std::collections::BTreeSet;

@@ -18,11 +18,8 @@ use simulator::checkers::service::ServiceCounts;
 use simulator::defaults::Defaults;
 use simulator::engine::FaultCounts;
 use simulator::plan::{self, Overrides};
-use simulator::rivals::{self, Rival};
-use simulator::{
-    DEFAULT_STEPS, Options, Report, Section6, break_ins, capacity, encryption, generations, run,
-    self_repair, sharing, slow_stores,
-};
+use simulator::rivals::Rival;
+use simulator::{DEFAULT_STEPS, Mode, Options, Report, Section6};
 
 /// Multiples of this seed number run twice.
 const TWICE_EVERY: u64 = 100;
@@ -143,32 +140,17 @@ impl Args {
         Options { overrides, steps: self.steps, verbose: self.verbose }
     }
 
-    fn run(&self, seed: u64, options: &Options) -> Report {
+    fn mode(&self) -> Mode {
         match self.rival {
-            Some(rival) => rivals::run(rival, seed, options),
-            None if self.break_ins => break_ins::run(seed, options),
-            None if self.sharing => sharing::run(seed, options),
-            None if self.generations => generations::run(seed, options),
-            None if self.slow_stores => slow_stores::run(seed, options),
-            None if self.self_repair => self_repair::run(seed, options),
-            None if self.capacity => capacity::run(seed, options),
-            None if self.encryption => encryption::run(seed, options),
-            None => run(seed, options),
-        }
-    }
-
-    /// The command that reproduces a seed.
-    fn command(&self, seed: u64) -> String {
-        match self.rival {
-            Some(rival) => rival.command(seed, &self.options()),
-            None if self.break_ins => self.options().command(seed) + " --break-ins",
-            None if self.sharing => self.options().command(seed) + " --sharing",
-            None if self.generations => self.options().command(seed) + " --generations",
-            None if self.slow_stores => self.options().command(seed) + " --slow-stores",
-            None if self.self_repair => self.options().command(seed) + " --self-repair",
-            None if self.capacity => self.options().command(seed) + " --capacity",
-            None if self.encryption => self.options().command(seed) + " --encryption",
-            None => self.options().command(seed),
+            Some(rival) => Mode::Rival(rival),
+            None if self.break_ins => Mode::BreakIns,
+            None if self.sharing => Mode::Sharing,
+            None if self.generations => Mode::Generations,
+            None if self.slow_stores => Mode::SlowStores,
+            None if self.self_repair => Mode::SelfRepair,
+            None if self.capacity => Mode::Capacity,
+            None if self.encryption => Mode::Encryption,
+            None => Mode::Clusters,
         }
     }
 }
@@ -218,7 +200,7 @@ impl Summary {
         self.failed += 1;
         if self.failed <= MAX_FAILURES_PRINTED {
             let (seed, why) = (report.seed, report.failures.join("\n  "));
-            let again = args.command(seed);
+            let again = args.mode().command(seed, &args.options());
             println!("seed {seed} failed:\n  {why}\n  to reproduce: {again}");
         }
     }
@@ -262,12 +244,12 @@ impl Summary {
 }
 
 /// Runs a seed. Also returns whether it was run twice and compared.
-fn run_one(args: &Args, seed: u64, options: &Options) -> (Report, bool) {
-    let mut report = args.run(seed, options);
+fn run_one(mode: Mode, seed: u64, options: &Options) -> (Report, bool) {
+    let mut report = mode.run(seed, options);
     let twice = seed.is_multiple_of(TWICE_EVERY);
     if twice {
         // Do not print the events a second time.
-        let again = args.run(seed, &Options { verbose: false, ..options.clone() });
+        let again = mode.run(seed, &Options { verbose: false, ..options.clone() });
         if again.hash != report.hash {
             report.failures.push("determinism: two runs of this seed differ".to_owned());
         }
@@ -320,7 +302,7 @@ fn main() -> ExitCode {
                     if index >= count {
                         break;
                     }
-                    let (report, compared) = run_one(&args, first + index, &options);
+                    let (report, compared) = run_one(args.mode(), first + index, &options);
                     let mut summary = summary.lock().expect("the lock is not poisoned");
                     summary.add(report, compared, &args);
                 }

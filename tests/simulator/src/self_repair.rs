@@ -12,6 +12,7 @@ mod world;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use crate::stepped::journal::Journal;
 use crate::{Options, Report};
 use world::World;
 
@@ -22,10 +23,13 @@ pub fn run(seed: u64, options: &Options) -> Report {
         let drawn = if rng.random_bool(0.25) { 2 } else { 1 };
         let mut world = World::new(options.overrides.f.unwrap_or(drawn), rng);
         let (name, mishap) = mishaps::ALL[(seed % mishaps::ALL.len() as u64) as usize];
+        let mut journal = Journal::new("self-repair", seed);
+        journal.count(world.guests.now(), name);
         let result = world.begin().and_then(|()| mishap(&mut world)).and_then(|()| world.finish());
-        let at = world.guests.now().0 / 1000;
-        let failure = result.err().map(|why| format!("self-repair: {why} (at {at} ms; {name})"));
-        let faults = [(name.into(), 1)].into();
-        Report { seed, faults, failures: Vec::from_iter(failure), ..world.report() }
+        if let Err(why) = result {
+            journal.fail(world.guests.now(), &format!("{why} ({name})"));
+        }
+        journal.report.steps = world.steps;
+        journal.finish(world.guests.now(), [world.replica().status()])
     })
 }

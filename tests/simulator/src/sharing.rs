@@ -14,7 +14,6 @@
 //! * A key has too many lanes, has one before the switch, or takes too much of a batch.
 
 mod checks;
-pub(crate) mod process;
 mod world;
 
 use protocol::lanes::{Control, FIRST_LANE, switch};
@@ -26,8 +25,9 @@ use shared_registers::ids::{ClientId, Micros};
 use testing::keys::{CLUSTER, order};
 
 use crate::plan::ms;
+use crate::stepped::Level;
+use crate::stepped::process::{self, Kind};
 use crate::{Options, Report};
-use process::Kind;
 use world::{CHANGE, World};
 
 /// The keys that processes share. Others crowd the first.
@@ -42,7 +42,8 @@ pub fn run(seed: u64, options: &Options) -> Report {
     crate::guarded(seed, || {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let drawn = if rng.random_bool(0.1) { 2 } else { 1 };
-        let mut world = World::new(seed, options.overrides.f.unwrap_or(drawn), rng);
+        let f = options.overrides.f.unwrap_or(drawn);
+        let mut world = World::new(seed, f, Level::of(seed, options), rng);
         switch_on(&mut world);
         for _ in 0..5 {
             match world.rng.random_range(0..30) {

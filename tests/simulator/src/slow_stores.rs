@@ -12,6 +12,7 @@ use shared_registers::ids::Micros;
 use testing::guests::{self, Guests};
 use testing::keys::order;
 
+use crate::stepped::journal::Journal;
 use crate::{Options, Report};
 
 const CHUNKS: u8 = 16;
@@ -208,10 +209,11 @@ impl World {
 pub fn run(seed: u64, _: &Options) -> Report {
     crate::guarded(seed, || {
         let mut world = World::new(ChaCha8Rng::seed_from_u64(seed));
-        let failure = world.overwrite().and_then(|()| world.shrink()).err();
-        let failures = Vec::from_iter(failure.map(|why| format!("slow stores: {why}")));
-        let (time, delivered) = (world.guests.now(), world.sent.len() as u64);
-        Report { seed, time, delivered, failures, ..Report::default() }
+        let mut journal = Journal::new("slow stores", seed);
+        if let Err(why) = world.overwrite().and_then(|()| world.shrink()) {
+            journal.fail(world.guests.now(), &why);
+        }
+        journal.finish(world.guests.now(), [world.guests.report(0)])
     })
 }
 

@@ -16,7 +16,7 @@ use super::KEYS;
 use super::client::query;
 use super::cluster::Sealed;
 use super::world::{OPERATOR, World};
-use crate::sharing::process::{Outcome, writer_of};
+use crate::stepped::process::{Outcome, writer_of};
 
 /// The connection on which the checker sends its own queries.
 const AUDIT: u64 = 999;

@@ -8,24 +8,18 @@ use protocol::client_session::Input;
 use protocol::generation::Candidate;
 use protocol::guest::Connection;
 use protocol::messages::{ToClient, ToServer};
-use protocol::news::News;
-use protocol::queries::{self, AnswerFrame, Asker, Freshness, InFlight, QueryFrame};
+use protocol::queries::{self, Asker, Freshness, InFlight, QueryFrame};
 use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{Micros, OrderNumber, ServerId};
 use testing::hosts::id;
 
 use super::cluster::admin_key;
-use crate::sharing::process::Process;
+use crate::stepped::network::Received;
+use crate::stepped::process::Process;
 
 pub(super) enum Sent {
     Message(ToServer),
     Query(QueryFrame),
-}
-
-pub(super) enum Received {
-    Message(ToClient),
-    News(News),
-    Answer(AnswerFrame),
 }
 
 /// An open connection, with the frames that are under way.
@@ -34,8 +28,6 @@ pub(super) struct Line {
     pub(super) number: Connection,
     /// Which start of the guest it leads to.
     pub(super) guest_start: u64,
-    /// The lane that it has named last.
-    pub(super) lane: Option<u64>,
     pub(super) sent: VecDeque<Sent>,
     pub(super) received: VecDeque<Received>,
 }

@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use coordination::Service;
 use host_agent::{Input, Now};
-use protocol::application::Application;
 use protocol::canary::{Canary, broken};
 use protocol::generation::SignedPlan;
 use protocol::messages::{OrderMessage, StableAt, Status};
@@ -23,6 +21,9 @@ use testing::hosts::{Hosts, id, pairs};
 use testing::keys::{CLUSTER, order_keys};
 use testing::memory::FaultyWords;
 
+use crate::stepped::Level;
+use crate::stepped::network::Network;
+
 /// The start of the part of a snapshot that names the successor.
 const SEAL_PART: [u8; 4] = (u32::MAX - 2).to_le_bytes();
 
@@ -34,6 +35,7 @@ pub(super) fn admin_key() -> SigningKey {
 /// What all generations of a run have in common.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Settings {
+    pub(super) level: Level,
     pub(super) durable: bool,
     pub(super) checkpoint_weight: u64,
     /// How often the guards want a tick (L3).
@@ -95,6 +97,7 @@ pub(super) struct Generation {
     /// The first generation has no plan.
     pub(super) signed: Option<SignedPlan>,
     pub(super) guests: Guests,
+    pub(super) network: Network,
     pub(super) servers: Vec<Server>,
     /// The valid seals that the operator has sent.
     pub(super) seals: Vec<SentSeal>,
@@ -134,12 +137,13 @@ impl Generation {
             }
             None => servers.iter_mut().for_each(|server| server.stage = Stage::Running),
         }
-        let guests = Guests::down(hosts, config, || Box::new(Service::default()));
+        let guests = Guests::down(hosts, config, settings.level.service());
         let (seals, forged_for, sealed, ended_at, linked_at) = Default::default();
         let mut this = Generation {
             id,
             signed,
             guests,
+            network: Network::new(shape.n),
             servers,
             seals,
             forged_for,
@@ -337,7 +341,8 @@ impl Generation {
         let mut parts = Vec::from_iter(truth.parts().iter().filter(is_kept).cloned());
         let part = |kind, head| Arc::new(Part::new(kind, head, Vec::new()));
         parts.push(part(Kind::Clients, [&SEAL_PART[..], &next.0].concat().into()));
-        let empty = Service::default().snapshot();
+        let first_state = self.settings.level.service();
+        let empty = first_state().snapshot();
         parts.extend(empty.into_iter().map(|chunk| part(Kind::Application, chunk)));
         let forged = Snapshot::new(&start, &Content { delivered, time, skipped, first, parts });
         assert_eq!(forged.successor(), Some(next), "the layout of a seal has changed");

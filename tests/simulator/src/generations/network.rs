@@ -1,13 +1,12 @@
-//! The payload network between the clients and the guests of all generations. It routes answers as
-//! the guest program does, and dials and probes as the client library does (G8).
+//! The payload network between the clients and the guests of all generations. It delays frames,
+//! and dials and probes as the client library does (G8).
 
 use std::mem::take;
 use std::sync::Arc;
 
-use coordination::Reply;
+use coordination::{Reply, Revision};
 use protocol::generation::SignedPlan;
-use protocol::guest::Event;
-use protocol::lanes::{self, recipient};
+use protocol::guest::Connection;
 use protocol::messages::{Body, ToClient, ToServer};
 use protocol::tickets::{Endpoint, Handshake, KeyKind, Progress, Succession};
 use rand::RngExt;
@@ -16,9 +15,10 @@ use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 use testing::hosts::id;
 
-use super::client::{Line, Received, Sent};
+use super::client::{Line, Sent};
 use super::cluster::{Generation, false_status};
 use super::world::{STRANGER, World};
+use crate::stepped::network::Received;
 
 impl World {
     pub(super) fn run_client(&mut self, index: usize) {
@@ -57,7 +57,10 @@ impl World {
         }
         if let Some(guest_start) = start {
             let line = Line { number: self.new_number().into(), guest_start, ..Line::default() };
-            return self.clients[index].connect(now, server, line);
+            let client = &mut self.clients[index];
+            let Generation { guests, network, .. } = &mut self.generations[client.generation];
+            network.open(guests, server, line.number, client.process.key);
+            return client.connect(now, server, line);
         }
         let is_there = |it: &&Generation| it.server_on(machine).is_some_and(|i| it.has_guest(i));
         let there = self.generations.iter().find(is_there).and_then(|it| it.signed.as_ref());
@@ -105,7 +108,8 @@ impl World {
     fn move_frames(&mut self, index: usize, server: usize) {
         let (now, sends, receives) = (self.now(), self.happens(0.6), self.happens(0.6));
         let client = &mut self.clients[index];
-        let (key, guests) = (client.process.key, &mut self.generations[client.generation].guests);
+        let key = client.process.key;
+        let Generation { guests, network, .. } = &mut self.generations[client.generation];
         let Some(line) = &mut client.lines[server] else { return };
         let received = if receives { take(&mut line.received) } else { Default::default() };
         while let Some(frame) = sends.then(|| line.sent.pop_front()).flatten() {
@@ -116,63 +120,50 @@ impl World {
                     line.received.push_back(Received::Message(status));
                 }
                 Sent::Message(message) => {
-                    if let Some((session, _)) = lanes::named_by(&message)
-                        && line.lane.replace(session) != Some(session)
-                    {
-                        guests.step(server, Event::Connected(recipient(key, session)));
-                    }
-                    guests.step(server, Event::Client(line.number, key, message));
+                    network.deliver(guests, server, (line.number, key), message);
                 }
             }
         }
         received.into_iter().for_each(|frame| client.receive(now, id(server), frame));
     }
 
-    /// The connections to a server of a generation, each with its client's key.
-    fn lines(
-        &mut self,
-        at: usize,
-        server: ServerId,
-    ) -> impl Iterator<Item = (ClientId, &mut Line)> {
-        let clients = self.clients.iter_mut().filter(move |client| client.generation == at);
-        clients.filter_map(move |it| Some((it.process.key, it.lines[server.index()].as_mut()?)))
+    fn line(&mut self, on: Connection) -> Option<&mut Line> {
+        let mut all = self.clients.iter_mut().flat_map(|client| &mut client.lines).flatten();
+        all.find(|line| line.number == on)
     }
 
-    /// Passes the answers of a generation's guests to their connections.
-    pub(super) fn route_answers(&mut self, at: usize) {
-        for ((to, server), messages) in take(&mut self.generations[at].guests.received) {
-            for message in messages {
-                if to == STRANGER {
-                    self.note_last_change(&message);
-                }
-                let lane = lanes::addressed_by(&message);
-                for (key, line) in self.lines(at, server) {
-                    if line.number == u64::from(to.0) || (key, line.lane) == (to, lane) {
-                        line.received.push_back(Received::Message(message.clone()));
-                    }
-                }
-            }
-        }
-        for ((to, server), all) in take(&mut self.generations[at].guests.news) {
-            for (key, line) in self.lines(at, server) {
-                if line.lane.is_some_and(|lane| recipient(key, lane) == to) {
-                    line.received.extend(all.iter().cloned().map(Received::News));
-                }
-            }
-        }
-        for (to, server, answer) in take(&mut self.generations[at].guests.answers) {
-            if let Some((_, line)) = self.lines(at, server).find(|(_, line)| line.number == to) {
-                line.received.push_back(Received::Answer(answer));
+    /// The guests of a generation notice the connections that their clients have given up.
+    pub(super) fn close_dropped_lines(&mut self, at: usize) {
+        for on in self.generations[at].network.connections() {
+            if self.line(on).is_none() {
+                let Generation { guests, network, .. } = &mut self.generations[at];
+                network.close(guests, on);
             }
         }
     }
 
-    fn note_last_change(&mut self, message: &ToClient) {
-        if let ToClient::Reply(reply) = message
-            && let (super::LAST_SESSION, Body::Here(bytes)) = (reply.session, &reply.body)
-        {
-            self.last_change = Reply::decode(bytes).ok().map(|reply| reply.revision);
+    /// Passes the answers of a generation's guests to their connections.
+    pub(super) fn queue_answers(&mut self, at: usize) {
+        let Generation { guests, network, .. } = &mut self.generations[at];
+        let to_stranger = guests.received.iter().filter(|((to, _), _)| *to == STRANGER);
+        let answered = to_stranger.flat_map(|(_, said)| said).find_map(last_change);
+        self.last_change = answered.or(self.last_change);
+        for (on, _, frame) in network.take_frames(guests) {
+            if let Some(line) = self.line(on) {
+                line.received.push_back(frame);
+            }
         }
+    }
+}
+
+/// The revision of the last write to the watched key, if this is its reply.
+fn last_change(message: &ToClient) -> Option<Revision> {
+    let ToClient::Reply(reply) = message else { return None };
+    match &reply.body {
+        Body::Here(bytes) if reply.session == super::LAST_SESSION => {
+            Some(Reply::decode(bytes).ok()?.revision)
+        }
+        _ => None,
     }
 }
 

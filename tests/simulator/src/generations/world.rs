@@ -1,8 +1,6 @@
 //! All generations and clients of a run, their time and their faults. Scenes call its methods, and
 //! violations end up in its report.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
-
 use coordination::Revision;
 use protocol::generation::SignedPlan;
 use rand::RngExt;
@@ -16,7 +14,10 @@ use super::client::Client;
 use super::cluster::{Generation, Server, Settings, Stage};
 use crate::Report;
 use crate::plan::ms;
-use crate::sharing::process::{Kind, Process};
+use crate::stepped::Level;
+use crate::stepped::journal::Journal;
+use crate::stepped::network::FIRST_CONNECTION;
+use crate::stepped::process::{Kind, Process};
 
 /// The client that may seal.
 pub(super) const OPERATOR: ClientId = ClientId(0);
@@ -45,13 +46,19 @@ pub(super) struct World {
     serial: u32,
     settings: Settings,
     verbose: bool,
-    report: Report,
-    hasher: DefaultHasher,
+    journal: Journal,
 }
 
 impl World {
-    pub(super) fn new(seed: u64, n: usize, mut rng: ChaCha8Rng, verbose: bool) -> World {
+    pub(super) fn new(
+        seed: u64,
+        n: usize,
+        level: Level,
+        mut rng: ChaCha8Rng,
+        verbose: bool,
+    ) -> World {
         let settings = Settings {
+            level,
             durable: rng.random_bool(0.5),
             checkpoint_weight: [2_000, 8_000, 32_000][rng.random_range(0..3)],
             tick: rng.random_bool(0.5).then(|| ms(&mut rng, 30, 300)),
@@ -70,11 +77,10 @@ impl World {
             may_have_lost: false,
             last_change: None,
             checks: Checks::default(),
-            serial: 1000,
+            serial: FIRST_CONNECTION as u32,
             settings,
             verbose,
-            report: Report { seed, ..Report::default() },
-            hasher: DefaultHasher::new(),
+            journal: Journal::new("generations", seed).at_level(level),
         };
         let machines = Vec::from_iter((0..n).map(|_| world.new_number()));
         world.add_generation(None, &machines);
@@ -110,26 +116,23 @@ impl World {
         if self.verbose {
             println!("{:>7} ms  {what}", self.now().0 / 1000);
         }
-        (self.now(), what).hash(&mut self.hasher);
-        *self.report.faults.entry(what.to_owned().into()).or_default() += 1;
+        self.journal.count(self.now(), what);
     }
 
     /// Counts a state that lasts for many turns.
     pub(super) fn count_once(&mut self, what: &str) {
-        if !self.report.faults.contains_key(what) {
+        if !self.journal.report.faults.contains_key(what) {
             self.count(what);
         }
     }
 
     /// Records the first violation.
     pub(super) fn fail(&mut self, why: String) {
-        if !self.has_failed() {
-            self.report.failures.push(format!("generations: at {} ms, {why}", self.now().0 / 1000));
-        }
+        self.journal.fail(self.now(), &why);
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        !self.report.failures.is_empty()
+        self.journal.has_failed()
     }
 
     /// The state of the present generation's guests, for the message of a failure.
@@ -143,26 +146,24 @@ impl World {
         format!("generation {} has {all:?}", self.present)
     }
 
-    pub(super) fn into_report(mut self) -> Report {
-        for generation in &self.generations {
-            let live = generation.guests.live().map(|i| generation.guests.report(i));
-            let Some(status) = live.max_by_key(|status| status.delivered) else { continue };
-            status.chain.0.hash(&mut self.hasher);
-            (self.report.delivered, self.report.sequencer_changes) =
-                (status.delivered.0, status.term.0);
-        }
-        Report { hash: self.hasher.finish(), time: self.now(), ..self.report }
+    pub(super) fn into_report(self) -> Report {
+        let now = self.now();
+        let ends = self.generations.iter().filter_map(|Generation { guests, .. }| {
+            guests.live().map(|i| guests.report(i)).max_by_key(|status| status.delivered)
+        });
+        self.journal.finish(now, ends)
     }
 
     /// Lets all servers and clients work, and then a few milliseconds pass.
     pub(super) fn turn(&mut self) {
-        self.report.steps += 1;
+        self.journal.report.steps += 1;
         for at in 0..self.generations.len() {
             if !self.generations[at].in_stage(Stage::Running).is_empty() {
                 let false_claims = self.generations[at].turn(&mut self.rng, self.is_calm);
                 (0..false_claims).for_each(|_| self.count("false claim of a sealed snapshot"));
+                self.close_dropped_lines(at);
                 self.check_generation(at);
-                self.route_answers(at);
+                self.queue_answers(at);
             }
         }
         for index in 0..self.clients.len() {

@@ -10,16 +10,18 @@ use std::sync::Arc;
 use protocol::guest::port::{self, Port};
 use protocol::guest::registers::GuestRegisters;
 use protocol::guest::{self as core, Action, Event, Receipt};
+use protocol::lanes;
 use protocol::messages::{ToClient, ToGuest, ToServer};
 use protocol::replica::Replica;
 use protocol::roster::slots::Standing;
+use protocol::routes::Routes;
 use protocol::tickets::{Question, Questions};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, Seq, ServerId, Term};
 use testing::memory::{FaultyWords, Memory};
 
 use super::byzantine::Byzantine;
-use super::network::{Routes, connection_of};
+use super::network::connection_of;
 use super::outputs::Outputs;
 use super::report::{Reporter, counter};
 use super::store::Store;
@@ -66,14 +68,15 @@ impl Guest {
             core.tick_every(config.tick_every);
             (core, registers)
         };
-        let cores = (0..=usize::from(twin)).map(start).collect();
+        let cores = Vec::from_iter((0..=usize::from(twin)).map(start));
+        let has_lanes = lanes::shares_from_the_start(&config.cluster);
         let io = Outputs {
             me: config.me,
             now,
             attacker: attacker.map(Box::new),
             store: store.map(|(disk, takes)| Store::new(disk, takes)),
             reporter: Reporter::new(config),
-            routes: Routes::new(&config.cluster),
+            routes: has_lanes.then(|| Routes::new(cores[0].0.has_news_by_lane())),
             written: Seq(0),
             notes: Vec::new(),
             out: Vec::new(),
@@ -206,12 +209,6 @@ impl Guest {
         self.questions.exchange(waiting, registers)
     }
 
-    fn leave_lane(&mut self, client: ClientId) {
-        if let Some(recipient) = self.io.routes.leave(client) {
-            self.tell_all(&Event::Disconnected(recipient));
-        }
-    }
-
     fn take(&mut self, input: GuestInput) {
         let from_guest = |from: ServerId, message| Event::Guest(u64::from(from.0), from, message);
         match input {
@@ -234,21 +231,27 @@ impl Guest {
             }
             GuestInput::Transfer(from, answer) => self.tell_all(&Event::Answer(from, answer)),
             GuestInput::SourceLost(source) => self.tell_all(&Event::SourceLost(source)),
-            GuestInput::ClientConnected(client) => self.tell_all(&Event::Connected(client)),
+            GuestInput::ClientConnected(client) => match &mut self.io.routes {
+                Some(routes) => routes.open(connection_of(client), client),
+                None => self.tell_all(&Event::Connected(client)),
+            },
             GuestInput::ClientLost(client) => {
-                self.leave_lane(client);
-                self.tell_all(&Event::Disconnected(client));
+                match &mut self.io.routes {
+                    Some(routes) => routes.close(connection_of(client)),
+                    None => self.tell_all(&Event::Disconnected(client)),
+                }
                 self.tell_all(&Event::Closed(connection_of(client)));
             }
             GuestInput::Registers | GuestInput::Timer => {}
         }
+        while let Some(event) = self.io.routes.as_mut().and_then(Routes::next_event) {
+            self.tell_all(&event);
+        }
     }
 
     fn take_from_client(&mut self, client: ClientId, message: ToServer) {
-        if let Some(lane) = self.io.routes.new_lane(client, &message) {
-            self.leave_lane(client);
-            let recipient = self.io.routes.join(client, lane);
-            self.tell_all(&Event::Connected(recipient));
+        if let Some(routes) = &mut self.io.routes {
+            routes.on_message(connection_of(client), &message);
         }
         let id = if let ToServer::Order(order) = &message { Some(order.id) } else { None };
         let (server, from) = (self.io.me, self.io.out.len());

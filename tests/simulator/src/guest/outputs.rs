@@ -4,14 +4,16 @@
 use protocol::guest::port::{Connections, Driver, Results, Watch};
 use protocol::guest::{Action, Connection, Event, Guest, Note};
 use protocol::messages::ToClient;
+use protocol::news::News;
 use protocol::queries::NamedAnswer;
 use protocol::replica::Replica;
+use protocol::routes::Routes;
 use protocol::transfer;
-use shared_registers::ids::{Micros, Seq, ServerId};
+use shared_registers::ids::{ClientId, Micros, Seq, ServerId};
 
 use super::GuestOutput;
 use super::byzantine::Byzantine;
-use super::network::{Routes, client_of, server_of};
+use super::network::{client_of, connection_of, server_of};
 use super::report::Reporter;
 use super::store::Store;
 use crate::history;
@@ -23,7 +25,8 @@ pub(super) struct Outputs {
     pub(super) attacker: Option<Box<Byzantine>>,
     pub(super) store: Option<Store>,
     pub(super) reporter: Reporter,
-    pub(super) routes: Routes,
+    /// `None` in a cluster without lanes, where a client's only connection gets all its frames.
+    pub(super) routes: Option<Routes>,
     /// The last record that was written, or waits for room.
     pub(super) written: Seq,
     /// The core's notes in this turn.
@@ -47,6 +50,27 @@ impl Outputs {
         self.attacker.as_mut().expect("this guest is compromised")
     }
 
+    fn send_answer(&mut self, client: ClientId, answer: &ToClient) {
+        let mut route = Vec::new();
+        match &mut self.routes {
+            Some(routes) => routes.route_answer(client, answer, &mut route),
+            None => route.push(connection_of(client)),
+        }
+        for on in route {
+            self.out.push(GuestOutput::ToClient(client_of(on), answer.clone()));
+        }
+    }
+
+    fn send_news(&mut self, to: ClientId, news: &News) {
+        let route = match &self.routes {
+            Some(routes) => routes.route_news(to).collect(),
+            None => vec![connection_of(to)],
+        };
+        for on in route {
+            self.out.push(GuestOutput::News(client_of(on), news.clone()));
+        }
+    }
+
     fn disk(&mut self) -> &mut Store {
         self.store.as_mut().expect("the core uses a store only if there is one")
     }
@@ -61,12 +85,9 @@ impl Driver for Outputs {
         let (now, out) = (self.now, &mut self.out);
         match action {
             Action::Write { .. } | Action::Port(_) => unreachable!("the port executes these"),
-            Action::ToClient(client, answer) if !self.routes.takes(client, &answer) => {}
-            Action::ToClient(client, answer) => out.push(GuestOutput::ToClient(client, answer)),
+            Action::ToClient(client, answer) => self.send_answer(client, &answer),
             Action::Reply(on, answer) => out.push(GuestOutput::ToClient(client_of(on), answer)),
-            Action::News(to, news) => {
-                out.extend(self.routes.reader_of(to).map(|client| GuestOutput::News(client, news)));
-            }
+            Action::News(to, news) => self.send_news(to, &news),
             Action::Private(_) => unreachable!("no client listens to a private order"),
             Action::Forward(to, order) => out.push(GuestOutput::ToGuest(to, order)),
             Action::Ask(to, question) => out.push(GuestOutput::Transfer(to, question)),

@@ -14,7 +14,6 @@ use testing::guests::{self, Guests};
 use testing::hosts::id;
 use testing::keys::order;
 
-use crate::Report;
 use crate::application::Tally;
 use crate::guard::{Guard, votes};
 
@@ -78,7 +77,7 @@ pub(super) struct World {
     pub(super) replaced: Vec<usize>,
     /// A client sends a request once in so many steps.
     pub(super) load: Option<u64>,
-    steps: u64,
+    pub(super) steps: u64,
 }
 
 impl World {
@@ -130,14 +129,6 @@ impl World {
         let delivered = self.replica().last_delivered();
         self.within(5, "a request is delivered", |it| it.replica().last_delivered() > delivered)?;
         self.await_votes()
-    }
-
-    pub(super) fn report(&self) -> Report {
-        let status = self.replica().status();
-        let hash = u64::from_le_bytes(status.chain.0.as_chunks().0[0]);
-        let (delivered, sequencer_changes) = (status.delivered.0, status.term.0);
-        let (time, steps) = (self.guests.now(), self.steps);
-        Report { hash, time, steps, delivered, sequencer_changes, ..Report::default() }
     }
 
     pub(super) fn draw_load(&mut self) {

@@ -32,7 +32,7 @@ pub(crate) const SIZES: Sizes =
     Sizes { segment_bytes: 512, history_changes: 32, page_bytes: 300, reply_bytes: 600 };
 
 /// No run of a whole cluster reaches it. See [`crate::capacity`] for those that do.
-const CAPACITY: u64 = 64 << 20;
+pub(crate) const CAPACITY: u64 = 64 << 20;
 
 /// The first state of the service in this cluster.
 pub(crate) fn first_state(cluster: &ClusterId) -> Service {

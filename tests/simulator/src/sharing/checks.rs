@@ -12,7 +12,7 @@ use shared_registers::record;
 use testing::guests::Guests;
 
 use super::KEYS;
-use super::process::{Outcome, Process, writer_of};
+use crate::stepped::process::{Outcome, Process, writer_of};
 
 #[derive(Default)]
 pub(super) struct Checks {

@@ -2,16 +2,13 @@
 //! violations end up in its report.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::mem::take;
 
-use coordination::{Reply, Revision, Service};
+use coordination::{Reply, Revision};
 use protocol::application::Bytes;
 use protocol::client_session::Input;
-use protocol::guest::Event;
-use protocol::lanes::{self, Control, FIRST_LANE, OVER, Token, is_lane, recipient};
+use protocol::lanes::{Control, FIRST_LANE, OVER, Token, is_lane};
 use protocol::messages::{Body, OrderMessage, ToClient, ToServer};
-use protocol::news::News;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use shared_registers::crypto::Digest;
@@ -21,21 +18,21 @@ use testing::hosts::id;
 use testing::keys::order;
 
 use super::checks::Checks;
-use super::process::{self, Kind, Process};
 use crate::Report;
 use crate::plan::ms;
+use crate::stepped::Level;
+use crate::stepped::journal::Journal;
+use crate::stepped::network::{FIRST_CONNECTION, Network, Received};
+use crate::stepped::process::{self, Kind, Process};
 
 /// `T_change`. It does not grow.
 pub(super) const CHANGE: Micros = Micros::from_ms(600);
 /// The longest step of time. Hosts must hear each other within `T_change`.
 const LONGEST_STEP: Micros = Micros::from_ms(250);
-/// Connections of processes are numbered from here on. Strangers use their key's number.
-const FIRST_CONNECTION: u64 = 1000;
 
 enum Frame {
     ToServer(ClientId, ToServer),
-    ToClient(ToClient),
-    News(News),
+    ToClient(Received),
 }
 
 /// The frames of one direction of a connection, each with its time of arrival.
@@ -55,16 +52,16 @@ pub(super) struct World {
     lines: BTreeMap<(u64, usize, bool), Line>,
     /// The process that is cut off once a write of its has left.
     pub(super) doomed: Option<usize>,
+    network: Network,
     signs: bool,
     started: usize,
     next_connection: u64,
     checks: Checks,
-    report: Report,
-    hasher: DefaultHasher,
+    journal: Journal,
 }
 
 impl World {
-    pub(super) fn new(seed: u64, f: usize, mut rng: ChaCha8Rng) -> World {
+    pub(super) fn new(seed: u64, f: usize, level: Level, mut rng: ChaCha8Rng) -> World {
         let mut shape = guests::roomy(f);
         (shape.limits.ring_bytes, shape.limits.write_ring_bytes) = (1 << 17, 1 << 17);
         (shape.exchange, shape.lease_clock) = (Micros::from_ms(25), true);
@@ -72,7 +69,8 @@ impl World {
         (config.replica.change, config.replica.change_cap) = (CHANGE, CHANGE);
         (config.replica.window, config.replica.orders_per_batch) = (4, 150);
         World {
-            guests: Guests::running(shape, config, || Box::new(Service::default())),
+            guests: Guests::running(shape, config, level.service()),
+            network: Network::new(shape.n),
             processes: Vec::new(),
             liar: [0, 0, 1, 2][rng.random_range(0..4)],
             sent: BTreeMap::new(),
@@ -83,8 +81,7 @@ impl World {
             started: 0,
             next_connection: FIRST_CONNECTION,
             checks: Checks::default(),
-            report: Report { seed, ..Report::default() },
-            hasher: DefaultHasher::new(),
+            journal: Journal::new("sharing", seed).at_level(level),
             rng,
         }
     }
@@ -98,27 +95,20 @@ impl World {
     }
 
     pub(super) fn count(&mut self, what: &'static str) {
-        (self.now(), what).hash(&mut self.hasher);
-        *self.report.faults.entry(what.into()).or_default() += 1;
+        self.journal.count(self.now(), what);
     }
 
     /// Records the first violation.
     pub(super) fn fail(&mut self, why: String) {
-        if !self.has_failed() {
-            self.report.failures.push(format!("sharing: at {} ms, {why}", self.now().0 / 1000));
-        }
+        self.journal.fail(self.now(), &why);
     }
 
     pub(super) fn has_failed(&self) -> bool {
-        !self.report.failures.is_empty()
+        self.journal.has_failed()
     }
 
-    pub(super) fn into_report(mut self) -> Report {
-        let status = self.guests.report(0);
-        status.chain.0.hash(&mut self.hasher);
-        let (delivered, sequencer_changes) = (status.delivered.0, status.term.0);
-        let (hash, time) = (self.hasher.finish(), self.now());
-        Report { hash, time, delivered, sequencer_changes, ..self.report }
+    pub(super) fn into_report(self) -> Report {
+        self.journal.finish(self.guests.now(), [self.guests.report(0)])
     }
 
     /// Starts a process on a machine whose clock may be wrong by minutes.
@@ -139,7 +129,9 @@ impl World {
             self.processes[index].close(now);
             self.send_outbox(index);
         }
-        self.processes.remove(index);
+        for connection in self.processes.remove(index).connections.into_iter().flatten() {
+            self.network.close(&mut self.guests, connection);
+        }
     }
 
     pub(super) fn break_connections(&mut self, index: usize) {
@@ -149,7 +141,8 @@ impl World {
 
     fn disconnect(&mut self, index: usize, server: usize) {
         let (now, process) = (self.now(), &mut self.processes[index]);
-        if let Some((connection, _)) = process.connections[server].take() {
+        if let Some(connection) = process.connections[server].take() {
+            self.network.close(&mut self.guests, connection);
             self.lines.remove(&(connection, server, false));
             process.step(now, Input::Disconnected(id(server)));
         }
@@ -162,7 +155,7 @@ impl World {
         self.guests.restart_guest(server);
         self.guests.settle();
         let restored = self.guests.hosts.first(server).iter().any(|first| *first > 0);
-        self.report.section6.restored += u64::from(restored);
+        self.journal.report.section6.restored += u64::from(restored);
     }
 
     pub(super) fn cut_off_after_next_request(&mut self, index: usize) {
@@ -225,10 +218,10 @@ impl World {
     }
 
     fn turn(&mut self) {
-        self.report.steps += 1;
+        self.journal.report.steps += 1;
         self.move_frames();
         self.guests.settle();
-        self.route_answers();
+        self.queue_answers();
         let now = self.now();
         for index in 0..self.processes.len() {
             self.connect(index);
@@ -245,7 +238,8 @@ impl World {
         for server in 0..process.connections.len() {
             if process.connections[server].is_none() && !process.is_cut_off {
                 self.next_connection += 1;
-                process.connections[server] = Some((self.next_connection, None));
+                process.connections[server] = Some(self.next_connection);
+                self.network.open(&mut self.guests, server, self.next_connection, process.key);
                 process.step(now, Input::Connected(id(server)));
             }
         }
@@ -260,7 +254,7 @@ impl World {
     fn send_outbox(&mut self, index: usize) {
         let (key, mut has_written) = (self.processes[index].key, false);
         for (server, message) in take(&mut self.processes[index].outbox) {
-            let Some((connection, _)) = self.processes[index].connections[server.index()] else {
+            let Some(connection) = self.processes[index].connections[server.index()] else {
                 continue;
             };
             if let ToServer::Order(request) = &message {
@@ -296,7 +290,7 @@ impl World {
     }
 
     fn owner(&self, connection: u64, server: usize) -> Option<usize> {
-        let has_it = |it: &Process| it.connections[server].is_some_and(|(on, _)| on == connection);
+        let has_it = |it: &Process| it.connections[server] == Some(connection);
         self.processes.iter().position(has_it)
     }
 
@@ -307,20 +301,16 @@ impl World {
             let due = line.iter().take_while(|(at, _)| *at <= now).count();
             for (_, frame) in line.drain(..due) {
                 match (frame, owner.map(|index| &mut self.processes[index])) {
-                    (Frame::ToServer(key, message), process) => {
-                        let named = lanes::named_by(&message).map(|(session, _)| session);
-                        let known = process.and_then(|it| it.connections[server].as_mut());
-                        if let Some(((_, lane), session)) = known.zip(named)
-                            && lane.replace(session) != named
-                        {
-                            self.guests.step(server, Event::Connected(recipient(key, session)));
-                        }
-                        self.guests.step(server, Event::Client(connection, key, message));
+                    (Frame::ToServer(key, message), _) => {
+                        self.network.deliver(&mut self.guests, server, (connection, key), message);
                     }
-                    (Frame::ToClient(message), Some(process)) => {
+                    (Frame::ToClient(Received::Message(message)), Some(process)) => {
                         process.step(now, Input::FromServer(id(server), message));
                     }
-                    (Frame::News(news), Some(process)) => process.hear(now, id(server), news),
+                    (Frame::ToClient(Received::News(news)), Some(process)) => {
+                        process.hear(now, id(server), news)
+                    }
+                    (Frame::ToClient(Received::Answer(_)), _) => unreachable!("nobody queries"),
                     (_, None) => {}
                 }
             }
@@ -330,39 +320,13 @@ impl World {
         }
     }
 
-    /// The connections at a server for which `wanted` holds, given their key and lane.
-    fn connections(
-        &self,
-        at: ServerId,
-        wanted: impl Fn(ClientId, Option<u64>) -> bool,
-    ) -> Vec<u64> {
-        let open =
-            self.processes.iter().filter_map(|it| Some((it.key, it.connections[at.index()]?)));
-        open.filter(|(key, (_, lane))| wanted(*key, *lane)).map(|(_, (on, _))| on).collect()
-    }
-
-    /// Passes the guests' answers to the connections that the guest program would choose.
-    fn route_answers(&mut self) {
-        for ((to, server), messages) in take(&mut self.guests.received) {
-            for message in messages {
-                let lane = lanes::addressed_by(&message);
-                let connections = match u64::from(to.0) {
-                    connection @ FIRST_CONNECTION.. => vec![connection],
-                    _ => self.connections(server, |key, named| (key, named) == (to, lane)),
-                };
-                for connection in connections {
-                    let told = self.maybe_lie(server, message.clone());
-                    self.queue((connection, server.index(), false), Frame::ToClient(told));
-                }
-            }
-        }
-        for ((to, server), all) in take(&mut self.guests.news) {
-            let is_meant = |key, lane: Option<u64>| lane.is_some_and(|it| recipient(key, it) == to);
-            for connection in self.connections(server, is_meant) {
-                for news in &all {
-                    self.queue((connection, server.index(), false), Frame::News(news.clone()));
-                }
-            }
+    fn queue_answers(&mut self) {
+        for (connection, server, frame) in self.network.take_frames(&mut self.guests) {
+            let told = match frame {
+                Received::Message(truth) => Received::Message(self.maybe_lie(server, truth)),
+                other => other,
+            };
+            self.queue((connection, server.index(), false), Frame::ToClient(told));
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use simulator::checkers::service::ServiceCounts;
 use simulator::defaults::Defaults;
 use simulator::plan::{Durability, Overrides};
-use simulator::{Options, Report, Section6, break_ins, encryption, run};
+use simulator::{Mode, Options, Report, Section6, break_ins, encryption, run};
 
 /// Runs a seed. On a violation, panics with the command that reproduces it.
 fn checked(seed: u64, options: &Options) -> Report {
@@ -144,6 +144,17 @@ fn changes_of_generation_pass_and_everything_happened_in_them() {
         }
     }
     panic!("something never happened: {kinds:#?}");
+}
+
+#[test]
+fn sharing_and_generations_run_the_oldest_level_and_the_newest() {
+    for mode in [Mode::Sharing, Mode::Generations] {
+        for (seed, level) in [(1, "runs at the newest level"), (2, "runs at the oldest level")] {
+            let report = mode.run(seed, &Options::default());
+            assert!(report.failures.is_empty(), "{mode:?}, seed {seed}: {:?}", report.failures);
+            assert!(report.service.contains_key(level), "{mode:?}, seed {seed}");
+        }
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ use coordination::{
     Batch, DEFAULT_SPACE, Key, Put, Range, Reply, Request, Revision, SpaceRequest, key,
 };
 use protocol::client_session::{ClientSession, Fallback, Input, Output, SessionConfig, Ticket};
+use protocol::guest::Connection;
 use protocol::messages::ToServer;
 use protocol::news::{News, Tally};
 use rand::RngExt;
@@ -37,8 +38,8 @@ pub(crate) struct Process {
     pub(crate) number: usize,
     pub(crate) key: ClientId,
     pub(crate) session: ClientSession,
-    /// By server: the open connection's number, and the lane that it has named last.
-    pub(crate) connections: Vec<Option<(u64, Option<u64>)>>,
+    /// By server: the open connection.
+    pub(crate) connections: Vec<Option<Connection>>,
     pub(crate) is_cut_off: bool,
     /// It has been cut off, so its lane may have been closed under its requests.
     pub(crate) was_cut_off: bool,
