@@ -17,6 +17,7 @@ use tonic::Status;
 use crate::ages::Ages;
 use crate::alarms::{Alarms, service_room};
 use crate::auth::Auth;
+use crate::budget::Budget;
 use crate::bundles::Bundles;
 use crate::context::Context;
 use crate::errors::{NO_QUORUM, Result, STOPPED, TIMED_OUT, UNEXPECTED, refused};
@@ -56,6 +57,8 @@ pub(crate) struct Front {
     pub(crate) settings: Settings,
     pub(crate) auth: Auth,
     pub(crate) ages: Ages,
+    pub(crate) budget: Budget,
+    pub(crate) renewals: crate::leases::Renewals,
     pub(crate) hub: Hub,
     pub(crate) alarms: Alarms,
     pub(crate) metrics: Metrics,
@@ -95,6 +98,8 @@ impl Front {
             auth: Auth::new(&space, &settings),
             ages: Ages::default(),
             bundles: Bundles::default(),
+            budget: Budget::new(1 << 30),
+            renewals: crate::leases::Renewals::default(),
             hub: Hub::new(),
             alarms: Alarms::default(),
             metrics: Metrics::new(),

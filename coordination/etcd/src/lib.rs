@@ -24,6 +24,7 @@
 mod ages;
 mod alarms;
 mod auth;
+mod budget;
 mod bulk;
 mod bundles;
 mod context;

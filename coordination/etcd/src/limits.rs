@@ -1,7 +1,14 @@
 //! The bounds of a front end.
 
-use std::ops::RangeInclusive;
+mod leases;
+mod users;
+mod watches;
+
 use std::time::Duration;
+
+pub(crate) use leases::*;
+pub use users::*;
+pub(crate) use watches::*;
 
 /// Open connections. Further ones wait until one is closed.
 pub(crate) const MAX_CONNECTIONS: usize = 4096;
@@ -35,8 +42,6 @@ pub(crate) const READ_ATTEMPTS: usize = 3;
 pub(crate) const BUNDLED_READS: usize = 32;
 /// Bytes of a key among them, so that the query stays small.
 pub(crate) const BUNDLED_KEY_BYTES: usize = 1 << 10;
-/// Renewals of one stream that are ordered side by side.
-pub(crate) const RENEWALS_IN_FLIGHT: usize = 64;
 /// Snapshots that are made or sent at a time. Further ones wait.
 pub(crate) const MAX_SNAPSHOTS: usize = 2;
 /// Bytes of a snapshot in one message.
@@ -45,21 +50,6 @@ pub(crate) const SNAPSHOT_PIECE_BYTES: usize = 64 << 10;
 pub(crate) const SNAPSHOT_PAGE_ATTEMPTS: usize = 10;
 /// How long the receiver of a snapshot may take nothing.
 pub(crate) const SNAPSHOT_STALL: Duration = Duration::from_secs(60);
-
-/// Bytes of the name of a new user or role.
-pub(crate) const MAX_NAME_BYTES: usize = 1 << 10;
-/// Bytes of a new password. bcrypt would ignore further ones.
-pub(crate) const MAX_PASSWORD_BYTES: usize = 72;
-/// The costs that the hash of a password may have. Each step doubles the work of a login.
-pub const BCRYPT_COSTS: RangeInclusive<u32> = 4..=14;
-/// Threads that hash passwords.
-pub(crate) const BCRYPT_THREADS: usize = 2;
-/// Calls that wait for those threads.
-pub(crate) const WAITING_PASSWORDS: usize = 256;
-/// Tokens whose last use is remembered. Further ones last from their issue.
-pub(crate) const MAX_TOKENS: usize = 100_000;
-/// How often the expired ones are forgotten.
-pub(crate) const TOKEN_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Threads that serve connections and calls when one core is not enough.
 pub(crate) const MAX_HELPER_THREADS: usize = 8;
@@ -76,36 +66,6 @@ pub(crate) const LOGGED_REFUSALS: u64 = 5;
 pub(crate) const LOGGED_KEY_BYTES: usize = 200;
 /// Levels of a transaction in which that key is looked for.
 pub(crate) const LOGGED_KEY_DEPTH: usize = 32;
-
-/// Watches over all streams. A waiting lock has two.
-pub(crate) const MAX_WATCHES: usize = 100_000;
-/// Bytes of the events that wait for one stream. Beyond it, its watches continue from the history.
-pub(crate) const MAILBOX_BYTES: usize = 8 << 20;
-/// Bytes of the latest events, from which a watch catches up without asking the cluster.
-pub(crate) const RECENT_BYTES: usize = 8 << 20;
-/// Bytes of events after which the follower must have reached the revision that the space had.
-pub(crate) const LAG_BYTES: usize = 2 << 20;
-/// Groups of ranges in which a follower that has fallen behind reads what is watched.
-pub(crate) const WATCH_GROUPS: usize = 64;
-/// Those that are read side by side.
-pub(crate) const GROUPS_IN_FLIGHT: usize = 16;
-/// Bytes of events at which a group of different ranges is split.
-pub(crate) const GROUP_BYTES: usize = 128 << 10;
-/// Pages of the history of one range that are read side by side.
-pub(crate) const PAGES_IN_FLIGHT: u64 = 8;
-/// Bytes by which a front end's writes may be ahead of its watches, in a cluster without the large
-/// limits. It is a quarter of that history.
-pub(crate) const UNSEEN_BYTES: usize = 2 << 20;
-/// What each operation adds to that, because the history also limits the number of changes.
-pub(crate) const UNSEEN_BYTES_PER_WRITE: usize = 1 << 10;
-/// Bytes of events at which an answer is split. Clients refuse messages over 4 MiB.
-pub(crate) const WATCH_ANSWER_BYTES: usize = 1 << 20;
-/// Unanswered progress requests of one stream. Further ones share their answers.
-pub(crate) const MAX_PROGRESS_REQUESTS: usize = 64;
-/// Compacted watches of one stream whose cancellation is still answered.
-pub(crate) const COMPACTED_WATCHES: usize = 1024;
-/// The index of watches tells ranges apart by this many leading bytes.
-pub(crate) const INDEXED_BYTES: usize = 256;
 
 /// How long a program waits for an ordered request. Patroni gives up after 3.3 s.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_millis(2800);
@@ -131,14 +91,8 @@ pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(15);
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How long the cluster may be silent before it is probed for the calls with `hasleader`.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the space is followed after the last watch has ended, at least.
-pub(crate) const FOLLOW_LINGER: Duration = Duration::from_millis(500);
-/// How long a large revision or a busy range may hold up the watches of other keys.
-pub(crate) const LAG_TIME: Duration = Duration::from_millis(200);
 /// How often a cluster without the large limits is asked whether it has them now.
 pub(crate) const LIMITS_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a write waits for the watches, at most.
-pub(crate) const PACING_TIMEOUT: Duration = Duration::from_secs(1);
 /// How old a revision is before it is compacted, so that other front ends have received it.
 pub(crate) const COMPACTION_DELAY: Duration = Duration::from_millis(500);
 /// How exactly that age is known.
