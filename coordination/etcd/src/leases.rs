@@ -119,3 +119,6 @@ pub(crate) async fn list(context: &Context, _: Empty) -> Result<LeaseLeasesRespo
         }
     }
 }
+
+#[derive(Default)]
+pub(crate) struct Renewals {}
