@@ -10,8 +10,9 @@ from tables import FRONT_END, Result
 SYSTEMS = [FRONT_END, "etcd"]
 NOT_MEASURED = "not measured"
 TITLES = {"time_ms": "time", "cpu_ms": "processor time", "write p99_ms": "small write, p99",
-          "get p50_ms": "get, p50", "get p99_ms": "get, p99",
-          "list p50_ms": "list, p50", "list p99_ms": "list, p99"}
+          "get mean_ms": "get, mean", "get p99_ms": "get, p99",
+          "list mean_ms": "list, mean", "list p99_ms": "list, p99",
+          "early get mean_ms": "early get, mean", "early list mean_ms": "early list, mean"}
 # By row, the highest ratio of a figure to etcd's.
 BESIDE_ETCD: dict[str, dict[str, float]] = {
     "short-leases": {"cpu_ms": 2},
@@ -27,7 +28,7 @@ class Rounds(NamedTuple):
     results: list[Result]
 
     def values(self, figure: str) -> list[float]:
-        """A figure such as `cpu_ms` or `get p50_ms` by round, or nothing if a round lacks it."""
+        """A figure such as `cpu_ms` or `get mean_ms` by round, or nothing if a round lacks it."""
         kind, _, name = figure.rpartition(" ")
         having = [result["calls"].get(kind, {}) if kind else result for result in self.results]
         return tables.values(having, name) if all(name in one for one in having) else []
@@ -96,7 +97,7 @@ def targets(results: list[Result], row: str) -> Iterator[tuple[str, str]]:
         yield f"{TITLES[figure]}: at most {most} of etcd's", judged_ratio(ours, etcd, figure, most)
     if row == "slow-follower":
         stopped = select(results, "stopped-follower", FRONT_END)
-        for figure in "get p50_ms", "list p50_ms":
+        for figure in "get mean_ms", "list mean_ms":
             yield (f"{TITLES[figure]}: at most 2 of that with the follower stopped",
                    judged_ratio(ours, stopped, figure, 2))
     if any(ours.values("crowd")):
@@ -120,7 +121,7 @@ def times(results: list[Result], row: str) -> Iterator[list[str]]:
     reads = row.endswith("-follower")
     for figure, title in TITLES.items():
         both = [select(results, row, system).values(figure) for system in SYSTEMS]
-        if any(both) and reads == figure.startswith(("get", "list")):
+        if any(both) and reads == figure.startswith(("get", "list", "early")):
             comparable = len(both[0]) == len(both[1])
             yield [row, title, *(tables.cell(each) if each else "-" for each in both),
                    tables.ratio(both[0], both[1]) if comparable else "-"]

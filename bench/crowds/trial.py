@@ -1,6 +1,7 @@
 """Measures one row on a new cluster of one system."""
 
 import json
+import re
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
@@ -141,12 +142,13 @@ class Trial:
         self.result["leases"] += 1
         self.result["lost_leases"] += self.result["command_stopped"]
 
-    def wait(self) -> None:
-        """Lets the row's time pass, and counts the new terms of its second half."""
+    def wait(self) -> int:
+        """Lets the row's time pass. Returns the highest term that its first half has voted for."""
         time.sleep(self.row.hold_s / 2)
-        term = self.term()
+        # While syncs are slow, `difato status` may get no answer in time.
+        left = re.findall(r"voting to replace .* term=(\d+)", self.group.logged())
         time.sleep(self.row.hold_s / 2)
-        self.result["late_changes"] = self.term() - term
+        return max(map(int, left), default=-1) + 1
 
     def work(self, crowd: Load) -> None:
         """Measures the crowd's second phase, and lets it begin its check."""
@@ -166,7 +168,7 @@ class Trial:
                 stack.enter_context(self.locked_command())
             neighbour = self.load("neighbour", "root", row.lock_s)
             neighbour.await_phase()
-            term = self.term()
+            first_term = self.term()
             crowd = self.load(row.load, difato_servers.USER[0], row.lease_s) if row.load else None
             if crowd:
                 crowd.await_phase()
@@ -176,10 +178,13 @@ class Trial:
             if crowd:
                 self.work(crowd)
             else:
-                self.wait()
+                halfway = self.wait()
             neighbour.begin_phase()
             if crowd:
                 self.load("newcomer", "root", row.lock_s).add_figures(self.result)
                 crowd.add_figures(self.result)
             neighbour.add_figures(self.result)
-        self.result["sequencer_changes"] = self.term() - term
+        last_term = self.term()
+        self.result["sequencer_changes"] = last_term - first_term
+        if self.ours and not crowd:
+            self.result["late_changes"] = max(last_term - halfway, 0)

@@ -19,7 +19,7 @@ type Calls struct {
 	// The calls that the limit of their phase has cut off, or has kept from starting.
 	Unfinished int     `json:"unfinished"`
 	FirstError string  `json:"first_error"`
-	P50        float64 `json:"p50_ms"`
+	Mean       float64 `json:"mean_ms"`
 	P99        float64 `json:"p99_ms"`
 	times      []float64
 }
@@ -86,7 +86,9 @@ func quantile(sorted []float64, share float64) float64 {
 func printFigures() {
 	for _, calls := range figures.Calls {
 		sort.Float64s(calls.times)
-		calls.P50 = quantile(calls.times, 0.5)
+		for _, took := range calls.times {
+			calls.Mean += took / float64(calls.Count)
+		}
 		calls.P99 = quantile(calls.times, 0.99)
 	}
 	must(json.NewEncoder(os.Stdout).Encode(&figures))

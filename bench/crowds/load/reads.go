@@ -12,15 +12,15 @@ import (
 
 const getsPerList = 5
 
-func get(phase context.Context, client *clientv3.Client) {
-	smallCall(phase, "get", func(ctx context.Context) error {
+func get(phase context.Context, kind string, client *clientv3.Client) {
+	smallCall(phase, kind, func(ctx context.Context) error {
 		_, err := client.Get(ctx, "/data/0")
 		return err
 	})
 }
 
-func list(phase context.Context, client *clientv3.Client) {
-	call(phase, "list", func() error {
+func list(phase context.Context, kind string, client *clientv3.Client) {
+	call(phase, kind, func() error {
 		answer, err := client.Get(phase, "/data/", clientv3.WithPrefix())
 		if err == nil && len(answer.Kvs) != job.Keys {
 			return fmt.Errorf("it has %d of %d keys", len(answer.Kvs), job.Keys)
@@ -32,17 +32,21 @@ func list(phase context.Context, client *clientv3.Client) {
 func listTogether() {
 	limited(fill)
 	measured(func(phase context.Context) {
-		each(job.Crowd, job.Crowd, func(int) { list(phase, connect(settings())) })
+		each(job.Crowd, job.Crowd, func(int) { list(phase, "list", connect(settings())) })
 	})
 }
 
+// getAndList counts the early calls apart, because a client needs time to notice a slow server.
 func getAndList() {
 	limited(fill)
 	client := connect(settings())
 	measured(func(phase context.Context) {
-		for began := time.Now(); time.Since(began) < seconds(job.HoldS) && phase.Err() == nil; {
-			list(phase, client)
-			each(getsPerList, 1, func(int) { get(phase, client) })
+		for _, half := range []string{"early ", ""} {
+			end := time.Now().Add(seconds(job.HoldS / 2))
+			for time.Now().Before(end) && phase.Err() == nil {
+				list(phase, half+"list", client)
+				each(getsPerList, 1, func(int) { get(phase, half+"get", client) })
+			}
 		}
 	})
 }
@@ -50,7 +54,7 @@ func getAndList() {
 // openConnections closes none of them.
 func openConnections() {
 	measured(func(phase context.Context) {
-		each(job.Crowd, outstanding, func(int) { get(phase, connect(settings())) })
+		each(job.Crowd, outstanding, func(int) { get(phase, "get", connect(settings())) })
 	})
 }
 
@@ -65,7 +69,7 @@ func logIn() {
 				return err
 			})
 			if loggedIn {
-				get(phase, client)
+				get(phase, "get", client)
 			}
 		})
 	})
