@@ -436,6 +436,10 @@ canaries! {
     A4WatchGoesOn,
     /// A8: a user may use a lease that has others' keys.
     A8AnyLease,
+    /// P1: a batch takes all of a client's heavy requests.
+    P1AnyWork,
+    /// L4: a bundle renews a lease that its sender may not renew.
+    L4AnyLease,
 }
 
 #[cfg(not(feature = "canaries"))]

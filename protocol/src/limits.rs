@@ -51,6 +51,9 @@ pub const SIGNATURES_PER_BATCH: usize = 4;
 /// Payload bytes per client turn; one request is always allowed. Clients get another turn if the
 /// batch still has room after a round.
 pub const BYTES_PER_CLIENT_TURN: usize = 64 << 10;
+/// P1: a batch takes no further heavy request of a client whose requests in it have this much
+/// [work](crate::application::Application::work_of).
+pub const WORK_PER_CLIENT_TURN: u64 = 8 << 20;
 /// Uncommitted batches in flight. Further requests wait and form larger batches. `window` should
 /// not exceed this, because backups attribute a larger burst to a pause of their own (P7).
 pub const PIPELINE: u64 = 4;

@@ -19,6 +19,7 @@
 //! | `checkpoints` | takes snapshots, claims and prunes | section 6, U14 |
 //! | `frames` | tracks frames in flight and handles drops | R1, P8 |
 //! | `sequencing` | builds batches and openings | P1, P4 |
+//! | `heavy` | lets light requests pass heavy ones | P1, P7 |
 //! | `room` | reserves space in the own ring | R7 |
 //! | `suspicion` | decides when to write a CHANGE | P3, P4, U2 |
 //! | `pace` | detects a slow sequencer | P7 |
@@ -31,6 +32,7 @@ mod answers;
 mod checkpoints;
 mod clients;
 mod frames;
+mod heavy;
 mod intake;
 mod lanes;
 mod news;
@@ -68,6 +70,7 @@ use crate::roster::slots::Standing;
 use crate::signing::CheckedOrder;
 use checkpoints::Checkpoints;
 use frames::{FrameSummary, Frames};
+use heavy::HeavyTurns;
 use pace::Pace;
 use probation::Probation;
 pub use queues::Queue;
@@ -176,6 +179,7 @@ pub struct Replica {
     application: Box<dyn Application>,
     frames: Frames,
     sequencing: Sequencing,
+    heavy_turns: HeavyTurns,
     suspicion: Suspicion,
     probation: Probation,
     pace: Pace,
@@ -224,6 +228,7 @@ impl Replica {
             application,
             frames: Frames::default(),
             sequencing: Sequencing::default(),
+            heavy_turns: HeavyTurns::default(),
             suspicion: Suspicion::new(&config),
             probation: Probation::new(&config),
             pace: Pace::new(&config),
@@ -250,6 +255,7 @@ impl Replica {
         match input {
             Input::Order(order) => _ = self.on_order(now, order, out),
             Input::FetchReply(id) => self.on_fetch_reply(id, out),
+            Input::Sent(id, ago) if self.heavy_turns.explains_wait(id.client, now, ago) => {}
             Input::Sent(id, ago) => self.on_sent(now, id, ago),
             Input::Forward(server, order) => self.on_forward(now, server, order.into_inner(), out),
             Input::Record(record) => self.on_record(now, &record, out),

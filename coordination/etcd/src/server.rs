@@ -108,6 +108,7 @@ impl Server {
         let mut tasks = JoinSet::new();
         tasks.spawn(context.clone().probe());
         tasks.spawn(context.clone().await_large_limits());
+        tasks.spawn(leases::upkeep(context.clone()));
         for listener in ports.listeners {
             tasks.spawn(shared.clone().accept(listener));
         }

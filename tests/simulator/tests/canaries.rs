@@ -145,6 +145,7 @@ fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
     let options = options(canary);
     let run = match rule(canary).chars().next() {
         _ if is_about_encryption(canary) => encryption::run,
+        _ if matches!(canary, Canary::P1AnyWork | Canary::L4AnyLease) => simulator::renewals::run,
         Some('E') => break_ins::steal_keys,
         _ if rule(canary) == "U17" => leftovers::run,
         _ if matches!(canary, Canary::U7Remembers | Canary::U18TrustsDisk) => leftovers::run,

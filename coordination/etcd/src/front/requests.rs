@@ -131,6 +131,7 @@ impl Context {
         if matches!(reply.answer, Err(Refusal::Full(Capacity::Share, _))) {
             self.note_full_share().await;
         }
+        self.front.renewals.note_expiry(&reply);
         Ok(reply)
     }
 
