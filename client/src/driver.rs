@@ -15,6 +15,7 @@ mod outcomes;
 mod queue;
 mod reading;
 mod renewing;
+mod roll_call;
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -92,6 +93,8 @@ pub(crate) struct Driver {
     /// [`ANSWER_GAP`] after the last long answer to a query.
     receives_until: Instant,
     listening: Option<Listening>,
+    /// By server, from the first roll call on.
+    presences: Vec<roll_call::Presence>,
     pub(crate) news: NewsFeed,
     queue: RequestQueue,
     timer: Pin<Box<Sleep>>,
@@ -147,6 +150,7 @@ impl Driver {
             reading: Reading::new(config.servers.len(), micros(config.resend)),
             receives_until: now,
             listening: None,
+            presences: Vec::new(),
             news: NewsFeed::new(config.servers.len()),
             queue: RequestQueue::new(&config),
             timer: Box::pin(sleep_until(now + IDLE)),
@@ -343,6 +347,11 @@ impl Driver {
         match message {
             ToClient::Status(status) if self.reading.asker.awaits_status(server) => {
                 self.step_asker(queries::Input::Status(server, &status), now);
+            }
+            ToClient::Status(status)
+                if self.presences.get(server.index()).is_some_and(|it| it.is_asked()) =>
+            {
+                self.presences[server.index()].hear(&status, self.config.f);
             }
             ToClient::Delivery(_) | ToClient::TooOld { .. } | ToClient::Status(_) => {
                 // Without a subscription, the message is late or unsolicited.

@@ -1,23 +1,21 @@
 //! The bounds of a front end.
 
+mod admission;
 mod leases;
 mod users;
 mod watches;
 
 use std::time::Duration;
 
+pub use admission::*;
 pub(crate) use leases::*;
 pub use users::*;
 pub(crate) use watches::*;
 
-/// Open connections. Further ones wait until one is closed.
-pub(crate) const MAX_CONNECTIONS: usize = 4096;
-/// The same for each port that serves only monitoring. Strangers may reach it, so it has its own.
+/// Connections of a port that serves only monitoring. Strangers may reach it, so it has its own.
 pub(crate) const MAX_MONITORING_CONNECTIONS: usize = 256;
 /// Unfinished requests on one of those connections.
 pub(crate) const MAX_MONITORING_STREAMS: u32 = 4;
-/// Unfinished requests and open streams, over all connections.
-pub(crate) const MAX_CALLS: usize = 16_384;
 /// Bytes of a request's HTTP headers.
 pub(crate) const MAX_HEADER_BYTES: usize = 64 << 10;
 /// Bytes of a request as protobuf. It is the same as etcd's.
@@ -67,10 +65,12 @@ pub(crate) const LOGGED_KEY_BYTES: usize = 200;
 /// Levels of a transaction in which that key is looked for.
 pub(crate) const LOGGED_KEY_DEPTH: usize = 32;
 
-/// How long a program waits for an ordered request. Patroni gives up after 3.3 s.
+/// How long a program waits for a cluster without a quorum. Patroni gives up after 3.3 s.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_millis(2800);
 /// How much of that a read may spend as a query, before it is ordered.
 pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_millis(1400);
+/// How long a gRPC call without a deadline waits for such a cluster. It is the same as etcd's.
+pub(crate) const GRPC_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long a program waits at most, if it has named a later deadline.
 pub(crate) const MAX_CALLER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the library keeps an unanswered request. No caller waits longer.
@@ -89,7 +89,17 @@ pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(15);
 /// The pause before something is tried again.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// How long the cluster may be silent before it is probed for the calls with `hasleader`.
+/// The silence that a failed roll call stands for.
+pub(crate) const ROLL_CALL_TIMEOUT: Duration = Duration::from_millis(1400);
+/// How long servers that are there may answer nothing, whatever they say about their disks.
+pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(30);
+/// The syncs that a request may wait for, with a change of the sequencer.
+pub(crate) const SYNCS_PER_REQUEST: u32 = 8;
+/// How long a slow request counts as a sign of a slow cluster.
+pub(crate) const LATENCY_MEMORY: Duration = Duration::from_secs(30);
+/// How long the cluster may be silent before a request is ordered for the calls with `hasleader`.
+pub(crate) const WATCHED_PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// How long the cluster may be silent before its servers are asked whether they are there.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a cluster without the large limits is asked whether it has them now.
 pub(crate) const LIMITS_INTERVAL: Duration = Duration::from_secs(10);
