@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 import tables
+from crowds.rows import ROWS
 from tables import FRONT_END, Result
 
 SYSTEMS = [FRONT_END, "etcd"]
@@ -13,6 +14,8 @@ TITLES = {"time_ms": "time", "cpu_ms": "processor time", "write p99_ms": "small 
           "get mean_ms": "get, mean", "get p99_ms": "get, p99",
           "list mean_ms": "list, mean", "list p99_ms": "list, p99",
           "early get mean_ms": "early get, mean", "early list mean_ms": "early list, mean"}
+# In these rows etcd itself fails calls, which is no excuse.
+STRICTER_THAN_ETCD = ["slow-syncs", "slower-syncs", "firewall", "logins"]
 # By row, the highest ratio of a figure to etcd's.
 BESIDE_ETCD: dict[str, dict[str, float]] = {
     "short-leases": {"cpu_ms": 2},
@@ -89,8 +92,9 @@ def targets(results: list[Result], row: str) -> Iterator[tuple[str, str]]:
     if not ours.results:
         return
     yield "no lease lost, no call fails that etcd answers", verdict(ours.holds(etcd))
-    if row in ("slow-syncs", "slower-syncs", "firewall"):
-        yield "all writes succeed, and the locks hold", verdict(ours.holds(Rounds([])))
+    if row in STRICTER_THAN_ETCD:
+        yield "all calls succeed, and the locks hold", verdict(ours.holds(Rounds([])))
+    if not ROWS[row].load:
         settled = ours.total("late_changes") == "0"
         yield "no new term in the second half", f"{ours.total('late_changes')}, {verdict(settled)}"
     for figure, most in BESIDE_ETCD.get(row, {}).items():

@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
+	pb "go.etcd.io/etcd/etcdserver/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 )
 
 const getsPerList = 5
@@ -58,18 +61,25 @@ func openConnections() {
 	})
 }
 
+// logIn connects first, so that the logins arrive together, as they do from many machines.
 func logIn() {
+	config := settings()
+	config.Username = ""
+	config.DialOptions = []grpc.DialOption{grpc.WithBlock()}
+	clients := make([]*clientv3.Client, job.Crowd)
+	each(job.Crowd, outstanding, func(number int) { clients[number] = connect(config) })
 	measured(func(phase context.Context) {
-		config := settings()
-		config.Context = phase
-		each(job.Crowd, job.Crowd, func(int) {
-			var client *clientv3.Client
+		each(job.Crowd, job.Crowd, func(number int) {
+			auth := clientv3.RetryAuthClient(clients[number])
+			request := pb.AuthenticateRequest{Name: job.User, Password: job.Password}
+			var answer *pb.AuthenticateResponse
 			loggedIn := call(phase, "login", func() (err error) {
-				client, err = clientv3.New(config)
+				answer, err = auth.Authenticate(phase, &request)
 				return err
 			})
 			if loggedIn {
-				get(phase, "get", client)
+				withToken := metadata.AppendToOutgoingContext(phase, "token", answer.Token)
+				get(withToken, "get", clients[number])
 			}
 		})
 	})
