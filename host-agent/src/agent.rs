@@ -98,6 +98,8 @@ struct Agent {
     /// How long the loop polls for work before it sleeps.
     spin: Micros,
     tick_at: Micros,
+    /// A slow sync has put off the tick, which would have published the hints.
+    tick_postponed: bool,
     /// When a full ring was logged last.
     full_logged: Option<Micros>,
     /// During recovery: the awaited hosts that were last logged, and when.
@@ -134,8 +136,7 @@ impl Agent {
             let now = now(self.start);
             self.syncs.poll(now, &mut self.host, log);
             // A guest waits for its own records only if one of them completes a quorum.
-            self.ring();
-            more = self.net.send(now, &mut self.host, log);
+            more = self.ring_and_send(now, log);
             for event in &events[..count] {
                 match event.data() {
                     SIGNALS => {
@@ -173,14 +174,33 @@ impl Agent {
                 self.tick_at = now.mono.plus(self.exchange);
                 self.bell.drain();
                 self.host.step(now, Input::Tick).expect("only a frame can be at fault");
+            } else if std::mem::take(&mut self.tick_postponed) {
+                self.host.publish_hints(now);
             }
             self.net.expire(now, &mut self.host, log);
             self.net.dial(now.mono);
             // Sending may need a sync, and the guest can vote meanwhile (R10).
-            self.ring();
-            more |= self.net.send(now, &mut self.host, log);
+            more |= self.ring_and_send(now, log);
             self.ring();
         }
+    }
+
+    /// Returns whether there may be more to send.
+    ///
+    /// R10: `LENGTHS` need all copies on the disk. After a slow sync they go at once, so the guest
+    /// has a whole period to vote for the next copies. One sync then covers those and the vote.
+    fn ring_and_send(&mut self, now: Now, log: &mut Log<'_>) -> bool {
+        let began = self.mono();
+        self.ring();
+        let more = self.net.send(now, &mut self.host, log);
+        let ended = self.mono();
+        if ended.since(began) < self.exchange {
+            return more;
+        }
+        self.tick_at = ended.plus(self.exchange);
+        self.tick_postponed = true;
+        self.host.announce_lengths();
+        self.net.send(now, &mut self.host, log)
     }
 
     fn ring(&mut self) {

@@ -18,6 +18,10 @@ pub(crate) const REDIAL_MAX_MS: u64 = 500;
 pub(crate) const LINK_DEAD_HEARTBEATS: u64 = 20;
 /// See [`LINK_DEAD_HEARTBEATS`].
 pub(crate) const LINK_DEAD_MS: u64 = 3_000;
+/// R8: a peer's silence lengthens its time-outs for this long.
+pub(crate) const SILENCE_KEPT_MS: u64 = 30_000;
+/// R8: a longer silence counts as one of this length.
+pub(crate) const LONGEST_SILENCE_MS: u64 = 30_000;
 /// Bytes that one read takes from a socket.
 pub(crate) const READ_BYTES: usize = 1 << 17;
 /// Bytes that one read discards from the doorbell.

@@ -256,6 +256,13 @@ pub const LOADED_AT_ONCE: u64 = 8 << 20;
 pub(crate) const FIRST_LINK: Micros = Micros::from_ms(2_500);
 /// The interval at which a guest reads R8's hints. This is also its longest sleep.
 pub const HINTS_EVERY: Micros = Micros::from_ms(10);
+/// P9: `T_change` is at least this many times the lag. A request may wait for a round of votes
+/// before its own, and each round may find the disks busy.
+pub(crate) const LAGS_PER_TIMEOUT: u64 = 4;
+/// P9: at most this much of the time between two looks at the hints counts as lag.
+pub(crate) const LAG_STEP: Micros = Micros::from_ms(100);
+/// P9: the slowest backup counts in a term if the `n` terms before it took less than this.
+pub(crate) const UNSETTLED_WITHIN: Micros = Micros::from_ms(600_000);
 /// A host agent is stalled if its hints are unchanged for this long and for four exchanges.
 pub const HOST_STILL: Micros = Micros::from_ms(1_000);
 

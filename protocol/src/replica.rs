@@ -22,6 +22,7 @@
 //! | `heavy` | lets light requests pass heavy ones | P1, P7 |
 //! | `room` | reserves space in the own ring | R7 |
 //! | `suspicion` | decides when to write a CHANGE | P3, P4, U2 |
+//! | `lag` | measures the delay of disks and links | P9 |
 //! | `pace` | detects a slow sequencer | P7 |
 //! | `ticks` | proposes ticks while nothing else happens | L3 |
 //! | `window_excuse` | limits what a full window excuses | U3 |
@@ -34,6 +35,7 @@ mod clients;
 mod frames;
 mod heavy;
 mod intake;
+mod lag;
 mod lanes;
 mod news;
 mod pace;
@@ -511,6 +513,7 @@ impl Replica {
             register_round_us: round,
             order_wait_us: wait,
             order_wait_fair_us: fair,
+            lag_ms: self.lag().0 / 1_000,
             ..self.counters
         };
         let mut counters = Vec::new();

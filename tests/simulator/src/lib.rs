@@ -28,6 +28,7 @@
 //! | [`capacity`] | clients that fill the service, in a world of their own |
 //! | [`renewals`] | bundles of renewals behind heavy requests |
 //! | [`encryption`] | encrypted spaces, in a world of their own |
+//! | [`delays`] | disks and links that stay slow |
 //! | [`slow_stores`] | the memory and the disk that snapshots take |
 //! | [`self_repair`] | mishaps that take minutes, in a world of their own |
 //! | `stepped` | the network, the process and the report that such worlds share |
@@ -48,6 +49,7 @@ pub mod clock;
 pub mod cluster;
 mod crowd;
 pub mod defaults;
+pub mod delays;
 pub mod encryption;
 pub mod engine;
 mod faults;
