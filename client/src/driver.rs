@@ -12,6 +12,7 @@ mod lane;
 mod listening;
 mod news;
 mod outcomes;
+mod paths;
 mod queue;
 mod reading;
 mod renewing;
@@ -174,6 +175,7 @@ impl Driver {
                     self.reading.last_write = self.queue.last_issued();
                 }
                 Poll::Ready(Some(Command::Read(payload, freshness, reader))) => {
+                    self.expect_bytes(now);
                     self.read((payload, freshness), reader, now);
                 }
                 Poll::Ready(Some(Command::Run(what))) => what(self, now),
@@ -184,6 +186,7 @@ impl Driver {
     }
 
     fn enqueue(&mut self, request: Request, now: Instant) {
+        self.expect_bytes(now);
         self.queue.push(request);
         if self.queue.is_sweep_due() {
             self.remove_dropped(now);
@@ -353,6 +356,7 @@ impl Driver {
             {
                 self.presences[server.index()].hear(&status, self.config.f);
             }
+            ToClient::Status(_) if self.connections[server.index()].take_ping() => {}
             ToClient::Delivery(_) | ToClient::TooOld { .. } | ToClient::Status(_) => {
                 // Without a subscription, the message is late or unsolicited.
                 let stray = u64::from(self.listening.is_none());
@@ -406,6 +410,7 @@ impl Driver {
                     self.connections[server.index()].send(&message);
                 }
                 session::Output::Done { ticket, id, order, reply } => {
+                    self.connections.iter_mut().for_each(|it| it.silence.on_answer());
                     self.reading.asker.on_reply(order);
                     let now = || micros(self.started.elapsed());
                     self.reading.asker.on_reply_bytes(now, reply.as_ref().map_or(0, Vec::len));
@@ -466,6 +471,8 @@ impl Driver {
             self.step_listener(listener::Input::Tick, now);
         }
         self.run_read_timers(now);
+        self.share_slow_servers(now);
+        self.check_silences(now);
         while self.queue.next_deadline().is_some_and(|at| at <= now)
             && let Some(ticket) = self.queue.oldest()
         {
@@ -495,7 +502,8 @@ impl Driver {
     /// cheaper than resetting it for every request.
     fn arm_timer(&mut self, cx: &mut Context<'_>, now: Instant, renewal: Option<Instant>) -> bool {
         let reads = self.reading.asker.next_deadline();
-        let cores = [self.session.next_deadline(), self.listener_deadline(), reads];
+        let silence = self.silence_deadline();
+        let cores = [self.session.next_deadline(), self.listener_deadline(), reads, silence];
         let cores =
             cores.into_iter().flatten().map(|at| self.started + Duration::from_micros(at.0));
         let sockets = self.connections.iter().filter_map(Connection::next_deadline);

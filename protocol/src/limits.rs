@@ -123,6 +123,22 @@ pub const SAMPLED_BEHIND_BYTES: usize = 64 << 10;
 pub const SAMPLED_BEHIND_SIGNED: usize = 8;
 /// The assumed speed of the slowest client, in bytes per microsecond (8 Mbit/s).
 pub const CLIENT_BYTES_PER_US: u64 = 1;
+/// Z7: a client pings a connection that is silent for this long, and waits as long for the answer.
+pub(crate) const SILENCE: Micros = Micros::from_ms(500);
+/// Z7: it also waits this long for each byte that may be ahead of the ping (1 Mbit/s).
+pub(crate) const SILENCE_US_PER_BYTE: u64 = 8;
+/// Z8: a slow server sends no long results for this time. The time doubles while it stays slow.
+pub(crate) const AVOID_FIRST: Micros = Micros::from_ms(10_000);
+/// Z8: the longest such time.
+pub(crate) const AVOID_CAP: Micros = Micros::from_ms(160_000);
+/// Z8: a server takes the place of another slow one when it has been late so often.
+pub(crate) const AVOID_STRIKES: u32 = 4;
+/// Z8: all that is late within this time counts once.
+pub(crate) const AVOID_STRIKE_GAP: Micros = Micros::from_ms(250);
+/// Z8: after a needless race, so many bytes of results pass for each of its bytes before the next.
+pub(crate) const BYTES_PER_RACED_BYTE: u64 = 16;
+/// M2: answers to the probe count for this long, because slow servers answer far apart.
+pub(crate) const OFFERS_KEPT: Micros = Micros::from_ms(10_000);
 /// Microseconds that the slowest client needs per signature.
 pub const CLIENT_SIGNATURE_US: u64 = 500;
 /// The interval over which a client measures its actual speed.

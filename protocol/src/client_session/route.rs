@@ -38,6 +38,7 @@ impl ClientSession {
         self.servers[server.index()].lower_term(Term(0));
         self.name_lane_to(server, out);
         self.ask_for_last_of(server, out);
+        self.spare(server, out);
         self.resend_due_to(server, out);
     }
 
@@ -47,6 +48,7 @@ impl ClientSession {
         self.discard_responses_of(server);
         self.name_lane_to(server, out);
         self.ask_for_last_of(server, out);
+        self.spare(server, out);
         self.resend_due_to(server, out);
         if server == self.sequencer {
             return;
