@@ -580,18 +580,19 @@ impl ClientSession {
         }
         let Some(mut entry) = self.remove(key) else { return };
         self.report_latency(now, &entry, out);
-        self.judge_sender(now, &entry, out);
         let (ticket, id) = (entry.ticket, entry.message.id);
         let of_entry = Load {
             signatures: usize::from(entry.message.is_signed()),
             bytes: entry.message.payload.len(),
         };
         self.own_end.on_answer(now, (key, (self.session, self.last_count)), of_entry);
+        let is_overtaken = self.is_overtaken(&entry);
         let mut bytes = entry.responses.iter_mut().filter(|a| of_value(&&**a));
         let reply = bytes.find_map(|a| a.bytes.take()).or(empty.then(Vec::new));
         let len = reply.as_ref().map_or(0, Vec::len);
         self.note_reply(key, len);
-        self.link.on_reply(len, now.since(entry.began), self.config.max_payload_bytes);
+        self.link.on_reply(len, now.since(entry.began), self.replies.longest);
+        self.judge_sender(now, &entry, is_overtaken, out);
         self.hasten_oldest(now);
         self.lost.on_answer(key);
         self.record_answer(key, (value, len), &entry);

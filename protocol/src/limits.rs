@@ -137,6 +137,8 @@ pub(crate) const AVOID_STRIKES: u32 = 4;
 pub(crate) const AVOID_STRIKE_GAP: Micros = Micros::from_ms(250);
 /// Z8: after a needless race, so many bytes of results pass for each of its bytes before the next.
 pub(crate) const BYTES_PER_RACED_BYTE: u64 = 16;
+/// Z8: a result is raced anyway if its bytes take so many times as long as those of the last.
+pub(crate) const UNUSUALLY_LATE: u64 = 3;
 /// M2: answers to the probe count for this long, because slow servers answer far apart.
 pub(crate) const OFFERS_KEPT: Micros = Micros::from_ms(10_000);
 /// Microseconds that the slowest client needs per signature.

@@ -4,7 +4,7 @@
 use shared_registers::ids::{Micros, ServerId};
 
 use super::slow_link::{LinkCanary, is_broken, transfer_time};
-use super::{ClientSession, Entry, Output};
+use super::{CONTROL, ClientSession, Entry, Output};
 use crate::lanes::BIND;
 use crate::limits::SHORT_RESULT_BYTES;
 use crate::messages::{Body, Reply, ToServer, reply_digest};
@@ -34,15 +34,11 @@ impl ClientSession {
         }
     }
 
-    /// The connected servers, in the order in which it is their job to send bodies.
+    /// The servers that are not avoided, in the order in which it is their job to send bodies.
     fn senders(&self) -> impl Iterator<Item = ServerId> {
         let n = self.config.n;
         let all = (1..=n).map(move |step| ServerId(((self.sequencer.index() + step) % n) as u16));
-        all.filter(|server| self.servers[server.index()].is_up())
-    }
-
-    fn chosen_sender(&self) -> Option<ServerId> {
-        self.senders().find(|server| !self.servers[server.index()].is_spared)
+        all.filter(|server| !self.servers[server.index()].is_spared)
     }
 
     /// Z9: looks at a reply before it counts. The server that stands in for a slow one is asked
@@ -73,29 +69,46 @@ impl ClientSession {
     }
 
     fn stands_in(&self, server: ServerId) -> bool {
-        self.chosen_sender() == Some(server)
-            && self.senders().next() != Some(server)
+        self.servers[(self.sequencer.index() + 1) % self.config.n].is_spared
+            && self.senders().find(|it| self.servers[it.index()].is_up()) == Some(server)
             && !is_broken(LinkCanary::Z9WaitsForSlow)
     }
 
-    /// Z8: a request has its answer. Its sender is slow if a fetch has overtaken it.
-    pub(super) fn judge_sender(&mut self, now: Micros, entry: &Entry, out: &mut Vec<Output>) {
-        let Some(agreed) = &entry.agreed else { return };
+    /// Z8: whether a fetch has brought a long reply before its sender has.
+    pub(super) fn is_overtaken(&self, entry: &Entry) -> bool {
+        let Some(agreed) = entry.agreed.as_ref().filter(|it| it.fetches > 0) else { return false };
         let votes = entry.responses.iter().filter(|it| it.vote == Some(agreed.value));
-        let mut bodies = votes.filter_map(|it| it.bytes.as_ref());
-        if agreed.fetches > 0
-            && bodies.any(|bytes| bytes.len() > SHORT_RESULT_BYTES)
-            && let Some(sender) = self.chosen_sender()
-            && entry.responses[sender.index()].bytes.is_none()
-            && self.slow.on_late(now, sender)
-        {
-            self.avoid(now, sender, out);
+        votes.filter_map(|it| it.bytes.as_ref()).any(|bytes| bytes.len() > SHORT_RESULT_BYTES)
+            && self.senders().next().is_some_and(|it| entry.responses[it.index()].bytes.is_none())
+    }
+
+    /// A request has its answer. Updates who is avoided, and tells those servers.
+    pub(super) fn judge_sender(
+        &mut self,
+        now: Micros,
+        entry: &Entry,
+        is_overtaken: bool,
+        out: &mut Vec<Output>,
+    ) {
+        let late = self.senders().next().filter(|_| is_overtaken);
+        if let Some(sender) = late {
+            self.link.drop_credit();
+            if self.slow.on_late(now, sender) {
+                self.avoid(now, sender, out);
+            }
         }
         for (id, server) in ServerId::all(self.config.n).zip(&mut self.servers) {
             if server.is_spared && !self.slow.contains(now, id) {
                 server.is_spared = false;
                 let fetch = ToServer::FetchReply { session: self.session, count: BIND };
                 out.extend(server.is_up().then_some(Output::Send(id, fetch)));
+            }
+            // Any fetch makes it send bodies again, also one about a lane or a loss.
+            let was_asked = entry.responses[id.index()].fetch_after > Micros(0)
+                || entry.ticket == CONTROL
+                || entry.resends > 0;
+            if was_asked && server.is_spared && server.is_up() {
+                out.push(Output::Send(id, DIGESTS_ONLY));
             }
         }
     }

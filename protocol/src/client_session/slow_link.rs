@@ -39,16 +39,21 @@ pub(super) struct Link {
 
 impl Link {
     /// Z3: a reply of so many `bytes` `took` this long. The credit stays within twice the time of
-    /// the `largest` reply at that rate, or a quick link would save it up for a slow server.
-    pub(super) fn on_reply(&mut self, bytes: usize, took: Micros, largest: usize) {
+    /// the `longest` reply at that rate, or a quick link would save it up for a slow server.
+    pub(super) fn on_reply(&mut self, bytes: usize, took: Micros, longest: usize) {
         if bytes > SMALL_REPLY_BYTES && !is_broken(LinkCanary::Z3NoCredit) {
             let earned = Micros(2 * bytes as u64 / CLIENT_BYTES_PER_US);
             self.credit = self.credit.plus(earned).min(TRANSFER_CAP);
             if !is_broken(LinkCanary::Z3SavesUp) {
-                let needed = took.0.saturating_mul(2 * largest as u64) / bytes as u64;
+                let needed = took.0.saturating_mul(2 * longest as u64) / bytes as u64;
                 self.credit = self.credit.min(Micros(needed));
             }
         }
+    }
+
+    /// Z8: the wait for a sender was in vain.
+    pub(super) fn drop_credit(&mut self) {
+        self.credit = Micros(0);
     }
 
     pub(super) fn on_copies(&mut self, now: Micros, bytes: usize) {
@@ -171,6 +176,7 @@ pub(crate) enum LinkCanary {
     Z8AvoidsAll,
     Z8TrustsOne,
     Z8AlwaysRaces,
+    Z8RacesOnce,
     Z8AnyBytes,
     Z9WaitsForSlow,
     Z9SendsBodies,

@@ -177,8 +177,10 @@ pub struct Asker {
     slow: SlowServers,
     /// By server: the last query that it had not answered when it was found slow, until it does.
     backlogs: Vec<Option<u64>>,
-    /// No race begins before `long_bytes` has reached this.
+    /// Until `long_bytes` has reached this, only a result that is unusually late is raced.
     race_from: u64,
+    /// The time and the bytes of the last long result, unless a race has begun since.
+    last_long: Option<(Micros, u64)>,
 }
 
 impl Asker {
@@ -205,6 +207,7 @@ impl Asker {
             slow: SlowServers::new(n),
             backlogs: vec![None; n],
             race_from: 0,
+            last_long: None,
         }
     }
 
@@ -488,6 +491,9 @@ impl Asker {
             Verdict::Failed => self.pauses.on_failed(now),
             Verdict::Accepted(order, bytes) => {
                 self.remove(number);
+                if bytes.len() >= LONG_BYTES {
+                    self.last_long = Some((now.since(sent), bytes.len() as u64));
+                }
                 self.pauses.on_accepted(now, lag);
                 self.believed = self.believed.max(order);
                 out.push(Output::Done { number, order, bytes: bytes.into() });

@@ -79,13 +79,14 @@ fn z2_a_large_request_waits_for_the_copies_of_another() {
 #[test]
 fn z3_one_server_delays_fetches_only_by_what_long_replies_have_earned() {
     catches(&[Z3NoCredit, Z3TrustsOne], || {
-        let (mut story, long) = (sending(&[0, 0, 0]), vec![1; MB]);
+        let (mut story, long) = (sending(&[]), vec![1; MB]);
         story.session.set_receiving([ServerId(1)]);
         for (count, bytes, ms) in [(1, &long[..], 20), (2, b"short", 2020), (3, b"short", 20)] {
+            story.out.clear();
+            story.send_bytes(0);
             story.agree_on(count, bytes);
             assert_eq!(story.ms_until(|story| !story.fetched().is_empty()), ms);
             story.wait(transfer_time(bytes.len()));
-            story.fetched();
             story.reply(1, reply(count, count, bytes, here(bytes)));
         }
     });
@@ -151,7 +152,7 @@ fn z3_a_quick_link_saves_up_no_credit_for_a_server_that_becomes_slow() {
         story.reply(1, reply(1, 1, &long, here(&long)));
         story.session.set_receiving([ServerId(1)]);
         story.agree_on(2, &long);
-        assert_eq!(story.ms_until(|story| !story.fetched().is_empty()), 60);
+        assert_eq!(story.ms_until(|story| !story.fetched().is_empty()), 20);
     });
 }
 

@@ -8,7 +8,7 @@ use shared_registers::ids::{Micros, ServerId};
 
 use super::{Asker, Freshness, Output, Read, Server};
 use crate::client_session::slow_link::{LONG_BYTES, LinkCanary, is_broken};
-use crate::limits::{BYTES_PER_RACED_BYTE, SHORT_RESULT_BYTES};
+use crate::limits::{BYTES_PER_RACED_BYTE, SHORT_RESULT_BYTES, UNUSUALLY_LATE};
 use crate::queries::verdict::Said;
 use crate::queries::{QueryFrame, QueryResult};
 
@@ -108,7 +108,12 @@ impl Asker {
             return;
         };
         let is_paid = self.long_bytes >= self.race_from || is_broken(LinkCanary::Z8AlwaysRaces);
-        if !is_paid && !self.slow.contains(now, read.sender) {
+        let waited = now.since(read.sent.unwrap_or(now));
+        let is_unusual = self.last_long.is_some_and(|(took, bytes)| {
+            waited.0 > took.0.saturating_mul(UNUSUALLY_LATE * self.expected_bytes) / bytes
+                && !is_broken(LinkCanary::Z8RacesOnce)
+        });
+        if !is_paid && !is_unusual && !self.slow.contains(now, read.sender) {
             return;
         }
         let has_answered = |it: &ServerId| read.said[it.index()].result().is_some();
@@ -116,6 +121,7 @@ impl Asker {
         read.rivals.sort_by_key(|it| (self.slow.contains(now, *it), *it == self.sequencer));
         read.rivals.truncate(n / 2);
         read.raced = Some(len);
+        self.last_long = None;
         self.race_from = self.long_bytes + BYTES_PER_RACED_BYTE * read.racing_bytes();
         for rival in &read.rivals {
             self.owed[rival.index()] += 1;

@@ -103,3 +103,15 @@ fn z9_reads_are_ordered_while_a_slow_server_is_behind_and_still_need_its_answer_
         assert_eq!(bench.answer(2, 4, (5, "a")), [(4, Some("a".into()))]);
     });
 }
+
+#[test]
+fn z8_a_needless_race_does_not_hide_a_server_that_becomes_slow() {
+    catches(&[Z8RacesOnce], || {
+        let mut bench = Bench::new();
+        bench.overdue(Freshness::Any);
+        bench.send_bytes(2, 1, &"a".repeat(LONG));
+        assert_eq!(bench.overdue(Freshness::Any), (1, vec![]));
+        bench.now = bench.now.plus(Micros(3 * OVERDUE.0));
+        assert_eq!(senders(&bench.step(Input::Tick)), [2]);
+    });
+}
