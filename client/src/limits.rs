@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+/// The default time in which a request must have its answer.
+pub(crate) const DEFAULT_DEADLINE: Duration = Duration::from_secs(15);
 /// The bytes that may queue for a server that does not read. Further frames are dropped, because
 /// their content is resent later. Dropping a frame that is not resent closes the connection.
 pub(crate) const MAX_QUEUED_BYTES: usize = 64 << 20;

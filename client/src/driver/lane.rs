@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::Driver;
 use crate::ClientConfig;
+use crate::limits::DEFAULT_DEADLINE;
 
 pub(super) fn token() -> Token {
     let mut token = Token::default();
@@ -19,6 +20,14 @@ impl Driver {
     pub(super) fn want_room(&mut self, now: Instant) {
         if self.config.lane.is_none() {
             return;
+        }
+        // On slow disks, the handshakes and `OPEN` can take most of the first requests' time.
+        if self.config.deadline == DEFAULT_DEADLINE
+            && self.session.counters().orders == 0
+            && self.session.has_room()
+            && is_lane(self.session.session())
+        {
+            self.queue.set_deadlines(now + DEFAULT_DEADLINE);
         }
         let waiting = self.queue.ready();
         let at = self.micros_at(now);
