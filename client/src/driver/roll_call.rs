@@ -31,6 +31,12 @@ impl Presence {
         self.unanswered > 0
     }
 
+    /// A new connection shows that the server is there. The old one's questions get no answer.
+    pub(super) fn on_renewed(&mut self) {
+        self.silent_since = None;
+        self.unanswered = 0;
+    }
+
     pub(super) fn hear(&mut self, status: &Status, f: usize) {
         let counter = |name: &str| status.counters.iter().find(|it| it.0 == name).map(|it| it.1);
         let peers = counter("host_connected_to").map_or(f, |mask| mask.count_ones() as usize);
@@ -43,6 +49,7 @@ impl Presence {
 
 impl Driver {
     fn roll_call(&mut self, now: Instant) -> Option<Duration> {
+        let time = self.micros_at(now);
         let mut sync_times = Vec::new();
         self.presences.resize_with(self.connections.len(), Presence::default);
         for (connection, server) in self.connections.iter_mut().zip(&mut self.presences) {
@@ -51,6 +58,7 @@ impl Driver {
             }
             if server.asked.is_none_or(|asked| now >= asked + INTERVAL) {
                 connection.send(&ToServer::Status);
+                connection.silence.on_call(time);
                 server.asked = Some(now);
                 server.silent_since.get_or_insert(now);
                 server.unanswered += 1;
