@@ -96,6 +96,7 @@ impl Front {
             (u64::from_le_bytes(std::array::from_fn(|i| hash.as_bytes()[i])) >> 1).max(1)
         };
         let space = service.space_unchecked(&options.space);
+        let budget = Budget::new(settings.memory_budget);
         Front {
             cluster_id: id(&[]),
             member_id: id(&service.client_id().to_be_bytes()),
@@ -106,9 +107,9 @@ impl Front {
             read_sizes: ReadSizes::new(),
             ages: Ages::default(),
             bundles: Bundles::default(),
-            budget: Budget::new(settings.memory_budget),
             renewals: crate::leases::Renewals::default(),
-            hub: Hub::new(),
+            hub: Hub::new(&budget.streams),
+            budget,
             alarms: Alarms::default(),
             metrics: Metrics::new(),
             refusals: Refusals::new(&options),

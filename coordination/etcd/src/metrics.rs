@@ -179,6 +179,8 @@ fn write_work(page: &mut Page, front: &Front) -> fmt::Result {
     page.gauge("etcd_debugging_mvcc_watch_stream_total", watches.streams, "Streams of watches")?;
     page.gauge("etcd_debugging_mvcc_watcher_total", watches.all, "Watches")?;
     page.gauge("etcd_debugging_mvcc_slow_watcher_total", watches.behind, "Watches that catch up")?;
+    page.counter("difato_etcd_history_reads_total", &front.hub.history_reads, "Pages for watches")?;
+    page.counter("difato_etcd_password_hashes_total", front.auth.hashes(), "Runs of bcrypt")?;
     let refusals = front.refusals.totals().into_iter();
     page.family(
         ("difato_etcd_refusals_total", MetricType::Counter),

@@ -36,6 +36,7 @@ pub(crate) enum Limit {
     Queue,
     Logins,
     Watches,
+    WatchMemory,
 }
 
 impl Limit {
@@ -69,7 +70,7 @@ impl Limit {
             Limit::Memory => "memory",
             Limit::Queue => "queue",
             Limit::Logins => "logins",
-            Limit::Watches => "watches",
+            Limit::Watches | Limit::WatchMemory => "watches",
         }
     }
 
@@ -117,6 +118,7 @@ impl Limit {
             Limit::Memory => "unanswered requests fill their memory; raise --memory-budget".into(),
             Limit::Queue => fixed(format!("{STREAM_QUEUE_BYTES} bytes wait in this stream")),
             Limit::Logins => fixed(format!("{WAITING_PASSWORDS} passwords wait to be hashed")),
+            Limit::WatchMemory => "watches fill their memory; raise --memory-budget".into(),
             Limit::Watches => {
                 fixed(format!("{MAX_WATCHES} watches are open; start another front end"))
             }

@@ -140,7 +140,7 @@ impl Context {
 
     /// Checks the call before an answer from memory (A3). Also returns the revision.
     pub(super) async fn confirm(&self) -> Result<(Arc<Loaded>, Revision)> {
-        let revision = self.confirm_policy().await?;
+        let revision = self.confirm_policy().await?.revision;
         Ok((self.check_known_policy()?.loaded, revision))
     }
 

@@ -42,6 +42,7 @@ fn only_the_listed_places_skip_the_check_of_a_caller() {
         "server.rs",         // The start, the probe, and the wait for the large limits.
         "server/routing.rs", // The health checks.
         "watch/hub.rs",      // The follower.
+        "watch/scans.rs",    // The scans that watches share.
     ];
     assert_eq!(uses_of("Context::own_work("), own_work);
     let unchecked = [
