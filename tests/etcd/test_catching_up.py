@@ -12,7 +12,6 @@ from callers import DEADLINE_S, PATHS, Caller, prefix, to_protobuf
 from etcd3 import etcdrpc as rpc
 from harness import PATIENCE_S, until
 from test_monitoring import scrape
-from test_policy import PLAIN
 
 # With CI_LONG, each crowd is ten times as large.
 SCALE = 10 if os.environ.get("CI_LONG") else 1
@@ -23,6 +22,8 @@ SMALL_BUDGET = "--memory-budget=128MiB"
 # An eighth of it is for streams.
 SMALL_SHARE = 16 << 20
 NO_WATCH = -1
+# A flag in place of `--encrypted`.
+PLAIN = "--users=all"
 
 
 class Watcher:
@@ -80,7 +81,8 @@ class Counting(Accounts):
 class Watches(Counting):
     def start(self, *flags):
         super().start(*flags)
-        difato("space", "change", self.space, "--client=0", "--bytes=128MiB", "--per-client=128MiB")
+        sizes = "--bytes=128MiB", "--per-client=128MiB", "--max-entry-bytes=1MiB"
+        difato("space", "change", self.space, "--client=0", *sizes)
 
     def setUp(self):
         super().setUp()

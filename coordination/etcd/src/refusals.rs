@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use crate::limits::{
-    BODY_TIMEOUT, LOGGED_KEY_BYTES, LOGGED_REFUSALS, MAX_JSON_BYTES, MAX_READ_BYTES, MAX_WATCHES,
+    BODY_TIMEOUT, LOGGED_KEY_BYTES, LOGGED_REFUSALS, MAX_JSON_BYTES, MAX_READ_BYTES,
     STREAM_QUEUE_BYTES, WAITING_PASSWORDS, WARNING_INTERVAL,
 };
 use crate::{Options, locked};
@@ -36,7 +36,6 @@ pub(crate) enum Limit {
     Queue,
     Logins,
     Watches,
-    WatchMemory,
 }
 
 impl Limit {
@@ -70,7 +69,7 @@ impl Limit {
             Limit::Memory => "memory",
             Limit::Queue => "queue",
             Limit::Logins => "logins",
-            Limit::Watches | Limit::WatchMemory => "watches",
+            Limit::Watches => "watches",
         }
     }
 
@@ -118,10 +117,7 @@ impl Limit {
             Limit::Memory => "unanswered requests fill their memory; raise --memory-budget".into(),
             Limit::Queue => fixed(format!("{STREAM_QUEUE_BYTES} bytes wait in this stream")),
             Limit::Logins => fixed(format!("{WAITING_PASSWORDS} passwords wait to be hashed")),
-            Limit::WatchMemory => "watches fill their memory; raise --memory-budget".into(),
-            Limit::Watches => {
-                fixed(format!("{MAX_WATCHES} watches are open; start another front end"))
-            }
+            Limit::Watches => "watches fill their memory; raise --memory-budget".into(),
         }
     }
 }

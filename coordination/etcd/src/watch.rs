@@ -30,7 +30,7 @@ use coordination_client::{Measure, Revision, SpaceInfo};
 use futures_util::stream::{self, Fuse};
 use futures_util::{FutureExt, StreamExt};
 use prost::Message;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tonic::Status;
 
@@ -42,8 +42,10 @@ use crate::context::Context;
 use crate::errors::{COMPACTED, Messages, Result, STOPPED, at_most, require};
 use crate::front::persist;
 use crate::keys::Keys;
-use crate::limits::{BUNDLED_WATCH_BYTES, BUNDLED_WATCH_REQUESTS, MAX_PROGRESS_REQUESTS};
-use crate::messages::{WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::limits::{
+    BUNDLED_WATCH_BYTES, BUNDLED_WATCH_REQUESTS, MAX_PROGRESS_REQUESTS, WATCH_STEP_BYTES,
+};
+use crate::messages::{Event, WatchCreateRequest, WatchRequest, WatchResponse};
 
 /// The id in answers that concern no single watch.
 const NO_WATCH: i64 = -1;
@@ -64,6 +66,7 @@ pub(crate) fn watch(context: Context, requests: Messages<WatchRequest>) -> Messa
         progress: None,
         notifies: false,
         failure: None,
+        sent: 0,
     };
     let next = |mut stream: Box<Stream>| async move { Some((stream.next().await, stream)) };
     stream::unfold(Box::new(stream), next).boxed()
@@ -83,12 +86,19 @@ struct Stream {
     notifies: bool,
     /// A request was bad. Those before it get their answers first.
     failure: Option<Status>,
+    /// The bytes of events since it has last let other calls run.
+    sent: usize,
 }
 
 impl Stream {
     async fn next(&mut self) -> Result<WatchResponse> {
+        if self.sent >= WATCH_STEP_BYTES {
+            self.sent = 0;
+            yield_now().await;
+        }
         loop {
             if let Some(answer) = self.watches.pop() {
+                self.sent += answer.events.iter().map(Event::size).sum::<usize>();
                 return Ok(answer);
             }
             if let Some(error) = self.failure.take() {

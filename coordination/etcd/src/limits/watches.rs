@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-/// Watches over all streams. A waiting lock has two.
-pub(crate) const MAX_WATCHES: usize = 100_000;
 /// The memory of a watch, besides two copies of its range.
 pub(crate) const WATCH_COST_BYTES: usize = 1 << 10;
 /// What sharing and the allocator add to the memory of an event.
@@ -55,6 +53,8 @@ pub(crate) const UNSEEN_BYTES: usize = 2 << 20;
 pub(crate) const UNSEEN_BYTES_PER_WRITE: usize = 1 << 10;
 /// Bytes of events at which an answer ends, between revisions. A stalled stream holds on to one.
 pub(crate) const WATCH_ANSWER_BYTES: usize = 96 << 10;
+/// Bytes of events after which a stream lets other calls run.
+pub(crate) const WATCH_STEP_BYTES: usize = 48 << 10;
 /// Bytes at which a revision is split, if the watch allows it. Clients refuse messages over 4 MiB.
 pub(crate) const FRAGMENT_BYTES: usize = 1 << 20;
 /// Unanswered progress requests of one stream. Further ones share their answers.

@@ -23,9 +23,7 @@ use crate::budget::Share;
 use crate::context::Context;
 use crate::front::Front;
 use crate::keys::{self, Keys};
-use crate::limits::{
-    FOLLOW_LINGER, MAILBOX_BYTES, MAX_WATCHES, PACING_TIMEOUT, RECENT_BYTES, UNSEEN_BYTES,
-};
+use crate::limits::{FOLLOW_LINGER, MAILBOX_BYTES, PACING_TIMEOUT, RECENT_BYTES, UNSEEN_BYTES};
 use crate::locked;
 use crate::messages::Event;
 
@@ -163,8 +161,8 @@ pub(crate) struct Hub {
     complete: watch::Sender<Option<Revision>>,
     /// What is left of [`UNSEEN_BYTES`].
     credit: Arc<Semaphore>,
-    /// One for each watch, attached or not.
-    pub(super) places: Arc<Semaphore>,
+    /// Each watch holds a clone, attached or not.
+    pub(super) places: Arc<()>,
     /// The memory of the watches themselves.
     pub(super) watches: Arc<Meter>,
     /// That of all events. Kept pages take up to half of it, and recent events an eighth.
@@ -186,13 +184,12 @@ pub(crate) struct WatchCounts {
 impl Hub {
     /// It leaves an eighth of the share to other streams.
     pub(crate) fn new(share: &Share) -> Hub {
-        let [places, credit] = [MAX_WATCHES, UNSEEN_BYTES].map(Semaphore::new).map(Arc::new);
         let events = Meter::new(share, share.limit() / 2);
         Hub {
             state: Mutex::default(),
             complete: watch::Sender::new(None),
-            credit,
-            places,
+            credit: Arc::new(Semaphore::new(UNSEEN_BYTES)),
+            places: Arc::default(),
             watches: Meter::new(share, share.limit() / 8 * 3),
             mailboxes: Mailboxes::new(events.clone()),
             pages: Pages::new(events.clone()),
@@ -203,7 +200,7 @@ impl Hub {
     }
 
     pub(crate) fn counts(&self) -> WatchCounts {
-        let all = (MAX_WATCHES - self.places.available_permits()) as u64;
+        let all = Arc::strong_count(&self.places) as u64 - 1;
         let behind = all.saturating_sub(locked(&self.state).attached.len() as u64);
         WatchCounts { streams: self.mailboxes.count() as u64, all, behind }
     }

@@ -213,9 +213,10 @@ impl Pages {
             // While other scans wait, no turn is free.
             let further = (1..history.pages_left()).map_while(|_| self.turns.try_acquire().ok());
             let further = Vec::from_iter(further);
-            let width = 1 + further.len();
-            let _memory = context.front.budget.bulk.reserve(width * PAGE_COST_BYTES).await;
             let _turn = persist(|| context.turn(Work::LargeRead)).await.map_err(Miss::Failed)?;
+            // One page never waits for memory, which the slow reader of a long list may hold.
+            let mut memory = context.front.budget.bulk.charge(PAGE_COST_BYTES);
+            let width = 1 + further.iter().take_while(|_| memory.try_grow(PAGE_COST_BYTES)).count();
             history.read(context, width).await.map_err(Miss::Failed)?.map_err(Miss::Refused)?;
             if history.complete() > wanted.after || history.is_at_end {
                 return Ok(Arc::new(Page::new(wanted, history, &self.meter)));

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use coordination_client::Revision;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::coop::consume_budget;
 use tonic::Status;
 
@@ -35,7 +34,7 @@ struct Watch {
     progress_notify: bool,
     /// It has had no event since the last round of notifications.
     idle: bool,
-    _place: OwnedSemaphorePermit,
+    _place: Arc<()>,
     _memory: Charge,
 }
 
@@ -117,11 +116,10 @@ impl Watches {
     ) -> Result<()> {
         let WatchCreateRequest { key, range_end, prev_kv, fragment, progress_notify, .. } = request;
         watcher.check_known_policy()?;
-        let place = self.context.front.hub.places.clone().try_acquire_owned();
-        let _place = place.map_err(|_| Limit::Watches.causes(TOO_MANY_REQUESTS))?;
+        let _place = self.context.front.hub.places.clone();
         let bytes = WATCH_COST_BYTES + 2 * (key.len() + range_end.len());
         let memory = self.context.front.hub.watches.try_charge(bytes);
-        let _memory = memory.ok_or_else(|| Limit::WatchMemory.causes(TOO_MANY_REQUESTS))?;
+        let _memory = memory.ok_or_else(|| Limit::Watches.causes(TOO_MANY_REQUESTS))?;
         let kinds = [filter::NOPUT, filter::NODELETE].map(|it| !request.filters.contains(&it));
         let start = request.start_revision.max(0) as Revision;
         let from = if start > 0 { start } else { current + 1 };
