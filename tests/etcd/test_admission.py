@@ -216,9 +216,11 @@ class BadDays(Clients):
         requests = queue.Queue()
         self.addCleanup(requests.put, None)
         renew = rpc.LeaseStub(channel).LeaseKeepAlive
-        renewals = renew(iter(requests.get, None), metadata=HAS_LEADER)
-        watch = rpc.WatchStub(channel).Watch(iter([WATCH]), metadata=HAS_LEADER)
+        renewals = renew(iter(requests.get, None), 5 * PATIENCE_S, HAS_LEADER)
+        watch = rpc.WatchStub(channel).Watch(iter([WATCH]), 5 * PATIENCE_S, HAS_LEADER)
         self.assertTrue(next(watch).created)
+        self.kv().Put(PUT, PATIENCE_S)
+        self.assertTrue(next(watch).events)
         for call in "msync", "fdatasync":
             (self.folder / call).write_text("1500")
         for _ in range(8 if LONG else 1):

@@ -13,6 +13,8 @@ use crate::Client;
 const INTERVAL: Duration = Duration::from_millis(900);
 /// How long a server may take to answer.
 const PATIENCE: Duration = Duration::from_millis(1400);
+/// How long a host may stand still, as it does in a slow sync.
+const HOST_STILL_MS: u64 = 5000;
 
 /// What is known of one server.
 #[derive(Default)]
@@ -21,7 +23,7 @@ pub(super) struct Presence {
     /// The first question since its last answer.
     silent_since: Option<Instant>,
     unanswered: u64,
-    /// Its host is down, or reaches too few others.
+    /// Its host is down or stalled, or reaches too few others.
     is_cut_off: bool,
     sync_time: Duration,
 }
@@ -42,7 +44,8 @@ impl Presence {
         let peers = counter("host_connected_to").map_or(f, |mask| mask.count_ones() as usize);
         self.unanswered -= 1;
         self.silent_since = None;
-        self.is_cut_off = !status.host_up || peers < f;
+        self.is_cut_off =
+            !status.host_up || peers < f || counter("host_still_ms") > Some(HOST_STILL_MS);
         self.sync_time = Duration::from_millis(counter("host_sync_ms").unwrap_or(0));
     }
 }

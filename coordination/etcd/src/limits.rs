@@ -75,6 +75,8 @@ pub(crate) const GRPC_TIMEOUT: Duration = Duration::from_secs(7);
 pub(crate) const MAX_CALLER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the library keeps an unanswered request. No caller waits longer.
 pub(crate) const CLUSTER_DEADLINE: Duration = MAX_CALLER_TIMEOUT;
+/// The lease under which the space is followed. It holds while a request takes up to 10 s.
+pub(crate) const FOLLOWER_LEASE: Duration = Duration::from_secs(30);
 /// How long a front end that starts waits for the cluster.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long `/metrics` waits for the use of the space, before it takes the last one known.

@@ -56,9 +56,9 @@ use self::unsent::Unsent;
 use crate::context::Context;
 use crate::front::Front;
 use crate::limits::{
-    CLOSE_TIMEOUT, CLUSTER_DEADLINE, CONNECTION_WINDOW_BYTES, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT,
-    MAX_HEADER_BYTES, MAX_MONITORING_STREAMS, REQUEST_TIMEOUT, RETRY_PAUSE, START_TIMEOUT,
-    TCP_KEEPALIVE, WARNING_INTERVAL,
+    CLOSE_TIMEOUT, CLUSTER_DEADLINE, CONNECTION_WINDOW_BYTES, FOLLOWER_LEASE, HANDSHAKE_TIMEOUT,
+    IDLE_TIMEOUT, MAX_HEADER_BYTES, MAX_MONITORING_STREAMS, REQUEST_TIMEOUT, RETRY_PAUSE,
+    START_TIMEOUT, TCP_KEEPALIVE, WARNING_INTERVAL,
 };
 use crate::turns::Lines;
 use crate::{Options, Settings, leases, locked};
@@ -102,6 +102,7 @@ impl Server {
         settings: Settings,
     ) -> Result<Server, Error> {
         let config = config.deadline(CLUSTER_DEADLINE).number_leases_from(leases::first_own_id()?);
+        let config = config.default_lease(FOLLOWER_LEASE);
         let front = Arc::new(Front::new(&Coordination::with_config(config)?, options, settings));
         if let Some(name) = ports.member_name {
             front.member_name.get_or_init(|| name);
