@@ -39,6 +39,8 @@ pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 128 << 20;
 pub(crate) const READ_BURST_BYTES: usize = 32 << 10;
 /// How long a program may leave an answer in the front end while memory is short.
 pub(crate) const READER_STALL: Duration = Duration::from_secs(5);
+/// How much longer it may while it takes its other answers.
+pub(crate) const BUSY_READER_STALL: Duration = Duration::from_secs(30);
 /// How often it is checked after that whether memory is short.
 pub(crate) const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 

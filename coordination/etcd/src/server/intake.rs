@@ -10,15 +10,18 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tonic::Status;
 use tonic::body::Body;
 
-use super::admitted::Admitted;
+use super::admitted::{Admitted, Record};
 use super::cores::Cores;
 use crate::budget::{Held, Share};
 use crate::encoding::Format;
-use crate::errors::{Result, TOO_MANY_REQUESTS};
-use crate::limits::{FREE_REQUEST_BYTES, REQUEST_COPIES, SMALL_BYTES, STREAM_QUEUE_BYTES};
+use crate::errors::{Messages, Result, SLOW_BODY, TOO_MANY_REQUESTS};
+use crate::limits::{
+    BODY_TIMEOUT, FREE_REQUEST_BYTES, REQUEST_COPIES, SMALL_BYTES, STREAM_QUEUE_BYTES,
+};
 use crate::locked;
 use crate::methods::Method;
 use crate::refusals::Limit;
@@ -72,8 +75,26 @@ pub(super) fn read(body: Incoming, admitted: &Admitted, cores: &Cores) -> Body {
     });
     match admitted.method {
         Method::Single(_) => Body::new(StreamBody::new(pieces.map_ok(Frame::data))),
-        Method::Duplex(_) => Body::new(StreamBody::new(queued(pieces, cores).map_ok(Frame::data))),
+        Method::Duplex(_) => {
+            let state = (queued(pieces, cores).boxed(), admitted.record.clone());
+            Body::new(StreamBody::new(stream::try_unfold(state, next_piece).map_ok(Frame::data)))
+        }
     }
+}
+
+type Open = (Messages<Bytes>, Arc<Record>);
+
+/// A stream may rest between its messages, but not within a long one.
+async fn next_piece((mut pieces, record): Open) -> Result<Option<(Bytes, Open)>> {
+    let piece = loop {
+        let has_begun = locked(&record.received).cost() > 0;
+        match timeout(BODY_TIMEOUT, pieces.try_next()).await {
+            Ok(piece) => break piece?,
+            Err(_) if has_begun => return Err(Limit::BodyTime.causes(SLOW_BODY)),
+            Err(_) => {}
+        }
+    };
+    Ok(piece.map(|piece| (piece, (pieces, record))))
 }
 
 /// Reads in a task of its own, because the call's task stops while its answers are not taken.

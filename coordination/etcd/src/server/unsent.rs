@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep_until};
 use tonic::body::Body;
 
 use crate::budget::{Budget, Held, Share};
-use crate::limits::{FRAME_COST_BYTES, READER_STALL, STALL_CHECK_INTERVAL};
+use crate::limits::{BUSY_READER_STALL, FRAME_COST_BYTES, READER_STALL, STALL_CHECK_INTERVAL};
 use crate::locked;
 
 /// When a frame should have been taken, and its number.
@@ -27,6 +27,8 @@ pub(super) struct Unsent(Arc<Mutex<Frames>>);
 struct Frames {
     due: BTreeSet<Due>,
     count: u64,
+    /// The time for the bytes that were taken since the last check.
+    earned: Duration,
 }
 
 /// The connection drops it when its last byte is in the socket.
@@ -45,8 +47,15 @@ impl AsRef<[u8]> for Frame {
 
 impl Drop for Frame {
     fn drop(&mut self) {
-        locked(&self.unsent.0).due.remove(&self.due);
+        let mut frames = locked(&self.unsent.0);
+        frames.due.remove(&self.due);
+        frames.earned += time_for(&self.bytes);
     }
+}
+
+/// A reader has to take 1 MB a second.
+fn time_for(bytes: &[u8]) -> Duration {
+    Duration::from_micros(bytes.len() as u64)
 }
 
 impl Unsent {
@@ -55,30 +64,36 @@ impl Unsent {
         if let Some(length @ 1..) = response.body().size_hint().exact() {
             response.headers_mut().insert(CONTENT_LENGTH, length.into());
         }
-        response.map(|body| {
-            Body::new(body.map_frame(move |frame| frame.map_data(|it| self.track(it, &share))))
-        })
+        let mut last = None;
+        let mut track = move |bytes: Bytes| self.track(bytes, &mut last, &share);
+        response.map(|body| Body::new(body.map_frame(move |frame| frame.map_data(&mut track))))
     }
 
-    fn track(&self, bytes: Bytes, share: &Share) -> Bytes {
+    /// A frame behind the `last` one of its call inherits that one's delay.
+    fn track(&self, bytes: Bytes, last: &mut Option<Due>, share: &Share) -> Bytes {
         let _held = share.charge(bytes.len() + FRAME_COST_BYTES);
-        // A large frame may leave at 1 MB a second.
-        let time = READER_STALL + Duration::from_micros(bytes.len() as u64);
         let mut frames = locked(&self.0);
         frames.count += 1;
-        let due = (Instant::now() + time, frames.count);
+        let fresh = Instant::now() + READER_STALL;
+        let ahead = last.filter(|last| frames.due.contains(last));
+        let due = (ahead.map_or(fresh, |it| it.0.min(fresh)) + time_for(&bytes), frames.count);
         frames.due.insert(due);
+        *last = Some(due);
         Bytes::from_owner(Frame { bytes, due, unsent: self.clone(), _held })
     }
 
     /// Returns when the reader has stalled while memory is short.
     pub(super) async fn stalled(&self, budget: &Budget) {
+        let mut checked = Instant::now();
         loop {
             let now = Instant::now();
             let due = locked(&self.0).due.first().map_or(now + READER_STALL, |due| due.0);
-            if due <= now && budget.is_short() {
+            let is_busy = std::mem::take(&mut locked(&self.0).earned) >= now - checked;
+            let end = if is_busy { due + BUSY_READER_STALL } else { due };
+            if end <= now && budget.is_short() {
                 return;
             }
+            checked = now;
             sleep_until(due.max(now + STALL_CHECK_INTERVAL)).await;
         }
     }
