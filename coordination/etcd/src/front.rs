@@ -212,6 +212,12 @@ impl Front {
         self.large_limits.load(Ordering::Relaxed)
     }
 
+    /// Takes note of the reply to a renewal, which shows that there is a quorum.
+    pub(crate) fn note_renewal(&self, sent: Instant, reply: &Reply) {
+        self.quorum.on_reply(sent, Instant::now());
+        self.renewals.note_expiry(reply);
+    }
+
     pub(crate) fn has_quorum(&self) -> bool {
         self.quorum.exists()
     }

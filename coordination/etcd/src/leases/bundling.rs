@@ -13,7 +13,7 @@ use coordination_client::{Error, LeaseId, Reply, Space, SpaceRequest};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::yield_now;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::auth::Loaded;
 use crate::context::Context;
@@ -126,18 +126,20 @@ impl Bundling {
 
     async fn order(&self, front: &Front, space: &Space, ids: Vec<LeaseId>) -> Replies {
         if !self.renews_singly.load(Ordering::Relaxed) {
+            let sent = Instant::now();
             if let Some(replies) = space.renew_together(&ids).await? {
-                replies.first().inspect(|reply| front.renewals.note_expiry(reply));
+                replies.first().inspect(|reply| front.note_renewal(sent, reply));
                 return Ok(replies);
             }
             self.renews_singly.store(true, Ordering::Relaxed);
         }
         let keep = |id| async move {
             let _turn = self.singles_in_flight.acquire().await;
+            let sent = Instant::now();
             space
                 .request(SpaceRequest::Keep(id))
                 .await
-                .inspect(|reply| front.renewals.note_expiry(reply))
+                .inspect(|reply| front.note_renewal(sent, reply))
         };
         stream::iter(ids).map(keep).buffered(RENEWALS_IN_FLIGHT).try_collect().await
     }

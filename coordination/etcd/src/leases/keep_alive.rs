@@ -115,9 +115,7 @@ impl Call {
     /// sent its last renewal waits as for any other call.
     async fn await_replies(&self, joined: &mut Joined, sent: Instant) -> Result<Vec<Reply>, Error> {
         let mut replies = pin!(joined.replies());
-        while !self.is_complete.load(Ordering::Relaxed)
-            && (self.context.front.has_quorum() || sent.elapsed() < RENEWAL_PATIENCE)
-        {
+        while !self.is_complete.load(Ordering::Relaxed) && sent.elapsed() < RENEWAL_PATIENCE {
             if let Ok(replies) = timeout(RENEWAL_CHECK_INTERVAL, &mut replies).await {
                 return replies;
             }

@@ -20,7 +20,7 @@ pub(crate) const MAX_BUNDLE_DELAY: Duration = Duration::from_millis(200);
 pub(crate) const RENEWALS_IN_FLIGHT: usize = 128;
 /// How long a renewal of an open stream waits although the quorum seems lost.
 pub(crate) const RENEWAL_PATIENCE: Duration = Duration::from_secs(10);
-/// How often a waiting renewal checks that.
+/// How often a waiting renewal checks whether its stream is still open.
 pub(crate) const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How often a cluster below level 3 is asked whether it has that level now.
 pub(crate) const LEVEL_INTERVAL: Duration = Duration::from_secs(5);
