@@ -110,6 +110,7 @@ fn a_refused_import_leaves_none_of_its_leases() {
 #[test]
 fn p1_short_requests_that_go_through_much_of_the_state_are_heavy() {
     let mut s = at_level(3);
+    s.ok(0, SpaceRequest::Change(SpaceOptions { per_client: Some(64 << 20), ..open() }));
     s.fill(0..20_000, 400);
     let mut work = |request: Request| {
         let estimate = s.service.work_of(ClientId(1), &request.encode());

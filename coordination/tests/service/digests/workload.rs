@@ -70,7 +70,8 @@ impl Recorder {
 
     fn send_bundle(&mut self) {
         let client = self.dice.client();
-        let space = self.dice.pick(&[DEFAULT_SPACE, SAFE]);
+        let space = self.dice.pick(&[DEFAULT_SPACE, DEFAULT_SPACE, SAFE, "no name"]);
+        self.query(client, &LargeRequest::Limits(space.into(), None).encode());
         let numbers = self.dice.list(6, |dice| dice.below(5) as LeaseId);
         let mut payload = LargeRequest::Renew(space.into(), numbers).encode();
         if space == SAFE {
