@@ -16,9 +16,7 @@ use crate::faulty_guest;
 
 /// The single mishaps in each round after the first, which has one.
 const SINGLE_MISHAPS: usize = 4;
-/// All disks are slow for this long, and then until writes have succeeded.
-const SLOW_DISKS: Duration = Duration::from_secs(5);
-/// The lease of the lock that must survive that.
+/// A lock with this lease must survive slow disks that last longer.
 const SLOW_DISKS_LEASE: Duration = Duration::from_secs(20);
 
 struct Run {
@@ -92,7 +90,7 @@ impl Run {
         site.clients.take_lock(SLOW_DISKS_LEASE);
         say(&format!("each sync takes {delay:?} on all machines"));
         site.machines.iter().for_each(|machine| machine.delay_syncs(delay));
-        thread::sleep(SLOW_DISKS);
+        thread::sleep(SLOW_DISKS_LEASE);
         self.crowd.assert_writes_succeed();
         say("writes have succeeded");
         site.machines.iter().for_each(|machine| machine.delay_syncs(Duration::ZERO));
