@@ -61,6 +61,12 @@ pub(crate) const SILENT_MS: u64 = 200;
 pub(crate) const SILENT_EXCHANGES: u64 = 4;
 /// R10: a host syncs first for this long after a peer's failure has ended.
 pub(crate) const SYNC_FIRST_MS: u64 = 10_000;
+/// R10: after a slow sync, a host waits for its guest for one part in so many of that time.
+pub(crate) const GATHER_PART: u64 = 16;
+/// It waits no longer than this.
+pub(crate) const GATHER_MAX_MS: u64 = 50;
+/// It then admits frames in this many steps. Each of four proposals in flight takes one (L1).
+pub(crate) const GATHER_STEPS: usize = 4;
 /// Interval between two looks at `keys/host-I.clients`.
 pub(crate) const CLIENTS_POLL_MS: u64 = 100;
 /// Interval between two reads of `retired.toml`.

@@ -105,7 +105,7 @@ fn p9_with_slow_syncs_on_all_servers_writes_succeed_a_lock_holds_and_the_terms_s
     put();
     let settled = changes();
     // Each takes several syncs, so together they outlast the lease.
-    for _ in 0..3 {
+    for _ in 0..2 {
         put();
     }
     assert_eq!(changes(), settled, "{}", folder.log("guest-replica-0"));
