@@ -6,8 +6,8 @@
 //! unknown key, and because the file reaches every guest, bundle, plan and backup.
 //!
 //! A client of release 0.4 learns from that line that it must encrypt (S2), but only if the number
-//! of the level is 2. So a line with keys keeps that number, and has a leading zero for each further
-//! level: `level=02` is level 3.
+//! of the level is 2. So a line with keys keeps that number, and has a leading zero for each
+//! further level: `level=02` is level 3.
 
 mod origin;
 

@@ -281,6 +281,8 @@ pub(crate) const LAGS_PER_TIMEOUT: u64 = 4;
 pub(crate) const LAG_STEP: Micros = Micros::from_ms(100);
 /// P9: the slowest backup counts in a term if the `n` terms before it took less than this.
 pub(crate) const UNSETTLED_WITHIN: Micros = Micros::from_ms(600_000);
+/// P9: it stops counting once no batch has waited for it for this long.
+pub(crate) const SLOWEST_COUNTS_FOR: Micros = Micros::from_ms(60_000);
 /// A host agent is stalled if its hints are unchanged for this long and for four exchanges.
 pub const HOST_STILL: Micros = Micros::from_ms(1_000);
 

@@ -9,7 +9,7 @@ use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::limits::MAX_SERVERS;
 
 use crate::canary::{Canary, broken};
-use crate::limits::{LAG_STEP, UNSETTLED_WITHIN};
+use crate::limits::{LAG_STEP, SLOWEST_COUNTS_FOR, UNSETTLED_WITHIN};
 
 /// An own record on its way to a host.
 #[derive(Clone, Copy)]
@@ -63,14 +63,14 @@ pub(super) struct Lag {
     updated: Micros,
     /// When the last `n` terms began.
     terms: VecDeque<Micros>,
-    /// Whether this term follows many short ones.
-    is_unsettled: bool,
+    /// Until when the slowest backup counts, in a term that follows many short ones.
+    patient_until: Micros,
 }
 
 impl Lag {
     pub(super) fn new(n: usize) -> Lag {
         let hosts = vec![HostLag::default(); n];
-        Lag { hosts, updated: Micros(0), terms: VecDeque::new(), is_unsettled: false }
+        Lag { hosts, updated: Micros(0), terms: VecDeque::new(), patient_until: Micros(0) }
     }
 
     /// `written` is the last own frame. `held` gives the last one that a linked host holds.
@@ -90,9 +90,18 @@ impl Lag {
 
     pub(super) fn on_term(&mut self, now: Micros) {
         let round_began = (self.terms.len() == self.hosts.len()).then(|| self.terms.pop_front());
-        self.is_unsettled =
-            round_began.flatten().is_some_and(|at| now.since(at) < UNSETTLED_WITHIN);
+        let is_unsettled = round_began.flatten().is_some_and(|at| now.since(at) < UNSETTLED_WITHIN);
+        self.patient_until = if is_unsettled { now.plus(SLOWEST_COUNTS_FOR) } else { Micros(0) };
         self.terms.push_back(now);
+    }
+
+    /// A batch has waited for votes for so long. If the quickest hosts do not explain that, the
+    /// slowest backup is still needed.
+    pub(super) fn on_votes_awaited(&mut self, waited: Micros) {
+        let usual = self.measured();
+        if self.updated < self.patient_until && waited > usual.plus(usual).plus(LAG_STEP) {
+            self.patient_until = self.updated.plus(SLOWEST_COUNTS_FOR);
+        }
     }
 
     /// The lag that counts under this sequencer.
@@ -100,8 +109,8 @@ impl Lag {
         if broken(Canary::P9Fixed) {
             return Micros(0);
         }
-        let is_unsettled = self.is_unsettled && !broken(Canary::P9NeverSlowest);
-        if is_unsettled || broken(Canary::P9AlwaysSlowest) {
+        let is_patient = self.updated < self.patient_until && !broken(Canary::P9NeverSlowest);
+        if is_patient || broken(Canary::P9AlwaysSlowest) {
             return self.of_quorum(HostLag::so_far).max(self.of_slowest_backup(sequencer));
         }
         self.of_quorum(HostLag::so_far)
@@ -112,7 +121,7 @@ impl Lag {
         self.of_quorum(HostLag::measured)
     }
 
-    /// The lag of the quickest `f + 1` hosts, or 0 if fewer are linked.
+    /// The lag of the quickest `f + 1` hosts, or of all if fewer are linked.
     fn of_quorum(&self, lag_of: fn(&HostLag) -> Micros) -> Micros {
         let mut lags = [Micros(0); MAX_SERVERS];
         let mut linked = 0;
@@ -121,7 +130,7 @@ impl Lag {
             linked += 1;
         }
         lags[..linked].sort_unstable();
-        lags[self.hosts.len() / 2]
+        lags[(self.hosts.len() / 2).min(linked.saturating_sub(1))]
     }
 
     /// A host that stands still never ends its measurement, so only finished ones count here.
@@ -178,6 +187,19 @@ mod tests {
         assert_eq!(under(&lag, 2), 20, "a slow sequencer is no excuse for itself");
         lag.on_term(lag.updated.plus(UNSETTLED_WITHIN));
         assert_eq!(under(&lag, 0), 20);
+    }
+
+    #[test]
+    fn p9_a_slow_backup_counts_only_while_batches_wait_for_it() {
+        for (votes_ms, expected) in [(3_000, 3_000), (30, 20)] {
+            let mut lag = Lag::new(3);
+            (0..4).for_each(|_| lag.on_term(Micros(0)));
+            for seq in 1..20 {
+                write(&mut lag, seq, [10, 20, 3_000]);
+                lag.on_votes_awaited(Micros::from_ms(votes_ms));
+            }
+            assert_eq!(under(&lag, 0), expected);
+        }
     }
 
     #[test]

@@ -194,6 +194,10 @@ impl Replica {
         let state = self.reader.term(self.term).filter(|state| state.is_open())?;
         let in_flight = self.frames.proposals(self.term).count() as u64;
         let next = Batch(state.last().0 + in_flight + 1);
+        // P9: small batches would fill the pipeline during one slow sync.
+        if self.suspicion.lags() && self.frames.proposals(self.term).next().is_some() {
+            return None;
+        }
         // V2: at most W past what the term's own votes commit, or its base.
         let from = state.committed().unwrap_or(state.base().batch);
         let ahead = next.0 - from.0.min(next.0);

@@ -111,6 +111,11 @@ impl Suspicion {
         self.term_timeout.max(self.lag_timeout)
     }
 
+    /// P9: whether disks or links are too slow for the configured `T_change`.
+    pub(super) fn lags(&self) -> bool {
+        self.lag_timeout > self.change
+    }
+
     // P4: T_change doubles per term up to a cap.
     pub(super) fn on_term(&mut self, now: Micros) {
         if self.started.is_some() {
@@ -221,7 +226,7 @@ impl Suspicion {
 impl Replica {
     /// P9: `held_by` says how many of this replica's records another server's host holds.
     pub(crate) fn measure_lag(&mut self, now: Micros, held_by: impl Fn(ServerId) -> Option<Seq>) {
-        let Config { me, n, change, .. } = self.config;
+        let Config { me, n, .. } = self.config;
         let read = self.reader.read_count(me);
         let written = Seq(read.0 + self.frames.in_flight() as u64);
         let suspicion = &mut self.suspicion;
@@ -230,13 +235,16 @@ impl Replica {
             HostView::Heard(_) => held_by(server),
             HostView::Unknown | HostView::Lost(_) => None,
         });
+        if let Some((_, proposed)) = suspicion.uncommitted.front() {
+            suspicion.lag.on_votes_awaited(now.since(*proposed));
+        }
         let lag = suspicion.lag.under(self.term.sequencer(n));
         let before = suspicion.timeout();
         suspicion.lag_timeout = Micros(lag.0.saturating_mul(LAGS_PER_TIMEOUT));
         if suspicion.timeout() < before {
             suspicion.check_orders_at = now; // The shorter time-out may have expired.
         }
-        self.pace.set_least_round((suspicion.lag_timeout > change).then_some(lag));
+        self.pace.set_least_round(suspicion.lags().then_some(lag));
     }
 
     /// P9: how long the last own records took to reach `f + 1` hosts.
