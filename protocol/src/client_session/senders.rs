@@ -91,11 +91,11 @@ impl ClientSession {
         out: &mut Vec<Output>,
     ) {
         let late = self.senders().next().filter(|_| is_overtaken);
-        if let Some(sender) = late {
+        if let Some(sender) = late
+            && self.slow.on_late(now, sender)
+        {
             self.link.drop_credit();
-            if self.slow.on_late(now, sender) {
-                self.avoid(now, sender, out);
-            }
+            self.avoid(now, sender, out);
         }
         for (id, server) in ServerId::all(self.config.n).zip(&mut self.servers) {
             if server.is_spared && !self.slow.contains(now, id) {
