@@ -68,6 +68,10 @@ async fn a_watch_goes_on_at_the_first_event_that_was_taken_back() {
     deliver(&mut watches, &[12]);
     assert_eq!(watches.pop().unwrap().events.len(), 2);
 
+    // Among so many streams, this mailbox is no small one, whatever the machine's memory.
+    for _ in 0..hub.events.limit / hub.events.used() {
+        hub.mailboxes.open();
+    }
     let pressure = hub.events.charge(hub.events.limit);
     hub.mailboxes.make_room();
     drop(pressure);
