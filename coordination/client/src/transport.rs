@@ -13,9 +13,7 @@ use tokio::time::timeout;
 
 use crate::identity::Claim;
 use crate::large::UNKNOWN;
-use crate::limits::{
-    BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES, RENEWAL_LANE_REQUESTS, REPEATED_BYTES,
-};
+use crate::limits::{BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES, REPEATED_BYTES};
 use crate::renewal_lane::RenewalLane;
 use crate::turns::Turns;
 use crate::{
@@ -198,8 +196,7 @@ impl Transport {
 
     /// Z6: sends a copy of a renewal through a second lane, unless the future is dropped soon.
     pub(crate) async fn overtake(&self, renewal: Vec<u8>) -> Option<(OrderNumber, Reply)> {
-        let in_flight = self.all_places - self.places.available_permits();
-        self.renewals.due(in_flight > RENEWAL_LANE_REQUESTS).await;
+        self.renewals.due().await;
         self.renewals.renew(self.client().ok()?, renewal).await
     }
 

@@ -201,7 +201,9 @@ impl Service {
             self.close(handle);
             self.announce(handle);
         }
-        self.leases.remove_all(&mut self.store, id);
+        for (number, _) in Vec::from_iter(self.leases.of_space(id, None)) {
+            self.leases.remove(&mut self.store, id, number);
+        }
         self.spaces.ids.remove(name);
         self.warned_us.remove(&id);
         self.retire(id);

@@ -183,8 +183,7 @@ impl Io<'_> {
         self.connections.routes.route_answer(client, message, &mut tokens);
         self.counters.dropped_replies += u64::from(tokens.is_empty());
         for token in tokens.drain(..) {
-            let short = self.connections.routes.shortened(token, message);
-            if self.reply(token, short.as_ref().unwrap_or(message)) {
+            if self.reply(token, message) {
                 self.trace.on_sealed(client, message);
             }
         }

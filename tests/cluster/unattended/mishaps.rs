@@ -6,17 +6,14 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use rand::RngExt;
-use rand::seq::{IndexedRandom, SliceRandom};
 use rand_chacha::ChaCha8Rng;
-use testing::processes::{PATIENCE, path, poll};
+use testing::processes::{path, until};
 
-use super::clients::DEFAULT_LEASE;
 use super::machine::{Machine, Part, boot_all, cut_power, signal};
-use super::{Site, difato, file, network, say, shell};
+use super::{Site, difato, file, say, shell};
 
 /// `RestartSec` of the unit difato-server.
 const RESTART: Duration = Duration::from_secs(1);
-const SLOW_SYNC: Duration = Duration::from_millis(700);
 
 /// Each has one machine as its victim.
 #[derive(Clone, Copy, Debug)]
@@ -27,8 +24,6 @@ pub(super) enum Mishap {
     CutLink(Duration),
     /// No packet reaches or leaves it.
     CutOff(Duration),
-    SlowLink(Duration),
-    SlowDisk(Duration),
     Kill(Part),
     /// The guard dies too, and starts again as under systemd.
     KillServer,
@@ -52,8 +47,6 @@ impl Mishap {
             Mishap::Pause(time()),
             Mishap::CutLink(time()),
             Mishap::CutOff(time()),
-            Mishap::SlowLink(time()),
-            Mishap::SlowDisk(time()),
             Mishap::Kill(Part::Guest),
             Mishap::Kill(Part::Host),
             Mishap::KillServer,
@@ -64,16 +57,6 @@ impl Mishap {
             Mishap::BlackoutAndOneStaysOff,
             Mishap::Liar,
         ]
-    }
-
-    /// A pause, a cut, a slow link and a slow disk in any order, and then a kill.
-    pub(super) fn series(draw: &mut ChaCha8Rng) -> Vec<Mishap> {
-        let kinds = [Mishap::Pause, Mishap::CutOff, Mishap::SlowLink, Mishap::SlowDisk];
-        let mut series =
-            kinds.map(|kind| kind(Duration::from_millis(draw.random_range(2000..6000)))).to_vec();
-        series.shuffle(draw);
-        series.extend([Mishap::Kill(Part::Host), Mishap::KillServer].choose(draw));
-        series
     }
 }
 
@@ -86,7 +69,7 @@ impl Site {
         cause(mishap, &mut self.machines, victim);
         self.await_health(start);
         if matches!(mishap, Mishap::Blackout | Mishap::BlackoutAndOneStaysOff) {
-            self.clients.take_lock(DEFAULT_LEASE);
+            self.clients.take_lock();
         }
         if !self.machines[victim].is_on() {
             say(&format!("machine {victim} boots"));
@@ -96,7 +79,7 @@ impl Site {
     }
 }
 
-pub(super) fn cause(mishap: Mishap, machines: &mut [Machine; 3], victim: usize) {
+fn cause(mishap: Mishap, machines: &mut [Machine; 3], victim: usize) {
     let machine = &mut machines[victim];
     match mishap {
         Mishap::Pause(time) => {
@@ -116,12 +99,10 @@ pub(super) fn cause(mishap: Mishap, machines: &mut [Machine; 3], victim: usize) 
             sleep(time);
             isolate("off");
         }
-        Mishap::CutOff(time) => network::cut_off(&machine.port(), time),
-        Mishap::SlowLink(time) => network::slow_down(&machine.port(), time),
-        Mishap::SlowDisk(time) => {
-            machine.delay_syncs(SLOW_SYNC);
+        Mishap::CutOff(time) => {
+            shell(&format!("ip link set m{victim} nomaster"));
             sleep(time);
-            machine.delay_syncs(Duration::ZERO);
+            shell(&format!("ip link set m{victim} master switch"));
         }
         Mishap::Kill(part) => signal(&[machine.pid(part)], Signal::SIGKILL),
         Mishap::KillServer => {
@@ -143,15 +124,12 @@ pub(super) fn cause(mishap: Mishap, machines: &mut [Machine; 3], victim: usize) 
             cut_power(machines);
             boot_all(machines.iter_mut().filter(|it| it.id != victim));
         }
-        Mishap::Liar => plant_liar(machine, || {
-            let named = format!("ignored from server {victim}");
-            difato("put probe 1 --client 2").run().stderr.contains(&named)
-        }),
+        Mishap::Liar => plant_liar(machine),
     }
 }
 
 /// Lets the guard start the faulty build as its guest, until a client has seen a lie.
-pub(super) fn plant_liar(machine: &Machine, is_named: impl Fn() -> bool) {
+fn plant_liar(machine: &Machine) {
     let (program, [clean, faulty]) = (machine.program(), ["difato", "faulty"].map(file));
     let script = format!(
         "#!/bin/sh\n[ \"$1\" = guest-replica ] || exec {} \"$@\"\nDIFATO_FAULT=liar exec {} \"$@\"\n",
@@ -161,8 +139,9 @@ pub(super) fn plant_liar(machine: &Machine, is_named: impl Fn() -> bool) {
     fs::write(file("liar"), script).unwrap();
     shell(&format!("chmod +x liar; mv liar {}", path(&program)));
     signal(&[machine.pid(Part::Guest)], Signal::SIGKILL);
-    poll("a client names the liar", PATIENCE, Duration::from_millis(200), || {
-        (is_named() && machine.has_a_liar()).then_some(())
+    let named = format!("ignored from server {}", machine.id);
+    until("a client names the liar", || {
+        difato("put probe 1 --client 2").run().stderr.contains(&named) && machine.has_a_liar()
     });
     shell(&format!("ln difato clean; mv clean {}", path(&program)));
 }

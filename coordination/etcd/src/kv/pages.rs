@@ -4,7 +4,6 @@ use bytes::Bytes;
 use coordination_client::{Entry, Found, Get, Pages, Revision, SpaceIdentity};
 use tokio::task::yield_now;
 
-use super::admission::Admission;
 use super::check::{self, Writes};
 use crate::bulk::{self, Bulk};
 use crate::context::Context;
@@ -21,16 +20,11 @@ pub(super) struct Reader<'a> {
     space: Option<SpaceIdentity>,
     /// At most [`MAX_READ_BYTES`] and one page.
     bytes: u64,
-    admission: Admission<'a>,
 }
 
-impl<'a> Reader<'a> {
-    pub(super) fn new(
-        context: &'a Context,
-        space: Option<SpaceIdentity>,
-        admission: Admission<'a>,
-    ) -> Reader<'a> {
-        Reader { context, space, bytes: 0, admission }
+impl Reader<'_> {
+    pub(super) fn new(context: &Context, space: Option<SpaceIdentity>) -> Reader<'_> {
+        Reader { context, space, bytes: 0 }
     }
 
     /// Reads the rest at `revision`, and returns the answer without a header.
@@ -128,7 +122,6 @@ impl<'a> Reader<'a> {
                 }
                 continue;
             }
-            self.admission.hold(self.bytes as usize).await?;
             // The cluster works on this page while the previous one is stored.
             let store = async {
                 yield_now().await;

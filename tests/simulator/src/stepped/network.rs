@@ -91,9 +91,7 @@ impl Network {
                     _ => self.routes[server.index()].route_answer(to, &message, &mut route),
                 }
                 for on in route {
-                    let short = self.routes[server.index()].shortened(on, &message);
-                    let message = short.unwrap_or_else(|| message.clone());
-                    frames.push((on, server, Received::Message(message)));
+                    frames.push((on, server, Received::Message(message.clone())));
                 }
             }
         }

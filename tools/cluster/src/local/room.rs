@@ -3,7 +3,6 @@
 use std::fmt;
 use std::path::Path;
 
-use coordination::level::{ENCRYPTION_LEVEL, LEVEL};
 use coordination::limits::DEFAULT_CAPACITY;
 use guard::sandbox::machine_memory;
 use guest_replica::sizing::{self, Needs};
@@ -22,8 +21,6 @@ const PREFIX: &str = "# Memory and free disk space in MiB:";
 pub(crate) struct Room {
     memory: u64,
     disk: u64,
-    /// The highest level that the machine's release knows.
-    pub(crate) level: u32,
 }
 
 impl Room {
@@ -37,22 +34,18 @@ impl Room {
         let disk = Path::new(".").join(dir).ancestors().find_map(|it| statvfs(it).ok());
         let disk = disk.map(|it| it.blocks_available().saturating_mul(it.fragment_size()));
         let [memory, disk] = [memory, disk].map(|it| it.unwrap_or(u64::MAX) / servers as u64);
-        Room { memory, disk, level: LEVEL }
+        Room { memory, disk }
     }
 
     /// The line that [`Room::find_in`] reads.
     pub(crate) fn to_comment(self) -> String {
-        format!("{PREFIX} {} {} {}", self.memory >> 20, self.disk >> 20, self.level)
+        format!("{PREFIX} {} {}", self.memory >> 20, self.disk >> 20)
     }
 
     pub(crate) fn find_in(text: &str) -> Option<Room> {
         let mut words = text.split_once(PREFIX)?.1.split_whitespace();
         let mut next = || words.next()?.parse::<u64>().ok()?.checked_mul(1 << 20);
-        let memory = next()?;
-        let disk = next()?;
-        // Release 0.4 names no level.
-        let level = words.next().and_then(|word| word.parse().ok()).unwrap_or(0);
-        Some(Room { memory, disk, level: level.max(ENCRYPTION_LEVEL) })
+        Some(Room { memory: next()?, disk: next()? })
     }
 
     fn holds(self, cluster: &Cluster, is_vm: bool) -> u64 {
@@ -76,7 +69,7 @@ impl Room {
         Some(format!(
             "{who} has {self}, but a capacity of {} needs {}; enlarge the machine{}",
             mebibytes(capacity),
-            Room { memory, disk, ..self },
+            Room { memory, disk },
             fit::or_lower(holds, capacity)
         ))
     }
