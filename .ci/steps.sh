@@ -6,7 +6,7 @@
 seed=$((16#$(git rev-parse --short=8 HEAD 2>/dev/null || echo 1)))
 export DIFATO_FAULTY=$target/debug/examples/faulty-guest
 etcd_suites=(etcdctl python node tls settings failover moving large monitoring
-    details differential users rights revocation policy)
+    details differential users rights revocation policy leases catching_up admission)
 # Scripts for users take the image in target/vm-image, so only a release's programs go there.
 if long; then image=$PWD/target/vm-image; else image=$target/test-image; fi
 
@@ -91,6 +91,7 @@ step_build() { once cargo test --workspace --locked --no-run --quiet; build; }
 # installs the tools of later steps
 step_tools() {
     .ci/debian-packages
+    .ci/go --install || true # The steps that need it say so.
     .ci/etcd --build "${etcd_suites[@]}" patroni
     .ci/kubernetes --install
 }
@@ -120,6 +121,19 @@ step_docs() {
     # The pages as users get them.
     RUSTDOCFLAGS="-A warnings" cargo doc --quiet --locked --workspace --no-deps
     python3 tests/front_pages.py "$target/doc"
+}
+
+# the format, the linter and the tests of Go, with the spoiled histories of the crowd's checker
+step_go() {
+    local folders
+    if ! .ci/go --install; then
+        .ci/not-checked "the Go code (etcd's Go client cannot be installed here)"
+        return
+    fi
+    mapfile -t folders < <(git ls-files '*.go' | sed 's|^|./|; s|/[^/]*$||' | sort -u)
+    gofmt -d "${folders[@]}" | diff /dev/null -
+    .ci/go vet "${folders[@]}"
+    .ci/go test "${folders[@]}"
 }
 
 # the linter of Ansible
@@ -172,7 +186,7 @@ step_sqlite() {
 step_browser() { build; .ci/browser; }
 
 # the Python package, and the linters of all Python
-step_python() { build; .ci/python; }
+step_python() { build; .ci/go --install || true; .ci/python; }
 
 # systemd units
 step_units() { need systemd-analyze systemd || true; .ci/units; }
@@ -201,7 +215,7 @@ step_vm() {
     [[ ! -f $image/image.txt ]] || .ci/vm "$image"
 }
 
-# clusters on three machines that repair themselves
+# clusters on three machines that repair themselves, and a crowd under faults
 step_unattended() { build; UNATTENDED_SEED=${UNATTENDED_SEED:-$seed} .ci/unattended; }
 
 # Patroni

@@ -7,6 +7,7 @@ them down, so they are counted in a run of their own.
 import resource
 import shutil
 import subprocess
+import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -48,6 +49,18 @@ def scheduled(pids: list[int]) -> tuple[float, float]:
                 nanoseconds += running
                 switches += turns
     return nanoseconds / 1000, switches
+
+
+def processor_s(pids: list[int]) -> float:
+    """The processor time of these processes and their descendants, with threads that have ended."""
+    # This is the clock that `clock_getcpuclockid` returns, which Python lacks.
+    return sum(time.clock_gettime(~pid << 3 | 2) + processor_s(children(pid)) for pid in pids)
+
+
+def mib(file: str, field: str) -> float:
+    """A size from `/proc/meminfo`, or from the `status` of a process."""
+    fields = dict(line.split(":", 1) for line in Path(file).read_text().splitlines())
+    return int(fields[field].split()[0]) / 1024
 
 
 def scheduled_children() -> tuple[float, float]:

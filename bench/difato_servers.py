@@ -4,12 +4,12 @@ import json
 import shutil
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 from network import LOCALHOST
-from processes import START_TIMEOUT_S, Group, run, stop
+from processes import START_TIMEOUT_S, Group, poll, run, stop
 from servers import MEMBERS, Cluster, Setup
 
 # The name and the password of a user who is not root.
@@ -23,8 +23,11 @@ def located(program: str) -> str:
 
 def children(pid: int) -> list[int]:
     """The processes that a process has started."""
-    lists = Path(f"/proc/{pid}/task").glob("*/children")
-    return [int(child) for each in lists for child in each.read_text().split()]
+    found: list[int] = []
+    for thread in Path(f"/proc/{pid}/task").glob("*"):
+        with suppress(OSError):  # The thread has ended.
+            found += map(int, (thread / "children").read_text().split())
+    return found
 
 
 @contextmanager
@@ -46,6 +49,10 @@ def native(program: str, setup: Setup, quick: bool = False,
                               capture_output=True, text=True, timeout=START_TIMEOUT_S)
         return [server for server in json.loads(done.stdout or "[]") if server["up"]]
 
+    def newest() -> dict[str, Any]:
+        up = poll(status) or group.fail("has no server up")
+        return max(up, key=lambda server: server["term"])
+
     def figures() -> dict[str, float]:
         if len(up := status()) != len(MEMBERS) - setup.one_down:
             group.fail(f"has {len(up)} servers up after the measurement")
@@ -64,7 +71,7 @@ def native(program: str, setup: Setup, quick: bool = False,
             follower = servers.pop((status()[0]["sequencer"] - 1) % len(MEMBERS))
             stop(follower)
         pids = [pid for server in servers for pid in children(server.pid)]
-        yield Cluster("difato", str(folder), pids, figures=figures)
+        yield Cluster("difato", str(folder), pids, figures=figures, newest=newest)
 
 
 def add_user(setup: Setup, address: str) -> None:
@@ -78,15 +85,22 @@ def add_user(setup: Setup, address: str) -> None:
 
 
 @contextmanager
-def front_end(program: str, setup: Setup, encrypted: bool = False,
-              users: bool = False) -> Iterator[Cluster]:
-    """Runs the servers, and `difato etcd` on the client's machine."""
-    with native(program, setup, encrypted=encrypted) as cluster, ExitStack() as stack:
+def etcd_api(program: str, setup: Setup, cluster: Cluster, *flags: str) -> Iterator[Cluster]:
+    """Runs `difato etcd` on the client's machine. Its process becomes the cluster's first."""
+    with ExitStack() as stack:
         group = Group("difato etcd", setup.folder, stack)
-        front = group.start(*setup.network.client, located(program), "etcd",
+        front = group.start(*setup.network.client, located(program), "etcd", *flags,
                             "--dir", cluster.address, "--listen", f"{LOCALHOST}:0", talks=True)
         address = group.line(front).split()[-1].removeprefix("http://")
+        yield cluster._replace(protocol="etcd", address=address, pids=[front.pid, *cluster.pids])
+
+
+@contextmanager
+def front_end(program: str, setup: Setup, encrypted: bool = False,
+              users: bool = False) -> Iterator[Cluster]:
+    """Runs the servers, and `difato etcd` before them."""
+    with (native(program, setup, encrypted=encrypted) as servers,
+          etcd_api(program, setup, servers) as cluster):
         if users:
-            add_user(setup, address)
-        yield cluster._replace(protocol="etcd", address=address, pids=[front.pid, *cluster.pids],
-                               user=USER if users else None)
+            add_user(setup, cluster.address)
+        yield cluster._replace(user=USER if users else None)

@@ -2,6 +2,7 @@
 
 usage: probes.py etcd|zookeeper HOST:PORT...    the role of each member
        probes.py etcd-tls AUTHORITY HOST:PORT...
+       probes.py metric HOST:PORT NAME          the values of that metric
        probes.py round-trips HOST...            times in microseconds, until stdin ends
 """
 
@@ -12,7 +13,7 @@ import socket
 import ssl
 import sys
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 
 # Nothing listens there, so the host's kernel answers at once.
@@ -30,6 +31,14 @@ def etcd_role(connection: HTTPConnection) -> str:
         return ""
     finally:
         connection.close()
+
+
+def metric(address: str, name: str) -> list[float]:
+    """The values of a metric, one for each set of labels."""
+    with closing(HTTPConnection(address, timeout=10)) as connection:
+        connection.request("GET", "/metrics")
+        lines = connection.getresponse().read().decode().splitlines()
+    return [float(line.split()[-1]) for line in lines if line.startswith((name + " ", name + "{"))]
 
 
 def zookeeper_role(address: str) -> str:
@@ -63,6 +72,8 @@ def answer(question: str, *words: str) -> list[str] | list[float]:
     """Runs one probe."""
     if question == "round-trips":
         return round_trips_us(list(words))
+    if question == "metric":
+        return metric(*words)
     if question == "zookeeper":
         return list(map(zookeeper_role, words))
     if question == "etcd":

@@ -3,8 +3,9 @@
 import select
 import subprocess
 import sys
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+import tempfile
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import NoReturn, TypeVar
 
@@ -34,6 +35,14 @@ def stop(process: "subprocess.Popen[bytes]") -> None:
 def poll(condition: Callable[[], T | None]) -> T | None:
     """Returns the first true value of the condition, or None after the timeout for a start."""
     return waiting.poll(condition, timeout_s=START_TIMEOUT_S, interval_s=0.1)
+
+
+@contextmanager
+def scratch(parent: Path) -> Iterator[Path]:
+    """A temporary folder. Its removal is synced, so that the next system does not pay for it."""
+    with tempfile.TemporaryDirectory(prefix="peers-", dir=parent) as folder:
+        yield Path(folder).resolve()
+    run("sync", "--file-system", parent)
 
 
 def ports_by_kind(kinds: int, members: range) -> list[list[int]]:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from network import PROBES, Network
 from processes import START_TIMEOUT_S, Group, poll, ports_by_kind, run
@@ -42,6 +42,8 @@ class Cluster(NamedTuple):
     figures: Callable[[], dict[str, float]] = dict
     # The name and the password with which clients log in.
     user: tuple[str, str] | None = None
+    # Of DifATo, returns the status of a server in the highest term.
+    newest: Callable[[], dict[str, Any]] = dict
 
 
 class Peer(NamedTuple):

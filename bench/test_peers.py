@@ -1,7 +1,11 @@
-"""Tests the tables, the arguments and the network of `bench/peers`, without any server."""
+"""Tests the tables, the arguments and the network of `bench/peers`, and runs small crowds."""
 
+import json
+import os
+import shutil
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -11,9 +15,19 @@ import costs
 import namespaces
 import network
 import tables
-from processes import run
+from crowds import report, schedule, trial
+from crowds.rows import ROWS
+from processes import poll, run
+from tables import FRONT_END, Result
 
 BENCH = Path(__file__).resolve().parent
+DIFATO = os.environ.get("DIFATO", str(BENCH.parent / "target/debug/difato"))
+
+
+def skip_if(reason: str, part: str) -> None:
+    if reason:
+        run(str(BENCH.parent / ".ci/not-checked"), f"the {part} of the benchmarks ({reason})")
+        pytest.skip(reason)
 
 
 def test_our_systems_are_compared_with_each_etcd() -> None:
@@ -68,6 +82,12 @@ def test_a_client_and_an_idle_server_get_their_own_costs() -> None:
     ("--builds true true --systems etcd", "--builds does not work with --systems"),
     ("--builds true /none", "cannot find the program /none"),
     ("--builds true true", "name the newest one last"),
+    ("--rows lists", "lists needs --crowds"),
+    ("--scale 10", "--scale needs --crowds"),
+    ("--crowds --scale nan", "--scale must be above 0"),
+    ("--crowds --rows write", "--crowds has only the rows"),
+    ("--crowds --systems zookeeper", "--crowds has only the systems"),
+    ("--crowds --one-down", "--crowds does not work with --one-down"),
 ])
 def test_wrong_arguments_are_refused(words: str, problem: str) -> None:
     done = subprocess.run([sys.executable, BENCH / "peers", *words.split()],
@@ -77,9 +97,7 @@ def test_wrong_arguments_are_refused(words: str, problem: str) -> None:
 
 @pytest.mark.parametrize("round_trip_ms", [0, 20])
 def test_every_link_has_the_round_trip(round_trip_ms: int, tmp_path: Path) -> None:
-    if reason := namespaces.refusal(delay=round_trip_ms > 0):
-        run(str(BENCH.parent / ".ci/not-checked"), f"the network of the benchmarks ({reason})")
-        pytest.skip(reason)
+    skip_if(namespaces.refusal(delay=round_trip_ms > 0), "network")
     with network.start(tmp_path, round_trip_ms) as net:
         machines = [*net.servers, net.client]
         assert len({run(*each, "readlink", "/proc/self/ns/net") for each in machines}) == 4
@@ -89,3 +107,70 @@ def test_every_link_has_the_round_trip(round_trip_ms: int, tmp_path: Path) -> No
                 pass
             # A busy machine can only add to it.
             assert figures["round_trip_us"] > 1000 * round_trip_ms
+
+
+def listing(system: str, failed: int = 0, unfinished: int = 0, p99_ms: int = 10,
+            **others: object) -> Result:
+    """A result of the row `lists`."""
+    writes = {"failed": failed, "unfinished": unfinished, "p99_ms": p99_ms}
+    return {"workload": "lists", "system": system, "crowd": 40, "lost_leases": 0, "peak_mib": 50,
+            "budget_mib": 100, "calls": {"write": writes}} | others
+
+
+@pytest.mark.parametrize(("ours", "verdicts"), [
+    (listing(FRONT_END), ["met", "met", "met"]),
+    (listing(FRONT_END, failed=1), ["met", "met", "met"]),
+    (listing(FRONT_END, failed=2), ["missed", "missed", "met"]),
+    (listing(FRONT_END, unfinished=2), ["missed", "missed", "met"]),
+    (listing(FRONT_END, lost_leases=1), ["missed", "missed", "met"]),
+    (listing(FRONT_END, p99_ms=11), ["met", "missed", "met"]),
+    (listing(FRONT_END, peak_mib=101), ["met", "met", "missed"]),
+    (listing(FRONT_END, calls={}, problem="it hangs"), ["missed", "missed", "not measured"]),
+])
+def test_each_target_of_a_crowd_can_be_missed(ours: Result, verdicts: list[str]) -> None:
+    judged = report.targets([ours, listing("etcd", failed=1)], "lists")
+    assert [text.rpartition(", ")[2] for _, text in judged] == verdicts
+
+
+def test_a_trial_that_hangs_is_stopped_with_its_processes(tmp_path: Path) -> None:
+    skip_if(namespaces.refusal(), "trials")
+    program = tmp_path / "hangs"
+    pid = tmp_path / "pid"
+    program.write_text(f"#!/bin/sh\necho $$ >{pid}\nexec sleep 600\n")
+    program.chmod(0o755)
+    options = trial.Options(str(program), "", tmp_path, 1, [])
+    worker = schedule.Worker(options, "lists", ROWS["lists"], FRONT_END, tmp_path)
+    started = poll(lambda: pid.exists() and pid.read_text().strip())
+    worker.bound_s = 0
+    assert "has not ended" in worker.result()["problem"]
+    assert started and not Path(f"/proc/{started}").exists()
+
+
+def test_small_crowds_are_counted(tmp_path: Path) -> None:
+    calls = {"leases": "grant", "renewals": "renewal", "resume": "watch", "lists": "list",
+             "stalled": "watch", "connections": "get"}
+    for file in [DIFATO, *schedule.needs([ROWS[row] for row in calls])]:
+        skip_if("" if shutil.which(file) or Path(file).is_file() else f"no {file}", "crowds")
+    skip_if(namespaces.refusal(), "crowds")
+    out = tmp_path / "results.json"
+    printed = run(sys.executable, BENCH / "peers", "--crowds", DIFATO, "--systems", FRONT_END,
+                  "--scale", 0.01, "--rows", ",".join(calls), "--json", out)
+    results = {one["workload"]: one for one in map(json.loads, out.read_text().splitlines())}
+    for row, kind in calls.items():
+        assert f"| {row} | no lease lost, no call fails that etcd answers | met |" in printed
+        assert results[row]["calls"][kind]["count"] == results[row]["crowd"]
+        assert 0 < results[row]["peak_mib"] < results[row]["budget_mib"]
+    # Those of the crowd, of the neighbour and of `difato lock`.
+    assert results["leases"]["leases"] == 52
+
+
+def test_syncs_are_slow_only_while_the_file_exists(tmp_path: Path) -> None:
+    program = tmp_path / "slow_syncs"
+    switch = tmp_path / "slow"
+    run("cc", "-pthread", "-o", program, BENCH / "crowds/slow_syncs.c")
+    subprocess.run([program, switch, "3600000", "sync", program], check=True, timeout=60)
+    switch.touch()
+    began = time.monotonic()
+    run(program, switch, 500, "sync", program)
+    # A busy machine can only add to it.
+    assert time.monotonic() - began >= 0.5

@@ -17,6 +17,7 @@ use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
 
 use crate::directory;
 use crate::generation::{request_keys, request_keys_in};
+use crate::limits::DEFAULT_DEADLINE;
 
 /// A callback that receives every message of every server, before answers are compared.
 pub type Witness = Arc<dyn Fn(ServerId, &ToClient) + Send + Sync>;
@@ -25,7 +26,8 @@ pub type Witness = Arc<dyn Fn(ServerId, &ToClient) + Send + Sync>;
 /// changed before that.
 #[derive(Clone)]
 pub struct ClientConfig {
-    /// A request fails if it has no answer after this time.
+    /// A request fails if it has no answer after this time. The default of 15 s begins again when
+    /// the client gets its first [lane](Self::in_lane).
     pub deadline: Duration,
     /// `T_resend`: after this time, an unanswered request is sent to all servers.
     pub resend: Duration,
@@ -113,7 +115,7 @@ impl ClientConfig {
             )));
         }
         Ok(ClientConfig {
-            deadline: Duration::from_secs(15),
+            deadline: DEFAULT_DEADLINE,
             resend: Duration::from_millis(cluster.timing.resend_ms),
             fetch: Duration::from_millis(20),
             max_in_flight: MAX_IN_FLIGHT,

@@ -12,6 +12,7 @@ mod wire;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use protocol::client_session::Silence;
 use protocol::ignored::Ignored;
 use protocol::messages::{ToClient, ToServer};
 use protocol::news::News;
@@ -34,6 +35,8 @@ use wire::{Wire, WireError};
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 /// The longest delay. A connection that stays open this long resets the delay.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// The delay between two attempts to replace a silent connection.
+const SPARE_PAUSE: Duration = Duration::from_millis(500);
 
 /// How to reach a server.
 pub(crate) struct Peer {
@@ -51,7 +54,7 @@ pub(crate) struct Peer {
 pub(crate) enum Incoming {
     /// The server has authenticated.
     Open,
-    /// A new connection has taken the place of the open one (E4).
+    /// A new connection has taken the place of the open one (E4, Z7).
     Renewed,
     /// A message, and the size of its frame in bytes.
     Message(ToClient, usize),
@@ -73,6 +76,13 @@ pub(crate) struct Connection {
     wire: Option<Wire>,
     /// It is at work while no connection is open, and during a renewal.
     dialer: Dialer,
+    /// It is at work while the open connection seems dead (Z7). A renewal may be stuck too then.
+    spare: Dialer,
+    pub(crate) silence: Silence,
+    /// The open connection has shown life since the last [`Self::take_heard`].
+    has_heard: bool,
+    /// A status is to come that only answers a ping.
+    is_pinged: bool,
     backoff: Duration,
     problem: ServerAccount,
     /// What the guest has said in place of a handshake, if that is the problem.
@@ -132,6 +142,10 @@ impl Connection {
             peer,
             wire: None,
             dialer,
+            spare: Dialer::default(),
+            silence: Silence::default(),
+            has_heard: false,
+            is_pinged: false,
             backoff: MIN_BACKOFF,
             problem: ServerAccount::NotReached,
             no_host: None,
@@ -169,7 +183,7 @@ impl Connection {
     /// When the connection must be polled even if its socket is idle.
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let pause = self.flood_limiter.paused_until.filter(|_| self.is_open());
-        [self.dialer.next_deadline(), pause].into_iter().flatten().min()
+        [self.dialer.next_deadline(), self.spare.next_deadline(), pause].into_iter().flatten().min()
     }
 
     /// When the open connection must end (E3).
@@ -192,6 +206,40 @@ impl Connection {
             self.backoff = MIN_BACKOFF;
             self.dialer.start(now);
         }
+    }
+
+    pub(crate) fn take_heard(&mut self) -> bool {
+        std::mem::take(&mut self.has_heard)
+    }
+
+    pub(crate) fn ping(&mut self) {
+        self.is_pinged = true;
+        self.send(&ToServer::Status);
+    }
+
+    /// Whether a status that has arrived only answers a ping.
+    pub(crate) fn take_ping(&mut self) -> bool {
+        std::mem::take(&mut self.is_pinged)
+    }
+
+    /// Z7: begins to open a connection that replaces the open one, unless that shows life first.
+    pub(crate) fn dial_spare(&mut self, now: Instant) {
+        tracing::debug!(address = %self.peer.address, "silent; opening a fresh connection");
+        self.spare.start(now);
+    }
+
+    fn poll_spare(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<Incoming> {
+        let Ok(wire) = ready!(self.spare.poll(cx, now, &self.peer)) else {
+            self.spare.start(now + SPARE_PAUSE);
+            return Poll::Pending;
+        };
+        self.dialer.stop();
+        Poll::Ready(self.opened(wire))
+    }
+
+    fn on_life(&mut self) {
+        self.has_heard = true;
+        self.spare.stop();
     }
 
     /// Counts the last frame, of size `bytes`, as useless.
@@ -226,9 +274,16 @@ impl Connection {
         }
         let Some(wire) = &mut self.wire else { return Poll::Pending };
         if !wire.is_broken() && self.flood_limiter.is_paused(now) {
+            self.on_life();
             return Poll::Pending;
         }
-        let problem = match ready!(wire.poll_frame(cx, scratch)) {
+        let before = wire.stream.received;
+        let frame = wire.poll_frame(cx, scratch);
+        if wire.stream.received > before {
+            self.on_life();
+        }
+        let Poll::Ready(frame) = frame else { return self.poll_spare(cx, now) };
+        let problem = match frame {
             Ok(Incoming::Message(message, _)) if message == ToClient::KEY_WITHDRAWN => {
                 self.proven = false;
                 ServerAccount::WrongKey
@@ -243,6 +298,8 @@ impl Connection {
 
     fn opened(&mut self, wire: Wire) -> Incoming {
         self.proven = true;
+        self.is_pinged = false;
+        self.on_life();
         if self.wire.replace(wire).is_some() {
             return Incoming::Renewed;
         }
@@ -255,6 +312,7 @@ impl Connection {
         if self.wire.take().is_some_and(|wire| now - wire.since >= MAX_BACKOFF) {
             self.backoff = MIN_BACKOFF;
         }
+        self.spare.stop();
         let bad_mac = matches!(problem, ServerAccount::BadMac | ServerAccount::WrongKey);
         self.ignored.bad_macs += u64::from(bad_mac && self.proven);
         (self.problem, self.no_host) = (problem, None);

@@ -12,9 +12,11 @@ mod lane;
 mod listening;
 mod news;
 mod outcomes;
+mod paths;
 mod queue;
 mod reading;
 mod renewing;
+mod roll_call;
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -92,6 +94,8 @@ pub(crate) struct Driver {
     /// [`ANSWER_GAP`] after the last long answer to a query.
     receives_until: Instant,
     listening: Option<Listening>,
+    /// By server, from the first roll call on.
+    presences: Vec<roll_call::Presence>,
     pub(crate) news: NewsFeed,
     queue: RequestQueue,
     timer: Pin<Box<Sleep>>,
@@ -147,6 +151,7 @@ impl Driver {
             reading: Reading::new(config.servers.len(), micros(config.resend)),
             receives_until: now,
             listening: None,
+            presences: Vec::new(),
             news: NewsFeed::new(config.servers.len()),
             queue: RequestQueue::new(&config),
             timer: Box::pin(sleep_until(now + IDLE)),
@@ -170,6 +175,7 @@ impl Driver {
                     self.reading.last_write = self.queue.last_issued();
                 }
                 Poll::Ready(Some(Command::Read(payload, freshness, reader))) => {
+                    self.expect_bytes(now);
                     self.read((payload, freshness), reader, now);
                 }
                 Poll::Ready(Some(Command::Run(what))) => what(self, now),
@@ -180,6 +186,7 @@ impl Driver {
     }
 
     fn enqueue(&mut self, request: Request, now: Instant) {
+        self.expect_bytes(now);
         self.queue.push(request);
         if self.queue.is_sweep_due() {
             self.remove_dropped(now);
@@ -344,6 +351,12 @@ impl Driver {
             ToClient::Status(status) if self.reading.asker.awaits_status(server) => {
                 self.step_asker(queries::Input::Status(server, &status), now);
             }
+            ToClient::Status(status)
+                if self.presences.get(server.index()).is_some_and(|it| it.is_asked()) =>
+            {
+                self.presences[server.index()].hear(&status, self.config.f);
+            }
+            ToClient::Status(_) if self.connections[server.index()].take_ping() => {}
             ToClient::Delivery(_) | ToClient::TooOld { .. } | ToClient::Status(_) => {
                 // Without a subscription, the message is late or unsolicited.
                 let stray = u64::from(self.listening.is_none());
@@ -397,6 +410,7 @@ impl Driver {
                     self.connections[server.index()].send(&message);
                 }
                 session::Output::Done { ticket, id, order, reply } => {
+                    self.connections.iter_mut().for_each(|it| it.silence.on_answer());
                     self.reading.asker.on_reply(order);
                     let now = || micros(self.started.elapsed());
                     self.reading.asker.on_reply_bytes(now, reply.as_ref().map_or(0, Vec::len));
@@ -457,6 +471,8 @@ impl Driver {
             self.step_listener(listener::Input::Tick, now);
         }
         self.run_read_timers(now);
+        self.share_slow_servers(now);
+        self.check_silences(now);
         while self.queue.next_deadline().is_some_and(|at| at <= now)
             && let Some(ticket) = self.queue.oldest()
         {
@@ -486,7 +502,8 @@ impl Driver {
     /// cheaper than resetting it for every request.
     fn arm_timer(&mut self, cx: &mut Context<'_>, now: Instant, renewal: Option<Instant>) -> bool {
         let reads = self.reading.asker.next_deadline();
-        let cores = [self.session.next_deadline(), self.listener_deadline(), reads];
+        let silence = self.silence_deadline();
+        let cores = [self.session.next_deadline(), self.listener_deadline(), reads, silence];
         let cores =
             cores.into_iter().flatten().map(|at| self.started + Duration::from_micros(at.0));
         let sockets = self.connections.iter().filter_map(Connection::next_deadline);

@@ -3,6 +3,12 @@
 
 use std::time::Duration;
 
+/// The default time in which a request must have its answer.
+pub(crate) const DEFAULT_DEADLINE: Duration = Duration::from_secs(15);
+/// Servers are slow if the first request has waited this long before its lane can be opened.
+pub(crate) const SLOW_START: Duration = Duration::from_secs(1);
+/// The lane then asks for this window, because widening it later would hold up renewals (M6).
+pub(crate) const SLOW_START_WINDOW: usize = 16;
 /// The bytes that may queue for a server that does not read. Further frames are dropped, because
 /// their content is resent later. Dropping a frame that is not resent closes the connection.
 pub(crate) const MAX_QUEUED_BYTES: usize = 64 << 20;

@@ -4,6 +4,10 @@
 //! Requests are replayed on that state, so it must never change: the id has a digest of the
 //! settings. They are one comment line of that file, because clients of earlier releases refuse an
 //! unknown key, and because the file reaches every guest, bundle, plan and backup.
+//!
+//! A client of release 0.4 learns from that line that it must encrypt (S2), but only if the number
+//! of the level is 2. So a line with keys keeps that number, and has a leading zero for each
+//! further level: `level=02` is level 3.
 
 mod origin;
 
@@ -88,6 +92,8 @@ impl FirstSettings {
 impl fmt::Display for FirstSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let FirstSettings { level, capacity, automatic, keys } = self;
+        let zeros = keys.map_or(0, |_| level.saturating_sub(ENCRYPTION_LEVEL));
+        let level = format!("{}{}", "0".repeat(zeros as usize), level - zeros);
         write!(f, "{PREFIX} level={level} capacity={capacity} automatic={automatic}")?;
         keys.iter().try_for_each(|[default, etcd]| write!(f, " default={default} etcd={etcd}"))
     }
@@ -116,6 +122,12 @@ pub fn first_state(
     })
 }
 
+/// Whether the settings have keys. This holds also at a level that this release does not know.
+fn names_keys(id: &[u8; 32], text: &str) -> bool {
+    let words = words(text).filter(|words| bind(*id, words) == *id);
+    words.is_some_and(|words| words.iter().any(|word| word.starts_with("default=")))
+}
+
 /// Makes a random id into that of a cluster with the same first state as the `old` one.
 pub fn inherit(mut id: [u8; 32], old: &[u8; 32]) -> [u8; 32] {
     if has_large_mark(old) {
@@ -142,11 +154,16 @@ fn bind(mut id: [u8; 32], words: &[&str]) -> [u8; 32] {
     sharing_from_the_start(ClusterId(id)).0
 }
 
+fn parse_level(digits: &str) -> Option<u32> {
+    let zeros = digits.bytes().take_while(|digit| *digit == b'0').count();
+    digits.parse::<u32>().ok()?.checked_add(zeros.try_into().ok()?)
+}
+
 fn parse(words: &[&str]) -> Option<FirstSettings> {
     let [level, capacity, automatic, keys @ ..] = words else { return None };
     let key = |word: &str, name| word.strip_prefix(name)?.parse().ok();
     let settings = FirstSettings {
-        level: level.strip_prefix("level=")?.parse().ok()?,
+        level: parse_level(level.strip_prefix("level=")?)?,
         capacity: capacity.strip_prefix("capacity=")?.parse().ok()?,
         automatic: automatic.strip_prefix("automatic=")?.parse().ok()?,
         keys: match keys {
@@ -164,6 +181,19 @@ fn parse(words: &[&str]) -> Option<FirstSettings> {
 mod tests {
     use super::FirstSettingsError::{Altered, Missing, Unknown};
     use super::*;
+
+    #[test]
+    fn s2_earlier_clients_find_the_keys_at_a_later_level() {
+        let keys = Some([KeyId { counter: 1, digest: [7; 16] }; 2]);
+        for (level, word) in [(2, "level=2 "), (3, "level=02 "), (9, "level=00000002 ")] {
+            let settings = FirstSettings { level, keys, ..FirstSettings::new(1 << 30, true) };
+            let id = settings.bind([7; 32]);
+            let line = settings.to_string();
+            assert!(line.contains(word) && names_keys(&id, &line), "{line}");
+            let expected = if level <= LEVEL { Ok(Some(settings)) } else { Err(Unknown) };
+            assert_eq!(FirstSettings::read(&id, &line), expected);
+        }
+    }
 
     #[test]
     fn only_the_bound_settings_give_a_first_state() {

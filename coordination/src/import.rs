@@ -55,6 +55,9 @@ pub enum ImportStep {
     /// Unless the space is still at this revision, and holds no entry for a wait, it is refused
     /// as [`Stale`](crate::Objection::Stale). The conversion then stays open.
     FinishConversion(Revision),
+    /// From level 3 on: up to [`LEASES_PER_CLIENT`] leases besides those of `Finish`. They begin
+    /// together with those.
+    Leases(#[serde(deserialize_with = "crate::codec::counted")] Vec<(LeaseId, u64)>),
 }
 
 /// A write or a deletion.
@@ -101,16 +104,15 @@ impl ImportStep {
                 number(new.created.max(new.version))?;
                 require(new.lease != Some(0), Mistake::ZeroLease)
             }),
-            ImportStep::Finish { leases, .. } if leases.len() > LEASES_PER_CLIENT => {
+            ImportStep::Finish { leases, .. } | ImportStep::Leases(leases)
+                if leases.len() > LEASES_PER_CLIENT =>
+            {
                 Err(Error::Full(Capacity::Leases, LEASES_PER_CLIENT as u64))
             }
             ImportStep::Finish { revision, leases } => {
-                number(*revision)?;
-                leases.iter().try_for_each(|&(number, ttl_ms)| {
-                    require(number != 0 && ttl_ms != 0, Mistake::ZeroLease)?;
-                    at_most(ttl_ms, MAX_TTL_MS, Measure::Ttl)
-                })
+                number(*revision).and(validate_leases(leases))
             }
+            ImportStep::Leases(leases) => validate_leases(leases),
             ImportStep::Entries { written, deleted } => {
                 at_most((written.len() + deleted.len()) as u64, MAX_STEPS as u64, Measure::Steps)?;
                 deleted.iter().try_for_each(validation::key)?;
@@ -128,4 +130,11 @@ impl ImportStep {
             | ImportStep::FinishConversion(_) => Ok(()),
         }
     }
+}
+
+fn validate_leases(leases: &[(LeaseId, u64)]) -> Result<(), Error> {
+    leases.iter().try_for_each(|&(number, ttl_ms)| {
+        require(number != 0 && ttl_ms != 0, Mistake::ZeroLease)?;
+        at_most(ttl_ms, MAX_TTL_MS, Measure::Ttl)
+    })
 }

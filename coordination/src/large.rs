@@ -136,4 +136,8 @@ pub enum LargeRequest {
     /// From level 2 on: replaces the policy of an encrypted space (right `take`). The envelope must
     /// have the stamp of the present one. Answer: `Done`.
     Policy(String, Bytes),
+    /// From level 3 on: renews up to [`LEASES_PER_BUNDLE`](crate::limits::LEASES_PER_BUNDLE) leases
+    /// of a space. Answer: `Leases`, with those that exist, in the order of the request. One that
+    /// the caller may not renew has a `ttl_ms` of 0.
+    Renew(String, #[serde(deserialize_with = "crate::codec::counted")] Vec<LeaseId>),
 }

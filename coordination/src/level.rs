@@ -5,10 +5,14 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::limits::{CAPACITY_PER_LEASE, LEASES_PER_CLIENT};
+
 /// The highest level that this release knows. Level 1 has the large limits, and a capacity.
-pub const LEVEL: u32 = 2;
+pub const LEVEL: u32 = 3;
 /// From this level on, spaces can be encrypted, and batches can be wide.
 pub const ENCRYPTION_LEVEL: u32 = 2;
+/// From this level on, leases are renewed in bundles, and their number follows the capacity.
+pub const MANY_LEASES_LEVEL: u32 = 3;
 
 /// The level of the service, and how much of its capacity is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,4 +41,9 @@ pub const fn history_limit(capacity: u64) -> u64 {
 /// The least capacity that holds so many bytes of data.
 pub const fn capacity_for_data(data_bytes: u64) -> u64 {
     data_bytes.div_ceil(3).saturating_mul(4)
+}
+
+/// From level 3 on, the most leases of a client that may add entries or administer.
+pub fn lease_limit(capacity: u64) -> usize {
+    LEASES_PER_CLIENT.max((capacity / CAPACITY_PER_LEASE) as usize)
 }

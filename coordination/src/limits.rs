@@ -49,6 +49,8 @@ pub const EXAMINED_IN_VAIN: usize = 100_000;
 pub const EXAMINED_PER_PREVIEW: usize = 2048;
 /// Going through this many bytes of a key, a value or a list of readers counts as one more entry.
 pub const BYTES_PER_EXAMINED: usize = 512;
+/// A request that goes through fewer bytes of the state is light (P1). No result depends on this.
+pub(crate) const LIGHT_WORK_BYTES: u64 = 64 << 10;
 /// Bytes that one read returns, unless its first entry is larger.
 pub const READ_BYTES: usize = 256 << 10;
 
@@ -144,8 +146,12 @@ pub const MAX_POLICY_BYTES: usize = 512 << 10;
 /// Bytes of the envelope of a request. Most of them are a user's writable ranges.
 pub const MAX_ENVELOPE_BYTES: usize = 64 << 10;
 
-/// Leases that one client has created.
+/// Leases that one client has created, unless it has a [higher limit](crate::level::lease_limit).
 pub const LEASES_PER_CLIENT: usize = 20_000;
+/// That limit is one lease for so many bytes of the capacity. A lease takes a quarter of them.
+pub const CAPACITY_PER_LEASE: u64 = 1 << 10;
+/// Leases that one request renews.
+pub const LEASES_PER_BUNDLE: usize = 1000;
 /// The longest lease, in milliseconds. It is the same as etcd's.
 pub const MAX_TTL_MS: u64 = 9_000_000_000_000;
 /// Leases in one page of a list.

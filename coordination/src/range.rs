@@ -182,6 +182,11 @@ impl Selection {
         self.fields.is_some()
     }
 
+    /// Whether it filters by more than the number of fields. Its first match may then be far away.
+    pub(crate) fn searches(&self) -> bool {
+        self.filters() && !self.only_counts_fields
+    }
+
     /// Whether a key of the span is in the range.
     pub(crate) fn admits(&self, key: &Key) -> bool {
         let Some(wanted) = &self.fields else { return true };

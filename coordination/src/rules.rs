@@ -21,6 +21,8 @@ pub(crate) struct Rules {
     pub(crate) knows_capacity: bool,
     /// Envelopes, policies and conversions exist.
     pub(crate) knows_encryption: bool,
+    /// The requests that renew and import many leases exist, and the capacity bounds the leases.
+    pub(crate) has_many_leases: bool,
 
     /// The most bytes that the service stores.
     pub(crate) total_bytes: u64,
@@ -65,6 +67,7 @@ pub(crate) const SMALL: Rules = Rules {
     knows_large_requests: false,
     knows_capacity: false,
     knows_encryption: false,
+    has_many_leases: false,
     total_bytes: TOTAL_BYTES,
     total_includes_history: true,
     space_bytes: TOTAL_BYTES,
@@ -115,7 +118,9 @@ const LEVEL_1: Rules = Rules {
 const LEVEL_2: Rules =
     Rules { level: 2, knows_encryption: true, allows_wide_batches: true, ..LEVEL_1 };
 
-static LEVELS: [Rules; LEVEL as usize] = [LEVEL_1, LEVEL_2];
+const LEVEL_3: Rules = Rules { level: 3, has_many_leases: true, ..LEVEL_2 };
+
+static LEVELS: [Rules; LEVEL as usize] = [LEVEL_1, LEVEL_2, LEVEL_3];
 
 impl Rules {
     /// The row of a level above 0, if this release knows it.

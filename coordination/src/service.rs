@@ -10,6 +10,7 @@
 //! | `levels`, `footprint`, `capacity` | the level, the size of the state, and its bound |
 //! | `defragmentation` | how room comes back after a scattered delete |
 //! | `rights`, `budget` | what a client may do, and how much of it |
+//! | `work` | how heavy a request is, for the turns in a batch |
 //! | `conditions`, `reading`, `execution` | the tests, reads and changes of a batch |
 //! | `querying` | reads that are not ordered |
 //! | `leases` | leases and their end |
@@ -50,6 +51,7 @@ mod store;
 mod tickets;
 mod waits;
 mod watches;
+mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -139,6 +141,8 @@ pub struct Service {
     order: u64,
     /// The footprint before that request. Not part of the state.
     footprint_before: u64,
+    /// The estimated work of that request. Not part of the state.
+    last_work: u64,
     /// The clients and lanes whose news the server has not fetched. Not part of the state.
     announced: BTreeSet<u32>,
     /// Reports to the operator, and when it last did for each space. Not part of the state.
@@ -180,6 +184,7 @@ impl Service {
             lanes: Lanes::default(),
             order: 0,
             footprint_before: 0,
+            last_work: 0,
             rules: &rules::SMALL,
             capacity: None,
             announced: BTreeSet::new(),
@@ -264,6 +269,7 @@ impl Service {
 
     fn execute_from(&mut self, lane: Option<u32>, message: &Delivered<'_>) -> Vec<u8> {
         self.order = message.order.0;
+        self.last_work = 0;
         self.footprint_before = self.measure().all();
         self.expire_leases();
         self.serve_waits();
@@ -322,6 +328,14 @@ impl Application for Service {
 
     fn query(&self, query: &Query<'_>) -> Option<Vec<u8>> {
         Some(self.answer_query(query)?.encode())
+    }
+
+    fn work_of(&self, client: ClientId, payload: &[u8]) -> u64 {
+        self.estimate_work(client.0, payload)
+    }
+
+    fn last_work(&self) -> u64 {
+        self.last_work
     }
 
     fn has_news_by_lane(&self) -> bool {

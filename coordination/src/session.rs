@@ -65,8 +65,8 @@ pub struct Session {
     timers: BTreeSet<(Micros, Handle)>,
     tickets: BTreeMap<Handle, tickets::Open>,
     collector: collect::Collector,
-    /// At most two for each lease and ticket, one collect, and one tick. Overtaken renewals stay
-    /// until their deadline.
+    /// At most three for each lease, two for each ticket, one collect, and one tick. Overtaken
+    /// renewals stay until their deadline.
     calls: BTreeMap<Call, Purpose>,
     last_call: Call,
     /// The latest request that was answered.
@@ -202,7 +202,7 @@ impl Session {
     fn on_failure(&mut self, call: Call, maybe_ordered: bool) {
         let Some(purpose) = self.calls.remove(&call) else { return };
         match purpose {
-            Purpose::Renew(lease, _) => self.on_renewal_failed(lease),
+            Purpose::Renew(lease, sent) => self.on_renewal_failed(lease, sent),
             Purpose::Overtaken(_) => {}
             Purpose::End(lease) => self.on_end(lease, false),
             Purpose::Start(id) => self.on_start_failed(id, maybe_ordered),

@@ -220,7 +220,7 @@ impl Connections {
 
     /// When the next handshake times out or the next throttled connection resumes.
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
-        let handshake = self.unproven.values().next().map(|oldest| oldest.deadline);
+        let handshake = self.unproven.values().map(|it| it.deadline).min();
         let rested = self.throttled.first().map(|(until, _)| *until);
         [handshake, rested].into_iter().flatten().min()
     }

@@ -140,6 +140,14 @@ impl<W: WordsMut + Send> Application for Noting<W> {
         self.inner.query(query)
     }
 
+    fn work_of(&self, client: ClientId, payload: &[u8]) -> u64 {
+        self.inner.work_of(client, payload)
+    }
+
+    fn last_work(&self) -> u64 {
+        self.inner.last_work()
+    }
+
     fn snapshot(&mut self) -> Vec<Bytes> {
         self.inner.snapshot()
     }

@@ -28,8 +28,13 @@ pub(crate) const CONNECTIONS_PER_PEER: usize = 4;
 /// Connections of all clients. Above this, the client with the most connections loses one. The
 /// limit exceeds the number of clients, so no client can lock another out.
 pub(crate) const MAX_CLIENT_CONNECTIONS: usize = MAX_CLIENTS + 256;
-/// The time that a peer has to authenticate.
+/// The time that a peer has for its hello, and that a first attempt to dial a guest has.
 pub(crate) const HANDSHAKE: Micros = Micros::from_ms(5_000);
+/// The further time after a hello, or after an attempt that timed out. It covers long round trips,
+/// and tickets that wait for slow disks at both ends.
+pub(crate) const SLOW_HANDSHAKE: Micros = Micros::from_ms(15_000);
+/// E2: a host that is only slow may make so many syncs before it answers.
+pub(crate) const SYNCS_PER_TICKET: u64 = 6;
 
 /// Bytes read from one connection per turn of the event loop.
 pub(crate) const READ_BYTES_PER_TURN: usize = 64 << 10;

@@ -28,7 +28,7 @@ use shared_registers::ticket::boot_time;
 use crate::keys::Keys;
 use crate::limits::{
     FORWARD_BYTES_QUEUED, FORWARDS_QUEUED, HANDSHAKE, QUESTIONS_QUEUED, READ_BYTES_PER_TURN,
-    REDIAL_MAX, REDIAL_MIN, SOURCE_SILENCE,
+    REDIAL_MAX, REDIAL_MIN, SLOW_HANDSHAKE, SOURCE_SILENCE,
 };
 use crate::net::{Poll, Token, peer_token};
 use crate::setup::Setup;
@@ -48,6 +48,8 @@ struct Peer {
     /// The number of unanswered queries on this connection.
     due_answers: usize,
     backoff: Micros,
+    /// A handshake gets [`SLOW_HANDSHAKE`] too. Each time-out switches this.
+    is_patient: bool,
     /// The earliest time to redial or, during a handshake, its deadline.
     due: Micros,
 }
@@ -77,6 +79,7 @@ impl Peers {
                 questions: VecDeque::new(),
                 due_answers: 0,
                 backoff: REDIAL_MIN,
+                is_patient: false,
                 due: Micros(0),
             })
         };
@@ -190,12 +193,15 @@ impl Peers {
         for peer in self.peers.iter_mut().flatten() {
             let is_old = peer.retire_if_old(now, &mut self.events);
             if peer.link.is_none() && peer.has_queued() && now >= peer.due {
+                let limit =
+                    if peer.is_patient { HANDSHAKE.plus(SLOW_HANDSHAKE) } else { HANDSHAKE };
                 match PeerLink::dial(self.endpoint, (peer.id, peer.kind), &self.supply, poll) {
-                    Ok(link) => (peer.link, peer.due) = (Some(link), now.plus(HANDSHAKE)),
+                    Ok(link) => (peer.link, peer.due) = (Some(link), now.plus(limit)),
                     Err(_) => peer.fail(now, &mut self.events),
                 }
             }
             let late = peer.link.as_ref().is_some_and(|link| !link.is_open()) && now >= peer.due;
+            peer.is_patient ^= late;
             if late || peer.send(is_old, poll, counters).is_err() {
                 peer.fail(now, &mut self.events);
             }

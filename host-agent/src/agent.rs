@@ -39,7 +39,7 @@ use self::startup::Setup;
 use crate::clients::{self, ClientFile, Stamp};
 use crate::files;
 use crate::host::{Input, Now, PeerFault};
-use crate::limits::{CLIENTS_POLL_MS, EVENTS_PER_TURN};
+use crate::limits::{CLIENTS_POLL_MS, EVENTS_PER_TURN, GATHER_MAX_MS, GATHER_PART, GATHER_STEPS};
 use crate::net::{FIRST_TOKEN, Level, Log, MappedHost, Net};
 use crate::syncs::Syncs;
 
@@ -98,6 +98,8 @@ struct Agent {
     /// How long the loop polls for work before it sleeps.
     spin: Micros,
     tick_at: Micros,
+    /// How long this iteration's sync took, if that was longer than an exchange.
+    slow_sync: Option<Micros>,
     /// When a full ring was logged last.
     full_logged: Option<Micros>,
     /// During recovery: the awaited hosts that were last logged, and when.
@@ -134,25 +136,9 @@ impl Agent {
             let now = now(self.start);
             self.syncs.poll(now, &mut self.host, log);
             // A guest waits for its own records only if one of them completes a quorum.
-            self.ring();
-            more = self.net.send(now, &mut self.host, log);
-            for event in &events[..count] {
-                match event.data() {
-                    SIGNALS => {
-                        if let Ok(Some(_)) = self.signals.read_signal() {
-                            return Ok(());
-                        }
-                    }
-                    LISTENER => self.net.accept(now.mono),
-                    BELL_LISTENER => {
-                        self.host.step(now, Input::Greet).expect("only a frame can be at fault");
-                        self.bell.accept(&self.net.epoll);
-                    }
-                    // `self.syncs` was polled above.
-                    SYNCED => {}
-                    BELL => self.bell.on_ring(event.events()),
-                    token => self.read_peer(token, now, log)?,
-                }
+            more = self.ring_and_send(now, log);
+            if !self.handle(&events[..count], now, log)? {
+                return Ok(());
             }
             if let Some(here) = self.bell.take_presence_change(now.mono, self.exchange) {
                 self.host.step(now, Input::AtDoorbell(here)).expect("only a frame can be at fault");
@@ -176,10 +162,75 @@ impl Agent {
             }
             self.net.expire(now, &mut self.host, log);
             self.net.dial(now.mono);
-            // Sending may need a sync, and the guest can vote meanwhile (R10).
-            self.ring();
-            more |= self.net.send(now, &mut self.host, log);
-            self.ring();
+            if self.slow_sync.is_none() {
+                // Sending may need a sync, and the guest can vote meanwhile (R10).
+                more |= self.ring_and_send(now, log);
+            }
+            if let Some(took) = self.slow_sync.take() {
+                let count = self.wait(&mut events, EpollTimeout::ZERO)?;
+                if !self.handle(&events[..count], self::now(self.start), log)? {
+                    return Ok(());
+                }
+                self.gather_frames(took, log);
+                more = true;
+            }
+        }
+    }
+
+    /// Returns false if a signal has arrived.
+    fn handle(
+        &mut self,
+        events: &[EpollEvent],
+        now: Now,
+        log: &mut Log<'_>,
+    ) -> Result<bool, AgentError> {
+        for event in events {
+            match event.data() {
+                SIGNALS => {
+                    if let Ok(Some(_)) = self.signals.read_signal() {
+                        return Ok(false);
+                    }
+                }
+                LISTENER => self.net.accept(now.mono),
+                BELL_LISTENER => {
+                    self.host.step(now, Input::Greet).expect("only a frame can be at fault");
+                    self.bell.accept(&self.net.epoll);
+                }
+                // The loop polls `self.syncs`.
+                SYNCED => {}
+                BELL => self.bell.on_ring(event.events()),
+                token => self.read_peer(token, now, log)?,
+            }
+        }
+        Ok(true)
+    }
+
+    /// Returns whether there may be more to send.
+    fn ring_and_send(&mut self, now: Now, log: &mut Log<'_>) -> bool {
+        let began = self.mono();
+        self.ring();
+        let more = self.net.send(now, &mut self.host, log);
+        self.ring();
+        let took = self.mono().since(began);
+        if took < self.exchange || !self.host.registers().syncs_first() {
+            return more;
+        }
+        // R10: `LENGTHS` need all copies on the disk, so now they cost no sync of their own.
+        self.slow_sync = Some(took);
+        self.tick_at = self.mono().plus(self.exchange);
+        self.host.announce_lengths();
+        self.net.send(now, &mut self.host, log)
+    }
+
+    /// R10: after a slow sync, lets the guest answer the copies that have come meanwhile. One sync
+    /// then covers those, its votes and its proposals.
+    fn gather_frames(&mut self, sync_took: Micros, log: &mut Log<'_>) {
+        self.host.publish_hints(now(self.start));
+        self.bell.ring();
+        let pause = Duration::from_micros(sync_took.0 / GATHER_PART);
+        std::thread::sleep(pause.min(Duration::from_millis(GATHER_MAX_MS)));
+        for _ in 0..GATHER_STEPS {
+            self.admit_frames(log);
         }
     }
 

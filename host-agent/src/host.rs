@@ -482,6 +482,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         }
         self.apply_retirements()?;
         if lives {
+            self.registers.hint_held(peer, theirs);
             self.peers.note_activity(peer, now.mono);
             let before = self.peers.hint(peer, now.mono).0;
             self.peers.lengths(peer, said, self.registers.exposed_all(), now.mono);
@@ -675,7 +676,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     }
 
     /// R8: shows the guest each peer's link state and silence.
-    fn publish_hints(&self, now: Now) {
+    pub(crate) fn publish_hints(&self, now: Now) {
         // The hint about this host itself shows the guest that its host is running.
         for peer in ServerId::all(self.n) {
             let (state, silence) = self.peers.hint(peer, now.mono);

@@ -20,6 +20,7 @@
 //! | `clients` | K2: follows changes of the clients' keys |
 //! | `peers` | R5 and R8: what each peer has, and what it is owed |
 //! | `recovery` | R6: finds the end of the host's stream after data loss |
+//! | `silence` | R8: how long a peer may be silent |
 //! | `sync_first` | R10: when each record is synced before it leaves |
 //! | [`agent`] | the process: one thread, one epoll loop around [`Host`] |
 //! | `net` | its links on the trusted network |
@@ -45,6 +46,7 @@ mod net;
 mod peers;
 mod recovery;
 mod room;
+mod silence;
 mod sync_first;
 mod syncs;
 mod tags;

@@ -18,6 +18,10 @@ pub(crate) const REDIAL_MAX_MS: u64 = 500;
 pub(crate) const LINK_DEAD_HEARTBEATS: u64 = 20;
 /// See [`LINK_DEAD_HEARTBEATS`].
 pub(crate) const LINK_DEAD_MS: u64 = 3_000;
+/// R8: a peer's silence lengthens its time-outs for this long.
+pub(crate) const SILENCE_KEPT_MS: u64 = 30_000;
+/// R8: a longer silence counts as one of this length.
+pub(crate) const LONGEST_SILENCE_MS: u64 = 30_000;
 /// Bytes that one read takes from a socket.
 pub(crate) const READ_BYTES: usize = 1 << 17;
 /// Bytes that one read discards from the doorbell.
@@ -57,6 +61,12 @@ pub(crate) const SILENT_MS: u64 = 200;
 pub(crate) const SILENT_EXCHANGES: u64 = 4;
 /// R10: a host syncs first for this long after a peer's failure has ended.
 pub(crate) const SYNC_FIRST_MS: u64 = 10_000;
+/// R10: after a slow sync, a host waits for its guest for one part in so many of that time.
+pub(crate) const GATHER_PART: u64 = 16;
+/// It waits no longer than this.
+pub(crate) const GATHER_MAX_MS: u64 = 50;
+/// It then admits frames in this many steps. Each of four proposals in flight takes one (L1).
+pub(crate) const GATHER_STEPS: usize = 4;
 /// Interval between two looks at `keys/host-I.clients`.
 pub(crate) const CLIENTS_POLL_MS: u64 = 100;
 /// Interval between two reads of `retired.toml`.

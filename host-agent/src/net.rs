@@ -26,6 +26,7 @@ use crate::limits::{
     REFUSAL_LOG_MS,
 };
 use crate::peers::NOTICE;
+use crate::silence::Silence;
 use crate::timed::TimedFile;
 
 /// The host over mapped files.
@@ -66,6 +67,8 @@ struct Conn {
     dialed: Option<ServerId>,
     /// When the connection is closed, unless the handshake completes or data arrives.
     deadline: Micros,
+    /// When that deadline was set.
+    heard: Micros,
     /// Whether the event loop waits for room in the socket.
     writing: bool,
     /// The number of the last notice that was sent.
@@ -81,6 +84,7 @@ struct Remote {
     dialed: bool,
     redial_at: Micros,
     backoff: Micros,
+    silence: Silence,
 }
 
 /// Rate-limits log lines about refused connections, which tend to come in bulk.
@@ -114,7 +118,8 @@ impl Net {
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
         epoll.add(&listener, EpollEvent::new(EpollFlags::EPOLLIN, token))?;
         let backoff = Micros::from_ms(REDIAL_MIN_MS);
-        let remote = Remote { up: None, dialed: false, redial_at: Micros(0), backoff };
+        let silence = Silence::default();
+        let remote = Remote { up: None, dialed: false, redial_at: Micros(0), backoff, silence };
         Ok(Net {
             remotes: vec![remote; config.hosts.len()],
             config,
@@ -212,8 +217,14 @@ impl Net {
         let token = self.next_token;
         self.next_token += 1;
         self.epoll.add(link.socket(), EpollEvent::new(EpollFlags::EPOLLIN, token))?;
-        let deadline = now.plus(Micros::from_ms(HANDSHAKE_MS));
-        let conn = Conn { link, peer: None, dialed, deadline, writing: false, noticed: 0 };
+        let allowance = |remote: &Remote| remote.silence.allowance();
+        let allowance = match dialed {
+            Some(peer) => allowance(&self.remotes[peer.index()]),
+            None => self.remotes.iter().map(allowance).max().unwrap_or_default(),
+        };
+        let deadline = now.plus(Micros::from_ms(HANDSHAKE_MS)).plus(allowance);
+        let conn =
+            Conn { link, peer: None, dialed, deadline, heard: now, writing: false, noticed: 0 };
         self.conns.insert(token, conn);
         Ok(())
     }
@@ -289,10 +300,13 @@ impl Net {
 
     /// Extends the deadline of an authenticated link that received data.
     fn extend_deadline(&mut self, token: u64, peer: Option<ServerId>, now: Micros) {
-        if peer.is_some()
+        if let Some(peer) = peer
             && let Some(conn) = self.conns.get_mut(&token)
         {
-            conn.deadline = now.plus(self.config.dead);
+            let silence = &mut self.remotes[peer.index()].silence;
+            silence.note(now, now.since(conn.heard));
+            conn.heard = now;
+            conn.deadline = now.plus(self.config.dead).plus(silence.allowance());
         }
     }
 
@@ -340,7 +354,19 @@ impl Net {
     pub(crate) fn expire(&mut self, now: Now, host: &mut MappedHost, log: &mut Log<'_>) {
         let due = |(token, conn): (&u64, &Conn)| (conn.deadline <= now.mono).then_some(*token);
         for token in self.conns.iter().filter_map(due).collect::<Vec<_>>() {
+            self.note_timeout(token, now.mono);
             self.close(token, "timed out waiting for data", now, host, log);
+        }
+    }
+
+    /// R8: the peer gets more time on its next connection. A dial that TCP has not completed does
+    /// not count, because a longer wait would only delay the next dial.
+    fn note_timeout(&mut self, token: u64, now: Micros) {
+        let conn = &self.conns[&token];
+        let Ok(address) = conn.link.socket().peer_addr() else { return };
+        let by_address = || self.config.hosts.iter().rposition(|it| it.0.ip() == address.ip());
+        if let Some(peer) = conn.peer.or(conn.dialed).map(ServerId::index).or_else(by_address) {
+            self.remotes[peer].silence.note(now, now.since(conn.heard));
         }
     }
 

@@ -100,6 +100,20 @@ pub trait Application: Send {
         None
     }
 
+    /// Estimates the bytes of the state that a request would copy or go through, or 0 if it is
+    /// light. The sequencer lets light requests pass the heavy ones of other processes (P1).
+    ///
+    /// The payload can be anything. No result depends on the estimate, and the call must be quick.
+    fn work_of(&self, client: ClientId, payload: &[u8]) -> u64 {
+        let _ = (client, payload);
+        0
+    }
+
+    /// What [`Self::work_of`] would have said of the request that was just executed.
+    fn last_work(&self) -> u64 {
+        0
+    }
+
     /// Returns the state in chunks. Equal states must give equal chunks, whatever their history.
     ///
     /// Keep chunks to about 256 KiB. Larger ones work, but an interrupted transfer repeats more. A

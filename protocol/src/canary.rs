@@ -338,6 +338,14 @@ canaries! {
     U1OnlySequencer,
     /// U1: a server with a full ring does not count as out.
     U1IgnoresRing,
+    /// P9: time-outs ignore the lag.
+    P9Fixed,
+    /// P9: the lag never falls.
+    P9NeverShrinks,
+    /// P9: only the quickest `f + 1` hosts count, even if the terms do not settle.
+    P9NeverSlowest,
+    /// P9: the slowest backup counts in every term.
+    P9AlwaysSlowest,
     /// U2: a replica waits for an opening for ever, unless a request waits too.
     U2Unopened,
     /// U3: a full window excuses a request for ever.
@@ -436,6 +444,10 @@ canaries! {
     A4WatchGoesOn,
     /// A8: a user may use a lease that has others' keys.
     A8AnyLease,
+    /// P1: a batch takes all of a client's heavy requests.
+    P1AnyWork,
+    /// L4: a bundle renews a lease that its sender may not renew.
+    L4AnyLease,
 }
 
 #[cfg(not(feature = "canaries"))]

@@ -40,8 +40,10 @@ mod renewal;
 mod room;
 mod route;
 mod sampling;
+mod senders;
 mod server;
 mod signing;
+mod silence;
 pub(crate) mod slow_link;
 mod together;
 
@@ -55,6 +57,7 @@ use crate::ignored::Recent;
 use crate::limits::DECISIONS_KEPT;
 use crate::messages::{Body, OrderMessage, Refusal, Reply, ToClient, ToServer, reply_digest};
 use crate::signing::SigningKey;
+use crate::slow_servers::SlowServers;
 
 pub use crate::limits::{HELD_BYTES_PER_SERVER, MAX_IN_FLIGHT};
 use entry::{Agreed, Entry, ResponseState, backoff};
@@ -67,6 +70,7 @@ use room::Replies;
 use sampling::Sampling;
 use server::{Connection, Server};
 use signing::Signing;
+pub use silence::{Remedy, Silence};
 pub use slow_link::TRANSFER_CAP;
 use slow_link::{Link, transfer_time};
 
@@ -264,6 +268,7 @@ pub struct ClientSession {
     signing: Signing,
     own_end: LocalDelay,
     link: Link,
+    slow: SlowServers,
     sampling: Sampling,
     replies: Replies,
     counters: Counters,
@@ -305,6 +310,7 @@ impl ClientSession {
             signing: Signing::new(config.signs),
             own_end: LocalDelay::default(),
             link: Link::default(),
+            slow: SlowServers::new(n),
             sampling: Sampling::new(config.note_every, config.session),
             replies: Replies::new(),
             counters: Counters::default(),
@@ -338,6 +344,7 @@ impl ClientSession {
             Input::FromServer(server, _) if server.index() >= self.config.n => {}
             Input::FromServer(server, ToClient::Reply(reply)) => {
                 let news = self.servers[server.index()].raise_term(reply.term);
+                self.steer_bytes(now, server, &reply, out);
                 self.on_reply(now, server, reply, out);
                 if news {
                     self.follow_term(out);
@@ -475,6 +482,7 @@ impl ClientSession {
             message,
             responses: vec![ResponseState::default(); *n],
             agreed: None,
+            began: now,
             resend_at,
             patient_until: now.plus(*resend).plus(TRANSFER_CAP),
             resends: 0,
@@ -578,11 +586,13 @@ impl ClientSession {
             bytes: entry.message.payload.len(),
         };
         self.own_end.on_answer(now, (key, (self.session, self.last_count)), of_entry);
+        let is_overtaken = self.is_overtaken(&entry);
         let mut bytes = entry.responses.iter_mut().filter(|a| of_value(&&**a));
         let reply = bytes.find_map(|a| a.bytes.take()).or(empty.then(Vec::new));
         let len = reply.as_ref().map_or(0, Vec::len);
         self.note_reply(key, len);
-        self.link.on_reply(len);
+        self.link.on_reply(len, now.since(entry.began), self.replies.longest);
+        self.judge_sender(now, &entry, is_overtaken, out);
         self.hasten_oldest(now);
         self.lost.on_answer(key);
         self.record_answer(key, (value, len), &entry);
@@ -647,7 +657,7 @@ impl ClientSession {
                     now.plus(backoff(resend, entry.resends)).plus(transfer_time(bytes));
             }
             if entry.agreed.as_ref().is_some_and(|a| a.fetch_at <= now) {
-                if self.link.puts_off_fetch(now, fetch, entry) {
+                if self.link.puts_off_fetch(now, fetch, entry, &self.servers) {
                     entry.agreed.iter_mut().for_each(|agreed| agreed.fetch_at = now.plus(fetch));
                 } else {
                     let (times, first) = ((now, fetch, again), self.sequencer);

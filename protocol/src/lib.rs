@@ -100,6 +100,7 @@ pub mod roster;
 pub mod routes;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod signing;
+mod slow_servers;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod snapshot;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]

@@ -51,6 +51,9 @@ pub const SIGNATURES_PER_BATCH: usize = 4;
 /// Payload bytes per client turn; one request is always allowed. Clients get another turn if the
 /// batch still has room after a round.
 pub const BYTES_PER_CLIENT_TURN: usize = 64 << 10;
+/// P1: a batch takes no further heavy request of a client whose requests in it have this much
+/// [work](crate::application::Application::work_of).
+pub const WORK_PER_CLIENT_TURN: u64 = 8 << 20;
 /// Uncommitted batches in flight. Further requests wait and form larger batches. `window` should
 /// not exceed this, because backups attribute a larger burst to a pause of their own (P7).
 pub const PIPELINE: u64 = 4;
@@ -120,6 +123,24 @@ pub const SAMPLED_BEHIND_BYTES: usize = 64 << 10;
 pub const SAMPLED_BEHIND_SIGNED: usize = 8;
 /// The assumed speed of the slowest client, in bytes per microsecond (8 Mbit/s).
 pub const CLIENT_BYTES_PER_US: u64 = 1;
+/// Z7: a client pings a connection that is silent for this long, and waits as long for the answer.
+pub(crate) const SILENCE: Micros = Micros::from_ms(500);
+/// Z7: it also waits this long for each byte that may be ahead of the ping (1 Mbit/s).
+pub(crate) const SILENCE_US_PER_BYTE: u64 = 8;
+/// Z8: a slow server sends no long results for this time. The time doubles while it stays slow.
+pub(crate) const AVOID_FIRST: Micros = Micros::from_ms(10_000);
+/// Z8: the longest such time.
+pub(crate) const AVOID_CAP: Micros = Micros::from_ms(160_000);
+/// Z8: a server takes the place of another slow one when it has been late so often.
+pub(crate) const AVOID_STRIKES: u32 = 4;
+/// Z8: all that is late within this time counts once.
+pub(crate) const AVOID_STRIKE_GAP: Micros = Micros::from_ms(250);
+/// Z8: after a needless race, so many bytes of results pass for each of its bytes before the next.
+pub(crate) const BYTES_PER_RACED_BYTE: u64 = 16;
+/// Z8: a result is raced anyway if its bytes take so many times as long as those of the last.
+pub(crate) const UNUSUALLY_LATE: u64 = 3;
+/// M2: answers to the probe count for this long, because slow servers answer far apart.
+pub(crate) const OFFERS_KEPT: Micros = Micros::from_ms(10_000);
 /// Microseconds that the slowest client needs per signature.
 pub const CLIENT_SIGNATURE_US: u64 = 500;
 /// The interval over which a client measures its actual speed.
@@ -253,6 +274,15 @@ pub const LOADED_AT_ONCE: u64 = 8 << 20;
 pub(crate) const FIRST_LINK: Micros = Micros::from_ms(2_500);
 /// The interval at which a guest reads R8's hints. This is also its longest sleep.
 pub const HINTS_EVERY: Micros = Micros::from_ms(10);
+/// P9: `T_change` is at least this many times the lag. A request may wait for a round of votes
+/// before its own, and each round may find the disks busy.
+pub(crate) const LAGS_PER_TIMEOUT: u64 = 4;
+/// P9: at most this much of the time between two looks at the hints counts as lag.
+pub(crate) const LAG_STEP: Micros = Micros::from_ms(100);
+/// P9: the slowest backup counts in a term if the `n` terms before it took less than this.
+pub(crate) const UNSETTLED_WITHIN: Micros = Micros::from_ms(600_000);
+/// P9: it stops counting once no batch has waited for it for this long.
+pub(crate) const SLOWEST_COUNTS_FOR: Micros = Micros::from_ms(60_000);
 /// A host agent is stalled if its hints are unchanged for this long and for four exchanges.
 pub const HOST_STILL: Micros = Micros::from_ms(1_000);
 

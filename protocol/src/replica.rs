@@ -19,8 +19,10 @@
 //! | `checkpoints` | takes snapshots, claims and prunes | section 6, U14 |
 //! | `frames` | tracks frames in flight and handles drops | R1, P8 |
 //! | `sequencing` | builds batches and openings | P1, P4 |
+//! | `heavy` | lets light requests pass heavy ones | P1, P7 |
 //! | `room` | reserves space in the own ring | R7 |
 //! | `suspicion` | decides when to write a CHANGE | P3, P4, U2 |
+//! | `lag` | measures the delay of disks and links | P9 |
 //! | `pace` | detects a slow sequencer | P7 |
 //! | `ticks` | proposes ticks while nothing else happens | L3 |
 //! | `window_excuse` | limits what a full window excuses | U3 |
@@ -31,7 +33,9 @@ mod answers;
 mod checkpoints;
 mod clients;
 mod frames;
+mod heavy;
 mod intake;
+mod lag;
 mod lanes;
 mod news;
 mod pace;
@@ -68,6 +72,7 @@ use crate::roster::slots::Standing;
 use crate::signing::CheckedOrder;
 use checkpoints::Checkpoints;
 use frames::{FrameSummary, Frames};
+use heavy::HeavyTurns;
 use pace::Pace;
 use probation::Probation;
 pub use queues::Queue;
@@ -176,6 +181,7 @@ pub struct Replica {
     application: Box<dyn Application>,
     frames: Frames,
     sequencing: Sequencing,
+    heavy_turns: HeavyTurns,
     suspicion: Suspicion,
     probation: Probation,
     pace: Pace,
@@ -224,6 +230,7 @@ impl Replica {
             application,
             frames: Frames::default(),
             sequencing: Sequencing::default(),
+            heavy_turns: HeavyTurns::default(),
             suspicion: Suspicion::new(&config),
             probation: Probation::new(&config),
             pace: Pace::new(&config),
@@ -250,6 +257,7 @@ impl Replica {
         match input {
             Input::Order(order) => _ = self.on_order(now, order, out),
             Input::FetchReply(id) => self.on_fetch_reply(id, out),
+            Input::Sent(id, ago) if self.heavy_turns.explains_wait(id.client, now, ago) => {}
             Input::Sent(id, ago) => self.on_sent(now, id, ago),
             Input::Forward(server, order) => self.on_forward(now, server, order.into_inner(), out),
             Input::Record(record) => self.on_record(now, &record, out),
@@ -505,6 +513,7 @@ impl Replica {
             register_round_us: round,
             order_wait_us: wait,
             order_wait_fair_us: fair,
+            lag_ms: self.lag().0 / 1_000,
             ..self.counters
         };
         let mut counters = Vec::new();

@@ -5,9 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use shared_registers::ids::ClientId;
 
+use crate::client_session::slow_link::{LinkCanary, is_broken};
 use crate::guest::{Connection, Event};
 use crate::lanes::{self, BIND, PROBE, recipient};
-use crate::messages::{ToClient, ToServer};
+use crate::limits::SHORT_RESULT_BYTES;
+use crate::messages::{Body, Reply, ToClient, ToServer};
+
+/// Z9: asks for replies without long bodies on this connection, until its next `FETCH_REPLY`. For
+/// a guest that does not know this, it is a credit of nothing.
+pub(crate) const DIGESTS_ONLY: ToServer = ToServer::Credit { messages: 0, bytes: 0 };
 
 /// The open connections of one guest's clients. The driver bounds their number.
 pub struct Routes {
@@ -29,6 +35,8 @@ struct Peer {
     lane: Option<u64>,
     /// It has opened a lane, and does not only wait for one.
     has_lane: bool,
+    /// See [`DIGESTS_ONLY`].
+    wants_digests: bool,
 }
 
 /// The connections of one client.
@@ -59,7 +67,7 @@ impl Routes {
         if self.clients.len() <= client.index() {
             self.clients.resize_with(client.index() + 1, Route::default);
         }
-        self.table.insert(on, Peer { client, lane: None, has_lane: false });
+        self.table.insert(on, Peer { client, lane: None, has_lane: false, wants_digests: false });
         self.clients[client.index()].all.push(on);
         self.came_or_left.insert(client);
     }
@@ -80,6 +88,11 @@ impl Routes {
     pub fn on_message(&mut self, on: Connection, message: &ToServer) {
         let Some(peer) = self.table.get_mut(&on) else { return };
         let client = peer.client;
+        if matches!(message, ToServer::FetchReply { .. }) {
+            peer.wants_digests = false;
+        } else if *message == DIGESTS_ONLY {
+            peer.wants_digests = !is_broken(LinkCanary::Z9SendsBodies);
+        }
         let Some((session, count)) = lanes::named_by(message) else {
             let names_request = matches!(
                 message,
@@ -116,6 +129,15 @@ impl Routes {
                 self.table.entry(*on).and_modify(|peer| peer.has_lane = true);
             }
         }
+    }
+
+    /// Z9: what a connection gets in place of this answer, if it wants no long bodies.
+    pub fn shortened(&self, on: Connection, answer: &ToClient) -> Option<ToClient> {
+        let ToClient::Reply(reply @ Reply { body: Body::Here(bytes), .. }) = answer else {
+            return None;
+        };
+        let is_unwanted = bytes.len() > SHORT_RESULT_BYTES && self.table.get(&on)?.wants_digests;
+        is_unwanted.then_some(ToClient::Reply(Reply { body: Body::Elsewhere, ..*reply }))
     }
 
     /// The connections that get the news of a client, or of a lane's [`recipient`]. One that waits

@@ -500,6 +500,12 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.read.store(hint_word(peer, read::STATE), state as u64, Ordering::Release);
     }
 
+    /// R8: publishes how many records of this server's stream a peer's host holds.
+    pub fn hint_held(&self, peer: ServerId, records: Seq) {
+        let word = records.0.wrapping_add(1) << 16 | self.header(read::SAYS_SYNCED) & 0xffff;
+        self.read.store(self.geometry.held_word(peer), word, Ordering::Relaxed);
+    }
+
     /// Publishes whether this server's stream is full, so that the guest can report it.
     pub fn set_stream_full(&self, full: bool) {
         self.read.store(read::STREAM_FULL, u64::from(full), Ordering::Relaxed);

@@ -281,6 +281,13 @@ impl Geometry {
         (self.kept_bytes() / 8) as usize + writer.index()
     }
 
+    /// R8: the word of the read file that says how many of this server's records `peer` holds,
+    /// plus 1. Below that number are the low 16 bits of [`read::SAYS_SYNCED`], so that the word is
+    /// void once a host of an earlier release has taken over.
+    pub fn held_word(&self, peer: ServerId) -> usize {
+        self.synced_word(peer) + MAX_SERVERS
+    }
+
     /// E2: the first word of a slot for an answer, in the read file's page that is never synced.
     pub fn answer_word(&self, slot: usize) -> usize {
         (self.kept_bytes() / 8) as usize + 64 + slot * ticket::ANSWER_BYTES / 8

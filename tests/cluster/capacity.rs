@@ -15,7 +15,7 @@ use testing::processes::poll;
 
 use crate::backup::{back_up, restore};
 use patterns::{Pattern, Writer, keeping};
-use service::{BURST_TIME, MIB, SHORT_LEASE, Service};
+use service::{MIB, Service};
 
 fn put_all(service: &Service, keys: std::ops::Range<i64>, value: &[u8]) {
     service.run_all(keys.map(|at| Batch::default().then(Put::new(key![at], value.to_vec()))));
@@ -40,7 +40,7 @@ fn ten_keys_are_overwritten_beyond_the_guests_memory_without_a_compaction() {
 #[ignore = "takes 20 s or more: .ci/run slow"]
 fn kept_values_exhaust_neither_the_guests_nor_those_of_a_restored_cluster() {
     let _permit = Permit::wait();
-    let (service, value) = (Service::with_lease(1, 64 * MIB, BURST_TIME), vec![7; 1_400_000]);
+    let (service, value) = (Service::new(1, 64 * MIB), vec![7; 1_400_000]);
     // The second time makes a checkpoint due.
     (0..2).for_each(|_| put_all(&service, 0..8, &value));
     let batch = (0..8).map(|at| keeping(key![at])).fold(Batch::default(), Batch::then);
@@ -49,7 +49,7 @@ fn kept_values_exhaust_neither_the_guests_nor_those_of_a_restored_cluster() {
     let folder = service.finish();
 
     restore(&folder, &[&file]);
-    let service = Service::start(folder, limits, BURST_TIME);
+    let service = Service::start(folder, limits);
     service.run_all([batch].into_iter());
     assert!(value_of(&service, 7) == value);
     assert_eq!(service.level().capacity, 64 * MIB);
@@ -113,7 +113,7 @@ fn u16_room_comes_back_after_a_delete_and_a_compaction() {
     // The disks with their holes are all that new guests have.
     put_all(&service, 0..1, b"after");
     let limits = service.limits;
-    let service = Service::start(service.finish(), limits, SHORT_LEASE);
+    let service = Service::start(service.finish(), limits);
     assert_eq!(value_of(&service, 0), b"after");
     service.finish();
 }

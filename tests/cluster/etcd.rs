@@ -3,12 +3,14 @@
 //! Requests are written as JSON in which `'` stands for `"`, and `<text>` for that text in base64.
 
 mod bad_days;
+mod bad_paths;
 mod full_service;
 pub(crate) mod http;
 mod keys;
 mod liars;
 mod old_limits;
 mod ports;
+mod proxy;
 mod slow_link;
 mod waiting;
 

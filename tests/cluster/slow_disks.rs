@@ -1,5 +1,5 @@
-//! Tests that logs, `difato status` and the metrics name a disk that is slow or does not respond.
-//! `slow_disks.c` delays the syncs of the servers' processes.
+//! Tests that logs, `difato status` and the metrics name a disk that is slow or does not respond,
+//! and that a cluster with slow disks serves. `slow_disks.c` delays the syncs of the servers' processes.
 
 use std::fs;
 use std::path::Path;
@@ -84,6 +84,38 @@ fn slow_syncs_and_syncs_that_hang_name_the_disk() {
     assert!(said.code == Some(1) && said.stdout.contains("the disk of server 0"), "{said}");
     delay_all(0);
     await_verdict(folder, "this cluster orders requests");
+}
+
+#[test]
+#[ignore = "takes 20 s or more: .ci/run slow"]
+fn p9_with_slow_syncs_on_all_servers_writes_succeed_a_lock_holds_and_the_terms_settle() {
+    let cluster = start(Builder::new(DIFATO).application("coordination").encrypted());
+    let folder = &cluster.folder;
+    let lock = ["lock", "--dir", path(&folder.dir), "--ttl=20s", "job", "--", "sh", "-c"];
+    let (mut holder, input) = crate::difato(lock).args(["echo held; cat"]).spawn_fed();
+    until("the lock is held", || holder.stdout().contains("held"));
+    for call in [BACKGROUND, INLINE] {
+        delay(&cluster, HOST, call, SLOW_MS);
+    }
+    let put = || folder.command("put", &["key", "value"]).done();
+    let changes = || {
+        let logs = cluster.ids().map(|id| folder.log(&format!("{GUEST}-{id}")));
+        logs.map(|log| log.matches("voting to replace sequencer").count()).sum::<usize>()
+    };
+    put();
+    let settled = changes();
+    // Each takes several syncs, so together they outlast the lease.
+    for _ in 0..2 {
+        put();
+    }
+    assert_eq!(changes(), settled, "{}", folder.log("guest-replica-0"));
+    assert!(!holder.has_ended(), "{}", holder.stderr());
+    await_verdict(folder, "this cluster orders requests");
+    for call in [BACKGROUND, INLINE] {
+        delay(&cluster, HOST, call, 0);
+    }
+    drop(input);
+    holder.wait().done();
 }
 
 #[test]

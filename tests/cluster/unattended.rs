@@ -3,26 +3,26 @@
 //! their variables.
 
 mod clients;
+mod crowd;
+mod front_end;
 mod health;
 mod machine;
 mod mishaps;
+mod network;
+mod seeded;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
-use rand::seq::SliceRandom;
-use rand::{RngExt, SeedableRng};
-use rand_chacha::ChaCha8Rng;
 use testing::processes::command::CommandLine;
 use testing::processes::{PATIENCE, path, print_reproduction_on_failure, wall};
 
-use self::clients::Clients;
+use self::clients::{Clients, DEFAULT_LEASE};
 use self::health::Health;
 use self::machine::{Machine, Part};
 use self::mishaps::Mishap;
-use crate::faulty_guest;
 
 /// Set for the process that runs one test in its namespaces.
 const INSIDE: &str = "UNATTENDED_INSIDE";
@@ -30,35 +30,11 @@ const INSIDE: &str = "UNATTENDED_INSIDE";
 const FILES: &str = "/run";
 /// The setting `rejuvenate` of the seeded run.
 const PERIOD: Duration = Duration::from_secs(60);
-/// After this many mishaps, the seeded run waits until each guest has had its turn.
-const ROUND: usize = 3;
 
 #[test]
 #[ignore = "needs root, and takes minutes: .ci/unattended"]
 fn seeded_mishaps_lose_nothing_and_every_guest_goes_on_being_replaced() {
-    isolated(|| {
-        let seed = seed();
-        let time = Duration::from_secs(60 * number("UNATTENDED_MINUTES").unwrap_or(0));
-        say(&format!("UNATTENDED_SEED={seed}"));
-        fs::copy(faulty_guest(), file("faulty")).unwrap();
-        let mut site = Site::serving(install(Some(PERIOD)));
-        let (mut draw, start) = (ChaCha8Rng::seed_from_u64(seed), Instant::now());
-        // No kind comes again before all have come.
-        let mut deck = Vec::new();
-        loop {
-            for _ in 0..ROUND {
-                if deck.is_empty() {
-                    deck = Mishap::all(&mut draw);
-                    deck.shuffle(&mut draw);
-                }
-                site.suffer(deck.pop().unwrap(), draw.random_range(0..3));
-            }
-            site.await_turns();
-            if start.elapsed() >= time {
-                return site.finish();
-            }
-        }
-    });
+    isolated(|| seeded::run(Duration::from_secs(60 * number("UNATTENDED_MINUTES").unwrap_or(0))));
 }
 
 #[test]
@@ -125,7 +101,7 @@ impl Site {
         machine::boot_all(machines.iter_mut().filter(|it| !it.is_on()));
         let start = Instant::now();
         let mut site = Site { clients: Clients::start(), machines, health: Health::default() };
-        site.clients.take_lock();
+        site.clients.take_lock(DEFAULT_LEASE);
         site.await_health(start);
         site
     }
@@ -137,17 +113,20 @@ impl Site {
         say(&format!("healthy after {took:.0?}"));
     }
 
+    fn turns(&self) -> [usize; 3] {
+        self.machines.each_ref().map(Machine::turns_taken)
+    }
+
     /// Waits until each guest has been replaced in its turn once more. A stall of the test's
     /// machine may cost it one turn.
-    fn await_turns(&mut self) {
-        let turns = || self.machines.each_ref().map(Machine::turns_taken);
-        let (before, start) = (turns(), Instant::now());
-        while turns().iter().zip(&before).any(|(now, before)| now == before) {
+    fn await_turns(&mut self, before: [usize; 3]) {
+        let start = Instant::now();
+        while self.turns().iter().zip(&before).any(|(now, before)| now == before) {
             let is_late = start.elapsed() > 2 * PERIOD + PATIENCE;
-            assert!(!is_late, "a guest is not replaced: turns {before:?}, then {:?}", turns());
+            assert!(!is_late, "a guest is not replaced: turns {before:?}, then {:?}", self.turns());
             let _ = self.health.next_look(&self.machines);
         }
-        say(&format!("all had a turn within {:.0?}; so far {:?}", start.elapsed(), turns()));
+        say(&format!("all had a turn within {:.0?}; so far {:?}", start.elapsed(), self.turns()));
         self.await_health(Instant::now());
     }
 
@@ -159,11 +138,16 @@ impl Site {
 
 /// Makes a cluster with the commands of the manual. Its machines are off.
 fn install(rejuvenate: Option<Duration>) -> [Machine; 3] {
-    let addresses = [0, 1, 2].map(machine::address).join(",");
+    let addresses = [0, 1, 2].map(network::address).join(",");
     // The default would not fit their disks.
-    let flags = format!("--capacity 512MiB {}", wall::flag());
+    let flags = format!("--encrypted --capacity 512MiB {}", wall::flag());
     shell(&format!("./difato cluster init c --machines {addresses} {flags}"));
-    machine::make_switch();
+    shell(concat!(
+        "cc -shared -fPIC -o slow.so '",
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/cluster/slow_disks.c'"
+    ));
+    network::make_switch();
     [0, 1, 2].map(|id| Machine::install(id, rejuvenate))
 }
 

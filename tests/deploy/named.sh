@@ -58,7 +58,7 @@ upgrade_under_load() {
     before=$(lock_holder)
     expect finish-upgrade page Upgrade
     print_pause "server upgrade"
-    expect 'The level is 2' page 'Finish the upgrade'
+    expect 'The level is 3' page 'Finish the upgrade'
     print_pause "finish-upgrade"
     all_active 3
     version=$(operator 'difato --version')

@@ -21,8 +21,10 @@ use super::wire::{Stream, Wire, WireError, os_error_text};
 use crate::error::{HAS_NEW_KEYS, ServerAccount};
 use crate::limits::{ACK_TIMEOUT, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL};
 
-/// The time limit for a name lookup, and again for connecting plus the handshake.
-const HANDSHAKE: Duration = Duration::from_secs(5);
+/// The time limit for a name lookup, and again for connecting.
+const DIAL: Duration = Duration::from_secs(5);
+/// The time limit for the handshake. Its ticket may wait for several syncs of a slow disk.
+const HANDSHAKE: Duration = Duration::from_secs(8);
 
 type Task<T> = Pin<Box<dyn Future<Output = io::Result<T>> + Send>>;
 
@@ -82,6 +84,9 @@ pub(super) struct Dialer {
     /// The running name lookup. It cannot be cancelled. After a time-out the next attempt waits for
     /// the same lookup, so at most one is running.
     lookup: Option<Task<Vec<SocketAddr>>>,
+    /// The limits for connecting and for the handshake are doubled. Each time-out switches this:
+    /// long attempts get through a slow path, and short ones soon find a server that is back.
+    is_patient: bool,
 }
 
 impl Dialer {
@@ -93,6 +98,11 @@ impl Dialer {
     /// Begins an attempt at this time, in place of any other.
     pub(super) fn restart(&mut self, at: Instant) {
         self.attempt = Some((Stage::Waiting, at));
+    }
+
+    /// Ends the attempt, if there is one.
+    pub(super) fn stop(&mut self) {
+        self.attempt = None;
     }
 
     /// When it must be polled, if it makes an attempt.
@@ -123,10 +133,11 @@ impl Dialer {
         peer: &Peer,
     ) -> Poll<Result<Box<Opened>, Failure>> {
         let Some((stage, until)) = &mut self.attempt else { return Poll::Pending };
+        let factor = if self.is_patient { 2 } else { 1 };
         let problem = loop {
             match stage {
                 Stage::Waiting if now < *until => return Poll::Pending,
-                Stage::Waiting => (*stage, *until) = (Stage::LookingUp, now + HANDSHAKE),
+                Stage::Waiting => (*stage, *until) = (Stage::LookingUp, now + DIAL),
                 Stage::LookingUp => {
                     let lookup = || Box::pin(look_up(peer.address.clone())) as Task<_>;
                     let found = match self.lookup.get_or_insert_with(lookup).as_mut().poll(cx) {
@@ -137,10 +148,14 @@ impl Dialer {
                     self.lookup = None;
                     let found =
                         found.map_err(|why| lookup_failed(&peer.address, &os_error_text(&why)))?;
-                    (*stage, *until) = (Stage::Dialing(Box::pin(dial(found))), now + HANDSHAKE);
+                    *stage = Stage::Dialing(Box::pin(dial(found)));
+                    *until = now + factor * DIAL;
                 }
                 Stage::Dialing(socket) => match socket.as_mut().poll(cx) {
-                    Poll::Ready(socket) => *stage = start_handshake(peer, socket?)?,
+                    Poll::Ready(socket) => {
+                        *stage = start_handshake(peer, socket?)?;
+                        *until = now + factor * HANDSHAKE;
+                    }
                     Poll::Pending if now < *until => return Poll::Pending,
                     Poll::Pending => break ServerAccount::Unreachable("no answer".to_owned()),
                 },
@@ -150,6 +165,7 @@ impl Dialer {
                 }
             }
         };
+        self.is_patient = !self.is_patient;
         Poll::Ready(Err(problem.into()))
     }
 }

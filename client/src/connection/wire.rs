@@ -91,11 +91,13 @@ pub(super) struct Stream {
     sent: usize,
     /// Writing failed.
     broken: Option<String>,
+    /// The bytes that were read so far.
+    pub(super) received: u64,
 }
 
 impl Stream {
     pub(super) fn new(socket: TcpStream, out: Vec<u8>) -> Stream {
-        Stream { socket, out, sent: 0, broken: None }
+        Stream { socket, out, sent: 0, broken: None, received: 0 }
     }
 
     /// Reads at least one byte, and returns their number.
@@ -110,7 +112,10 @@ impl Stream {
         let mut buffer = ReadBuf::new(into);
         Poll::Ready(match ready!(Pin::new(&mut self.socket).poll_read(cx, &mut buffer)) {
             Ok(()) if buffer.filled().is_empty() => Err(WireError::Closed),
-            Ok(()) => Ok(buffer.filled().len()),
+            Ok(()) => {
+                self.received += buffer.filled().len() as u64;
+                Ok(buffer.filled().len())
+            }
             Err(error) => Err(read_error(&error)),
         })
     }

@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::Driver;
 use crate::ClientConfig;
+use crate::limits::{DEFAULT_DEADLINE, SLOW_START, SLOW_START_WINDOW};
 
 pub(super) fn token() -> Token {
     let mut token = Token::default();
@@ -20,7 +21,21 @@ impl Driver {
         if self.config.lane.is_none() {
             return;
         }
-        let waiting = self.queue.ready();
+        // On slow disks, the handshakes and `OPEN` can take most of the first requests' time.
+        if self.config.deadline == DEFAULT_DEADLINE
+            && self.session.counters().orders == 0
+            && self.session.has_room()
+            && is_lane(self.session.session())
+        {
+            self.queue.set_deadlines(now + DEFAULT_DEADLINE);
+        }
+        let mut waiting = self.queue.ready();
+        let left = self.queue.next_deadline().map(|deadline| deadline - now);
+        let is_slow =
+            left.is_some_and(|left| self.config.deadline.saturating_sub(left) >= SLOW_START);
+        if waiting > 0 && is_slow && !is_lane(self.session.session()) {
+            waiting = waiting.max(SLOW_START_WINDOW);
+        }
         let at = self.micros_at(now);
         if let Err(why) = self.session.want_room(at, waiting, &mut self.session_outputs) {
             self.fail_unsent(why);

@@ -103,6 +103,11 @@ impl RequestQueue {
         self.requests.get(&ticket).map(|request| request.deadline)
     }
 
+    /// Gives all requests this deadline.
+    pub(super) fn set_deadlines(&mut self, deadline: Instant) {
+        self.requests.values_mut().for_each(|request| request.deadline = deadline);
+    }
+
     /// The deadline of the oldest request.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.requests.values().next().map(|request| request.deadline)

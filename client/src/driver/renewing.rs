@@ -50,6 +50,9 @@ impl Driver {
 
     pub(super) fn on_renewed(&mut self, server: ServerId, now: Instant) {
         self.forget_notices_of(server);
+        if let Some(presence) = self.presences.get_mut(server.index()) {
+            presence.on_renewed();
+        }
         self.session.renewed(server, &mut self.session_outputs);
         self.step_asker(queries::Input::Connected(server), now);
         let now = self.micros_at(now);

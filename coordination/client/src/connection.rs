@@ -207,6 +207,12 @@ impl Coordination {
         Ok(self.0.driver.transport.client()?.reach().await?)
     }
 
+    /// The longest sync that the servers report, if enough of them are there.
+    #[doc(hidden)]
+    pub async fn roll_call(&self) -> Option<Duration> {
+        self.0.driver.transport.client().ok()?.roll_call().await
+    }
+
     /// Waits while long messages may be on their way over a slow link, and 5 s at most. A caller
     /// with a time-out of its own can add this to it.
     pub async fn await_transfers(&self) {

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use coordination::encryption::Nonces;
-use coordination::limits::MAX_STEPS;
+use coordination::limits::{LEASES_PER_CLIENT, MAX_STEPS};
 use coordination::{Guard, ImportStep, LargeRequest};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 
@@ -78,7 +78,16 @@ impl Import {
 
     /// Makes all changes visible at once, and starts the leases, whose times are in milliseconds.
     /// The space continues from `revision`, or from a higher one if it has been in use before.
-    pub async fn finish(mut self, revision: Revision, leases: Vec<(LeaseId, u64)>) -> Result<()> {
+    pub async fn finish(
+        mut self,
+        revision: Revision,
+        mut leases: Vec<(LeaseId, u64)>,
+    ) -> Result<()> {
+        if leases.len() > LEASES_PER_CLIENT && self.space.coordination.has_many_leases().await? {
+            for some in std::mem::take(&mut leases).chunks(LEASES_PER_CLIENT) {
+                self.step(ImportStep::Leases(some.to_vec())).await?;
+            }
+        }
         self.step(ImportStep::Finish { revision, leases }).await
     }
 

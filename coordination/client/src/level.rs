@@ -3,6 +3,7 @@
 use coordination::LargeRequest;
 
 use crate::large::UNKNOWN;
+use crate::limits::MANY_LEASES_LEVEL;
 use crate::transport::{Payload, Place};
 use crate::{Action, Coordination, Error, LevelInfo, Refusal, Result};
 
@@ -13,6 +14,11 @@ impl Coordination {
     /// The level and the use of the capacity, or `None` at level 0. The request is ordered.
     pub async fn level(&self) -> Result<Option<LevelInfo>> {
         self.ask_level(LargeRequest::Capacity(None)).await
+    }
+
+    /// Whether the cluster has reached [`MANY_LEASES_LEVEL`]. The request is ordered.
+    pub async fn has_many_leases(&self) -> Result<bool> {
+        Ok(self.level().await?.is_some_and(|now| now.level >= MANY_LEASES_LEVEL))
     }
 
     /// Raises the level for good. Only client 0 may. All servers must know that level, which only

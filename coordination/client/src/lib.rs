@@ -95,6 +95,7 @@
 // | `encrypting`, `turns` | the values and comparisons of such a space |
 // | `conversion`, `policy` | its new key, and its users |
 // | `lease`, `wait`, `watch`, `lock` | what lasts longer than one request |
+// | `bundles` | many renewals in one request |
 // | `key_text`, `escape` | keys and bytes as the command `difato` reads and prints them |
 // | `transport` | sending one request |
 // | `driver`, `inbox`, `clock` | I/O around `coordination::session` |
@@ -125,6 +126,7 @@ macro_rules! awaitable {
     };
 }
 
+mod bundles;
 mod clock;
 mod config;
 mod connection;

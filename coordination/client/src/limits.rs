@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 pub use coordination::ENCRYPTION_BYTES;
-pub use coordination::level::ENCRYPTION_LEVEL;
+pub use coordination::level::{ENCRYPTION_LEVEL, MANY_LEASES_LEVEL, lease_limit};
 pub use coordination::limits::*;
 
 /// The time of a lease if the program names none, unless the shortest lease is longer.
@@ -40,6 +40,8 @@ pub(crate) const PART_ENTRIES: usize = EXAMINED_PER_READ / 2;
 pub(crate) const FULL_PAGE_BYTES: usize = READ_BYTES / 4;
 /// A connection that has had a longer message than this may open a second lane for renewals.
 pub(crate) const RENEWAL_LANE_BYTES: usize = 4 << 10;
+/// So may one that has more requests than this in flight. Short requests can be heavy too.
+pub(crate) const RENEWAL_LANE_REQUESTS: usize = 4;
 /// A renewal goes into that lane too if it has no answer after this time.
 pub(crate) const RENEWAL_LANE_DELAY: Duration = Duration::from_millis(100);
 /// That lane is closed if no renewal has needed it for this time.

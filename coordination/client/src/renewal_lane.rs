@@ -32,9 +32,9 @@ impl RenewalLane {
     }
 
     /// Returns when a renewal that was just sent is due for a copy.
-    pub(crate) async fn due(&self) {
+    pub(crate) async fn due(&self, is_crowded: bool) {
         sleep(RENEWAL_LANE_DELAY).await;
-        while !self.is_useful.load(Ordering::Relaxed) {
+        while !is_crowded && !self.is_useful.load(Ordering::Relaxed) {
             sleep(RENEWAL_LANE_DELAY).await;
         }
     }

@@ -33,11 +33,10 @@ impl SpaceKeys {
     /// Reads all files now, because a program may later lose the right to.
     pub(crate) fn load(paths: &Paths, cluster: &Cluster) -> SpaceKeys {
         let text = fs::read(paths.cluster_toml()).ok().and_then(|bytes| decode(&bytes).ok());
-        let first =
-            text.and_then(|text| ClusterOrigin::of(cluster.id()).first_settings(&text).ok()?);
+        let origin = ClusterOrigin::of(cluster.id());
         let keys = SpaceKeys {
             paths: Paths::new(paths.dir()),
-            began_encrypted: first.is_some_and(|first| first.keys.is_some()),
+            began_encrypted: text.is_some_and(|text| origin.began_encrypted(&text)),
             known: Mutex::default(),
         };
         key_file::spaces(paths).iter().for_each(|space| drop(keys.read_again(space)));

@@ -13,7 +13,9 @@ use tokio::time::timeout;
 
 use crate::identity::Claim;
 use crate::large::UNKNOWN;
-use crate::limits::{BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES, REPEATED_BYTES};
+use crate::limits::{
+    BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES, RENEWAL_LANE_REQUESTS, REPEATED_BYTES,
+};
 use crate::renewal_lane::RenewalLane;
 use crate::turns::Turns;
 use crate::{
@@ -196,7 +198,8 @@ impl Transport {
 
     /// Z6: sends a copy of a renewal through a second lane, unless the future is dropped soon.
     pub(crate) async fn overtake(&self, renewal: Vec<u8>) -> Option<(OrderNumber, Reply)> {
-        self.renewals.due().await;
+        let in_flight = self.all_places - self.places.available_permits();
+        self.renewals.due(in_flight > RENEWAL_LANE_REQUESTS).await;
         self.renewals.renew(self.client().ok()?, renewal).await
     }
 

@@ -9,6 +9,7 @@ use crate::auth::needs::Need;
 use crate::auth::{Caller, Permit};
 use crate::deadline::Deadline;
 use crate::front::Front;
+use crate::turns::Lines;
 
 /// The front end, as one call or one job of its own may use it.
 #[derive(Clone)]
@@ -16,11 +17,21 @@ pub(crate) struct Context {
     pub(crate) front: Arc<Front>,
     permit: Arc<Permit>,
     deadline: Deadline,
+    /// Those of the caller's connection.
+    lines: Option<Lines>,
 }
 
 impl Context {
     pub(crate) fn new(front: Arc<Front>, permit: Arc<Permit>, deadline: Deadline) -> Context {
-        Context { front, permit, deadline }
+        Context { front, permit, deadline, lines: None }
+    }
+
+    pub(crate) fn waiting_in(self, lines: Lines) -> Context {
+        Context { lines: Some(lines), ..self }
+    }
+
+    pub(crate) fn lines(&self) -> &Lines {
+        self.lines.as_ref().unwrap_or(&self.front.own_lines)
     }
 
     /// For the front end's own work. No policy denies its requests, and it has no deadline.
@@ -30,7 +41,7 @@ impl Context {
 
     /// The same caller and deadline, with this need instead.
     pub(crate) fn with_need(&self, need: Need) -> Context {
-        Context::new(self.front.clone(), self.permit.with_need(need), self.deadline)
+        Context { permit: self.permit.with_need(need), ..self.clone() }
     }
 
     pub(crate) fn permit(&self) -> &Arc<Permit> {

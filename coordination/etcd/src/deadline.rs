@@ -4,24 +4,38 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::limits::MAX_CALLER_TIMEOUT;
+use crate::limits::{GRPC_TIMEOUT, MAX_CALLER_TIMEOUT};
 
 /// The default is that of a caller who has named none.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Deadline {
     at: Option<Instant>,
+    /// How long each request waits for a quorum if there is no `at`.
+    grace: Duration,
     /// The caller has sent `hasleader`, so it does not wait out the loss of the quorum.
     pub(crate) needs_quorum: bool,
 }
 
 impl Deadline {
     pub(crate) fn new(timeout: Option<Duration>, needs_quorum: bool) -> Deadline {
-        Deadline { at: timeout.and_then(|it| Instant::now().checked_add(it)), needs_quorum }
+        let at = timeout.and_then(|it| Instant::now().checked_add(it));
+        Deadline { at, grace: Duration::ZERO, needs_quorum }
     }
 
-    /// Until when the caller waits for a request that was sent at `sent`.
+    /// A gRPC client names its deadline if it has one. An HTTP client just gives up.
+    pub(crate) fn in_grpc(self) -> Deadline {
+        Deadline { grace: GRPC_TIMEOUT, ..self }
+    }
+
+    /// Until when the caller waits without a quorum, for a request that was sent at `sent`.
     pub(crate) fn end(self, sent: Instant) -> Instant {
-        self.at.map_or(sent, |at| at.min(sent + MAX_CALLER_TIMEOUT))
+        self.at.map_or(sent + self.grace, |_| self.end_if_slow(sent))
+    }
+
+    /// The same with a quorum.
+    pub(crate) fn end_if_slow(self, sent: Instant) -> Instant {
+        let latest = sent + MAX_CALLER_TIMEOUT;
+        self.at.map_or(latest, |at| at.min(latest))
     }
 }
 

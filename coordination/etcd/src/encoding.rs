@@ -12,10 +12,11 @@ use prost::Message;
 use prost::encoding::{self as wire, WireType};
 use tokio::task::yield_now;
 
+use crate::budget::Budget;
 use crate::bulk::{self, Bulk};
 use crate::errors::Result;
 use crate::json::Json;
-use crate::limits::{INLINE_ITEMS, PIECE_BYTES, WHOLE_ANSWER_BYTES};
+use crate::limits::{INLINE_ITEMS, PIECE_BYTES, SMALL_BYTES, WHOLE_ANSWER_BYTES};
 use crate::messages::*;
 
 /// How messages are encoded.
@@ -48,11 +49,32 @@ pub(crate) trait Answer: Message + Json + Sized + 'static {
 }
 
 impl Format {
-    pub(crate) async fn encode(self, answer: impl Answer) -> Result<Encoded> {
-        if answer.items() > INLINE_ITEMS {
-            return bulk::in_background(move || self.begin(answer)).await;
+    /// A long answer counts in the budget until its last piece is encoded.
+    pub(crate) async fn encode(self, answer: impl Answer, budget: &Budget) -> Result<Encoded> {
+        let items = answer.items();
+        let encoded = if items > INLINE_ITEMS {
+            bulk::in_background(move || self.begin(answer)).await?
+        } else {
+            self.begin(answer)
+        };
+        let Encoded::Long(length, pieces) = encoded else { return Ok(encoded) };
+        let held = budget.bulk.charge(length + items * size_of::<KeyValue>());
+        Ok(Encoded::Long(length, pieces.inspect(move |_| _ = &held).boxed()))
+    }
+
+    /// For a stream. Many may share their events, and each makes its copy when there is room.
+    pub(crate) async fn encode_when_room(
+        self,
+        answer: impl Answer,
+        budget: &Budget,
+    ) -> Result<Encoded> {
+        let length =
+            if answer.items() > INLINE_ITEMS { WHOLE_ANSWER_BYTES } else { answer.encoded_len() };
+        let mut _room = None;
+        if length >= SMALL_BYTES {
+            _room = Some(budget.answers.reserve(length.min(WHOLE_ANSWER_BYTES)).await);
         }
-        Ok(self.begin(answer))
+        self.encode(answer, budget).await
     }
 
     fn begin(self, answer: impl Answer) -> Encoded {

@@ -73,6 +73,7 @@ known! {
     TIMED_OUT: Unavailable, "etcdserver: request timed out";
     NO_QUORUM: Unavailable, "etcdserver: no leader";
     STOPPED: Unavailable, "etcdserver: server stopped";
+    TOO_MANY_CONNECTIONS: Unavailable, "this front end has too many connections; use another one";
     OVERTAKEN: Unavailable, "the keys changed faster than they were read; ask for fewer at a time";
     SNAPSHOT_UNANSWERED: Aborted, "a snapshot needs a quorum; see `difato status`";
     SESSION_EXPIRED: Unknown, "mutex: session is expired";

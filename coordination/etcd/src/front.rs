@@ -1,5 +1,6 @@
 //! What all calls share: the connection to the cluster, and whether it answers.
 
+mod quorum;
 mod requests;
 
 use std::pin::Pin;
@@ -14,16 +15,20 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
+use self::quorum::Quorum;
 use crate::ages::Ages;
 use crate::alarms::{Alarms, service_room};
 use crate::auth::Auth;
+use crate::budget::Budget;
 use crate::bundles::Bundles;
 use crate::context::Context;
 use crate::errors::{NO_QUORUM, Result, STOPPED, TIMED_OUT, UNEXPECTED, refused};
-use crate::limits::{RETRY_PAUSE, USAGE_TIMEOUT};
+use crate::kv::ReadSizes;
+use crate::limits::{PROBE_INTERVAL, RETRY_PAUSE, USAGE_TIMEOUT};
 use crate::messages::{Header, HeaderResponse};
 use crate::metrics::Metrics;
 use crate::refusals::Refusals;
+use crate::turns::{Lines, Turns};
 use crate::watch::Hub;
 use crate::{Options, Settings, locked};
 
@@ -56,6 +61,11 @@ pub(crate) struct Front {
     pub(crate) settings: Settings,
     pub(crate) auth: Auth,
     pub(crate) ages: Ages,
+    pub(crate) budget: Budget,
+    pub(crate) turns: Turns,
+    pub(crate) own_lines: Lines,
+    pub(crate) read_sizes: ReadSizes,
+    pub(crate) renewals: crate::leases::Renewals,
     pub(crate) hub: Hub,
     pub(crate) alarms: Alarms,
     pub(crate) metrics: Metrics,
@@ -71,9 +81,7 @@ pub(crate) struct Front {
     bundles: Bundles,
     /// Whether the cluster is known to have the large limits. It keeps them for good.
     large_limits: AtomicBool,
-    last_reply: Mutex<Instant>,
-    /// False from when a request has timed out without any reply meanwhile, until the next reply.
-    quorum: watch::Sender<bool>,
+    quorum: Quorum,
     /// What [`Self::recent_usage`] has read last. `None` if that failed.
     last_usage: Mutex<Option<Usage>>,
     /// Held while it reads.
@@ -88,14 +96,20 @@ impl Front {
             (u64::from_le_bytes(std::array::from_fn(|i| hash.as_bytes()[i])) >> 1).max(1)
         };
         let space = service.space_unchecked(&options.space);
+        let budget = Budget::new(settings.memory_budget);
         Front {
             cluster_id: id(&[]),
             member_id: id(&service.client_id().to_be_bytes()),
             member_name: OnceLock::new(),
             auth: Auth::new(&space, &settings),
+            turns: Turns::new(),
+            own_lines: Lines::default(),
+            read_sizes: ReadSizes::new(),
             ages: Ages::default(),
             bundles: Bundles::default(),
-            hub: Hub::new(),
+            renewals: crate::leases::Renewals::default(),
+            hub: Hub::new(&budget.streams),
+            budget,
             alarms: Alarms::default(),
             metrics: Metrics::new(),
             refusals: Refusals::new(&options),
@@ -103,8 +117,7 @@ impl Front {
             usage_turn: Semaphore::new(1),
             stopping: watch::Sender::new(false),
             large_limits: AtomicBool::new(false),
-            last_reply: Mutex::new(Instant::now()),
-            quorum: watch::Sender::new(true),
+            quorum: Quorum::new(Instant::now()),
             space,
             options,
             settings,
@@ -130,7 +143,11 @@ impl Front {
     }
 
     /// Waits until `end`, and beyond it while a slow link is busy with long messages.
-    async fn before<F: Future>(&self, end: Instant, mut answer: Pin<&mut F>) -> Option<F::Output> {
+    pub(crate) async fn before<F: Future>(
+        &self,
+        end: Instant,
+        mut answer: Pin<&mut F>,
+    ) -> Option<F::Output> {
         if let Ok(answer) = timeout_at(end, &mut answer).await {
             return Some(answer);
         }
@@ -141,8 +158,23 @@ impl Front {
         }
     }
 
-    fn set_quorum(&self, quorum: bool) {
-        self.quorum.send_if_modified(|had| std::mem::replace(had, quorum) != quorum);
+    /// Asks the servers whether they are there, while no request is answered. Never returns.
+    pub(crate) async fn call_the_roll(self: Arc<Self>) {
+        let service = self.coordination();
+        loop {
+            sleep(PROBE_INTERVAL / 2).await;
+            self.refusals.end_intervals(Instant::now());
+            if self.quorum.silence() < PROBE_INTERVAL {
+                continue;
+            }
+            let mut sync_time = service.roll_call().await;
+            if sync_time.is_none() {
+                // On a slow link, their answers may be behind long messages.
+                service.await_transfers().await;
+                sync_time = service.roll_call().await;
+            }
+            self.quorum.on_roll_call(sync_time, Instant::now());
+        }
     }
 
     /// Whether the servers are there, but too many processes use this client's key.
@@ -180,8 +212,14 @@ impl Front {
         self.large_limits.load(Ordering::Relaxed)
     }
 
+    /// Takes note of the reply to a renewal, which shows that there is a quorum.
+    pub(crate) fn note_renewal(&self, sent: Instant, reply: &Reply) {
+        self.quorum.on_reply(sent, Instant::now());
+        self.renewals.note_expiry(reply);
+    }
+
     pub(crate) fn has_quorum(&self) -> bool {
-        *self.quorum.borrow()
+        self.quorum.exists()
     }
 
     /// Waits until a stream or a waiting call has to end, and returns its error.
@@ -190,10 +228,9 @@ impl Front {
     }
 
     async fn interruption(&self, needs_quorum: bool) -> Status {
-        let lost = async { drop(self.quorum.subscribe().wait_for(|has| !has).await) };
         let mut stopping = self.stopping.subscribe();
         tokio::select! {
-            () = lost, if needs_quorum => NO_QUORUM.into(),
+            () = self.quorum.lost(), if needs_quorum => NO_QUORUM.into(),
             _ = stopping.wait_for(|stops| *stops) => STOPPED.into(),
         }
     }

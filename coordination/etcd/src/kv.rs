@@ -1,5 +1,6 @@
 //! The service `KV`. Each request becomes one batch. Only long answers need further requests.
 
+mod admission;
 mod check;
 mod pages;
 mod scan;
@@ -9,6 +10,8 @@ use coordination_client::limits::EXAMINED_PER_READ;
 use coordination_client::{Batch, Compare, Delete, Outcome, Revision, SpaceRequest, Subject, Test};
 use tokio::time::{Instant, sleep_until, timeout};
 
+use self::admission::Admission;
+pub(crate) use self::admission::ReadSizes;
 use self::pages::Reader;
 pub(crate) use self::scan::{hash, hash_kv, range_stream};
 pub(crate) use self::txn::txn;
@@ -24,10 +27,13 @@ use crate::messages::{
 
 pub(crate) async fn range(context: &Context, request: RangeRequest) -> Result<RangeResponse> {
     for _ in 0..READ_ATTEMPTS {
-        let first = Batch::default().then(check::range(&request)?);
-        let (reply, space) = context.read(first, request.serializable).await?;
+        let mut admission = Admission::new(context);
+        let first = || Ok(Batch::default().then(check::range(&request)?));
+        let read = |batch| context.read(batch, request.serializable);
+        let (reply, space) = admission.run(first, read).await?;
         let (revision, Outcome::Get(found)) = single_outcome(reply)? else { Err(UNEXPECTED)? };
-        match Reader::new(context, space).complete(&request, found, revision, None).await {
+        let mut reader = Reader::new(context, space, admission);
+        match reader.complete(&request, found, revision, None).await {
             Err(error) if OVERTAKEN.is(&error) => {}
             answer => {
                 context.front.metrics.ranges.inc();

@@ -1,16 +1,25 @@
 //! The service `Lease`. Every renewal is ordered: the front end never answers one by itself.
 
+mod bundling;
+mod keep_alive;
+
 use std::ops::Range;
 
-use coordination_client::{Answer, Error, LeaseId, LeaseInfo, Refusal, Reply, SpaceRequest};
-use futures_util::StreamExt;
+use coordination_client::{
+    Answer, Error, LeaseId, LeaseInfo, Refusal, Reply, Request, SpaceRequest,
+};
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
+use self::bundling::Bundling;
+pub(crate) use self::keep_alive::keep_alive;
 use crate::auth::needs;
+use crate::bulk::in_background;
 use crate::context::Context;
-use crate::errors::{DENIED, Messages, Result, UNEXPECTED, failed, refused, require};
+use crate::errors::{DENIED, Result, UNEXPECTED, failed, refused, require};
 use crate::front::{Front, is_too_long};
 use crate::keys::visible;
-use crate::limits::RENEWALS_IN_FLIGHT;
+use crate::limits::LISTED_LEASES_BYTES;
 use crate::messages::{
     Empty, HeaderResponse, LeaseGrantRequest, LeaseLeasesResponse, LeaseNumber, LeaseResponse,
     LeaseTimeToLiveRequest,
@@ -18,6 +27,40 @@ use crate::messages::{
 
 /// The leases under which front ends follow the space. Lists leave them out.
 pub(crate) const OWN_LEASES: Range<LeaseId> = -(3 << 61)..-(3 << 61) + (1 << 48);
+
+/// What the calls about leases share.
+#[derive(Default)]
+pub(crate) struct Renewals {
+    bundling: Bundling,
+    /// Notified when leases have run out, but have not ended yet.
+    overdue: Notify,
+}
+
+impl Renewals {
+    /// Takes note of the reply to an ordered request.
+    pub(crate) fn note_expiry(&self, reply: &Reply) {
+        if reply.next_expiry_us == Some(0) {
+            self.overdue.notify_one();
+        }
+    }
+}
+
+/// The front end's own work for leases. Never returns.
+pub(crate) async fn upkeep(context: Context) {
+    tokio::join!(context.front.renewals.bundling.follow_level(&context), end_overdue(&context));
+}
+
+/// One request ends only some of the leases that have run out together. Reads show the keys of the
+/// others, so this orders requests until none is left.
+async fn end_overdue(context: &Context) {
+    let front = &context.front;
+    loop {
+        front.renewals.overdue.notified().await;
+        if let Ok(reply) = front.coordination().request(Request::Tick).await {
+            front.renewals.note_expiry(&reply);
+        }
+    }
+}
 
 /// All watches depend on those leases, so no caller may name one (A8).
 pub(crate) fn not_own(id: LeaseId) -> Result<LeaseId> {
@@ -50,8 +93,8 @@ fn read(front: &Front, id: LeaseId, reply: Reply) -> Result<(LeaseResponse, Opti
     }
 }
 
-async fn renew(context: &Context, id: LeaseId, request: SpaceRequest) -> Result<LeaseResponse> {
-    let (answer, lease) = read(&context.front, id, context.request(request).await?)?;
+fn renewed(front: &Front, id: LeaseId, reply: Reply) -> Result<LeaseResponse> {
+    let (answer, lease) = read(front, id, reply)?;
     Ok(LeaseResponse { ttl: lease.map_or(0, |lease| seconds(lease.ttl_ms)), ..answer })
 }
 
@@ -59,21 +102,8 @@ pub(crate) async fn grant(context: &Context, request: LeaseGrantRequest) -> Resu
     let id = if request.id == 0 { random_id().map_err(failed)? } else { not_own(request.id)? };
     // The library raises it to the shortest lease.
     let ttl_ms = (request.ttl.max(1) as u64).saturating_mul(1000);
-    renew(context, id, SpaceRequest::Lease { number: Some(id), ttl_ms }).await
-}
-
-pub(crate) fn keep_alive(
-    context: Context,
-    requests: Messages<LeaseNumber>,
-) -> Messages<LeaseResponse> {
-    let keep = move |request: Result<LeaseNumber>| {
-        let context = context.clone();
-        async move {
-            let id = not_own(request?.id)?;
-            renew(&context, id, SpaceRequest::Keep(id)).await
-        }
-    };
-    requests.map(keep).buffered(RENEWALS_IN_FLIGHT).boxed()
+    let reply = context.request(SpaceRequest::Lease { number: Some(id), ttl_ms }).await?;
+    renewed(&context.front, id, reply)
 }
 
 pub(crate) async fn revoke(context: &Context, request: LeaseNumber) -> Result<HeaderResponse> {
@@ -106,16 +136,29 @@ pub(crate) async fn time_to_live(
     Ok(LeaseResponse { ttl, granted_ttl, keys, ..answer })
 }
 
+/// Lists the leases by their expiry, the next one first.
 pub(crate) async fn list(context: &Context, _: Empty) -> Result<LeaseLeasesResponse> {
-    let mut all: Vec<LeaseNumber> = Vec::new();
-    loop {
-        let after = all.last().map(|lease| lease.id);
+    let mut held = context.front.budget.bulk.reserve(LISTED_LEASES_BYTES).await;
+    let began = Instant::now();
+    let mut all: Vec<(u64, u64, LeaseId)> = Vec::new();
+    let revision = loop {
+        let after = all.last().map(|&(.., id)| id);
         let page = context.ask(SpaceRequest::Leases { after }).await?;
         let (revision, Answer::Leases { leases, more }) = page else { Err(UNEXPECTED)? };
-        all.extend(leases.iter().map(|lease| LeaseNumber { id: lease.number }));
+        // Each page counts from its own time.
+        let now_ms = began.elapsed().as_millis() as u64;
+        all.extend(
+            leases.iter().map(|it| (now_ms.saturating_add(it.left_ms), it.created, it.number)),
+        );
+        held.resize(LISTED_LEASES_BYTES.max(size_of_val(&all[..])));
         if !more {
-            all.retain(|lease| !OWN_LEASES.contains(&lease.id));
-            return Ok(LeaseLeasesResponse { header: context.front.header(revision), leases: all });
+            break revision;
         }
-    }
+    };
+    let leases = in_background(move || {
+        all.retain(|(.., id)| !OWN_LEASES.contains(id));
+        all.sort_unstable();
+        all.iter().map(|&(.., id)| LeaseNumber { id }).collect()
+    });
+    Ok(LeaseLeasesResponse { leases: leases.await?, header: context.front.header(revision) })
 }

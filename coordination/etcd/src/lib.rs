@@ -14,6 +14,7 @@
 //! | `snapshot` | the space as a file that etcd restores |
 //! | `health`, `metrics`, `alarms`, `refusals` | what the operator sees |
 //! | `deadline`, `ages` | how long a caller waits, and how long a compaction does |
+//! | `budget`, `turns` | the memory that programs may take, and whose work goes first |
 //! | `bundles` | reads that share a query |
 //! | `keys` | etcd's keys and ranges as those of the service |
 //! | `context` | for whom a request runs: a caller, or the front end itself |
@@ -24,6 +25,7 @@
 mod ages;
 mod alarms;
 mod auth;
+mod budget;
 mod bulk;
 mod bundles;
 mod context;
@@ -47,6 +49,7 @@ mod refusals;
 mod samples;
 mod server;
 mod snapshot;
+mod turns;
 mod watch;
 
 use std::path::PathBuf;
@@ -54,7 +57,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub use auth::transfer::{UsersError, imported_policy, reset_root};
-pub use limits::BCRYPT_COSTS;
+pub use limits::{BCRYPT_COSTS, MIN_MEMORY_BUDGET};
 #[cfg(feature = "fuzzing")]
 pub use server::fuzzing;
 pub use server::{Address, PortSettings, Ports, Server, Tls, TlsPolicy, TlsVersion};
@@ -85,6 +88,8 @@ pub struct Settings {
     pub certificates_name_users: bool,
     /// Whether it refuses all calls that would need a user while authentication is off.
     pub requires_auth: bool,
+    /// The bytes that programs can make it hold: 2 GiB, and at least [`MIN_MEMORY_BUDGET`].
+    pub memory_budget: u64,
 }
 
 impl Default for Settings {
@@ -95,6 +100,7 @@ impl Default for Settings {
             bcrypt_cost: 10,
             certificates_name_users: false,
             requires_auth: false,
+            memory_budget: 2 << 30,
         }
     }
 }

@@ -15,13 +15,14 @@ use crate::auth::needs::Need;
 use crate::auth::{Caller, Permit, needs, service as auth};
 use crate::context::Context;
 use crate::deadline::Deadline;
-use crate::encoding::{Encoded, Format};
+use crate::encoding::{Answer, Encoded, Format};
 use crate::errors::{Messages, Result, SLOW_BODY, too_large};
 use crate::front::Front;
 use crate::json::{self, Json};
 use crate::limits::{BODY_TIMEOUT, MAX_REQUEST_BYTES};
 use crate::messages::Empty;
 use crate::refusals::Limit;
+use crate::turns::Lines;
 use crate::{elections, health, kv, leases, maintenance, snapshot, watch};
 
 impl Format {
@@ -45,6 +46,7 @@ pub(crate) struct Call {
     /// The URLs of the front end, if the method lists them.
     pub(crate) urls: Vec<String>,
     pub(crate) place: Arc<OwnedSemaphorePermit>,
+    pub(crate) lines: Lines,
 }
 
 pub(crate) enum Answers {
@@ -77,6 +79,17 @@ impl Call {
 
     fn context(&self, need: Need) -> Context {
         Context::new(self.front.clone(), Permit::new(self.caller.clone(), need), self.deadline)
+            .waiting_in(self.lines.clone())
+    }
+
+    fn encode_all(&self, answers: Messages<impl Answer>) -> Messages<Encoded> {
+        let format = self.format;
+        let front = self.front.clone();
+        let encode = move |answer| {
+            let front = front.clone();
+            async move { format.encode_when_room(answer, &front.budget).await }
+        };
+        answers.and_then(encode).boxed()
     }
 
     /// Ends a stream after its first error, or with an error when the front end interrupts it.
@@ -122,7 +135,7 @@ macro_rules! unary {
                 let $request = request;
                 let answer = $answer?;
                 $context.check_at_least_once().await?;
-                Ok(Answers::One($call.format.encode(answer).await?))
+                Ok(Answers::One($call.format.encode(answer, &$call.front.budget).await?))
             })
         })
     };
@@ -140,11 +153,10 @@ macro_rules! streaming {
     ($need:ident, $function:path) => {
         Method::Single(|call, request| {
             Box::pin(async move {
-                let format = call.format;
                 let request = call.format.decode(request)?;
                 let context = call.context(needs::$need(&request));
                 let answers = $function(context, request).await?;
-                Ok(call.stream(answers.and_then(move |answer| format.encode(answer)).boxed()))
+                Ok(call.stream(call.encode_all(answers)))
             })
         })
     };
@@ -156,13 +168,17 @@ macro_rules! duplex {
             let format = call.format;
             let requests = requests.map(move |request| format.decode(request?)).boxed();
             let answers = $function(call.context(needs::$need(&())), requests);
-            answers.and_then(move |answer| format.encode(answer)).boxed()
+            call.encode_all(answers)
         })
     };
 }
 
 pub(crate) const MEMBER_LIST: [&str; 2] =
     ["/etcdserverpb.Cluster/MemberList", "cluster/member/list"];
+
+/// Renewals and probes. Room is kept for them.
+pub(crate) const URGENT: [&str; 3] =
+    ["/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", "/grpc.health.v1.Health/Check"];
 
 /// Finds a method by its gRPC path, or by its JSON path after `/v3/`.
 pub(crate) fn find(path: &str) -> Result<Option<Method>> {

@@ -18,6 +18,7 @@ use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::registry::Registry;
 
 use self::calls::Calls;
+use crate::budget::{Budget, Share};
 use crate::front::{Front, Usage};
 use crate::locked;
 use crate::maintenance::{CLUSTER_VERSION, SERVER_VERSION};
@@ -95,6 +96,7 @@ impl Collector for Scrape {
         write_server(page, front)?;
         self.usage.iter().try_for_each(|usage| write_space(page, usage))?;
         write_work(page, front)?;
+        write_budget(page, &front.budget)?;
         write_wrong_answers(page, &self.ignored)?;
         write_health(page, &front.metrics)?;
         front.metrics.calls.write(page)?;
@@ -177,12 +179,25 @@ fn write_work(page: &mut Page, front: &Front) -> fmt::Result {
     page.gauge("etcd_debugging_mvcc_watch_stream_total", watches.streams, "Streams of watches")?;
     page.gauge("etcd_debugging_mvcc_watcher_total", watches.all, "Watches")?;
     page.gauge("etcd_debugging_mvcc_slow_watcher_total", watches.behind, "Watches that catch up")?;
+    page.counter("difato_etcd_history_reads_total", &front.hub.history_reads, "Pages for watches")?;
+    page.counter("difato_etcd_password_hashes_total", front.auth.hashes(), "Runs of bcrypt")?;
     let refusals = front.refusals.totals().into_iter();
     page.family(
         ("difato_etcd_refusals_total", MetricType::Counter),
         "Requests that a limit has refused",
         refusals.map(|(limit, count)| (vec![("limit", limit)], count as f64)),
     )
+}
+
+fn write_budget(page: &mut Page, budget: &Budget) -> fmt::Result {
+    let Budget { requests, streams, answers, bulk, .. } = budget;
+    let all = [("requests", requests), ("streams", streams), ("answers", answers), ("bulk", bulk)];
+    let samples = |bytes: fn(&Share) -> usize| {
+        all.map(|(name, share)| (vec![("share", name)], bytes(share) as f64))
+    };
+    page.gauge("difato_etcd_memory_budget_bytes", budget.bytes, "What programs may take")?;
+    page.family(("difato_etcd_budget_bytes", Gauge), "A share of memory", samples(Share::limit))?;
+    page.family(("difato_etcd_budget_used_bytes", Gauge), "What it holds", samples(Share::used))
 }
 
 /// U20. A server without a wrong answer has a series too, so that its first one is an increase.

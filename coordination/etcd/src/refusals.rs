@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use crate::limits::{
-    BODY_TIMEOUT, LOGGED_KEY_BYTES, LOGGED_REFUSALS, MAX_CALLS, MAX_JSON_BYTES, MAX_READ_BYTES,
-    MAX_WATCHES, WAITING_PASSWORDS, WARNING_INTERVAL,
+    BODY_TIMEOUT, LOGGED_KEY_BYTES, LOGGED_REFUSALS, MAX_JSON_BYTES, MAX_READ_BYTES,
+    STREAM_QUEUE_BYTES, WAITING_PASSWORDS, WARNING_INTERVAL,
 };
 use crate::{Options, locked};
 
@@ -30,7 +30,10 @@ pub(crate) enum Limit {
     Json,
     BodyTime,
     Read,
-    Calls,
+    Calls(usize),
+    Connections,
+    Memory,
+    Queue,
     Logins,
     Watches,
 }
@@ -61,7 +64,10 @@ impl Limit {
             Limit::Size(..) | Limit::Full(..) => "other",
             Limit::BodyTime => "body_time",
             Limit::Read => "read",
-            Limit::Calls => "calls",
+            Limit::Calls(_) => "calls",
+            Limit::Connections => "connections",
+            Limit::Memory => "memory",
+            Limit::Queue => "queue",
             Limit::Logins => "logins",
             Limit::Watches => "watches",
         }
@@ -104,11 +110,14 @@ impl Limit {
             }
             Limit::BodyTime => fixed(format!("the request took over {BODY_TIMEOUT:?} to arrive")),
             Limit::Read => fixed(format!("the request reads more than {MAX_READ_BYTES} bytes")),
-            Limit::Calls => fixed(format!("{MAX_CALLS} calls are open; start another front end")),
-            Limit::Logins => fixed(format!("{WAITING_PASSWORDS} passwords wait to be hashed")),
-            Limit::Watches => {
-                fixed(format!("{MAX_WATCHES} watches are open; start another front end"))
+            Limit::Calls(most) => format!("{most} calls are open; raise --memory-budget"),
+            Limit::Connections => {
+                "too many connections are open; raise `ulimit -n` or --memory-budget".into()
             }
+            Limit::Memory => "unanswered requests fill their memory; raise --memory-budget".into(),
+            Limit::Queue => fixed(format!("{STREAM_QUEUE_BYTES} bytes wait in this stream")),
+            Limit::Logins => fixed(format!("{WAITING_PASSWORDS} passwords wait to be hashed")),
+            Limit::Watches => "watches fill their memory; raise --memory-budget".into(),
         }
     }
 }

@@ -5,6 +5,8 @@
 //! | `address`, `ports`, `tls` | where and how the front end listens |
 //! | `authority` | repairs a header that Go clients get wrong |
 //! | `cores` | on which threads connections and calls run |
+//! | `places`, `paced` | how many connections are open, and how much each reads at once |
+//! | `intake`, `unsent` | the memory of requests and of answers |
 //! | `routing` | which requests are admitted, and who answers them |
 //! | `admitted` | the counts and the log of a call |
 //! | `grpc`, `gateway` | the framing of gRPC and of JSON |
@@ -17,12 +19,17 @@ mod cores;
 pub mod fuzzing;
 mod gateway;
 mod grpc;
+mod intake;
+mod paced;
+mod places;
 mod ports;
 mod routing;
 mod tls;
+mod unsent;
 
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
@@ -40,16 +47,20 @@ use tokio_rustls::TlsAcceptor;
 
 pub use self::address::Address;
 use self::cores::{Cores, HelperGuard};
+use self::paced::Paced;
+use self::places::Places;
 use self::ports::{Listener, Names};
 pub use self::ports::{PortSettings, Ports};
 pub use self::tls::{Tls, TlsPolicy, TlsVersion};
+use self::unsent::Unsent;
 use crate::context::Context;
 use crate::front::Front;
 use crate::limits::{
-    CLOSE_TIMEOUT, CLUSTER_DEADLINE, HANDSHAKE_TIMEOUT, IDLE_TIMEOUT, MAX_CALLS, MAX_CONNECTIONS,
-    MAX_HEADER_BYTES, MAX_MONITORING_CONNECTIONS, MAX_MONITORING_STREAMS, REQUEST_TIMEOUT,
-    RETRY_PAUSE, START_TIMEOUT, TCP_KEEPALIVE, WARNING_INTERVAL,
+    CLOSE_TIMEOUT, CLUSTER_DEADLINE, CONNECTION_WINDOW_BYTES, FOLLOWER_LEASE, HANDSHAKE_TIMEOUT,
+    IDLE_TIMEOUT, MAX_HEADER_BYTES, MAX_MONITORING_STREAMS, REQUEST_TIMEOUT, RETRY_PAUSE,
+    START_TIMEOUT, TCP_KEEPALIVE, WARNING_INTERVAL,
 };
+use crate::turns::Lines;
 use crate::{Options, Settings, leases, locked};
 
 /// A front end that is running.
@@ -64,7 +75,7 @@ struct Shared {
     front: Arc<Front>,
     names: Names,
     cores: Cores,
-    connections: Arc<Semaphore>,
+    connections: Arc<Places>,
     calls: Arc<Semaphore>,
     next_warning: Mutex<Instant>,
 }
@@ -91,23 +102,27 @@ impl Server {
         settings: Settings,
     ) -> Result<Server, Error> {
         let config = config.deadline(CLUSTER_DEADLINE).number_leases_from(leases::first_own_id()?);
+        let config = config.default_lease(FOLLOWER_LEASE);
         let front = Arc::new(Front::new(&Coordination::with_config(config)?, options, settings));
         if let Some(name) = ports.member_name {
             front.member_name.get_or_init(|| name);
         }
         let (cores, _helpers) = Cores::new();
+        let monitoring_ports = ports.listeners.iter().filter(|it| it.monitoring_only).count();
         let shared = Arc::new(Shared {
             front: front.clone(),
             names: ports.names,
             cores,
-            connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)),
-            calls: Arc::new(Semaphore::new(MAX_CALLS)),
+            connections: Places::for_programs(front.budget.connections, monitoring_ports),
+            calls: Arc::new(Semaphore::new(front.budget.calls)),
             next_warning: Mutex::new(Instant::now()),
         });
         let context = Context::own_work(front.clone());
         let mut tasks = JoinSet::new();
         tasks.spawn(context.clone().probe());
+        tasks.spawn(front.clone().call_the_roll());
         tasks.spawn(context.clone().await_large_limits());
+        tasks.spawn(leases::upkeep(context.clone()));
         for listener in ports.listeners {
             tasks.spawn(shared.clone().accept(listener));
         }
@@ -147,7 +162,12 @@ impl Server {
 #[derive(Clone)]
 struct Peer {
     is_secure: bool,
+    address: SocketAddr,
     monitoring_only: bool,
+    /// It is only for probes and renewals.
+    is_spare: bool,
+    lines: Lines,
+    unsent: Unsent,
     /// The user that its certificate names.
     user: Option<Arc<str>>,
 }
@@ -168,13 +188,10 @@ impl Shared {
 
     async fn accept(self: Arc<Self>, listener: Listener) {
         let Listener { socket, tls, monitoring_only } = listener;
-        let (places, limit) = if monitoring_only {
-            (Arc::new(Semaphore::new(MAX_MONITORING_CONNECTIONS)), MAX_MONITORING_CONNECTIONS)
-        } else {
-            (self.connections.clone(), MAX_CONNECTIONS)
-        };
+        let places =
+            if monitoring_only { Places::for_monitoring() } else { self.connections.clone() };
         loop {
-            let (stream, peer) = match socket.accept().await {
+            let (stream, address) = match socket.accept().await {
                 Ok(accepted) => accepted,
                 Err(why) => {
                     self.warn(&format!("cannot accept a connection: {why}; check `ulimit -n`"));
@@ -182,54 +199,95 @@ impl Shared {
                     continue;
                 }
             };
-            if places.available_permits() == 0 {
-                self.warn(&format!("{limit} connections are open; further ones wait"));
+            let place = places.take().await;
+            if place.is_spare {
+                let limit = places.limit;
+                self.warn(&format!("{limit} connections are open; further ones are closed soon"));
             }
-            let place = places.clone().acquire_owned().await;
-            let (shared, tls) = (self.clone(), tls.as_deref().map(Tls::acceptor));
+            let peer = Peer {
+                is_secure: tls.is_some(),
+                address,
+                monitoring_only,
+                is_spare: place.is_spare,
+                lines: Lines::default(),
+                unsent: Unsent::default(),
+                user: None,
+            };
+            let shared = self.clone();
+            let places = places.clone();
+            let tls = tls.as_deref().map(Tls::acceptor);
             self.cores.spawn(async move {
-                match open(stream, tls.as_ref()).await {
-                    Ok((transport, common_name)) => {
-                        let is_user = shared.front.settings.certificates_name_users;
-                        let (is_secure, user) = (tls.is_some(), common_name.filter(|_| is_user));
-                        shared.serve(transport, Peer { is_secure, monitoring_only, user }).await;
-                    }
-                    Err(why) if why.kind() == ErrorKind::InvalidData => {
-                        let why = tls::describe_failure(&why);
-                        shared.warn(&format!("TLS with {peer} failed: {why}"));
-                    }
-                    Err(_) => {}
+                tokio::select! {
+                    () = shared.open_and_serve(stream, tls, peer) => {}
+                    () = places.expiry(&place) => {}
                 }
-                drop(place);
             });
         }
     }
 
+    async fn open_and_serve(
+        self: Arc<Self>,
+        stream: TcpStream,
+        tls: Option<TlsAcceptor>,
+        peer: Peer,
+    ) {
+        match open(stream, tls.as_ref()).await {
+            Ok((transport, common_name)) => {
+                let user = common_name.filter(|_| self.front.settings.certificates_name_users);
+                self.serve(transport, Peer { user, ..peer }).await;
+            }
+            Err(why) if why.kind() == ErrorKind::InvalidData => {
+                let why = tls::describe_failure(&why);
+                self.warn(&format!("TLS with {} failed: {why}", peer.address));
+            }
+            Err(_) => {}
+        }
+    }
+
     async fn serve(self: Arc<Self>, transport: Box<dyn Transport>, peer: Peer) {
-        let streams = if peer.monitoring_only { MAX_MONITORING_STREAMS } else { MAX_CALLS as u32 };
+        let calls = self.front.budget.calls.min(i32::MAX as usize);
+        // A program with more calls keeps them back, and leaves room for other programs.
+        let streams =
+            if peer.monitoring_only { MAX_MONITORING_STREAMS } else { calls as u32 / 4 * 3 };
         let mut stopping = self.front.stopping.subscribe();
         let mut http = auto::Builder::new(self.cores.clone());
         http.http1()
             .timer(TokioTimer::new())
             .header_read_timeout(IDLE_TIMEOUT)
+            .keep_alive(!peer.is_spare)
+            // Otherwise it copies the answers, and they leave the budget too early.
+            .writev(true)
             .title_case_headers(true)
             .max_buf_size(MAX_HEADER_BYTES);
         http.http2()
             .auto_date_header(false)
             .max_header_list_size(MAX_HEADER_BYTES as u32)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_concurrent_streams(streams)
             // A program may cancel all its calls at once.
-            .max_pending_accept_reset_streams(MAX_CALLS);
-        let service = service_fn(move |request| {
-            let (shared, peer) = (self.clone(), peer.clone());
-            Box::pin(async move { Ok::<_, Infallible>(shared.answer(request, &peer).await) })
+            .max_pending_accept_reset_streams(calls);
+        let service = service_fn(|request| {
+            let shared = self.clone();
+            let peer = peer.clone();
+            Box::pin(async move {
+                let response = shared.answer(request, &peer).await;
+                let share = shared.front.budget.answers.clone();
+                Ok::<_, Infallible>(peer.unsent.count(response, share))
+            })
         });
         let (read, write) = tokio::io::split(transport);
-        let transport = tokio::io::join(authority::Repaired::new(read), write);
+        let transport = tokio::io::join(authority::Repaired::new(Paced::new(read)), write);
         let mut connection = pin!(http.serve_connection(TokioIo::new(transport), service));
         // An error concerns only this client, which sees it too.
         tokio::select! {
             _ = &mut connection => return,
+            () = peer.unsent.stalled(&self.front.budget) => {
+                return self.warn(&format!(
+                    "closed the connection of {}, which did not read its answers while memory was \
+                     short; see --memory-budget",
+                    peer.address
+                ));
+            }
             _ = stopping.wait_for(|stops| *stops) => connection.as_mut().graceful_shutdown(),
         }
         let _ = connection.await;

@@ -12,7 +12,7 @@
 use protocol::lanes::{shares_from_the_start, sharing_from_the_start};
 use shared_registers::crypto::ClusterId;
 
-use super::{FirstSettings, FirstSettingsError, first_state, inherit};
+use super::{FirstSettings, FirstSettingsError, first_state, inherit, names_keys};
 use crate::{Service, has_large_mark, with_large_mark};
 
 /// What a cluster's id says about its first state.
@@ -47,6 +47,11 @@ impl ClusterOrigin {
     /// See [`FirstSettingsError`].
     pub fn first_settings(self, text: &str) -> Result<Option<FirstSettings>, FirstSettingsError> {
         FirstSettings::read(&self.id().0, text)
+    }
+
+    /// Whether that `text` says that the first spaces are encrypted, at whatever level.
+    pub fn began_encrypted(self, text: &str) -> bool {
+        names_keys(&self.id().0, text)
     }
 
     /// Makes the service as it was before its first request.

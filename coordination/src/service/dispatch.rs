@@ -68,6 +68,7 @@ impl Service {
             return Ok(created);
         }
         let id = self.spaces.find(name).ok_or_else(|| Error::NoSpace(name.to_owned()))?;
+        self.last_work = self.work_in_space(id, &request);
         let rights = self.rights(id, client);
         let mut run = Run::new(id, client, room);
         rights.to_use()?;
@@ -157,6 +158,10 @@ impl Service {
                 let id = self.usable_space(caller, &space)?;
                 self.replace_policy(id, caller, &policy)?;
                 (id, Answer::Done, None)
+            }
+            LargeRequest::Renew(space, numbers) => {
+                let id = self.usable_space(caller, &space)?;
+                (id, self.keep_leases(id, caller, &numbers)?, None)
             }
         };
         Ok(Response { answer: Ok(answer), revision: self.spaces.get(id).head.revision, appendix })

@@ -98,6 +98,9 @@ impl Service {
             ImportStep::Changes(changes) if !converts => {
                 checked.and_then(|()| self.import_changes(hidden, import, changes))
             }
+            ImportStep::Leases(leases) if !converts => {
+                checked.and_then(|()| self.import_leases(hidden, import, &leases))
+            }
             ImportStep::Finish { revision, leases } if !converts => {
                 checked.and_then(|()| self.finish_import((hidden, name), import, revision, &leases))
             }
@@ -137,6 +140,7 @@ impl Service {
     /// Ends an import without effect. Its space is freed in steps.
     pub(super) fn abandon(&mut self, hidden: SpaceId) {
         self.spaces.get_mut(hidden).set_import(None);
+        self.leases.remove_all(&mut self.store, hidden);
         self.retire(hidden);
     }
 
@@ -191,6 +195,36 @@ impl Service {
         exceeded.map_or(Ok(()), |(what, most)| Err(Error::Full(what, most)))
     }
 
+    fn check_new_leases(
+        &self,
+        (hidden, target): (SpaceId, SpaceId),
+        client: u32,
+        leases: &[(LeaseId, u64)],
+    ) -> Result<(), Error> {
+        let mut numbers = BTreeSet::new();
+        for &(number, _) in leases {
+            if !numbers.insert(number) || self.leases.get(hidden, number).is_ok() {
+                return Err(Error::Exists(Taken::Lease(number)));
+            }
+        }
+        self.check_lease_limit(target, client, leases.len(), self.leases.count_of(target, client))
+    }
+
+    fn import_leases(
+        &mut self,
+        hidden: SpaceId,
+        Import { target, client, .. }: Import,
+        leases: &[(LeaseId, u64)],
+    ) -> Result<(), Error> {
+        check_total(&self.store, self.rules)?;
+        self.check_new_leases((hidden, target), client, leases)?;
+        self.admit_bytes(leases.len() as u64 * (LEASE_CHARGE + ITEM_BYTES))?;
+        for &(number, ttl_ms) in leases {
+            self.hold_lease(hidden, client, number, ttl_ms);
+        }
+        Ok(())
+    }
+
     fn finish_import(
         &mut self,
         (hidden, name): (SpaceId, &str),
@@ -199,12 +233,7 @@ impl Service {
         leases: &[(LeaseId, u64)],
     ) -> Result<(), Error> {
         self.check_room(hidden, target)?;
-        let mut numbers = BTreeSet::new();
-        if let Some(&(twice, _)) = leases.iter().find(|(number, _)| !numbers.insert(*number)) {
-            return Err(Error::Exists(Taken::Lease(twice)));
-        }
-        let ending = self.leases.count_of(target, client);
-        self.leases.check_room(client, leases.len().saturating_sub(ending))?;
+        self.check_new_leases((hidden, target), client, leases)?;
         let (filled, options) = (self.spaces.get(hidden), &self.spaces.get(target).options);
         let [old, new] =
             [&filled.options, options].map(|it| options_bytes(it, filled.entries.len()));
@@ -226,6 +255,7 @@ impl Service {
         space.head.revision = space.head.revision.max(revision).max(floor);
         space.compact(oldest.max(floor));
         self.take_place((hidden, target), name);
+        self.start_held_leases(hidden);
         for &(number, ttl_ms) in leases {
             self.start_lease(hidden, client, number, ttl_ms);
         }

@@ -7,15 +7,21 @@ use protocol::canary::{Canary, broken};
 use serde::{Deserialize, Serialize};
 
 use super::Service;
+use super::budget::Budget;
 use super::execution::{Run, check_total};
 use super::footprint::{ITEM_BYTES, LEASE_CHARGE};
 use super::items::{Doomed, Item};
+use super::protection::Caller;
 use super::rights::Rights;
 use super::space::SpaceId;
 use super::store::{ItemId, Store};
 use super::tickets::State;
-use crate::limits::{LEASES_PER_CLIENT, LEASES_PER_PAGE};
-use crate::{Answer, Capacity, Error, Key, LeaseId, LeaseInfo, Taken, codec};
+use crate::level::lease_limit;
+use crate::limits::{
+    EXAMINED_PER_REQUEST, LEASES_PER_BUNDLE, LEASES_PER_CLIENT, LEASES_PER_PAGE, MAX_TTL_MS,
+};
+use crate::validation::at_most;
+use crate::{Answer, Capacity, Error, Key, LeaseId, LeaseInfo, Measure, Taken, codec};
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Lease {
@@ -42,12 +48,6 @@ impl Leases {
         self.all.len()
     }
 
-    /// Checks that a client may have this many more leases.
-    pub(super) fn check_room(&self, owner: u32, more: usize) -> Result<(), Error> {
-        let fits = self.per_owner.get(&owner).unwrap_or(&0) + more <= LEASES_PER_CLIENT;
-        if fits { Ok(()) } else { Err(Error::Full(Capacity::Leases, LEASES_PER_CLIENT as u64)) }
-    }
-
     pub(super) fn count_of(&self, space: SpaceId, owner: u32) -> usize {
         self.of_space(space, None).filter(|(_, lease)| lease.owner == owner).count()
     }
@@ -64,6 +64,12 @@ impl Leases {
         self.by_end.remove(&(lease.ends_us, space, number));
         *self.per_owner.entry(lease.owner).or_default() -= 1;
         store.remove(item);
+    }
+
+    pub(super) fn remove_all(&mut self, store: &mut Store, space: SpaceId) {
+        for (number, _) in Vec::from_iter(self.of_space(space, None)) {
+            self.remove(store, space, number);
+        }
     }
 
     /// Gives all leases of a space to another, as they are.
@@ -94,6 +100,22 @@ impl Leases {
 }
 
 impl Service {
+    /// Checks that a client may have `more` leases, once so many of its own are `ending`.
+    pub(super) fn check_lease_limit(
+        &self,
+        space: SpaceId,
+        owner: u32,
+        more: usize,
+        ending: usize,
+    ) -> Result<(), Error> {
+        // A client that can only read must not be able to fill the service.
+        let rights = self.rights(space, owner);
+        let has_many = self.rules.has_many_leases && (rights.add || rights.administer);
+        let most = self.capacity().filter(|_| has_many).map_or(LEASES_PER_CLIENT, lease_limit);
+        let fits = self.leases.per_owner.get(&owner).unwrap_or(&0) + more <= most + ending;
+        if fits { Ok(()) } else { Err(Error::Full(Capacity::Leases, most as u64)) }
+    }
+
     pub(super) fn create_lease(
         &mut self,
         space: SpaceId,
@@ -102,7 +124,7 @@ impl Service {
         ttl_ms: u64,
     ) -> Result<Answer, Error> {
         check_total(&self.store, self.rules)?;
-        self.leases.check_room(owner, 1)?;
+        self.check_lease_limit(space, owner, 1, 0)?;
         self.admit_bytes(LEASE_CHARGE + ITEM_BYTES)?;
         let taken = |number| self.leases.get(space, number).is_ok();
         let number = match number {
@@ -125,7 +147,20 @@ impl Service {
         number: LeaseId,
         ttl_ms: u64,
     ) -> Answer {
-        self.renew(space, number, Lease { created: self.order, owner, ttl_ms, ends_us: 0 })
+        let lease = Lease { created: self.order, owner, ttl_ms, ends_us: 0 };
+        Answer::Lease(self.store_lease(space, number, lease, ttl_ms))
+    }
+
+    /// Adds a lease to the hidden space of an import, where it does not run out.
+    pub(super) fn hold_lease(&mut self, space: SpaceId, owner: u32, number: LeaseId, ttl_ms: u64) {
+        let lease = Lease { created: self.order, owner, ttl_ms, ends_us: 0 };
+        self.store_lease(space, number, lease, MAX_TTL_MS);
+    }
+
+    pub(super) fn start_held_leases(&mut self, space: SpaceId) {
+        for (number, lease) in Vec::from_iter(self.leases.of_space(space, None)) {
+            self.renew(space, number, lease);
+        }
     }
 
     pub(super) fn keep_lease(
@@ -138,15 +173,49 @@ impl Service {
         if lease.owner != rights.client {
             rights.to_add()?;
         }
-        self.leases.remove(&mut self.store, space, number);
-        Ok(self.renew(space, number, lease))
+        Ok(Answer::Lease(self.renew(space, number, lease)))
     }
 
-    fn renew(&mut self, space: SpaceId, number: LeaseId, mut lease: Lease) -> Answer {
-        lease.ends_us = self.head.clock_us.saturating_add(lease.ttl_ms.saturating_mul(1000));
+    /// L4: judges each lease as a request of its own would, and then renews those that pass.
+    pub(super) fn keep_leases(
+        &mut self,
+        space: SpaceId,
+        caller: Caller<'_>,
+        numbers: &[LeaseId],
+    ) -> Result<Answer, Error> {
+        at_most(numbers.len() as u64, LEASES_PER_BUNDLE as u64, Measure::Operations)?;
+        let rights = self.rights(space, caller.client);
+        let mut work = Budget::of(Measure::Examined, EXAMINED_PER_REQUEST);
+        let mut judged = Vec::with_capacity(numbers.len());
+        for &number in numbers {
+            let Ok(lease) = self.leases.get(space, number) else { continue };
+            let is_allowed = (lease.owner == rights.client || rights.add)
+                && self.may_use_lease(space, caller, number, &mut work)?;
+            judged.push((number, lease, is_allowed || broken(Canary::L4AnyLease)));
+        }
+        let leases = judged.into_iter().map(|(number, lease, is_allowed)| match is_allowed {
+            true => self.renew(space, number, lease),
+            false => LeaseInfo { ttl_ms: 0, ..self.lease_info((number, lease)) },
+        });
+        Ok(Answer::Leases { leases: leases.collect(), more: false })
+    }
+
+    fn renew(&mut self, space: SpaceId, number: LeaseId, lease: Lease) -> LeaseInfo {
+        self.leases.remove(&mut self.store, space, number);
+        self.store_lease(space, number, lease, lease.ttl_ms)
+    }
+
+    fn store_lease(
+        &mut self,
+        space: SpaceId,
+        number: LeaseId,
+        mut lease: Lease,
+        left_ms: u64,
+    ) -> LeaseInfo {
+        lease.ends_us = self.head.clock_us.saturating_add(left_ms.saturating_mul(1000));
         let item = self.store.insert(&Item::Lease(space, number, lease));
         self.leases.index(space, number, item, lease);
-        Answer::Lease(self.lease_info((number, lease)))
+        self.lease_info((number, lease))
     }
 
     fn lease_info(&self, (number, lease): (LeaseId, Lease)) -> LeaseInfo {

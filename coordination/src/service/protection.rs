@@ -157,6 +157,19 @@ impl Service {
         })
     }
 
+    /// The same for one lease of a bundle.
+    pub(super) fn may_use_lease(
+        &self,
+        id: SpaceId,
+        caller: Caller<'_>,
+        lease: LeaseId,
+        work: &mut Budget,
+    ) -> Result<bool, Error> {
+        let writable = caller.envelope.and_then(|it| it.guard.writable.as_ref());
+        writable
+            .map_or(Ok(true), |ranges| self.spaces.get(id).has_lease_within(lease, ranges, work))
+    }
+
     /// A1: the stamp shows that the caller knows the policy that it replaces.
     pub(super) fn replace_policy(
         &mut self,

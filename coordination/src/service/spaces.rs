@@ -201,9 +201,7 @@ impl Service {
             self.close(handle);
             self.announce(handle);
         }
-        for (number, _) in Vec::from_iter(self.leases.of_space(id, None)) {
-            self.leases.remove(&mut self.store, id, number);
-        }
+        self.leases.remove_all(&mut self.store, id);
         self.spaces.ids.remove(name);
         self.warned_us.remove(&id);
         self.retire(id);

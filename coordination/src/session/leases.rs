@@ -6,6 +6,10 @@ use protocol::canary::{Canary, broken};
 use super::{Call, Handle, Loss, Output, Purpose, RETRY_PAUSE, Session};
 use crate::{Answer, Error, LeaseId, Reply, Request, SpaceRequest};
 
+/// A renewal follows an unanswered one only while fewer calls than this are open, besides a tick.
+/// More could make the lane ask for a larger window, which holds up all requests (M6).
+const OVERLAPPING_CALLS: usize = 2;
+
 #[derive(Debug)]
 pub(super) struct Lease {
     pub(super) space: String,
@@ -14,6 +18,8 @@ pub(super) struct Lease {
     identity: Option<(LeaseId, u64)>,
     /// 0.9 of `ttl` after the last successful renewal was handed over.
     until: Micros,
+    /// When its latest renewal was handed over, until that has a result.
+    renewing: Option<Micros>,
     /// When its next request is due. `None` while it waits for a reply or for the program.
     due: Option<Micros>,
     /// Its entry in [`Session::timers`].
@@ -25,6 +31,11 @@ pub(super) struct Lease {
 }
 
 impl Lease {
+    /// When a further renewal follows the unanswered one.
+    fn overlap_at(&self) -> Option<Micros> {
+        self.renewing.map(|sent| sent.plus(Micros(self.ttl.0 / 6)))
+    }
+
     /// Its number, while the program may rely on it.
     pub(super) fn valid_number(&self) -> Option<LeaseId> {
         self.identity.filter(|_| !self.lost).map(|(number, _)| number)
@@ -38,7 +49,17 @@ impl Session {
         let create = SpaceRequest::Lease { number, ttl_ms: ttl.0.div_ceil(1000) };
         self.send(Purpose::Renew(handle, self.now), Request::Space(space.clone(), create));
         let (identity, until, due, timer) = (None, Micros(0), None, None);
-        let lease = Lease { space, ttl, identity, until, due, timer, lost: false, ending: false };
+        let lease = Lease {
+            space,
+            ttl,
+            identity,
+            until,
+            renewing: None,
+            due,
+            timer,
+            lost: false,
+            ending: false,
+        };
         assert!(self.leases.insert(handle, lease).is_none(), "{handle:?} is used twice");
     }
 
@@ -76,7 +97,7 @@ impl Session {
     }
 
     pub(super) fn renew_now(&mut self, handle: Handle) {
-        if self.leases.get(&handle).is_some_and(|lease| lease.due.is_some()) {
+        if self.leases.get(&handle).is_some_and(|it| it.due.is_some() && it.renewing.is_none()) {
             self.schedule(handle, Some(self.now));
         }
     }
@@ -95,17 +116,32 @@ impl Session {
         while let Some(&(_, handle)) = self.timers.first().filter(|(at, _)| *at <= self.now) {
             let lease = &self.leases[&handle];
             let (number, _) = lease.identity.expect("only a lease that exists has a timer");
-            let (purpose, request) = if lease.ending {
-                (Purpose::End(handle), SpaceRequest::End(number))
+            if lease.ending {
+                let request = Request::Space(lease.space.clone(), SpaceRequest::End(number));
+                self.send(Purpose::End(handle), request);
+                self.schedule(handle, None);
             } else if self.now < lease.until {
-                (Purpose::Renew(handle, self.now), SpaceRequest::Keep(number))
+                self.renew(handle, number);
             } else {
                 self.lose_lease(handle, Loss::NotRenewed);
-                continue;
-            };
-            self.send(purpose, Request::Space(lease.space.clone(), request));
-            self.schedule(handle, None);
+            }
         }
+    }
+
+    /// With one renewal at a time, two slow answers in a row would have to fit into the lease. So
+    /// the next one follows after a sixth of its time, if there is no answer by then.
+    fn renew(&mut self, handle: Handle, number: LeaseId) {
+        let Some(lease) = self.leases.get_mut(&handle) else { return };
+        let calls = self.calls.values().filter(|it| !matches!(it, Purpose::Tick));
+        let open = calls.take(OVERLAPPING_CALLS).count();
+        if lease.renewing.is_some() && open >= OVERLAPPING_CALLS {
+            return self.schedule(handle, None);
+        }
+        lease.renewing = Some(self.now);
+        let due = lease.overlap_at();
+        let request = Request::Space(lease.space.clone(), SpaceRequest::Keep(number));
+        self.send(Purpose::Renew(handle, self.now), request);
+        self.schedule(handle, due);
     }
 
     /// Takes the reply to the request that creates or renews a lease.
@@ -117,6 +153,9 @@ impl Session {
             Err(error) => return self.not_renewed(handle, Loss::Refused(error)),
         };
         let is_new = lease.identity.is_none();
+        if is_new && lease.lost && !lease.ending {
+            return; // An earlier reply has shown that the number is another lease's.
+        }
         if *lease.identity.get_or_insert(identity) != identity && !lease.ending {
             // Another lease has taken the number. It is not ours to end.
             lease.identity = None;
@@ -149,11 +188,15 @@ impl Session {
         let Some(lease) = self.leases.get_mut(&handle) else { return };
         let Some((number, _)) = lease.identity else { return };
         let until = sent.plus(Micros(lease.ttl.0 / 10 * 9));
+        if until < lease.until {
+            return; // A later renewal has been answered first.
+        }
         if until <= self.now {
             return self.lose_lease(handle, Loss::NotRenewed);
         }
         (lease.until, lease.lost) = (until, false);
-        let due = sent.plus(Micros(lease.ttl.0 / 3));
+        lease.renewing.take_if(|latest| *latest <= sent);
+        let due = lease.overlap_at().unwrap_or(sent.plus(Micros(lease.ttl.0 / 3)));
         self.schedule(handle, Some(due));
         self.outputs.push(Output::Valid { lease: handle, number, until });
     }
@@ -166,8 +209,9 @@ impl Session {
         self.lose_lease(handle, why);
     }
 
-    pub(super) fn on_renewal_failed(&mut self, handle: Handle) {
-        let Some(lease) = self.leases.get(&handle) else { return };
+    pub(super) fn on_renewal_failed(&mut self, handle: Handle, sent: Micros) {
+        let Some(lease) = self.leases.get_mut(&handle) else { return };
+        lease.renewing.take_if(|latest| *latest <= sent);
         if lease.identity.is_none() {
             self.not_renewed(handle, Loss::Unanswered);
         } else if !lease.lost {

@@ -49,6 +49,36 @@ fn validity_counts_from_before_the_renewal_that_succeeded() {
 }
 
 #[test]
+fn renewals_overlap_so_that_a_lease_of_20_s_outlasts_answers_that_take_10_s() {
+    let mut world = World::new(20_000);
+    let mut replies = std::collections::VecDeque::new();
+    for step in 0..1000 {
+        world.pass(100);
+        if replies.front().is_some_and(|(at, _)| *at <= step) {
+            world.step(replies.pop_front().unwrap().1);
+        }
+        while !world.sent.is_empty() {
+            replies.push_back((step + 100, world.order_next()));
+        }
+        assert!(replies.len() <= 2);
+    }
+    assert_eq!(told!(world, Output::Lost { .. }), 0);
+}
+
+#[test]
+fn a_second_renewal_does_not_adopt_another_lease_with_the_same_number() {
+    let mut world = World::new(9000);
+    world.other(SpaceRequest::End(world.lease));
+    world.other(SpaceRequest::Lease { number: Some(world.lease), ttl_ms: 9000 });
+    world.pass(3000);
+    world.pass(1500);
+    assert_eq!(world.sent.len(), 2);
+    world.settle();
+    world.step(Input::End(LEASE));
+    assert!(world.sent.is_empty());
+}
+
+#[test]
 fn late_replies_and_grants_do_not_revive_a_lease() {
     let mut world = World::new(9000);
     world.wait(1, false);

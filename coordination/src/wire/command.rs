@@ -76,6 +76,7 @@ fn is_known(request: &LargeRequest, client: u32, rules: &Rules) -> bool {
         }
         LargeRequest::Level { .. } | LargeRequest::Capacity(_) => rules.knows_capacity,
         LargeRequest::Protection { .. } | LargeRequest::Policy(..) => rules.knows_encryption,
+        LargeRequest::Renew(..) => rules.has_many_leases,
         LargeRequest::Import { step, .. } => match step {
             ImportStep::Begin { .. }
             | ImportStep::Changes(_)
@@ -85,6 +86,7 @@ fn is_known(request: &LargeRequest, client: u32, rules: &Rules) -> bool {
             | ImportStep::BeginConversion(_)
             | ImportStep::Entries { .. }
             | ImportStep::FinishConversion(_) => rules.knows_encryption,
+            ImportStep::Leases(_) => rules.has_many_leases,
         },
     }
 }

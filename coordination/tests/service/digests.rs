@@ -15,10 +15,10 @@ use crate::support::*;
 const RECORDED: &str = include_str!("digests.txt");
 const SIZES: Sizes =
     Sizes { segment_bytes: 256, history_changes: 24, page_bytes: 100, reply_bytes: 400 };
-const ROWS: [Row; 4] = [Row::Small, Row::Large, Row::Level1, Row::Level2];
+const ROWS: [Row; 5] = [Row::Small, Row::Large, Row::Level1, Row::Level2, Row::Level3];
 
 /// What the seeded requests must reach, in a row and in all later ones.
-const OUTCOMES: [(Row, &str); 4] = [
+const OUTCOMES: [(Row, &str); 5] = [
     (
         Row::Small,
         "Done Batch Pending Collected Cancelled Changes Lease Leases Space Spaces Settings \
@@ -34,6 +34,7 @@ const OUTCOMES: [(Row, &str); 4] = [
          query:NoKey query:NotEncrypted query:NewerKey query:OtherKey query:Stale \
          query:OldPolicy update:OldPolicy",
     ),
+    (Row::Level3, "bundle held"),
 ];
 
 fn assert_recorded(kind: &str, lines: &[String]) {
@@ -46,7 +47,7 @@ fn seeded_requests_give_the_recorded_bytes_in_every_row_and_across_every_switch(
     let mut lines = Vec::new();
     let mut reached = BTreeSet::new();
     // The bits of a seed choose the rows that follow the first.
-    for seed in 0..8 {
+    for seed in (0..8).chain([8, 9, 10, 12]) {
         let mut recorder = Recorder::new(Service::with_sizes(SIZES), seed);
         for (index, row) in ROWS.into_iter().enumerate() {
             if index == 0 || seed & (1 << (index - 1)) != 0 {
@@ -72,7 +73,8 @@ fn seeded_requests_give_the_recorded_bytes_in_every_row_and_across_every_switch(
 #[test]
 fn requests_at_the_real_limits_give_the_recorded_bytes_from_every_first_state() {
     let at_level = |level| Service::at_level(level, DEFAULT_CAPACITY).unwrap();
-    let first_states = [Service::default(), Service::with_large_limits(), at_level(1), at_level(2)];
+    let first_states =
+        [Service::default(), Service::with_large_limits(), at_level(1), at_level(2), at_level(3)];
     let lines = first_states.map(|service| {
         let mut recorder = Recorder::new(service, 0);
         recorder.send_at_limits();

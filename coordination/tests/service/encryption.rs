@@ -20,7 +20,7 @@ pub(crate) fn import(index: u64, step: ImportStep) -> Vec<u8> {
     LargeRequest::Import { space: SAFE.into(), run: RUN, index, step }.encode()
 }
 
-fn at_level(level: u32) -> Server {
+pub(crate) fn at_level(level: u32) -> Server {
     let mut s = Server::new();
     s.service.raise_level(level, DEFAULT_CAPACITY).unwrap();
     s

@@ -20,6 +20,7 @@ mod encryption;
 mod imports;
 mod lanes;
 mod large;
+mod leases;
 mod mass_deletions;
 mod model;
 mod queries;

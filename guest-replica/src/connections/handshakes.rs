@@ -14,6 +14,7 @@ use shared_registers::link::LinkError;
 
 use super::Connections;
 use crate::keys::Choice;
+use crate::limits::SLOW_HANDSHAKE;
 use crate::net::{Poll, Socket, Token, nonce};
 
 /// A connection whose handshake is under way.
@@ -52,10 +53,9 @@ impl Connections {
 
     /// Closes the connections whose handshake has timed out.
     pub(super) fn time_out_handshakes(&mut self, now: Micros, counters: &mut ProcessCounters) {
-        while let Some(oldest) = self.unproven.first_entry().filter(|it| it.get().deadline <= now) {
-            oldest.remove();
-            counters.handshake_timeouts += 1;
-        }
+        let before = self.unproven.len();
+        self.unproven.retain(|_, it| now < it.deadline);
+        counters.handshake_timeouts += (before - self.unproven.len()) as u64;
     }
 
     /// The handshakes that wait for a ticket, oldest first.
@@ -94,12 +94,14 @@ impl Connections {
         step: impl FnOnce(&mut Opening<Socket>) -> Result<Progress, LinkError>,
         counters: &mut ProcessCounters,
     ) {
-        let Some(Unproven { mut opening, from, deadline }) = self.unproven.remove(&token) else {
+        let Some(Unproven { mut opening, from, mut deadline }) = self.unproven.remove(&token)
+        else {
             return;
         };
         opening.socket().reset_budget();
         let mut progress = step(&mut opening);
         if let Ok(Progress::NeedsKey(party, kind)) = progress {
+            deadline = deadline.plus(SLOW_HANDSHAKE);
             progress = match self.keys.choose(party, kind) {
                 Choice::Fixed(key) | Choice::Wrong(key) => opening.use_key(&key),
                 Choice::Ticket => Ok(Progress::Incomplete),

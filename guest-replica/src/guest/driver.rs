@@ -183,7 +183,8 @@ impl Io<'_> {
         self.connections.routes.route_answer(client, message, &mut tokens);
         self.counters.dropped_replies += u64::from(tokens.is_empty());
         for token in tokens.drain(..) {
-            if self.reply(token, message) {
+            let short = self.connections.routes.shortened(token, message);
+            if self.reply(token, short.as_ref().unwrap_or(message)) {
                 self.trace.on_sealed(client, message);
             }
         }

@@ -2,9 +2,16 @@
 //! the host says so (E6).
 
 use protocol::tickets::NoHost;
+use shared_registers::channel::Party;
 
 use super::Guest;
+use crate::limits::SYNCS_PER_TICKET;
 use crate::net::token_peer;
+
+/// Whether slow syncs explain why the host is stalled, so that a ticket will come.
+fn is_only_slow(NoHost { still_ms, sync_ms, sync_hangs }: NoHost) -> bool {
+    !sync_hangs && still_ms < sync_ms.saturating_mul(SYNCS_PER_TICKET)
+}
 
 impl Guest<'_> {
     /// Continues the handshakes whose tickets have arrived, and asks for the others. Strangers can
@@ -16,8 +23,11 @@ impl Guest<'_> {
             return;
         }
         if let Some(notice) = self.why_no_tickets() {
-            for (token, _) in Vec::from_iter(self.connections.wanted_tickets()) {
-                self.connections.say_no_host(token, notice, &mut self.counters);
+            for (token, question) in Vec::from_iter(self.connections.wanted_tickets()) {
+                // The operator wants to know at once what is wrong.
+                if question.party == Party::Operator || !is_only_slow(notice) {
+                    self.connections.say_no_host(token, notice, &mut self.counters);
+                }
             }
         }
         let waiting =

@@ -165,6 +165,7 @@ impl Agent {
             start,
             exchange: Micros::from_ms(cluster.timing.exchange_ms),
             spin: Micros(cluster.timing.spin_us),
+            slow_sync: None,
             tick_at: Micros(0),
             full_logged: None,
             waits_logged: None,

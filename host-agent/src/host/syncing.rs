@@ -31,6 +31,11 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         !self.sync_first.always && self.sync_first.lingers(now)
     }
 
+    /// R10: sends `LENGTHS` now, between two ticks.
+    pub(crate) fn announce_lengths(&mut self) {
+        self.peers.announce();
+    }
+
     /// R10: enters or leaves sync-first mode.
     pub(super) fn check_sync_mode(&mut self, now: Now) {
         if !self.registers.answers_wait() {

@@ -35,6 +35,7 @@ pub(super) struct Entry {
     pub(super) message: OrderMessage,
     pub(super) responses: Vec<ResponseState>,
     pub(super) agreed: Option<Agreed>,
+    pub(super) began: Micros,
     pub(super) resend_at: Micros,
     /// From then on, no transfer puts off a resend or a fetch.
     pub(super) patient_until: Micros,
@@ -117,6 +118,8 @@ impl Entry {
             servers[*i].is_up()
                 && response.vote == Some(agreed.value)
                 && !response.gone
+                // Z9: a slow server is left out of the first round.
+                && (!servers[*i].is_spared || agreed.fetches as usize >= n)
                 && response.fetch_after <= now
         };
         let next = (first..first + n).map(|i| i % n).find(able);

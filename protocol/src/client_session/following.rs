@@ -6,6 +6,7 @@ use shared_registers::ids::{Micros, Term};
 
 use super::{ClientSession, ResponseState, Server, TRANSFER_CAP, transfer_time};
 use crate::messages::OrderMessage;
+use crate::slow_servers::SlowServers;
 
 impl ClientSession {
     /// Forgets all servers, and continues with those of `cluster`. None is connected yet.
@@ -22,6 +23,7 @@ impl ClientSession {
         config.cluster = cluster;
         config.order_keys = order_keys;
         self.servers = vec![Server::default(); n];
+        self.slow = SlowServers::new(n);
         self.sequencer = Term(0).sequencer(n);
         self.signing.forget_servers();
         self.lost.follow(n);

@@ -7,10 +7,13 @@ use shared_registers::crypto::Digest;
 use shared_registers::ids::{Micros, OrderId, ServerId};
 
 use super::lost::Lost;
+use super::slow_link::{LinkCanary, is_broken};
 use super::{ClientSession, Failure, Output, Server, SessionConfig, Ticket};
 use crate::canary::{Canary, broken};
 use crate::lanes::{BIND, Control, FIRST_LANE, OVER, PROBE, Token, is_lane};
-use crate::limits::{LANE_DOUBTED, LANE_WINDOW, MAX_IN_FLIGHT, OPEN_PAUSE, WINDOW_PAUSE};
+use crate::limits::{
+    LANE_DOUBTED, LANE_WINDOW, MAX_IN_FLIGHT, OFFERS_KEPT, OPEN_PAUSE, WINDOW_PAUSE,
+};
 use crate::messages::ToServer;
 
 /// The ticket of `OPEN`, `KEEP` and `CLOSE`.
@@ -45,7 +48,7 @@ pub enum NoLane {
 enum State {
     /// There is no lane, and nobody has asked for one.
     Closed,
-    /// The probe is sent. Its answers count until `until`, and `OPEN` waits for the `pause`.
+    /// The probe is sent. It is repeated at `until`, and `OPEN` waits for the `pause`.
     Probing {
         pause: Option<Micros>,
         until: Micros,
@@ -71,6 +74,8 @@ pub(super) struct Lane {
     state: State,
     /// By server.
     offers: Vec<Option<Offer>>,
+    /// Until then, they outlast a probe that is repeated because too few have come.
+    offers_until: Micros,
     /// By server: whether it says that the lane is over.
     over: Vec<bool>,
     /// `OPEN`s that were refused in a row.
@@ -94,6 +99,7 @@ impl Lane {
             fallback,
             state: if token.is_some() { State::Closed } else { State::Open },
             offers: vec![None; n],
+            offers_until: Micros(0),
             over: vec![false; n],
             refusals: 0,
             // A resumed lane takes all that may have been in flight, until it has an answer.
@@ -196,7 +202,10 @@ impl ClientSession {
         let (most, in_flight) = (self.config.max_in_flight, self.entries.len());
         match lane.state {
             State::Closed => {
-                lane.offers.fill(None);
+                if now >= lane.offers_until || is_broken(LinkCanary::M2ForgetsOffers) {
+                    lane.offers.fill(None);
+                    lane.offers_until = now.plus(OFFERS_KEPT);
+                }
                 self.probe(now, None, out);
             }
             State::Probing { pause: None, .. } => return self.open(now, waiting.min(most), out),
@@ -253,6 +262,7 @@ impl ClientSession {
         let Some(lane) = &mut self.lane else { return Ok(()) };
         let lacking = lane.offers.iter().filter(|offer| **offer == Some(Offer::NotShared));
         if lacking.count() > self.config.f {
+            lane.offers_until = Micros(0);
             lane.state = State::Closed;
             if lane.fallback == Fallback::Refuse || is_lane(self.session) {
                 return Err(NoLane::NotShared);
@@ -264,6 +274,7 @@ impl ClientSession {
         let above = clock.saturating_add(FIRST_LANE).max(floor).max(self.session);
         self.session = above.saturating_add(1 + lane.draw(self.session, SPREAD));
         lane.over.fill(false);
+        lane.offers_until = Micros(0);
         self.send_control(now, State::Opening, window, out);
         // The other servers get no request, so they do not know yet whose lane this is.
         for server in ServerId::all(self.config.n).filter(|server| *server != self.sequencer) {

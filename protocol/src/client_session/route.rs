@@ -38,6 +38,7 @@ impl ClientSession {
         self.servers[server.index()].lower_term(Term(0));
         self.name_lane_to(server, out);
         self.ask_for_last_of(server, out);
+        self.spare(server, out);
         self.resend_due_to(server, out);
     }
 
@@ -49,7 +50,7 @@ impl ClientSession {
         self.ask_for_last_of(server, out);
         self.resend_due_to(server, out);
         if server == self.sequencer {
-            return;
+            return self.spare(server, out);
         }
         let awaited = |entry: &Entry| {
             entry.left && !entry.spread && entry.open_to(server) && entry.ticket != CONTROL
@@ -58,6 +59,7 @@ impl ClientSession {
             let OrderId { session, count, .. } = entry.message.id;
             out.push(Output::Send(server, ToServer::FetchReply { session, count }));
         }
+        self.spare(server, out);
     }
 
     /// E5: discards what a server has said on a connection that has ended. Otherwise its lie could

@@ -32,6 +32,8 @@ pub(super) struct Server {
     /// The session's last count when it said that the session is over.
     doubted: Option<u64>,
     ignored: Ignored,
+    /// It is slow, and has been told to send no long bodies (Z9).
+    pub(super) is_spared: bool,
 }
 
 impl Server {

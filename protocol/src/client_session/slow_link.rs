@@ -6,7 +6,7 @@
 
 use shared_registers::ids::{Micros, ServerId};
 
-use super::{ClientSession, Connection, Entry};
+use super::{ClientSession, Connection, Entry, Server};
 use crate::limits::{CLIENT_BYTES_PER_US, SMALL_REPLY_BYTES};
 
 /// From so many bytes on, a client's time-outs allow for their transfer.
@@ -38,11 +38,22 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn on_reply(&mut self, bytes: usize) {
+    /// Z3: a reply of so many `bytes` `took` this long. The credit stays within twice the time of
+    /// the `longest` reply at that rate, or a quick link would save it up for a slow server.
+    pub(super) fn on_reply(&mut self, bytes: usize, took: Micros, longest: usize) {
         if bytes > SMALL_REPLY_BYTES && !is_broken(LinkCanary::Z3NoCredit) {
             let earned = Micros(2 * bytes as u64 / CLIENT_BYTES_PER_US);
             self.credit = self.credit.plus(earned).min(TRANSFER_CAP);
+            if !is_broken(LinkCanary::Z3SavesUp) {
+                let needed = took.0.saturating_mul(2 * longest as u64) / bytes as u64;
+                self.credit = self.credit.min(Micros(needed));
+            }
         }
+    }
+
+    /// Z8: the wait for a sender was in vain.
+    pub(super) fn drop_credit(&mut self) {
+        self.credit = Micros(0);
     }
 
     pub(super) fn on_copies(&mut self, now: Micros, bytes: usize) {
@@ -70,8 +81,15 @@ impl Link {
     }
 
     /// Z3: whether a fetch waits for one more `interval`.
-    pub(super) fn puts_off_fetch(&mut self, now: Micros, interval: Micros, entry: &Entry) -> bool {
-        let busy = self.busy_with(now, entry);
+    pub(super) fn puts_off_fetch(
+        &mut self,
+        now: Micros,
+        interval: Micros,
+        entry: &Entry,
+        servers: &[Server],
+    ) -> bool {
+        let mut busy = self.busy_with(now, entry).to_vec();
+        busy.retain(|it| !servers[it.index()].is_spared);
         // A server that was just asked may be sending too, behind the queue of the link.
         let is_asked = |it: &ServerId| now < entry.responses[it.index()].fetch_after;
         let others = ServerId::all(entry.responses.len()).filter(|it| !busy.contains(it));
@@ -145,10 +163,24 @@ pub(crate) enum LinkCanary {
     Z2IgnoresCopies,
     Z3AsksBusy,
     Z3NoCredit,
+    Z3SavesUp,
     Z3TrustsOne,
     Z4Unscaled,
     Z4TrustsOne,
     Z5Reports,
+    Z7NeverDials,
+    Z7IgnoresBytes,
+    Z7NoBackoff,
+    Z7Unscaled,
+    Z8Forgets,
+    Z8AvoidsAll,
+    Z8TrustsOne,
+    Z8AlwaysRaces,
+    Z8RacesOnce,
+    Z8AnyBytes,
+    Z9WaitsForSlow,
+    Z9SendsBodies,
+    M2ForgetsOffers,
 }
 
 #[cfg(not(test))]

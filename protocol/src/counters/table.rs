@@ -78,6 +78,9 @@ counters! {
             "Mean time from sending a request to its proposal";
         order_wait_fair_us: Gauge, Ordering, "0.1",
             "The wait that a correct sequencer may cause under this load";
+        lag_ms: Gauge, Ordering, "0.5",
+            "How long this server's last records took to be confirmed by a majority of hosts",
+            "The sequencer gets at least four times as long.";
     }
 
     /// What the guest process has counted since it started.

@@ -191,6 +191,7 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
             let least = self.writers().map(|writer| self.registers.room(writer)).min();
             if let Some((replica, least)) = self.guest.core.active_replica().zip(least) {
                 replica.on_least_room(least);
+                replica.measure_lag(self.now, |peer| self.registers.held_by(peer));
             }
         }
         self.guest.ticks.admitted = self.registers.takes_ticks();

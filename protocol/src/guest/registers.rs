@@ -12,7 +12,7 @@ mod stable;
 
 use std::sync::atomic::Ordering;
 
-use shared_registers::ids::{Micros, ServerId};
+use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::layout::{
     Geometry, LayoutError, LinkState, hint_word, read, stream_word, write,
 };
@@ -205,6 +205,13 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
     pub fn rewind(&mut self, writer: ServerId) {
         let at = self.word(writer, read::FIRST_AT, Ordering::Acquire);
         self.cursors[writer.index()] = Cursor { at, wanted: 0, lost: false };
+    }
+
+    /// R8: how many of this server's records a peer's host holds, if the own host says so.
+    pub(crate) fn held_by(&self, peer: ServerId) -> Option<Seq> {
+        let word = self.read.load(self.geometry.held_word(peer), Ordering::Relaxed);
+        let is_current = word as u16 == self.read.load(read::SAYS_SYNCED, Ordering::Relaxed) as u16;
+        (word >> 16).checked_sub(1).filter(|_| is_current).map(Seq)
     }
 
     /// R8's hints, one per server; the own entry means nothing.

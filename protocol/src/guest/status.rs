@@ -54,7 +54,9 @@ impl Guest<'_> {
 
     /// For how long the host agent has shown nothing new, if it is stalled.
     pub fn host_stalled_for(&self) -> Option<Micros> {
-        self.pulse.stalled_for(self.config.exchange)
+        // A host with a slow disk stands still during each sync, and yet it serves.
+        let lag = self.replica().map_or(Micros(0), |replica| replica.lag());
+        self.pulse.stalled_for(self.config.exchange).filter(|still| *still > lag.plus(lag))
     }
 
     fn catch_up_status(&self) -> CatchingUp {

@@ -1,6 +1,8 @@
 //! The client's side of queries, as a state machine without I/O (Q1, Q3, Q6, Q8, U20).
 //! Reads, answers and connection events go in. Results, and reads to be ordered, come out.
 
+mod senders;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
@@ -18,6 +20,7 @@ use crate::limits::{
     MAX_IN_FLIGHT, MAX_QUERY_BYTES, QUERY_BYTES_PER_US, QUERY_GRACE, SHORT_RESULT_BYTES,
 };
 use crate::messages::Status;
+use crate::slow_servers::SlowServers;
 
 /// How recent the result of a read must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,6 +126,10 @@ struct Read {
     said: Vec<Said>,
     /// The server that sends a long result.
     sender: ServerId,
+    /// The confirmed length of the result, once rivals were asked for it too (Z8).
+    raced: Option<u64>,
+    /// Those of them whose second answer is missing.
+    rivals: Vec<ServerId>,
     /// The highest order number that was believed when the read began.
     believed: OrderNumber,
     /// `None` while it waits for ordered reads (Q6).
@@ -165,6 +172,15 @@ pub struct Asker {
     owed: Vec<u64>,
     /// By server: how many of those to decided queries may carry a long result.
     long_owed: Vec<u64>,
+    /// The presumed sequencer at the last read.
+    sequencer: ServerId,
+    slow: SlowServers,
+    /// By server: the last query that it had not answered when it was found slow, until it does.
+    backlogs: Vec<Option<u64>>,
+    /// Until `long_bytes` has reached this, only a result that is unusually late is raced.
+    race_from: u64,
+    /// The time and the bytes of the last long result, unless a race has begun since.
+    last_long: Option<(Micros, u64)>,
 }
 
 impl Asker {
@@ -187,6 +203,11 @@ impl Asker {
             comparisons: Comparisons::default(),
             owed: vec![0; n],
             long_owed: vec![0; n],
+            sequencer: ServerId(0),
+            slow: SlowServers::new(n),
+            backlogs: vec![None; n],
+            race_from: 0,
+            last_long: None,
         }
     }
 
@@ -235,7 +256,10 @@ impl Asker {
         (self.servers, self.ignored) = (vec![Server::Connecting; n], vec![Ignored::default(); n]);
         (self.owed, self.long_owed) = (vec![0; n], vec![0; n]);
         self.comparisons.clear();
+        self.slow = SlowServers::new(n);
+        self.backlogs = vec![None; n];
         for read in self.reads.values_mut() {
+            read.rivals.clear();
             read.said = (0..n).map(|_| Said::Nothing).collect();
             read.sender = ServerId(read.sender.0 % n as u16);
         }
@@ -293,6 +317,7 @@ impl Asker {
                 }
             }
         }
+        self.sequencer = sequencer;
         let is_in_order = freshness == Freshness::InOrder;
         let follows_write = in_flight == InFlight::Writes && !broken(Canary::Q6PassesWrite);
         let fits = payload.len() <= MAX_QUERY_BYTES && self.reads.len() < MAX_IN_FLIGHT;
@@ -307,7 +332,9 @@ impl Asker {
             payload: payload.into(),
             freshness,
             said: vec![Said::Nothing; self.servers.len()],
-            sender: self.choose_sender(number, sequencer),
+            sender: self.choose_sender(now, number),
+            raced: None,
+            rivals: Vec::new(),
             believed: self.believed,
             sent: None,
             due: None,
@@ -329,15 +356,8 @@ impl Asker {
     fn may_ask(&self, now: Micros, freshness: Freshness) -> bool {
         let may_lack = if freshness == Freshness::Any { self.servers.len() / 2 } else { 0 };
         let lacks = self.servers.iter().filter(|it| **it == Server::Unusable).count();
-        lacks <= may_lack && !self.pauses.is_paused(now)
-    }
-
-    /// The backups take turns, so that long results travel in parallel.
-    fn choose_sender(&self, number: u64, sequencer: ServerId) -> ServerId {
-        let is_fit =
-            |it: &ServerId| *it != sequencer && self.servers[it.index()] != Server::Unusable;
-        let fit = || ServerId::all(self.servers.len()).filter(is_fit);
-        fit().nth((number % fit().count().max(1) as u64) as usize).unwrap_or(sequencer)
+        let would_wait = freshness != Freshness::Any && self.has_backlog(now);
+        lacks <= may_lack && !would_wait && !self.pauses.is_paused(now)
     }
 
     fn send(&mut self, now: Micros, number: u64, out: &mut Vec<Output>) {
@@ -355,11 +375,13 @@ impl Asker {
         self.servers[server.index()] = state;
         self.owed[server.index()] = 0;
         self.long_owed[server.index()] = 0;
+        self.backlogs[server.index()] = None;
         if state == Server::Asked {
             out.push(Output::AskStatus(server));
         }
         for (number, read) in self.reads.iter_mut().filter(|(_, read)| read.sent.is_some()) {
             read.said[server.index()] = Said::Nothing;
+            read.rivals.retain(|rival| *rival != server);
             self.owed[server.index()] += read.ask(*number, (server, state), out);
         }
         for number in Vec::from_iter(self.reads.keys().copied()) {
@@ -379,10 +401,14 @@ impl Asker {
         let owed = &mut self.owed[server.index()];
         let Some(left) = owed.checked_sub(1) else { return ignored.stray += 1 };
         *owed = left;
+        self.backlogs[server.index()].take_if(|last| *last <= number);
         let Some(read) = self.reads.get_mut(&number).filter(|read| read.sent.is_some()) else {
             return self.on_late_answer(server, AnswerFrame { number, result }, state);
         };
-        if !matches!(read.said[server.index()], Said::Nothing) {
+        if read.rivals.contains(&server) {
+            return self.on_rival(now, (number, server), result, out);
+        }
+        if !read.lacks(server) {
             return ignored.stray += 1;
         }
         let is_whole = result.as_ref().is_none_or(|result| {
@@ -399,7 +425,11 @@ impl Asker {
             self.expected_bytes += shortest;
             self.long_bytes += if shortest > SHORT_RESULT_BYTES as u64 { shortest } else { 0 };
             let taken = now.since(read.sent.unwrap_or(now));
-            let due = now.plus(Micros(2 * taken.0 + self.expected_bytes / QUERY_BYTES_PER_US));
+            // Z9: a slow server sends no long results, so they are no excuse for it.
+            let mut missing = ServerId::all(self.servers.len()).filter(|it| read.lacks(*it));
+            let lacks_only_slow = missing.all(|it| self.slow.contains(now, it));
+            let ahead = if lacks_only_slow { 0 } else { self.expected_bytes };
+            let due = now.plus(Micros(2 * taken.0 + ahead / QUERY_BYTES_PER_US));
             (read.due, read.deadline) = (Some((due, shortest)), due.plus(QUERY_GRACE));
             self.quiet_until = self.quiet_until.min(read.deadline);
         }
@@ -461,6 +491,9 @@ impl Asker {
             Verdict::Failed => self.pauses.on_failed(now),
             Verdict::Accepted(order, bytes) => {
                 self.remove(number);
+                if bytes.len() >= LONG_BYTES {
+                    self.last_long = Some((now.since(sent), bytes.len() as u64));
+                }
                 self.pauses.on_accepted(now, lag);
                 self.believed = self.believed.max(order);
                 out.push(Output::Done { number, order, bytes: bytes.into() });
@@ -476,12 +509,14 @@ impl Asker {
         let n = self.servers.len();
         // The backups send side by side, and a later result may not be known yet.
         let senders = self.reads.len().min(n - 1).max(1);
+        let racing: u64 = self.reads.values().map(Read::racing_bytes).sum();
         for read in self.reads.values_mut().filter(|read| read.deadline <= now) {
             let Some(sent) = read.sent else { continue };
             // With only `f + 1` servers, a length is not confirmed until the bytes have arrived.
             let lacks = read.said.iter().filter(|it| matches!(it, Said::No)).count();
             let is_unknown = lacks >= n / 2 || is_broken(LinkCanary::Z4TrustsOne);
             let bytes = senders.saturating_mul((self.long_bytes - read.long_before) as usize);
+            let bytes = bytes.saturating_add(racing as usize);
             let time = transfer_time(if is_unknown { usize::MAX } else { bytes });
             let time = time.plus(self.copies_until.since(sent)).min(transfer_time(usize::MAX));
             let lacks_long = read.due.is_some_and(|(_, bytes)| bytes >= LONG_BYTES as u64)
@@ -495,17 +530,24 @@ impl Asker {
     }
 
     fn on_tick(&mut self, now: Micros, out: &mut Vec<Output>) {
+        self.get_past_slow_servers(now, out);
         self.allow_for_transfers(now);
         let late = self.reads.iter().filter(|(_, read)| read.deadline <= now);
-        for (number, freshness) in Vec::from_iter(late.map(|(at, read)| (*at, read.freshness))) {
+        for number in Vec::from_iter(late.map(|(number, _)| *number)) {
             self.pauses.pause(now);
-            match freshness {
-                Freshness::InOrder => self.order_all_in_order(out),
-                _ => self.order(number, out),
-            }
+            self.judge_sender(now, number);
+            self.give_up(number, out);
         }
         let deadlines = self.reads.values().map(|read| read.deadline);
         self.quiet_until = deadlines.min().unwrap_or(Micros(u64::MAX));
+    }
+
+    /// Orders a read, if it is still open.
+    fn give_up(&mut self, number: u64, out: &mut Vec<Output>) {
+        match self.reads.get(&number).map(|read| read.freshness) {
+            Some(Freshness::InOrder) => self.order_all_in_order(out),
+            _ => self.order(number, out),
+        }
     }
 
     fn order_all_in_order(&mut self, out: &mut Vec<Output>) {
@@ -527,6 +569,7 @@ impl Asker {
         if was_asked && matches!(read.said[sender], Said::Nothing) {
             self.long_owed[sender] += 1;
         }
+        read.rivals.iter().for_each(|rival| self.long_owed[rival.index()] += 1);
         Some(read)
     }
 }

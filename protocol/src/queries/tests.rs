@@ -1,4 +1,5 @@
 mod liars;
+mod slow_servers;
 
 use shared_registers::ids::{Micros, ServerId};
 
@@ -245,7 +246,11 @@ fn z4_a_read_waits_as_long_as_its_confirmed_length_takes() {
                 let result = Some(QueryResult::new(OrderNumber(5), vec![1; len], false));
                 bench.step(Input::Answer(server, AnswerFrame { number: 1, result }));
             }
-            let steps = (1..1000).find(|_| !bench.pass(Micros::from_ms(10)).is_empty());
+            let steps = (1..1000).find(|_| {
+                // Z8: its rival declines.
+                bench.answer(1, 1, (5, "no"));
+                !bench.pass(Micros::from_ms(10)).is_empty()
+            });
             assert!((ms..=ms + 20).contains(&(10 * steps.unwrap())), "{lengths:?}: {steps:?}");
         }
     });

@@ -90,6 +90,8 @@ pub(super) struct Pace {
     timed: Option<(Batch, Micros)>,
     /// A typical round of this term: a moving average, in microseconds.
     round: Option<u64>,
+    /// P9: the lag, while disks or links are slow.
+    least_round: Option<Micros>,
     waits: VecDeque<Wait>,
     /// How many waits are kept, how long, and how often they are judged.
     most: usize,
@@ -127,6 +129,7 @@ impl Pace {
             wants_round: true,
             timed: None,
             round: None,
+            least_round: None,
             waits: VecDeque::new(),
             most: WAITS_KEPT.max(4 * WAITS_OF_EACH as usize * clients as usize),
             window: PACE_WINDOW.max(Micros(WAITS_OF_EACH * every.0)),
@@ -146,6 +149,10 @@ impl Pace {
         (self.window, self.judged_every) = (sized.window, sized.judged_every);
         self.heard.resize(clients, Micros(0));
         self.signs.resize(clients, false);
+    }
+
+    pub(super) fn set_least_round(&mut self, lag: Option<Micros>) {
+        self.least_round = lag;
     }
 
     /// K4: the requests sent so far may have waited for a key.
@@ -332,7 +339,7 @@ impl Pace {
         client: ClientId,
         order: OrderNumber,
     ) -> Option<(Micros, u64)> {
-        let round = self.round?;
+        let round = self.round.max(self.least_round.map(|lag| lag.0))?;
         let before = |p: &Proposal| p.done.is_some_and(|(_, upto)| upto.last < order);
         let index = self.proposals.partition_point(before);
         let holds = |p: &&Proposal| p.done.is_some_and(|(from, _)| from.last < order);

@@ -118,6 +118,7 @@ impl Replica {
         }
         self.announce_batch(now, out);
         self.pace.on_batch(batch.batch, *work);
+        self.heavy_turns.on_batch_end(now);
         self.checkpoints.on_taken(batch);
     }
 
@@ -143,6 +144,7 @@ impl Replica {
             Some(lane) => self.application.execute_in_lane(lane, &message),
             None => self.application.execute(&message),
         };
+        self.heavy_turns.on_executed(id.client, self.application.last_work());
         if reply.len() > self.config.max_payload_bytes {
             self.counters.replies_too_large += 1;
             reply = Vec::new();

@@ -10,6 +10,7 @@ use shared_registers::order;
 use shared_registers::record::{Body, Propose};
 
 use super::frames::{FrameSummary, SMALL_FRAME_BYTES};
+use super::heavy::BatchWork;
 use super::{Action, Replica};
 use crate::bodies::{EncodeBody, PATH_STEP_BYTES, encode_paths};
 use crate::canary::{Canary, broken};
@@ -104,6 +105,7 @@ struct BatchBuilder {
     taken: BTreeMap<ClientId, usize>,
     /// One of these turns ended for its bytes.
     unfinished: bool,
+    work: BatchWork,
 }
 
 impl BatchBuilder {
@@ -192,6 +194,10 @@ impl Replica {
         let state = self.reader.term(self.term).filter(|state| state.is_open())?;
         let in_flight = self.frames.proposals(self.term).count() as u64;
         let next = Batch(state.last().0 + in_flight + 1);
+        // P9: small batches would fill the pipeline during one slow sync.
+        if self.suspicion.lags() && self.frames.proposals(self.term).next().is_some() {
+            return None;
+        }
         // V2: at most W past what the term's own votes commit, or its base.
         let from = state.committed().unwrap_or(state.base().batch);
         let ahead = next.0 - from.0.min(next.0);
@@ -336,6 +342,7 @@ impl Replica {
         let (sequencing, held) = (&mut self.sequencing, (&self.pool, &self.ledger));
         let mut taken = filling.taken.get(&client).copied().unwrap_or(0);
         let before = filling.bytes;
+        let mut has_heavy_left = false;
         let waiting = |sequencing: &Sequencing, sender| {
             Some(Reverse((sequencing.next(held, source, sender)?.arrived, sender)))
         };
@@ -352,6 +359,11 @@ impl Replica {
                 filling.unfinished |= spent && taken < ORDERS_PER_CLIENT_TURN;
                 return true;
             }
+            if !filling.work.try_add(client, self.application.work_of(client, &next.payload)) {
+                // The light requests of its other lanes still go in.
+                has_heavy_left = true;
+                continue;
+            }
             taken += usize::from(queue.is_empty() || !broken(Canary::M7TurnByLane));
             filling.bytes += next.payload.len() + next.path().len() * PATH_STEP_BYTES;
             filling.orders.push((source, next.id));
@@ -360,6 +372,9 @@ impl Replica {
             sequencing.project(&self.ledger, next.id);
             queue.extend(waiting(sequencing, sender));
         }
-        false
+        if has_heavy_left {
+            filling.taken.insert(client, taken);
+        }
+        has_heavy_left
     }
 }

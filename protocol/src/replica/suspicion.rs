@@ -1,21 +1,23 @@
 //! Decides when a replica suspects the sequencer, which may be itself.
 //!
 //! The input is host hints and the times of requests, proposals and deliveries. The output is the
-//! [`Reason`] for a CHANGE (P3, U2). This module also adapts `T_change` (P4).
+//! [`Reason`] for a CHANGE (P3, U2). This module also adapts `T_change` (P4, P9).
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::canary::{Canary, broken};
 use crate::guest::registers::HostHint;
-use shared_registers::ids::{Batch, ClientId, Micros, OrderId, ServerId};
+use shared_registers::ids::{Batch, ClientId, Micros, OrderId, Seq, ServerId};
 use shared_registers::layout::LinkState;
 use shared_registers::record::Reason;
 
+use super::lag::Lag;
 use super::window_excuse::WindowExcuse;
 use super::{Config, Replica};
 use crate::lanes::Sender;
 use crate::limits::{
-    ABANDONED_US, FIRST_LINK, HALVE_AFTER_DELIVERIES, LANE_PATIENCE, OPENING_DOUBLINGS,
+    ABANDONED_US, FIRST_LINK, HALVE_AFTER_DELIVERIES, LAGS_PER_TIMEOUT, LANE_PATIENCE,
+    OPENING_DOUBLINGS,
 };
 use crate::pool::{Held, Source};
 
@@ -43,8 +45,11 @@ pub(super) struct Suspicion {
     change: Micros,
     change_cap: Micros,
     host_down: Micros,
-    /// `T_change` now.
+    /// `T_change` as P4 has made it.
     term_timeout: Micros,
+    lag: Lag,
+    /// P9: the least `T_change` that the disks and links allow.
+    lag_timeout: Micros,
     term_began: Micros,
     new_term: bool,
     deliveries_in_term: u64,
@@ -75,6 +80,8 @@ impl Suspicion {
             change_cap: config.change_cap,
             host_down: config.host_down,
             term_timeout: config.change,
+            lag: Lag::new(config.n),
+            lag_timeout: Micros(0),
             term_began: Micros(0),
             new_term: false,
             deliveries_in_term: 0,
@@ -99,8 +106,21 @@ impl Suspicion {
         self.uncommitted.len()
     }
 
+    /// `T_change` now.
+    fn timeout(&self) -> Micros {
+        self.term_timeout.max(self.lag_timeout)
+    }
+
+    /// P9: whether disks or links are too slow for the configured `T_change`.
+    pub(super) fn lags(&self) -> bool {
+        self.lag_timeout > self.change
+    }
+
     // P4: T_change doubles per term up to a cap.
     pub(super) fn on_term(&mut self, now: Micros) {
+        if self.started.is_some() {
+            self.lag.on_term(now);
+        }
         self.term_timeout = Micros(self.term_timeout.0.saturating_mul(2)).min(self.change_cap);
         self.term_began = now;
         self.new_term = true;
@@ -187,14 +207,14 @@ impl Suspicion {
         }
         match self.hosts[server.index()] {
             HostView::Unknown => None,
-            HostView::Heard(at) => Some(at.max(self.term_began).plus(self.term_timeout)),
+            HostView::Heard(at) => Some(at.max(self.term_began).plus(self.timeout())),
             HostView::Lost(since) => Some(since.plus(self.host_down)),
         }
     }
 
     fn batch_deadline(&self) -> Option<Micros> {
         let (_, read) = self.uncommitted.front()?;
-        Some((*read).max(self.term_began).plus(self.term_timeout))
+        Some((*read).max(self.term_began).plus(self.timeout()))
     }
 
     pub(super) fn next_deadline(&self, sequencer: ServerId, holding: bool) -> Option<Micros> {
@@ -204,6 +224,34 @@ impl Suspicion {
 }
 
 impl Replica {
+    /// P9: `held_by` says how many of this replica's records another server's host holds.
+    pub(crate) fn measure_lag(&mut self, now: Micros, held_by: impl Fn(ServerId) -> Option<Seq>) {
+        let Config { me, n, .. } = self.config;
+        let read = self.reader.read_count(me);
+        let written = Seq(read.0 + self.frames.in_flight() as u64);
+        let suspicion = &mut self.suspicion;
+        suspicion.lag.update(now, written, |server| match suspicion.hosts[server.index()] {
+            _ if server == me => Some(read),
+            HostView::Heard(_) => held_by(server),
+            HostView::Unknown | HostView::Lost(_) => None,
+        });
+        if let Some((_, proposed)) = suspicion.uncommitted.front() {
+            suspicion.lag.on_votes_awaited(now.since(*proposed));
+        }
+        let lag = suspicion.lag.under(self.term.sequencer(n));
+        let before = suspicion.timeout();
+        suspicion.lag_timeout = Micros(lag.0.saturating_mul(LAGS_PER_TIMEOUT));
+        if suspicion.timeout() < before {
+            suspicion.check_orders_at = now; // The shorter time-out may have expired.
+        }
+        self.pace.set_least_round(suspicion.lags().then_some(lag));
+    }
+
+    /// P9: how long the last own records took to reach `f + 1` hosts.
+    pub(crate) fn lag(&self) -> Micros {
+        self.suspicion.lag.measured()
+    }
+
     // P3
     pub(super) fn suspects(&mut self, now: Micros) -> Option<Reason> {
         if self.reader.term(self.term).is_some_and(|state| state.is_dead()) {
@@ -240,8 +288,9 @@ impl Replica {
         if self.reader.term(self.term).is_some() || broken(Canary::U2Unopened) {
             return None;
         }
-        let Suspicion { started, term_began, term_timeout, unopened, .. } = self.suspicion;
-        let wait = Micros(term_timeout.0.saturating_mul(1 << unopened));
+        let Suspicion { started, term_began, unopened, .. } = self.suspicion;
+        let doubled = Micros(self.suspicion.term_timeout.0.saturating_mul(1 << unopened));
+        let wait = doubled.max(self.suspicion.lag_timeout);
         Some(term_began.max(started?.plus(FIRST_LINK)).plus(wait))
     }
 
@@ -292,7 +341,8 @@ impl Replica {
     /// The timer of a watched request for lack of any delivery for its key, and the one that runs
     /// although other lanes are served (M7).
     fn timers_of(&self, held: &Held) -> [Timer; 2] {
-        let Suspicion { term_timeout, served_at, patience, delivered_at, .. } = &self.suspicion;
+        let Suspicion { served_at, patience, delivered_at, .. } = &self.suspicion;
+        let term_timeout = self.suspicion.timeout();
         let timer = |served: Micros, timeouts: u64| {
             let waits_since = held.arrived.max(self.suspicion.term_began).max(served);
             let start = self.suspicion.window.timer_start(waits_since);
@@ -313,7 +363,7 @@ impl Replica {
         if now < self.suspicion.check_orders_at {
             return None;
         }
-        let term_timeout = self.suspicion.term_timeout;
+        let term_timeout = self.suspicion.timeout();
         let (mut abandoned, mut overdue) = (Vec::new(), None);
         // A timer that starts after this check cannot expire within `T_change`.
         let mut earliest = now.plus(term_timeout);

@@ -20,10 +20,10 @@ use crate::server_run::{await_line, await_status, child, command, stop};
 
 pub(super) const MIB: u64 = 1 << 20;
 pub(super) const CLIENTS: u32 = 32;
-/// A burst of requests can make each guest copy a gigabyte, and all other requests wait behind it.
-pub(super) const BURST_TIME: Duration = Duration::from_secs(120);
+/// A burst of requests can make each guest copy a gigabyte. Its last request waits for that.
+const BURST_TIME: Duration = Duration::from_secs(120);
 /// The lock needs several renewals during a test.
-pub(super) const SHORT_LEASE: Duration = Duration::from_secs(20);
+const SHORT_LEASE: Duration = Duration::from_secs(20);
 
 /// One line of `/proc/PID/status`, in bytes.
 pub(super) fn memory_of(pid: i32, name: &str) -> Option<u64> {
@@ -53,15 +53,11 @@ pub(super) struct Service {
 
 impl Service {
     pub(super) fn new(f: usize, capacity: u64) -> Service {
-        Service::with_lease(f, capacity, SHORT_LEASE)
-    }
-
-    pub(super) fn with_lease(f: usize, capacity: u64, lease: Duration) -> Service {
         let builder = Builder::new(DIFATO).application("coordination").f(f).clients(CLIENTS);
         let builder = builder.capacity(&format!("{}MiB", capacity / MIB));
         let folder = builder.set("ring_bytes", Limits::default().ring_bytes).init();
         let limits = guest_needs(capacity, &folder.description());
-        let this = Service::start(folder, limits, lease);
+        let this = Service::start(folder, limits);
         // Only the capacity is to refuse writes.
         let options = this.run(this.space.info()).unwrap().options;
         let options = SpaceOptions { bytes: 8 << 30, per_client: Some(8 << 30), ..options };
@@ -69,7 +65,7 @@ impl Service {
         this
     }
 
-    pub(super) fn start(folder: Folder, limits: Needs, lease: Duration) -> Service {
+    pub(super) fn start(folder: Folder, limits: Needs) -> Service {
         let ids = 0..folder.description().n() as u16;
         let mut servers = Vec::from_iter(ids.map(|id| start_server(&folder, id, limits)));
         servers.iter_mut().for_each(|server| await_line(server, "is ready"));
@@ -77,7 +73,7 @@ impl Service {
         let runtime = runtime.worker_threads(1).enable_all().build().unwrap();
         let (space, lock) = runtime.block_on(async {
             let locks = connect(&folder, 1).coordination().space_unchecked("default");
-            let lock = persist(|| locks.lock("job").ttl(lease)).await;
+            let lock = persist(|| locks.lock("job").ttl(SHORT_LEASE)).await;
             (connect(&folder, 0), lock.unwrap())
         });
         Service { space, lock, servers, folder, limits, runtime }

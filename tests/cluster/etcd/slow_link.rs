@@ -1,8 +1,6 @@
 //! A front end and the library behind a slow link: each value crosses it about once, and renewals
 //! pass the values.
 
-mod proxy;
-
 use std::thread;
 use std::time::Duration;
 
@@ -12,7 +10,7 @@ use futures_util::future::try_join_all;
 use testing::processes::clients::runtime;
 use testing::processes::{Builder, until};
 
-use self::proxy::Proxy;
+use super::proxy::Proxy;
 use super::{ALL, Etcd, Place, cluster, has, items};
 use crate::DIFATO;
 

@@ -37,7 +37,8 @@ fn assert_a_lock_excludes(folder: &Folder, holder: &str, other: &str) {
 fn assert_they_work_together(maker: &str, programs: [&str; 3]) {
     let _permit = Permit::wait();
     let old = &old();
-    let folder = &init(maker, Some("--encrypted"));
+    let flags = if maker == DIFATO { "--encrypted --older-servers" } else { "--encrypted" };
+    let folder = &init(maker, Some(flags));
     let servers = start(folder, programs, "");
     write_and_read(old, folder, "first");
     await_healthy(old, folder);
@@ -70,4 +71,21 @@ fn one_new_server_works_in_a_cluster_of_d0164e9() {
 #[ignore = "needs the command of d0164e9: see .ci/previous-release"]
 fn one_server_of_d0164e9_works_in_a_new_cluster() {
     assert_they_work_together(DIFATO, [DIFATO, &old(), DIFATO]);
+}
+
+#[test]
+#[ignore = "needs the command of d0164e9: see .ci/previous-release"]
+fn clients_of_d0164e9_work_at_the_newest_level_and_know_that_they_must_encrypt() {
+    let _permit = Permit::wait();
+    let old = &old();
+    let folder = &init(DIFATO, Some("--encrypted"));
+    let servers = start(folder, [DIFATO; 3], "");
+    write_and_read(old, folder, "first");
+    assert_a_lock_excludes(folder, old, DIFATO);
+    drop(servers.map(stop));
+
+    // S2: no server is there to object.
+    std::fs::remove_dir_all(folder.dir.join("keys/spaces")).unwrap();
+    let said = command(old, folder, "put password secret").run();
+    assert!(said.stderr.contains("it is encrypted, and its key file"), "{said}");
 }

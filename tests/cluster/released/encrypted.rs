@@ -30,6 +30,12 @@ fn the_servers_of_d0164e9_and_their_backup_open_whole() {
     let mut read = read_state(&folder, "servers");
     run("difato client install --dir app client.bundle");
     read += &run(r#"echo "client with a bundle: $(difato get --dir app --space vault password)""#);
+    let finished = super::until_ok("all servers have caught up", || {
+        let said = script(&folder, "difato cluster finish-upgrade --dir c --yes").run();
+        if said.code == Some(0) { Ok(said.stdout) } else { Err(said.to_string()) }
+    });
+    assert!(finished.contains("A stable checkpoint has level 3"), "{finished}");
+    assert!(read.starts_with(&read_state(&folder, "servers")));
     drop(servers.map(stop));
 
     // The keys of the spaces must come back from the saved keys.

@@ -1,5 +1,5 @@
 //! The clients of one `difato etcd`. Writers put new keys over JSON, one `etcdctl` holds a lock
-//! with its default lease, and another watches all keys.
+//! with its default lease, and another watches all keys. They leave the space `etcd` to the crowd.
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
@@ -20,11 +20,13 @@ use crate::etcd::http::Exchange;
 
 /// The default of both the front end and `etcdctl`.
 const FRONT_END: &str = "127.0.0.1:2379";
+/// That of `etcdctl lock`.
+pub(super) const DEFAULT_LEASE: Duration = Duration::from_secs(10);
 /// That of the first change.
 const FIRST_REVISION: u64 = 2;
 const WRITERS: usize = 2;
 /// Other tests need the processor too.
-const BETWEEN_WRITES: Duration = Duration::from_millis(100);
+const BETWEEN_WRITES: Duration = Duration::from_millis(200);
 
 /// Keys are in base64, as both APIs print them. A key is also its own value.
 pub(super) struct Clients {
@@ -42,7 +44,11 @@ pub(super) struct Clients {
 
 impl Clients {
     pub(super) fn start() -> Clients {
-        let front_end = difato("etcd --client 1").spawn();
+        until("the space exists", || {
+            difato("space create few --client 0").run();
+            difato("space show few --client 0").run().code == Some(0)
+        });
+        let front_end = difato("etcd --client 1 --space few").spawn();
         until("the front end listens", || TcpStream::connect(FRONT_END).is_ok());
         range(&json!({"key": "AA=="}));
         Clients {
@@ -57,13 +63,14 @@ impl Clients {
     }
 
     /// Ends the earlier holder, if it still runs.
-    pub(super) fn take_lock(&mut self) {
+    pub(super) fn take_lock(&mut self, lease: Duration) {
         if let Some(mut earlier) = self.holder.take()
             && !earlier.has_ended()
         {
             earlier.stop(Signal::SIGTERM);
         }
-        let holder = self.holder.insert(etcdctl(&["lock", "job"]));
+        let ttl = format!("--ttl={}", lease.as_secs());
+        let holder = self.holder.insert(etcdctl(&["lock", &ttl, "job"]));
         until("the lock is taken", || holder.stdout().contains('\n'));
     }
 

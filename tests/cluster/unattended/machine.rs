@@ -10,7 +10,7 @@ use nix::unistd::Pid;
 use testing::processes::command::{Process, children_of, runs};
 use testing::processes::{path, until, until_ok, wall};
 
-use super::{file, shell};
+use super::{file, network, shell};
 use crate::disk::Disk;
 
 /// Room for the default rings and for snapshots. The image has holes.
@@ -23,18 +23,6 @@ const LOG_LINES: usize = 60;
 pub(super) enum Part {
     Guest,
     Host,
-}
-
-pub(super) fn address(id: usize) -> String {
-    format!("192.0.2.{}", id + 1)
-}
-
-/// The test's own namespace is the clients' machine. Port `mI` leads to machine `I`.
-pub(super) fn make_switch() {
-    shell(
-        "ip link add switch address 02:00:00:00:01:00 up type bridge
-         ip address add 192.0.2.100/24 dev switch",
-    );
 }
 
 pub(super) struct Machine {
@@ -67,16 +55,13 @@ impl Machine {
         file(&format!("difato-{}", self.id))
     }
 
+    pub(super) fn port(&self) -> String {
+        format!("m{}", self.id)
+    }
+
     fn plug_in(&self) {
-        let (id, address) = (self.id, address(self.id));
-        shell(&format!(
-            "cat /proc/sys/kernel/random/uuid >boot-{id}
-             ip netns add m{id}
-             ip link add m{id} up master switch type veth peer name eth0 netns m{id}
-             ip -n m{id} address add {address}/24 dev eth0
-             ip -n m{id} link set eth0 address 02:00:00:00:00:0{id} up
-             ip -n m{id} link set lo up"
-        ));
+        shell(&format!("cat /proc/sys/kernel/random/uuid >boot-{}", self.id));
+        network::plug_in(&self.port(), self.id);
     }
 
     fn unplug(&self) {
@@ -94,10 +79,20 @@ impl Machine {
     pub(super) fn start_server(&mut self) {
         let script = "mount --bind \"$0\" /proc/sys/kernel/random/boot_id && exec \"$@\"";
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", &format!("m{}", self.id), "sh", "-c", script]);
+        command.args(["netns", "exec", &self.port(), "sh", "-c", script]);
         command.args([file(&format!("boot-{}", self.id)), self.program()]);
         command.args(["server", "run", "--dir"]).arg(self.disk.cluster());
+        command.env("LD_PRELOAD", file("slow.so"));
+        command.env("SLOW_DISK", file(&format!("slow-{}-", self.id)));
         self.guard = Some(Process::logged(&mut command, &self.log_file()));
+    }
+
+    /// Each sync of its host agent takes that much longer.
+    pub(super) fn delay_syncs(&self, delay: Duration) {
+        for call in ["msync", "fdatasync"] {
+            let setting = file(&format!("slow-{}-{call}", self.id));
+            fs::write(setting, delay.as_millis().to_string()).unwrap();
+        }
     }
 
     /// Stops the guard and its children, and returns their ids.

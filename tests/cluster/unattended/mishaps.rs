@@ -6,14 +6,17 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use rand::RngExt;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand_chacha::ChaCha8Rng;
-use testing::processes::{path, until};
+use testing::processes::{PATIENCE, path, poll};
 
+use super::clients::DEFAULT_LEASE;
 use super::machine::{Machine, Part, boot_all, cut_power, signal};
-use super::{Site, difato, file, say, shell};
+use super::{Site, difato, file, network, say, shell};
 
 /// `RestartSec` of the unit difato-server.
 const RESTART: Duration = Duration::from_secs(1);
+const SLOW_SYNC: Duration = Duration::from_millis(700);
 
 /// Each has one machine as its victim.
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +27,8 @@ pub(super) enum Mishap {
     CutLink(Duration),
     /// No packet reaches or leaves it.
     CutOff(Duration),
+    SlowLink(Duration),
+    SlowDisk(Duration),
     Kill(Part),
     /// The guard dies too, and starts again as under systemd.
     KillServer,
@@ -47,6 +52,8 @@ impl Mishap {
             Mishap::Pause(time()),
             Mishap::CutLink(time()),
             Mishap::CutOff(time()),
+            Mishap::SlowLink(time()),
+            Mishap::SlowDisk(time()),
             Mishap::Kill(Part::Guest),
             Mishap::Kill(Part::Host),
             Mishap::KillServer,
@@ -57,6 +64,16 @@ impl Mishap {
             Mishap::BlackoutAndOneStaysOff,
             Mishap::Liar,
         ]
+    }
+
+    /// A pause, a cut, a slow link and a slow disk in any order, and then a kill.
+    pub(super) fn series(draw: &mut ChaCha8Rng) -> Vec<Mishap> {
+        let kinds = [Mishap::Pause, Mishap::CutOff, Mishap::SlowLink, Mishap::SlowDisk];
+        let mut series =
+            kinds.map(|kind| kind(Duration::from_millis(draw.random_range(2000..6000)))).to_vec();
+        series.shuffle(draw);
+        series.extend([Mishap::Kill(Part::Host), Mishap::KillServer].choose(draw));
+        series
     }
 }
 
@@ -69,7 +86,7 @@ impl Site {
         cause(mishap, &mut self.machines, victim);
         self.await_health(start);
         if matches!(mishap, Mishap::Blackout | Mishap::BlackoutAndOneStaysOff) {
-            self.clients.take_lock();
+            self.clients.take_lock(DEFAULT_LEASE);
         }
         if !self.machines[victim].is_on() {
             say(&format!("machine {victim} boots"));
@@ -79,7 +96,7 @@ impl Site {
     }
 }
 
-fn cause(mishap: Mishap, machines: &mut [Machine; 3], victim: usize) {
+pub(super) fn cause(mishap: Mishap, machines: &mut [Machine; 3], victim: usize) {
     let machine = &mut machines[victim];
     match mishap {
         Mishap::Pause(time) => {
@@ -99,10 +116,12 @@ fn cause(mishap: Mishap, machines: &mut [Machine; 3], victim: usize) {
             sleep(time);
             isolate("off");
         }
-        Mishap::CutOff(time) => {
-            shell(&format!("ip link set m{victim} nomaster"));
+        Mishap::CutOff(time) => network::cut_off(&machine.port(), time),
+        Mishap::SlowLink(time) => network::slow_down(&machine.port(), time),
+        Mishap::SlowDisk(time) => {
+            machine.delay_syncs(SLOW_SYNC);
             sleep(time);
-            shell(&format!("ip link set m{victim} master switch"));
+            machine.delay_syncs(Duration::ZERO);
         }
         Mishap::Kill(part) => signal(&[machine.pid(part)], Signal::SIGKILL),
         Mishap::KillServer => {
@@ -124,12 +143,15 @@ fn cause(mishap: Mishap, machines: &mut [Machine; 3], victim: usize) {
             cut_power(machines);
             boot_all(machines.iter_mut().filter(|it| it.id != victim));
         }
-        Mishap::Liar => plant_liar(machine),
+        Mishap::Liar => plant_liar(machine, || {
+            let named = format!("ignored from server {victim}");
+            difato("put probe 1 --client 2").run().stderr.contains(&named)
+        }),
     }
 }
 
 /// Lets the guard start the faulty build as its guest, until a client has seen a lie.
-fn plant_liar(machine: &Machine) {
+pub(super) fn plant_liar(machine: &Machine, is_named: impl Fn() -> bool) {
     let (program, [clean, faulty]) = (machine.program(), ["difato", "faulty"].map(file));
     let script = format!(
         "#!/bin/sh\n[ \"$1\" = guest-replica ] || exec {} \"$@\"\nDIFATO_FAULT=liar exec {} \"$@\"\n",
@@ -139,9 +161,8 @@ fn plant_liar(machine: &Machine) {
     fs::write(file("liar"), script).unwrap();
     shell(&format!("chmod +x liar; mv liar {}", path(&program)));
     signal(&[machine.pid(Part::Guest)], Signal::SIGKILL);
-    let named = format!("ignored from server {}", machine.id);
-    until("a client names the liar", || {
-        difato("put probe 1 --client 2").run().stderr.contains(&named) && machine.has_a_liar()
+    poll("a client names the liar", PATIENCE, Duration::from_millis(200), || {
+        (is_named() && machine.has_a_liar()).then_some(())
     });
     shell(&format!("ln difato clean; mv clean {}", path(&program)));
 }

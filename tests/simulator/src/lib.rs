@@ -26,7 +26,9 @@
 //! | [`generations`] | seals, switches and clients that follow, in a world of their own |
 //! | `guard`, `unattended` | guards, and the checks that a cluster repairs itself |
 //! | [`capacity`] | clients that fill the service, in a world of their own |
+//! | [`renewals`] | bundles of renewals behind heavy requests |
 //! | [`encryption`] | encrypted spaces, in a world of their own |
+//! | [`delays`] | disks and links that stay slow |
 //! | [`slow_stores`] | the memory and the disk that snapshots take |
 //! | [`self_repair`] | mishaps that take minutes, in a world of their own |
 //! | `stepped` | the network, the process and the report that such worlds share |
@@ -47,6 +49,7 @@ pub mod clock;
 pub mod cluster;
 mod crowd;
 pub mod defaults;
+pub mod delays;
 pub mod encryption;
 pub mod engine;
 mod faults;
@@ -68,6 +71,7 @@ pub mod queries;
 pub mod recorded;
 mod records;
 mod recovery;
+pub mod renewals;
 pub mod rivals;
 pub mod self_repair;
 mod servers;

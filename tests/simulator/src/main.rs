@@ -90,6 +90,11 @@ struct Args {
     /// Let small requests replace the state while snapshots are stored slowly
     #[arg(long, conflicts_with_all = ["self_repair", "capacity", "rival", "verbose"])]
     slow_stores: bool,
+    /// Give syncs and links lasting delays of up to 3 s
+    #[arg(long, conflicts_with_all = ["f", "calm", "defaults", "large_rings", "blackouts",
+        "coordination", "queries", "key_changes", "break_ins", "sharing", "generations",
+        "self_repair", "slow_stores", "capacity", "encryption", "rival", "verbose"])]
+    delays: bool,
     /// Write ten times the capacity into the coordination service, without a cluster
     #[arg(long, conflicts_with_all = ["f", "calm", "defaults", "large_rings", "blackouts",
         "coordination", "queries", "key_changes", "break_ins", "sharing", "generations",
@@ -146,6 +151,7 @@ impl Args {
             None if self.break_ins => Mode::BreakIns,
             None if self.sharing => Mode::Sharing,
             None if self.generations => Mode::Generations,
+            None if self.delays => Mode::Delays,
             None if self.slow_stores => Mode::SlowStores,
             None if self.self_repair => Mode::SelfRepair,
             None if self.capacity => Mode::Capacity,

@@ -2,7 +2,7 @@
 
 use crate::rivals::{self, Rival};
 use crate::{
-    Options, Report, break_ins, capacity, encryption, generations, self_repair, sharing,
+    Options, Report, break_ins, capacity, delays, encryption, generations, self_repair, sharing,
     slow_stores,
 };
 
@@ -19,6 +19,8 @@ pub enum Mode {
     Generations,
     /// See [`slow_stores`].
     SlowStores,
+    /// See [`delays`].
+    Delays,
     /// See [`self_repair`].
     SelfRepair,
     /// See [`capacity`].
@@ -38,6 +40,7 @@ impl Mode {
             Mode::Sharing => sharing::run(seed, options),
             Mode::Generations => generations::run(seed, options),
             Mode::SlowStores => slow_stores::run(seed, options),
+            Mode::Delays => delays::run(seed, options),
             Mode::SelfRepair => self_repair::run(seed, options),
             Mode::Capacity => capacity::run(seed, options),
             Mode::Encryption => encryption::run(seed, options),
@@ -54,6 +57,7 @@ impl Mode {
             Mode::Sharing => "--sharing",
             Mode::Generations => "--generations",
             Mode::SlowStores => "--slow-stores",
+            Mode::Delays => "--delays",
             Mode::SelfRepair => "--self-repair",
             Mode::Capacity => "--capacity",
             Mode::Encryption => "--encryption",

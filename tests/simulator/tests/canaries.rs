@@ -25,8 +25,8 @@ use simulator::guest::strategies::{Attack, ClaimLie, Strategy, When};
 use simulator::plan::{Durability, Overrides, Plan};
 use simulator::queries::{AnswerLie, Scene};
 use simulator::{
-    Options, break_ins, capacity, encryption, generations, leftovers, run, self_repair, sharing,
-    slow_stores,
+    Options, break_ins, capacity, delays, encryption, generations, leftovers, run, self_repair,
+    sharing, slow_stores,
 };
 
 /// Seeds that a canary may survive.
@@ -145,7 +145,9 @@ fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
     let options = options(canary);
     let run = match rule(canary).chars().next() {
         _ if is_about_encryption(canary) => encryption::run,
+        _ if matches!(canary, Canary::P1AnyWork | Canary::L4AnyLease) => simulator::renewals::run,
         Some('E') => break_ins::steal_keys,
+        _ if rule(canary) == "P9" => delays::run,
         _ if rule(canary) == "U17" => leftovers::run,
         _ if matches!(canary, Canary::U7Remembers | Canary::U18TrustsDisk) => leftovers::run,
         _ if options.overrides.queries => run,

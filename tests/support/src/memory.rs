@@ -58,6 +58,7 @@ pub struct FaultyWords {
     /// The number of traps. It is almost always zero.
     set: AtomicUsize,
     altered: AtomicU64,
+    syncs: AtomicU64,
     disk: Option<Disk>,
 }
 
@@ -69,7 +70,24 @@ impl FaultyWords {
         let (traps, set) = (Mutex::default(), AtomicUsize::new(0));
         let (fatal_word, fatal_steps) = (AtomicUsize::new(usize::MAX), AtomicU64::new(0));
         let (altered, disk) = (AtomicU64::new(0), None);
-        FaultyWords { words, stores_left, fatal_word, fatal_steps, lost, traps, set, altered, disk }
+        let syncs = AtomicU64::new(0);
+        FaultyWords {
+            words,
+            stores_left,
+            fatal_word,
+            fatal_steps,
+            lost,
+            traps,
+            set,
+            altered,
+            syncs,
+            disk,
+        }
+    }
+
+    /// How often the file was synced.
+    pub fn syncs(&self) -> u64 {
+        self.syncs.load(Ordering::Relaxed)
     }
 
     /// Like [`Self::new`], with a simulated disk for power failures.
@@ -97,6 +115,7 @@ impl FaultyWords {
 
     /// Syncs the file from byte `from` to its end.
     pub fn sync_from(&self, from: u64) -> io::Result<()> {
+        self.syncs.fetch_add(1, Ordering::Relaxed);
         if self.disk.as_ref().is_some_and(|disk| disk.broken.load(Ordering::Relaxed)) {
             return Err(io::Error::other("no such sector"));
         }

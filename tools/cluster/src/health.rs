@@ -59,6 +59,8 @@ pub(crate) const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 const TRANSIENT_WAIT: Duration = Duration::from_secs(2);
 /// Ordering has stalled if requests wait this long while nothing is delivered.
 const STALLED_MS: u64 = 2_000;
+/// With slow disks or links, it must also last this many times their lag.
+const STALLED_LAGS: u64 = 4;
 /// A sync of this length may stall ordering, since a request can wait for several in a row.
 const SUSPECT_SYNC_MS: u64 = 100;
 /// Describes a host agent that exists but shows its guest nothing new.
@@ -195,8 +197,10 @@ pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Troubl
         return Err(Trouble { why: why.to_owned(), transient: true });
     }
     check_common_term(needed, &active)?;
-    let stalled =
-        |(_, status): &&(ServerId, &Status)| status.stalled_ms().is_some_and(|ms| ms >= STALLED_MS);
+    let stalled = |(_, status): &&(ServerId, &Status)| {
+        let usual_ms = status.lag_ms().unwrap_or(0).saturating_mul(STALLED_LAGS);
+        status.stalled_ms().is_some_and(|ms| ms >= STALLED_MS.max(usual_ms))
+    };
     if active.iter().filter(stalled).count() >= needed {
         let syncs = active.iter().map(|(id, status)| (status.host_sync_ms(), id));
         let check = match syncs.max() {

@@ -33,6 +33,8 @@ use cluster_tools::session::Interrupt;
 use cluster_tools::{outages, output};
 use coordination_client::{Config, Coordination};
 use coordination_etcd::{Address, Options, Ports, Server, Tls};
+use guard::sandbox::machine_memory;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -64,6 +66,8 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     let dir = args.target.dir()?;
     let config = Config::load(&dir, args.target.client)?;
     settings.front.requires_auth = args.require_auth;
+    settings.front.memory_budget = args.memory_budget.unwrap_or_else(|| machine_memory() / 2);
+    allow_all_files();
     let ports = open_ports(&mut settings)?;
     let (urls, metrics_urls) = (texts(ports.addresses()), texts(ports.monitoring_addresses()));
     let tls = ports.tls();
@@ -116,9 +120,17 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     Ok(())
 }
 
+/// Raises `ulimit -n` to its hard limit. If that fails, the front end takes fewer connections.
+fn allow_all_files() {
+    if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_NOFILE) {
+        let _ = setrlimit(Resource::RLIMIT_NOFILE, hard, hard);
+    }
+}
+
 async fn run_subcommand(args: &EtcdArgs, command: &Subcommands) -> Result<()> {
     let flag = args.flags.0.first().map(|(flag, _)| flag.name);
     let flag = flag.or(args.require_auth.then_some("require-auth"));
+    let flag = flag.or(args.memory_budget.map(|_| "memory-budget"));
     let refuse =
         |what: &str, flag| Err(bad_input(format!("{what} takes no --{flag}; leave it out")));
     match (command, flag) {

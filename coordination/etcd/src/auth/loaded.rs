@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex};
 
 use blake3::Hash;
 use bytes::Bytes;
-use coordination_client::{Guard, Revision, Space, Stamp};
+use coordination_client::{Guard, Space, SpaceInfo, Stamp};
 use futures_util::future::BoxFuture;
+use prometheus_client::metrics::counter::Counter;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
@@ -74,7 +75,7 @@ impl Loaded {
 }
 
 /// When a confirmation began, and its result.
-type Confirmation = (Instant, Result<Revision>);
+type Confirmation = (Instant, Result<SpaceInfo>);
 
 pub(crate) struct Auth {
     /// At first that of a space without a policy. If there is one, the first request finds out.
@@ -98,6 +99,11 @@ impl Auth {
             uses: Uses::new(settings.token_ttl),
             passwords: Passwords::new(settings.bcrypt_cost),
         }
+    }
+
+    /// How often bcrypt has run.
+    pub(crate) fn hashes(&self) -> &Counter {
+        &self.passwords.hashes
     }
 
     pub(crate) fn current(&self) -> Arc<Loaded> {
@@ -137,9 +143,9 @@ impl Context {
         Ok(())
     }
 
-    /// Makes the known policy one that was current after this call began, and returns a revision
-    /// from then. Boxed, because the requests that it makes are checked too.
-    pub(super) fn confirm_policy(&self) -> BoxFuture<'_, Result<Revision>> {
+    /// Makes the known policy one that was current after this call began, and returns the space
+    /// as it was then. Boxed, because the requests that it makes are checked too.
+    pub(crate) fn confirm_policy(&self) -> BoxFuture<'_, Result<SpaceInfo>> {
         Box::pin(async {
             let deadline = self.deadline();
             let end = deadline.end(Instant::now());
@@ -155,7 +161,7 @@ impl Context {
     }
 
     /// The result of a request that begins after now.
-    async fn share_confirmation(&self) -> Result<Revision> {
+    async fn share_confirmation(&self) -> Result<SpaceInfo> {
         let asked = Instant::now();
         let mut last = self.front.auth.last_confirmation.lock().await;
         if let Some((_, result)) = last.as_ref().filter(|(began, _)| *began > asked) {
@@ -164,6 +170,7 @@ impl Context {
         let began = Instant::now();
         // Other calls wait for it, so it runs without this caller's deadline.
         let info = Context::own_work(self.front.clone()).info().await;
-        last.insert((began, info.map(|info| info.revision))).1.clone()
+        let info = info.inspect(|info| self.front.hub.check_space(info));
+        last.insert((began, info)).1.clone()
     }
 }

@@ -1,12 +1,15 @@
 //! Hashes and checks passwords with bcrypt, on threads that do nothing else (A9).
 
+use std::collections::HashMap;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 
 use bcrypt::{HashParts, Version};
+use blake3::Hash;
 use bytes::Bytes;
-use tokio::sync::oneshot;
+use prometheus_client::metrics::counter::Counter;
+use tokio::sync::{oneshot, watch};
 use tonic::Status;
 use zeroize::Zeroizing;
 
@@ -41,12 +44,20 @@ pub(super) struct Passwords {
     cost: u32,
     /// The threads start with the first job, and end with this.
     jobs: OnceLock<SyncSender<Job>>,
+    /// The checks that wait or run, by the MAC of their login. Each has a job.
+    checks: Arc<Mutex<HashMap<Hash, watch::Sender<bool>>>>,
+    pub(super) hashes: Counter,
 }
 
 impl Passwords {
     pub(super) fn new(cost: u32) -> Passwords {
         let cost = cost.clamp(*BCRYPT_COSTS.start(), *BCRYPT_COSTS.end());
-        Passwords { cost, jobs: OnceLock::new() }
+        Passwords {
+            cost,
+            jobs: OnceLock::new(),
+            checks: Arc::default(),
+            hashes: Counter::default(),
+        }
     }
 
     pub(super) async fn hash(&self, password: &str) -> Result<Bytes> {
@@ -55,31 +66,83 @@ impl Passwords {
         self.run(move || hash(&password, cost)).await?
     }
 
-    /// Without a usable hash, it fails after the same work.
-    pub(super) async fn verify(&self, password: &str, stored: Bytes) -> Result<bool> {
-        let (password, own_cost) = (used_part(password), self.cost);
-        self.run(move || match str::from_utf8(&stored) {
-            Ok(text) if cost(&stored).is_some_and(|cost| BCRYPT_COSTS.contains(&cost)) => {
-                bcrypt::verify(&password, text).unwrap_or(false)
+    /// Calls with the same `login` share a check while it waits or runs. If the password fits,
+    /// `remember` runs before that ends. A failure is not remembered.
+    pub(super) async fn verify(
+        &self,
+        login: Hash,
+        password: &str,
+        stored: Bytes,
+        remember: impl FnOnce() + Send + 'static,
+    ) -> Result<bool> {
+        let password = used_part(password);
+        let own_cost = self.cost;
+        let mut verdict = self.share(login, move || {
+            let fits = fits(&password, &stored, own_cost);
+            if fits {
+                remember();
             }
-            _ => {
-                drop(std::hint::black_box(hash(&password, own_cost)));
-                false
+            fits
+        })?;
+        verdict.changed().await.map_err(|_| STOPPED)?;
+        Ok(*verdict.borrow())
+    }
+
+    fn share(
+        &self,
+        login: Hash,
+        check: impl FnOnce() -> bool + Send + 'static,
+    ) -> Result<watch::Receiver<bool>> {
+        let mut open = locked(&self.checks);
+        if let Some(verdict) = open.get(&login) {
+            return Ok(verdict.subscribe());
+        }
+        let checks = self.checks.clone();
+        let hashes = self.hashes.clone();
+        self.enqueue(Box::new(move || {
+            let mut open = locked(&checks);
+            if open.get(&login).is_none_or(watch::Sender::is_closed) {
+                open.remove(&login);
+                return;
             }
-        })
-        .await
+            drop(open);
+            hashes.inc();
+            let fits = check();
+            if let Some(verdict) = locked(&checks).remove(&login) {
+                verdict.send_replace(fits);
+            }
+        }))?;
+        Ok(open.entry(login).or_default().subscribe())
     }
 
     async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
         let (answer, answered) = oneshot::channel();
-        let job = Box::new(move || {
+        let hashes = self.hashes.clone();
+        self.enqueue(Box::new(move || {
             if !answer.is_closed() {
+                hashes.inc();
                 drop(answer.send(work()));
             }
-        });
-        let sent = self.jobs.get_or_init(start_threads).try_send(job);
-        sent.map_err(|_| Limit::Logins.causes(TOO_MANY_REQUESTS))?;
+        }))?;
         Ok(answered.await.map_err(|_| STOPPED)?)
+    }
+
+    fn enqueue(&self, job: Job) -> Result<()> {
+        let sent = self.jobs.get_or_init(start_threads).try_send(job);
+        sent.map_err(|_| Limit::Logins.causes(TOO_MANY_REQUESTS))
+    }
+}
+
+/// This blocks. Without a usable hash, it fails after the same work.
+fn fits(password: &[u8], stored: &[u8], own_cost: u32) -> bool {
+    match str::from_utf8(stored) {
+        Ok(text) if cost(stored).is_some_and(|cost| BCRYPT_COSTS.contains(&cost)) => {
+            bcrypt::verify(password, text).unwrap_or(false)
+        }
+        _ => {
+            drop(std::hint::black_box(hash(password, own_cost)));
+            false
+        }
     }
 }
 
@@ -114,15 +177,44 @@ mod tests {
 
     use super::*;
 
+    async fn verify(passwords: &Passwords, password: &str, stored: Bytes) -> Result<bool> {
+        passwords.verify(blake3::hash(password.as_bytes()), password, stored, || ()).await
+    }
+
+    #[tokio::test]
+    async fn a9_equal_logins_share_a_check_and_each_guess_has_its_own() {
+        let passwords = Passwords::new(4);
+        let stored = hash(b"good", 4).unwrap();
+        let released = Arc::new(Barrier::new(BCRYPT_THREADS + 1));
+        for released in vec![released.clone(); BCRYPT_THREADS] {
+            passwords.enqueue(Box::new(move || _ = released.wait())).unwrap();
+        }
+        let begin = |password| {
+            let mut login = Box::pin(verify(&passwords, password, stored.clone()));
+            assert!(login.as_mut().now_or_never().is_none());
+            (password, login)
+        };
+        // The first caller of a check may give up. If all do, it does not run.
+        drop(["good", "abandoned"].map(begin));
+        let logins = Vec::from_iter(["good", "bad", "worse"].repeat(4000).into_iter().map(begin));
+        released.wait();
+        for (password, login) in logins {
+            assert_eq!(login.await.unwrap(), password == "good");
+        }
+        assert_eq!(passwords.hashes.get(), 3);
+        assert!(!verify(&passwords, "bad", stored.clone()).await.unwrap());
+        assert_eq!(passwords.hashes.get(), 4);
+    }
+
     #[tokio::test]
     async fn only_the_right_password_passes() {
         let passwords = Passwords::new(4);
         let hash = passwords.hash("pä\0ss").await.unwrap();
         assert!(hash.starts_with(b"$2a$04$"));
-        assert!(passwords.verify("pä\0ss", hash.clone()).await.unwrap());
-        assert!(!passwords.verify("pä", hash).await.unwrap());
+        assert!(verify(&passwords, "pä\0ss", hash.clone()).await.unwrap());
+        assert!(!verify(&passwords, "pä", hash).await.unwrap());
         for unusable in ["", "$2a$", &format!("$2a$31${}", ".".repeat(53))] {
-            assert!(!passwords.verify("", unusable.to_owned().into()).await.unwrap());
+            assert!(!verify(&passwords, "", unusable.to_owned().into()).await.unwrap());
         }
         assert!(passwords.hash(&"x".repeat(72)).await.is_ok());
         assert!(LONG_PASSWORD.is(&passwords.hash(&"x".repeat(73)).await.unwrap_err()));

@@ -140,7 +140,7 @@ impl Context {
 
     /// Checks the call before an answer from memory (A3). Also returns the revision.
     pub(super) async fn confirm(&self) -> Result<(Arc<Loaded>, Revision)> {
-        let revision = self.confirm_policy().await?;
+        let revision = self.confirm_policy().await?.revision;
         Ok((self.check_known_policy()?.loaded, revision))
     }
 
@@ -171,6 +171,12 @@ impl Account {
 }
 
 impl Grant {
+    /// Equal for the grants with the same rights under one policy, while that policy exists.
+    pub(crate) fn identity(&self) -> [usize; 2] {
+        let account = self.limited.as_ref().map_or(0, |account| Arc::as_ptr(account).addr());
+        [Arc::as_ptr(&self.loaded).addr(), account]
+    }
+
     /// The space for a request. If that names a lease, the service checks the lease's keys (A8).
     pub(crate) fn space(&self, request: &SpaceRequest) -> Result<Cow<'_, Space>> {
         let Loaded { space, stamp, .. } = &*self.loaded;

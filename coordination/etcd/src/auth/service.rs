@@ -9,6 +9,7 @@ use coordination_client::Error;
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::loaded::Loaded;
 use super::passwords::check_cost;
 use super::policy::Policy;
 use super::{ROOT, tokens};
@@ -82,22 +83,40 @@ pub(crate) async fn authenticate(
     request: Login,
 ) -> Result<AuthenticateResponse> {
     require(context.front.is_encrypted().map_err(failed)?, NO_AUTHENTICATION)?;
-    let (loaded, revision) = context.confirm().await?;
-    require(loaded.policy.is_enabled, NO_AUTHENTICATION)?;
-    let passwords = &context.front.auth.passwords;
-    let password = &request.password;
-    let Some(account) = loaded.accounts.get(&request.name) else {
-        return passwords.verify(password, Bytes::new()).await.and(Err(WRONG_PASSWORD.into()));
-    };
-    let salt = &account.stored.salt;
-    let hash = account.stored.hash.as_ref().ok_or(NO_PASSWORD)?;
-    let mac = Some(loaded.token_key.password_mac(salt, hash, password));
-    if *locked(&account.good_password) != mac {
-        require(passwords.verify(password, hash.clone()).await?, WRONG_PASSWORD)?;
-        *locked(&account.good_password) = mac;
+    let mut checked = None;
+    // The password may change while a check waits, so the policy is confirmed again after it.
+    loop {
+        let (loaded, revision) = context.confirm().await?;
+        require(loaded.policy.is_enabled, NO_AUTHENTICATION)?;
+        let Some(account) = loaded.accounts.get(&request.name) else {
+            check_password(context, &loaded, &request, Bytes::new(), || ()).await?;
+            return Err(WRONG_PASSWORD.into());
+        };
+        let salt = &account.stored.salt;
+        let hash = account.stored.hash.clone().ok_or(NO_PASSWORD)?;
+        let mac = Some(loaded.token_key.password_mac(salt, &hash, &request.password));
+        if checked == mac || *locked(&account.good_password) == mac {
+            *locked(&account.good_password) = mac;
+            let token = loaded.token_key.issue(&account.name, salt, tokens::now());
+            return Ok(AuthenticateResponse { header: context.front.header(revision), token });
+        }
+        let account = account.clone();
+        let remember = move || *locked(&account.good_password) = mac;
+        check_password(context, &loaded, &request, hash, remember).await?;
+        checked = mac;
     }
-    let token = loaded.token_key.issue(&account.name, salt, tokens::now());
-    Ok(AuthenticateResponse { header: context.front.header(revision), token })
+}
+
+async fn check_password(
+    context: &Context,
+    loaded: &Loaded,
+    Login { name, password }: &Login,
+    hash: Bytes,
+    remember: impl FnOnce() + Send + 'static,
+) -> Result<()> {
+    let login = loaded.token_key.login_mac(name, &hash, password);
+    let passwords = &context.front.auth.passwords;
+    require(passwords.verify(login, password, hash, remember).await?, WRONG_PASSWORD)
 }
 
 pub(crate) async fn status(context: &Context, _: Empty) -> Result<AuthStatusResponse> {

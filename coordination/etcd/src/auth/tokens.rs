@@ -41,6 +41,11 @@ impl TokenKey {
         self.mac([b"password", salt, hash, password.as_bytes()])
     }
 
+    /// Equal for logins that may share a check. Unknown users differ only in their names.
+    pub(super) fn login_mac(&self, name: &str, hash: &[u8], password: &str) -> Hash {
+        self.mac([b"login", name.as_bytes(), hash, password.as_bytes()])
+    }
+
     pub(super) fn issue(&self, name: &str, salt: &[u8], issued: Time) -> String {
         let mac = URL_SAFE_NO_PAD.encode(self.token_mac(name, salt, issued).as_bytes());
         format!("{}.{issued}.{mac}", URL_SAFE_NO_PAD.encode(name))

@@ -42,6 +42,7 @@ fn only_the_listed_places_skip_the_check_of_a_caller() {
         "server.rs",         // The start, the probe, and the wait for the large limits.
         "server/routing.rs", // The health checks.
         "watch/hub.rs",      // The follower.
+        "watch/scans.rs",    // The scans that watches share.
     ];
     assert_eq!(uses_of("Context::own_work("), own_work);
     let unchecked = [
@@ -55,13 +56,15 @@ fn only_the_listed_places_skip_the_check_of_a_caller() {
     assert_eq!(uses_of("with_need(Need::Nothing)"), ["front/requests.rs"]);
     assert_eq!(uses_of("current().space"), ["watch/follower.rs"]);
     let whole_connection = [
-        "front/requests.rs", // Which servers are reached.
-        "front/requests.rs", // The level.
-        "front/requests.rs", // The size of replies.
-        "maintenance.rs",    // The client's id.
-        "metrics.rs",        // The counts of wrong answers.
-        "server.rs",         // The first request.
-        "server.rs",         // The program that runs the front end.
+        "front/requests.rs",  // Which servers are reached.
+        "front/requests.rs",  // The level.
+        "front/requests.rs",  // The size of replies.
+        "leases.rs",          // The request that ends expired leases.
+        "leases/bundling.rs", // Whether the cluster knows bundles.
+        "maintenance.rs",     // The client's id.
+        "metrics.rs",         // The counts of wrong answers.
+        "server.rs",          // The first request.
+        "server.rs",          // The program that runs the front end.
     ];
     assert_eq!(uses_of("front.coordination()"), whole_connection);
 }

@@ -17,10 +17,10 @@ use crate::bundles::bundled;
 use crate::context::Context;
 use crate::errors::{OVERTAKEN, Result, UNEXPECTED, failed, refused, require};
 use crate::limits::{
-    LIMITS_INTERVAL, PROBE_INTERVAL, QUERY_TIMEOUT, REQUEST_TIMEOUT, RETRY_PAUSE,
+    BULK_BYTES, LIMITS_INTERVAL, PROBE_INTERVAL, QUERY_TIMEOUT, REQUEST_TIMEOUT, RETRY_PAUSE,
     UNSEEN_BYTES_PER_WRITE, WAKE_PAUSES,
 };
-use crate::locked;
+use crate::turns::{Turn, Work};
 
 impl Context {
     /// Runs a request. The service's refusal is in the reply.
@@ -44,8 +44,7 @@ impl Context {
         let is_list =
             matches!(&batch.then[..], [Operation::Get(get)] if !matches!(get.range, Range::Key(_)));
         let sent = Instant::now();
-        let is_idle =
-            locked(&self.front.last_reply).elapsed().as_micros() > (QUERY_IDLE_US / 2).into();
+        let is_idle = self.front.quorum.silence().as_micros() > (QUERY_IDLE_US / 2).into();
         let loaded = self.grant().await?.loaded;
         let query = || async { loaded.space.query(&SpaceRequest::Batch(batch.clone())).await };
         let mut result = if is_serializable {
@@ -89,7 +88,9 @@ impl Context {
 
     /// Reads a further page of a long read. Fails as overtaken if the space was replaced.
     pub(crate) async fn page(&self, pages: &mut Pages, get: &Get) -> Result<Found> {
-        if let Some(page) = self.in_time(Instant::now(), pages.query(get)).await {
+        // It has only the library's time-out, because ordering a late page would add to the load.
+        let query = self.while_answered(async { Ok(pages.query(get).await) });
+        if let Some(page) = Box::pin(query).await.map_err(failed)? {
             return Ok(page);
         }
         // The caller had the right at the revision of the first page.
@@ -103,6 +104,9 @@ impl Context {
     /// Only an ordered request shows that there is a quorum for writes. Its time-out counts from
     /// `sent`.
     async fn order(&self, request: SpaceRequest, sent: Instant) -> Result<Reply> {
+        let asked = Instant::now();
+        let turns = self.turns_to_order(&request).await?;
+        let sent = if self.front.has_quorum() { sent + asked.elapsed() } else { sent };
         let writes = match &request {
             SpaceRequest::Batch(batch)
                 if !self.front.has_large_limits() && self.front.hub.follows() =>
@@ -117,21 +121,36 @@ impl Context {
             let space = grant.space(&request)?;
             match self.await_answer(sent, pin!(space.request(request.clone()))).await {
                 Err(Error::OldPolicy) => {
-                    *locked(&self.front.last_reply) = Instant::now();
+                    self.front.quorum.on_reply(sent, Instant::now());
                     Box::pin(self.reload(&grant.loaded, sent)).await?;
                 }
                 reply => break reply.map_err(failed)?,
             }
         };
         self.front.hub.await_write(reply.revision, credit);
-        *locked(&self.front.last_reply) = Instant::now();
-        if !self.front.has_quorum() {
-            self.front.set_quorum(true);
-        }
+        self.front.quorum.on_reply(sent, Instant::now());
+        drop(turns);
         if matches!(reply.answer, Err(Refusal::Full(Capacity::Share, _))) {
             self.note_full_share().await;
         }
+        self.front.renewals.note_expiry(&reply);
         Ok(reply)
+    }
+
+    /// Renewals, probes and the reads of watches need none.
+    async fn turns_to_order(&self, request: &SpaceRequest) -> Result<[Option<Turn<'_>>; 2]> {
+        let large = match request {
+            SpaceRequest::Batch(batch) if written_bytes(batch) >= BULK_BYTES => {
+                Some(self.turn(Work::LargeWrite).await?)
+            }
+            SpaceRequest::Batch(_)
+            | SpaceRequest::Lease { .. }
+            | SpaceRequest::Leases { .. }
+            | SpaceRequest::ShowLease { .. }
+            | SpaceRequest::End(_) => None,
+            _ => return Ok([None, None]),
+        };
+        Ok([large, Some(self.turn(Work::Ordered).await?)])
     }
 
     /// Boxed, because it makes a request itself.
@@ -148,8 +167,8 @@ impl Context {
         self.front.before(sent + QUERY_TIMEOUT, pin!(query)).await?
     }
 
-    /// Waits for [`REQUEST_TIMEOUT`], or until the caller's deadline if that is later. The deadline
-    /// does not delay finding out that the quorum is lost.
+    /// Waits for [`REQUEST_TIMEOUT`]. After that it waits while the cluster is only slow, and
+    /// otherwise until the caller's deadline.
     pub(crate) async fn await_answer<T>(
         &self,
         sent: Instant,
@@ -158,17 +177,14 @@ impl Context {
         if let Some(answer) = self.front.before(sent + REQUEST_TIMEOUT, answer.as_mut()).await {
             return answer;
         }
-        if *locked(&self.front.last_reply) <= sent {
-            self.front.set_quorum(false);
-        }
-        let deadline = self.deadline();
+        self.front.quorum.on_overdue(sent, Instant::now());
         // Boxed, so that this does not enlarge the future of every request.
         Box::pin(async {
             tokio::select! {
                 biased;
                 answer = answer => answer,
-                () = sleep_until(deadline.end(sent)) => Err(Error::Unknown),
-                _ = self.front.interruption(deadline.needs_quorum) => Err(Error::Unknown),
+                () = sleep_until(self.deadline().end_if_slow(sent)) => Err(Error::Unknown),
+                () = self.given_up(sent) => Err(Error::Unknown),
             }
         })
         .await
@@ -179,15 +195,23 @@ impl Context {
         &self,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        let deadline = self.deadline();
         let began = Instant::now();
+        let given_up = async {
+            sleep(REQUEST_TIMEOUT).await;
+            self.given_up(began).await;
+        };
         tokio::select! {
+            biased;
             result = work => result,
-            _ = self.front.interruption(deadline.needs_quorum) => Err(Error::Unknown),
-            _ = async {
-                sleep_until(deadline.end(began)).await;
-                self.front.interruption(true).await
-            } => Err(Error::Unknown),
+            () = given_up => Err(Error::Unknown),
+        }
+    }
+
+    async fn given_up(&self, began: Instant) {
+        let deadline = self.deadline();
+        tokio::select! {
+            _ = self.front.interruption(deadline.needs_quorum) => {}
+            () = sleep_until(deadline.end(began)) => drop(self.front.interruption(true).await),
         }
     }
 
@@ -261,13 +285,11 @@ impl Context {
         Ok(limits.is_some_and(keeps))
     }
 
-    /// Finds out when the quorum is back, and when it is lost while calls need it. Never returns.
+    /// Orders a request whenever the quorum is in doubt. Never returns.
     pub(crate) async fn probe(self) {
         loop {
             sleep(if self.front.has_quorum() { PROBE_INTERVAL } else { RETRY_PAUSE }).await;
-            self.front.refusals.end_intervals(Instant::now());
-            let silent = locked(&self.front.last_reply).elapsed() >= PROBE_INTERVAL;
-            if silent && (self.front.quorum.receiver_count() > 0 || !self.front.has_quorum()) {
+            if self.front.quorum.needs_probe(Instant::now()) {
                 // `order` takes note of the result.
                 let _ = self.check_quorum().await;
             }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use coordination_client::{Entry, Found, Get, Pages, Revision, SpaceIdentity};
 use tokio::task::yield_now;
 
+use super::admission::Admission;
 use super::check::{self, Writes};
 use crate::bulk::{self, Bulk};
 use crate::context::Context;
@@ -20,11 +21,16 @@ pub(super) struct Reader<'a> {
     space: Option<SpaceIdentity>,
     /// At most [`MAX_READ_BYTES`] and one page.
     bytes: u64,
+    admission: Admission<'a>,
 }
 
-impl Reader<'_> {
-    pub(super) fn new(context: &Context, space: Option<SpaceIdentity>) -> Reader<'_> {
-        Reader { context, space, bytes: 0 }
+impl<'a> Reader<'a> {
+    pub(super) fn new(
+        context: &'a Context,
+        space: Option<SpaceIdentity>,
+        admission: Admission<'a>,
+    ) -> Reader<'a> {
+        Reader { context, space, bytes: 0, admission }
     }
 
     /// Reads the rest at `revision`, and returns the answer without a header.
@@ -122,6 +128,7 @@ impl Reader<'_> {
                 }
                 continue;
             }
+            self.admission.hold(self.bytes as usize).await?;
             // The cluster works on this page while the previous one is stored.
             let store = async {
                 yield_now().await;

@@ -6,28 +6,44 @@ use prost::Message;
 use tonic::Status;
 
 use super::{check, range, revision_of};
+use crate::budget::Held;
 use crate::context::Context;
 use crate::errors::{COMPACTED, Messages, Result, UNEXPECTED, require};
 use crate::front::single_outcome;
 use crate::keys::key_value;
+use crate::limits::{BULK_BYTES, SCAN_COST_BYTES};
 use crate::messages::{
     Empty, HashRequest, HashResponse, KeyValue, RangeRequest, RangeResponse, RangeStreamResponse,
     sort_order, sort_target,
 };
+use crate::turns::Work;
 
 struct Scan {
     /// The next read. It names its revision.
     get: Get,
     pages: Option<Pages>,
+    /// Covers the pages that travel ahead.
+    memory: Option<Held>,
     is_over: bool,
 }
 
 impl Scan {
     fn new(get: Get, revision: Revision) -> Scan {
-        Scan { get: Get { revision: Some(revision), ..get }, pages: None, is_over: false }
+        Scan {
+            get: Get { revision: Some(revision), ..get },
+            pages: None,
+            memory: None,
+            is_over: false,
+        }
     }
 
     async fn next(&mut self, context: &Context) -> Result<Vec<KeyValue>> {
+        let budget = &context.front.budget;
+        if self.pages.is_some() && self.memory.is_none() {
+            self.memory = Some(budget.bulk.reserve(SCAN_COST_BYTES).await);
+        }
+        let _turn = context.turn(Work::LargeRead).await?;
+        drop(budget.answers.reserve(BULK_BYTES).await);
         let page = if let Some(pages) = &mut self.pages {
             context.page(pages, &self.get).await?
         } else {

@@ -2,9 +2,11 @@
 
 use bytes::Bytes;
 use coordination_client::{BatchOutcome, Outcome, Revision, SpaceRequest};
+use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use tonic::Status;
 
+use super::admission::Admission;
 use super::check::{self, Deferred, Op, Writes};
 use super::pages::Reader;
 use crate::context::Context;
@@ -21,9 +23,11 @@ use crate::metrics::Metrics;
 pub(crate) async fn txn(context: &Context, request: TxnRequest) -> Result<TxnResponse> {
     for _ in 0..READ_ATTEMPTS {
         let mut deferred = Deferred::Nothing;
+        let mut admission = Admission::new(context);
         let reply = loop {
-            let batch = check::txn(&request, deferred, context.front.settings.max_txn_ops)?;
-            let reply = context.request(SpaceRequest::Batch(batch)).await?;
+            let batch = || check::txn(&request, deferred, context.front.settings.max_txn_ops);
+            let send = |batch| context.request(SpaceRequest::Batch(batch)).map_ok(|it| (it, ()));
+            let (reply, ()) = admission.run(batch, send).await?;
             deferred = match deferred {
                 _ if !is_too_long(&reply) => break reply,
                 Deferred::Nothing => Deferred::Ranges,
@@ -34,7 +38,7 @@ pub(crate) async fn txn(context: &Context, request: TxnRequest) -> Result<TxnRes
         let (revision, outcome) = batch_outcome(reply)?;
         context.front.metrics.txns.inc();
         count_operations(&context.front.metrics, &outcome);
-        let reader = Reader::new(context, None);
+        let reader = Reader::new(context, None, admission);
         let changes = count_changes(&outcome);
         let mut walk = Walk { reader, deferred, revision, changes, written: Writes::default() };
         match walk.answer(&request, outcome).await {

@@ -20,7 +20,7 @@ fn refusals() -> Refusals {
 #[test]
 fn a_flood_of_one_refusal_is_counted_and_hides_no_other() {
     let log = refusals();
-    let busy = Limit::Calls.causes(TOO_MANY_REQUESTS);
+    let busy = Limit::Calls(16384).causes(TOO_MANY_REQUESTS);
     (0..LOGGED_REFUSALS + 7).for_each(|_| log.note(&busy, "Range", || None, true));
     log.note(&Status::not_found("no limit"), "Put", || None, true);
     let full = refused(Refusal::Full(Capacity::Space, 9));
@@ -33,7 +33,7 @@ fn a_flood_of_one_refusal_is_counted_and_hides_no_other() {
             "refused Put of key \"a\\n\\\"\\xff\": the space is full at 9 bytes; delete keys, or \
              raise it with `difato space change pg --client 0 --bytes SIZE`",
             "the limit `calls` refused 7 more, not logged",
-            "refused Txn: 16384 calls are open; start another front end; this limit is fixed",
+            "refused Txn: 16384 calls are open; raise --memory-budget",
         ]
     );
     assert_eq!(log.totals(), [("calls", LOGGED_REFUSALS + 8), ("space", 1)]);

@@ -1,23 +1,27 @@
 //! Runs a call, counts it, and logs it if a limit refuses it.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tonic::{Code, Status};
 
+use super::grpc::PREFIX_BYTES;
+use super::intake::Received;
 use crate::encoding::{Encoded, Format};
 use crate::errors::{Messages, Result};
 use crate::front::Front;
+use crate::locked;
 use crate::methods::{Answers, Call, Method};
 use crate::metrics::calls::Tally;
 use crate::refusals::key;
 
 /// What is known of a call, from its first header to its end.
 pub(super) struct Record {
-    front: Arc<Front>,
-    format: Format,
+    pub(super) front: Arc<Front>,
+    pub(super) format: Format,
+    pub(super) received: Mutex<Received>,
     tally: Tally,
     /// The only request, or the beginning of one that was too large to read.
     request: OnceLock<Bytes>,
@@ -27,7 +31,14 @@ impl Record {
     /// `None` if the path names no method.
     pub(super) fn start(front: &Arc<Front>, format: Format, path: &str) -> Option<Arc<Record>> {
         let tally = front.metrics.calls.start(path)?;
-        Some(Arc::new(Record { front: front.clone(), format, tally, request: OnceLock::new() }))
+        let received = Mutex::new(Received::new(&front.budget.requests));
+        Some(Arc::new(Record {
+            front: front.clone(),
+            format,
+            received,
+            tally,
+            request: OnceLock::new(),
+        }))
     }
 
     pub(super) fn keep_request(&self, request: &Bytes) {
@@ -54,16 +65,21 @@ pub(super) struct Admitted {
     pub(super) call: Call,
     pub(super) method: Method,
     pub(super) record: Arc<Record>,
+    /// It is a renewal or a probe.
+    pub(super) is_urgent: bool,
 }
 
 impl Admitted {
     pub(super) async fn run(self, requests: Messages<Bytes>) -> Result<Answers> {
-        let Admitted { call, method, record } = self;
+        let Admitted { call, method, record, .. } = self;
         let reader = record.clone();
         let requests = requests.inspect_ok(move |request| {
             reader.tally.counts.received.count(request.len());
             if matches!(method, Method::Single(_)) {
                 reader.keep_request(request);
+            } else {
+                let prefix = if reader.format == Format::Protobuf { PREFIX_BYTES } else { 0 };
+                locked(&reader.received).remove(prefix + request.len());
             }
         });
         let answers = call.run(method, requests.boxed()).await;

@@ -1,7 +1,7 @@
 //! Serves a call as JSON over HTTP, as etcd's gateway does. A stream has one object on each line.
 
 use std::convert::Infallible;
-use std::fmt::Display;
+use std::error::Error;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::BoxStream;
@@ -22,7 +22,7 @@ use crate::limits::{MAX_JSON_BYTES, REQUEST_TIMEOUT};
 use crate::methods::Answers;
 use crate::refusals::Limit;
 
-pub(super) async fn answer(admitted: Admitted, body: Incoming) -> Response<Body> {
+pub(super) async fn answer(admitted: Admitted, body: Body) -> Response<Body> {
     let record = admitted.record.clone();
     let requests = requests(body, move |start| record.keep_request(start));
     let mut answers = match admitted.run(requests).await {
@@ -39,7 +39,7 @@ pub(super) async fn answer(admitted: Admitted, body: Incoming) -> Response<Body>
 
 /// Cuts a body into objects. If one is too large to read, `refused` gets its beginning.
 pub(super) fn requests(
-    body: impl HttpBody<Data = Bytes, Error: Display + Send> + Send + Unpin + 'static,
+    body: impl HttpBody<Data = Bytes, Error: Error + Send + Sync> + Send + Unpin + 'static,
     refused: impl FnOnce(&Bytes) + Send + 'static,
 ) -> Messages<Bytes> {
     let objects = stream::try_unfold((Objects::new(body), refused), |(mut all, refused)| async {
@@ -141,7 +141,7 @@ struct Objects<B> {
     any: bool,
 }
 
-impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> Objects<B> {
+impl<B: HttpBody<Data = Bytes, Error: Error + Send + Sync + 'static> + Unpin> Objects<B> {
     fn new(body: B) -> Objects<B> {
         Objects { body, buffer: BytesMut::new(), scan: Scan::default(), any: false }
     }
@@ -163,7 +163,10 @@ impl<B: HttpBody<Data = Bytes, Error: Display> + Unpin> Objects<B> {
                 let rest = self.buffer.split().freeze();
                 return Ok((first || !rest.trim_ascii().is_empty()).then_some(rest));
             };
-            let frame = frame.map_err(|why| Status::cancelled(why.to_string()))?;
+            if frame.is_err() {
+                discard(&mut self.body).await;
+            }
+            let frame = frame.map_err(|why| Status::from_error(why.into()))?;
             self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
         }
     }

@@ -17,6 +17,8 @@ use tonic::codec::{BufferSettings, DecodeBuf, Decoder};
 use tonic::{Code, Status, Streaming};
 
 use super::admitted::Admitted;
+use super::cores::Cores;
+use super::intake;
 use crate::encoding::Encoded;
 use crate::errors::{Messages, Result, TOO_LONG, too_large};
 use crate::limits::MAX_REQUEST_BYTES;
@@ -25,15 +27,16 @@ use crate::methods::Answers;
 /// The size at which the buffer of a call begins. Most requests are smaller.
 const BUFFER_BYTES: usize = 512;
 /// A flag and the length come before each message.
-const PREFIX_BYTES: usize = 5;
+pub(super) const PREFIX_BYTES: usize = 5;
 const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 pub(super) async fn answer(
     admitted: Result<Admitted>,
     request: Request<Incoming>,
+    cores: &Cores,
 ) -> Response<Body> {
-    let answers = match run(admitted, request).await {
+    let answers = match run(admitted, request, cores).await {
         // Most calls end here, with two frames that are ready.
         Ok(Answers::One(answer @ Encoded::Whole(_))) => match framed(answer) {
             Ok((all, _)) => return respond(stream::iter([Frame::data(all), success()])),
@@ -52,7 +55,11 @@ fn respond(frames: impl Stream<Item = Frame<Bytes>> + Send + 'static) -> Respons
     response
 }
 
-async fn run(admitted: Result<Admitted>, request: Request<Incoming>) -> Result<Answers> {
+async fn run(
+    admitted: Result<Admitted>,
+    request: Request<Incoming>,
+    cores: &Cores,
+) -> Result<Answers> {
     let admitted = admitted?;
     let record = admitted.record.clone();
     if request.headers().get(GRPC_ENCODING).is_some_and(|name| name != "identity") {
@@ -60,7 +67,8 @@ async fn run(admitted: Result<Admitted>, request: Request<Incoming>) -> Result<A
         record.fail(&error);
         return Err(error);
     }
-    admitted.run(requests(request.into_body(), move |start| record.keep_request(start))).await
+    let body = intake::read(request.into_body(), &admitted, cores);
+    admitted.run(requests(body, move |start| record.keep_request(start))).await
 }
 
 /// Cuts a body into messages. If the first is too large to read, `refused` gets its beginning.

@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use super::Address;
 use super::tls::{Tls, TlsPolicy};
-use crate::limits::MAX_CONNECTIONS;
+use crate::limits::BACKLOG;
 use crate::{SetupError, TlsFiles};
 
 /// Where a front end listens, and how it appears to programs.
@@ -196,7 +196,7 @@ fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
-    socket.listen(MAX_CONNECTIONS as u32)
+    socket.listen(BACKLOG)
 }
 
 impl Names {

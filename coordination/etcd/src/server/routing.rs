@@ -1,7 +1,5 @@
 //! An HTTP request goes in. It is refused, or goes to its method as gRPC or as JSON.
 
-use std::sync::Arc;
-
 use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HOST, HeaderValue, ORIGIN};
 use hyper::http::request::Parts;
@@ -14,23 +12,21 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::admitted::{Admitted, Record};
-use super::{Peer, Shared, gateway, grpc};
+use super::{Peer, Shared, gateway, grpc, intake};
 use crate::auth::Caller;
 use crate::context::Context;
 use crate::deadline::{Deadline, parse_timeout};
 use crate::encoding::Format;
-use crate::errors::{NO_QUORUM, Result, TOO_MANY_REQUESTS, require};
+use crate::errors::{NO_QUORUM, Result, TOO_MANY_CONNECTIONS, TOO_MANY_REQUESTS, require};
+use crate::limits::{CALL_COST_BYTES, URGENT_PART};
 use crate::maintenance::{CLUSTER_VERSION, SERVER_VERSION};
-use crate::methods::{self, Call, MEMBER_LIST};
+use crate::methods::{self, Call, MEMBER_LIST, URGENT};
 use crate::refusals::Limit;
 use crate::{health, metrics};
 
 impl Shared {
-    pub(super) async fn answer(
-        &self,
-        request: Request<Incoming>,
-        &Peer { is_secure, monitoring_only, ref user }: &Peer,
-    ) -> Response<Body> {
+    pub(super) async fn answer(&self, request: Request<Incoming>, peer: &Peer) -> Response<Body> {
+        let Peer { is_secure, monitoring_only, .. } = *peer;
         let (head, body) = request.into_parts();
         // Prometheus may use any name for the machine, so `Host` is not checked here.
         if monitoring_only && is_monitoring(head.uri.path()) {
@@ -44,13 +40,13 @@ impl Shared {
         }
         let content = head.headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
         if head.version != Version::HTTP_2 || !content.starts_with(b"application/grpc") {
-            return Box::pin(self.answer_json(head, body)).await;
+            return Box::pin(self.answer_json(head, body, peer)).await;
         }
-        let admitted = self.admit(&head, head.uri.path(), Format::Protobuf, user.as_ref());
-        grpc::answer(admitted, Request::from_parts(head, body)).await
+        let admitted = self.admit(&head, head.uri.path(), Format::Protobuf, peer);
+        grpc::answer(admitted, Request::from_parts(head, body), &self.cores).await
     }
 
-    async fn answer_json(&self, head: Parts, body: Incoming) -> Response<Body> {
+    async fn answer_json(&self, head: Parts, body: Incoming, peer: &Peer) -> Response<Body> {
         let path = head.uri.path();
         let versioned = ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|v| path.strip_prefix(v));
         let response = match path {
@@ -59,8 +55,9 @@ impl Shared {
                 gateway::whole(StatusCode::OK, both.to_string().into())
             }
             _ if is_monitoring(path) => self.answer_monitoring(&head).await,
-            _ => match self.admit(&head, versioned.unwrap_or_default(), Format::Json, None) {
+            _ => match self.admit(&head, versioned.unwrap_or_default(), Format::Json, peer) {
                 Ok(admitted) if head.method == hyper::Method::POST => {
+                    let body = intake::read(body, &admitted, &self.cores);
                     return gateway::answer(admitted, body).await;
                 }
                 Ok(admitted) => {
@@ -117,14 +114,7 @@ impl Shared {
         Ok(())
     }
 
-    /// `user` is the one that a certificate names. As in etcd, that counts only in gRPC.
-    fn admit(
-        &self,
-        head: &Parts,
-        path: &str,
-        format: Format,
-        user: Option<&Arc<str>>,
-    ) -> Result<Admitted> {
+    fn admit(&self, head: &Parts, path: &str, format: Format, peer: &Peer) -> Result<Admitted> {
         let found = methods::find(path)?.and_then(|method| {
             Record::start(&self.front, format, path).map(|record| (method, record))
         });
@@ -142,18 +132,33 @@ impl Shared {
                 _ => {}
             }
         }
-        let place = self.place(needs_quorum).inspect_err(|error| record.fail(error))?.into();
+        let is_urgent = URGENT.contains(&path);
+        let place = require(!needs_quorum || self.front.has_quorum(), NO_QUORUM)
+            .and_then(|()| self.place(head, peer, is_urgent));
+        let place = place.inspect_err(|error| record.fail(error))?.into();
         let lists = MEMBER_LIST.contains(&path);
         let urls = if lists { self.names.urls(authority(head).as_ref()) } else { Vec::new() };
-        let caller = Caller::new(token.or(authorization), user);
+        let is_grpc = format == Format::Protobuf;
+        // As in etcd, a certificate names the user only in gRPC.
+        let caller = Caller::new(token.or(authorization), peer.user.as_ref().filter(|_| is_grpc));
         let deadline = Deadline::new(timeout, needs_quorum);
-        let call = Call { front: self.front.clone(), caller, format, deadline, urls, place };
-        Ok(Admitted { call, method, record })
+        let deadline = if is_grpc { deadline.in_grpc() } else { deadline };
+        let lines = peer.lines.clone();
+        let call = Call { front: self.front.clone(), caller, format, deadline, urls, place, lines };
+        Ok(Admitted { call, method, record, is_urgent })
     }
 
-    fn place(&self, needs_quorum: bool) -> Result<OwnedSemaphorePermit> {
-        require(!needs_quorum || self.front.has_quorum(), NO_QUORUM)?;
-        self.calls.clone().try_acquire_owned().map_err(|_| Limit::Calls.causes(TOO_MANY_REQUESTS))
+    fn place(&self, head: &Parts, peer: &Peer, is_urgent: bool) -> Result<OwnedSemaphorePermit> {
+        if peer.is_spare && !is_urgent {
+            return Err(Limit::Connections.causes(TOO_MANY_CONNECTIONS));
+        }
+        let all = self.front.budget.calls;
+        let kept = if is_urgent { 0 } else { all / URGENT_PART };
+        let headers = head.headers.iter().map(|(name, value)| name.as_str().len() + value.len());
+        let count = 1 + headers.sum::<usize>() / (CALL_COST_BYTES / 2);
+        let place = self.calls.clone().try_acquire_many_owned(count as u32).ok();
+        let place = place.filter(|_| self.calls.available_permits() >= kept);
+        place.ok_or_else(|| Limit::Calls(all - kept).causes(TOO_MANY_REQUESTS))
     }
 }
 

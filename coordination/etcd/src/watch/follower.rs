@@ -4,7 +4,6 @@
 //! behind, it reads only the watched ranges from the history, each at its own pace. So no watch
 //! falls behind because of other keys.
 
-use bytes::Bytes;
 use coordination_client::{Error, Range, Revision, Space};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -13,11 +12,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::history::History;
 use super::hub::Lagging;
+use super::span::Span;
 use crate::context::Context;
 use crate::front::persist;
-use crate::keys::Keys;
 use crate::limits::{
-    GROUP_BYTES, GROUPS_IN_FLIGHT, LAG_BYTES, LAG_TIME, RETRY_PAUSE, WATCH_GROUPS,
+    GROUP_BYTES, GROUPS_IN_FLIGHT, LAG_BYTES, LAG_TIME, PAGE_COST_BYTES, RETRY_PAUSE, WATCH_GROUPS,
 };
 
 /// Feeds the hub from a revision on, until no watch needs it or it fails.
@@ -102,8 +101,9 @@ async fn read_watched(context: &Context, current: Revision) {
     let mut waiting = split(&all);
     let mut reading = FuturesUnordered::new();
     let deadline = Instant::now() + LAG_TIME;
+    let width = (context.front.hub.events.limit / PAGE_COST_BYTES).clamp(2, GROUPS_IN_FLIGHT);
     loop {
-        while reading.len() < GROUPS_IN_FLIGHT
+        while reading.len() < width
             && let Some(group) = waiting.pop()
         {
             reading.push(read_group(context, group, current, deadline));
@@ -129,13 +129,19 @@ async fn read_group<'a>(
 ) -> Vec<&'a [Lagging]> {
     let [first, last] = [&group[0], &group[group.len() - 1]];
     let alike = first.range() == last.range();
-    let range = if alike { first.interest.keys().exact() } else { cover(group) };
+    let Some(span) = Span::covering(group.iter().map(|watch| &watch.interest)) else {
+        return Vec::new();
+    };
     let after = group.iter().map(|watch| watch.complete).min().unwrap_or(current);
-    let old = group.iter().any(|watch| watch.interest.prev_kv);
-    let mut history = History::new(range, old, after, current);
+    let mut history = History::new(&span, after, current);
     history.stride = if alike { first.stride } else { 0 };
     loop {
-        let read = matches!(history.read(context).await, Ok(Ok(())));
+        // These watches are nearly up to date, so they do not wait behind bulk work.
+        let bulk = &context.front.budget.bulk;
+        let mut memory = bulk.charge(PAGE_COST_BYTES);
+        let most = History::width(&context.front.hub.events).min(history.pages_left());
+        let width = 1 + (1..most).take_while(|_| memory.try_grow(PAGE_COST_BYTES)).count();
+        let read = matches!(history.read(context, width).await, Ok(Ok(())));
         let complete = history.complete();
         if !alike && (!read || (complete < current && history.bytes > GROUP_BYTES)) {
             return split(group);
@@ -150,14 +156,4 @@ async fn read_group<'a>(
             return Vec::new();
         }
     }
-}
-
-/// The smallest span with all keys of a sorted group.
-fn cover(group: &[Lagging]) -> Range {
-    let end = |watch: &Lagging| match watch.interest.keys() {
-        Keys::One(key) => Some(Bytes::from([key, &[0]].concat())),
-        Keys::Span(_, end) => end.map(Bytes::copy_from_slice),
-    };
-    let end = group.iter().map(end).try_fold(Bytes::new(), |most, end| Some(most.max(end?)));
-    Keys::Span(&group[0].interest.key, end.as_deref()).exact()
 }

@@ -3,11 +3,12 @@
 use coordination_client::{Answer, Position, Range, Refusal, Revision, SpaceRequest};
 use futures_util::future::join_all;
 
+use super::memory::{Meter, SharedEvent, cost_of};
+use super::span::Span;
 use crate::context::Context;
 use crate::errors::{Result, UNEXPECTED};
 use crate::front::persist;
-use crate::limits::PAGES_IN_FLIGHT;
-use crate::messages::Event;
+use crate::limits::{PAGE_COST_BYTES, PAGES_IN_FLIGHT};
 use crate::{bulk, keys};
 
 pub(super) struct History {
@@ -16,19 +17,41 @@ pub(super) struct History {
     /// All changes before this place were read.
     next: Position,
     /// Those that were not taken: at most [`PAGES_IN_FLIGHT`] pages and one revision.
-    events: Vec<Event>,
+    events: Vec<SharedEvent>,
     /// The bytes of all events so far.
     pub(super) bytes: usize,
     /// The highest revision that the space is known to have.
     pub(super) newest: Revision,
     /// How many revisions a page is expected to hold. 0 if that is unknown.
     pub(super) stride: u64,
+    /// The last read has reached the end of the history.
+    pub(super) is_at_end: bool,
 }
 
 impl History {
-    pub(super) fn new(range: Range, old: bool, after: Revision, newest: Revision) -> History {
+    pub(super) fn new(span: &Span, after: Revision, newest: Revision) -> History {
         let next = Position::after(after);
-        History { range, old, next, events: Vec::new(), bytes: 0, newest, stride: 0 }
+        History {
+            range: span.range(),
+            old: span.old,
+            next,
+            events: Vec::new(),
+            bytes: 0,
+            newest,
+            stride: 0,
+            is_at_end: false,
+        }
+    }
+
+    /// How many pages may be read side by side, with this much memory for events.
+    pub(super) fn width(events: &Meter) -> usize {
+        (events.limit / 2 / PAGE_COST_BYTES).clamp(2, PAGES_IN_FLIGHT)
+    }
+
+    /// How many pages it expects up to `newest`, and at least one.
+    pub(super) fn pages_left(&self) -> usize {
+        let revisions = self.newest.saturating_sub(self.next.revision);
+        1 + revisions.checked_div(self.stride).unwrap_or(0) as usize
     }
 
     /// The revision up to which it has read everything.
@@ -36,13 +59,19 @@ impl History {
         self.next.revision - 1
     }
 
-    /// Reads on, and waits out an outage.
+    /// Reads up to `width` pages, and waits out an outage.
     ///
     /// Many writers add more than one page in the time of one request. So this also asks for the
     /// next pages, from where they probably begin, and uses them up to the first gap.
-    pub(super) async fn read(&mut self, context: &Context) -> Result<Result<(), Refusal>> {
-        let guesses = (1..PAGES_IN_FLIGHT).map(|page| self.complete() + page * self.stride);
-        let guesses = guesses.take_while(|after| self.stride > 0 && *after < self.newest);
+    pub(super) async fn read(
+        &mut self,
+        context: &Context,
+        width: usize,
+    ) -> Result<Result<(), Refusal>> {
+        let hub = &context.front.hub;
+        let width = width.min(self.pages_left()) as u64;
+        hub.history_reads.inc_by(width);
+        let guesses = (1..width).map(|page| self.complete() + page * self.stride);
         let starts = Vec::from_iter([self.next].into_iter().chain(guesses.map(Position::after)));
         let range = &self.range;
         let old = self.old;
@@ -65,24 +94,25 @@ impl History {
             if from <= self.next {
                 let before = self.events.len();
                 let new = page.events.into_iter().filter(|event| event.at >= self.next);
-                for event in new.filter_map(keys::event) {
-                    self.bytes += event.size();
-                    self.events.push(event);
-                }
+                let mut new = Vec::from_iter(new.filter_map(keys::event));
                 if page.next.revision == from.revision {
                     // One revision can be as large as the space.
-                    let new = self.events[before..].iter_mut();
+                    let new = new.iter_mut();
                     bulk::pack(new.flat_map(|event| event.kv.iter_mut().chain(&mut event.prev_kv)));
                 }
+                self.events.extend(new.into_iter().map(|event| hub.events.share(event)));
+                self.bytes += cost_of(&self.events[before..]);
+                self.is_at_end = !page.more;
                 self.next = self.next.max(page.next);
             }
         }
         self.stride = strides.into_iter().min().unwrap_or(0);
+        hub.mailboxes.make_room();
         Ok(Ok(()))
     }
 
     /// Takes the events up to [`Self::complete`].
-    pub(super) fn take(&mut self) -> Vec<Event> {
+    pub(super) fn take(&mut self) -> Vec<SharedEvent> {
         let whole = self.events.partition_point(|event| event.revision() < self.next.revision);
         self.events.drain(..whole).collect()
     }

@@ -1,26 +1,29 @@
 //! The follower's events go in, and each goes into the mailboxes that it concerns.
 //!
 //! A watch is *attached* while it gets its events from here. The hub detaches it when its mailbox
-//! is full, or when following fails. The watch then reads the history, and attaches again.
+//! is full, or when following fails. The watch then catches up in a scan, and attaches again.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use coordination_client::{Revision, Revisions};
-use prometheus_client::metrics::gauge::Gauge;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use coordination_client::{Revision, Revisions, SpaceInfo};
+use prometheus_client::metrics::counter::Counter;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
 use super::follower;
 use super::index::Index;
+use super::mailbox::{Address, Mailbox, Mailboxes, News, Pause};
+use super::memory::{Meter, SharedEvent};
+use super::pages::Pages;
+use super::scans::Waiting;
+use crate::budget::Share;
 use crate::context::Context;
 use crate::front::Front;
 use crate::keys::{self, Keys};
-use crate::limits::{
-    FOLLOW_LINGER, MAILBOX_BYTES, MAX_WATCHES, PACING_TIMEOUT, RECENT_BYTES, UNSEEN_BYTES,
-};
+use crate::limits::{FOLLOW_LINGER, MAILBOX_BYTES, PACING_TIMEOUT, RECENT_BYTES, UNSEEN_BYTES};
 use crate::locked;
 use crate::messages::Event;
 
@@ -48,29 +51,9 @@ impl Interest {
     }
 }
 
-/// News for one watch.
-pub(super) struct Delivery {
-    pub(super) id: i64,
-    /// `None` if the watch was detached.
-    pub(super) events: Option<Vec<Arc<Event>>>,
-    /// The watch now has everything up to this revision.
-    pub(super) complete: Revision,
-}
-
-/// What waits for one stream.
-#[derive(Default)]
-pub(super) struct Mailbox {
-    /// With the bytes of their events: at most [`MAILBOX_BYTES`] before the last delivery.
-    deliveries: Mutex<(Vec<Delivery>, usize)>,
-    pub(super) filled: Notify,
-    /// Why its watches cannot go on, if the history would not show that.
-    pub(super) failure: Mutex<Option<String>>,
-}
-
 struct Attached {
-    id: i64,
     interest: Interest,
-    mailbox: Arc<Mailbox>,
+    address: Address,
     /// It has everything up to this revision, even if the hub has not come so far.
     ahead: Revision,
     /// The stride with which the follower last read its history.
@@ -98,11 +81,8 @@ impl Attached {
         all.max(self.ahead).max(self.interest.from - 1)
     }
 
-    fn deliver(&self, events: Option<Vec<Arc<Event>>>, complete: Revision) {
-        let (deliveries, bytes) = &mut *locked(&self.mailbox.deliveries);
-        *bytes += events.iter().flatten().map(|event| event.size()).sum::<usize>();
-        deliveries.push(Delivery { id: self.id, events, complete: complete.max(self.ahead) });
-        self.mailbox.filled.notify_one();
+    fn deliver(&self, news: News, complete: Revision) {
+        self.address.deliver(news, complete.max(self.ahead));
     }
 }
 
@@ -113,7 +93,7 @@ struct State {
     last_serial: u64,
     index: Index,
     /// Has all events after the revision `forgotten`. At most [`RECENT_BYTES`].
-    recent: VecDeque<Arc<Event>>,
+    recent: VecDeque<SharedEvent>,
     recent_bytes: usize,
     forgotten: Revision,
     /// The writes of this front end whose events have not arrived.
@@ -128,37 +108,47 @@ impl State {
     /// Hands the events after `revisions.start` and up to `revisions.end` to the chosen watches.
     fn deliver(
         &mut self,
-        events: &[Arc<Event>],
+        events: &[SharedEvent],
         revisions: Range<Revision>,
         chosen: impl Fn(u64) -> bool,
+        meter: &Meter,
     ) {
-        let mut concerned: BTreeMap<u64, Vec<Arc<Event>>> = BTreeMap::new();
+        // Many watches of many events take memory, although they share the events.
+        let mut copies_left = meter.limit / 8 / size_of::<SharedEvent>();
+        // `None` for a watch that has to catch up later.
+        let mut concerned: BTreeMap<u64, Option<VecDeque<SharedEvent>>> = BTreeMap::new();
         for event in events {
             for serial in self.index.candidates(event.key()).filter(|serial| chosen(*serial)) {
                 let watch = &self.attached[&serial];
                 if event.revision() > watch.ahead && watch.interest.wants(event) {
-                    concerned.entry(serial).or_default().push(event.clone());
+                    let list = concerned.entry(serial).or_insert(Some(VecDeque::new()));
+                    if let Some(dropped) = list.take_if(|_| copies_left == 0) {
+                        copies_left += dropped.len();
+                    } else if let Some(list) = list {
+                        list.push_back(event.clone());
+                        copies_left -= 1;
+                    }
                 }
             }
         }
         for (serial, events) in concerned {
             let watch = &self.attached[&serial];
-            if locked(&watch.mailbox.deliveries).1 <= MAILBOX_BYTES {
-                watch.deliver(Some(events), revisions.end);
+            if let Some(events) = events.filter(|_| watch.address.mailbox.has_room(MAILBOX_BYTES)) {
+                watch.deliver(News::Events(events), revisions.end);
             } else {
-                watch.deliver(None, revisions.start);
+                watch.deliver(News::Paused(Pause::Overflow(0)), revisions.start);
                 self.remove(serial);
             }
         }
     }
 
-    fn remember(&mut self, event: Arc<Event>) {
-        self.recent_bytes += event.size();
+    fn remember(&mut self, event: SharedEvent, meter: &Meter) {
+        self.recent_bytes += event.cost();
         self.recent.push_back(event);
-        while self.recent_bytes > RECENT_BYTES
+        while self.recent_bytes > RECENT_BYTES.min(meter.limit / 8)
             && let Some(oldest) = self.recent.pop_front()
         {
-            self.recent_bytes -= oldest.size();
+            self.recent_bytes -= oldest.cost();
             self.forgotten = oldest.revision();
         }
     }
@@ -171,9 +161,16 @@ pub(crate) struct Hub {
     complete: watch::Sender<Option<Revision>>,
     /// What is left of [`UNSEEN_BYTES`].
     credit: Arc<Semaphore>,
-    /// One for each watch, attached or not.
-    pub(super) places: Arc<Semaphore>,
-    pub(super) streams: Gauge,
+    /// Each watch holds a clone, attached or not.
+    pub(super) places: Arc<()>,
+    /// The memory of the watches themselves.
+    pub(super) watches: Arc<Meter>,
+    /// That of all events. Kept pages take up to half of it, and recent events an eighth.
+    pub(super) events: Arc<Meter>,
+    pub(super) mailboxes: Mailboxes,
+    pub(super) pages: Pages,
+    pub(super) waiting: Waiting,
+    pub(crate) history_reads: Counter,
 }
 
 /// Those of waiting locks count too.
@@ -185,16 +182,27 @@ pub(crate) struct WatchCounts {
 }
 
 impl Hub {
-    pub(crate) fn new() -> Hub {
-        let [places, credit] = [MAX_WATCHES, UNSEEN_BYTES].map(Semaphore::new).map(Arc::new);
-        let (state, streams) = Default::default();
-        Hub { state, complete: watch::Sender::new(None), credit, places, streams }
+    /// It leaves an eighth of the share to other streams.
+    pub(crate) fn new(share: &Share) -> Hub {
+        let events = Meter::new(share, share.limit() / 2);
+        Hub {
+            state: Mutex::default(),
+            complete: watch::Sender::new(None),
+            credit: Arc::new(Semaphore::new(UNSEEN_BYTES)),
+            places: Arc::default(),
+            watches: Meter::new(share, share.limit() / 8 * 3),
+            mailboxes: Mailboxes::new(events.clone()),
+            pages: Pages::new(events.clone()),
+            events,
+            waiting: Waiting::default(),
+            history_reads: Counter::default(),
+        }
     }
 
     pub(crate) fn counts(&self) -> WatchCounts {
-        let all = (MAX_WATCHES - self.places.available_permits()) as u64;
+        let all = Arc::strong_count(&self.places) as u64 - 1;
         let behind = all.saturating_sub(locked(&self.state).attached.len() as u64);
-        WatchCounts { streams: self.streams.get() as u64, all, behind }
+        WatchCounts { streams: self.mailboxes.count() as u64, all, behind }
     }
 
     /// Delays a write that would push events out of the history before they have arrived here.
@@ -218,18 +226,30 @@ impl Hub {
 
     /// Lets each stream check its watches against a new policy.
     pub(crate) fn wake_all(&self) {
-        locked(&self.state).attached.values().for_each(|watch| watch.mailbox.filled.notify_one());
+        self.mailboxes.wake_all();
+    }
+
+    /// Takes note of the space. The calls come in the order of their reads.
+    pub(crate) fn check_space(&self, info: &SpaceInfo) {
+        self.pages.check_space(info);
+    }
+
+    /// A watch that has this revision can attach. `None` while the space is not followed.
+    pub(super) fn forgotten(&self) -> Option<Revision> {
+        let state = locked(&self.state);
+        self.follows().then_some(state.forgotten)
     }
 
     pub(super) fn detach(&self, serial: u64) {
         locked(&self.state).remove(serial);
     }
 
-    /// Empties a mailbox. Its attached watches then have everything up to the returned revision.
-    pub(super) fn take(&self, mailbox: &Mailbox) -> (Vec<Delivery>, Revision) {
+    /// Makes a mailbox's deliveries due. With them, its attached watches have everything up to the
+    /// returned revision.
+    pub(super) fn make_due(&self, mailbox: &Mailbox) -> Revision {
         let _state = locked(&self.state);
-        let (deliveries, _) = std::mem::take(&mut *locked(&mailbox.deliveries));
-        (deliveries, self.complete.borrow().unwrap_or(0))
+        mailbox.make_due();
+        self.complete.borrow().unwrap_or(0)
     }
 
     /// Waits until this revision is delivered, or the space is not followed.
@@ -241,9 +261,10 @@ impl Hub {
     pub(super) fn stop(&self, failure: Option<String>) {
         let state = &mut *locked(&self.state);
         let complete = self.complete.send_replace(None).unwrap_or(0);
+        let failure = failure.map(Arc::<str>::from);
         for watch in state.attached.values() {
-            locked(&watch.mailbox.failure).clone_from(&failure);
-            watch.deliver(None, complete);
+            let news = failure.clone().map_or(News::Paused(Pause::Released), News::SpaceReplaced);
+            watch.deliver(news, complete);
         }
         *state = State { last_serial: state.last_serial, ..State::default() };
     }
@@ -269,9 +290,11 @@ impl Hub {
         let before = self.complete.send_replace(Some(complete)).unwrap_or(0);
         state.unseen.retain(|(revision, _)| *revision > complete);
         let bytes = events.iter().map(change_bytes).sum();
-        let events = Vec::from_iter(events.into_iter().filter_map(keys::event).map(Arc::new));
-        state.deliver(&events, before..complete, |_| true);
-        events.into_iter().for_each(|event| state.remember(event));
+        let events = events.into_iter().filter_map(keys::event);
+        let events = Vec::from_iter(events.map(|event| self.events.share(event)));
+        state.deliver(&events, before..complete, |_| true, &self.events);
+        events.into_iter().for_each(|event| state.remember(event, &self.events));
+        self.mailboxes.make_room();
         bytes
     }
 
@@ -291,15 +314,14 @@ impl Hub {
     pub(super) fn distribute_to(
         &self,
         group: &[Lagging],
-        events: Vec<Event>,
+        events: Vec<SharedEvent>,
         complete: Revision,
         stride: u64,
     ) {
         let state = &mut *locked(&self.state);
         let serials = HashSet::<u64>::from_iter(group.iter().map(|watch| watch.serial));
-        let events = Vec::from_iter(events.into_iter().map(Arc::new));
         let before = self.complete.borrow().unwrap_or(0);
-        state.deliver(&events, before..complete, |serial| serials.contains(&serial));
+        state.deliver(&events, before..complete, |serial| serials.contains(&serial), &self.events);
         for serial in &serials {
             if let Some(watch) = state.attached.get_mut(serial) {
                 (watch.ahead, watch.stride) = (watch.ahead.max(complete), stride);
@@ -311,7 +333,7 @@ impl Hub {
     pub(super) fn release(&self, serial: u64) {
         let state = &mut *locked(&self.state);
         if let Some(watch) = state.remove(serial) {
-            watch.deliver(None, self.complete.borrow().unwrap_or(0));
+            watch.deliver(News::Paused(Pause::Released), self.complete.borrow().unwrap_or(0));
         }
     }
 
@@ -334,12 +356,13 @@ fn change_bytes(change: &coordination_client::Event) -> usize {
 }
 
 /// Attaches a watch, unless it is too far behind, and returns its serial number. `current` is a
-/// recent revision of the space.
+/// recent revision of the space. At most `searched` recent events may be new to the watch.
 pub(super) fn attach(
     front: &Arc<Front>,
-    (id, interest): (i64, &Interest),
-    mailbox: &Arc<Mailbox>,
+    interest: &Interest,
+    address: Address,
     current: Revision,
+    searched: usize,
 ) -> Option<u64> {
     let state = &mut *locked(&front.hub.state);
     let complete = *front.hub.complete.borrow();
@@ -349,17 +372,20 @@ pub(super) fn attach(
         tokio::spawn(follower::run(Context::own_work(front.clone()), current));
         current
     });
-    if interest.from <= state.forgotten {
+    let first = state.recent.partition_point(|event| event.revision() < interest.from);
+    if interest.from <= state.forgotten || state.recent.len() - first > searched {
         return None;
     }
-    let (interest, mailbox) = (interest.clone(), mailbox.clone());
-    let first = state.recent.partition_point(|event| event.revision() < interest.from);
     let missed = state.recent.range(first..).filter(|event| interest.wants(event));
-    let missed: Vec<_> = missed.cloned().collect();
-    let watch = Attached { id, interest, mailbox, ahead: 0, stride: 0 };
+    let missed = VecDeque::from_iter(missed.cloned());
     if !missed.is_empty() {
-        watch.deliver(Some(missed), complete);
+        if !address.mailbox.has_room(MAILBOX_BYTES) {
+            return None;
+        }
+        address.deliver(News::Events(missed), complete);
+        front.hub.mailboxes.make_room();
     }
+    let watch = Attached { interest: interest.clone(), address, ahead: 0, stride: 0 };
     state.last_serial += 1;
     state.index.insert(watch.interest.keys(), state.last_serial);
     state.attached.insert(state.last_serial, watch);

@@ -1,19 +1,20 @@
-//! The watches of one stream. Events from the hub or the history go in, and answers come out.
+//! The watches of one stream. Events from the hub or from scans go in, and answers come out.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use coordination_client::{Refusal, Revision};
-use tokio::sync::OwnedSemaphorePermit;
+use coordination_client::Revision;
+use tokio::task::coop::consume_budget;
 use tonic::Status;
 
-use super::history::History;
-use super::hub::{self, Delivery, Interest, Mailbox};
+use super::hub::{self, Interest};
+use super::mailbox::{Address, Delivery, Mailbox, News, Pause};
+use super::memory::{Charge, SharedEvent};
+use super::scans::{self, Reader};
 use crate::auth::{Loaded, Permit};
 use crate::context::Context;
-use crate::errors::{Result, TOO_MANY_REQUESTS, refused};
-use crate::limits::{COMPACTED_WATCHES, WATCH_ANSWER_BYTES};
-use crate::locked;
+use crate::errors::{Result, TOO_MANY_REQUESTS};
+use crate::limits::{COMPACTED_WATCHES, FRAGMENT_BYTES, SEARCHED_EVENTS, WATCH_COST_BYTES};
 use crate::messages::{Event, WatchCreateRequest, WatchResponse, filter};
 use crate::refusals::Limit;
 
@@ -27,23 +28,30 @@ struct Watch {
     /// Events up to this revision have no `prev_kv`.
     compacted: Revision,
     permit: Arc<Permit>,
-    /// [`History::stride`] of its last read.
-    stride: u64,
-    /// The hub has let it go. Only the history shows whether it can go on.
-    was_detached: bool,
+    /// See [`Delivery::ticket`].
+    ticket: Arc<i64>,
     fragment: bool,
     progress_notify: bool,
     /// It has had no event since the last round of notifications.
     idle: bool,
-    _place: OwnedSemaphorePermit,
+    _place: Arc<()>,
+    _memory: Charge,
+}
+
+impl Watch {
+    fn address(&self, mailbox: &Arc<Mailbox>) -> Address {
+        Address { ticket: Arc::downgrade(&self.ticket), mailbox: mailbox.clone() }
+    }
 }
 
 pub(crate) struct Watches {
-    /// For reads of the history. Each watch has a permit of its own.
+    /// Each watch has a permit of its own.
     context: Context,
     all: BTreeMap<i64, Watch>,
-    /// Those that are not attached. They take turns.
-    behind: VecDeque<i64>,
+    /// How many of them are attached.
+    attached: usize,
+    /// Those that are neither attached nor in a scan.
+    paused: BTreeMap<i64, Pause>,
     /// As in etcd, these keep their ids until they are cancelled. At most [`COMPACTED_WATCHES`].
     compacted: VecDeque<i64>,
     /// Each watch is allowed by this policy, or by a later one.
@@ -51,13 +59,17 @@ pub(crate) struct Watches {
     mailbox: Arc<Mailbox>,
     /// The highest revision that the stream has seen.
     pub(super) newest: Revision,
-    /// The owner empties this before it asks for more.
-    pub(super) answers: VecDeque<WatchResponse>,
+    /// Once [`Self::pop`] returns nothing, the attached watches have everything up to here.
+    delivered: Revision,
+    /// Those of one bundle of requests, of one revision, or one for each watch.
+    answers: VecDeque<WatchResponse>,
+    /// The memory of the fragments among them.
+    fragments: Option<Charge>,
 }
 
 impl Drop for Watches {
     fn drop(&mut self) {
-        self.context.front.hub.streams.dec();
+        self.context.front.hub.mailboxes.close(&self.mailbox);
         self.all
             .values()
             .filter_map(|watch| watch.serial)
@@ -67,10 +79,23 @@ impl Drop for Watches {
 
 impl Watches {
     pub(crate) fn new(context: Context) -> Watches {
-        context.front.hub.streams.inc();
-        let (all, behind, compacted, mailbox, answers) = Default::default();
-        let checked = context.front.auth.current();
-        Watches { context, all, behind, compacted, checked, mailbox, newest: 0, answers }
+        Watches {
+            all: BTreeMap::new(),
+            attached: 0,
+            paused: BTreeMap::new(),
+            compacted: VecDeque::new(),
+            checked: context.front.auth.current(),
+            mailbox: context.front.hub.mailboxes.open(),
+            newest: 0,
+            delivered: 0,
+            answers: VecDeque::new(),
+            fragments: None,
+            context,
+        }
+    }
+
+    pub(super) fn are_attached(&self) -> bool {
+        self.attached == self.all.len()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -91,8 +116,10 @@ impl Watches {
     ) -> Result<()> {
         let WatchCreateRequest { key, range_end, prev_kv, fragment, progress_notify, .. } = request;
         watcher.check_known_policy()?;
-        let place = self.context.front.hub.places.clone().try_acquire_owned();
-        let _place = place.map_err(|_| Limit::Watches.causes(TOO_MANY_REQUESTS))?;
+        let _place = self.context.front.hub.places.clone();
+        let bytes = WATCH_COST_BYTES + 2 * (key.len() + range_end.len());
+        let memory = self.context.front.hub.watches.try_charge(bytes);
+        let _memory = memory.ok_or_else(|| Limit::Watches.causes(TOO_MANY_REQUESTS))?;
         let kinds = [filter::NOPUT, filter::NODELETE].map(|it| !request.filters.contains(&it));
         let start = request.start_revision.max(0) as Revision;
         let from = if start > 0 { start } else { current + 1 };
@@ -106,17 +133,15 @@ impl Watches {
                 start,
                 compacted: 0,
                 permit: watcher.permit().clone(),
-                stride: 0,
-                was_detached: false,
+                ticket: Arc::new(request.watch_id),
                 fragment,
                 progress_notify,
                 idle: true,
                 _place,
+                _memory,
             },
         );
-        if from <= current || !self.attach(request.watch_id) {
-            self.behind.push_back(request.watch_id);
-        }
+        self.attach_or_scan(request.watch_id, if start > 0 { SEARCHED_EVENTS } else { usize::MAX });
         Ok(())
     }
 
@@ -125,36 +150,49 @@ impl Watches {
         self.all.entry(id).and_modify(|watch| watch.compacted = compacted);
     }
 
-    /// Ends the watches that have lost their right, and returns whether there were any (A4).
+    /// Ends the watches that have lost their right (A4).
     ///
     /// Each request for events carries a stamp. So no event is newer than the known policy, and
     /// this runs between fetching events and sending them.
-    fn end_forbidden(&mut self) -> bool {
+    fn end_forbidden(&mut self) {
         let current = self.context.front.auth.current();
         if Arc::ptr_eq(&std::mem::replace(&mut self.checked, current.clone()), &current) {
-            return false;
+            return;
         }
         let denial = |(id, watch): (&i64, &Watch)| {
             Some((*id, watch.permit.check(&self.context.front, current.clone()).err()?))
         };
         let denied = Vec::from_iter(self.all.iter().filter_map(denial));
-        for (id, why) in &denied {
-            let serial = self.all.remove(id).and_then(|watch| watch.serial);
-            serial.into_iter().for_each(|serial| self.context.front.hub.detach(serial));
-            let answer = self.answer(*id, self.newest);
-            (answer.canceled, answer.cancel_reason) = (true, denial_reason(why));
+        for (id, why) in denied {
+            self.cancel(id, &denial_reason(&why));
         }
-        self.behind.retain(|id| self.all.contains_key(id));
-        !denied.is_empty()
     }
 
-    fn attach(&mut self, id: i64) -> bool {
-        self.all.get_mut(&id).is_none_or(|watch| {
-            watch.serial =
-                hub::attach(&self.context.front, (id, &watch.interest), &self.mailbox, self.newest);
-            watch.was_detached &= watch.serial.is_none();
-            watch.serial.is_some()
-        })
+    fn attach_or_scan(&mut self, id: i64, searched: usize) {
+        let Some(watch) = self.all.get_mut(&id) else { return };
+        let front = &self.context.front;
+        let address = watch.address(&self.mailbox);
+        watch.serial = hub::attach(front, &watch.interest, address, self.newest, searched);
+        match watch.serial {
+            Some(_) => self.attached += 1,
+            None => scans::join_next_wave(front, self.reader(id)),
+        }
+    }
+
+    fn reader(&self, id: i64) -> Reader {
+        let watch = &self.all[&id];
+        let address = watch.address(&self.mailbox);
+        Reader { interest: watch.interest.clone(), address, newest: self.newest }
+    }
+
+    /// Takes a watch from the hub or from its scan, and voids what they have delivered.
+    fn detach(&mut self, id: i64) {
+        let Some(watch) = self.all.get_mut(&id) else { return };
+        watch.ticket = Arc::new(id);
+        if let Some(serial) = watch.serial.take() {
+            self.context.front.hub.detach(serial);
+            self.attached -= 1;
+        }
     }
 
     /// Appends an answer without events.
@@ -165,11 +203,8 @@ impl Watches {
     }
 
     fn remove(&mut self, id: i64) -> bool {
-        let Some(watch) = self.all.get(&id) else { return false };
-        watch.serial.into_iter().for_each(|serial| self.context.front.hub.detach(serial));
-        // Nothing stays in the mailbox for a later watch with the same id.
-        self.collect();
-        self.behind.retain(|other| *other != id);
+        self.detach(id);
+        self.paused.remove(&id);
         self.all.remove(&id).is_some()
     }
 
@@ -197,123 +232,119 @@ impl Watches {
     /// The next answer with events, or the end of a watch.
     pub(crate) async fn next(&mut self) -> WatchResponse {
         loop {
-            if let Some(answer) = self.answers.pop_front() {
+            if let Some(answer) = self.pop() {
                 return answer;
             }
             self.ready().await;
             self.advance().await;
+            self.collect();
         }
     }
 
     /// Waits until [`Self::advance`] may have work. Dropping the future loses nothing.
     pub(super) async fn ready(&self) {
-        if self.behind.is_empty() {
+        if self.paused.is_empty() {
             self.mailbox.filled.notified().await;
         }
     }
 
-    /// Lets one watch catch up by a page, and empties the mailbox.
+    /// Lets the watches go on that have paused.
     pub(super) async fn advance(&mut self) {
-        let failure = locked(&self.mailbox.failure).take();
-        while let Some((why, (&id, _))) = failure.as_ref().zip(self.all.first_key_value()) {
-            self.cancel(id, why);
-        }
-        if let Some(id) = self.behind.pop_front()
-            && !(self.may_attach_at_once(id) && self.attach(id))
-            && let Err(error) = Box::pin(self.catch_up(id)).await
-        {
-            let key = || self.all.get(&id).map(|watch| watch.interest.key.to_vec());
-            self.context.front.log_refusal(&error, "Watch", key);
-            self.cancel(id, error.message());
-        }
-        self.collect();
-    }
-
-    fn may_attach_at_once(&self, id: i64) -> bool {
-        self.context.front.hub.follows()
-            && self.all.get(&id).is_none_or(|watch| !watch.was_detached)
-    }
-
-    /// Returns the revision up to which the attached watches have everything.
-    fn collect(&mut self) -> Revision {
-        let (mut deliveries, mut complete) = self.context.front.hub.take(&self.mailbox);
-        // Nothing stays in the mailbox for a later watch with the same id.
-        while self.end_forbidden() {
-            let later;
-            (later, complete) = self.context.front.hub.take(&self.mailbox);
-            deliveries.extend(later);
-        }
-        for Delivery { id, events, complete } in deliveries {
-            if let Some(watch) = self.all.get_mut(&id).filter(|_| events.is_none()) {
-                (watch.serial, watch.was_detached) = (None, true);
-                self.behind.push_back(id);
-            }
-            let events = events.into_iter().flatten().map(Arc::unwrap_or_clone);
-            self.send(id, events.collect(), complete);
-        }
-        self.newest = self.newest.max(complete);
-        complete
-    }
-
-    /// Reads the history up to the end of a revision.
-    async fn catch_up(&mut self, id: i64) -> Result<()> {
-        let Watch { interest, stride, .. } = &self.all[&id];
-        let range = interest.keys().exact();
-        let after = interest.from - 1;
-        let mut history = History::new(range, interest.prev_kv, after, self.newest);
-        history.stride = *stride;
-        loop {
-            let read = history.read(&self.context).await?;
-            self.newest = history.newest;
-            match read {
-                Ok(()) if history.complete() > after || history.complete() >= self.newest => break,
-                Ok(()) => {}
-                // The watch starts in the future. Otherwise the space has lost revisions.
-                Err(Refusal::FutureRevision { current, .. }) if current == self.newest => break,
-                Err(Refusal::TooOld { oldest }) => {
-                    self.end_compacted(id, oldest);
-                    return Ok(());
+        let mut busy = Vec::new();
+        let mut stride = u64::MAX;
+        while let Some((id, pause)) = self.paused.pop_first() {
+            match pause {
+                Pause::CaughtUp => self.attach_or_scan(id, usize::MAX),
+                Pause::Released => scans::join_next_wave(&self.context.front, self.reader(id)),
+                Pause::Overflow(last) => {
+                    busy.push(self.reader(id));
+                    stride = stride.min(last);
                 }
-                Err(refusal) => return Err(refused(refusal)),
             }
+            consume_budget().await;
         }
-        let mut events = history.take();
-        events.retain(|event| interest.wants(event));
-        self.end_forbidden();
-        self.all.entry(id).and_modify(|watch| watch.stride = history.stride);
-        self.send(id, events, self.newest.min(history.complete()));
-        if !self.attach(id) {
-            self.behind.push_back(id);
-        }
-        Ok(())
+        // A full mailbox is worth a scan, so these wait for no wave.
+        scans::start(&self.context.front, busy, stride, None);
     }
 
-    /// Turns the events of whole revisions into answers.
-    fn send(&mut self, id: i64, mut events: Vec<Event>, complete: Revision) {
+    /// Lets [`Self::pop`] return what has arrived. This follows each change of the watches.
+    pub(super) fn collect(&mut self) {
+        self.delivered = self.context.front.hub.make_due(&self.mailbox);
+        self.newest = self.newest.max(self.delivered);
+    }
+
+    /// The next answer that is due. The owner takes all before it does anything else.
+    pub(super) fn pop(&mut self) -> Option<WatchResponse> {
+        self.end_forbidden();
+        loop {
+            if let Some(answer) = self.answers.pop_front() {
+                return Some(answer);
+            }
+            self.answers.shrink_to(4);
+            self.fragments = None;
+            let delivery = self.mailbox.pop()?;
+            self.receive(delivery);
+        }
+    }
+
+    fn receive(&mut self, Delivery { ticket, news, complete, .. }: Delivery) {
+        let Some(id) = ticket.upgrade().map(|id| *id) else { return };
         let Some(watch) = self.all.get_mut(&id) else { return };
         watch.interest.from = watch.interest.from.max(complete + 1);
-        self.context.front.metrics.events.inc_by(events.len() as u64);
-        watch.idle &= events.is_empty();
         self.newest = self.newest.max(complete);
-        let is_shown = |event: &Event| watch.interest.prev_kv && event.revision() > watch.compacted;
-        events.iter_mut().filter(|event| !is_shown(event)).for_each(|event| event.prev_kv = None);
-        let fragment = watch.fragment;
-        while !events.is_empty() {
-            let rest = events.split_off(fitting(&events, fragment));
-            let next = rest.first().map(Event::revision);
-            let last = events[events.len() - 1].revision();
-            let answer = self.answer(id, if next.is_some() { last } else { complete });
-            answer.fragment = next == Some(last);
-            answer.events = std::mem::replace(&mut events, rest);
+        match news {
+            News::Events(events) => self.send(id, &events, complete),
+            News::Paused(pause) => {
+                self.detach(id);
+                self.paused.insert(id, pause);
+            }
+            News::Compacted(oldest) => self.end_compacted(id, oldest),
+            News::Failed(error) => {
+                let key = || Some(watch.interest.key.to_vec());
+                self.context.front.log_refusal(&error, "Watch", key);
+                self.cancel(id, error.message());
+            }
+            News::SpaceReplaced(why) => {
+                while let Some((&id, _)) = self.all.first_key_value() {
+                    self.cancel(id, &why);
+                }
+            }
         }
+    }
+
+    /// Turns whole revisions into an answer. Only a single revision is long enough for fragments.
+    fn send(&mut self, id: i64, events: &VecDeque<SharedEvent>, complete: Revision) {
+        let Some(watch) = self.all.get_mut(&id) else { return };
+        self.context.front.metrics.events.inc_by(events.len() as u64);
+        watch.idle = false;
+        let hidden = if watch.interest.prev_kv { watch.compacted } else { Revision::MAX };
+        let limit = if watch.fragment { FRAGMENT_BYTES } else { usize::MAX };
+        let mut part = Vec::new();
+        let mut bytes = 0;
+        for event in events {
+            let prev_kv = event.prev_kv.as_ref().filter(|_| event.revision() > hidden).cloned();
+            let event = Event { kind: event.kind, kv: event.kv.clone(), prev_kv };
+            if !part.is_empty() && bytes + event.size() > limit {
+                let answer = self.answer(id, event.revision());
+                answer.fragment = true;
+                answer.events = std::mem::take(&mut part);
+                bytes = 0;
+            }
+            bytes += event.size();
+            part.push(event);
+        }
+        if part.len() < events.len() {
+            let bytes = events.iter().map(SharedEvent::cost).sum();
+            self.fragments = Some(self.context.front.hub.events.charge(bytes));
+        }
+        self.answer(id, complete).events = part;
     }
 
     /// The revision up to which all watches have everything, unless it is before `wanted` or before
     /// what the stream has already told.
-    pub(super) fn complete(&mut self, wanted: Revision) -> Option<Revision> {
-        let complete = self.collect();
+    pub(super) fn complete(&self, wanted: Revision) -> Option<Revision> {
         let wanted = wanted.max(self.newest);
-        (self.is_empty() || (self.behind.is_empty() && complete >= wanted)).then_some(wanted)
+        (self.is_empty() || (self.are_attached() && self.delivered >= wanted)).then_some(wanted)
     }
 
     pub(super) fn have_started(&self, revision: Revision) -> bool {
@@ -322,7 +353,8 @@ impl Watches {
 
     /// Tells the idle watches with `progress_notify` how far they have come.
     pub(super) fn notify_idle(&mut self) {
-        let (complete, mut due) = (self.collect(), Vec::new());
+        let complete = self.delivered;
+        let mut due = Vec::new();
         for (id, watch) in &mut self.all {
             let started = watch.start <= complete && watch.interest.from <= complete + 1;
             let current = watch.serial.is_some() && started;
@@ -337,22 +369,6 @@ impl Watches {
 /// Go's text of the error, which clients compare.
 pub(super) fn denial_reason(why: &Status) -> String {
     format!("rpc error: code = {:?} desc = {}", why.code(), why.message())
-}
-
-/// How many of these events go into one answer. Only `fragment` allows splitting a revision.
-fn fitting(events: &[Event], fragment: bool) -> usize {
-    let mut bytes = 0;
-    let overflows = |event: &Event| {
-        bytes += event.size();
-        bytes > WATCH_ANSWER_BYTES
-    };
-    let Some(fit) = events.iter().position(overflows) else { return events.len() };
-    let revision = events[fit].revision();
-    match events.partition_point(|event| event.revision() < revision) {
-        0 if fragment => fit.max(1),
-        0 => events.partition_point(|event| event.revision() == revision),
-        earlier => earlier,
-    }
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ pub(super) enum Row {
     Large,
     Level1,
     Level2,
+    Level3,
 }
 
 pub(super) struct Recorder {
@@ -69,6 +70,7 @@ impl Recorder {
             0 => Row::Large,
             1 => Row::Level1,
             2 => Row::Level2,
+            3 => Row::Level3,
             level => panic!("level {level} has no row"),
         }
     }
@@ -79,6 +81,7 @@ impl Recorder {
             Row::Large => LargeRequest::Raise,
             Row::Level1 => LargeRequest::Level { level: 1, capacity: 0 },
             Row::Level2 => LargeRequest::Level { level: 2, capacity: 1 << 20 },
+            Row::Level3 => LargeRequest::Level { level: 3, capacity: 1 << 20 },
         };
         self.send(0, &request.encode()).answer.unwrap();
     }

@@ -1,4 +1,4 @@
-//! The requests whose results are recorded. Each row also gets those that only later rows know.
+//! The requests whose results are recorded. Each row also gets those of later rows, up to level 2.
 
 use coordination::encryption::Comparison;
 use protocol::application::Micros;
@@ -33,6 +33,10 @@ impl Recorder {
         self.send(0, &LargeRequest::Capacity(Some(1 << 20)).encode());
         self.import_and_convert();
         self.provoke_objections();
+        let has_many_leases = self.row() >= Row::Level3;
+        if has_many_leases {
+            self.import_leases();
+        }
         for _ in 0..STEPS {
             self.service.advance(1000 * self.dice.below(3));
             if self.dice.one_in(50) {
@@ -43,6 +47,39 @@ impl Recorder {
                 self.service.on_cluster_restored(Micros(5000));
             }
             self.send_drawn();
+            if has_many_leases && self.dice.one_in(8) {
+                self.send_bundle();
+            }
+        }
+    }
+
+    fn import_leases(&mut self) {
+        self.ask(0, to("leased", SpaceRequest::Create(open())));
+        for last in [ImportStep::Abort, ImportStep::Finish { revision: 2, leases: vec![(3, 9)] }] {
+            let leases = ImportStep::Leases(vec![(2, 30), (1, 50)]);
+            for (index, step) in (0..).zip([ImportStep::Begin { oldest: 0 }, leases, last]) {
+                let request =
+                    LargeRequest::Import { space: "leased".into(), run: RUN, index, step };
+                self.send(0, &request.encode());
+            }
+        }
+        if self.service.has_lease("leased", 2) {
+            self.note("held");
+        }
+    }
+
+    fn send_bundle(&mut self) {
+        let client = self.dice.client();
+        let space = self.dice.pick(&[DEFAULT_SPACE, DEFAULT_SPACE, SAFE, "no name"]);
+        self.query(client, &LargeRequest::Limits(space.into(), None).encode());
+        let numbers = self.dice.list(6, |dice| dice.below(5) as LeaseId);
+        let mut payload = LargeRequest::Renew(space.into(), numbers).encode();
+        if space == SAFE {
+            payload = [self.draw_envelope(), payload].concat();
+        }
+        let answer = self.send(client, &payload).answer;
+        if matches!(answer, Ok(Answer::Leases { leases, .. }) if leases.len() > 1) {
+            self.note("bundle");
         }
     }
 

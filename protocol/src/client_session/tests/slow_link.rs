@@ -1,8 +1,11 @@
-//! Long requests and replies (Z1 to Z3, Z5).
+//! Long requests and replies (Z1 to Z3, Z5), and slow servers (Z8, Z9).
 
 use super::*;
 use crate::client_session::slow_link::LinkCanary::*;
 use crate::client_session::slow_link::catches;
+use crate::lanes::{FIRST_LANE, Token};
+use crate::limits::AVOID_FIRST;
+use crate::routes::Routes;
 
 const MB: usize = 1_000_000;
 
@@ -76,12 +79,15 @@ fn z2_a_large_request_waits_for_the_copies_of_another() {
 #[test]
 fn z3_one_server_delays_fetches_only_by_what_long_replies_have_earned() {
     catches(&[Z3NoCredit, Z3TrustsOne], || {
-        let (mut story, long) = (sending(&[0, 0, 0]), vec![1; MB]);
+        let (mut story, long) = (sending(&[]), vec![1; MB]);
         story.session.set_receiving([ServerId(1)]);
         for (count, bytes, ms) in [(1, &long[..], 20), (2, b"short", 2020), (3, b"short", 20)] {
+            story.out.clear();
+            story.send_bytes(0);
             story.agree_on(count, bytes);
             assert_eq!(story.ms_until(|story| !story.fetched().is_empty()), ms);
-            story.reply(0, reply(count, count, bytes, here(bytes)));
+            story.wait(transfer_time(bytes.len()));
+            story.reply(1, reply(count, count, bytes, here(bytes)));
         }
     });
 }
@@ -133,5 +139,72 @@ fn z5_a_slow_link_is_not_reported_but_a_slow_sequencer_is() {
         assert!(reports(&mut story, 100, 250));
         reports(&mut story, MB, 50);
         assert!(reports(&mut story, MB, 1250), "the link has been faster");
+    });
+}
+
+#[test]
+fn z3_a_quick_link_saves_up_no_credit_for_a_server_that_becomes_slow() {
+    catches(&[Z3SavesUp], || {
+        let mut story = sending(&[0, 0]);
+        let long = vec![1; MB];
+        story.wait(Micros::from_ms(5));
+        story.agree_on(1, &long);
+        story.reply(1, reply(1, 1, &long, here(&long)));
+        story.session.set_receiving([ServerId(1)]);
+        story.agree_on(2, &long);
+        assert_eq!(story.ms_until(|story| !story.fetched().is_empty()), 20);
+    });
+}
+
+#[test]
+fn z9_another_server_stands_in_for_one_that_a_fetch_has_overtaken_for_a_while() {
+    catches(&[Z8Forgets, Z9WaitsForSlow, Z9SendsBodies], || {
+        let mut story = sending(&[0, 0]);
+        let long = vec![1; MB];
+        let whole = |count| reply(count, count, &long, here(&long));
+        let mut routes = Routes::new(true);
+        routes.open(1, ClientId(7));
+        let mut sends_bodies = |story: &mut Story| {
+            for output in story.out.drain(..) {
+                if let Output::Send(ServerId(1), message) = output {
+                    routes.on_message(1, &message);
+                }
+            }
+            routes.shortened(1, &ToClient::Reply(whole(1))).is_none()
+        };
+        story.agree_on(1, &long);
+        story.wait(FETCH);
+        story.reply(0, whole(1));
+        assert!(!sends_bodies(&mut story));
+        story.agree_on(2, &long);
+        assert_eq!(story.fetched(), [2]);
+        story.now = story.now.plus(AVOID_FIRST);
+        story.reply(2, whole(2));
+        assert!(sends_bodies(&mut story));
+    });
+}
+
+#[test]
+fn z9_a_slow_server_is_still_asked_for_bytes_that_the_others_withhold() {
+    let mut story = sending(&[0]);
+    story.session.avoid(story.now, ServerId(1), &mut story.out);
+    for server in [1, 2] {
+        story.reply(server, reply(1, 1, b"long", Body::Elsewhere));
+    }
+    assert_eq!(story.ms_until(|story| story.fetched().contains(&1)), 80);
+}
+
+#[test]
+fn m2_a_lane_opens_although_slow_servers_answer_the_probe_far_apart() {
+    catches(&[M2ForgetsOffers], || {
+        let mut story = sending(&[]);
+        story.session.lane = Some(Lane::new(3, Some(Token::default()), Fallback::Refuse));
+        for server in [1, 2] {
+            story.wait(Micros::from_ms(1_500));
+            story.session.want_room(story.now, 1, &mut story.out).unwrap();
+            story.say(server, ToClient::Stale { session: FIRST_LANE, count: 0 });
+        }
+        story.session.want_room(story.now, 1, &mut story.out).unwrap();
+        assert_eq!(story.sent().len(), 1);
     });
 }

@@ -6,7 +6,7 @@
 //! Bits 0 and 1 of the control byte name the client. Bit 2 restores the twin first. The other bits
 //! advance the clock by that many milliseconds; their highest value advances it to its end. Their
 //! second highest also switches to the large limits, and their third highest to level 1. The fourth
-//! highest switches to level 2, and the fifth highest puts an envelope around the message.
+//! highest switches to level 3, and the fifth highest puts an envelope around the message.
 //!
 //! A client with a space's key takes each message as the answer to the request before it.
 
@@ -47,7 +47,8 @@ pub(crate) fn run(mut bytes: &[u8]) {
                 service.raise_limits();
             }
             if let bits @ (28 | 29) = control >> 3 {
-                service.raise_level(30 - u32::from(bits), 0).expect("this level is known");
+                let level = if bits == 29 { 1 } else { coordination::level::LEVEL };
+                service.raise_level(level, 0).expect("this level is known");
             }
             service.advance(micros);
             let queried = service.query(&Query::new(id.client, payload, Micros(0)));

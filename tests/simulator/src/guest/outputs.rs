@@ -57,7 +57,9 @@ impl Outputs {
             None => route.push(connection_of(client)),
         }
         for on in route {
-            self.out.push(GuestOutput::ToClient(client_of(on), answer.clone()));
+            let short = self.routes.as_ref().and_then(|routes| routes.shortened(on, answer));
+            let answer = short.unwrap_or_else(|| answer.clone());
+            self.out.push(GuestOutput::ToClient(client_of(on), answer));
         }
     }
 

@@ -91,7 +91,9 @@ impl Network {
                     _ => self.routes[server.index()].route_answer(to, &message, &mut route),
                 }
                 for on in route {
-                    frames.push((on, server, Received::Message(message.clone())));
+                    let short = self.routes[server.index()].shortened(on, &message);
+                    let message = short.unwrap_or_else(|| message.clone());
+                    frames.push((on, server, Received::Message(message)));
                 }
             }
         }

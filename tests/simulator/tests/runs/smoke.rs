@@ -16,6 +16,14 @@ fn checked(seed: u64, options: &Options) -> Report {
 }
 
 #[test]
+fn p1_renewals_pass_heavy_requests() {
+    for seed in 1..=5 {
+        let failures = simulator::renewals::run(seed, &Options::default()).failures;
+        assert!(failures.is_empty(), "seed {seed}: {failures:?}");
+    }
+}
+
+#[test]
 fn seeds_pass_and_something_happened_in_them() {
     let reports: Vec<_> = (1..=40).map(|seed| checked(seed, &Options::default())).collect();
     for report in &reports {

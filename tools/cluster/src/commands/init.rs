@@ -51,7 +51,7 @@ pub fn run(mut args: InitArgs) -> Result<()> {
             return Err(bad_input("--capacity needs --application coordination"));
         }
         Some(bytes) => Capacity::Bytes(bytes),
-        None if args.older_servers => Capacity::Unbounded,
+        None if args.older_servers && !args.encrypted => Capacity::Unbounded,
         None => Capacity::Automatic,
     };
     let wanted = ClusterSettings {
@@ -67,6 +67,7 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         wall: args.wall.into(),
         capacity,
         encrypted: args.encrypted,
+        older_servers: args.older_servers,
     };
     let cluster = new_cluster::create(&dir, &wanted)?;
     if cluster.application == coordination::NAME && wanted.durability == Durability::Process {

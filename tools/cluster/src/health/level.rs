@@ -111,19 +111,21 @@ pub(crate) fn finish_command(dir: &Path) -> String {
 /// Names that command, once all servers that answer know a higher level.
 pub(crate) fn unfinished(dir: &Path, reports: &[StatusReport]) -> Option<Warning> {
     let known = current(reports).map(known_by).min()??.min(LEVEL.into());
-    (Level::of(reports)?.level < known).then(|| Warning {
+    let level = Level::of(reports)?.level;
+    let effect = match level {
+        0 => "clients can fill the servers' memory",
+        _ => "the limits of the earlier release apply",
+    };
+    (level < known).then(|| Warning {
         what: "the upgrade is unfinished".to_owned(),
-        advice: format!(
-            "clients can fill the servers' memory until you run `{}`",
-            finish_command(dir)
-        ),
+        advice: format!("{effect} until you run `{}`", finish_command(dir)),
     })
 }
 
 /// Such guests have not begun with the cluster's first state, even if they agree with each other.
 pub(crate) fn ignored_first_settings(dir: &Path, reports: &[StatusReport]) -> Option<Warning> {
-    ClusterText::load(&Paths::new(dir)).ok()?.first_settings().ok()??;
-    let older = current(reports).filter(|status| known_by(status) == Some(0));
+    let first = ClusterText::load(&Paths::new(dir)).ok()?.first_settings().ok()??;
+    let older = current(reports).filter_map(known_by).filter(|known| *known < first.level.into());
     (older.count() > reports.len() / 2).then(|| Warning {
         what: "the servers run a release that is too old for this cluster".to_owned(),
         advice: "upgrade them before you store data, or see `cluster init --older-servers`"

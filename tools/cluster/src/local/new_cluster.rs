@@ -10,6 +10,7 @@ use cluster_folder::creation;
 use cluster_folder::creation::{random, secret_table};
 use cluster_folder::space_keys::SpaceKeys;
 use coordination::first_settings::{ClusterOrigin, FIRST_SPACES, FirstSettings};
+use coordination::level::ENCRYPTION_LEVEL;
 use coordination::limits::DEFAULT_CAPACITY;
 use coordination_client::key_file::KeyFile;
 use shared_registers::cluster::{
@@ -47,6 +48,8 @@ pub(crate) struct ClusterSettings {
     pub(crate) capacity: Capacity,
     /// Whether its first spaces are encrypted.
     pub(crate) encrypted: bool,
+    /// Whether servers of release 0.4 must know its first settings.
+    pub(crate) older_servers: bool,
 }
 
 /// The first capacity of the coordination service.
@@ -66,6 +69,9 @@ pub(crate) fn create(dir: &Path, wanted: &ClusterSettings) -> Result<Cluster> {
     let mut origin = new_origin(wanted)?;
     let with_id = |id| build_config(wanted, id, servers.clone(), &signing);
     let mut first = first_settings(dir, wanted, &with_id(origin.id()));
+    if let Some(first) = first.as_mut().filter(|_| wanted.older_servers) {
+        first.level = ENCRYPTION_LEVEL;
+    }
     let mut spaces = SpaceKeys::default();
     if let Some(first) = first.as_mut().filter(|_| wanted.encrypted) {
         let [default, etcd] = FIRST_SPACES.map(|space| KeyFile::generate(space, 1));
@@ -223,6 +229,7 @@ mod tests {
             wall: Isolation::Sandbox,
             capacity: Capacity::Automatic,
             encrypted: false,
+            older_servers: false,
         }
     }
 

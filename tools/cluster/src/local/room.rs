@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
+use coordination::level::{ENCRYPTION_LEVEL, LEVEL};
 use coordination::limits::DEFAULT_CAPACITY;
 use guard::sandbox::machine_memory;
 use guest_replica::sizing::{self, Needs};
@@ -21,6 +22,8 @@ const PREFIX: &str = "# Memory and free disk space in MiB:";
 pub(crate) struct Room {
     memory: u64,
     disk: u64,
+    /// The highest level that the machine's release knows.
+    pub(crate) level: u32,
 }
 
 impl Room {
@@ -34,18 +37,22 @@ impl Room {
         let disk = Path::new(".").join(dir).ancestors().find_map(|it| statvfs(it).ok());
         let disk = disk.map(|it| it.blocks_available().saturating_mul(it.fragment_size()));
         let [memory, disk] = [memory, disk].map(|it| it.unwrap_or(u64::MAX) / servers as u64);
-        Room { memory, disk }
+        Room { memory, disk, level: LEVEL }
     }
 
     /// The line that [`Room::find_in`] reads.
     pub(crate) fn to_comment(self) -> String {
-        format!("{PREFIX} {} {}", self.memory >> 20, self.disk >> 20)
+        format!("{PREFIX} {} {} {}", self.memory >> 20, self.disk >> 20, self.level)
     }
 
     pub(crate) fn find_in(text: &str) -> Option<Room> {
         let mut words = text.split_once(PREFIX)?.1.split_whitespace();
         let mut next = || words.next()?.parse::<u64>().ok()?.checked_mul(1 << 20);
-        Some(Room { memory: next()?, disk: next()? })
+        let memory = next()?;
+        let disk = next()?;
+        // Release 0.4 names no level.
+        let level = words.next().and_then(|word| word.parse().ok()).unwrap_or(0);
+        Some(Room { memory, disk, level: level.max(ENCRYPTION_LEVEL) })
     }
 
     fn holds(self, cluster: &Cluster, is_vm: bool) -> u64 {
@@ -69,7 +76,7 @@ impl Room {
         Some(format!(
             "{who} has {self}, but a capacity of {} needs {}; enlarge the machine{}",
             mebibytes(capacity),
-            Room { memory, disk },
+            Room { memory, disk, ..self },
             fit::or_lower(holds, capacity)
         ))
     }

@@ -105,6 +105,7 @@ impl TempCluster {
             wall,
             capacity,
             encrypted: false,
+            older_servers: false,
         };
         let cluster = new_cluster::create(&dir, &wanted)?;
         let operator = Operator::load(&dir)?;

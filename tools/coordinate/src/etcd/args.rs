@@ -1,7 +1,9 @@
 //! The arguments of `difato etcd`. The flags that etcd also has keep etcd's names.
 
 use clap::{Args, Subcommand};
+use cluster_tools::units::size;
 use coordination_client::ETCD_SPACE;
+use coordination_etcd::MIN_MEMORY_BUDGET;
 
 use super::command_line::EtcdFlags;
 pub use super::command_line::with_two_dashes;
@@ -30,8 +32,16 @@ pub struct EtcdArgs {
     /// Serve no keys while etcd's authentication is off, as it may be after a restore.
     #[arg(long, display_order = 50)]
     pub(crate) require_auth: bool,
+    /// The memory that programs can make it hold [default: half of the machine or the unit].
+    #[arg(long, value_name = "SIZE", value_parser = memory_budget, display_order = 51)]
+    pub(crate) memory_budget: Option<u64>,
     #[command(flatten)]
     pub(crate) flags: EtcdFlags,
+}
+
+fn memory_budget(text: &str) -> Result<u64, String> {
+    let bytes = size(text).ok().filter(|bytes| *bytes >= MIN_MEMORY_BUDGET);
+    bytes.ok_or_else(|| format!("expected a size of at least {}MiB", MIN_MEMORY_BUDGET >> 20))
 }
 
 /// The subcommands of `difato etcd`.

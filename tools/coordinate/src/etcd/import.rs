@@ -16,7 +16,7 @@ use clap::{Args, Subcommand};
 use cluster_tools::error::{Exit, bad_input};
 use cluster_tools::output;
 use cluster_tools::session::Interrupt;
-use coordination_client::limits::{LEASES_PER_CLIENT, MAX_TTL_MS};
+use coordination_client::limits::MAX_TTL_MS;
 use coordination_client::{Error, Import, ImportedChange, ImportedVersion, Space, key};
 use etcd_snapshot::{Change, Lease, Snapshot, Version};
 use serde_json::json;
@@ -101,7 +101,7 @@ fn refuse(path: &Path, why: impl std::fmt::Display) -> anyhow::Error {
 
 pub(super) async fn run(target: &Target, space: &str, args: &ImportArgs) -> Result<()> {
     let input = Arc::new(Input::open(&args.file)?);
-    checks::check_summary(&input)?;
+    checks::warn_of_release(&input);
     let contents = target.connected(async |service| {
         let space = service.space_unchecked(space);
         let (guarded, policy) = users::prepare(&input, space.clone(), args.ignore_users).await?;
@@ -220,7 +220,6 @@ async fn send_lost_writes(input: &Input, import: &mut Import) -> Result<()> {
 }
 
 async fn finish(import: Import, contents: &Contents, space: &Space) -> Result<()> {
-    assert!(contents.leases.len() <= LEASES_PER_CLIENT);
     let shortest_ms = space.coordination().shortest_lease().as_millis() as u64;
     let ttl_ms = |lease: &Lease| lease.ttl_s.saturating_mul(1000).max(shortest_ms).min(MAX_TTL_MS);
     let leases = contents.leases.iter().map(|lease| (lease.id, ttl_ms(lease))).collect();

@@ -37,6 +37,14 @@ pub(super) fn choose(settings: &mut ClusterText, offers: &[Offer], is_vm: bool) 
     if first.automatic {
         first.capacity = smallest;
     }
+    let known = offers.iter().filter_map(|offer| Some(offer.room?.level)).min();
+    if let Some(known) = known.filter(|known| *known < first.level) {
+        output::eprint(&format!(
+            "a host runs an earlier release, so the cluster begins at level {known}; run `difato \
+             server upgrade` after the set-up"
+        ));
+        first.level = known;
+    }
     settings.replace_first_settings(Some(&first))
 }
 
@@ -48,11 +56,13 @@ pub(super) fn warn(
     backup: Option<&Backup>,
 ) -> Result<()> {
     let new = Vec::from_iter(file.new.servers.iter().zip(offers).filter(|it| !file.stays(it.0)));
+    let mut level = file.first_settings().map_or(0, |first| u64::from(first.level));
     let capacity = match backup {
         _ if new.is_empty() => None,
         Some(backup) => backup.try_capacity()?,
         None if file.needs_seal() => {
             let reports = sealing::query(&Operator::of_client_0(&file.old, &admin.client_0)?)?;
+            level = Level::of(&reports).map_or(level, |now| now.level);
             Level::of(&reports).and_then(Level::capacity)
         }
         None => file.first_settings().map(|first| first.capacity),
@@ -60,7 +70,7 @@ pub(super) fn warn(
     let Some(capacity) = capacity else { return Ok(()) };
     for (server, offer) in new {
         let (name, is_vm) = (ssh::name(server), file.attachment.server_settings.is_some());
-        let Some(room) = offer.room else {
+        let Some(room) = offer.room.filter(|room| u64::from(room.level) >= level) else {
             return Err(bad_input(format!(
                 "{name} has an earlier release, which cannot load this cluster's state; install \
                  this one there first"

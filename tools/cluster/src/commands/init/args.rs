@@ -64,11 +64,11 @@ pub struct InitArgs {
     /// Encrypt the values of the spaces `default` and `etcd` on the clients, so that no server and
     /// no backup shows them. Whoever loses keys/spaces loses the values [implies --application
     /// coordination].
-    #[arg(long, conflicts_with = "older_servers")]
+    #[arg(long)]
     pub(crate) encrypted: bool,
-    /// Begin at level 0, without a capacity, for servers of release 0.3. Clients never need
-    /// this.
-    #[arg(long, conflicts_with = "capacity")]
+    /// Begin at level 0, without a capacity, for servers of release 0.3. With --capacity or
+    /// --encrypted, begin at level 2, for servers of 0.4. Clients never need this.
+    #[arg(long)]
     pub(crate) older_servers: bool,
     /// Describe the new cluster as a JSON object.
     #[arg(long)]

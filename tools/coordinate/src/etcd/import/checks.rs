@@ -7,8 +7,9 @@ use anyhow::Result;
 use cluster_tools::error::bad_input;
 use cluster_tools::output;
 use coordination_client::limits::{
-    ENCRYPTION_BYTES, ENTRY_COST_BYTES, INDEX_CHARGE, LARGE_ENTRY_BYTES, LEASES_PER_CLIENT,
-    MAX_IMPORTED_NUMBER, MAX_KEY_BYTES, MAX_SPACE_BYTES, TABLE_CHARGE,
+    CAPACITY_PER_LEASE, ENCRYPTION_BYTES, ENTRY_COST_BYTES, INDEX_CHARGE, LARGE_ENTRY_BYTES,
+    LEASES_PER_CLIENT, MANY_LEASES_LEVEL, MAX_IMPORTED_NUMBER, MAX_KEY_BYTES, MAX_SPACE_BYTES,
+    TABLE_CHARGE, lease_limit,
 };
 use coordination_client::{
     Action, Capacity, Error, LevelInfo, Refusal, Space, SpaceInfo, SpaceOptions, Taken, Who,
@@ -30,21 +31,13 @@ const SHRINK: &str = "drop the history with `etcdctl compact --physical REVISION
 pub(super) struct Contents {
     pub(super) changes: u64,
     pub(super) revision: u64,
-    /// At most [`LEASES_PER_CLIENT`].
     pub(super) leases: Vec<Lease>,
     /// Whether the compacted revision has deleted keys.
     pub(super) deletes_at_compaction: bool,
 }
 
-/// What needs neither the cluster nor the whole file.
-pub(super) fn check_summary(input: &Input) -> Result<()> {
-    let Summary { leases, ref etcd_version, .. } = *input.snapshot.summary();
-    if leases > LEASES_PER_CLIENT as u64 {
-        return Err(input.refuse(format!(
-            "has {leases} leases, and an import takes at most {LEASES_PER_CLIENT}; let some end, \
-             and save it again"
-        )));
-    }
+pub(super) fn warn_of_release(input: &Input) {
+    let Summary { etcd_version, .. } = input.snapshot.summary();
     let is_tested = |version: &str| version.starts_with("3.4.") || version.starts_with("3.5.");
     if let Some(version) = etcd_version.as_ref().filter(|version| !is_tested(version)) {
         output::eprint(&format!(
@@ -53,7 +46,6 @@ pub(super) fn check_summary(input: &Input) -> Result<()> {
             input.path.display()
         ));
     }
-    Ok(())
 }
 
 /// The limits of a space that this client can import into.
@@ -135,13 +127,31 @@ impl Room {
         if all_costs > self.bytes() {
             self.check_sizes(input, snapshot.sizes(count, cost).map_err(bad)?)?;
         }
-        let leases = snapshot.leases(LEASES_PER_CLIENT).map_err(bad)?;
+        let leases = snapshot.leases(self.check_leases(input)?).map_err(bad)?;
         let besides = TABLE_CHARGE + leases.len() as u64 * (2 * INDEX_CHARGE + NUMBERS_BYTES);
         if self.check_capacity(input, besides + all_data).is_err() {
             let Sizes { peak, .. } = snapshot.sizes(count, data_bytes).map_err(bad)?;
             self.check_capacity(input, besides + peak)?;
         }
         Ok(Contents { changes: count, revision: changes.revision(), leases, deletes_at_compaction })
+    }
+
+    /// Returns the most leases that the importing client may have.
+    fn check_leases(&self, input: &Input) -> Result<usize> {
+        let leases = input.snapshot.summary().leases;
+        let level = self.level.filter(|now| now.level >= MANY_LEASES_LEVEL);
+        let most = level.map_or(LEASES_PER_CLIENT, |now| lease_limit(now.capacity));
+        if leases <= most as u64 {
+            return Ok(most);
+        }
+        let mebibytes = leases.saturating_mul(CAPACITY_PER_LEASE).div_ceil(1 << 20);
+        let remedy = match level {
+            Some(_) => format!("difato settings --client 0 --capacity {mebibytes}MiB"),
+            None => "difato cluster finish-upgrade".to_owned(),
+        };
+        Err(input.refuse(format!(
+            "has {leases} leases, and an import takes at most {most}; run `{remedy}`"
+        )))
     }
 
     /// All entries belong to the importing client, so its share counts too.

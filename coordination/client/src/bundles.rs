@@ -1,0 +1,50 @@
+//! Renews many leases with one request (L4). Their numbers go in, and a result for each comes out.
+
+use coordination::LargeRequest;
+
+use crate::large::UNKNOWN;
+use crate::limits::LEASES_PER_BUNDLE;
+use crate::transport::{Payload, Place};
+use crate::{Action, Answer, LeaseId, Measure, Refusal, Reply, Result, Space};
+
+impl Space {
+    /// Renews up to [`LEASES_PER_BUNDLE`] leases, ahead of this connection's other requests. Each
+    /// gets a reply as for [`SpaceRequest::Keep`](crate::SpaceRequest::Keep).
+    ///
+    /// Below [level 3](crate::limits::MANY_LEASES_LEVEL), it renews nothing and returns `None`.
+    pub async fn renew_together(&self, numbers: &[LeaseId]) -> Result<Option<Vec<Reply>>> {
+        if numbers.len() > LEASES_PER_BUNDLE {
+            Err(Refusal::TooLarge(Measure::Operations, LEASES_PER_BUNDLE as u64))?;
+        }
+        let request = LargeRequest::Renew(self.name().into(), numbers.to_vec());
+        let mut payload = Payload::large(&request, Place::Ahead);
+        payload.renews = true;
+        if let Some(key) = self.pin()? {
+            payload = payload.within(self.envelope(&key));
+        }
+        let has_envelope = payload.has_envelope();
+        let copy = self.driver().transport.overtake(payload.bytes.clone());
+        let reply = tokio::select! {
+            biased;
+            replied = self.coordination.exchange(payload) => replied?.reply,
+            Some((_, reply)) = copy => reply,
+        };
+        if reply.answer == Err(UNKNOWN) {
+            return Ok(None);
+        }
+        self.driver().keys.check(&self.name, has_envelope, &reply)?;
+        split(reply, numbers, self.coordination.client_id()).map(Some)
+    }
+}
+
+fn split(reply: Reply, numbers: &[LeaseId], client: u32) -> Result<Vec<Reply>> {
+    let Reply { revision, news, next_expiry_us, answer } = reply;
+    let leases = expect!(answer?, Answer::Leases { leases, .. } => leases)?;
+    let mut leases = leases.into_iter().peekable();
+    let answers = numbers.iter().map(|&number| match leases.next_if(|it| it.number == number) {
+        None => Err(Refusal::Expired(number)),
+        Some(lease) if lease.ttl_ms == 0 => Err(Refusal::Denied { client, action: Action::Add }),
+        Some(lease) => Ok(Answer::Lease(lease)),
+    });
+    Ok(answers.map(|answer| Reply { revision, news, next_expiry_us, answer }).collect())
+}

@@ -1,0 +1,64 @@
+//! The bounds of connections, calls and turns, and what each costs in the budget.
+
+use std::time::Duration;
+
+/// The smallest budget of memory. The largest request and the largest page fit their shares.
+pub const MIN_MEMORY_BUDGET: u64 = 128 << 20;
+/// What a connection costs, with its buffers for TLS and HTTP/2.
+pub(crate) const CONNECTION_COST_BYTES: usize = 64 << 10;
+/// What a call costs. Long headers count as further calls.
+pub(crate) const CALL_COST_BYTES: usize = 16 << 10;
+/// Bytes of a request which that cost covers.
+pub(crate) const FREE_REQUEST_BYTES: usize = 2 << 10;
+/// A request is held as it has arrived, and as it goes to the cluster.
+pub(crate) const REQUEST_COPIES: usize = 2;
+/// What an unsent frame costs besides its bytes.
+pub(crate) const FRAME_COST_BYTES: usize = 384;
+/// What the pages cost that a streamed read has asked for ahead.
+pub(crate) const SCAN_COST_BYTES: usize = 12 << 20;
+/// One call in so many is kept for renewals and probes.
+pub(crate) const URGENT_PART: usize = 8;
+
+/// Files that are kept for the ports, the connections to the cluster, and snapshots.
+pub(crate) const OWN_FILES: usize = 128;
+/// Connections that wait to be accepted. The kernel's `somaxconn` may allow fewer.
+pub(crate) const BACKLOG: u32 = 65_535;
+/// Connections that are kept for probes and renewals.
+pub(crate) const SPARE_CONNECTIONS: usize = 256;
+/// How long one of those stays open at least.
+pub(crate) const SPARE_GRACE: Duration = Duration::from_millis(250);
+/// How much longer it does if no other needs its place.
+pub(crate) const SPARE_TIME: Duration = Duration::from_secs(10);
+
+/// Bytes of the requests that wait in one stream. That is a million renewals.
+pub(crate) const STREAM_QUEUE_BYTES: usize = 16 << 20;
+/// The window of an HTTP/2 connection. `h2` allows one unread frame for each 512 bytes of it, so a
+/// stream can fill its own window of 1 MiB with the smallest messages.
+pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 128 << 20;
+/// Bytes that a connection reads before other tasks run.
+pub(crate) const READ_BURST_BYTES: usize = 32 << 10;
+/// How long a program may leave an answer in the front end while memory is short.
+pub(crate) const READER_STALL: Duration = Duration::from_secs(5);
+/// How much longer it may while it takes its other answers.
+pub(crate) const BUSY_READER_STALL: Duration = Duration::from_secs(30);
+/// How often it is checked after that whether memory is short.
+pub(crate) const STALL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A request or an answer with fewer bytes passes when memory is short.
+pub(crate) const SMALL_BYTES: usize = 16 << 10;
+/// Bytes from which a read or a write is bulk.
+pub(crate) const BULK_BYTES: usize = 256 << 10;
+/// Calls that are ordered at a time. The rest of a client's 256 is for renewals and probes.
+pub(crate) const ORDERED_CALLS: usize = 224;
+/// Those among them that write bulk.
+pub(crate) const LARGE_WRITES: usize = 8;
+/// Reads of one large page at a time.
+pub(crate) const LARGE_READS: usize = 4;
+/// Lists of unknown size at a time, while such lists turn out small.
+pub(crate) const UNKNOWN_LISTS: usize = 32;
+/// How long one keeps its turn while nothing long arrives. The cluster is then slow, not busy.
+pub(crate) const UNKNOWN_LIST_TURN: Duration = Duration::from_millis(200);
+/// Reads whose size is remembered.
+pub(crate) const KNOWN_READS: usize = 4096;
+/// How long a list that was small is expected to stay so.
+pub(crate) const SMALL_LIST_MEMORY: Duration = Duration::from_secs(2);

@@ -1,0 +1,28 @@
+//! The bounds of leases and their renewals.
+
+use std::time::Duration;
+
+/// Renewals of one stream that await their answers.
+pub(crate) const RENEWALS_PER_STREAM: u32 = 32_768;
+/// What such a renewal takes of the budget.
+pub(crate) const RENEWAL_BYTES: usize = 256;
+/// What the renewals that were read together take in addition.
+pub(crate) const RENEWAL_GROUP_BYTES: usize = 2 << 10;
+/// Bundles that are ordered side by side.
+pub(crate) const BUNDLES_IN_FLIGHT: usize = 128;
+/// A bundle stays open for this time, multiplied by the square of the bundles in flight.
+pub(crate) const BUNDLE_DELAY_STEP: Duration = Duration::from_micros(500);
+/// It stays open at least this long for a stream that has several renewals under way.
+pub(crate) const BUSY_BUNDLE_DELAY: Duration = Duration::from_millis(10);
+/// The longest time for which it stays open.
+pub(crate) const MAX_BUNDLE_DELAY: Duration = Duration::from_millis(200);
+/// Below level 3, the renewals that are ordered side by side.
+pub(crate) const RENEWALS_IN_FLIGHT: usize = 128;
+/// How long a renewal of an open stream waits although the quorum seems lost.
+pub(crate) const RENEWAL_PATIENCE: Duration = Duration::from_secs(10);
+/// How often a waiting renewal checks whether its stream is still open.
+pub(crate) const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a cluster below level 3 is asked whether it has that level now.
+pub(crate) const LEVEL_INTERVAL: Duration = Duration::from_secs(5);
+/// What a list of leases takes of the budget, until it is known to be longer.
+pub(crate) const LISTED_LEASES_BYTES: usize = 8 << 20;

@@ -1,0 +1,19 @@
+//! The bounds of users, passwords and tokens.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+/// Bytes of the name of a new user or role.
+pub(crate) const MAX_NAME_BYTES: usize = 1 << 10;
+/// Bytes of a new password. bcrypt would ignore further ones.
+pub(crate) const MAX_PASSWORD_BYTES: usize = 72;
+/// The costs that the hash of a password may have. Each step doubles the work of a login.
+pub const BCRYPT_COSTS: RangeInclusive<u32> = 4..=14;
+/// Threads that hash passwords.
+pub(crate) const BCRYPT_THREADS: usize = 2;
+/// Calls that wait for those threads.
+pub(crate) const WAITING_PASSWORDS: usize = 256;
+/// Tokens whose last use is remembered. Further ones last from their issue.
+pub(crate) const MAX_TOKENS: usize = 100_000;
+/// How often the expired ones are forgotten.
+pub(crate) const TOKEN_SWEEP_INTERVAL: Duration = Duration::from_secs(10);

@@ -1,0 +1,91 @@
+//! Which work goes to the cluster next. A call asks for a turn, and gets it in fair order.
+//!
+//! Each kind of work has a few turns of its own, so a small call never waits for bulk. Renewals,
+//! probes and small reads need none. A connection has only one call at a time in each queue, so
+//! the turns go round the connections.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+
+use crate::context::Context;
+use crate::errors::{Result, failed};
+use crate::limits::{LARGE_READS, LARGE_WRITES, ORDERED_CALLS, UNKNOWN_LISTS};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Work {
+    Ordered,
+    LargeWrite,
+    /// The first page of a list that may have any size.
+    UnknownList,
+    /// One large page.
+    LargeRead,
+    /// All pages of a list. It has one turn, so that only one answer grows at a time.
+    LongRead,
+}
+
+/// By kind of work.
+const TURNS: [usize; 5] = [ORDERED_CALLS, LARGE_WRITES, UNKNOWN_LISTS, LARGE_READS, 1];
+
+pub(crate) type Turn<'a> = SemaphorePermit<'a>;
+
+/// Where the calls of one connection wait for each other.
+#[derive(Clone, Default)]
+pub(crate) struct Lines(Arc<[Mutex<()>; TURNS.len()]>);
+
+pub(crate) struct Turns([Semaphore; TURNS.len()]);
+
+impl Turns {
+    pub(crate) fn new() -> Turns {
+        Turns(TURNS.map(Semaphore::new))
+    }
+
+    async fn take(&self, lines: &Lines, work: Work, count: u32) -> Turn<'_> {
+        let _first = lines.0[work as usize].lock().await;
+        self.0[work as usize].acquire_many(count).await.expect("nothing closes it")
+    }
+}
+
+impl Context {
+    pub(crate) fn free_turn(&self, work: Work) -> Option<Turn<'_>> {
+        self.front.turns.take(self.lines(), work, 1).now_or_never()
+    }
+
+    /// Waits for as long as the cluster has a quorum.
+    pub(crate) async fn turn(&self, work: Work) -> Result<Turn<'_>> {
+        match self.free_turn(work) {
+            Some(turn) => Ok(turn),
+            None => self.turns(work, 1).await,
+        }
+    }
+
+    pub(crate) async fn turns(&self, work: Work, count: u32) -> Result<Turn<'_>> {
+        let turn = async { Ok(self.front.turns.take(self.lines(), work, count).await) };
+        Box::pin(self.while_answered(turn)).await.map_err(failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connection_with_many_calls_takes_turns_with_the_others() {
+        let turns = Turns::new();
+        let connections: [Lines; 3] = Default::default();
+        let served = RefCell::new(Vec::new());
+        let call = async |from: usize| {
+            let _turn = turns.take(&connections[from], Work::LongRead, 1).await;
+            assert!(turns.take(&connections[from], Work::Ordered, 1).now_or_never().is_some());
+            served.borrow_mut().push(from);
+            tokio::task::yield_now().await;
+        };
+        join_all([0, 0, 0, 0, 0, 1, 1, 2].map(call)).await;
+        assert_eq!(served.take(), [0, 0, 1, 2, 0, 1, 0, 0]);
+    }
+}

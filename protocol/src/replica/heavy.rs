@@ -1,0 +1,70 @@
+//! Keeps a client's heavy requests from holding up others (P1). The application's estimates go in.
+//! Out comes which requests a batch takes, and which waits the sequencer is not to blame for.
+
+use std::collections::BTreeMap;
+
+use shared_registers::ids::{ClientId, Micros};
+
+use crate::canary::{Canary, broken};
+use crate::limits::WORK_PER_CLIENT_TURN;
+
+/// The work of each client in one batch.
+#[derive(Default)]
+pub(super) struct BatchWork(BTreeMap<ClientId, u64>);
+
+impl BatchWork {
+    /// Adds a request, unless it is heavy and its client has had its turn.
+    pub(super) fn try_add(&mut self, client: ClientId, work: u64) -> bool {
+        if work == 0 || broken(Canary::P1AnyWork) {
+            return true;
+        }
+        let sum = self.0.entry(client).or_default();
+        let fits = *sum < WORK_PER_CLIENT_TURN;
+        *sum = sum.saturating_add(work);
+        fits
+    }
+}
+
+/// When each client last had a whole turn of work.
+#[derive(Default)]
+pub(super) struct HeavyTurns {
+    /// The batch that is being executed.
+    running: BatchWork,
+    last: BTreeMap<ClientId, Micros>,
+}
+
+impl HeavyTurns {
+    pub(super) fn on_executed(&mut self, client: ClientId, work: u64) {
+        self.running.try_add(client, work);
+    }
+
+    pub(super) fn on_batch_end(&mut self, now: Micros) {
+        while let Some((client, work)) = self.running.0.pop_first() {
+            if work >= WORK_PER_CLIENT_TURN {
+                self.last.insert(client, now);
+            }
+        }
+    }
+
+    /// P7: whether a request that was sent `ago` may have waited for its own client's work.
+    pub(super) fn explains_wait(&self, client: ClientId, now: Micros, ago: Micros) -> bool {
+        self.last.get(&client).is_some_and(|at| now.since(*at) <= ago)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn p7_only_a_whole_turn_during_the_wait_excuses_the_sequencer_and_only_for_that_client() {
+        let mut turns = HeavyTurns::default();
+        for client in [1, 2, 1] {
+            turns.on_executed(ClientId(client), WORK_PER_CLIENT_TURN / 2);
+        }
+        turns.on_batch_end(Micros(100));
+        let explains =
+            |client, ago| turns.explains_wait(ClientId(client), Micros(150), Micros(ago));
+        assert_eq!([explains(1, 60), explains(1, 40), explains(2, 60)], [true, false, false]);
+    }
+}

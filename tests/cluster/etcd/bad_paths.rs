@@ -1,0 +1,140 @@
+//! The libraries, `difato lock` and a front end get round a dead connection and a slow server (Z7
+//! to Z9), and leave a path alone that is only long.
+
+use std::thread;
+use std::time::Duration;
+
+use anyhow::Result;
+use coordination_client::{
+    Batch, Config, Coordination, Get, Range, Space, SpaceRequest, boot_time, key,
+};
+use testing::processes::clients::runtime;
+use testing::processes::command::Running;
+use testing::processes::{Builder, Cluster, Role, path, until};
+
+use super::proxy::{Proxy, Shape};
+use super::{Place, assert_reports, cluster, has};
+use crate::{DIFATO, difato};
+
+const LEASE: Duration = Duration::from_secs(10);
+const VALUES: i64 = 100;
+const VALUE_BYTES: usize = 20_000;
+
+fn encrypted_cluster() -> Cluster {
+    Builder::new(DIFATO).application("coordination").clients(16).encrypted().start()
+}
+
+fn holder(link: &Proxy, name: &str) -> Running {
+    let lock = difato(["lock", name, "--dir", path(&link.dir)]);
+    let holder = lock.args(["--", "sh", "-c", "echo held; exec sleep 300"]).spawn();
+    until("the lock is held", || holder.stdout().contains("held"));
+    holder
+}
+
+#[test]
+fn z7_leases_locks_and_watches_outlast_a_firewall_that_drops_their_connections() -> Result<()> {
+    let cluster = encrypted_cluster();
+    let link = Proxy::new(&cluster, Shape::default());
+    let etcd = Place { dir: link.dir.clone(), space: "etcd".into() }.serve("");
+    let mut watch = etcd.watch("'key': <k>");
+    // Each is at another point between two renewals.
+    let holders = ["a", "b", "c", "d"].map(|name| {
+        thread::sleep(LEASE / 10);
+        holder(&link, name)
+    });
+    etcd.ask("lease/grant", "'ID': 7, 'TTL': 10");
+    runtime().block_on(async {
+        let space = Coordination::connect(&link.dir, None)?.space("etcd").await?;
+        let lease = space.lease(None).await?;
+        link.drop_connections();
+        let end = boot_time() + LEASE;
+        while boot_time() < end {
+            lease.renewed_beyond(lease.valid_until().unwrap()).await?;
+            has(&etcd.ask("lease/keepalive", "'ID': 7"), "'TTL': '10'");
+        }
+        anyhow::Ok(())
+    })?;
+    link.drop_connections();
+    let revision = etcd.put("k", "v");
+    assert_reports(&mut watch, revision..=revision);
+    for mut holder in holders {
+        assert!(!holder.has_ended(), "{}", holder.stderr());
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "a guest that other tests stall looks silent: .ci/run slow-link"]
+fn z7_servers_that_are_slow_to_order_keep_their_connections() -> Result<()> {
+    let cluster = cluster();
+    let link = Proxy::new(&cluster, Shape::default());
+    runtime().block_on(async {
+        let space = Coordination::connect(&link.dir, None)?.space("etcd").await?;
+        space.put(key![1], "before").await?;
+        cluster.ids().for_each(|id| cluster.pause(Role::Host, id));
+        let resume = async {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            cluster.ids().for_each(|id| cluster.resume(Role::Host, id));
+        };
+        tokio::join!(space.put(key![1], "during").into_future(), resume).0?;
+        assert_eq!(link.accepted(), cluster.n());
+        Ok(())
+    })
+}
+
+#[test]
+#[ignore = "takes 20 s or more: .ci/run slow"]
+fn a_client_connects_and_writes_with_round_trips_of_six_seconds() -> Result<()> {
+    let cluster = cluster();
+    let link = Proxy::new(&cluster, Shape { delay: Duration::from_secs(3), ..Shape::default() });
+    runtime().block_on(async {
+        let config = Config::load(&link.dir, None)?.deadline(Duration::from_secs(60));
+        Coordination::with_config(config)?.space_unchecked("etcd").put(key![1], "far").await?;
+        Ok(())
+    })
+}
+
+/// Reads all values ten times, with a get after each.
+async fn read_often(space: &Space, is_ordered: bool) -> Result<()> {
+    for _ in 0..10 {
+        if is_ordered {
+            for first in (0..VALUES).step_by(10) {
+                let gets = (first..first + 10).map(|number| Get::new(key![number]));
+                let batch = gets.fold(Batch::default(), Batch::then);
+                space.request(SpaceRequest::Batch(batch)).await?.answer?;
+            }
+        } else {
+            assert_eq!(space.list(Range::ALL).await?.entries.len(), VALUES as usize);
+        }
+        assert_eq!(space.get(key![0]).await?.unwrap().value.len(), VALUE_BYTES);
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "servers that other tests stall look slow too: .ci/run slow-link"]
+fn z8_a_follower_behind_a_slow_link_sends_neither_results_nor_replies() -> Result<()> {
+    let cluster = encrypted_cluster();
+    runtime().block_on(async {
+        let space = Coordination::connect(&cluster.folder.dir, None)?.space("etcd").await?;
+        for number in 0..VALUES {
+            space.put(key![number], vec![1; VALUE_BYTES]).await?;
+        }
+        anyhow::Ok(())
+    })?;
+    for (steps, is_ordered) in [(1, false), (2, false), (1, true)] {
+        let slow = cluster.after_sequencer(steps);
+        let byte_time = Duration::from_micros(4);
+        let link = Proxy::new(&cluster, Shape { only: Some(slow), byte_time, ..Shape::default() });
+        let queued = || cluster.counter(slow, "reply_bytes_sent") as usize;
+        let before = queued();
+        runtime().block_on(async {
+            let space = Coordination::connect(&link.dir, None)?.space("etcd").await?;
+            read_often(&space, is_ordered).await
+        })?;
+        let bytes = link.take_counts()[1].max(queued() - before);
+        println!("server {slow} sent {bytes} bytes; ordered: {is_ordered}");
+        assert!(bytes < VALUES as usize * VALUE_BYTES / 2, "more than a twentieth of all");
+    }
+    Ok(())
+}

@@ -1,0 +1,232 @@
+"""Crowds at one front end, and clusters that are slow or silent."""
+
+import os
+import queue
+import signal
+import subprocess
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
+from pathlib import Path
+
+import grpc
+from etcd3 import etcdrpc as rpc
+from frames import END_STREAM, Call, connect
+from harness import ENCRYPTED, PATIENCE_S, Process, run, until
+from single import Single, front_end, only_difato, request
+from test_monitoring import scrape
+
+LONG = bool(os.environ.get("CI_LONG"))
+MIB = 1 << 20
+BUDGET = 128 * MIB
+HAS_LEADER = [("hasleader", "true")]
+PUT = rpc.PutRequest(key=b"small")
+WATCH = rpc.WatchRequest(create_request={"key": b"small"})
+
+
+def first_mib(count):
+    """The request for so many MiB of the list."""
+    return rpc.RangeRequest(key=b"list/", range_end=b"list/%02d" % count)
+
+
+class Clients(Single):
+    def channel(self):
+        """Each has its own connection."""
+        options = [("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1)]
+        channel = grpc.insecure_channel(self.url.removeprefix("http://"), options)
+        self.addCleanup(channel.close)
+        return channel
+
+    def kv(self):
+        return rpc.KVStub(self.channel())
+
+    def call(self, method):
+        call = Call(self.url, method)
+        self.addCleanup(call.close)
+        return call
+
+    def renewal(self):
+        grant = rpc.LeaseStub(self.channel()).LeaseGrant(rpc.LeaseGrantRequest(TTL=600), PATIENCE_S)
+        return rpc.LeaseKeepAliveRequest(ID=grant.ID)
+
+    def assert_renews(self, renewal):
+        call = self.call("Lease/LeaseKeepAlive")
+        call.send(renewal)
+        self.assertEqual(next(call.answers(rpc.LeaseKeepAliveResponse)).TTL, 600)
+
+
+@only_difato
+class Crowds(Clients):
+    def setUp(self):
+        self.url = self.serve("--listen=0", f"--memory-budget={BUDGET}")
+        self.idle_memory = self.peak_memory()
+
+    def peak_memory(self):
+        status = Path(f"/proc/{self.server.pid}/status").read_text()
+        return int(status.partition("VmHWM:")[2].split()[0]) << 10
+
+    def assert_within_budget(self):
+        self.assertLess(self.peak_memory() - self.idle_memory, BUDGET)
+
+    def used(self, share):
+        return scrape(self.url)("difato_etcd_budget_used_bytes", share=share)
+
+    def fill(self):
+        kv = self.kv()
+        if kv.Range(first_mib(1), PATIENCE_S).count == 0:
+            for part in range(36):
+                keys = [b"list/%02d/%02d" % (part, number) for number in range(32)]
+                puts = [{"request_put": {"key": key, "value": b"v" * (MIB // 32)}} for key in keys]
+                kv.Txn(rpc.TxnRequest(success=puts), PATIENCE_S)
+
+    def test_many_lists_stay_within_the_budget_while_writes_go_on(self):
+        self.fill()
+        sizes = [30, 2] * 200 if LONG else [12, 2] * 20
+
+        def count(mib):
+            return len(self.kv().Range(first_mib(mib), 5 * PATIENCE_S, HAS_LEADER).kvs) // 32
+
+        kv = self.kv()
+        with ThreadPoolExecutor(len(sizes)) as pool:
+            lists = [pool.submit(count, mib) for mib in sizes]
+            while not all(one.done() for one in lists):
+                kv.Put(PUT, metadata=HAS_LEADER)
+        self.assertEqual([one.result() for one in lists], sizes)
+        self.assert_within_budget()
+        until(lambda: self.used("bulk") + self.used("requests") == 0)
+
+    def test_a_list_beyond_its_share_runs_alone_and_its_stalled_reader_has_to_go(self):
+        self.fill()
+        self.call("KV/Range").send(first_mib(36), flags=END_STREAM)
+        until(lambda: self.used("bulk") > 36 * MIB)
+        kv = self.kv()
+        # These need nothing of what that reader holds.
+        kv.Put(PUT, PATIENCE_S)
+        self.assertEqual(kv.Range(first_mib(1), PATIENCE_S).count, 32)
+        self.assertGreater(self.used("bulk"), 36 * MIB)
+        self.assertEqual(len(kv.Range(first_mib(36), PATIENCE_S).kvs), 36 * 32)
+        self.until_logged("did not read its answers")
+
+    def test_stalled_readers_of_single_pages_stay_within_the_budget(self):
+        self.fill()
+        calls = [self.call("KV/Range") for _ in range(200)]
+        for call in calls:
+            call.send(first_mib(2), flags=END_STREAM)
+        self.until_logged("did not read its answers")
+        self.assert_renews(self.renewal())
+        self.assert_within_budget()
+        for call in calls:
+            call.close()
+        until(lambda: self.used("answers") == 0)
+
+    def test_unfinished_requests_stay_within_the_budget(self):
+        head = b"POST /v3/kv/put HTTP/1.1\r\nContent-Length: 2000000\r\n\r\n"
+        for _ in range(200):
+            sender = connect(self.url)
+            self.addCleanup(sender.close)
+            sender.sendall(head + b" " * MIB)
+        self.until_logged("unanswered requests fill their memory")
+        self.kv().Put(rpc.PutRequest(key=b"small", value=bytes(10_000)), PATIENCE_S)
+        self.assert_within_budget()
+
+    def test_a_stream_takes_many_small_frames_while_its_answers_are_not_read(self):
+        count = 60_000 if LONG else 10_000
+        renewals = self.call("Lease/LeaseKeepAlive")
+        renewals.send(self.renewal(), count)
+        watches = self.call("Watch/Watch")
+        watches.send(rpc.WatchRequest(cancel_request={"watch_id": 7}), 60_000)
+        watches.send(WATCH)
+        self.assertTrue(next(watches.answers(rpc.WatchResponse)).created)
+        answers = islice(renewals.answers(rpc.LeaseKeepAliveResponse), count)
+        self.assertEqual({answer.TTL for answer in answers}, {600})
+        self.assertEqual(self.used("requests"), 0)
+
+    def test_renewals_pass_when_no_other_call_does(self):
+        renewal = self.renewal()
+        watch = [self.channel().unary_stream("/grpc.health.v1.Health/Watch") for _ in range(2)]
+        streams = [watch[number % 2](b"") for number in range(1100)]
+        self.until_logged("896 calls are open")
+        self.assert_renews(renewal)
+        for stream in streams:
+            stream.cancel()
+        until(lambda: request(self.url, "/v3/lease/leases", body="{}")[0] == 200)
+
+    def test_connections_follow_the_hard_limit_and_leave_room_for_probes_and_renewals(self):
+        renewal = self.renewal()
+        self.launch(["prlimit", "--nofile=100:528", *front_end("--listen=0")])
+        self.url = self.server.line().split()[-1]
+        idle = [connect(self.url) for _ in range(600)]
+        self.until_logged("350 connections are open")
+        self.assertEqual(request(self.url, "/livez")[0], 200)
+        self.assert_renews(renewal)
+        self.assertIn("too many connections", request(self.url, "/v3/lease/leases", body="{}")[1])
+        for connection in idle:
+            connection.close()
+        until(lambda: request(self.url, "/v3/lease/leases", body="{}")[0] == 200)
+
+    def test_a_tiny_budget_is_refused(self):
+        self.assertIn("at least 128MiB", run(*front_end("--memory-budget=1MiB"), fails=True))
+
+
+@only_difato
+class BadDays(Clients):
+    """Each test has its own cluster."""
+
+    def setUp(self):
+        difato = os.environ["DIFATO"]
+        self.folder = Path(tempfile.mkdtemp())
+        cluster = self.folder / "cluster"
+        library = self.folder / "slow.so"
+        source = Path(__file__).resolve().parents[1] / "cluster/slow_disks.c"
+        run("cc", "-shared", "-fPIC", source, "-o", library)
+        run(difato, "cluster", "init", cluster, "--application=coordination", *ENCRYPTED)
+        slow = os.environ | {"LD_PRELOAD": str(library), "SLOW_DISK": f"{self.folder}/"}
+        self.processes = []
+        for server in "012":
+            for role in "host-agent", "guest-replica":
+                command = [difato, role, "--dir", cluster, "--id", server]
+                self.processes.append(Process(*command, env=slow, stderr=subprocess.DEVNULL))
+                self.addCleanup(self.processes[-1].close)
+        self.launch([difato, "etcd", "--listen=0"], DIFATO_DIR=cluster)
+        self.url = self.server.line().split()[-1]
+        self.kv().Put(PUT, PATIENCE_S)
+
+    def signal_two_servers(self, number):
+        for process in self.processes[:4]:
+            process.send_signal(number)
+
+    def test_an_idle_front_end_notices_a_pause_and_a_call_without_a_deadline_outlasts_it(self):
+        channel = self.channel()
+        # This call sends nothing to the cluster.
+        check = channel.unary_unary("/grpc.health.v1.Health/Check")
+        self.signal_two_servers(signal.SIGSTOP)
+        error = until(lambda: check.future(b"", metadata=HAS_LEADER).exception())
+        self.assertEqual(error.details(), "etcdserver: no leader")
+        put = rpc.KVStub(channel).Put.future(PUT)
+        time.sleep(4)
+        self.assertFalse(put.done())
+        self.signal_two_servers(signal.SIGCONT)
+        put.result(PATIENCE_S)
+        check(b"", metadata=HAS_LEADER)
+
+    def test_slow_disks_do_not_look_like_a_lost_quorum(self):
+        renewal = self.renewal()
+        channel = self.channel()
+        requests = queue.Queue()
+        self.addCleanup(requests.put, None)
+        renew = rpc.LeaseStub(channel).LeaseKeepAlive
+        renewals = renew(iter(requests.get, None), 5 * PATIENCE_S, HAS_LEADER)
+        watch = rpc.WatchStub(channel).Watch(iter([WATCH]), 5 * PATIENCE_S, HAS_LEADER)
+        self.assertTrue(next(watch).created)
+        self.kv().Put(PUT, PATIENCE_S)
+        self.assertTrue(next(watch).events)
+        for call in "msync", "fdatasync":
+            (self.folder / call).write_text("1500")
+        for _ in range(8 if LONG else 1):
+            requests.put(renewal)
+            put = rpc.KVStub(channel).Put.future(PUT, metadata=HAS_LEADER)
+            self.assertEqual(request(self.url, "/v3/kv/put", body='{"key": "AA=="}')[0], 200)
+            revision = put.result(PATIENCE_S).header.revision
+            self.assertEqual(next(renewals).TTL, 600)
+            self.assertEqual(next(watch).events[0].kv.mod_revision, revision)
