@@ -9,6 +9,8 @@ pub const MAX_STRANGERS: usize = 64;
 pub(crate) const MAX_ACCEPTS_PER_TURN: usize = 64;
 /// The handshake timeout, for dialed and accepted connections.
 pub(crate) const HANDSHAKE_MS: u64 = 5_000;
+/// The time between TCP's probes of a dialed connection that is idle.
+pub(crate) const KEEPALIVE_S: u32 = 3;
 /// The first wait before a host is dialed again. It doubles after each failure.
 pub(crate) const REDIAL_MIN_MS: u64 = 20;
 /// The longest wait before a host is dialed again.

@@ -12,7 +12,7 @@ use std::os::fd::AsRawFd;
 
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags};
-use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage};
+use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage, sockopt};
 use shared_registers::channel::{Channel, Event, NONCE_BYTES};
 use shared_registers::crypto::{ClusterId, MacKey};
 use shared_registers::host_side::Counter;
@@ -22,8 +22,8 @@ use shared_registers::words::MappedReadOnly;
 
 use crate::host::{Host, Input, Now, PeerFault, Turn};
 use crate::limits::{
-    HANDSHAKE_MS, MAX_ACCEPTS_PER_TURN, MAX_STRANGERS, READ_BYTES, REDIAL_MAX_MS, REDIAL_MIN_MS,
-    REFUSAL_LOG_MS,
+    HANDSHAKE_MS, KEEPALIVE_S, MAX_ACCEPTS_PER_TURN, MAX_STRANGERS, READ_BYTES, REDIAL_MAX_MS,
+    REDIAL_MIN_MS, REFUSAL_LOG_MS,
 };
 use crate::peers::NOTICE;
 use crate::silence::Silence;
@@ -69,6 +69,8 @@ struct Conn {
     deadline: Micros,
     /// When that deadline was set.
     heard: Micros,
+    /// R8: what is still to be added to the deadline, if TCP has connected by then.
+    extra_time: Option<Micros>,
     /// Whether the event loop waits for room in the socket.
     writing: bool,
     /// The number of the last notice that was sent.
@@ -217,14 +219,21 @@ impl Net {
         let token = self.next_token;
         self.next_token += 1;
         self.epoll.add(link.socket(), EpollEvent::new(EpollFlags::EPOLLIN, token))?;
-        let allowance = |remote: &Remote| remote.silence.allowance();
-        let allowance = match dialed {
-            Some(peer) => allowance(&self.remotes[peer.index()]),
-            None => self.remotes.iter().map(allowance).max().unwrap_or_default(),
+        let allowance = |remote: &Remote| remote.silence.allowance(now);
+        let extra_time = match dialed {
+            Some(peer) => Some(allowance(&self.remotes[peer.index()])),
+            None => self.remotes.iter().map(allowance).max(),
         };
-        let deadline = now.plus(Micros::from_ms(HANDSHAKE_MS)).plus(allowance);
-        let conn =
-            Conn { link, peer: None, dialed, deadline, heard: now, writing: false, noticed: 0 };
+        let conn = Conn {
+            link,
+            peer: None,
+            dialed,
+            deadline: now.plus(Micros::from_ms(HANDSHAKE_MS)),
+            heard: now,
+            extra_time,
+            writing: false,
+            noticed: 0,
+        };
         self.conns.insert(token, conn);
         Ok(())
     }
@@ -306,7 +315,8 @@ impl Net {
             let silence = &mut self.remotes[peer.index()].silence;
             silence.note(now, now.since(conn.heard));
             conn.heard = now;
-            conn.deadline = now.plus(self.config.dead).plus(silence.allowance());
+            conn.deadline = now.plus(self.config.dead);
+            conn.extra_time = Some(silence.allowance(now));
         }
     }
 
@@ -352,8 +362,8 @@ impl Net {
     /// Closes what is past its deadline. An unfinished handshake is no refusal: a pause of either
     /// host or a lost packet causes one too.
     pub(crate) fn expire(&mut self, now: Now, host: &mut MappedHost, log: &mut Log<'_>) {
-        let due = |(token, conn): (&u64, &Conn)| (conn.deadline <= now.mono).then_some(*token);
-        for token in self.conns.iter().filter_map(due).collect::<Vec<_>>() {
+        let due = |(token, conn): (&u64, &mut Conn)| conn.expires(now.mono).then_some(*token);
+        for token in self.conns.iter_mut().filter_map(due).collect::<Vec<_>>() {
             self.note_timeout(token, now.mono);
             self.close(token, "timed out waiting for data", now, host, log);
         }
@@ -404,6 +414,14 @@ impl Conn {
     fn is_stranger(&self) -> bool {
         self.peer.is_none() && self.dialed.is_none()
     }
+
+    /// TCP repeats an unanswered dial ever more rarely, so that gets no extra time.
+    fn expires(&mut self, now: Micros) -> bool {
+        if self.deadline <= now && self.link.socket().peer_addr().is_ok() {
+            self.deadline = self.deadline.plus(self.extra_time.take().unwrap_or_default());
+        }
+        self.deadline <= now
+    }
 }
 
 /// Begins to connect, without waiting for it.
@@ -411,6 +429,10 @@ fn connect(from: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
     let family = if to.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
     let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
     let socket = socket::socket(family, SockType::Stream, flags, None)?;
+    // A dialer sends nothing after its hello, and would not notice that the peer has rebooted.
+    socket::setsockopt(&socket, sockopt::KeepAlive, &true)?;
+    socket::setsockopt(&socket, sockopt::TcpKeepIdle, &KEEPALIVE_S)?;
+    socket::setsockopt(&socket, sockopt::TcpKeepInterval, &KEEPALIVE_S)?;
     // Outgoing connections also use only the trusted address.
     socket::bind(socket.as_raw_fd(), &SockaddrStorage::from(from))?;
     match socket::connect(socket.as_raw_fd(), &SockaddrStorage::from(to)) {

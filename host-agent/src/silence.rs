@@ -29,8 +29,8 @@ impl Silence {
     }
 
     /// What is added to the time-outs of this peer's connections.
-    pub(crate) fn allowance(&self) -> Micros {
-        self.longest.plus(self.longest)
+    pub(crate) fn allowance(&self, now: Micros) -> Micros {
+        if now < self.kept_until { self.longest.plus(self.longest) } else { Micros(0) }
     }
 }
 
@@ -45,11 +45,12 @@ mod tests {
         silence.note(ms(0), ms(3_000));
         for second in 1..100 {
             silence.note(ms(second * 1_000), ms(if second % 10 == 0 { 2_000 } else { 25 }));
-            assert_eq!(silence.allowance(), ms(6_000));
+            assert_eq!(silence.allowance(ms(second * 1_000)), ms(6_000));
         }
         silence.note(ms(90_000 + SILENCE_KEPT_MS), ms(25));
-        assert_eq!(silence.allowance(), ms(50));
+        assert_eq!(silence.allowance(ms(90_000 + SILENCE_KEPT_MS)), ms(50));
         silence.note(ms(9_000_000), ms(8_000_000));
-        assert_eq!(silence.allowance(), ms(2 * LONGEST_SILENCE_MS));
+        assert_eq!(silence.allowance(ms(9_000_000)), ms(2 * LONGEST_SILENCE_MS));
+        assert_eq!(silence.allowance(ms(9_000_000 + SILENCE_KEPT_MS)), ms(0), "in an outage");
     }
 }
