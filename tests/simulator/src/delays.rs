@@ -24,6 +24,8 @@ const STEP_MS: u64 = 25;
 const CHANGE_MS: u64 = 600;
 const RESEND_MS: u64 = 1_000;
 const LONGEST_DELAY_MS: u64 = 3_000;
+/// A lease of 32 lags is renewed after a third of its time, so it outlasts this.
+const LAGS_PER_FAILOVER: u64 = 16;
 const MINUTE_MS: u64 = 60_000;
 
 type Checked = Result<(), String>;
@@ -129,22 +131,26 @@ impl World {
     }
 
     /// The sequencer ignores the client. Its host goes on, so only a time-out can end its term.
-    fn replace_sequencer(&mut self, when: &str) -> Checked {
+    fn replace_sequencer(&mut self, extra_ms: u64, when: &str) -> Checked {
         if self.guests.n() > 1 {
             self.guests.ignored = Some((self.term() as usize % self.guests.n(), 1));
         }
-        self.request(2 * CHANGE_MS, when)?;
+        self.request(2 * CHANGE_MS + extra_ms, when)?;
         self.guests.ignored = None;
         Ok(())
     }
 
-    /// With five servers, the others do not need the slow one.
+    /// With five servers, the others do not need the slow one. With three, they need it to replace
+    /// a sequencer, within the bound that the manual gives for leases.
     fn slow_one_backup(&mut self) -> Checked {
-        if self.guests.n() == 5 {
-            self.machines.delays[4] = self.draw_delays();
+        let n = self.guests.n();
+        if n > 1 {
+            self.machines.delays[n - 1] = self.draw_delays();
         }
         self.work(MINUTE_MS / 2, CHANGE_MS, "with a quick majority")?;
-        self.replace_sequencer("with a quick majority and a faulty sequencer")
+        let Delays { disk, link } = self.machines.delays[n - 1];
+        let lag_ms = if n == 3 { 2 * disk.plus(link).0 / 1_000 } else { 0 };
+        self.replace_sequencer(LAGS_PER_FAILOVER * lag_ms, "with a quick majority and a faulty sequencer")
     }
 
     /// Returns the servers whose guests are silent.
@@ -185,7 +191,7 @@ impl World {
         self.machines.delays.fill(Delays::default());
         self.work(MINUTE_MS, MINUTE_MS, "after the delays")?;
         if silent.is_empty() {
-            self.replace_sequencer("after the delays, with a faulty sequencer")?;
+            self.replace_sequencer(0, "after the delays, with a faulty sequencer")?;
         }
         self.pass(RESEND_MS);
         self.guests.one_order();
