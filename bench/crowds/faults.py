@@ -55,7 +55,9 @@ def applied(row: Row, setup: Setup, cluster: Cluster) -> Iterator[None]:
         if row.firewall:
             drop_open_connections(setup.network)
         if row.slow_follower:
-            follower = setup.network.servers[leader(setup.network, cluster) - 1]
+            # In DifATo, the server after the sequencer sends the long replies.
+            servers = setup.network.servers
+            follower = servers[(leader(setup.network, cluster) + 1) % len(servers)]
             # The burst has room for one packet of the network's MTU.
             run(*follower, TC, "qdisc", "add", "dev", "eth0", "root", "tbf",
                 "rate", "2mbit", "burst", "66kb", "latency", "1s")

@@ -12,8 +12,7 @@ SYSTEMS = [FRONT_END, "etcd"]
 NOT_MEASURED = "not measured"
 TITLES = {"time_ms": "time", "cpu_ms": "processor time", "write p99_ms": "small write, p99",
           "get mean_ms": "get, mean", "get p99_ms": "get, p99",
-          "list mean_ms": "list, mean", "list p99_ms": "list, p99",
-          "early get mean_ms": "early get, mean", "early list mean_ms": "early list, mean"}
+          "list mean_ms": "list, mean", "list p99_ms": "list, p99"}
 # In these rows etcd itself fails calls, which is no excuse.
 STRICTER_THAN_ETCD = ["slow-syncs", "slower-syncs", "firewall", "logins"]
 # By row, the highest ratio of a figure to etcd's.
@@ -82,7 +81,9 @@ def judged_memory(ours: Rounds) -> str:
     budget = min(ours.values("budget_mib"))
     if ours.broken() and peak <= budget:
         return NOT_MEASURED
-    return f"{peak:,.0f} of {budget:,.0f} MiB, {verdict(peak <= budget)}"
+    unanswered = ours.unanswered().total()
+    remark = f" with {unanswered:,} calls unanswered" if unanswered else ""
+    return f"{peak:,.0f} of {budget:,.0f} MiB{remark}, {verdict(peak <= budget)}"
 
 
 def targets(results: list[Result], row: str) -> Iterator[tuple[str, str]]:
@@ -125,7 +126,7 @@ def times(results: list[Result], row: str) -> Iterator[list[str]]:
     reads = row.endswith("-follower")
     for figure, title in TITLES.items():
         both = [select(results, row, system).values(figure) for system in SYSTEMS]
-        if any(both) and reads == figure.startswith(("get", "list", "early")):
+        if any(both) and reads == figure.startswith(("get", "list")):
             comparable = len(both[0]) == len(both[1])
             yield [row, title, *(tables.cell(each) if each else "-" for each in both),
                    tables.ratio(both[0], both[1]) if comparable else "-"]

@@ -48,7 +48,7 @@ ROWS = {
     "leases": Row("keep", 5_000, lease_s=30, hold_s=36),
     "short-leases": Row("keep", 20_000, lease_s=10, hold_s=14),
     "renewals": Row("renewals", 6_000),
-    "slow-follower": Row("reads", keys=500, hold_s=10, slow_follower=True),
+    "slow-follower": Row("reads", keys=500, hold_s=20, slow_follower=True),
     "stopped-follower": Row("reads", keys=500, hold_s=4, one_down=True),
     "resume": Row("resume", 2_000, keys=100_000),
     "lists": Row("lists", 40, keys=7_500, write_every_s=0.02),

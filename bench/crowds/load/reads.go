@@ -39,17 +39,14 @@ func listTogether() {
 	})
 }
 
-// getAndList counts the early calls apart, because a client needs time to notice a slow server.
 func getAndList() {
 	limited(fill)
 	client := connect(settings())
 	measured(func(phase context.Context) {
-		for _, half := range []string{"early ", ""} {
-			end := time.Now().Add(seconds(job.HoldS / 2))
-			for time.Now().Before(end) && phase.Err() == nil {
-				list(phase, half+"list", client)
-				each(getsPerList, 1, func(int) { get(phase, half+"get", client) })
-			}
+		end := time.Now().Add(seconds(job.HoldS))
+		for time.Now().Before(end) && phase.Err() == nil {
+			list(phase, "list", client)
+			each(getsPerList, 1, func(int) { get(phase, "get", client) })
 		}
 	})
 }
