@@ -7,6 +7,7 @@
 //! submitted. Requests must be ordered as they were submitted, or not at all; the client session of
 //! the crate `protocol` guarantees that.
 
+mod canary;
 mod collect;
 mod interface;
 mod leases;

@@ -3,6 +3,7 @@
 use protocol::application::Micros;
 use protocol::canary::{Canary, broken};
 
+use super::canary::{RenewalCanary, is_broken};
 use super::{Call, Handle, Loss, Output, Purpose, RETRY_PAUSE, Session};
 use crate::{Answer, Error, LeaseId, Reply, Request, SpaceRequest};
 
@@ -134,7 +135,8 @@ impl Session {
         let Some(lease) = self.leases.get_mut(&handle) else { return };
         let calls = self.calls.values().filter(|it| !matches!(it, Purpose::Tick));
         let open = calls.take(OVERLAPPING_CALLS).count();
-        if lease.renewing.is_some() && open >= OVERLAPPING_CALLS {
+        let is_crowded = open >= OVERLAPPING_CALLS && !is_broken(RenewalCanary::AlwaysOverlaps);
+        if lease.renewing.is_some() && (is_crowded || is_broken(RenewalCanary::NeverOverlaps)) {
             return self.schedule(handle, None);
         }
         lease.renewing = Some(self.now);
@@ -153,7 +155,7 @@ impl Session {
             Err(error) => return self.not_renewed(handle, Loss::Refused(error)),
         };
         let is_new = lease.identity.is_none();
-        if is_new && lease.lost && !lease.ending {
+        if is_new && lease.lost && !lease.ending && !is_broken(RenewalCanary::Adopts) {
             return; // An earlier reply has shown that the number is another lease's.
         }
         if *lease.identity.get_or_insert(identity) != identity && !lease.ending {
@@ -176,8 +178,7 @@ impl Session {
     /// Whether the lease is valid, and the reply is about this very lease.
     pub(super) fn confirms(&self, handle: Handle, reply: &Reply) -> bool {
         let Ok(Answer::Lease(info)) = &reply.answer else { return false };
-        #[cfg(test)]
-        if super::tests::Z6_ANY_LEASE.get() {
+        if is_broken(RenewalCanary::AnyLease) {
             return true;
         }
         self.is_valid(handle) && self.leases[&handle].identity == Some((info.number, info.created))

@@ -5,6 +5,8 @@ mod world;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::canary::RenewalCanary::*;
+use super::canary::catches;
 use super::*;
 use crate::{Put, Range, key};
 use world::{LEASE, World};
@@ -49,33 +51,37 @@ fn validity_counts_from_before_the_renewal_that_succeeded() {
 }
 
 #[test]
-fn renewals_overlap_so_that_a_lease_of_20_s_outlasts_answers_that_take_10_s() {
-    let mut world = World::new(20_000);
-    let mut replies = std::collections::VecDeque::new();
-    for step in 0..1000 {
-        world.pass(100);
-        if replies.front().is_some_and(|(at, _)| *at <= step) {
-            world.step(replies.pop_front().unwrap().1);
+fn z6_renewals_overlap_so_that_a_lease_of_20_s_outlasts_answers_that_take_10_s() {
+    catches(&[NeverOverlaps, AlwaysOverlaps], || {
+        let mut world = World::new(20_000);
+        let mut replies = std::collections::VecDeque::new();
+        for step in 0..1000 {
+            world.pass(100);
+            if replies.front().is_some_and(|(at, _)| *at <= step) {
+                world.step(replies.pop_front().unwrap().1);
+            }
+            while !world.sent.is_empty() {
+                replies.push_back((step + 100, world.order_next()));
+            }
+            assert!(replies.len() <= 2);
         }
-        while !world.sent.is_empty() {
-            replies.push_back((step + 100, world.order_next()));
-        }
-        assert!(replies.len() <= 2);
-    }
-    assert_eq!(told!(world, Output::Lost { .. }), 0);
+        assert_eq!(told!(world, Output::Lost { .. }), 0);
+    });
 }
 
 #[test]
-fn a_second_renewal_does_not_adopt_another_lease_with_the_same_number() {
-    let mut world = World::new(9000);
-    world.other(SpaceRequest::End(world.lease));
-    world.other(SpaceRequest::Lease { number: Some(world.lease), ttl_ms: 9000 });
-    world.pass(3000);
-    world.pass(1500);
-    assert_eq!(world.sent.len(), 2);
-    world.settle();
-    world.step(Input::End(LEASE));
-    assert!(world.sent.is_empty());
+fn z6_a_second_renewal_does_not_adopt_another_lease_with_the_same_number() {
+    catches(&[Adopts], || {
+        let mut world = World::new(9000);
+        world.other(SpaceRequest::End(world.lease));
+        world.other(SpaceRequest::Lease { number: Some(world.lease), ttl_ms: 9000 });
+        world.pass(3000);
+        world.pass(1500);
+        assert_eq!(world.sent.len(), 2);
+        world.settle();
+        world.step(Input::End(LEASE));
+        assert!(world.sent.is_empty());
+    });
 }
 
 #[test]
@@ -284,31 +290,21 @@ fn no_entry_and_no_change_is_lost_or_repeated() {
 
 #[test]
 fn z6_renewals_in_another_lane_keep_a_lease_but_revive_none() {
-    let mut world = World::new(9000);
-    let overtake = |world: &mut World, after_ms| {
-        world.pass(3000);
-        let own = world.order_next();
-        let Input::Replied { call, reply, .. } = &own else { panic!("no reply") };
-        world.now = world.now.plus(Micros::from_ms(after_ms));
-        world.session.on_renewed_elsewhere(world.now, *call, reply);
-        world.step(Input::Timer);
-        own
-    };
-    let late = Vec::from_iter((0..5).map(|_| overtake(&mut world, 0)));
-    late.into_iter().for_each(|reply| world.step(reply));
-    assert_eq!((told!(world, Output::Valid { .. }), world.told.len()), (5, 5));
-    overtake(&mut world, 5100);
-    assert_eq!(world.told[5..], [Output::Lost { lease: LEASE, why: Loss::NotRenewed }]);
-}
-
-thread_local! {
-    /// A canary: a copy's reply counts, even if its lease is lost or is another one.
-    pub(super) static Z6_ANY_LEASE: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
-}
-
-#[test]
-#[should_panic(expected = "left == right")]
-fn z6_the_canary_is_caught() {
-    Z6_ANY_LEASE.set(true);
-    z6_renewals_in_another_lane_keep_a_lease_but_revive_none();
+    catches(&[AnyLease], || {
+        let mut world = World::new(9000);
+        let overtake = |world: &mut World, after_ms| {
+            world.pass(3000);
+            let own = world.order_next();
+            let Input::Replied { call, reply, .. } = &own else { panic!("no reply") };
+            world.now = world.now.plus(Micros::from_ms(after_ms));
+            world.session.on_renewed_elsewhere(world.now, *call, reply);
+            world.step(Input::Timer);
+            own
+        };
+        let late = Vec::from_iter((0..5).map(|_| overtake(&mut world, 0)));
+        late.into_iter().for_each(|reply| world.step(reply));
+        assert_eq!((told!(world, Output::Valid { .. }), world.told.len()), (5, 5));
+        overtake(&mut world, 5100);
+        assert_eq!(world.told[5..], [Output::Lost { lease: LEASE, why: Loss::NotRenewed }]);
+    });
 }
