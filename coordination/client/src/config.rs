@@ -83,7 +83,7 @@ impl Config {
     }
 
     /// Sets the time of the leases for which the program names none. That includes the one that
-    /// waits and watches share.
+    /// waits and watches share, whose time doubles up to twice if it runs out.
     #[must_use]
     pub fn default_lease(mut self, ttl: Duration) -> Config {
         self.default_lease = ttl;

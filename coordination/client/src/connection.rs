@@ -12,7 +12,7 @@ use protocol::lanes::is_lane;
 use tokio::sync::Semaphore;
 
 use crate::driver::Driver;
-use crate::limits::{LOCK_WATCHES, RETRY_PAUSE};
+use crate::limits::{LOCK_WATCHES, RETRY_PAUSE, SHARED_LEASE_GROWTH};
 use crate::secrets::Keyring;
 use crate::transport::{Payload, Place, Replied, Transport};
 use crate::{
@@ -248,8 +248,13 @@ impl Coordination {
         if let Some(lease) = leases.get(space).filter(|lease| lease.loss().is_none()) {
             return Ok(lease.clone());
         }
+        // Slow servers would let each new lease of the same time run out too.
+        let default = self.default_lease();
+        let ran_out = leases.values().filter(|lease| lease.has_run_out()).map(Lease::ttl).max();
+        let doubled = ran_out.unwrap_or_default().saturating_mul(2);
+        let ttl = doubled.clamp(default, default.saturating_mul(SHARED_LEASE_GROWTH));
         leases.retain(|_, lease| lease.loss().is_none());
-        let lease = Lease::begin(&self.0.driver, space, self.default_lease())?;
+        let lease = Lease::begin(&self.0.driver, space, ttl)?;
         leases.insert(space.clone(), lease.clone());
         Ok(lease)
     }

@@ -128,6 +128,10 @@ impl Lease {
         self.0.status.borrow().lost.clone()
     }
 
+    pub(crate) fn has_run_out(&self) -> bool {
+        matches!(self.loss(), Some(Error::LeaseLost(Loss::NotRenewed)))
+    }
+
     pub(crate) fn begin_end(&self) {
         self.0.driver.step(Input::End(self.0.handle));
     }

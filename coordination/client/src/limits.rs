@@ -20,6 +20,8 @@ pub(crate) const BYTES_PER_PLACE: usize = 16 << 10;
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How often a lease is created if each has run out before its reply arrives.
 pub(crate) const LEASE_ATTEMPTS: usize = 3;
+/// The lease that waits and watches share grows to at most so many times the default.
+pub(crate) const SHARED_LEASE_GROWTH: u32 = 4;
 /// A lock's key is watched after this time, so that a briefly held lock costs no watch.
 pub(crate) const LOCK_WATCH_DELAY: Duration = Duration::from_millis(100);
 /// How often a lock's key is tested if it is not watched.

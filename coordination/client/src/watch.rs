@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::driver::Receiver;
 use crate::inbox::Inbox;
-use crate::limits::{POLL_INTERVAL, POLL_TIME, RETRY_PAUSE};
+use crate::limits::{LEASE_ATTEMPTS, POLL_INTERVAL, POLL_TIME, RETRY_PAUSE};
 use crate::space_keys::Pin;
 use crate::{
     Changes, Entry, Error, Event, Lease, Loss, Position, Range, Refusal, Result, Revision, Space,
@@ -94,9 +94,14 @@ impl WatchBuilder {
             complete: after,
             link,
         };
+        let mut leases = 1;
         loop {
             match watch.receive().await {
                 Ok(false) => {}
+                // The next shared lease is longer.
+                Err(Error::LeaseLost(_)) if leases < LEASE_ATTEMPTS && !watch.has_failed() => {
+                    leases += 1;
+                }
                 Err(error) if error.is_service_full() && !watch.has_failed() => {}
                 Err(error) if watch.events.is_empty() => return Err(error),
                 _ => return Ok(watch),
