@@ -1,15 +1,16 @@
 //! Tests that logs, `difato status` and the metrics name a disk that is slow or does not respond,
-//! and that a cluster with slow disks serves. `slow_disks.c` delays the syncs of the servers' processes.
+//! and that a cluster with slow disks serves. `slow_disks.c` delays the servers' syncs.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
+use coordination_client::{Coordination, Range, key};
 use guard::limits::SILENCE;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use testing::processes::clients::{Caller, Traffic};
+use testing::processes::clients::{Caller, Traffic, runtime};
 use testing::processes::{Builder, Cluster, Folder, Role, counter, path, poll, until};
 
 use crate::DIFATO;
@@ -24,6 +25,8 @@ const BACKGROUND: &str = "msync";
 /// The call with which a host syncs its whole file, and a guest syncs a snapshot.
 const INLINE: &str = "fdatasync";
 const SLOW_MS: u32 = 1_500;
+/// For what takes many slow syncs in a row.
+const SLOW_PATIENCE: Duration = Duration::from_secs(180);
 /// Longer than any test.
 const HANG_MS: u32 = 600_000;
 
@@ -116,6 +119,50 @@ fn p9_with_slow_syncs_on_all_servers_writes_succeed_a_lock_holds_and_the_terms_s
     }
     drop(input);
     holder.wait().done();
+}
+
+#[test]
+#[ignore = "takes 20 s or more: .ci/run slow"]
+fn with_slow_syncs_watches_get_their_events_and_no_command_reports_an_outage() {
+    std::thread::scope(|scope| {
+        for ms in [700, SLOW_MS] {
+            scope.spawn(move || watch_with_syncs_of(ms));
+        }
+    });
+}
+
+fn watch_with_syncs_of(ms: u32) {
+    let cluster = start(Builder::new(DIFATO).application("coordination").encrypted());
+    let folder = &cluster.folder;
+    let watcher = crate::difato(["watch", "--dir", path(&folder.dir), "key"]).spawn();
+    until("the command watches", || watcher.stderr().contains("watching"));
+    for call in [BACKGROUND, INLINE] {
+        delay(&cluster, HOST, call, ms);
+    }
+    let dir = &folder.dir;
+    std::thread::scope(|scope| {
+        let library = scope.spawn(|| {
+            runtime().block_on(async { tokio::time::timeout(SLOW_PATIENCE, watch_puts(dir)).await })
+        });
+        while !library.is_finished() {
+            let said = folder.command("status", &[]);
+            assert!(said.code == Some(0) && !said.stdout.contains("is stalled"), "{said}");
+        }
+        library.join().unwrap().unwrap().unwrap();
+    });
+    until("the command has both events", || watcher.stdout().lines().count() == 2);
+    assert_eq!(watcher.stderr().lines().count(), 1, "{}", watcher.stderr());
+}
+
+async fn watch_puts(dir: &Path) -> anyhow::Result<()> {
+    let space = Coordination::connect(dir, None)?.space_unchecked("default");
+    let mut watch = space.watch(Range::ALL).changes_only().await?;
+    for value in ["first", "second"] {
+        let (_, event) =
+            tokio::try_join!(space.put(key!["key"], value).into_future(), watch.next())?;
+        assert_eq!(&event.new.unwrap().value[..], value.as_bytes());
+    }
+    Ok(())
 }
 
 #[test]

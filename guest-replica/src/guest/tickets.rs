@@ -8,6 +8,9 @@ use super::Guest;
 use crate::limits::SYNCS_PER_TICKET;
 use crate::net::token_peer;
 
+/// The operator's commands wait 2 s for a status. They are told of a slow host before that.
+const OPERATOR_WAITS_MS: u64 = 1_800;
+
 /// Whether slow syncs explain why the host is stalled, so that a ticket will come.
 fn is_only_slow(NoHost { still_ms, sync_ms, sync_hangs }: NoHost) -> bool {
     !sync_hangs && still_ms < sync_ms.saturating_mul(SYNCS_PER_TICKET)
@@ -24,8 +27,9 @@ impl Guest<'_> {
         }
         if let Some(notice) = self.why_no_tickets() {
             for (token, question) in Vec::from_iter(self.connections.wanted_tickets()) {
-                // The operator wants to know at once what is wrong.
-                if question.party == Party::Operator || !is_only_slow(notice) {
+                let gives_up =
+                    question.party == Party::Operator && notice.still_ms >= OPERATOR_WAITS_MS;
+                if gives_up || !is_only_slow(notice) {
                     self.connections.say_no_host(token, notice, &mut self.counters);
                 }
             }

@@ -29,6 +29,7 @@ pub(crate) mod readiness;
 pub(crate) mod repairs;
 pub(crate) mod replacement_cause;
 pub(crate) mod restarts;
+pub(crate) mod slow_hosts;
 pub(crate) mod snapshot;
 pub(crate) mod usage;
 pub(crate) mod versions;
@@ -46,6 +47,7 @@ use shared_registers::layout::waits_in_words;
 use tokio::time::sleep;
 
 use crate::health::counters::Counters;
+use crate::health::slow_hosts::{is_host_stalled, is_only_slow};
 use crate::health::warnings::Warning;
 use crate::session::Operator;
 
@@ -112,14 +114,15 @@ pub(crate) enum Cause {
 }
 
 /// Queries all servers, and decides whether the cluster can order. Each query takes at most
-/// `time_limit`.
+/// `time_limit`, unless disks are slow.
 pub(crate) async fn check(
     operator: &Operator,
     time_limit: Duration,
 ) -> (Vec<StatusReport>, Result<(), Trouble>) {
     let start = Instant::now();
     loop {
-        let reports = operator.query_status(time_limit).await;
+        let mut reports = operator.query_status(time_limit).await;
+        slow_hosts::ask_again(operator, &mut reports).await;
         let orders = can_order(operator.cluster.f, &reports);
         match &orders {
             Err(trouble) if trouble.transient && start.elapsed() < TRANSIENT_WAIT => {
@@ -197,11 +200,7 @@ pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Troubl
         return Err(Trouble { why: why.to_owned(), transient: true });
     }
     check_common_term(needed, &active)?;
-    let stalled = |(_, status): &&(ServerId, &Status)| {
-        let usual_ms = status.lag_ms().unwrap_or(0).saturating_mul(STALLED_LAGS);
-        status.stalled_ms().is_some_and(|ms| ms >= STALLED_MS.max(usual_ms))
-    };
-    if active.iter().filter(stalled).count() >= needed {
+    if active.iter().filter(|(_, status)| orders_nothing(status)).count() >= needed {
         let syncs = active.iter().map(|(id, status)| (status.host_sync_ms(), id));
         let check = match syncs.max() {
             Some((Some(ms @ SUSPECT_SYNC_MS..), id)) => {
@@ -216,6 +215,13 @@ pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Troubl
         return Err(Trouble { why, transient: true });
     }
     Ok(())
+}
+
+/// Whether requests have waited at a server for longer than its disks and links explain.
+fn orders_nothing(status: &Status) -> bool {
+    let lag_ms = status.lag_ms().max(status.host_sync_ms().filter(|_| is_only_slow(status)));
+    let usual_ms = lag_ms.unwrap_or(0).saturating_mul(STALLED_LAGS);
+    status.stalled_ms().is_some_and(|ms| ms >= STALLED_MS.max(usual_ms))
 }
 
 /// One sentence on whether the cluster can order, which names the [`problems`] and the warnings.
@@ -315,9 +321,15 @@ pub(crate) fn is_verified(status: &Status) -> bool {
 
 /// Why a host agent is away, if it is, as the end of a sentence about it.
 pub(crate) fn host_trouble(status: &Status) -> Option<String> {
-    let is_stalled = status.host_still_ms().is_some_and(|ms| ms > 0);
-    let trouble =
-        if status.host_up { is_stalled.then_some(HOST_STALLED)? } else { "is not running" };
+    let trouble = if !status.host_up {
+        "is not running"
+    } else if is_host_stalled(status) {
+        HOST_STALLED
+    } else if !is_verified(status) && is_only_slow(status) {
+        "waits for its slow disk"
+    } else {
+        return None;
+    };
     Some(format!("{trouble}{}", if is_verified(status) { "" } else { " (unverified)" }))
 }
 
@@ -361,7 +373,7 @@ fn has(servers: u64, id: ServerId) -> bool {
 /// cannot make this advise the retirement of a server that runs.
 fn awaited(status: &Status, reports: &[StatusReport]) -> String {
     let hosts = status.host_waits_for().unwrap_or(0) & ((1 << reports.len()) - 1);
-    let runs = |status: &Status| status.host_up && status.host_still_ms().unwrap_or(0) == 0;
+    let runs = |status: &Status| status.host_up && !is_host_stalled(status);
     let away = |report: &StatusReport| u64::from(!report.as_ref().is_ok_and(runs));
     let away = reports.iter().rev().fold(0, |all, report| all << 1 | away(report));
     waits_in_words(hosts) + &start_or_retire(hosts & away)
@@ -509,6 +521,18 @@ mod tests {
         assert_eq!(judge(reports.clone()), Ok(()));
         set(&mut reports[2], "host_still_ms", 1_001);
         assert_says(reports, false, &["the host agent of server 1 is stalled", "server 2"]);
+    }
+
+    #[test]
+    fn a_host_agent_is_not_stalled_while_slow_syncs_explain_its_pause() {
+        let mut reports = all();
+        for (name, ms) in [("host_sync_ms", 1_500), ("host_still_ms", 2_900), ("stalled_ms", 4_000)]
+        {
+            reports.iter_mut().for_each(|status| set(status, name, ms));
+        }
+        assert_eq!(judge(reports.clone()), Ok(()));
+        reports.iter_mut().for_each(|status| set(status, "host_still_ms", 6_000));
+        assert_says(reports, false, &["the host agent of server 1 is stalled"]);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use shared_registers::cluster::OperatorKeys;
 use shared_registers::ids::ServerId;
 
 use super::snapshot::Snapshot;
-use super::{STALLED_MS, STATUS_TIMEOUT, describe_links};
+use super::{STATUS_TIMEOUT, describe_links, orders_nothing};
 use crate::health;
 use crate::health::counters::Counters;
 use crate::health::{Trouble, full_disk, reaches, repairs, walls};
@@ -63,8 +63,7 @@ impl OwnServer {
         if reached.count() < cluster.f {
             return Some(format!("{}, which are too few", describe_links(id, status, cluster.n())));
         }
-        (status.stalled_ms() >= Some(STALLED_MS))
-            .then(|| "requests wait, and none is ordered".into())
+        orders_nothing(status).then(|| "requests wait, and none is ordered".into())
     }
 
     /// One sentence on the result of [`OwnServer::check`].

@@ -19,6 +19,7 @@ use crate::health::counters::{Counters, by_name};
 use crate::health::level::Level;
 use crate::health::liars::Lie;
 use crate::health::reaches;
+use crate::health::slow_hosts::is_host_stalled;
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::{Resource, ServerWall};
 
@@ -118,13 +119,12 @@ struct Event {
 
 impl Report {
     fn new(id: ServerId, n: usize, status: &Status) -> Report {
-        let host =
-            match (status.host_up, status.host_still_ms().unwrap_or(0), status.host_recovers()) {
-                (false, ..) => "stopped",
-                (_, 1.., _) => "stalled",
-                (_, _, true) => "recovering",
-                _ => "running",
-            };
+        let host = match (status.host_up, is_host_stalled(status), status.host_recovers()) {
+            (false, ..) => "stopped",
+            (_, true, _) => "stalled",
+            (_, _, true) => "recovering",
+            _ => "running",
+        };
         let records = [
             status.host_records_propose(),
             status.host_records_accept(),

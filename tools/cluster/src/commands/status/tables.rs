@@ -180,7 +180,7 @@ impl Up {
             id: id.0,
             up: true,
             version: versions::reported_by(&reported),
-            host_is_stalled: reported.host_still_ms() > Some(0),
+            host_is_stalled: health::slow_hosts::is_host_stalled(&reported),
             host_waits_for: reported
                 .host_recovers()
                 .then(|| reported.host_waits_for().unwrap_or(0)),
