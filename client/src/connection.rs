@@ -81,8 +81,10 @@ pub(crate) struct Connection {
     pub(crate) silence: Silence,
     /// The open connection has shown life since the last [`Self::take_heard`].
     has_heard: bool,
-    /// A status is to come that only answers a ping.
-    is_pinged: bool,
+    /// The bytes that have arrived since the last [`Self::take_received`].
+    received: u64,
+    /// So many statuses are to come that only answer pings.
+    pings: u64,
     backoff: Duration,
     problem: ServerAccount,
     /// What the guest has said in place of a handshake, if that is the problem.
@@ -145,7 +147,8 @@ impl Connection {
             spare: Dialer::default(),
             silence: Silence::default(),
             has_heard: false,
-            is_pinged: false,
+            received: 0,
+            pings: 0,
             backoff: MIN_BACKOFF,
             problem: ServerAccount::NotReached,
             no_host: None,
@@ -212,14 +215,20 @@ impl Connection {
         std::mem::take(&mut self.has_heard)
     }
 
+    pub(crate) fn take_received(&mut self) -> u64 {
+        std::mem::take(&mut self.received)
+    }
+
     pub(crate) fn ping(&mut self) {
-        self.is_pinged = true;
+        self.pings += 1;
         self.send(&ToServer::Status);
     }
 
     /// Whether a status that has arrived only answers a ping.
     pub(crate) fn take_ping(&mut self) -> bool {
-        std::mem::take(&mut self.is_pinged)
+        let is_pinged = self.pings > 0;
+        self.pings -= u64::from(is_pinged);
+        is_pinged
     }
 
     /// Z7: begins to open a connection that replaces the open one, unless that shows life first.
@@ -280,6 +289,7 @@ impl Connection {
         let before = wire.stream.received;
         let frame = wire.poll_frame(cx, scratch);
         if wire.stream.received > before {
+            self.received += wire.stream.received - before;
             self.on_life();
         }
         let Poll::Ready(frame) = frame else { return self.poll_spare(cx, now) };
@@ -298,7 +308,7 @@ impl Connection {
 
     fn opened(&mut self, wire: Wire) -> Incoming {
         self.proven = true;
-        self.is_pinged = false;
+        self.pings = 0;
         self.on_life();
         if self.wire.replace(wire).is_some() {
             return Incoming::Renewed;

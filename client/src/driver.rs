@@ -258,9 +258,9 @@ impl Driver {
         now: Instant,
     ) -> Option<usize> {
         let connection = &mut self.connections[server.index()];
-        let Poll::Ready(incoming) = connection.poll_next(cx, now, &mut self.scratch) else {
-            return None;
-        };
+        let next = connection.poll_next(cx, now, &mut self.scratch);
+        self.count_received(server);
+        let Poll::Ready(incoming) = next else { return None };
         // E3: after the frame is read, and before it meets those of other servers.
         if self.ticket_time().is_some_and(|time| self.close_expired(now, time).contains(&server)) {
             return Some(0);

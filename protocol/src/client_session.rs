@@ -565,7 +565,7 @@ impl ClientSession {
                 return;
             }
             let fetch_at = now.plus(fetch);
-            entry.agreed = Some(Agreed { value, fetch_at, fetches: 0 });
+            entry.agreed = Some(Agreed { value, fetch_at, fetches: 0, race: None });
             self.session_delivered |= key.0 == self.session;
             self.quiet_until = self.quiet_until.min(fetch_at);
         }
@@ -586,13 +586,13 @@ impl ClientSession {
             bytes: entry.message.payload.len(),
         };
         self.own_end.on_answer(now, (key, (self.session, self.last_count)), of_entry);
-        let is_overtaken = self.is_overtaken(&entry);
+        let overtaken = self.overtaken_sender(&entry);
         let mut bytes = entry.responses.iter_mut().filter(|a| of_value(&&**a));
         let reply = bytes.find_map(|a| a.bytes.take()).or(empty.then(Vec::new));
         let len = reply.as_ref().map_or(0, Vec::len);
         self.note_reply(key, len);
         self.link.on_reply(len, now.since(entry.began), self.replies.longest);
-        self.judge_sender(now, &entry, is_overtaken, out);
+        self.judge_sender(now, &entry, overtaken, out);
         self.hasten_oldest(now);
         self.lost.on_answer(key);
         self.record_answer(key, (value, len), &entry);
@@ -637,6 +637,8 @@ impl ClientSession {
         let SessionConfig { resend, fetch, .. } = self.config;
         // Z3: a long reply gets the time to begin, before its server is asked a second time.
         let again = transfer_time(self.config.max_payload_bytes).min(resend);
+        let sender = self.senders().next();
+        let race = sender.map(|it| self.slow.start_race(it));
         let mut quiet_until = Micros(u64::MAX);
         for entry in self.entries.values_mut().filter(|e| !e.failed) {
             self.link.put_off_resend(now, entry);
@@ -657,9 +659,10 @@ impl ClientSession {
                     now.plus(backoff(resend, entry.resends)).plus(transfer_time(bytes));
             }
             if entry.agreed.as_ref().is_some_and(|a| a.fetch_at <= now) {
-                if self.link.puts_off_fetch(now, fetch, entry, &self.servers) {
+                if self.link.puts_off_fetch(now, fetch, entry, &self.servers, sender) {
                     entry.agreed.iter_mut().for_each(|agreed| agreed.fetch_at = now.plus(fetch));
                 } else {
+                    entry.agreed.iter_mut().for_each(|agreed| agreed.race = agreed.race.or(race));
                     let (times, first) = ((now, fetch, again), self.sequencer);
                     self.counters.fetches += entry.fetch(times, first, &self.servers, out);
                 }

@@ -139,6 +139,10 @@ pub(crate) const AVOID_STRIKE_GAP: Micros = Micros::from_ms(250);
 pub(crate) const BYTES_PER_RACED_BYTE: u64 = 16;
 /// Z8: a result is raced anyway if its bytes take so many times as long as those of the last.
 pub(crate) const UNUSUALLY_LATE: u64 = 3;
+/// Z8: a sender is slow only if a rival's bytes come more than so many times as fast as its own.
+pub(crate) const OUTPACED_BY: u64 = 3;
+/// Z9: a listener asks a stand-in for about so many bytes of payloads ahead.
+pub(crate) const STAND_IN_BYTES: u64 = 256 << 10;
 /// M2: answers to the probe count for this long, because slow servers answer far apart.
 pub(crate) const OFFERS_KEPT: Micros = Micros::from_ms(10_000);
 /// Microseconds that the slowest client needs per signature.

@@ -19,6 +19,7 @@
 //! was not spent, which the next subscription corrects. Held bytes have their own limit, so memory
 //! stays bounded.
 
+mod fetching;
 mod lost;
 mod start;
 
@@ -31,17 +32,16 @@ use shared_registers::order;
 
 use crate::canary::{Canary, broken};
 use crate::ignored::{Ignored, Recent};
-use crate::limits::{DECISIONS_KEPT, FETCH_AHEAD};
+use crate::limits::DECISIONS_KEPT;
 use crate::messages::{Body, Delivery, ToClient, ToServer};
 use crate::replica::Queue;
 
 pub use crate::limits::{HELD_BYTES_PER_SERVER, WINDOW_BYTES, WINDOW_MESSAGES};
+use fetching::StandIn;
 use lost::Lost;
 pub use start::Start;
 use start::StartSearch;
 
-/// The time to the next request for the same payload doubles at most this many times.
-const MAX_DOUBLINGS: u32 = 6;
 /// The retry interval for a server that skipped a delivery.
 const ASK_AGAIN: Micros = Micros::from_ms(1000);
 
@@ -148,6 +148,8 @@ struct ResponseState {
     vote: Option<Vote>,
     payload: Option<Vec<u8>>,
     gone: bool,
+    /// The server was asked for the payload.
+    asked: bool,
     /// The credit that the server spent on this order number.
     cost: u64,
 }
@@ -189,6 +191,8 @@ pub struct Listener {
     sources: Vec<Source>,
     /// When to ask for which payload.
     fetches: BTreeSet<(Micros, OrderNumber)>,
+    /// Set if the last payload had to be fetched.
+    stand_in: Option<StandIn>,
     /// When to report that `f + 1` servers sent `TOO_OLD` for the next delivery.
     too_old_at: Option<Micros>,
     room_messages: u64,
@@ -217,6 +221,7 @@ impl Listener {
             slots: BTreeMap::new(),
             sources: vec![Source::default(); config.n],
             fetches: BTreeSet::new(),
+            stand_in: None,
             too_old_at: None,
             room_messages: 0,
             room_bytes: 0,
@@ -265,6 +270,7 @@ impl Listener {
             return;
         }
         self.deliver(out);
+        self.ask_stand_in(now, out);
         self.resubscribe_expired(out);
         self.give_credit(out);
         self.report_if_expired(now, out);
@@ -525,6 +531,7 @@ impl Listener {
             // Cancel the fetch timer.
             self.fetches.remove(&(slot.fetch_at, order));
             let Some((id, digest, time)) = slot.agreed else { return };
+            self.stand_in = StandIn::of(&slot);
             let mut payload = None;
             self.decided.note((0, order.0), (id, digest, time));
             self.lost.note(order, (id, digest, time));
@@ -621,44 +628,6 @@ impl Listener {
             let source = &self.sources[server.index()];
             if source.ask_again_at.is_some_and(|at| at <= now) {
                 self.subscribe_again(server, self.next, out);
-            }
-        }
-    }
-
-    /// Asks the next of the agreeing servers for a payload, if it is still missing.
-    fn fetch(&mut self, now: Micros, order: OrderNumber, out: &mut Vec<Output>) {
-        let Some(slot) = self.slots.get_mut(&order).filter(|slot| !slot.is_complete()) else {
-            return;
-        };
-        let Some(agreed) = slot.agreed else { return };
-        let n = self.config.n;
-        let interval = self.config.fetch.0 << (slot.fetches / n as u32).min(MAX_DOUBLINGS);
-        slot.fetch_at = now.plus(Micros(interval));
-        self.fetches.insert((slot.fetch_at, order));
-        let first = slot.fetches as usize;
-        let able = |i: &usize| {
-            let (source, response) = (&self.sources[*i], &slot.responses[*i]);
-            let room = order == self.next || source.held <= HELD_BYTES_PER_SERVER / 2;
-            source.connected && response.vote == Some(agreed) && !response.gone && room
-        };
-        if order.0 - self.next.0 < FETCH_AHEAD
-            && let Some(server) = (first..first + n).map(|i| i % n).find(able)
-        {
-            let skipped = (server + n - first % n) % n;
-            slot.fetches = slot.fetches.saturating_add(skipped as u32);
-            self.counters.fetches += 1;
-            out.push(Output::Send(ServerId(server as u16), ToServer::FetchDelivery { order }));
-        }
-        slot.fetches = slot.fetches.saturating_add(1);
-        let gone = slot.responses.iter().filter(|a| a.gone && a.vote == Some(agreed)).count();
-        if order == self.next && gone > self.config.f {
-            // The delivery has expired. Resubscribe to learn each server's oldest delivery.
-            let gone = |a: &mut ResponseState| std::mem::take(&mut a.gone);
-            let gone: Vec<_> = slot.responses.iter_mut().map(gone).collect();
-            for (server, gone) in ServerId::all(n).zip(gone) {
-                if gone && self.sources[server.index()].connected {
-                    self.subscribe_again(server, self.next, out);
-                }
             }
         }
     }

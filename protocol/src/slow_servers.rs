@@ -3,8 +3,8 @@
 
 use shared_registers::ids::{Micros, ServerId};
 
-use crate::client_session::slow_link::{LinkCanary, is_broken};
-use crate::limits::{AVOID_CAP, AVOID_FIRST, AVOID_STRIKE_GAP, AVOID_STRIKES};
+use crate::client_session::slow_link::{LONG_BYTES, LinkCanary, is_broken};
+use crate::limits::{AVOID_CAP, AVOID_FIRST, AVOID_STRIKE_GAP, AVOID_STRIKES, OUTPACED_BY};
 
 #[derive(Clone, Copy, Default)]
 struct Record {
@@ -15,6 +15,15 @@ struct Record {
     /// How often it was late while `f` others were avoided.
     strikes: u32,
     struck_at: Micros,
+    /// The bytes that have arrived from it.
+    received: u64,
+}
+
+/// How far a sender was when another server was asked for the same bytes.
+#[derive(Clone, Copy)]
+pub(crate) struct RaceStart {
+    pub(crate) sender: ServerId,
+    received: u64,
 }
 
 /// At most `f` servers are avoided, so a correct one is always left.
@@ -31,6 +40,24 @@ impl SlowServers {
 
     pub(crate) fn contains(&self, now: Micros, server: ServerId) -> bool {
         now < self.records[server.index()].until
+    }
+
+    pub(crate) fn on_bytes(&mut self, server: ServerId, bytes: u64) {
+        self.records[server.index()].received += bytes;
+    }
+
+    pub(crate) fn start_race(&self, sender: ServerId) -> RaceStart {
+        RaceStart { sender, received: self.records[sender.index()].received }
+    }
+
+    /// Whether the sender has brought far less than a rival's `bytes`. If the client's own link is
+    /// slow, they share it, and either may finish first.
+    pub(crate) fn is_outpaced(&self, start: RaceStart, bytes: usize) -> bool {
+        // G8: the race may have begun among other servers.
+        let Some(record) = self.records.get(start.sender.index()) else { return false };
+        let enough = bytes.max(LONG_BYTES) as u64 / OUTPACED_BY;
+        record.received.checked_sub(start.received).is_some_and(|brought| brought < enough)
+            || is_broken(LinkCanary::Z8AnyLead)
     }
 
     /// Notes that a server was late. Returns whether it is to be [added](Self::add). One pause of

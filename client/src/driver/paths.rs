@@ -2,7 +2,7 @@
 //! and fresh connections come out. The session and the asker learn of each other's slow servers.
 
 use protocol::client_session::Remedy;
-use shared_registers::ids::Micros;
+use shared_registers::ids::{Micros, ServerId};
 use tokio::time::Instant;
 
 use super::Driver;
@@ -33,6 +33,12 @@ impl Driver {
     pub(super) fn silence_deadline(&self) -> Option<Micros> {
         let open = self.connections.iter().filter(|it| it.is_open());
         open.filter_map(|it| it.silence.next_deadline(!self.queue.is_empty())).min()
+    }
+
+    pub(super) fn count_received(&mut self, server: ServerId) {
+        let bytes = self.connections[server.index()].take_received();
+        self.session.on_bytes(server, bytes);
+        self.reading.asker.on_bytes(server, bytes);
     }
 
     pub(super) fn share_slow_servers(&mut self, now: Instant) {

@@ -7,6 +7,7 @@ use shared_registers::ids::{Micros, OrderId, OrderNumber, ServerId};
 use super::{Output, Server, Ticket};
 use crate::messages::{OrderMessage, Refusal, ToServer};
 use crate::signing::SigningKey;
+use crate::slow_servers::RaceStart;
 
 /// The time to the next resend, and to the next fetch, doubles at most this many times.
 pub(super) const MAX_DOUBLINGS: u32 = 4;
@@ -27,6 +28,8 @@ pub(super) struct Agreed {
     pub(super) value: (OrderNumber, Digest),
     pub(super) fetch_at: Micros,
     pub(super) fetches: u32,
+    /// Set by the first fetch (Z8).
+    pub(super) race: Option<RaceStart>,
 }
 
 /// An unanswered request.

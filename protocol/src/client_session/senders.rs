@@ -17,6 +17,11 @@ impl ClientSession {
         self.slow.found.take()
     }
 
+    /// Z8: notes that bytes have arrived from a server, also those of an unfinished frame.
+    pub fn on_bytes(&mut self, server: ServerId, bytes: u64) {
+        self.slow.on_bytes(server, bytes);
+    }
+
     /// Z8: takes the bytes of replies from other servers for a while.
     pub fn avoid(&mut self, now: Micros, server: ServerId, out: &mut Vec<Output>) {
         self.slow.add(now, server);
@@ -35,7 +40,7 @@ impl ClientSession {
     }
 
     /// The servers that are not avoided, in the order in which it is their job to send bodies.
-    fn senders(&self) -> impl Iterator<Item = ServerId> {
+    pub(super) fn senders(&self) -> impl Iterator<Item = ServerId> {
         let n = self.config.n;
         let all = (1..=n).map(move |step| ServerId(((self.sequencer.index() + step) % n) as u16));
         all.filter(|server| !self.servers[server.index()].is_spared)
@@ -74,12 +79,16 @@ impl ClientSession {
             && !is_broken(LinkCanary::Z9WaitsForSlow)
     }
 
-    /// Z8: whether a fetch has brought a long reply before its sender has.
-    pub(super) fn is_overtaken(&self, entry: &Entry) -> bool {
-        let Some(agreed) = entry.agreed.as_ref().filter(|it| it.fetches > 0) else { return false };
-        let votes = entry.responses.iter().filter(|it| it.vote == Some(agreed.value));
-        votes.filter_map(|it| it.bytes.as_ref()).any(|bytes| bytes.len() > SHORT_RESULT_BYTES)
-            && self.senders().next().is_some_and(|it| entry.responses[it.index()].bytes.is_none())
+    /// Z8: the sender of a long reply that a fetch has brought much faster.
+    pub(super) fn overtaken_sender(&self, entry: &Entry) -> Option<ServerId> {
+        let agreed = entry.agreed.as_ref()?;
+        let race = agreed.race?;
+        let mut votes = entry.responses.iter().filter(|it| it.vote == Some(agreed.value));
+        let len = votes.find_map(|it| it.bytes.as_ref())?.len();
+        let is_overtaken = len > SHORT_RESULT_BYTES
+            && self.slow.is_outpaced(race, len)
+            && entry.responses[race.sender.index()].bytes.is_none();
+        is_overtaken.then_some(race.sender)
     }
 
     /// A request has its answer. Updates who is avoided, and tells those servers.
@@ -87,11 +96,10 @@ impl ClientSession {
         &mut self,
         now: Micros,
         entry: &Entry,
-        is_overtaken: bool,
+        overtaken: Option<ServerId>,
         out: &mut Vec<Output>,
     ) {
-        let late = self.senders().next().filter(|_| is_overtaken);
-        if let Some(sender) = late
+        if let Some(sender) = overtaken
             && self.slow.on_late(now, sender)
         {
             self.link.drop_credit();

@@ -80,13 +80,15 @@ impl Link {
         if waits { &self.receiving } else { &[] }
     }
 
-    /// Z3: whether a fetch waits for one more `interval`.
+    /// Z3: whether a fetch waits for one more `interval`. Until the first resend, the credit also
+    /// pays for a `sender` that has not begun yet.
     pub(super) fn puts_off_fetch(
         &mut self,
         now: Micros,
         interval: Micros,
         entry: &Entry,
         servers: &[Server],
+        sender: Option<ServerId>,
     ) -> bool {
         let mut busy = self.busy_with(now, entry).to_vec();
         busy.retain(|it| !servers[it.index()].is_spared);
@@ -94,9 +96,16 @@ impl Link {
         let is_asked = |it: &ServerId| now < entry.responses[it.index()].fetch_after;
         let others = ServerId::all(entry.responses.len()).filter(|it| !busy.contains(it));
         let busy = if busy.is_empty() { 0 } else { busy.len() + others.filter(is_asked).count() };
+        let may_begin = sender
+            .is_some_and(|it| servers[it.index()].is_up() && (entry.open_to(it) || is_asked(&it)));
+        if busy == 0
+            && (!may_begin || entry.resends > 0 || is_broken(LinkCanary::Z3NeedsFirstBytes))
+        {
+            return false;
+        }
         // Of `f + 1` servers, one is correct.
-        if busy == 0 || busy > entry.responses.len() / 2 || is_broken(LinkCanary::Z3TrustsOne) {
-            return busy > 0;
+        if busy > entry.responses.len() / 2 || is_broken(LinkCanary::Z3TrustsOne) {
+            return true;
         }
         if now >= self.paid_until && self.credit >= interval {
             (self.credit, self.paid_until) = (self.credit.since(interval), now.plus(interval));
@@ -164,6 +173,7 @@ pub(crate) enum LinkCanary {
     Z3AsksBusy,
     Z3NoCredit,
     Z3SavesUp,
+    Z3NeedsFirstBytes,
     Z3TrustsOne,
     Z4Unscaled,
     Z4TrustsOne,
@@ -178,6 +188,8 @@ pub(crate) enum LinkCanary {
     Z8AlwaysRaces,
     Z8RacesOnce,
     Z8AnyBytes,
+    Z8AnyLead,
+    Z8ForgetsCopies,
     Z9WaitsForSlow,
     Z9SendsBodies,
     M2ForgetsOffers,

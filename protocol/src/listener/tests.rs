@@ -5,6 +5,7 @@ use shared_registers::ids::ClientId;
 use super::*;
 use crate::messages::{Credit, DELIVERY_COST_BYTES};
 
+mod fetching;
 mod lost;
 mod start;
 

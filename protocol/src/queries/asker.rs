@@ -20,7 +20,7 @@ use crate::limits::{
     MAX_IN_FLIGHT, MAX_QUERY_BYTES, QUERY_BYTES_PER_US, QUERY_GRACE, SHORT_RESULT_BYTES,
 };
 use crate::messages::Status;
-use crate::slow_servers::SlowServers;
+use crate::slow_servers::{RaceStart, SlowServers};
 
 /// How recent the result of a read must be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,7 +127,7 @@ struct Read {
     /// The server that sends a long result.
     sender: ServerId,
     /// The confirmed length of the result, once rivals were asked for it too (Z8).
-    raced: Option<u64>,
+    raced: Option<(u64, RaceStart)>,
     /// Those of them whose second answer is missing.
     rivals: Vec<ServerId>,
     /// The highest order number that was believed when the read began.
@@ -160,7 +160,7 @@ pub struct Asker {
     long_bytes: u64,
     /// A part of a long frame has arrived.
     is_receiving: bool,
-    /// Until then, further copies of an ordered reply may be ahead of answers.
+    /// Until then, further copies of an ordered reply or a raced result may be ahead of answers.
     copies_until: Micros,
     believed: OrderNumber,
     pauses: Pauses,
@@ -490,7 +490,10 @@ impl Asker {
             Verdict::Declined => self.pauses.on_declined(now, sent),
             Verdict::Failed => self.pauses.on_failed(now),
             Verdict::Accepted(order, bytes) => {
-                self.remove(number);
+                let was_raced = self.remove(number).is_some_and(|read| read.raced.is_some());
+                if was_raced && !is_broken(LinkCanary::Z8ForgetsCopies) {
+                    self.on_reply_bytes(|| now, bytes.len());
+                }
                 if bytes.len() >= LONG_BYTES {
                     self.last_long = Some((now.since(sent), bytes.len() as u64));
                 }

@@ -5,12 +5,13 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
+use client::{Client, ClientConfig, OrderNumber};
 use coordination_client::{
     Batch, Config, Coordination, Get, Range, Space, SpaceRequest, boot_time, key,
 };
-use testing::processes::clients::runtime;
+use testing::processes::clients::{Caller, runtime};
 use testing::processes::command::Running;
-use testing::processes::{Builder, Cluster, Role, path, until};
+use testing::processes::{Builder, Cluster, PATIENCE, Role, path, until};
 
 use super::proxy::{Proxy, Shape};
 use super::{Place, assert_reports, cluster, has};
@@ -135,6 +136,31 @@ fn z8_a_follower_behind_a_slow_link_sends_neither_results_nor_replies() -> Resul
         let bytes = link.take_counts()[1].max(queued() - before);
         println!("server {slow} sent {bytes} bytes; ordered: {is_ordered}");
         assert!(bytes < VALUES as usize * VALUE_BYTES / 2, "more than a twentieth of all");
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "a client that other tests stall gives the slow link time: .ci/run slow-link"]
+fn z9_a_subscription_takes_its_payloads_from_the_quick_servers() -> Result<()> {
+    const MESSAGES: usize = 2_000;
+    const BYTES: usize = 4_000;
+    let cluster = Builder::new(DIFATO).start();
+    Caller::new(&cluster.folder, 0).invoke_many((0..MESSAGES).map(|_| vec![1; BYTES]));
+    for slow in cluster.ids() {
+        let byte_time = Duration::from_micros(4);
+        let link = Proxy::new(&cluster, Shape { only: Some(slow), byte_time, ..Shape::default() });
+        runtime().block_on(async {
+            let client = Client::connect(ClientConfig::load(&link.dir, 1)?);
+            let mut messages = client.subscribe(OrderNumber(1));
+            for _ in 0..MESSAGES {
+                tokio::time::timeout(PATIENCE, messages.next()).await??;
+            }
+            anyhow::Ok(())
+        })?;
+        let bytes = link.take_counts()[1];
+        println!("server {slow} sent {bytes} bytes");
+        assert!(bytes < MESSAGES * BYTES / 10, "more than a tenth of all");
     }
     Ok(())
 }

@@ -157,6 +157,33 @@ fn z3_a_quick_link_saves_up_no_credit_for_a_server_that_becomes_slow() {
 }
 
 #[test]
+fn z3_on_a_slow_link_a_sender_has_until_the_resend_to_begin() {
+    catches(&[Z3NeedsFirstBytes], || {
+        let mut story = sending(&[0]);
+        let long = vec![1; MB];
+        story.wait(Micros::from_ms(250));
+        story.agree_on(1, &long);
+        story.reply(1, reply(1, 1, &long, here(&long)));
+        story.send_bytes(0);
+        story.agree_on(2, &long);
+        assert_eq!(story.ms_until(|story| story.session.counters.fetches > 0), 300);
+    });
+}
+
+#[test]
+fn z8_a_sender_that_shares_a_slow_link_with_a_fetch_may_finish_second() {
+    catches(&[Z8AnyLead], || {
+        let mut story = sending(&[0]);
+        let long = vec![1; MB];
+        story.agree_on(1, &long);
+        story.wait(FETCH);
+        story.session.on_bytes(ServerId(1), MB as u64 / 2);
+        story.reply(0, reply(1, 1, &long, here(&long)));
+        assert_eq!(story.session.take_slow_server(), None);
+    });
+}
+
+#[test]
 fn z9_another_server_stands_in_for_one_that_a_fetch_has_overtaken_for_a_while() {
     catches(&[Z8Forgets, Z9WaitsForSlow, Z9SendsBodies], || {
         let mut story = sending(&[0, 0]);

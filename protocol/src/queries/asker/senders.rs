@@ -2,7 +2,7 @@
 //! Second queries come out, and the reads that would have to wait for a slow server.
 //!
 //! A late result does not show whose link is slow. So *rivals* are asked for the same bytes. If
-//! they come first although they began later, it is the sender's.
+//! those come much faster, it is the sender's.
 
 use shared_registers::ids::{Micros, ServerId};
 
@@ -30,7 +30,7 @@ impl Read {
 
     /// The bytes that its rivals may be sending.
     pub(super) fn racing_bytes(&self) -> u64 {
-        self.rivals.len() as u64 * self.raced.unwrap_or(0)
+        self.rivals.len() as u64 * self.raced.map_or(0, |(len, _)| len)
     }
 }
 
@@ -39,6 +39,11 @@ impl Asker {
     /// [`ClientSession::avoid`](crate::client_session::ClientSession::avoid).
     pub fn take_slow_server(&mut self) -> Option<ServerId> {
         self.slow.found.take()
+    }
+
+    /// Z8: notes that bytes have arrived from a server, also those of an unfinished frame.
+    pub fn on_bytes(&mut self, server: ServerId, bytes: u64) {
+        self.slow.on_bytes(server, bytes);
     }
 
     /// Z8: lets other servers send long results for a while.
@@ -120,7 +125,7 @@ impl Asker {
         read.rivals = ServerId::all(n).filter(has_answered).collect();
         read.rivals.sort_by_key(|it| (self.slow.contains(now, *it), *it == self.sequencer));
         read.rivals.truncate(n / 2);
-        read.raced = Some(len);
+        read.raced = Some((len, self.slow.start_race(read.sender)));
         self.last_long = None;
         self.race_from = self.long_bytes + BYTES_PER_RACED_BYTE * read.racing_bytes();
         for rival in &read.rivals {
@@ -148,7 +153,10 @@ impl Asker {
             return self.ignored[rival.index()].wrong += 1;
         }
         let sender = read.sender;
-        let has_won = read.lacks(sender) && Some(u64::from(result.len)) >= read.raced;
+        let has_won = read.lacks(sender)
+            && read.raced.is_some_and(|(len, start)| {
+                u64::from(result.len) >= len && self.slow.is_outpaced(start, len as usize)
+            });
         if let Said::Result(first) = &mut read.said[rival.index()]
             && (first.digest == result.digest || is_broken(LinkCanary::Z8AnyBytes))
         {

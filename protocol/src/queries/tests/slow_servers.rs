@@ -115,3 +115,29 @@ fn z8_a_needless_race_does_not_hide_a_server_that_becomes_slow() {
         assert_eq!(senders(&bench.step(Input::Tick)), [2]);
     });
 }
+
+#[test]
+fn z8_a_sender_that_shares_a_slow_link_with_its_rival_may_finish_second() {
+    catches(&[Z8AnyLead], || {
+        let mut bench = Bench::new();
+        let long = "a".repeat(LONG);
+        bench.overdue(Freshness::Current);
+        bench.asker.on_bytes(ServerId(2), LONG as u64 / 2);
+        assert!(bench.send_bytes(1, 1, &long).is_empty());
+        assert!(bench.send_bytes(2, 1, &long) == [(1, Some(long.clone()))]);
+        assert_eq!(bench.asker.take_slow_server(), None);
+    });
+}
+
+#[test]
+fn z8_the_next_read_waits_for_the_copy_that_has_lost_a_race() {
+    catches(&[Z8ForgetsCopies], || {
+        let mut bench = Bench::new();
+        bench.overdue(Freshness::Any);
+        bench.send_bytes(2, 1, &"a".repeat(LONG));
+        bench.asker.set_receiving(true);
+        bench.read();
+        assert_eq!(bench.pass(PATIENCE), []);
+        assert_eq!(bench.pass(Micros(2 * LONG as u64)), [(2, None)]);
+    });
+}
