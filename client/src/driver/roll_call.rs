@@ -1,5 +1,5 @@
-//! Finds out whether servers are there, without a request. Their statuses go in, which wait for no
-//! disk and write nothing. The result is unverified, so it may only choose a time-out.
+//! Finds out whether servers are there, without a request (Z10). Their statuses go in, which wait
+//! for no disk and write nothing. The result is unverified, so it may only choose a time-out.
 
 use std::time::Duration;
 
@@ -25,6 +25,7 @@ pub(super) struct Presence {
     unanswered: u64,
     /// Its host is down or stalled, or reaches too few others.
     is_cut_off: bool,
+    /// That of its own disk, or of the quorum that it waits for.
     sync_time: Duration,
 }
 
@@ -46,14 +47,32 @@ impl Presence {
         self.silent_since = None;
         self.is_cut_off =
             !status.host_up || peers < f || counter("host_still_ms") > Some(HOST_STILL_MS);
-        self.sync_time = Duration::from_millis(counter("host_sync_ms").unwrap_or(0));
+        // The lag spans two syncs (P9).
+        let of_quorum = counter("lag_ms").filter(|_| !is_broken(Canary::OwnDiskOnly));
+        let sync_ms = counter("host_sync_ms").max(of_quorum.map(|lag| lag / 2));
+        self.sync_time = Duration::from_millis(sync_ms.unwrap_or(0));
     }
+
+    fn is_there(&self, now: Instant) -> bool {
+        (!self.is_cut_off || is_broken(Canary::CountsCutOff))
+            && self.silent_since.is_none_or(|since| now < since + PATIENCE)
+    }
+}
+
+/// The longest sync time that `f + 1` servers confirm. `None` if fewer are there.
+fn confirmed<'a>(
+    servers: impl Iterator<Item = &'a Presence>,
+    f: usize,
+    now: Instant,
+) -> Option<Duration> {
+    let mut times = Vec::from_iter(servers.filter(|it| it.is_there(now)).map(|it| it.sync_time));
+    times.sort_unstable();
+    times.into_iter().nth_back(if is_broken(Canary::TrustsOne) { 0 } else { f })
 }
 
 impl Driver {
     fn roll_call(&mut self, now: Instant) -> Option<Duration> {
         let time = self.micros_at(now);
-        let mut sync_times = Vec::new();
         self.presences.resize_with(self.connections.len(), Presence::default);
         for (connection, server) in self.connections.iter_mut().zip(&mut self.presences) {
             if !connection.is_open() {
@@ -66,19 +85,97 @@ impl Driver {
                 server.silent_since.get_or_insert(now);
                 server.unanswered += 1;
             }
-            if !server.is_cut_off && server.silent_since.is_none_or(|it| now < it + PATIENCE) {
-                sync_times.push(server.sync_time);
-            }
         }
-        sync_times.iter().copied().max().filter(|_| sync_times.len() > self.config.f)
+        let servers = self.connections.iter().zip(&self.presences);
+        let connected = servers.filter_map(|(link, server)| link.is_open().then_some(server));
+        confirmed(connected, self.config.f, now)
     }
 }
 
 impl Client {
     /// Asks the servers whether they are there, and judges by the earlier calls. If `f + 1` can
-    /// work and have answered in time, returns the longest sync that they report.
+    /// work and have answered in time, returns the longest sync that so many confirm.
     #[doc(hidden)]
     pub async fn roll_call(&self) -> Option<Duration> {
         self.run_in_driver(Driver::roll_call).await.ok()?
+    }
+}
+
+/// A way to break Z10. The simulator has no roll call, so unit tests catch them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Canary {
+    TrustsOne,
+    OwnDiskOnly,
+    CountsCutOff,
+}
+
+#[cfg(not(test))]
+const fn is_broken(_: Canary) -> bool {
+    false
+}
+
+#[cfg(test)]
+fn is_broken(canary: Canary) -> bool {
+    tests::BROKEN.get() == Some(canary)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    thread_local! {
+        pub(super) static BROKEN: Cell<Option<Canary>> = const { Cell::new(None) };
+    }
+
+    /// Requires that `check` passes, and that it fails with the canary.
+    fn catches(canary: Canary, check: fn()) {
+        check();
+        BROKEN.set(Some(canary));
+        let result = std::panic::catch_unwind(check);
+        BROKEN.set(None);
+        assert!(result.is_err(), "{canary:?} survived");
+    }
+
+    fn saying(name: &'static str, value: u64) -> Presence {
+        let counters = vec![(name.into(), value)];
+        let mut server = Presence { unanswered: 1, ..Presence::default() };
+        server.hear(&Status { host_up: true, counters, ..Status::default() }, 1);
+        server
+    }
+
+    fn syncing(ms: u64) -> Presence {
+        saying("host_sync_ms", ms)
+    }
+
+    fn confirmed_ms(servers: &[Presence]) -> Option<u128> {
+        confirmed(servers.iter(), 1, Instant::now() + PATIENCE).map(|time| time.as_millis())
+    }
+
+    #[test]
+    fn z10_a_liar_neither_feigns_slow_disks_nor_hides_them() {
+        catches(Canary::TrustsOne, || {
+            assert_eq!(confirmed_ms(&[1500, 0, 1500].map(syncing)), Some(1500));
+            assert_eq!(confirmed_ms(&[2, u64::MAX, 1].map(syncing)), Some(2));
+            assert_eq!(confirmed_ms(&[saying("lag_ms", u64::MAX), syncing(1)]), Some(1));
+        });
+    }
+
+    #[test]
+    fn z10_one_slow_disk_counts_if_the_quorum_needs_it() {
+        catches(Canary::OwnDiskOnly, || {
+            assert_eq!(confirmed_ms(&[syncing(3000), saying("lag_ms", 3000)]), Some(1500));
+        });
+    }
+
+    #[test]
+    fn z10_a_server_that_is_silent_or_cut_off_is_not_there() {
+        catches(Canary::CountsCutOff, || {
+            let silent = Presence { silent_since: Some(Instant::now()), ..syncing(1) };
+            for absent in [silent, saying("host_connected_to", 0), saying("host_still_ms", 6000)] {
+                assert_eq!(confirmed_ms(&[syncing(1), absent]), None);
+            }
+        });
     }
 }

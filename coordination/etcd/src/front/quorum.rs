@@ -24,7 +24,7 @@ struct Signs {
     last_reply: Instant,
     /// Since when a reply is missed.
     doubted: Option<Instant>,
-    /// The longest sync of the servers. `None` if too few are there.
+    /// The longest sync that `f + 1` servers confirm (Z10). `None` if too few are there.
     sync_time: Option<Duration>,
     /// The longest recent request, and its end.
     latency: Duration,
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_disks_get_more_time_than_absent_servers_and_a_liar_gains_a_bounded_time() {
+    fn slow_disks_get_more_time_than_absent_servers_up_to_a_bound() {
         let start = Instant::now();
         for (sync_ms, seconds) in [(None, 3), (Some(1), 6), (Some(1500), 18), (Some(u64::MAX), 30)]
         {
