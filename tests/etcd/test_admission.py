@@ -1,5 +1,7 @@
 """Crowds at one front end, and clusters that are slow or silent."""
 
+import base64
+import json
 import os
 import queue
 import signal
@@ -22,6 +24,7 @@ MIB = 1 << 20
 BUDGET = 128 * MIB
 HAS_LEADER = [("hasleader", "true")]
 PUT = rpc.PutRequest(key=b"small")
+LARGE_PUT = rpc.PutRequest(key=b"large", value=b"v" * 1_000_000)
 WATCH = rpc.WatchRequest(create_request={"key": b"small"})
 
 
@@ -58,6 +61,11 @@ class Clients(Single):
 
 @only_difato
 class Crowds(Clients):
+    @classmethod
+    def setUpClass(cls):
+        change = "space", "change", os.environ["SUITE"], "--client=0", "--max-entry-bytes=1.5MiB"
+        run(os.environ["DIFATO"], *change)
+
     def setUp(self):
         self.url = self.serve("--listen=0", f"--memory-budget={BUDGET}")
         self.idle_memory = self.peak_memory()
@@ -120,8 +128,85 @@ class Crowds(Clients):
             call.close()
         until(lambda: self.used("answers") == 0)
 
+    def read_while_another_list_waits(self, bytes_per_s):
+        """Reads a list at that rate for 8 s, and then the rest. Returns the count of its keys."""
+        self.fill()
+        reader = self.call("KV/Range")
+        reader.send(first_mib(36), flags=END_STREAM)
+        reader.take(1)
+        other = self.kv().Range.future(first_mib(36), PATIENCE_S)
+        began = time.monotonic()
+        try:
+            for step in range(80):
+                time.sleep(max(0, began + step / 10 - time.monotonic()))
+                reader.take(bytes_per_s // 10)
+            return next(reader.answers(rpc.RangeResponse)).count
+        finally:
+            self.assertEqual(other.result().count, 36 * 32)
+
+    def test_a_reader_above_the_least_rate_keeps_its_connection(self):
+        self.assertEqual(self.read_while_another_list_waits(2_000_000), 36 * 32)
+
+    def test_a_reader_below_the_least_rate_loses_its_connection(self):
+        self.assertRaises(ConnectionError, self.read_while_another_list_waits, 100_000)
+        self.until_logged("did not read its answers")
+
+    def test_half_a_message_times_out_but_a_program_that_rests_is_left_alone(self):
+        self.fill()
+        resting = self.call("Watch/Watch")
+        resting.send(rpc.WatchRequest(create_request={"key": bytes(4096)}))
+        events = resting.answers(rpc.WatchResponse)
+        self.assertTrue(next(events).created)
+        reader = self.call("KV/Range")
+        reader.send(first_mib(2), flags=END_STREAM)
+        for method in "Watch/Watch", "KV/Range", "KV/Put":
+            self.call(method).begin(MIB)
+        until(lambda: self.used("requests") and self.used("writes"))
+        self.until_logged("to arrive", 3)
+        until(lambda: self.used("requests") + self.used("writes") == 0)
+        resting.send(WATCH)
+        self.assertTrue(next(events).created)
+        self.assertEqual(next(reader.answers(rpc.RangeResponse)).count, 2 * 32)
+
+    def test_large_writes_of_many_programs_wait_for_their_turn(self):
+        stubs = [self.kv() for _ in range(300)]
+        puts = [kv.Put.future(LARGE_PUT, 5 * PATIENCE_S, HAS_LEADER) for kv in stubs]
+        body = json.dumps({"key": "AA==", "value": base64.b64encode(LARGE_PUT.value).decode()})
+        with ThreadPoolExecutor(20) as pool:
+            posts = pool.map(lambda _: request(self.url, "/v3/kv/put", body=body)[0], range(20))
+            self.assertEqual(set(posts), {200})
+        self.assertEqual(len({put.result().header.revision for put in puts}), 300)
+        self.assert_within_budget()
+        until(lambda: self.used("requests") + self.used("writes") == 0)
+
+    def test_renewals_and_other_programs_pass_the_waiting_writes_of_a_connection(self):
+        renewal = self.renewal()
+        channel = self.channel()
+        kv = rpc.KVStub(channel)
+        # These take the memory of writes, until they have stalled for too long.
+        for _ in range(3):
+            self.call("KV/Put").begin(1_300_000)
+        until(lambda: self.used("writes") > 7 * MIB)
+        puts = [kv.Put.future(LARGE_PUT, 5 * PATIENCE_S) for _ in range(300 if LONG else 100)]
+        until(lambda: self.used("requests") > MIB)
+        renewed = next(rpc.LeaseStub(channel).LeaseKeepAlive(iter([renewal]), PATIENCE_S))
+        passed = [renewed, kv.Put(PUT, PATIENCE_S), self.kv().Put(LARGE_PUT, PATIENCE_S)]
+        revisions = sorted(put.result().header.revision for put in puts)
+        self.assertLess(max(answer.header.revision for answer in passed), revisions[50])
+        self.until_logged("stalled while others waited")
+
+    def test_a_snapshot_counts_as_bulk_and_waits_for_its_memory(self):
+        self.fill()
+        self.call("Maintenance/Snapshot").send(rpc.SnapshotRequest(), flags=END_STREAM)
+        until(lambda: self.used("bulk") > 12 * MIB)
+        pieces = rpc.MaintenanceStub(self.channel()).Snapshot(rpc.SnapshotRequest(), PATIENCE_S)
+        self.assertGreater(sum(len(piece.blob) for piece in pieces), 36 * MIB)
+        self.until_logged("did not read its answers")
+        self.assert_within_budget()
+        until(lambda: self.used("bulk") == 0)
+
     def test_unfinished_requests_stay_within_the_budget(self):
-        head = b"POST /v3/kv/put HTTP/1.1\r\nContent-Length: 2000000\r\n\r\n"
+        head = b"POST /v3/kv/range HTTP/1.1\r\nContent-Length: 2000000\r\n\r\n"
         for _ in range(200):
             sender = connect(self.url)
             self.addCleanup(sender.close)

@@ -8,7 +8,10 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use tokio::sync::{Mutex, Notify};
 
-use crate::limits::{CALL_COST_BYTES, CONNECTION_COST_BYTES, MIN_MEMORY_BUDGET};
+use crate::limits::{
+    CALL_COST_BYTES, CONNECTION_COST_BYTES, MAX_REQUESTS_SHARE, MAX_STREAM_WINDOW_BYTES,
+    MIN_MEMORY_BUDGET, WINDOWS_PER_SHARE,
+};
 
 pub(crate) struct Budget {
     pub(crate) bytes: u64,
@@ -16,13 +19,17 @@ pub(crate) struct Budget {
     pub(crate) connections: usize,
     /// How many unfinished requests and open streams fit theirs.
     pub(crate) calls: usize,
-    /// Requests that have arrived, also those that wait in a stream.
+    /// What a call may send over HTTP/2 before it is read.
+    pub(crate) stream_window: usize,
+    /// Requests that have arrived, and the beginnings of the long writes that wait.
     pub(crate) requests: Share,
+    /// Long writes, from their turn until their answer.
+    pub(crate) writes: Share,
     /// Watches, and what they and the renewals keep for a stream.
     pub(crate) streams: Share,
     /// Encoded answers that their connections have not taken yet.
     pub(crate) answers: Share,
-    /// Long reads, until they are encoded.
+    /// Long reads and snapshots, until they are encoded.
     pub(crate) bulk: Share,
 }
 
@@ -34,10 +41,12 @@ impl Budget {
             bytes,
             connections: 2 * eighth / CONNECTION_COST_BYTES,
             calls: eighth / CALL_COST_BYTES,
-            requests: Share::new(eighth),
+            stream_window: (eighth / WINDOWS_PER_SHARE).min(MAX_STREAM_WINDOW_BYTES),
+            requests: Share::new(eighth.min(MAX_REQUESTS_SHARE)),
+            writes: Share::new(eighth / 2),
             streams: Share::new(eighth),
             answers: Share::new(eighth),
-            bulk: Share::new(2 * eighth),
+            bulk: Share::new(eighth + eighth / 2),
         }
     }
 
@@ -118,7 +127,7 @@ impl Share {
         self.used() >= self.limit() / 4 * 3
     }
 
-    fn is_awaited(&self) -> bool {
+    pub(crate) fn is_awaited(&self) -> bool {
         Arc::strong_count(&self.0.waiters) > 1
     }
 }

@@ -138,7 +138,9 @@ pub(crate) async fn time_to_live(
 
 /// Lists the leases by their expiry, the next one first.
 pub(crate) async fn list(context: &Context, _: Empty) -> Result<LeaseLeasesResponse> {
-    let mut held = context.front.budget.bulk.reserve(LISTED_LEASES_BYTES).await;
+    // Strangers take no memory.
+    context.grant().await?;
+    let mut held = context.reserve(&context.front.budget.bulk, LISTED_LEASES_BYTES).await?;
     let began = Instant::now();
     let mut all: Vec<(u64, u64, LeaseId)> = Vec::new();
     let revision = loop {

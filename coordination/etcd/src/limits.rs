@@ -83,7 +83,7 @@ pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const USAGE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a program may take for the TLS handshake.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a program may take to send the body of a request that is no stream.
+/// How long a program may take to send a request, not counting the wait for its turn.
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a new or an HTTP/1.1 connection may stay without a request.
 pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(600);

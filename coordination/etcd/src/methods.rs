@@ -8,7 +8,6 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio::time::timeout;
 use tonic::Status;
 
 use crate::auth::needs::Need;
@@ -16,12 +15,11 @@ use crate::auth::{Caller, Permit, needs, service as auth};
 use crate::context::Context;
 use crate::deadline::Deadline;
 use crate::encoding::{Answer, Encoded, Format};
-use crate::errors::{Messages, Result, SLOW_BODY, too_large};
+use crate::errors::{Messages, Result, too_large};
 use crate::front::Front;
 use crate::json::{self, Json};
-use crate::limits::{BODY_TIMEOUT, MAX_REQUEST_BYTES};
+use crate::limits::MAX_REQUEST_BYTES;
 use crate::messages::Empty;
-use crate::refusals::Limit;
 use crate::turns::Lines;
 use crate::{elections, health, kv, leases, maintenance, snapshot, watch};
 
@@ -68,11 +66,7 @@ pub(crate) enum Method {
 impl Call {
     pub(crate) async fn run(self, method: Method, requests: Messages<Bytes>) -> Result<Answers> {
         match method {
-            Method::Single(answer) => {
-                let request = timeout(BODY_TIMEOUT, only(requests)).await;
-                let request = request.map_err(|_| Limit::BodyTime.causes(SLOW_BODY))?;
-                answer(self, request?).await
-            }
+            Method::Single(answer) => answer(self, only(requests).await?).await,
             Method::Duplex(answer) => Ok(self.stream(answer(&self, requests))),
         }
     }
@@ -179,6 +173,10 @@ pub(crate) const MEMBER_LIST: [&str; 2] =
 /// Renewals and probes. Room is kept for them.
 pub(crate) const URGENT: [&str; 3] =
     ["/etcdserverpb.Lease/LeaseKeepAlive", "lease/keepalive", "/grpc.health.v1.Health/Check"];
+
+/// The calls that wait for the memory of a long request. A campaign could keep it for any time.
+pub(crate) const WRITES: [&str; 4] =
+    ["/etcdserverpb.KV/Put", "/etcdserverpb.KV/Txn", "kv/put", "kv/txn"];
 
 /// Finds a method by its gRPC path, or by its JSON path after `/v3/`.
 pub(crate) fn find(path: &str) -> Result<Option<Method>> {

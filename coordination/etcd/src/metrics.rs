@@ -190,8 +190,14 @@ fn write_work(page: &mut Page, front: &Front) -> fmt::Result {
 }
 
 fn write_budget(page: &mut Page, budget: &Budget) -> fmt::Result {
-    let Budget { requests, streams, answers, bulk, .. } = budget;
-    let all = [("requests", requests), ("streams", streams), ("answers", answers), ("bulk", bulk)];
+    let Budget { requests, writes, streams, answers, bulk, .. } = budget;
+    let all = [
+        ("requests", requests),
+        ("writes", writes),
+        ("streams", streams),
+        ("answers", answers),
+        ("bulk", bulk),
+    ];
     let samples = |bytes: fn(&Share) -> usize| {
         all.map(|(name, share)| (vec![("share", name)], bytes(share) as f64))
     };

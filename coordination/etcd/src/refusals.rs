@@ -108,7 +108,9 @@ impl Limit {
             Limit::Json => {
                 fixed(format!("the request has more than {MAX_JSON_BYTES} bytes of JSON"))
             }
-            Limit::BodyTime => fixed(format!("the request took over {BODY_TIMEOUT:?} to arrive")),
+            Limit::BodyTime => fixed(format!(
+                "the request took over {BODY_TIMEOUT:?} to arrive, or stalled while others waited"
+            )),
             Limit::Read => fixed(format!("the request reads more than {MAX_READ_BYTES} bytes")),
             Limit::Calls(most) => format!("{most} calls are open; raise --memory-budget"),
             Limit::Connections => {

@@ -6,7 +6,7 @@
 //! | `authority` | repairs a header that Go clients get wrong |
 //! | `cores` | on which threads connections and calls run |
 //! | `places`, `paced` | how many connections are open, and how much each reads at once |
-//! | `intake`, `unsent` | the memory of requests and of answers |
+//! | `intake`, `upload`, `unsent` | the memory of requests and of answers |
 //! | `routing` | which requests are admitted, and who answers them |
 //! | `admitted` | the counts and the log of a call |
 //! | `grpc`, `gateway` | the framing of gRPC and of JSON |
@@ -26,6 +26,7 @@ mod ports;
 mod routing;
 mod tls;
 mod unsent;
+mod upload;
 
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
@@ -56,7 +57,7 @@ use self::unsent::Unsent;
 use crate::context::Context;
 use crate::front::Front;
 use crate::limits::{
-    CLOSE_TIMEOUT, CLUSTER_DEADLINE, CONNECTION_WINDOW_BYTES, FOLLOWER_LEASE, HANDSHAKE_TIMEOUT,
+    CLOSE_TIMEOUT, CLUSTER_DEADLINE, FOLLOWER_LEASE, FREE_WINDOW_BYTES, HANDSHAKE_TIMEOUT,
     IDLE_TIMEOUT, MAX_HEADER_BYTES, MAX_MONITORING_STREAMS, REQUEST_TIMEOUT, RETRY_PAUSE,
     START_TIMEOUT, TCP_KEEPALIVE, WARNING_INTERVAL,
 };
@@ -245,7 +246,8 @@ impl Shared {
     }
 
     async fn serve(self: Arc<Self>, transport: Box<dyn Transport>, peer: Peer) {
-        let calls = self.front.budget.calls.min(i32::MAX as usize);
+        let budget = &self.front.budget;
+        let calls = budget.calls.min(i32::MAX as usize);
         // A program with more calls keeps them back, and leaves room for other programs.
         let streams =
             if peer.monitoring_only { MAX_MONITORING_STREAMS } else { calls as u32 / 4 * 3 };
@@ -262,7 +264,8 @@ impl Shared {
         http.http2()
             .auto_date_header(false)
             .max_header_list_size(MAX_HEADER_BYTES as u32)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .initial_connection_window_size((budget.requests.limit() + FREE_WINDOW_BYTES) as u32)
+            .initial_stream_window_size(budget.stream_window as u32)
             .max_concurrent_streams(streams)
             // A program may cancel all its calls at once.
             .max_pending_accept_reset_streams(calls);
@@ -281,7 +284,7 @@ impl Shared {
         // An error concerns only this client, which sees it too.
         tokio::select! {
             _ = &mut connection => return,
-            () = peer.unsent.stalled(&self.front.budget) => {
+            () = peer.unsent.stalled(budget) => {
                 return self.warn(&format!(
                     "closed the connection of {}, which did not read its answers while memory was \
                      short; see --memory-budget",

@@ -10,7 +10,7 @@ use std::io::{self, ErrorKind, Write};
 
 use bytes::Bytes;
 use coordination_client::{
-    Answer, Batch, Entry, Get, LeaseId, Outcome, Position, Range, Revision, SpaceRequest,
+    Answer, Batch, Entry, Get, LeaseId, Outcome, Position, Range, Revision, SpaceInfo, SpaceRequest,
 };
 use etcd_snapshot::{Change, Lease, Output, Version, Writer};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -19,6 +19,7 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit, mpsc};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tonic::Status;
 
+use crate::budget::Held;
 use crate::bulk::in_background;
 use crate::context::Context;
 use crate::errors::{
@@ -28,9 +29,11 @@ use crate::front::{Front, single_outcome};
 use crate::keys::visible;
 use crate::leases::OWN_LEASES;
 use crate::limits::{
-    MAX_SNAPSHOTS, READ_ATTEMPTS, SNAPSHOT_PAGE_ATTEMPTS, SNAPSHOT_PIECE_BYTES, SNAPSHOT_STALL,
+    MAX_SNAPSHOTS, READ_ATTEMPTS, SCAN_COST_BYTES, SNAPSHOT_KEY_BYTES, SNAPSHOT_LAYOUT_PART,
+    SNAPSHOT_LEASE_BYTES, SNAPSHOT_PAGE_ATTEMPTS, SNAPSHOT_PIECE_BYTES, SNAPSHOT_STALL,
 };
 use crate::messages::{Empty, SnapshotResponse};
+use crate::turns::Work;
 
 /// The snapshots of a process share its temporary folder.
 static PLACES: Semaphore = Semaphore::const_new(MAX_SNAPSHOTS);
@@ -47,7 +50,7 @@ pub(crate) async fn snapshot(context: Context, _: Empty) -> Result<Messages<Snap
                 Err(error) if COMPACTED.is(&error) || OVERTAKEN.is(&error) => {}
                 Err(error) if TIMED_OUT.is(&error) => Err(SNAPSHOT_UNANSWERED)?,
                 Err(error) => return Err(error),
-                Ok((revision, output)) => return Ok(send(&context.front, revision, output, place)),
+                Ok(collected) => return Ok(send(&context.front, collected, place)),
             }
         }
         Err(Status::aborted(
@@ -58,12 +61,28 @@ pub(crate) async fn snapshot(context: Context, _: Empty) -> Result<Messages<Snap
     Ok(stream::once(start).try_flatten().boxed())
 }
 
-/// Reads the space at its current revision.
-async fn collect(context: &Context) -> Result<(Revision, Output)> {
-    let revision = patiently(|| context.info()).await?.revision;
+struct Collected {
+    revision: Revision,
+    output: Output,
+    memory: Held,
+}
+
+/// The memory of a snapshot without its leases: the index of its file, and the pages under way.
+fn cost(info: &SpaceInfo) -> usize {
+    let layout = (info.used_bytes / SNAPSHOT_LAYOUT_PART) as usize;
+    SCAN_COST_BYTES + info.entries as usize * SNAPSHOT_KEY_BYTES + layout
+}
+
+/// Waits for memory, and then reads the space at its current revision.
+async fn collect(context: &Context) -> Result<Collected> {
+    let expected = cost(&patiently(|| context.info()).await?);
+    let mut memory = context.reserve(&context.front.budget.bulk, expected).await?;
+    let info = patiently(|| context.info()).await?;
+    let revision = info.revision;
     // That request has confirmed the policy.
     let auth = context.front.auth.current().for_snapshot();
     let mut leases = leases(context).await?;
+    memory.resize(cost(&info) + leases.len() * SNAPSHOT_LEASE_BYTES);
     let mut writer = on_disk(|| tempfile::tempfile().map(Writer::new)).await?;
     writer.set_auth(auth);
     let mut get = Get { revision: Some(revision), ..Get::new(Range::ALL) };
@@ -83,12 +102,16 @@ async fn collect(context: &Context) -> Result<(Revision, Output)> {
             break stored.await?;
         }
         // The cluster works on the next pages while this one is stored.
-        let next = patiently(|| async { context.page(&mut *pages.lock().await, &get).await });
+        let next = patiently(|| async {
+            let _turn = context.turn(Work::LargeRead).await?;
+            context.page(&mut *pages.lock().await, &get).await
+        });
         (page, writer) = tokio::try_join!(next, stored)?;
     };
     let writer = store_deletions(context, writer, revision).await?;
     let leases = Vec::from_iter(leases.into_iter().map(|(id, ttl_s)| Lease { id, ttl_s }));
-    Ok((revision, on_disk(move || writer.finish(revision, &leases)).await?))
+    let output = on_disk(move || writer.finish(revision, &leases)).await?;
+    Ok(Collected { revision, output, memory })
 }
 
 /// The seconds of each lease.
@@ -176,8 +199,7 @@ type Sending = (mpsc::Receiver<Bytes>, JoinHandle<io::Result<()>>, u64);
 /// A thread writes the file for as long as the receiver takes it.
 fn send(
     front: &Front,
-    revision: Revision,
-    output: Output,
+    Collected { revision, output, memory }: Collected,
     place: SemaphorePermit<'static>,
 ) -> Messages<SnapshotResponse> {
     let (sender, receiver) = mpsc::channel(2);
@@ -185,6 +207,7 @@ fn send(
     let size = output.size();
     let thread = spawn_blocking(move || {
         let _place = place;
+        let _memory = memory;
         output.write(&mut pieces)
     });
     let header = front.header(revision);

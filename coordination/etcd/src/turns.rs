@@ -9,6 +9,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 
+use crate::budget::{Held, Share};
 use crate::context::Context;
 use crate::errors::{Result, failed};
 use crate::limits::{LARGE_READS, LARGE_WRITES, ORDERED_CALLS, UNKNOWN_LISTS};
@@ -23,10 +24,14 @@ pub(crate) enum Work {
     LargeRead,
     /// All pages of a list. It has one turn, so that only one answer grows at a time.
     LongRead,
+    /// Waiting for the memory of a write that is not bulk.
+    Upload,
+    /// The same for bulk.
+    LargeUpload,
 }
 
 /// By kind of work.
-const TURNS: [usize; 5] = [ORDERED_CALLS, LARGE_WRITES, UNKNOWN_LISTS, LARGE_READS, 1];
+const TURNS: [usize; 7] = [ORDERED_CALLS, LARGE_WRITES, UNKNOWN_LISTS, LARGE_READS, 1, 1, 1];
 
 pub(crate) type Turn<'a> = SemaphorePermit<'a>;
 
@@ -63,6 +68,12 @@ impl Context {
     pub(crate) async fn turns(&self, work: Work, count: u32) -> Result<Turn<'_>> {
         let turn = async { Ok(self.front.turns.take(self.lines(), work, count).await) };
         Box::pin(self.while_answered(turn)).await.map_err(failed)
+    }
+
+    /// Waits for memory, for as long as the cluster has a quorum.
+    pub(crate) async fn reserve(&self, share: &Share, bytes: usize) -> Result<Held> {
+        let held = async { Ok(share.reserve(bytes).await) };
+        Box::pin(self.while_answered(held)).await.map_err(failed)
     }
 }
 

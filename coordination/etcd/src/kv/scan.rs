@@ -40,7 +40,7 @@ impl Scan {
     async fn next(&mut self, context: &Context) -> Result<Vec<KeyValue>> {
         let budget = &context.front.budget;
         if self.pages.is_some() && self.memory.is_none() {
-            self.memory = Some(budget.bulk.reserve(SCAN_COST_BYTES).await);
+            self.memory = Some(context.reserve(&budget.bulk, SCAN_COST_BYTES).await?);
         }
         let _turn = context.turn(Work::LargeRead).await?;
         drop(budget.answers.reserve(BULK_BYTES).await);

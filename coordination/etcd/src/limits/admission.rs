@@ -16,6 +16,12 @@ pub(crate) const REQUEST_COPIES: usize = 2;
 pub(crate) const FRAME_COST_BYTES: usize = 384;
 /// What the pages cost that a streamed read has asked for ahead.
 pub(crate) const SCAN_COST_BYTES: usize = 12 << 20;
+/// What a snapshot keeps for each key: its place in the file, in a list that grows by doubling.
+pub(crate) const SNAPSHOT_KEY_BYTES: usize = 48;
+/// The same for each lease.
+pub(crate) const SNAPSHOT_LEASE_BYTES: usize = 192;
+/// The layout of its pages takes one byte for so many of the entries.
+pub(crate) const SNAPSHOT_LAYOUT_PART: u64 = 32;
 /// One call in so many is kept for renewals and probes.
 pub(crate) const URGENT_PART: usize = 8;
 
@@ -32,9 +38,17 @@ pub(crate) const SPARE_TIME: Duration = Duration::from_secs(10);
 
 /// Bytes of the requests that wait in one stream. That is a million renewals.
 pub(crate) const STREAM_QUEUE_BYTES: usize = 16 << 20;
-/// The window of an HTTP/2 connection. `h2` allows one unread frame for each 512 bytes of it, so a
-/// stream can fill its own window of 1 MiB with the smallest messages.
-pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 128 << 20;
+/// The part of an HTTP/2 connection's window that waiting writes cannot fill. `h2` allows one
+/// unread frame for each 512 bytes of it, so a stream can fill its own window with tiny messages.
+pub(crate) const FREE_WINDOW_BYTES: usize = 128 << 20;
+/// The largest share of requests. A connection's window covers it, and must stay below 2 GiB.
+pub(crate) const MAX_REQUESTS_SHARE: usize = 1 << 30;
+/// A write that waits holds the window of its stream, so that window is this part of the share.
+pub(crate) const WINDOWS_PER_SHARE: usize = 1024;
+/// The largest such window.
+pub(crate) const MAX_STREAM_WINDOW_BYTES: usize = 256 << 10;
+/// How far a program may fall behind with a long write while others wait for its memory.
+pub(crate) const SENDER_STALL: Duration = Duration::from_secs(5);
 /// Bytes that a connection reads before other tasks run.
 pub(crate) const READ_BURST_BYTES: usize = 32 << 10;
 /// How long a program may leave an answer in the front end while memory is short.

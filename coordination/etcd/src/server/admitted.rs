@@ -67,6 +67,8 @@ pub(super) struct Admitted {
     pub(super) record: Arc<Record>,
     /// It is a renewal or a probe.
     pub(super) is_urgent: bool,
+    /// It is a put or a transaction.
+    pub(super) is_write: bool,
 }
 
 impl Admitted {

@@ -1,7 +1,7 @@
 //! Reads the bodies of requests as they arrive, and counts them in the budget.
 //!
-//! No body waits in the connection. There it would hold up the other calls, and `h2` closes a
-//! connection with many unread frames.
+//! No stream of requests waits in the connection, because `h2` closes a connection with many unread
+//! frames. Only a long write does, in `upload`.
 
 use std::sync::{Arc, Mutex};
 
@@ -16,6 +16,7 @@ use tonic::body::Body;
 
 use super::admitted::{Admitted, Record};
 use super::cores::Cores;
+use super::upload;
 use crate::budget::{Held, Share};
 use crate::encoding::Format;
 use crate::errors::{Messages, Result, SLOW_BODY, TOO_MANY_REQUESTS};
@@ -30,21 +31,30 @@ use crate::refusals::Limit;
 pub(super) struct Received {
     bytes: usize,
     held: Held,
+    /// The bytes that count elsewhere: in the cost of the call, or in `room`.
+    covered: usize,
+    room: Option<Held>,
     /// The rest of its body is only discarded.
     is_refused: bool,
 }
 
 impl Received {
     pub(super) fn new(share: &Share) -> Received {
-        Received { bytes: 0, held: share.charge(0), is_refused: false }
+        Received {
+            bytes: 0,
+            held: share.charge(0),
+            covered: FREE_REQUEST_BYTES,
+            room: None,
+            is_refused: false,
+        }
     }
 
     fn cost(&self) -> usize {
-        self.bytes.saturating_sub(FREE_REQUEST_BYTES) * REQUEST_COPIES
+        self.bytes.saturating_sub(self.covered) * REQUEST_COPIES
     }
 
     /// Large requests leave room for small ones and for renewals.
-    fn add(&mut self, bytes: usize, share: &Share, is_urgent: bool) -> Result<()> {
+    pub(super) fn add(&mut self, bytes: usize, share: &Share, is_urgent: bool) -> Result<()> {
         let before = self.cost();
         self.bytes = self.bytes.saturating_add(bytes);
         let more = self.cost() - before;
@@ -56,6 +66,24 @@ impl Received {
         if self.is_refused { Err(Limit::Memory.causes(TOO_MANY_REQUESTS)) } else { Ok(()) }
     }
 
+    /// Counts the first `bytes` in `room` from now on.
+    pub(super) fn cover(&mut self, bytes: usize, room: Held) {
+        self.covered = bytes;
+        self.room = Some(room);
+        self.held.resize(self.cost());
+    }
+
+    /// Gives back the room that the body has not needed.
+    pub(super) fn finish(&mut self) {
+        if let Some(room) = &mut self.room {
+            room.resize(self.bytes.min(self.covered) * REQUEST_COPIES);
+        }
+    }
+
+    pub(super) fn refuse(&mut self) {
+        self.is_refused = true;
+    }
+
     pub(super) fn remove(&mut self, bytes: usize) {
         self.bytes = self.bytes.saturating_sub(bytes);
         self.held.resize(self.cost());
@@ -63,22 +91,24 @@ impl Received {
 }
 
 pub(super) fn read(body: Incoming, admitted: &Admitted, cores: &Cores) -> Body {
+    if matches!(admitted.method, Method::Single(_)) {
+        return upload::read(body, admitted);
+    }
     let record = admitted.record.clone();
     let is_urgent = admitted.is_urgent;
     let pieces = body.into_data_stream().map(move |piece| {
-        let piece = piece.map_err(|why| match record.format {
-            Format::Protobuf => Status::from_error(why.into()),
-            Format::Json => Status::cancelled(why.to_string()),
-        })?;
+        let piece = piece.map_err(|why| unreadable(why, record.format))?;
         locked(&record.received).add(piece.len(), &record.front.budget.requests, is_urgent)?;
         Ok(piece)
     });
-    match admitted.method {
-        Method::Single(_) => Body::new(StreamBody::new(pieces.map_ok(Frame::data))),
-        Method::Duplex(_) => {
-            let state = (queued(pieces, cores).boxed(), admitted.record.clone());
-            Body::new(StreamBody::new(stream::try_unfold(state, next_piece).map_ok(Frame::data)))
-        }
+    let state = (queued(pieces, cores).boxed(), admitted.record.clone());
+    Body::new(StreamBody::new(stream::try_unfold(state, next_piece).map_ok(Frame::data)))
+}
+
+pub(super) fn unreadable(why: hyper::Error, format: Format) -> Status {
+    match format {
+        Format::Protobuf => Status::from_error(why.into()),
+        Format::Json => Status::cancelled(why.to_string()),
     }
 }
 

@@ -20,7 +20,7 @@ use crate::encoding::Format;
 use crate::errors::{NO_QUORUM, Result, TOO_MANY_CONNECTIONS, TOO_MANY_REQUESTS, require};
 use crate::limits::{CALL_COST_BYTES, URGENT_PART};
 use crate::maintenance::{CLUSTER_VERSION, SERVER_VERSION};
-use crate::methods::{self, Call, MEMBER_LIST, URGENT};
+use crate::methods::{self, Call, MEMBER_LIST, URGENT, WRITES};
 use crate::refusals::Limit;
 use crate::{health, metrics};
 
@@ -145,7 +145,7 @@ impl Shared {
         let deadline = if is_grpc { deadline.in_grpc() } else { deadline };
         let lines = peer.lines.clone();
         let call = Call { front: self.front.clone(), caller, format, deadline, urls, place, lines };
-        Ok(Admitted { call, method, record, is_urgent })
+        Ok(Admitted { call, method, record, is_urgent, is_write: WRITES.contains(&path) })
     }
 
     fn place(&self, head: &Parts, peer: &Peer, is_urgent: bool) -> Result<OwnedSemaphorePermit> {

@@ -53,8 +53,8 @@ impl Drop for Frame {
     }
 }
 
-/// A reader has to take 1 MB a second.
-fn time_for(bytes: &[u8]) -> Duration {
+/// While memory is short, a program has to take or send 1 MB a second.
+pub(super) fn time_for(bytes: &[u8]) -> Duration {
     Duration::from_micros(bytes.len() as u64)
 }
 
