@@ -83,7 +83,9 @@ impl Replica {
         if self.answer(id, true, out) {
             // Each process asks for the reply to its `OPEN`, although no server withholds it.
             if !is_lane || id.count > 1 {
-                self.unasked.0[id.client.index()] = UNASKED_BYTES;
+                let body = self.ledger.reply(id).and_then(|kept| kept.body.as_ref());
+                let fetched = body.map_or(0, |body| body.len());
+                self.unasked.0[id.client.index()] = UNASKED_BYTES.saturating_sub(fetched);
             }
         } else if verdict == Verdict::Stale || asks_for_last || self.is_passed_open(id) {
             // The reply is gone with its session, or the client asks for its last request.
