@@ -31,6 +31,7 @@ func check(history *History) []violation {
 		return c.violations
 	}
 	c.checkLeases(c.explainByUnanswered(c.checkCalls()))
+	c.checkLateKeys()
 	c.checkLocks()
 	for _, watch := range c.Watches {
 		c.checkWatch(watch)
@@ -63,6 +64,9 @@ func (c *checker) indexTimes() {
 		}
 	}
 	for _, watch := range c.Watches {
+		if watch.Created > 0 {
+			note(c.seen, watch.From-1, watch.Created)
+		}
 		for _, answer := range watch.Answers {
 			if answer.Compacted == 0 {
 				note(c.seen, answer.Revision, answer.At)

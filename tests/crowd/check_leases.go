@@ -10,6 +10,9 @@ import (
 // Hosts measure leases by the raw clock, whose rate may differ a little from that of ours.
 const clockError = 50 * time.Millisecond
 
+// A lease may outlast its time by this much service, since a change of the sequencer prolongs it.
+const lateness = 15 * time.Second
+
 // checkLeases takes the revisions that no call has made. Each must be the end of one lease.
 func (c *checker) checkLeases(revisions []int64) {
 	ends := map[int64]int64{}
@@ -46,6 +49,48 @@ func (c *checker) checkLeases(revisions []int64) {
 			}
 		}
 	}
+}
+
+// checkLateKeys looks for calls that ran while a lease that should have ended still had keys.
+func (c *checker) checkLateKeys() {
+	for id, last := range c.lastRevisionsWithKeys() {
+		lease := c.Leases[id]
+		// Leases stand still in an outage. So a second counts only if it had a prompt write.
+		served := map[Time]bool{}
+		for i := range c.Calls {
+			call := &c.Calls[i]
+			if call.Revision > last || call.Outcome != answered || call.Then[0].Serializable {
+				continue
+			}
+			if lease.RevokeAnswered > 0 && call.Start > lease.RevokeAnswered {
+				c.report("revoke", "lease %x still has keys for %+v: %+v", id, *call, *lease)
+				break
+			}
+			if call.Start > lease.Renewed && call.End < call.Start+time.Second && call.wrote() {
+				served[call.Start.Truncate(time.Second)] = true
+			}
+		}
+		if lease.OpenRenewals == 0 && Time(len(served))*time.Second > lease.TTL+lateness {
+			c.report("lease ends late", "lease %x has lasted %d s: %+v", id, len(served), *lease)
+		}
+	}
+}
+
+// lastRevisionsWithKeys is by lease.
+func (c *checker) lastRevisionsWithKeys() map[int64]int64 {
+	last := map[int64]int64{}
+	for _, versions := range c.versions {
+		for i, entry := range versions {
+			until := c.lastRevision()
+			if i+1 < len(versions) {
+				until = versions[i+1].Modified - 1
+			}
+			if c.Leases[entry.Lease] != nil && until > last[entry.Lease] {
+				last[entry.Lease] = until
+			}
+		}
+	}
+	return last
 }
 
 func (l *Lease) certainUntil() Time { return earlier(l.Promised-clockError, l.Revoked) }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"testing"
 	"time"
 )
@@ -60,6 +61,7 @@ const (
 	resumed
 	onlyDeletes
 	tooOld
+	fromNow
 )
 
 func goodHistory() *History {
@@ -88,7 +90,7 @@ func goodHistory() *History {
 	h.Compactions = []Compaction{{Start: 9 * s, End: 10 * s, Revision: 3}}
 	h.Leases = map[int64]*Lease{
 		1: {Promised: 12 * s, Revoked: never, Missed: never},
-		2: {Promised: 30 * s, Revoked: never, Missed: never, Kept: true},
+		2: {Promised: 30 * s, Revoked: never, Missed: never, Kept: true, TTL: 30 * s},
 	}
 	h.Holds = []Hold{
 		{Lock: "/lock", Key: "/lock/1", Lease: 1, Start: 7 * s, End: never, Revision: 7},
@@ -100,7 +102,7 @@ func goodHistory() *History {
 func goodWatches() []*Watch {
 	keys := prefix("/k/")
 	return []*Watch{
-		withPrevious: {Keys: keys, From: 2, WithPrevious: true, Answers: []Answer{
+		withPrevious: {Keys: keys, From: 2, WithPrevious: true, Awaited: 7, Answers: []Answer{
 			told(2*s, Event{Entry: a2}),
 			told(3*s, Event{a3, false, &a2}, Event{Entry: b3}),
 			told(6*s, Event{a4, false, &a3}, Event{b5, true, &b3}),
@@ -112,11 +114,50 @@ func goodWatches() []*Watch {
 		}},
 		onlyDeletes: {Keys: keys, From: 2, NoPut: true,
 			Answers: []Answer{told(6*s, deletion("/k/b", 5))}},
-		tooOld: {Keys: keys, Start: 11 * s, From: 2, Answers: []Answer{{At: 12 * s, Compacted: 3}}},
+		tooOld: {Keys: keys, Start: 11 * s, From: 2,
+			Answers: []Answer{{At: 12 * s, Compacted: 3}}},
+		fromNow: {Keys: keys, Start: 3 * s, Created: 3*s + s/2, From: 4, Awaited: 3},
 	}
 }
 
 func answer(h *History, index int) *Answer { return &h.Watches[withPrevious].Answers[index] }
+
+// addWrites adds one write in each second, while lease 2 has its key.
+func addWrites(h *History, count int, each Time) {
+	for i := 0; i < count; i++ {
+		key := fmt.Sprint("/more/", i)
+		revision := h.lastRevision() + 1
+		write := call(Time(20+i)*s, answered, revision, put(key, key, 0))
+		write.End = write.Start + each
+		h.Calls = append(h.Calls, write)
+		h.appendToLog([]Event{{Entry: Entry{key, key, revision, revision, 1, 0}}})
+	}
+}
+
+func revoke(lease *Lease, at Time) {
+	lease.Revoked = at
+	lease.RevokeAnswered = at + s/4
+}
+
+// These come close to breaking a rule.
+var harmless = map[string]func(h *History){
+	"nothing":                       func(h *History) {},
+	"a revoke":                      func(h *History) { revoke(h.Leases[1], 12*s) },
+	"a read beside a revoke":        func(h *History) { revoke(h.Leases[1], 8*s-s/8) },
+	"an unanswered revoke":          func(h *History) { h.Leases[2].Revoked = 12 * s },
+	"a lease that is a little late": func(h *History) { addWrites(h, 35, s/2) },
+	"a late lease in an outage":     func(h *History) { addWrites(h, 50, 3*s) },
+	"a renewed lease": func(h *History) {
+		addWrites(h, 50, s/2)
+		h.Leases[2].Renewed = 45 * s
+	},
+	"an unanswered renewal": func(h *History) {
+		addWrites(h, 50, s/2)
+		h.Leases[2].OpenRenewals = 1
+	},
+	"silence after a compaction": func(h *History) { h.Watches[tooOld].Awaited = 8 },
+	"a write beside a new watch": func(h *History) { h.Watches[fromNow].Start = s },
+}
 
 // By rule, the ways to break it.
 var spoilers = map[string]map[string]func(h *History){
@@ -138,11 +179,38 @@ var spoilers = map[string]map[string]func(h *History){
 		"a shared revision":  func(h *History) { h.Calls = append(h.Calls, h.Calls[deleteB]) },
 		"a vanishing key":    func(h *History) { h.appendToLog([]Event{deletion("/k/a", 9)}) },
 		"a stranger's write": func(h *History) { h.Calls[unansweredPut].User = stranger },
+		"a watch from now skips a later write": func(h *History) {
+			h.Watches[fromNow].From = 6
+		},
 		"a write that runs twice": func(h *History) {
 			h.appendToLog([]Event{{Entry: Entry{"/k/a", "4", 2, 9, 4, 0}}})
 		},
 	},
-	"durable": {"a lost revision": func(h *History) { h.Log = h.Log[:6] }},
+	"durable": {
+		"a lost revision":         func(h *History) { h.Log = h.Log[:6] },
+		"a watch from the future": func(h *History) { h.Watches[fromNow].From = 10 },
+	},
+	"from now": {"a stale header": func(h *History) { h.Watches[fromNow].From = 3 }},
+	"live": {
+		"no answer":      func(h *History) { h.Watches[fromNow].Awaited = 4 },
+		"no more events": func(h *History) { h.Watches[resumed].Awaited = 5 },
+		"no progress":    func(h *History) { h.Watches[withPrevious].Awaited = 8 },
+		"no last fragment": func(h *History) {
+			h.Watches[resumed].Awaited = 3
+			h.Watches[resumed].Answers = h.Watches[resumed].Answers[:1]
+		},
+	},
+	"revoke": {
+		"it deletes nothing": func(h *History) { revoke(h.Leases[2], 12*s) },
+		"it deletes later":   func(h *History) { revoke(h.Leases[1], 7*s) },
+	},
+	"lease ends late": {
+		"never": func(h *History) { addWrites(h, 50, s/2) },
+		"at last": func(h *History) {
+			addWrites(h, 50, s/2)
+			h.appendToLog([]Event{deletion("/lock/2", h.lastRevision()+1)})
+		},
+	},
 	"rights": {
 		"a stranger reads":   func(h *History) { h.Calls[read].User = stranger },
 		"a member is denied": func(h *History) { h.Calls[trespassing].User = member },
@@ -209,8 +277,12 @@ var spoilers = map[string]map[string]func(h *History){
 }
 
 func TestAGoodHistoryPasses(t *testing.T) {
-	if violations := check(goodHistory()); len(violations) > 0 {
-		t.Fatal(violations)
+	for name, change := range harmless {
+		history := goodHistory()
+		change(history)
+		if violations := check(history); len(violations) > 0 {
+			t.Errorf("with %s: %v", name, violations)
+		}
 	}
 }
 

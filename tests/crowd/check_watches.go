@@ -21,14 +21,35 @@ func (c *checker) checkWatch(watch *Watch) {
 	if cursor.unread <= c.Base {
 		cursor.unread = c.Base + 1
 	}
+	request := *watch
+	request.Answers = nil
+	if at := timeOf(c.seen, watch.From); watch.Created > 0 && at < watch.Start {
+		c.report("from now", "its first revision was known at %v, before %+v", at, request)
+		return
+	}
 	for _, answer := range watch.Answers {
 		if found := cursor.takeAnswer(answer); found != nil {
-			request := *watch
-			request.Answers = nil
 			c.report(found.rule, "%s, at %v in %+v", found.text, answer.At, request)
 			return
 		}
 	}
+	if !watch.hasReached(watch.Awaited) {
+		c.report("live", "it falls silent after %d answers: %+v", len(watch.Answers), request)
+	}
+}
+
+// hasReached tells whether the answers cover that revision, or a compaction has ended the watch.
+func (w *Watch) hasReached(revision int64) bool {
+	for _, answer := range w.Answers {
+		covered := answer.Revision
+		if len(answer.Events) > 0 {
+			covered = answer.Events[len(answer.Events)-1].Modified
+		}
+		if answer.Compacted != 0 || (covered >= revision && !answer.Fragment) {
+			return true
+		}
+	}
+	return w.From > revision
 }
 
 func breaks(rule, format string, values ...any) *violation {

@@ -136,6 +136,7 @@ func (c *crowd) start() {
 		c.spawn(c.connect(member, c.urls...), program.keepLeases)
 	}
 	c.spawn(c.connect(member, c.urls...), program.moveBulk)
+	c.spawn(c.connect(member, c.urls...), program.revokeLeases)
 	c.spawn(c.connect(stranger, c.urls...), program.trespass)
 	c.spawn(c.connect(root, c.urls...), program.compact)
 }

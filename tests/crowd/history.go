@@ -108,6 +108,10 @@ type Watch struct {
 	From                                     int64
 	WithPrevious, NoPut, NoDelete, Fragments bool
 	Answers                                  []Answer
+	// For a watch from the present: when the answer came whose header has given From. Otherwise 0.
+	Created Time
+	// Its program has kept the stream open for it to reach this revision. 0 if the stream broke.
+	Awaited int64
 }
 
 // Answer tells of progress if it has neither events nor Compacted.
@@ -123,6 +127,12 @@ type Lease struct {
 	Promised Time
 	// When its owner began to revoke it, and when an answer first said that it was gone.
 	Revoked, Missed Time
+	// When a revoke was answered, or 0.
+	RevokeAnswered Time
+	// Its time, and when its grant or a renewal was last answered.
+	TTL, Renewed Time
+	// Its renewals without an answer. They may take effect at any time.
+	OpenRenewals int
 	// Its owner renews it throughout the run.
 	Kept bool
 }

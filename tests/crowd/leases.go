@@ -66,6 +66,17 @@ func (p program) keepAlive(id clientv3.LeaseID) {
 	}
 }
 
+func (p program) revokeLeases() {
+	for p.pause(3 * time.Second) {
+		if id, err := p.grant(shortTTL); err == nil {
+			p.attachKeys(id)
+			ctx, cancel := context.WithTimeout(p.running, callTimeout)
+			p.client.Revoke(ctx, id)
+			cancel()
+		}
+	}
+}
+
 func (p program) letLeasesExpire() {
 	for p.pause(time.Second) {
 		id, err := p.grant(shortTTL)

@@ -73,11 +73,16 @@ func (r *recorder) record(h *History, user string, start Time, request, response
 	case *pb.LeaseGrantRequest:
 		if err == nil {
 			granted := response.(*pb.LeaseGrantResponse)
-			promised := start + Time(granted.TTL)*time.Second
-			h.Leases[granted.ID] = &Lease{Promised: promised, Revoked: never, Missed: never}
+			ttl := Time(granted.TTL) * time.Second
+			h.Leases[granted.ID] = &Lease{Promised: start + ttl, Revoked: never, Missed: never,
+				TTL: ttl, Renewed: now()}
 		}
 	case *pb.LeaseRevokeRequest:
 		h.Leases[request.ID].Revoked = earlier(h.Leases[request.ID].Revoked, start)
+		if err == nil {
+			h.Leases[request.ID].RevokeAnswered = now()
+			r.tally.add("revoked leases", 1)
+		}
 	case *v3lockpb.LockRequest:
 		key := fmt.Sprintf("%s/%x", request.Name, request.Lease)
 		mayWrite("put", key, request.Lease)
@@ -138,7 +143,10 @@ type renewals struct {
 
 func (r *renewals) SendMsg(message any) error {
 	id := message.(*pb.LeaseKeepAliveRequest).ID
-	r.with(func(*History) { r.sent[id] = append(r.sent[id], now()) })
+	r.with(func(h *History) {
+		r.sent[id] = append(r.sent[id], now())
+		h.Leases[id].OpenRenewals++
+	})
 	return r.ClientStream.SendMsg(message)
 }
 
@@ -153,9 +161,14 @@ func (r *renewals) RecvMsg(message any) error {
 		}
 		promised := r.sent[answer.ID][0] + Time(answer.TTL)*time.Second
 		r.sent[answer.ID] = r.sent[answer.ID][1:]
-		if lease := h.Leases[answer.ID]; answer.TTL <= 0 {
+		lease := h.Leases[answer.ID]
+		lease.OpenRenewals--
+		if answer.TTL <= 0 {
 			lease.Missed = earlier(lease.Missed, now())
-		} else if promised > lease.Promised {
+			return
+		}
+		lease.Renewed = now()
+		if promised > lease.Promised {
 			lease.Promised = promised
 			r.tally.add("renewals", 1)
 		}

@@ -29,12 +29,14 @@ type stream struct {
 	start  Time
 	// By id, which is the index of the wish plus 1.
 	open map[int64]*Watch
+	// How many of the wishes have been answered.
+	created int
 }
 
 func (p program) openStream(ctx context.Context, wishes []Watch) (*stream, error) {
 	service := pb.NewWatchClient(p.client.ActiveConnection())
 	messages, err := service.Watch(ctx, grpc.MaxCallRecvMsgSize(math.MaxInt32))
-	s := &stream{p, messages, wishes, now(), map[int64]*Watch{}}
+	s := &stream{p, messages, wishes, now(), map[int64]*Watch{}, 0}
 	for i := 0; i < len(wishes) && err == nil; i++ {
 		wish := wishes[i]
 		create := &pb.WatchCreateRequest{WatchId: int64(i + 1), Key: []byte(wish.Key),
@@ -59,12 +61,16 @@ func (s *stream) record(h *History, response *pb.WatchResponse) {
 	case response.Canceled && response.CompactRevision == 0:
 		log.Fatalf("a watch at %v has ended: %v", s.client.Endpoints(), response)
 	case response.Created:
-		if s.wishes[id-1].From == 0 {
-			s.wishes[id-1].From = response.Header.Revision + 1
+		s.created++
+		watch := s.wishes[id-1]
+		if watch.From == 0 {
+			watch.From = response.Header.Revision + 1
+			watch.Created = now()
+			s.wishes[id-1].From = watch.From
+			s.tally.add("watches from now", 1)
 		} else {
 			s.tally.add("resumed watches", 1)
 		}
-		watch := s.wishes[id-1]
 		watch.URL = s.client.Endpoints()[0]
 		watch.Start = s.start
 		s.open[id] = &watch
@@ -139,9 +145,13 @@ func (p program) watchAmong(clients ...*clientv3.Client) {
 	}
 }
 
+// watchForAWhile ends by waiting until its watches have come as far as the log was by then.
 func (p program) watchForAWhile(wishes []Watch) {
-	ctx, cancel := context.WithTimeout(p.running, Time(2+p.Intn(14))*time.Second)
+	end := now() + Time(1+p.Intn(12))*time.Second
+	// A deadline would reach the front end, and its error would look like a broken stream.
+	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+	defer time.AfterFunc(end+patience-now(), cancel).Stop()
 	s, err := p.openStream(ctx, wishes)
 	if err != nil {
 		return
@@ -153,16 +163,44 @@ func (p program) watchForAWhile(wishes []Watch) {
 			time.Sleep(2 * time.Second)
 		}
 	}()
-	for {
+	isOpen := s.readUntil(func() bool { return now() > end || p.running.Err() != nil })
+	awaited := p.logged.Load()
+	isOpen = isOpen && s.readUntil(func() bool { return s.hasReached(awaited) })
+	if !isOpen && ctx.Err() == nil {
+		// A stream that has broken owes nothing.
+		return
+	}
+	if s.created < len(wishes) {
+		log.Fatalf("%v has not created a watch within %v", p.client.Endpoints(), patience)
+	}
+	for _, watch := range s.open {
+		watch.Awaited = awaited
+	}
+	p.tally.add("awaited watches", len(s.open))
+}
+
+// readUntil returns false if the stream ends first.
+func (s *stream) readUntil(isDone func() bool) bool {
+	for !isDone() {
 		response, err := s.Recv()
 		if err != nil {
-			return
+			return false
 		}
-		p.with(func(h *History) { s.record(h, response) })
-		if p.oneIn(1000) {
-			p.pause(3 * time.Second)
+		s.with(func(h *History) { s.record(h, response) })
+		if s.oneIn(1000) {
+			s.pause(3 * time.Second)
 		}
 	}
+	return true
+}
+
+func (s *stream) hasReached(revision int64) bool {
+	for _, watch := range s.open {
+		if !watch.hasReached(revision) {
+			return false
+		}
+	}
+	return s.created == len(s.wishes)
 }
 
 // keepLog watches all keys until the process ends, at one front end after another.
