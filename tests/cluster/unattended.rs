@@ -9,6 +9,7 @@ mod health;
 mod machine;
 mod mishaps;
 mod network;
+mod schedule;
 mod seeded;
 
 use std::path::{Path, PathBuf};
@@ -22,7 +23,7 @@ use testing::processes::{PATIENCE, path, print_reproduction_on_failure, wall};
 use self::clients::{Clients, DEFAULT_LEASE};
 use self::health::Health;
 use self::machine::{Machine, Part};
-use self::mishaps::Mishap;
+use self::mishaps::{Mishap, SLOW_DISKS_LEASE, SLOWEST_SYNC};
 
 /// Set for the process that runs one test in its namespaces.
 const INSIDE: &str = "UNATTENDED_INSIDE";
@@ -77,6 +78,16 @@ fn a_host_agent_that_hangs_is_restarted() {
 #[ignore = "needs root, and takes minutes: .ci/unattended"]
 fn two_machines_serve_after_all_have_lost_power() {
     on_a_fresh_cluster(Mishap::BlackoutAndOneStaysOff);
+}
+
+#[test]
+#[ignore = "needs root, and takes minutes: .ci/unattended"]
+fn a_lock_of_twenty_seconds_survives_the_slowest_disks() {
+    isolated(|| {
+        let mut site = Site::serving(install(None));
+        site.slow_all_disks(SLOWEST_SYNC, SLOW_DISKS_LEASE, Clients::assert_served);
+        site.finish();
+    });
 }
 
 /// The mishap hits the follower that would lead last.

@@ -75,10 +75,13 @@ impl Clients {
     }
 
     pub(super) fn assert_lock_is_held(&mut self) {
+        assert!(self.is_lock_held(), "the lock is lost");
+    }
+
+    pub(super) fn is_lock_held(&mut self) -> bool {
         let holder = self.holder.as_mut().unwrap();
         let key = STANDARD.encode(holder.stdout().trim());
-        let is_held = range(&json!({"key": key}))["count"] == "1" && !holder.has_ended();
-        assert!(is_held, "the lock is lost");
+        range(&json!({"key": key}))["count"] == "1" && !holder.has_ended()
     }
 
     /// Each writer gets a new answer, and the watch has shown all answered writes.

@@ -8,15 +8,22 @@ use nix::sys::signal::Signal;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_chacha::ChaCha8Rng;
-use testing::processes::{PATIENCE, path, poll};
+use testing::processes::{path, poll};
 
-use super::clients::DEFAULT_LEASE;
+use super::clients::{Clients, DEFAULT_LEASE};
 use super::machine::{Machine, Part, boot_all, cut_power, signal};
 use super::{Site, difato, file, network, say, shell};
 
 /// `RestartSec` of the unit difato-server.
 const RESTART: Duration = Duration::from_secs(1);
-const SLOW_SYNC: Duration = Duration::from_millis(700);
+pub(super) const SLOW_SYNC: Duration = Duration::from_millis(700);
+pub(super) const SLOWEST_SYNC: Duration = Duration::from_millis(1500);
+/// A lock with this lease must survive those on all machines, if nothing else happens.
+pub(super) const SLOW_DISKS_LEASE: Duration = Duration::from_secs(20);
+/// The other guards skip their turns once a guest has been silent for this long.
+const LEFT_BEHIND: Duration = Duration::from_secs(10);
+/// A guard may wait for 30 s before it starts a guest, which must then catch up.
+pub(super) const LIAR_STARTS: Duration = Duration::from_secs(90);
 
 /// Each has one machine as its victim.
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +82,21 @@ impl Mishap {
         series.extend([Mishap::Kill(Part::Host), Mishap::KillServer].choose(draw));
         series
     }
+
+    /// After this time it is over, or the other guards must know of it.
+    pub(super) fn length(self) -> Duration {
+        match self {
+            Mishap::Pause(time)
+            | Mishap::CutLink(time)
+            | Mishap::CutOff(time)
+            | Mishap::SlowLink(time)
+            | Mishap::SlowDisk(time)
+            | Mishap::PowerFailure(time) => time,
+            Mishap::Hang(_) | Mishap::Kill(Part::Guest) | Mishap::Liar => LEFT_BEHIND,
+            Mishap::Kill(Part::Host) | Mishap::KillServer => RESTART,
+            Mishap::Blackout | Mishap::BlackoutAndOneStaysOff => Duration::ZERO,
+        }
+    }
 }
 
 impl Site {
@@ -82,8 +104,16 @@ impl Site {
     pub(super) fn suffer(&mut self, mishap: Mishap, victim: usize) {
         self.clients.assert_lock_is_held();
         say(&format!("{mishap:?} at machine {victim}, while {} leads", self.health.sequencer));
-        let start = Instant::now();
-        cause(mishap, &mut self.machines, victim);
+        let mut start = Instant::now();
+        if matches!(mishap, Mishap::Liar) {
+            self.beside_liar(victim, |site| {
+                cause(mishap, &mut site.machines, victim);
+                site.await_end_of_liar(victim);
+            });
+            start = Instant::now();
+        } else {
+            cause(mishap, &mut self.machines, victim);
+        }
         self.await_health(start);
         if matches!(mishap, Mishap::Blackout | Mishap::BlackoutAndOneStaysOff) {
             self.clients.take_lock(DEFAULT_LEASE);
@@ -93,6 +123,26 @@ impl Site {
             self.machines[victim].boot();
             self.await_health(Instant::now());
         }
+    }
+
+    /// The disks stay slow for a whole lease, and until writes have succeeded.
+    pub(super) fn slow_all_disks(
+        &mut self,
+        delay: Duration,
+        lease: Duration,
+        assert_writes_succeed: impl FnOnce(&mut Clients),
+    ) {
+        self.clients.assert_lock_is_held();
+        self.clients.take_lock(lease);
+        say(&format!("each sync takes {delay:.2?} on all machines"));
+        self.machines.iter().for_each(|machine| machine.delay_syncs(delay));
+        sleep(lease);
+        assert_writes_succeed(&mut self.clients);
+        say("writes have succeeded");
+        self.machines.iter().for_each(|machine| machine.delay_syncs(Duration::ZERO));
+        self.await_health(Instant::now());
+        self.clients.assert_lock_is_held();
+        self.clients.take_lock(DEFAULT_LEASE);
     }
 }
 
@@ -143,14 +193,17 @@ pub(super) fn cause(mishap: Mishap, machines: &mut [Machine; 3], victim: usize) 
             cut_power(machines);
             boot_all(machines.iter_mut().filter(|it| it.id != victim));
         }
-        Mishap::Liar => plant_liar(machine, || {
-            let named = format!("ignored from server {victim}");
-            difato("put probe 1 --client 2").run().stderr.contains(&named)
-        }),
+        Mishap::Liar => {
+            plant_liar(machine, || {
+                let named = format!("ignored from server {victim}");
+                difato("put probe 1 --client 2").run().stderr.contains(&named)
+            });
+            restore_program(machine);
+        }
     }
 }
 
-/// Lets the guard start the faulty build as its guest, until a client has seen a lie.
+/// Lets the guard start the faulty build for each new guest. Waits until a client sees a lie.
 pub(super) fn plant_liar(machine: &Machine, is_named: impl Fn() -> bool) {
     let (program, [clean, faulty]) = (machine.program(), ["difato", "faulty"].map(file));
     let script = format!(
@@ -161,8 +214,12 @@ pub(super) fn plant_liar(machine: &Machine, is_named: impl Fn() -> bool) {
     fs::write(file("liar"), script).unwrap();
     shell(&format!("chmod +x liar; mv liar {}", path(&program)));
     signal(&[machine.pid(Part::Guest)], Signal::SIGKILL);
-    poll("a client names the liar", PATIENCE, Duration::from_millis(200), || {
+    poll("a client names the liar", LIAR_STARTS, Duration::from_millis(200), || {
         (is_named() && machine.has_a_liar()).then_some(())
     });
-    shell(&format!("ln difato clean; mv clean {}", path(&program)));
+}
+
+/// Its next guest is a correct one again.
+pub(super) fn restore_program(machine: &Machine) {
+    shell(&format!("ln difato clean; mv clean {}", path(&machine.program())));
 }

@@ -6,18 +6,23 @@ use std::{fs, thread};
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use testing::processes::poll;
 
-use super::clients::DEFAULT_LEASE;
 use super::crowd::Crowd;
 use super::front_end::FrontMishap;
-use super::mishaps::{Mishap, cause, plant_liar};
+use super::mishaps::{
+    LIAR_STARTS, Mishap, SLOW_DISKS_LEASE, SLOW_SYNC, SLOWEST_SYNC, cause, plant_liar,
+    restore_program,
+};
+use super::schedule::await_gap;
 use super::{PERIOD, Site, file, install, say, seed};
 use crate::faulty_guest;
 
 /// The single mishaps in each round after the first, which has one.
 const SINGLE_MISHAPS: usize = 4;
-/// A lock with this lease must survive slow disks that last longer.
-const SLOW_DISKS_LEASE: Duration = Duration::from_secs(20);
+/// Guests are replaced while the disks are slow, so the lease must also cover a change of the
+/// sequencer. The manual asks for 32 times the lag.
+const SYNCS_PER_LEASE: u32 = 20;
 
 struct Run {
     site: Site,
@@ -53,7 +58,9 @@ impl Run {
         self.slow_all_disks();
         for _ in 0..single_mishaps {
             let mishap = deal(&mut self.deck, Mishap::all, &mut self.draw);
-            self.site.suffer(mishap, self.draw.random_range(0..3));
+            let victim = self.draw.random_range(0..3);
+            await_gap(victim, mishap.length());
+            self.site.suffer(mishap, victim);
             self.crowd.assert_served();
         }
         let turns = self.site.turns();
@@ -62,41 +69,49 @@ impl Run {
         self.crowd.assert_served();
     }
 
-    /// One machine lies, and cannot recover between its mishaps. Each hits a front end too.
+    /// Each guest of one machine lies until its last mishap. Each mishap hits a front end too.
     fn series(&mut self) {
         let victim = self.draw.random_range(0..3);
+        await_gap(victim, Mishap::Liar.length());
+        self.site.clients.assert_lock_is_held();
         say(&format!("guest {victim} lies, while {} leads", self.site.health.sequencer));
         let front_ends = &self.crowd.front_ends;
         let lies = || front_ends.iter().map(|it| it.wrong_answers(victim)).sum::<u64>();
         let before = lies();
-        plant_liar(&self.site.machines[victim], || lies() > before);
+        self.site
+            .beside_liar(victim, |site| plant_liar(&site.machines[victim], || lies() > before));
         for mishap in Mishap::series(&mut self.draw) {
-            let other = deal(&mut self.front_deck, FrontMishap::all, &mut self.draw);
-            let front = self.draw.random_range(0..3);
-            say(&format!("{mishap:?} at machine {victim}, and {other:?} at front end {front}"));
+            self.hit_liar(mishap, victim);
+        }
+        self.site.beside_liar(victim, |site| site.await_end_of_liar(victim));
+    }
+
+    fn hit_liar(&mut self, mishap: Mishap, victim: usize) {
+        let other = deal(&mut self.front_deck, FrontMishap::all, &mut self.draw);
+        let front = self.draw.random_range(0..3);
+        self.site.beside_liar(victim, |site| {
+            poll("the liar runs", LIAR_STARTS, Duration::from_millis(200), || {
+                await_gap(victim, mishap.length());
+                site.machines[victim].has_a_liar().then_some(())
+            });
+        });
+        if matches!(mishap, Mishap::Kill(_) | Mishap::KillServer) {
+            restore_program(&self.site.machines[victim]);
+        }
+        say(&format!("{mishap:?} at machine {victim}, and {other:?} at front end {front}"));
+        self.site.beside_liar(victim, |site| {
             thread::scope(|scope| {
                 scope.spawn(|| self.crowd.front_ends[front].suffer(other));
-                cause(mishap, &mut self.site.machines, victim);
+                cause(mishap, &mut site.machines, victim);
             });
             self.crowd.assert_served();
-            self.site.clients.assert_lock_is_held();
-        }
+        });
     }
 
     fn slow_all_disks(&mut self) {
-        let delay = Duration::from_millis(self.draw.random_range(700..=1500));
-        let site = &mut self.site;
-        site.clients.assert_lock_is_held();
-        site.clients.take_lock(SLOW_DISKS_LEASE);
-        say(&format!("each sync takes {delay:?} on all machines"));
-        site.machines.iter().for_each(|machine| machine.delay_syncs(delay));
-        thread::sleep(SLOW_DISKS_LEASE);
-        self.crowd.assert_writes_succeed();
-        say("writes have succeeded");
-        site.machines.iter().for_each(|machine| machine.delay_syncs(Duration::ZERO));
-        site.await_health(Instant::now());
-        site.clients.assert_lock_is_held();
-        site.clients.take_lock(DEFAULT_LEASE);
+        let delay = self.draw.random_range(SLOW_SYNC..=SLOWEST_SYNC);
+        let lease = SLOW_DISKS_LEASE.max(delay * SYNCS_PER_LEASE);
+        self.site.slow_all_disks(delay, lease, |_| self.crowd.assert_writes_succeed());
         self.crowd.assert_served();
     }
 }
