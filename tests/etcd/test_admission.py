@@ -195,6 +195,19 @@ class Crowds(Clients):
         self.assertLess(max(answer.header.revision for answer in passed), revisions[50])
         self.until_logged("stalled while others waited")
 
+    def test_many_programs_get_values_that_the_front_end_did_not_expect_to_be_large(self):
+        keys = [b"large/%d" % number for number in range(10)]
+        stubs = [self.kv() for _ in range(300)]
+        for key in keys:
+            stubs[0].Put(rpc.PutRequest(key=key, value=LARGE_PUT.value), PATIENCE_S)
+        # All are connected before the first one asks.
+        for kv in stubs:
+            kv.Range(rpc.RangeRequest(key=b"small"), PATIENCE_S)
+        asked = zip(stubs, keys * 30, strict=True)
+        gets = [kv.Range.future(rpc.RangeRequest(key=key), 5 * PATIENCE_S) for kv, key in asked]
+        self.assertTrue(all(get.result().kvs[0].value == LARGE_PUT.value for get in gets))
+        self.assert_within_budget()
+
     def test_a_snapshot_counts_as_bulk_and_waits_for_its_memory(self):
         self.fill()
         self.call("Maintenance/Snapshot").send(rpc.SnapshotRequest(), flags=END_STREAM)

@@ -28,10 +28,13 @@ pub(crate) enum Work {
     Upload,
     /// The same for bulk.
     LargeUpload,
+    /// An ordered read whose reply the servers have dropped among too many long ones.
+    RepeatedRead,
 }
 
 /// By kind of work.
-const TURNS: [usize; 7] = [ORDERED_CALLS, LARGE_WRITES, UNKNOWN_LISTS, LARGE_READS, 1, 1, 1];
+const TURNS: [usize; 8] =
+    [ORDERED_CALLS, LARGE_WRITES, UNKNOWN_LISTS, LARGE_READS, 1, 1, 1, LARGE_READS];
 
 pub(crate) type Turn<'a> = SemaphorePermit<'a>;
 

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 
 use coordination_client::limits::{CHANGE_COST_BYTES, QUERY_IDLE_US};
 use coordination_client::{
-    Answer, Batch, BatchOutcome, Capacity, Compaction, Entry, Error, Found, Get, LevelInfo,
-    LimitsInfo, Operation, Outcome, Pages, Range, Refusal, Reply, Revision, Space, SpaceIdentity,
-    SpaceInfo, SpaceRequest,
+    Answer, Batch, BatchOutcome, Capacity, ClientError, Compaction, Entry, Error, Found, Get,
+    LevelInfo, LimitsInfo, Operation, Outcome, Pages, Range, Refusal, Reply, Revision, Space,
+    SpaceIdentity, SpaceInfo, SpaceRequest,
 };
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -17,8 +17,8 @@ use crate::bundles::bundled;
 use crate::context::Context;
 use crate::errors::{OVERTAKEN, Result, UNEXPECTED, failed, refused, require};
 use crate::limits::{
-    BULK_BYTES, LIMITS_INTERVAL, PROBE_INTERVAL, QUERY_TIMEOUT, REQUEST_TIMEOUT, RETRY_PAUSE,
-    UNSEEN_BYTES_PER_WRITE, WAKE_PAUSES,
+    BULK_BYTES, LIMITS_INTERVAL, PROBE_INTERVAL, QUERY_TIMEOUT, READ_REPEATS, REQUEST_TIMEOUT,
+    RETRY_PAUSE, UNSEEN_BYTES_PER_WRITE, WAKE_PAUSES,
 };
 use crate::turns::{Turn, Work};
 
@@ -105,8 +105,8 @@ impl Context {
     /// `sent`.
     async fn order(&self, request: SpaceRequest, sent: Instant) -> Result<Reply> {
         let asked = Instant::now();
-        let turns = self.turns_to_order(&request).await?;
-        let sent = if self.front.has_quorum() { sent + asked.elapsed() } else { sent };
+        let mut turns = self.turns_to_order(&request).await?;
+        let mut sent = if self.front.has_quorum() { sent + asked.elapsed() } else { sent };
         let writes = match &request {
             SpaceRequest::Batch(batch)
                 if !self.front.has_large_limits() && self.front.hub.follows() =>
@@ -116,6 +116,7 @@ impl Context {
             _ => 0,
         };
         let credit = if writes > 0 { self.front.hub.pace(writes).await } else { None };
+        let mut repeats = 0;
         let reply = loop {
             let grant = self.grant().await?;
             let space = grant.space(&request)?;
@@ -123,6 +124,16 @@ impl Context {
                 Err(Error::OldPolicy) => {
                     self.front.quorum.on_reply(sent, Instant::now());
                     Box::pin(self.reload(&grant.loaded, sent)).await?;
+                }
+                Err(Error::Unanswered(ClientError::Gone(_)))
+                    if request.only_reads() && repeats < READ_REPEATS =>
+                {
+                    self.front.quorum.on_reply(sent, Instant::now());
+                    repeats += 1;
+                    // It has turned out to be bulk, so it makes way for small calls.
+                    drop(turns);
+                    turns = [Some(self.turn(Work::RepeatedRead).await?), None];
+                    sent = Instant::now();
                 }
                 reply => break reply.map_err(failed)?,
             }

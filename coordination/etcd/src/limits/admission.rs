@@ -68,6 +68,8 @@ pub(crate) const ORDERED_CALLS: usize = 224;
 pub(crate) const LARGE_WRITES: usize = 8;
 /// Reads of one large page at a time.
 pub(crate) const LARGE_READS: usize = 4;
+/// How often a read is sent again because the servers have dropped its reply.
+pub(crate) const READ_REPEATS: usize = 8;
 /// Lists of unknown size at a time, while such lists turn out small.
 pub(crate) const UNKNOWN_LISTS: usize = 32;
 /// How long one keeps its turn while nothing long arrives. The cluster is then slow, not busy.
