@@ -62,6 +62,8 @@ pub struct ClientConfig {
     pub(crate) resume: Option<OrderId>,
     /// Set if this client shares its key.
     pub(crate) lane: Option<Fallback>,
+    /// See [`Self::with_full_window`].
+    pub(crate) full_window: bool,
     /// The key that signs plans. Without it, the client follows none (G8).
     pub(crate) admin_key: Option<PublicKey>,
     /// The folder in which the client saves a plan that it has followed.
@@ -136,9 +138,18 @@ impl ClientConfig {
             key_file,
             resume: None,
             lane: None,
+            full_window: false,
             admin_key: cluster.admin_key(),
             dir: None,
         })
+    }
+
+    /// Makes a lane ask for `max_in_flight` from the start, because widening it holds up all
+    /// requests (M6). Only a few processes of a key can have that much.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_full_window(self) -> ClientConfig {
+        ClientConfig { full_window: true, ..self }
     }
 
     /// Makes the client update `DIR/cluster.toml` when it follows the cluster to new keys or other

@@ -130,11 +130,14 @@ impl Driver {
             max_in_flight: config.max_in_flight,
             max_payload_bytes: config.max_payload_bytes,
         };
-        let session = match (config.resume, config.lane) {
+        let mut session = match (config.resume, config.lane) {
             (Some(first), _) => ClientSession::resume(session, first.count),
             (None, Some(fallback)) => ClientSession::in_lane(session, lane::token(), fallback),
             (None, None) => ClientSession::new(session),
         };
+        if config.full_window {
+            session.want_full_window();
+        }
         Driver {
             started: now,
             commands,

@@ -61,6 +61,31 @@ fn the_api_answers_as_etcd_does() {
     );
 }
 
+/// Starts a front end, and requires that a watch through it reports two puts.
+pub(crate) fn assert_watches(dir: PathBuf) {
+    let etcd = Place { dir, space: "etcd".into() }.serve("");
+    let mut watch = etcd.watch("'key': <k>");
+    for value in ["first", "second"] {
+        let revision = etcd.put("k", value);
+        assert_reports(&mut watch, revision..=revision);
+    }
+}
+
+/// Requires that a lease of 20 s holds beside many writes, which begin right after `trouble`.
+pub(crate) fn assert_keeps_a_lease(dir: PathBuf, trouble: impl FnOnce()) {
+    let etcd = Place { dir, space: "etcd".into() }.serve("");
+    etcd.ask("lease/grant", "'ID': 7, 'TTL': 20");
+    let mut renewals = Exchange::open(&etcd.address, "POST /v3/lease/keepalive", "");
+    trouble();
+    let mut writes = Vec::new();
+    for _ in 0..6 {
+        writes.extend((0..20).map(|_| etcd.begin("kv/put", "'key': <k>")));
+        renewals.send(&object("'ID': 7"));
+        has(&renewals.next(), "'TTL': '20'");
+    }
+    writes.iter_mut().for_each(|write| has(&write.next(), "'error': null"));
+}
+
 /// A space of a cluster.
 #[derive(Clone)]
 struct Place {

@@ -131,6 +131,17 @@ fn with_slow_syncs_watches_get_their_events_and_no_command_reports_an_outage() {
     });
 }
 
+#[test]
+#[ignore = "takes 20 s or more: .ci/run slow"]
+fn m6_a_front_end_keeps_a_lease_beside_many_writes_when_the_syncs_become_slow() {
+    let cluster = start(Builder::new(DIFATO).application("coordination").encrypted());
+    crate::etcd::assert_keeps_a_lease(cluster.folder.dir.clone(), || {
+        for call in [BACKGROUND, INLINE] {
+            delay(&cluster, HOST, call, SLOW_MS);
+        }
+    });
+}
+
 fn watch_with_syncs_of(ms: u32) {
     let cluster = start(Builder::new(DIFATO).application("coordination").encrypted());
     let folder = &cluster.folder;
@@ -141,6 +152,7 @@ fn watch_with_syncs_of(ms: u32) {
     }
     let dir = &folder.dir;
     std::thread::scope(|scope| {
+        scope.spawn(|| crate::etcd::assert_watches(dir.clone()));
         let library = scope.spawn(|| {
             runtime().block_on(async { tokio::time::timeout(SLOW_PATIENCE, watch_puts(dir)).await })
         });

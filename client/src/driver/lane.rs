@@ -47,6 +47,7 @@ impl Driver {
     pub(crate) fn second_lane(&mut self, _: Instant) -> Option<ClientConfig> {
         is_lane(self.session.session()).then(|| ClientConfig {
             lane: Some(Fallback::Refuse),
+            full_window: false,
             resume: None,
             dir: None,
             // Z5: it cannot know how much of the link this client takes.

@@ -18,7 +18,8 @@ use crate::{LeaseId, Result};
 /// The settings of a connection. It holds a claim on the client's key file.
 pub struct Config {
     /// The settings of the underlying client. A request fails after its `deadline`, 15 s by
-    /// default. With `max_in_flight` requests ahead, it may first wait as long for its turn.
+    /// default. With seven eighths of `max_in_flight` ahead, it may first wait as long for its
+    /// turn. The rest is left to renewals.
     pub transport: ClientConfig,
     pub(crate) client: u32,
     pub(crate) shortest_lease: Duration,

@@ -16,6 +16,8 @@ pub const LOCK_WATCHES: usize = 32;
 
 /// A request takes one place in flight, and one more for each this many bytes.
 pub(crate) const BYTES_PER_PLACE: usize = 16 << 10;
+/// One in so many places in flight is left to renewals and the other requests that go ahead.
+pub(crate) const PLACES_PER_RESERVED: usize = 8;
 /// The pause before the library tries again what is safe to repeat.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How often a lease is created if each has run out before its reply arrives.
@@ -53,7 +55,7 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long it does so before it tries to register again.
 pub(crate) const POLL_TIME: Duration = Duration::from_secs(5);
 /// After a page that took this long, none travels ahead. It would time out behind the others.
-pub(crate) const SLOW_PAGE: Duration = Duration::from_millis(500);
+pub(crate) const SLOW_PAGE: Duration = Duration::from_millis(250);
 /// Bytes of the key file of a space.
 pub(crate) const MAX_KEY_FILE_BYTES: u64 = 16 << 10;
 /// How often a connection looks for the key file of a space that has none, or a bad one.

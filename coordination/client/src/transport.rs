@@ -14,7 +14,8 @@ use tokio::time::timeout;
 use crate::identity::Claim;
 use crate::large::UNKNOWN;
 use crate::limits::{
-    BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES, RENEWAL_LANE_REQUESTS, REPEATED_BYTES,
+    BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES, PLACES_PER_RESERVED,
+    RENEWAL_LANE_REQUESTS, REPEATED_BYTES,
 };
 use crate::renewal_lane::RenewalLane;
 use crate::turns::Turns;
@@ -140,7 +141,8 @@ impl Transport {
     ) -> (Transport, watch::Receiver<News>) {
         // At a limited rate, a renewal waits half a second at most.
         let by_rate = if rate == 0 { usize::MAX } else { (rate / 2) as usize };
-        let all_places = config.max_in_flight.min(by_rate).clamp(1, MAX_IN_FLIGHT);
+        let window = config.max_in_flight.min(MAX_IN_FLIGHT);
+        let all_places = (window - window / PLACES_PER_RESERVED).min(by_rate).max(1);
         let deadline = config.deadline;
         let (takes_large, marks) =
             (config.max_payload_bytes() >= LARGE_MESSAGE_BYTES, false.into());

@@ -22,6 +22,9 @@ pub(super) const CONTROL: Ticket = Ticket(u64::MAX);
 const SPREAD: u64 = 1 << 20;
 /// A window that is too small grows by this factor.
 const GROWTH: usize = 4;
+/// The factor if a request has waited for [`SLOW_ANSWER`]. Each step then costs a slow round.
+const SLOW_GROWTH: usize = 16;
+const SLOW_ANSWER: Micros = Micros::from_ms(1_000);
 const MAX_DOUBLINGS: u32 = 6;
 
 /// What a process does if its cluster shares no keys.
@@ -83,6 +86,8 @@ pub(super) struct Lane {
     window: usize,
     /// The window to ask for when all requests are answered, or has been asked for.
     wanted: usize,
+    /// `OPEN` and `KEEP` ask for at least this window.
+    least: usize,
     /// No larger window is asked for before this.
     grow_at: Micros,
     answered_at: Micros,
@@ -105,6 +110,7 @@ impl Lane {
             // A resumed lane takes all that may have been in flight, until it has an answer.
             window: if token.is_some() { LANE_WINDOW } else { MAX_IN_FLIGHT },
             wanted: 0,
+            least: 0,
             grow_at: Micros(0),
             answered_at: Micros(0),
             failure: None,
@@ -182,6 +188,11 @@ impl ClientSession {
         ClientSession { lane, ..ClientSession::new(config) }
     }
 
+    /// M6: makes each lane ask for its largest window from the start.
+    pub fn want_full_window(&mut self) {
+        self.lane.iter_mut().for_each(|lane| lane.least = self.config.max_in_flight);
+    }
+
     /// Says that so many requests wait to be submitted. Opens, confirms or widens the lane as
     /// necessary; [`Self::has_room`] then shows when that is done. Call it after every input.
     ///
@@ -211,7 +222,10 @@ impl ClientSession {
             State::Probing { pause: None, .. } => return self.open(now, waiting.min(most), out),
             State::Open => {
                 if in_flight + waiting > lane.window && now >= lane.grow_at {
-                    lane.wanted = most.min((in_flight + waiting).max(GROWTH * lane.window));
+                    let oldest = self.entries.values().next();
+                    let is_slow = oldest.is_some_and(|it| now.since(it.began) >= SLOW_ANSWER);
+                    let grown = lane.window * if is_slow { SLOW_GROWTH } else { GROWTH };
+                    lane.wanted = most.min((in_flight + waiting).max(grown).max(lane.wanted));
                 }
                 let is_doubted = now.since(lane.answered_at) >= LANE_DOUBTED;
                 if in_flight == 0 && is_doubted && !broken(Canary::M5Unchecked) {
@@ -287,6 +301,7 @@ impl ClientSession {
 
     fn send_control(&mut self, now: Micros, next: State, window: usize, out: &mut Vec<Output>) {
         let Some(lane) = &mut self.lane else { return };
+        let window = if next == State::Closed { window } else { window.max(lane.least) };
         (lane.state, lane.wanted) = (next, window);
         let control = Control { token: lane.token.unwrap_or_default(), window: window as u32 };
         self.number_and_send(now, CONTROL, control.encode(), out);

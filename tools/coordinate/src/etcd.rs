@@ -64,7 +64,7 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     let mut hangup = signal(SignalKind::hangup()).context("cannot listen for signals")?;
     let mut settings = Settings::new(&Sources::read(&args.flags.0, env::vars_os())?)?;
     let dir = args.target.dir()?;
-    let config = Config::load(&dir, args.target.client)?;
+    let mut config = Config::load(&dir, args.target.client)?;
     settings.front.requires_auth = args.require_auth;
     settings.front.memory_budget = args.memory_budget.unwrap_or_else(|| machine_memory() / 2);
     allow_all_files();
@@ -77,6 +77,7 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
         progress_interval: settings.progress_interval,
         warn: output::eprint_nonblocking,
     };
+    config.transport = config.transport.with_full_window();
     let mut interrupt = Interrupt::new()?;
     let server = tokio::select! {
         server = Server::start_with(config, ports, options, settings.front.clone()) => server?,

@@ -3,7 +3,7 @@
 use super::*;
 use crate::client_session::slow_link::LinkCanary::*;
 use crate::client_session::slow_link::catches;
-use crate::lanes::{FIRST_LANE, Token};
+use crate::lanes::{Control, FIRST_LANE, Token};
 use crate::limits::AVOID_FIRST;
 use crate::routes::Routes;
 
@@ -234,4 +234,62 @@ fn m2_a_lane_opens_although_slow_servers_answer_the_probe_far_apart() {
         story.session.want_room(story.now, 1, &mut story.out).unwrap();
         assert_eq!(story.sent().len(), 1);
     });
+}
+
+impl Story {
+    /// Answers all requests with their payloads. Returns the window that one of them asks for.
+    fn grant_window(&mut self) -> Option<u32> {
+        let sent = Vec::from_iter(self.session.entries.values().map(|it| it.message.clone()));
+        for OrderMessage { id, payload, .. } in &sent {
+            for server in [0, 1] {
+                let echo = reply(id.count, id.count, payload, here(payload));
+                self.reply(server, Reply { session: id.session, ..echo });
+            }
+        }
+        sent.iter().find_map(|it| Some(Control::decode(&it.payload)?.window))
+    }
+
+    fn want_room(&mut self, waiting: usize) {
+        self.session.want_room(self.now, waiting, &mut self.out).unwrap();
+    }
+}
+
+/// A session that has `f + 1` offers of a lane.
+fn about_to_open() -> Story {
+    let mut story = sending(&[]);
+    story.session.config.max_in_flight = 256;
+    story.session.lane = Some(Lane::new(3, Some(Token::default()), Fallback::Refuse));
+    story.want_room(1);
+    for server in [1, 2] {
+        story.say(server, ToClient::Stale { session: FIRST_LANE, count: 0 });
+    }
+    story
+}
+
+#[test]
+fn m6_a_full_window_is_asked_for_at_once_and_after_a_pause_but_not_by_close() {
+    let mut story = about_to_open();
+    story.session.want_full_window();
+    for _ in 0..2 {
+        story.want_room(1);
+        assert_eq!(story.grant_window(), Some(256));
+        story.wait(crate::limits::LANE_DOUBTED);
+    }
+    story.session.close(story.now, &mut story.out);
+    assert_eq!(story.grant_window(), Some(0));
+}
+
+#[test]
+fn m6_a_window_grows_in_fewer_steps_if_answers_are_slow() {
+    for (answer_ms, window) in [(10, 16), (1_000, 64)] {
+        let mut story = about_to_open();
+        story.want_room(4);
+        story.grant_window();
+        story.step(Input::Broadcast { ticket: Ticket(1), payload: Vec::new() });
+        story.wait(Micros::from_ms(answer_ms));
+        story.want_room(5);
+        story.grant_window();
+        story.want_room(5);
+        assert_eq!(story.grant_window(), Some(window));
+    }
 }

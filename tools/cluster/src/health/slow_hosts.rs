@@ -38,9 +38,11 @@ fn may_wait_for_sync(report: &StatusReport) -> bool {
     }
 }
 
-/// A guest needs a ticket of its host to answer. If a disk is slow, this gives it more time.
+/// A guest needs a ticket of its host to answer. This gives it more time if a disk is known to be
+/// slow, or if the cluster would otherwise count as down.
 pub(super) async fn ask_again(operator: &Operator, reports: &mut [StatusReport]) {
-    if !reports.iter().flatten().any(is_only_slow) {
+    let late = reports.iter().filter(|it| may_wait_for_sync(it)).count();
+    if late <= operator.cluster.f && !reports.iter().flatten().any(is_only_slow) {
         return;
     }
     let mut queries = JoinSet::new();
