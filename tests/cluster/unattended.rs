@@ -85,7 +85,10 @@ fn two_machines_serve_after_all_have_lost_power() {
 fn a_lock_of_twenty_seconds_survives_the_slowest_disks() {
     isolated(|| {
         let mut site = Site::serving(install(None));
-        site.slow_all_disks(SLOWEST_SYNC, SLOW_DISKS_LEASE, Clients::assert_served);
+        site.slow_all_disks(SLOWEST_SYNC, SLOW_DISKS_LEASE, |clients| {
+            clients::assert_new_lock_holds(SLOW_DISKS_LEASE);
+            clients.assert_served();
+        });
         site.finish();
     });
 }

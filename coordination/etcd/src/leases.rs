@@ -1,7 +1,8 @@
-//! The service `Lease`. Every renewal is ordered: the front end never answers one by itself.
+//! The service `Lease`. Only an ordered renewal extends the time that a caller is promised.
 
 mod bundling;
 mod keep_alive;
+mod slow_grants;
 
 use std::ops::Range;
 
@@ -13,6 +14,7 @@ use tokio::time::Instant;
 
 use self::bundling::Bundling;
 pub(crate) use self::keep_alive::keep_alive;
+use self::slow_grants::SlowGrants;
 use crate::auth::needs;
 use crate::bulk::in_background;
 use crate::context::Context;
@@ -32,6 +34,7 @@ pub(crate) const OWN_LEASES: Range<LeaseId> = -(3 << 61)..-(3 << 61) + (1 << 48)
 #[derive(Default)]
 pub(crate) struct Renewals {
     bundling: Bundling,
+    slow_grants: SlowGrants,
     /// Notified when leases have run out, but have not ended yet.
     overdue: Notify,
 }
@@ -102,12 +105,16 @@ pub(crate) async fn grant(context: &Context, request: LeaseGrantRequest) -> Resu
     let id = if request.id == 0 { random_id().map_err(failed)? } else { not_own(request.id)? };
     // The library raises it to the shortest lease.
     let ttl_ms = (request.ttl.max(1) as u64).saturating_mul(1000);
+    let sent = Instant::now();
     let reply = context.request(SpaceRequest::Lease { number: Some(id), ttl_ms }).await?;
+    context.front.renewals.slow_grants.on_grant(id, &reply, sent, Instant::now());
     renewed(&context.front, id, reply)
 }
 
 pub(crate) async fn revoke(context: &Context, request: LeaseNumber) -> Result<HeaderResponse> {
-    Ok(context.front.done(context.ask(SpaceRequest::End(not_own(request.id)?)).await?.0))
+    let (revision, _) = context.ask(SpaceRequest::End(not_own(request.id)?)).await?;
+    context.front.renewals.slow_grants.on_revoke(request.id);
+    Ok(context.front.done(revision))
 }
 
 pub(crate) async fn time_to_live(

@@ -135,7 +135,9 @@ impl Server {
             // The command reports that from `Coordination::reach`.
             Err(Error::Unanswered(ClientError::Deadline(why))) if why.no_lane.is_some() => {}
             Err(_) if front.waits_for_a_lane().await => {}
-            Err(_) => shared.warn("the cluster does not answer; requests time out until it does"),
+            Err(_) => shared.warn(
+                "the cluster does not answer yet; `difato status` shows whether it is slow or down",
+            ),
             // This loads the policy, so that even an idle front end refuses an older one (A11).
             Ok(_) if front.is_encrypted()? => drop(context.info().await),
             Ok(_) => {}

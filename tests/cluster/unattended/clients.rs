@@ -190,6 +190,15 @@ fn ask(call: &str, request: &Value) -> Result<Value, String> {
     if exchange.status == 200 { Ok(answer) } else { Err(answer.to_string()) }
 }
 
+/// L5: with its default dial time-out, `etcdctl` gives the first renewal only 3 s.
+pub(super) fn assert_new_lock_holds(lease: Duration) {
+    let ttl = format!("--ttl={}", lease.as_secs());
+    let mut holder = CommandLine::new("etcdctl", ["lock", &ttl, "new"]).spawn();
+    until("the new lock is taken", || holder.stdout().contains('\n'));
+    thread::sleep(lease);
+    assert!(!holder.has_ended(), "{}", holder.stderr());
+}
+
 fn watch(from: u64) -> Running {
     etcdctl(&["watch", "", "--prefix", &format!("--rev={from}"), "--write-out=json"])
 }

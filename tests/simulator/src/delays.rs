@@ -150,7 +150,10 @@ impl World {
         self.work(MINUTE_MS / 2, CHANGE_MS, "with a quick majority")?;
         let Delays { disk, link } = self.machines.delays[n - 1];
         let lag_ms = if n == 3 { 2 * disk.plus(link).0 / 1_000 } else { 0 };
-        self.replace_sequencer(LAGS_PER_FAILOVER * lag_ms, "with a quick majority and a faulty sequencer")
+        self.replace_sequencer(
+            LAGS_PER_FAILOVER * lag_ms,
+            "with a quick majority and a faulty sequencer",
+        )
     }
 
     /// Returns the servers whose guests are silent.

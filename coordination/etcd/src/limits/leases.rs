@@ -26,3 +26,11 @@ pub(crate) const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const LEVEL_INTERVAL: Duration = Duration::from_secs(5);
 /// What a list of leases takes of the budget, until it is known to be longer.
 pub(crate) const LISTED_LEASES_BYTES: usize = 8 << 20;
+/// L5: a grant that takes so long is slow. Its first renewal waits at least as long.
+pub(crate) const SLOW_GRANT: Duration = Duration::from_millis(600);
+/// L5: how long a slow grant is remembered.
+pub(crate) const SLOW_GRANT_KEPT: Duration = Duration::from_secs(3);
+/// L5: the slow grants that are remembered.
+pub(crate) const SLOW_GRANTS: usize = 2048;
+/// L5: so many renewals of such a lease show that its caller is about to give up.
+pub(crate) const IMPATIENT_RENEWALS: u64 = 3;

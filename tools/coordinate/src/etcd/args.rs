@@ -40,7 +40,7 @@ pub struct EtcdArgs {
 }
 
 fn memory_budget(text: &str) -> Result<u64, String> {
-    let bytes = size(text).ok().filter(|bytes| *bytes >= MIN_MEMORY_BUDGET);
+    let bytes = Some(size(text)?).filter(|bytes| *bytes >= MIN_MEMORY_BUDGET);
     bytes.ok_or_else(|| format!("expected a size of at least {}MiB", MIN_MEMORY_BUDGET >> 20))
 }
 
