@@ -13,6 +13,7 @@
 //! | `query` | the reads that need no ordering |
 //! | `reply`, `error` | what the service answers |
 //! | `wire`, `codec`, `validation` | their bytes, and the checks that need no state |
+//! | `kept_buffer` | the memory that long messages use in turn |
 //! | `service` | the state machine that servers run |
 //! | [`level`], `rules` | a cluster's level and capacity, and the rules of each level |
 //! | [`first_settings`] | the level and the capacity with which a cluster begins |
@@ -28,6 +29,8 @@ mod envelope;
 mod error;
 pub mod first_settings;
 mod import;
+#[doc(hidden)]
+pub mod kept_buffer;
 mod key;
 mod large;
 pub mod level;

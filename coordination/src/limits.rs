@@ -53,6 +53,11 @@ pub const BYTES_PER_EXAMINED: usize = 512;
 pub(crate) const LIGHT_WORK_BYTES: u64 = 64 << 10;
 /// Bytes that one read returns, unless its first entry is larger.
 pub const READ_BYTES: usize = 256 << 10;
+/// A shorter message does not use a kept buffer. No result depends on this.
+pub(crate) const KEPT_BUFFER_FROM_BYTES: usize = 64 << 10;
+/// Values stay in their reply if it is larger than they are by at most one of so many parts. No
+/// result depends on this.
+pub(crate) const SHARED_REPLY_WASTE_PART: usize = 4;
 
 /// Changes in the history of a space, without large limits.
 pub const HISTORY_CHANGES: usize = 10_000;

@@ -163,6 +163,8 @@ mod writing;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+#[doc(hidden)]
+pub use coordination::kept_buffer::KeptBuffer;
 #[doc(inline)]
 pub use coordination::{
     Batch, Bytes, DEFAULT_SPACE, Entry, Error as Refusal, Event, Field, Key, Range, Revision, key,

@@ -223,13 +223,13 @@ impl Transport {
         &self,
         payload: Vec<u8>,
         freshness: Freshness,
-    ) -> impl Future<Output = Option<QueryReply>> + Send + Sync + use<> {
+    ) -> impl Future<Output = Option<Vec<u8>>> + Send + Sync + use<> {
         let result = self.client().ok().map(|client| client.query(payload, freshness));
         let renewals = self.renewals.clone();
         async move {
             let bytes = result?.await?;
             renewals.note_message(bytes.len());
-            QueryReply::decode(&bytes)
+            Some(bytes)
         }
     }
 

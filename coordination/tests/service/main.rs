@@ -21,6 +21,7 @@ mod imports;
 mod lanes;
 mod large;
 mod leases;
+mod lists;
 mod mass_deletions;
 mod model;
 mod queries;

@@ -66,6 +66,7 @@ pub(crate) fn run(mut bytes: &[u8]) {
 
 /// What a decoder accepts survives another round trip.
 fn decode(bytes: &[u8]) {
+    assert_eq!(QueryReply::decode_shared(bytes.to_vec()), QueryReply::decode(bytes));
     if let Ok(request) = Request::decode(bytes) {
         assert_eq!(Request::decode(&request.encode()), Ok(request));
     }
@@ -84,6 +85,10 @@ fn decode(bytes: &[u8]) {
 fn open(key: &SpaceKey, asked: &mut SpaceRequest, message: &[u8]) {
     if let Ok(Request::Space(_, request)) = Request::decode(message) {
         *asked = request;
+    }
+    let result = key.open_result(asked, message.to_vec());
+    if let Some(Ok(Answer::Batch(done))) = result.map(|it| it.reply.answer) {
+        assert!(!has_value(&done), "{done:?}");
     }
     let Ok(Reply { answer: Ok(mut answer), .. }) = Reply::decode(message) else { return };
     if let Answer::Batch(done) = &answer
