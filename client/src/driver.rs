@@ -151,7 +151,7 @@ impl Driver {
             session,
             may_be_resumed: false,
             is_contested: false,
-            reading: Reading::new(config.servers.len(), micros(config.resend)),
+            reading: Reading::new(&config, micros(config.resend)),
             receives_until: now,
             listening: None,
             presences: Vec::new(),

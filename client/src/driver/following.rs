@@ -112,7 +112,7 @@ impl Driver {
         (self.connections, self.missed) = (connections(&config), vec![false; n]);
         (self.renewals, self.first) = (renewing::schedule(&config), 0);
         self.session.follow(self.micros_at(now), cluster, config.order_keys.clone());
-        self.reading.asker.follow(n);
+        self.reading.follow(&config);
         self.news.follow(n);
         if let Some(listening) = &mut self.listening {
             listening.listener.follow(cluster, n);

@@ -117,6 +117,7 @@ impl<R: Words, W: WordsMut> Port<'_, '_, R, W> {
     /// more to do at once.
     pub fn finish_turn(&mut self, driver: &mut impl Driver) -> bool {
         self.write_frames(driver);
+        self.guest.exchange_vouchers(self.now, self.registers);
         driver.before_ring(self.guest);
         // If replies left before the ring, a slow application would delay this guest's votes.
         if driver.has_doorbell() && self.registers.must_ring() {
