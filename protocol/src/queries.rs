@@ -125,9 +125,13 @@ pub struct QueryResult {
 impl QueryResult {
     /// The result with these bytes. A long one includes them only if they are wanted.
     pub fn new(order: OrderNumber, bytes: Vec<u8>, wants_bytes: bool) -> QueryResult {
+        QueryResult::shared(order, bytes.into(), wants_bytes)
+    }
+
+    pub(crate) fn shared(order: OrderNumber, bytes: Bytes, wants_bytes: bool) -> QueryResult {
         let (digest, len) = (Digest::of(&[&bytes]), u32::try_from(bytes.len()).unwrap_or(u32::MAX));
         let result = QueryResult { order, digest, len, bytes: None };
-        QueryResult { bytes: (wants_bytes || result.is_short()).then(|| bytes.into()), ..result }
+        QueryResult { bytes: (wants_bytes || result.is_short()).then_some(bytes), ..result }
     }
 
     /// Whether its bytes, if it has any, fit its digest.
