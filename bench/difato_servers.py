@@ -10,7 +10,7 @@ from typing import Any
 
 from network import LOCALHOST
 from processes import START_TIMEOUT_S, Group, poll, run, stop
-from servers import MEMBERS, Cluster, Setup
+from servers import Cluster, Setup
 
 # The name and the password of a user who is not root.
 USER = ("bench", "only on loopback")
@@ -37,8 +37,9 @@ def native(program: str, setup: Setup, quick: bool = False,
     folder, network = setup.folder / "cluster", setup.network
     program = located(program)
     machines = ["--machines", ",".join(network.hosts)] if network.group else []
+    count = len(setup.members)
     run(program, "cluster", "init", folder, "--application", "coordination", *machines,
-        *["--encrypted"] * encrypted)
+        "--f", count // 2, *["--encrypted"] * encrypted)
     if quick:
         settings = folder / "server.toml"
         settings.write_text(settings.read_text().replace("always_sync_first = true", ""))
@@ -54,21 +55,21 @@ def native(program: str, setup: Setup, quick: bool = False,
         return max(up, key=lambda server: server["term"])
 
     def figures() -> dict[str, float]:
-        if len(up := status()) != len(MEMBERS) - setup.one_down:
+        if len(up := status()) != count - setup.one_down:
             group.fail(f"has {len(up)} servers up after the measurement")
         return {"sequencer_changes": max(server["term"] for server in up)}
 
     with ExitStack() as stack:
         group, servers = Group("difato", setup.folder, stack), []
-        for i in MEMBERS:
+        for i in setup.members:
             servers.append(group.start(*network.servers[i], program, "server", "run",
                                        "--dir", folder, "--id", i))
             # It stops its host agent and its guest before the group kills it.
             stack.callback(stop, servers[-1])
-        group.wait_until(lambda log: log.count("its guest runs in the sandbox") >= len(MEMBERS)
-                         and len(status()) == len(MEMBERS))
+        group.wait_until(lambda log: log.count("its guest runs in the sandbox") >= count
+                         and len(status()) == count)
         if setup.one_down:
-            follower = servers.pop((status()[0]["sequencer"] - 1) % len(MEMBERS))
+            follower = servers.pop((status()[0]["sequencer"] - 1) % count)
             stop(follower)
         pids = [pid for server in servers for pid in children(server.pid)]
         yield Cluster("difato", str(folder), pids, figures=figures, newest=newest)
@@ -96,11 +97,13 @@ def etcd_api(program: str, setup: Setup, cluster: Cluster, *flags: str) -> Itera
 
 
 @contextmanager
-def front_end(program: str, setup: Setup, encrypted: bool = False,
-              users: bool = False) -> Iterator[Cluster]:
-    """Runs the servers, and `difato etcd` before them."""
-    with (native(program, setup, encrypted=encrypted) as servers,
-          etcd_api(program, setup, servers) as cluster):
+def front_end(program: str, setup: Setup, encrypted: bool, users: bool = False,
+              count: int = 1) -> Iterator[Cluster]:
+    """Runs the servers, and `count` times `difato etcd` before them. Clients use the first."""
+    with native(program, setup, encrypted=encrypted) as servers, ExitStack() as stack:
+        fronts = [stack.enter_context(etcd_api(program, setup, servers)) for _ in range(count)]
+        cluster = fronts[0]._replace(pids=[front.pids[0] for front in fronts] + servers.pids,
+                                     endpoints=tuple(front.address for front in fronts))
         if users:
             add_user(setup, cluster.address)
         yield cluster._replace(user=USER if users else None)

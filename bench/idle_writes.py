@@ -20,9 +20,9 @@ sys.dont_write_bytecode = True
 # ruff: noqa: E402
 from difato_servers import located
 from processes import Group, run, stop
-from servers import MEMBERS
 from tables import show
 
+MEMBERS = range(3)
 ROOT = Path(__file__).resolve().parent.parent
 SECTOR_BYTES = 512
 DAY_S = 86_400

@@ -1,4 +1,4 @@
-"""Where three servers and their client run: on loopback, or each in a network namespace."""
+"""Where the servers and their client run: on loopback, or each in a network namespace."""
 
 import json
 import sys
@@ -12,18 +12,17 @@ import namespaces
 from processes import Group
 
 LOCALHOST = "127.0.0.1"
-SERVERS = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
-CLIENT = "10.0.0.4"
+CLIENT = "10.0.0.100"
 PROBES = [sys.executable, str(Path(__file__).resolve().with_name("probes.py"))]
 
 
 class Network(NamedTuple):
-    """The default is loopback."""
+    """The machines of one cluster."""
 
     # Each server's address.
-    hosts: list[str] = [LOCALHOST] * len(SERVERS)
+    hosts: list[str]
     # The words that run a command on each server's machine, and on the client's.
-    servers: list[list[str]] = [[]] * len(SERVERS)
+    servers: list[list[str]]
     client: list[str] = []
     # The processes that hold the namespaces and delay the packets.
     group: Group | None = None
@@ -47,15 +46,21 @@ class Network(NamedTuple):
         figures |= {"round_trip_us": median(times), "round_trip_max_us": max(times)}
 
 
+def loopback(count: int) -> Network:
+    """The network of that many servers on this machine."""
+    return Network([LOCALHOST] * count, [[]] * count)
+
+
 @contextmanager
-def start(folder: Path, round_trip_ms: int | None) -> Iterator[Network]:
+def start(folder: Path, round_trip_ms: int | None, count: int = 3) -> Iterator[Network]:
     """Yields a network with this round trip between any two machines, or without one loopback."""
     if round_trip_ms is None:
-        yield Network()
+        yield loopback(count)
         return
     (folder / "network").mkdir()
     with ExitStack() as stack:
         group = Group("the network", folder / "network", stack)
-        nodes = namespaces.network(group, [*SERVERS, CLIENT], round_trip_ms / 2)
+        hosts = [f"10.0.0.{number + 1}" for number in range(count)]
+        nodes = namespaces.network(group, [*hosts, CLIENT], round_trip_ms / 2)
         *servers, client = (node.enter(mounts=False) for node in nodes)
-        yield Network(SERVERS, servers, client, group)
+        yield Network(hosts, servers, client, group)

@@ -1,4 +1,4 @@
-"""Starts and stops the clusters of etcd and ZooKeeper, which have three members."""
+"""Starts and stops the clusters of etcd and ZooKeeper."""
 
 import json
 import os
@@ -12,7 +12,6 @@ from typing import Any, NamedTuple
 from network import PROBES, Network
 from processes import START_TIMEOUT_S, Group, poll, ports_by_kind, run
 
-MEMBERS = range(3)
 ZOOKEEPER_JAR = "/usr/share/java/zookeeper.jar"
 
 
@@ -29,6 +28,11 @@ class Setup(NamedTuple):
     # The program of etcd.
     etcd: str = "etcd"
 
+    @property
+    def members(self) -> range:
+        """The numbers of the servers."""
+        return range(len(self.network.hosts))
+
 
 class Cluster(NamedTuple):
     """A running cluster, as the driver needs to know it."""
@@ -44,6 +48,8 @@ class Cluster(NamedTuple):
     user: tuple[str, str] | None = None
     # Of DifATo, returns the status of a server in the highest term.
     newest: Callable[[], dict[str, Any]] = dict
+    # The addresses of all members that are up, or of all front ends.
+    endpoints: tuple[str, ...] = ()
 
 
 class Peer(NamedTuple):
@@ -56,10 +62,10 @@ class Peer(NamedTuple):
     jit: bool = False
 
 
-def share_of_cores(member: int) -> str:
+def share_of_cores(setup: Setup, member: int) -> str:
     """A member's cores, as with `difato bench coordination --pin`. The leader is member 0."""
     cores = sorted(os.sched_getaffinity(0))
-    each = max(len(cores) // len(MEMBERS), 1)
+    each = max(len(cores) // len(setup.members), 1)
     return ",".join(map(str, cores[member * each % len(cores):][:each]))
 
 
@@ -70,12 +76,13 @@ def running(protocol: str, setup: Setup, commands: list[list[str]], ports: list[
     network = setup.network
     if setup.pin:
         # Pinned from the start, Go and the JVM choose the number of their threads accordingly.
-        commands = [["taskset", "--cpu-list", share_of_cores(i), *commands[i]] for i in MEMBERS]
+        commands = [["taskset", "--cpu-list", share_of_cores(setup, i), *commands[i]]
+                    for i in setup.members]
     environment = {key: value for key, value in os.environ.items() if not key.startswith("ETCD_")}
     with ExitStack() as stack:
         group = Group(protocol, setup.folder, stack)
         members = {}
-        for i in MEMBERS:
+        for i in setup.members:
             member = group.start(*network.servers[i], *commands[i], environment=environment)
             members[f"{network.hosts[i]}:{ports[i]}"] = member
 
@@ -93,13 +100,14 @@ def running(protocol: str, setup: Setup, commands: list[list[str]], ports: list[
         first = list(members).index(address)
         if setup.pin:
             for i, member in enumerate(members.values()):
-                cores = share_of_cores((i - first) % len(MEMBERS))
+                cores = share_of_cores(setup, (i - first) % len(setup.members))
                 run("taskset", "--all-tasks", "--pid", "--cpu-list", cores, member.pid)
         if setup.one_down:
             follower = members.pop(list(members)[first - 1])
             group.members.remove(follower)
             follower.kill()
-        yield Cluster(protocol, address, [member.pid for member in members.values()], authority)
+        yield Cluster(protocol, address, [member.pid for member in members.values()], authority,
+                      endpoints=tuple(members))
         if leader() != address:
             print(f"warning: {protocol} changed its leader while it was measured", file=sys.stderr)
 
@@ -122,16 +130,17 @@ def certify(setup: Setup) -> list[str]:
 
 def etcd(setup: Setup, tls: bool = False) -> AbstractContextManager[Cluster]:
     """Runs etcd with default settings. TLS covers both the clients' and the members' links."""
-    ports = ports_by_kind(2, MEMBERS)
+    members = setup.members
+    ports = ports_by_kind(2, members)
     hosts = setup.network.hosts
     scheme = "https" if tls else "http"
-    clients, peers = ([f"{scheme}://{hosts[i]}:{kind[i]}" for i in MEMBERS] for kind in ports)
+    clients, peers = ([f"{scheme}://{hosts[i]}:{kind[i]}" for i in members] for kind in ports)
     flags, ca = certify(setup) if tls else [], setup.folder / "ca.crt"
     commands = [[setup.etcd, "--name", f"m{i}", "--data-dir", f"m{i}", *flags,
                  "--listen-client-urls", clients[i], "--advertise-client-urls", clients[i],
                  "--listen-peer-urls", peers[i], "--initial-advertise-peer-urls", peers[i],
-                 "--initial-cluster", ",".join(f"m{j}={peers[j]}" for j in MEMBERS)]
-                for i in MEMBERS]
+                 "--initial-cluster", ",".join(f"m{j}={peers[j]}" for j in members)]
+                for i in members]
     if tls:
         return running("etcd", setup, commands, ports[0], ["etcd-tls", str(ca)], ca.read_text())
     return running("etcd", setup, commands, ports[0], ["etcd"])
@@ -139,9 +148,9 @@ def etcd(setup: Setup, tls: bool = False) -> AbstractContextManager[Cluster]:
 
 def zookeeper(setup: Setup) -> AbstractContextManager[Cluster]:
     """Runs ZooKeeper with Debian's time-outs, without admin server and connection limit."""
-    clients, quorum, election = ports_by_kind(3, MEMBERS)
+    clients, quorum, election = ports_by_kind(3, setup.members)
     hosts, commands = setup.network.hosts, []
-    for i in MEMBERS:
+    for i in setup.members:
         data = setup.folder / f"m{i}"
         data.mkdir()
         (data / "myid").write_text(str(i + 1))
@@ -149,7 +158,7 @@ def zookeeper(setup: Setup) -> AbstractContextManager[Cluster]:
             "tickTime=2000", "initLimit=10", "syncLimit=5", f"dataDir=./m{i}",
             f"clientPortAddress={hosts[i]}", f"clientPort={clients[i]}",
             "maxClientCnxns=0", "admin.enableServer=false",
-            *(f"server.{j + 1}={hosts[j]}:{quorum[j]}:{election[j]}" for j in MEMBERS)]))
+            *(f"server.{j + 1}={hosts[j]}:{quorum[j]}:{election[j]}" for j in setup.members)]))
         commands.append(["java", "-XX:-UsePerfData",
                          "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
                          "-cp", f"{ZOOKEEPER_JAR}:/usr/share/java/slf4j-simple.jar",

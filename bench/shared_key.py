@@ -21,7 +21,7 @@ from statistics import median
 from typing import NamedTuple
 
 import difato_servers
-from network import Network
+from network import loopback
 from processes import START_TIMEOUT_S, Group, run
 from servers import Setup
 
@@ -39,7 +39,7 @@ class Cost(NamedTuple):
 def start_cluster(program: str, stack: ExitStack) -> Path:
     """Returns the folder of a client's machine, which has one key."""
     folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shared-key-")))
-    cluster = stack.enter_context(difato_servers.native(program, Setup(folder, Network())))
+    cluster = stack.enter_context(difato_servers.native(program, Setup(folder, loopback(3))))
     machine = folder / "machine"
     (machine / "keys").mkdir(parents=True)
     for file in "cluster.toml", "keys/client-1.key":

@@ -27,6 +27,9 @@ TIMED: dict[str, tuple[str, str, Goal | None]] = {
     "lock": ("lock hand-over, p50 us", "p50_us", ("below", 0.5)),
     "lock-64": ("locks/s, 64 outstanding", "per_s", None),
 }
+# The figures of the second table. Not every client knows the processes of its servers.
+DETAILS = {"p99_us": "p99 us", "client_cpu_us": "client CPU us",
+           "servers_cpu_us": "servers' CPU us"}
 ENTRIES = [
     ("guest's own memory, MiB", "memory", "guest_mib"),
     ("guest's peak with mapped files, MiB", "memory", "guest_peak_resident_mib"),
@@ -105,11 +108,11 @@ def timed(storage: str, results: list[Result], systems: list[str], ours: list[st
                       *(ratio(of[each], of[base], goals.get((each, base)))
                         for each, base in compared),
                       *["; ".join(texts)] * judged])
-        details.append([workload, *(cell(values(rows, detail, system=system))
-                                    for detail in ("p99_us", "client_cpu_us")
-                                    for system in systems)])
+        known = [values([row for row in rows if detail in row], detail, system=system)
+                 for detail in DETAILS for system in systems]
+        details.append([workload, *(cell(rounds) if rounds else "-" for rounds in known)])
     show([storage, *systems, *map(" / ".join, compared), *["goal"] * judged], lines)
-    show([storage, *(f"{detail}, {system}" for detail in ("p99 us", "client CPU us")
+    show([storage, *(f"{detail}, {system}" for detail in DETAILS.values()
                      for system in systems)], details)
 
 

@@ -12,12 +12,16 @@ import pytest
 
 import builds
 import costs
+import difato_servers
 import namespaces
 import network
+import slow_syncs
 import tables
+import targets
 from crowds import report, schedule, trial
 from crowds.rows import ROWS
 from processes import poll, run
+from servers import Setup
 from tables import FRONT_END, Result
 
 BENCH = Path(__file__).resolve().parent
@@ -88,6 +92,11 @@ def test_a_client_and_an_idle_server_get_their_own_costs() -> None:
     ("--crowds --rows write", "--crowds has only the rows"),
     ("--crowds --systems zookeeper", "--crowds has only the systems"),
     ("--crowds --one-down", "--crowds does not work with --one-down"),
+    ("--rows watched", "watched needs --targets"),
+    ("--targets --rows lock", "--targets has only the rows"),
+    ("--targets --sync-ms 5", "--targets does not work with --sync-ms"),
+    ("--sync-ms 201", "--sync-ms can be at most"),
+    ("--servers 5 --entries", "--servers does not work with --entries"),
 ])
 def test_wrong_arguments_are_refused(words: str, problem: str) -> None:
     done = subprocess.run([sys.executable, BENCH / "peers", *words.split()],
@@ -165,12 +174,44 @@ def test_small_crowds_are_counted(tmp_path: Path) -> None:
 
 
 def test_syncs_are_slow_only_while_the_file_exists(tmp_path: Path) -> None:
-    program = tmp_path / "slow_syncs"
+    program = tmp_path / slow_syncs.PROGRAM
     switch = tmp_path / "slow"
-    run("cc", "-pthread", "-o", program, BENCH / "crowds/slow_syncs.c")
+    slow_syncs.build(tmp_path)
     subprocess.run([program, switch, "3600000", "sync", program], check=True, timeout=60)
     switch.touch()
     began = time.monotonic()
     run(program, switch, 500, "sync", program)
     # A busy machine can only add to it.
     assert time.monotonic() - began >= 0.5
+
+
+def test_a_row_runs_together_with_its_base() -> None:
+    for names in ["list", "slow-watched"], ["slow-write", "list", "slow-watched"]:
+        assert targets.groups(names) == [["list"], ["slow-write", "slow-watched"]]
+
+
+def test_a_target_is_judged_against_etcd_or_its_base(capsys: pytest.CaptureFixture[str]) -> None:
+    systems = ["old", "new", "etcd"]
+    times = {"write": [110, 100, 100], "slow-write": [200, 200, 100],
+             "slow-watched": [400, 210, 100]}
+    targets.show([{"workload": row, "system": system, "p50_us": p50, "servers_cpu_us": 1}
+                  for row in times for system, p50 in zip(systems, times[row], strict=True)],
+                 systems)
+    printed = capsys.readouterr().out
+    assert "| 110 | 100 | 100 | 1.10, missed | 1.00, met | 0.91 | at most 1.0 |" in printed
+    assert "| 400 | 210 | 100 | 4.00 | 2.10 |" in printed
+    assert "| 2.00, missed | 1.05, met | 1.00 | at most 1.1 |" in printed
+
+
+def test_five_servers_with_slow_syncs_serve_three_front_ends(tmp_path: Path) -> None:
+    skip_if("" if shutil.which(DIFATO) else f"no {DIFATO}", "five servers")
+    slow_syncs.build(tmp_path)
+    setup = slow_syncs.prepare(Setup(tmp_path, network.loopback(5)), tmp_path, 100)
+    with difato_servers.front_end(DIFATO, setup, encrypted=True, count=3) as cluster:
+        assert len(set(cluster.endpoints)) == 3
+        assert len(set(cluster.pids)) == 3 + 2 * 5
+        with slow_syncs.applied(setup):
+            began = time.monotonic()
+            run(DIFATO, "put", "key", "value", "--dir", tmp_path / "cluster")
+            # A busy machine can only add to it.
+            assert time.monotonic() - began >= 0.1

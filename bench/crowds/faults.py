@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from pathlib import Path
 
+import slow_syncs
 from crowds.rows import Row
 from network import CLIENT, Network
 from processes import run
@@ -11,15 +11,6 @@ from servers import Cluster, Setup
 
 NFT = "/usr/sbin/nft"
 TC = "/sbin/tc"
-# Syncs are slow while the cluster's folder has this file.
-SWITCH = "slow"
-
-
-def with_slow_syncs(setup: Setup, program: Path, sync_ms: int) -> Setup:
-    """Lets each server run under `slow_syncs.c`."""
-    words = [str(program), str(setup.folder / SWITCH), str(sync_ms)]
-    servers = [[*enter, *words] for enter in setup.network.servers]
-    return setup._replace(network=setup.network._replace(servers=servers))
 
 
 def drop_open_connections(network: Network) -> None:
@@ -50,8 +41,7 @@ def applied(row: Row, setup: Setup, cluster: Cluster) -> Iterator[None]:
     """The row's fault lasts for the block. Dropped connections stay dropped."""
     with ExitStack() as stack:
         if row.sync_ms:
-            (setup.folder / SWITCH).touch()
-            stack.callback((setup.folder / SWITCH).unlink)
+            stack.enter_context(slow_syncs.applied(setup))
         if row.firewall:
             drop_open_connections(setup.network)
         if row.slow_follower:

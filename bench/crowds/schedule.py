@@ -13,6 +13,7 @@ from subprocess import SubprocessError
 
 import costs
 import namespaces
+import slow_syncs
 from crowds import faults
 from crowds.rows import Row
 from crowds.trial import GRACE_S, Options, Trial
@@ -29,8 +30,8 @@ MIN_FREE_SHARE = 0.1
 
 def needs(rows: list[Row]) -> dict[str, str]:
     """The programs and files that these rows need, with their Debian packages."""
-    needed = namespaces.NEEDS | {
-        "go": "golang-go", "gcc": "gcc",
+    needed = namespaces.NEEDS | slow_syncs.NEEDS | {
+        "go": "golang-go",
         f"{GOPATH}/src/go.etcd.io/etcd/clientv3/client.go": "golang-etcd-server-dev"}
     if any(row.firewall for row in rows):
         needed[faults.NFT] = "nftables"
@@ -43,7 +44,7 @@ def build(tools: Path) -> None:
     """Builds the two programs into a folder."""
     run("env", "GO111MODULE=off", f"GOPATH={GOPATH}", "go", "build", "-ldflags=-s -w",
         "-o", tools / "load", *sorted(HERE.glob("load/*.go")))
-    run("gcc", "-O2", "-Wall", "-pthread", "-o", tools / "slow_syncs", HERE / "slow_syncs.c")
+    slow_syncs.build(tools)
 
 
 class Worker:

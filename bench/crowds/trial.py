@@ -12,6 +12,7 @@ import costs
 import difato_servers
 import network
 import servers
+import slow_syncs
 from crowds import faults
 from crowds.rows import Row
 from processes import Group, run, stop
@@ -69,10 +70,8 @@ class Trial:
         self.stack = stack
         self.ours = result["system"] == FRONT_END
         net = stack.enter_context(network.start(folder, round_trip_ms=0))
-        self.setup = Setup(folder, net, one_down=row.one_down, etcd=options.etcd)
-        if row.sync_ms:
-            program = options.tools / "slow_syncs"
-            self.setup = faults.with_slow_syncs(self.setup, program, row.sync_ms)
+        setup = Setup(folder, net, one_down=row.one_down, etcd=options.etcd)
+        self.setup = slow_syncs.prepare(setup, options.tools, row.sync_ms)
         self.cluster = self.start_difato() if self.ours else self.start_etcd()
         stack.callback(self.note_memory)
         self.group = Group("the load", folder, stack)

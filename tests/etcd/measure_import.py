@@ -1,7 +1,8 @@
 """Compares `difato etcd import` with `etcdctl snapshot restore` and the start of etcd.
 
 It fills an etcd, and saves it at a quarter of the size and at the whole. Both stores load each file
-in turn. DifATo is three servers with default settings on this machine, and etcd is one member.
+in turn. DifATo is an encrypted cluster of three servers on this machine. etcd has three members,
+which restore the file at the same time.
 """
 
 import argparse
@@ -15,10 +16,11 @@ import sys
 import tempfile
 import time
 import urllib.request
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from harness import lone_etcd, run, until
+from harness import HOST, free_ports, run, until
 from run import start
 
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -29,20 +31,46 @@ def ask(url, path, request):
         return json.load(answer)
 
 
-def start_etcd(stack, data, snapshot=None):
-    """Returns its URL once it answers a read."""
-    stack.callback(shutil.rmtree, data, ignore_errors=True)
-    url, command = lone_etcd(data, snapshot)
-    start(stack, data.with_suffix(".log"), [*command, f"--quota-backend-bytes={8 << 30}"])
+def answers(url):
+    try:
+        return ask(url, "kv/range", {"key": "eA=="})
+    except OSError:
+        return False
 
-    def answers():
-        try:
-            return ask(url, "kv/range", {"key": "eA=="})
-        except OSError:
-            return False
 
-    until(answers)
-    return url
+def start_etcd(stack, folder, members=1, snapshot=None):
+    """Returns the URL of a member once all answer a read."""
+    folder.mkdir()
+    stack.callback(shutil.rmtree, folder, ignore_errors=True)
+    urls = [f"http://{HOST}:{port}" for port in free_ports(2 * members)]
+    clients = urls[:members]
+    peers = urls[members:]
+    cluster = ",".join(f"m{i}={peer}" for i, peer in enumerate(peers))
+
+    def identity(i):
+        return [
+            f"--name=m{i}",
+            f"--data-dir={folder}/m{i}",
+            f"--initial-cluster={cluster}",
+            f"--initial-advertise-peer-urls={peers[i]}",
+        ]
+
+    def restore(i):
+        run("etcdctl", "snapshot", "restore", snapshot, *identity(i))
+
+    if snapshot:
+        with ThreadPoolExecutor(members) as pool:
+            list(pool.map(restore, range(members)))
+    for i in range(members):
+        flags = [
+            f"--listen-peer-urls={peers[i]}",
+            f"--listen-client-urls={clients[i]}",
+            f"--advertise-client-urls={clients[i]}",
+            f"--quota-backend-bytes={8 << 30}",
+        ]
+        start(stack, folder / f"m{i}.log", ["etcd", *identity(i), *flags])
+    until(lambda: all(map(answers, clients)))
+    return clients[0]
 
 
 def make_snapshots(folder, mib, value_bytes):
@@ -65,19 +93,20 @@ def make_snapshots(folder, mib, value_bytes):
     return files
 
 
-def time_etcd(folder, file):
+def time_etcd(folder, file, members):
     with ExitStack() as stack:
         began = time.monotonic()
-        start_etcd(stack, folder / "restored", file)
+        start_etcd(stack, folder / "restored", members, file)
         return time.monotonic() - began
 
 
-def time_difato(difato, folder, file):
+def time_difato(difato, folder, file, encrypted):
     """Returns the seconds of the import, and the peak of its resident memory in KiB."""
     cluster = folder / "cluster"
     with ExitStack() as stack:
         stack.callback(shutil.rmtree, cluster, ignore_errors=True)
-        run(difato, "cluster", "init", cluster, "--application=coordination")
+        kind = "--encrypted" if encrypted else "--application=coordination"
+        run(difato, "cluster", "init", cluster, kind)
         for server in "012":
             for role in "host-agent", "guest-replica":
                 start(
@@ -104,6 +133,8 @@ def main():
     parser.add_argument("difato", help="the program; use an optimised build")
     parser.add_argument("--mib", type=int, default=1024, help="the size of the file (1024)")
     parser.add_argument("--value-bytes", type=int, default=8000, help="the size of a value (8000)")
+    parser.add_argument("--members", type=int, choices=[1, 3], default=3, help="of etcd (3)")
+    parser.add_argument("--unencrypted", action="store_true", help="import into a plain space")
     flags = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     for name in [name for name in os.environ if name.startswith(("ETCD", "DIFATO_"))]:
@@ -112,9 +143,9 @@ def main():
         folder = Path(name)
         for file in make_snapshots(folder, flags.mib, flags.value_bytes):
             os.sync()
-            etcd = time_etcd(folder, file)
+            etcd = time_etcd(folder, file, flags.members)
             os.sync()
-            seconds, peak = time_difato(flags.difato, folder, file)
+            seconds, peak = time_difato(flags.difato, folder, file, not flags.unencrypted)
             print(
                 f"{file.stat().st_size >> 20} MiB: etcd {etcd:.2f} s, DifATo {seconds:.2f} s, "
                 f"ratio {seconds / etcd:.2f}, peak memory of the import {peak >> 10} MiB",

@@ -1,5 +1,7 @@
 //! The operations of the workloads, through the etcd v3 API. Locks use its lock service.
 
+use std::net::SocketAddr;
+
 use anyhow::{Context, Result, ensure};
 use etcd_client::{
     Compare, CompareOp, ConnectOptions, GetOptions, LeaseClient, LockOptions, Txn, TxnOp,
@@ -25,12 +27,7 @@ impl System for Etcd<'_> {
     type Client = Connection;
 
     async fn connect(&self, _number: usize) -> Result<Connection> {
-        let mut options = self.0.authority.as_deref().map(with_tls).transpose()?;
-        if let Some((name, password)) = &self.0.user {
-            options = Some(options.unwrap_or_default().with_user(name, password));
-        }
-        let endpoints = [self.0.address.to_string()];
-        let mut client = etcd_client::Client::connect(endpoints, options).await?;
+        let mut client = connect(self.0, self.0.address).await?;
         let lease = client.lease_grant(LEASE.as_secs() as i64, None).await?.id();
         let renewals = renew(client.lease_client(), lease);
         spawn_local(async move {
@@ -46,6 +43,29 @@ impl System for Etcd<'_> {
     fn pids(&self) -> Vec<u32> {
         self.0.pids.clone()
     }
+}
+
+/// Opens a connection without a lease.
+pub(crate) async fn connect(job: &Job, address: SocketAddr) -> Result<etcd_client::Client> {
+    let mut options = job.authority.as_deref().map(with_tls).transpose()?;
+    if let Some((name, password)) = &job.user {
+        options = Some(options.unwrap_or_default().with_user(name, password));
+    }
+    Ok(etcd_client::Client::connect([address.to_string()], options).await?)
+}
+
+/// Returns when the server has confirmed the watch.
+pub(crate) async fn open_watch(client: &etcd_client::Client, key: &str) -> Result<WatchStream> {
+    let mut watch = client.watch_client().watch(key, None).await?;
+    ensure!(watch.message().await?.is_some_and(|first| first.created()), "cannot watch {key}");
+    Ok(watch)
+}
+
+/// Waits for exactly one change.
+pub(crate) async fn await_change(watch: &mut WatchStream) -> Result<()> {
+    let count = watch.message().await?.context("the watch has ended")?.events().len();
+    ensure!(count == 1, "the watch reported {count} changes instead of one");
+    Ok(())
 }
 
 #[cfg(feature = "tls")]
@@ -92,15 +112,11 @@ impl Client for Connection {
     }
 
     async fn watch(&self, key: &str) -> Result<WatchStream> {
-        let mut watch = self.client.watch_client().watch(key, None).await?;
-        ensure!(watch.message().await?.is_some_and(|first| first.created()), "cannot watch {key}");
-        Ok(watch)
+        open_watch(&self.client, key).await
     }
 
     async fn changed(&self, watch: &mut WatchStream) -> Result<()> {
-        let count = watch.message().await?.context("the watch has ended")?.events().len();
-        ensure!(count == 1, "the watch reported {count} changes instead of one");
-        Ok(())
+        await_change(watch).await
     }
 
     async fn lock(&self, name: &str) -> Result<Vec<u8>> {

@@ -9,6 +9,7 @@
 #[path = "../../src/distribution.rs"]
 mod distribution;
 mod etcd;
+mod etcd_only;
 #[path = "../../../protocol/src/percentile.rs"]
 mod percentile;
 #[path = "../../src/coordination/workloads/mod.rs"]
@@ -40,8 +41,11 @@ struct Job {
     workloads: Vec<String>,
     time_ms: u64,
     waiters: usize,
-    /// The size of a written value, for the rows of `--plain` that only write.
+    /// The size of a written value, for workloads without gets.
     value_bytes: Option<usize>,
+    /// The servers of the etcd API at which an unused key is watched meanwhile.
+    #[serde(default)]
+    watch_at: Vec<SocketAddr>,
 }
 
 impl Job {
@@ -64,7 +68,7 @@ async fn run(job: &Job) -> Result<Vec<Report>> {
     let time = Duration::from_millis(job.time_ms);
     let plan = Plan { workloads: job.workloads.clone(), time, waiters: job.waiters };
     match job.protocol.as_str() {
-        "etcd" => measure(&etcd::Etcd(job), &plan).await,
+        "etcd" => etcd_only::measure(job, &plan).await,
         "zookeeper" => {
             let reports = measure(&zookeeper::ZooKeeper(job), &plan).await?;
             // These servers stay up. Their clean-up and compilers must not slow the next system.

@@ -87,7 +87,8 @@ The JSON is an array with one object per protocol and f:
 
 pub(super) const COORDINATION: &str = "\
 The JSON is an array with one object per line of the tables. `workload` is the name:
-  most workloads   operations, p50_us, p99_us, max_us, per_s, client_cpu_us (per operation)
+  most workloads   operations, p50_us, p99_us, max_us, per_s, client_cpu_us (per operation),
+                   and without --dir servers_cpu_us (per operation)
   idle             clients, waiters, one_each_cpu_ms_per_s, all_cpu_ms_per_s (of all servers)";
 
 pub(super) const ENTRIES: &str = "\

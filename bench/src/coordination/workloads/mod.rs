@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use self::timing::{Report, Samples, repeat};
+use self::timing::{Report, Samples, repeat, warm_up_and_report};
 
 /// The workloads. A name that ends in `-64` has [`OUTSTANDING`] requests outstanding.
 pub(crate) const NAMES: [&str; 13] = [
@@ -45,7 +45,7 @@ pub(crate) const LEASE: Duration = Duration::from_secs(10);
 /// The pause before each change and each release, in which the previous one's work ends.
 const PAUSE: Duration = Duration::from_millis(5);
 /// How long a workload may take besides its measurement.
-const PATIENCE: Duration = Duration::from_secs(180);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
 
 /// A running cluster.
 pub(crate) trait System {
@@ -123,9 +123,9 @@ pub(crate) async fn measure<S: System>(system: &S, plan: &Plan) -> Result<Vec<Re
             if name == "idle" {
                 return locks::idle(&clients, &system.pids(), plan).await;
             }
-            // The first run is the warm-up.
-            timed(name, &clients, plan.time / 5).await?;
-            Ok(timed(name, &clients, plan.time).await?.report(name))
+            let keys = create_keys(name, &clients[0]).await?;
+            let work = async |time| timed(name, &clients, keys.clone(), time).await;
+            warm_up_and_report(name, &system.pids(), plan.time, work).await
         };
         let report = timeout(PATIENCE + 7 * plan.time, run).await;
         let report = report.with_context(|| format!("the workload {name} did not finish"))?;
@@ -134,17 +134,28 @@ pub(crate) async fn measure<S: System>(system: &S, plan: &Plan) -> Result<Vec<Re
     Ok(reports)
 }
 
-async fn timed<C: Client>(name: &str, clients: &[Rc<C>], time: Duration) -> Result<Samples> {
-    let (kind, lanes) = name.strip_suffix("-64").map_or((name, 1), |kind| (kind, OUTSTANDING));
+/// Creates a key for each operation that the workload keeps outstanding.
+async fn create_keys<C: Client>(name: &str, client: &Rc<C>) -> Result<Vec<String>> {
+    let lanes = if name.ends_with("-64") { OUTSTANDING } else { 1 };
     let keys: Vec<String> = (0..lanes).map(|lane| format!("/key-{lane}")).collect();
-    let client = clients[0].clone();
     let mut creations = JoinSet::new();
     for key in keys.clone() {
         let client = client.clone();
         creations.spawn_local(async move { client.create(&key).await });
     }
     creations.join_all().await.into_iter().collect::<Result<()>>()?;
-    match kind {
+    Ok(keys)
+}
+
+async fn timed<C: Client>(
+    name: &str,
+    clients: &[Rc<C>],
+    keys: Vec<String>,
+    time: Duration,
+) -> Result<Samples> {
+    let client = clients[0].clone();
+    let lanes = keys.len();
+    match name.trim_end_matches("-64") {
         "write" => repeat(lanes, time, async move |lane| client.write(&keys[lane]).await).await,
         "get" => repeat(lanes, time, async move |lane| client.get(&keys[lane]).await).await,
         "mixed" => {

@@ -116,6 +116,26 @@ pub(crate) async fn repeat(
     .await
 }
 
+/// Runs `work` for a fifth of `time`, and then measures it for `time`. If the processes of the
+/// servers are known, the report has their CPU time for each operation.
+pub(crate) async fn warm_up_and_report(
+    workload: &str,
+    servers: &[u32],
+    time: Duration,
+    work: impl AsyncFn(Duration) -> Result<Samples>,
+) -> Result<Report> {
+    work(time / 5).await?;
+    let before = cpu_time(servers)?;
+    let samples = work(time).await?;
+    let spent = cpu_time(servers)? - before;
+    let each_us = 1e6 * spent.as_secs_f64() / samples.latencies.len() as f64;
+    let mut report = samples.report(workload);
+    if !servers.is_empty() {
+        report.figures.push(("servers_cpu_us", each_us));
+    }
+    Ok(report)
+}
+
 /// The CPU time that these processes have used so far.
 fn cpu_time(pids: &[u32]) -> Result<Duration> {
     let used = |pid: &u32| {
