@@ -47,6 +47,16 @@ pub const EXAMINED_PER_REQUEST: usize = 500_000;
 pub const EXAMINED_IN_VAIN: usize = 100_000;
 /// Changes that a preview examines. If there are more, the client has to collect.
 pub const EXAMINED_PER_PREVIEW: usize = 2048;
+/// The level from which servers answer the polls of feeds (N6).
+pub const FEED_LEVEL: u32 = 3;
+/// The ranges of one feed.
+pub const FEED_RANGES: usize = 32;
+/// A page of a feed ends without an event once it has passed so many changes.
+pub const FEED_LAG_CHANGES: u64 = 64;
+/// It also ends after so many bytes of them.
+pub const FEED_LAG_BYTES: u64 = 256 << 10;
+/// The history that a space keeps is at least so many times as long as either.
+pub(crate) const FEED_LAG_SHARE: u64 = 64;
 /// Going through this many bytes of a key, a value or a list of readers counts as one more entry.
 pub const BYTES_PER_EXAMINED: usize = 512;
 /// A request that goes through fewer bytes of the state is light (P1). No result depends on this.

@@ -13,6 +13,7 @@
 //! | `work` | how heavy a request is, for the turns in a batch |
 //! | `conditions`, `reading`, `execution` | the tests, reads and changes of a batch |
 //! | `querying` | reads that are not ordered |
+//! | `feeding` | polls for the next changes |
 //! | `leases` | leases and their end |
 //! | `tickets`, `waits`, `watches`, `interest` | clients that wait for something |
 //! | `collecting`, `lanes` | how they get it, and which of their processes does |
@@ -28,6 +29,7 @@ mod defragmentation;
 mod dispatch;
 mod entries;
 mod execution;
+mod feeding;
 mod footprint;
 mod history;
 mod importing;
@@ -58,7 +60,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::application::{
-    Application, ClientId, Delivered, Footprint, Malformed, Micros, OrderNumber, Query,
+    Application, ClientId, Delivered, Footprint, Malformed, Micros, OrderNumber, Polled, Query,
 };
 use protocol::snapshot::Part;
 use serde::{Deserialize, Serialize};
@@ -337,6 +339,10 @@ impl Application for Service {
 
     fn query_shared(&self, query: &Query<'_>) -> Option<Bytes> {
         self.answer_query(query)
+    }
+
+    fn poll(&self, client: ClientId, payload: &[u8]) -> Polled {
+        self.answer_poll(client.0, payload).unwrap_or(Polled::Declined)
     }
 
     fn work_of(&self, client: ClientId, payload: &[u8]) -> u64 {

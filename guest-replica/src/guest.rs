@@ -502,6 +502,7 @@ impl Guest<'_> {
         if turn.records_lost {
             return Err(owner::records_lost(self.setup));
         }
+        self.retry_polls();
         Ok(turn.more)
     }
 

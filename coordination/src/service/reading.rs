@@ -242,7 +242,7 @@ impl<'a> View<'a> {
     }
 
     /// The change as the client may see it, if at all.
-    fn event(
+    pub(super) fn event(
         &mut self,
         change: Change<'_>,
         with_old: bool,

@@ -16,6 +16,8 @@ pub(super) const LARGE: u8 = 0xf5;
 pub(super) const STALE: u8 = 0xf6;
 /// An [`Envelope`](crate::Envelope). The request or the query follows it, with its own format byte.
 pub(super) const ENVELOPE: u8 = 0xf7;
+/// A [`FeedPoll`](crate::FeedPoll).
+pub(super) const FEED: u8 = 0xfa;
 
 /// Precedes a [`LevelInfo`](crate::LevelInfo) after a reply.
 pub(super) const LEVEL_MARK: u8 = 0xff;

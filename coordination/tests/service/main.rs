@@ -17,6 +17,7 @@ mod capacity;
 mod dice;
 mod digests;
 mod encryption;
+mod feeds;
 mod imports;
 mod lanes;
 mod large;

@@ -12,6 +12,7 @@ use shared_registers::ids::{Batch, ClientId, Micros};
 use super::{Connection, Core, Guest};
 use crate::canary::{Canary, broken};
 use crate::limits::{ANSWERS_HELD, QUERY_BYTES_HELD, QUERY_HELD_FOR, QUERY_SHARES};
+use crate::polls::is_poll;
 use crate::queries::{
     AnswerFrame, NamedAnswer, QUERIES_ANSWERED, QUERIES_VOUCHED, QueryFrame, QueryResult,
 };
@@ -69,7 +70,7 @@ pub(super) struct QueryAnswers {
 
 impl QueryAnswers {
     /// A client whose processes do not read must leave room for the other clients.
-    fn has_room(&self, client: ClientId) -> bool {
+    pub(super) fn has_room(&self, client: ClientId) -> bool {
         let own = self.clients.get(&client).map(|it| it.amount).unwrap_or_default();
         self.total.is_below_share(1) && own.is_below_share(QUERY_SHARES)
     }
@@ -77,7 +78,18 @@ impl QueryAnswers {
     fn push(&mut self, to: Connection, client: ClientId, waiting: Waiting) {
         self.charge(client, &waiting.answer);
         self.enqueue(to, client, waiting);
-        self.answered += 1;
+    }
+
+    /// N4: queues the result of a poll, which follows from this batch.
+    pub(super) fn push_poll(
+        &mut self,
+        now: Micros,
+        (to, client): (Connection, ClientId),
+        batch: Batch,
+        answer: AnswerFrame,
+    ) {
+        let until = now.plus(QUERY_HELD_FOR);
+        self.push(to, client, Waiting { batch, until, answer: answer.into() });
     }
 
     fn charge(&mut self, client: ClientId, answer: &NamedAnswer) {
@@ -131,6 +143,9 @@ impl Guest<'_> {
         query: &QueryFrame,
         allowed: bool,
     ) -> Option<AnswerFrame> {
+        if is_poll(query.number) {
+            return self.on_poll(now, (to, client), query, allowed);
+        }
         let QueryFrame { number, wants_bytes, .. } = query;
         let (nonce, payload) = query.split_nonce();
         let is_recovering = self.reads_only && !broken(Canary::Q2Recovering);
@@ -146,7 +161,7 @@ impl Guest<'_> {
             self.queries.declined += 1;
             return Some(AnswerFrame { number: *number, result: None });
         };
-        let result = Some(QueryResult::new(replica.last_delivered(), bytes, *wants_bytes));
+        let result = Some(QueryResult::shared(replica.last_delivered(), bytes, *wants_bytes));
         // U20: a replica declines within a batch, so the chain value names its state.
         let (batch, mut chain) = replica.reader().taken();
         if broken(Canary::U20ByOrder) {
@@ -163,6 +178,7 @@ impl Guest<'_> {
             self.queries.charge(client, &waiting.answer);
             self.queries.vouchers.unasked.push_back(Unvouched { to, client, nonce, waiting });
         } else {
+            self.queries.answered += 1;
             self.queries.push(to, client, waiting);
         }
         None
@@ -195,7 +211,7 @@ mod tests {
             let mut answers = QueryAnswers::default();
             while answers.has_room(ClientId(1)) {
                 let waiting = Waiting { batch: Batch(1), until: Micros(0), answer: answer.clone() };
-                answers.push(answers.answered % 8, ClientId(1), waiting);
+                answers.push(answers.total.count as u64 % 8, ClientId(1), waiting);
             }
             assert_eq!((answers.total.count, answers.has_room(ClientId(2))), (held, true));
             let mut looks = 0;

@@ -455,6 +455,16 @@ impl Guests {
         });
     }
 
+    /// Lets a guest try its polls again, as the guest program does after each turn.
+    pub fn retry_polls(&mut self, i: usize) {
+        for on in self.guest(i).due_polls() {
+            self.drive(i, |port, driver| {
+                port.retry_poll(on, true, driver);
+                false
+            });
+        }
+    }
+
     /// Passes a message from guest `from` to guest `to`.
     pub fn send_from_guest(&mut self, from: usize, to: usize, message: ToGuest) {
         self.step(to, Event::Guest(from as Connection, id(from), message));

@@ -53,6 +53,7 @@ pub(crate) fn run(mut bytes: &[u8]) {
             service.advance(micros);
             let queried = service.query(&Query::new(id.client, payload, Micros(0)));
             let queried = queried.map(|it| QueryReply::decode(&it).expect("clients can decode it"));
+            let queried = (queried, service.poll(id.client, payload));
             let reply = service.execute(&Delivered { order, id, time: Micros(0), payload });
             let decodes = Reply::decode_with_limits(&reply).is_ok()
                 || Reply::decode_with_level(&reply).is_ok()
