@@ -521,6 +521,8 @@ impl Asker {
                     self.last_long = Some((now.since(sent), bytes.len() as u64));
                 }
                 self.believed = self.believed.max(order);
+                // Bytes that have no other owner become a vector without a copy.
+                drop(read);
                 out.push(Output::Done { number, order, bytes: bytes.into() });
                 return Some(true);
             }

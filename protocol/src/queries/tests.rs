@@ -96,6 +96,22 @@ fn frames_come_back_as_they_went() {
 }
 
 #[test]
+fn an_accepted_result_is_not_copied() {
+    let mut bench = Bench::new();
+    let mut arrived = None;
+    let mut outputs = Vec::new();
+    for output in bench.read() {
+        let Output::Send(server, query) = output else { continue };
+        let result = QueryResult::new(OrderNumber(1), vec![1; 5000], query.wants_bytes);
+        arrived = arrived.or(result.bytes.as_ref().map(|bytes| bytes.as_ptr()));
+        let answer = AnswerFrame { number: query.number, result: Some(result) };
+        outputs.extend(bench.step(Input::Answer(server, answer)));
+    }
+    let [Output::Done { bytes, .. }] = &outputs[..] else { panic!("{outputs:?}") };
+    assert_eq!(Some(bytes.as_ptr()), arrived);
+}
+
+#[test]
 fn q1_only_a_server_that_knows_queries_gets_one() {
     let mut bench = Bench::connected();
     assert_eq!(bench.read(), Vec::from_iter(ServerId::all(3).map(Output::AskStatus)));
