@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Usage, batch_outcome, persist, single_outcome};
 use crate::auth::needs::Need;
-use crate::bundles::bundled;
 use crate::context::Context;
 use crate::errors::{OVERTAKEN, Result, UNEXPECTED, failed, refused, require};
 use crate::limits::{
@@ -28,7 +27,11 @@ impl Context {
         let sent = Instant::now();
         if request.only_reads() {
             let loaded = self.grant().await?.loaded;
-            if let Some(result) = self.in_time(sent, loaded.space.query(&request)).await {
+            let query = || async {
+                let _turn = self.front.turns.take(self.lines(), Work::Query, 1).await;
+                loaded.space.query(&request).await
+            };
+            if let Some(result) = self.in_time(sent, query()).await {
                 return Ok(result.reply);
             }
         }
@@ -46,14 +49,8 @@ impl Context {
         let sent = Instant::now();
         let is_idle = self.front.quorum.silence().as_micros() > (QUERY_IDLE_US / 2).into();
         let loaded = self.grant().await?.loaded;
-        let query = || async { loaded.space.query(&SpaceRequest::Batch(batch.clone())).await };
-        let mut result = if is_serializable {
-            self.in_time(sent, loaded.space.query_any_age(batch.clone())).await
-        } else if let Some(get) = bundled(&batch) {
-            self.in_time(sent, self.front.bundles.query(&loaded, get)).await
-        } else {
-            self.in_time(sent, query()).await
-        };
+        let query = || self.front.bundles.query(self, &loaded, &batch, is_serializable);
+        let mut result = self.in_time(sent, query()).await;
         // A query tells the length of its result, so only one server sends that. The first long
         // reply to an ordered read comes from several (Z3).
         if result.is_none() && is_idle && is_list && Box::pin(self.wake_servers(sent)).await? {

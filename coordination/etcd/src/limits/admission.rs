@@ -68,6 +68,8 @@ pub(crate) const ORDERED_CALLS: usize = 224;
 pub(crate) const LARGE_WRITES: usize = 8;
 /// Reads of one large page at a time.
 pub(crate) const LARGE_READS: usize = 4;
+/// Queries of calls at a time. The rest of a client's 256 is for pages and tests of values.
+pub(crate) const OPEN_QUERIES: usize = 192;
 /// How often a read is sent again because the servers have dropped its reply.
 pub(crate) const READ_REPEATS: usize = 8;
 /// Lists of unknown size at a time, while such lists turn out small.
