@@ -34,6 +34,15 @@ pub const MAX_DECODED_PARTS: usize = MAX_STEPS * (1 + MAX_FIELDS);
 /// How deep batches may be nested.
 pub const MAX_DEPTH: usize = 16;
 
+/// Writes that share one request.
+pub const WRITES_PER_BUNDLE: usize = 64;
+/// Bytes of one of them, with its envelope.
+pub const BUNDLED_WRITE_BYTES: usize = 16 << 10;
+/// Its tests and operations. A whole bundle has fewer than one batch may have.
+pub const BUNDLED_STEPS: usize = 16;
+/// Bytes of their results. The reply stays so small that servers never drop it to make room.
+pub const BUNDLE_REPLY_BYTES: usize = 3584;
+
 /// Entries that one read or one test examines. All tests of a waiting batch share this bound.
 pub const EXAMINED_PER_READ: usize = 10_000;
 /// While a lease exists, a server declines queries if it has executed no batch for this long.

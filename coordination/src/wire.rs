@@ -18,4 +18,4 @@ mod objections;
 mod response;
 
 pub(crate) use command::{Command, Delivery, decode};
-pub(crate) use response::{Appendix, Response};
+pub(crate) use response::{Appendix, BundledResult, Response};

@@ -95,6 +95,50 @@ class OwnCluster(Accounts):
         self.assertEqual([entry.mod_revision for entry in stored.kvs], revisions)
 
 
+class Writes(OwnCluster):
+    def until_bundled(self):
+        until(lambda: self.cost(self.put_all)["ordered"] < len(KEYS) / 5)
+
+    def test_writes_share_requests_from_level_3_on(self):
+        def put_singly():
+            for key in KEYS[:20]:
+                self.root.Put(key=key)
+
+        self.start_cluster("--older-servers")
+        for _ in range(2):
+            self.assertGreaterEqual(self.cost(self.put_all)["ordered"], len(KEYS))
+        self.assertIn("The level is 3", difato("cluster", "finish-upgrade", "--yes"))
+        self.until_bundled()
+        until(lambda: self.cost(put_singly)["ordered"] == 20)
+
+    def test_each_write_has_its_own_result_and_stamp_beside_a_liar(self):
+        self.start_cluster(lies=True)
+        self.until_bundled()
+        # The results of the transactions that fail do not fit into the reply to a bundle.
+        self.root.Put(key=b"long", value=b"v" * 2000)
+        create = [{"compare": [{"key": key, "target": "VERSION", "version": 0}],
+                   "success": [{"request_put": {"key": key}}],
+                   "failure": [{"request_put": {"key": b"failures"}},
+                               {"request_range": {"key": b"long"}}]}
+                  for key in [b"a", b"b", b"c", b"d"] * 25]
+        failed = [it for it in together(self.root, "Txn", create) if not it.succeeded]
+        values = [it.responses[1].response_range.kvs[0].value for it in failed]
+        self.assertEqual(values, [b"v" * 2000] * 96)
+        self.assertEqual(self.root.Range(key=b"failures")["kvs"][0]["version"], "96")
+
+        busy = self.root.endpoint
+        self.root = Caller(self.serve("etcd"))
+        self.enable()
+        self.add_user("ann", WRITE=b"k/")
+        ann = self.login("ann", busy)
+        leases = [0, 77, self.lease(b"k/own"), self.lease(b"foreign")] * 25
+        puts = [{"key": key, "lease": lease} for key, lease in zip(KEYS, leases)]
+        self.assertEqual([it is None for it in together(ann, "Put", puts)], [False, True] * 50)
+        # The busy front end still has the policy that allows them.
+        self.root.UserRevokeRole(name="ann", role="ann")
+        self.assertEqual(together(ann, "Put", puts), [None] * 100)
+
+
 class ManyKeys(OwnCluster):
     def test_serializable_reads_share_queries(self):
         def read_keys():

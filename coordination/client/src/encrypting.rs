@@ -87,7 +87,13 @@ impl Space {
     /// Sends a payload as it is.
     pub(crate) async fn send(&self, payload: Payload) -> Result<Replied> {
         let had_envelope = payload.has_envelope();
-        let replied = self.coordination.exchange(payload).await?;
+        let replied = if payload.may_be_bundled()
+            && let Some(replied) = self.coordination.try_bundled(&payload.bytes).await
+        {
+            replied?
+        } else {
+            self.coordination.exchange(payload).await?
+        };
         self.driver().keys.check(&self.name, had_envelope, &replied.reply).map(|()| replied)
     }
 

@@ -12,7 +12,9 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use crate::budget::{Held, Share};
 use crate::context::Context;
 use crate::errors::{Result, failed};
-use crate::limits::{LARGE_READS, LARGE_WRITES, OPEN_QUERIES, ORDERED_CALLS, UNKNOWN_LISTS};
+use crate::limits::{
+    BUNDLED_WRITES, LARGE_READS, LARGE_WRITES, OPEN_QUERIES, ORDERED_CALLS, UNKNOWN_LISTS,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
@@ -32,11 +34,23 @@ pub(crate) enum Work {
     LargeUpload,
     /// An ordered read whose reply the servers have dropped among too many long ones.
     RepeatedRead,
+    /// A small write that can share its request (L6).
+    BundledWrite,
 }
 
 /// By kind of work.
-const TURNS: [usize; 8] =
-    [OPEN_QUERIES, ORDERED_CALLS, LARGE_WRITES, UNKNOWN_LISTS, LARGE_READS, 1, 1, 1, LARGE_READS];
+const TURNS: &[usize] = &[
+    OPEN_QUERIES,
+    ORDERED_CALLS,
+    LARGE_WRITES,
+    UNKNOWN_LISTS,
+    LARGE_READS,
+    1,
+    1,
+    1,
+    LARGE_READS,
+    BUNDLED_WRITES,
+];
 
 pub(crate) type Turn<'a> = SemaphorePermit<'a>;
 
@@ -48,7 +62,7 @@ pub(crate) struct Turns([Semaphore; TURNS.len()]);
 
 impl Turns {
     pub(crate) fn new() -> Turns {
-        Turns(TURNS.map(Semaphore::new))
+        Turns(std::array::from_fn(|work| Semaphore::new(TURNS[work])))
     }
 
     pub(crate) async fn take(&self, lines: &Lines, work: Work, count: u32) -> Turn<'_> {

@@ -23,6 +23,8 @@ pub(super) const FEED: u8 = 0xfa;
 pub(super) const LEVEL_MARK: u8 = 0xff;
 /// Precedes a [`Protection`](crate::Protection) after a reply.
 pub(super) const PROTECTION_MARK: u8 = 0xfe;
+/// Precedes the results of bundled writes after a reply.
+pub(super) const BUNDLE_MARK: u8 = 0xfd;
 
 pub(super) fn encode(format: u8, value: &impl Serialize) -> Vec<u8> {
     let mut out = Vec::with_capacity(1 + codec::size(value));

@@ -7,7 +7,7 @@ use coordination_client::limits::{CHANGE_COST_BYTES, QUERY_IDLE_US};
 use coordination_client::{
     Answer, Batch, BatchOutcome, Capacity, ClientError, Compaction, Entry, Error, Found, Get,
     LevelInfo, LimitsInfo, Operation, Outcome, Pages, Range, Refusal, Reply, Revision, Space,
-    SpaceIdentity, SpaceInfo, SpaceRequest,
+    SpaceIdentity, SpaceInfo, SpaceRequest, Subject,
 };
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::errors::{OVERTAKEN, Result, UNEXPECTED, failed, refused, require};
 use crate::limits::{
     BULK_BYTES, LIMITS_INTERVAL, PROBE_INTERVAL, QUERY_TIMEOUT, READ_REPEATS, REQUEST_TIMEOUT,
-    RETRY_PAUSE, UNSEEN_BYTES_PER_WRITE, WAKE_PAUSES,
+    RETRY_PAUSE, SMALL_WRITE_BYTES, UNSEEN_BYTES_PER_WRITE, WAKE_PAUSES,
 };
 use crate::turns::{Turn, Work};
 
@@ -150,6 +150,9 @@ impl Context {
         let large = match request {
             SpaceRequest::Batch(batch) if written_bytes(batch) >= BULK_BYTES => {
                 Some(self.turn(Work::LargeWrite).await?)
+            }
+            SpaceRequest::Batch(batch) if self.front.space.bundles(batch) && is_small(batch) => {
+                return Ok([None, Some(self.turn(Work::BundledWrite).await?)]);
             }
             SpaceRequest::Batch(_)
             | SpaceRequest::Lease { .. }
@@ -308,6 +311,12 @@ impl Context {
     pub(crate) fn unchecked_space(&self) -> &Space {
         &self.front.space
     }
+}
+
+/// A test of a value may be long, and may need a read of its own.
+fn is_small(batch: &Batch) -> bool {
+    let tests_a_value = batch.tests.iter().any(|test| matches!(test.subject, Subject::Value(_)));
+    !tests_a_value && written_bytes(batch) <= SMALL_WRITE_BYTES
 }
 
 /// Estimates what a batch adds to the history.
