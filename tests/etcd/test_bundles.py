@@ -153,6 +153,28 @@ class ManyKeys(OwnCluster):
         until(are_bundled)
 
 
+class Values(OwnCluster):
+    def test_the_read_for_a_test_of_a_value_is_not_ordered_behind_writes(self):
+        def replace(key):
+            # With `prev_kv`, each transaction is a request of its own.
+            put = {"request_put": {"key": key, "value": key, "prev_kv": True}}
+            for value in [key, b"another"] * 10:
+                test = {"key": key, "target": "VALUE", "value": value}
+                answer = self.root.Txn(compare=[test], success=[put])
+                self.assertEqual(answer.get("succeeded", False), value == key)
+
+        def replace_side_by_side():
+            side_by_side(replace, KEYS[:16])
+
+        def is_cheap():
+            cost = self.cost(replace_side_by_side)
+            return cost["queries"] >= 320 and cost["ordered"] < 1.1 * 320
+
+        self.start_cluster()
+        self.put_all()
+        until(is_cheap)
+
+
 class ManyLists(OwnCluster):
     def test_lists_wait_for_their_queries_and_are_not_ordered(self):
         def read_lists():
