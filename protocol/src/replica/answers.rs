@@ -1,6 +1,7 @@
 //! Builds `REPLY` and `STALE` messages from the ledger, and decides whether this server includes
 //! the reply bytes (section 3, P5). Also executes queries (Q4), and sends news (N1).
 
+use bytes::Bytes;
 use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
 
 use super::{Action, Config, Replica};
@@ -94,12 +95,12 @@ impl Replica {
     }
 
     /// The result of a query, unless it must be ordered. K3 applies as to a request.
-    pub(crate) fn query(&self, now: Micros, client: ClientId, payload: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn query(&self, now: Micros, client: ClientId, payload: &[u8]) -> Option<Bytes> {
         if !self.may_read(client, payload) {
             return None;
         }
-        let result =
-            self.application.query(&Query::new(client, payload, now.since(self.executed_at)));
+        let query = Query::new(client, payload, now.since(self.executed_at));
+        let result = self.application.query_shared(&query);
         result.filter(|bytes| bytes.len() <= self.config.max_payload_bytes)
     }
 
