@@ -59,7 +59,7 @@ fn n6_pages_have_each_event_once_and_are_the_same_on_a_server_that_is_ahead() {
             while let Some(page) = page(&server, &poll) {
                 pages.push((poll.clone(), page.clone()));
                 poll.from = page.next;
-                poll.until = poll.until.max(page.complete());
+                poll.until = poll.until.max(page.complete() + u64::from(page.more));
                 poll.waits = true;
             }
         }
