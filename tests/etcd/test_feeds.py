@@ -55,7 +55,7 @@ class Feeds(Accounts):
     def status(self):
         """That of server 0. The command fails while another one is down."""
         command = os.environ["DIFATO"], "status", "--json"
-        done = subprocess.run(command, capture_output=True, timeout=PATIENCE_S)
+        done = subprocess.run(command, check=False, capture_output=True, timeout=PATIENCE_S)
         return json.loads(done.stdout)[0]
 
     def polls(self):
