@@ -96,7 +96,6 @@
 // | `conversion`, `policy` | its new key, and its users |
 // | `lease`, `wait`, `watch`, `lock` | what lasts longer than one request |
 // | `bundles` | many renewals in one request |
-// | `feed` | changes without ordered requests |
 // | `key_text`, `escape` | keys and bytes as the command `difato` reads and prints them |
 // | `transport` | sending one request |
 // | `driver`, `inbox`, `clock` | I/O around `coordination::session` |
@@ -136,7 +135,6 @@ mod driver;
 mod encrypting;
 mod error;
 pub mod escape;
-mod feed;
 mod identity;
 mod import;
 mod inbox;
@@ -165,8 +163,6 @@ mod writing;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-#[doc(hidden)]
-pub use coordination::kept_buffer::KeptBuffer;
 #[doc(inline)]
 pub use coordination::{
     Batch, Bytes, DEFAULT_SPACE, Entry, Error as Refusal, Event, Field, Key, Range, Revision, key,
@@ -249,7 +245,6 @@ pub mod raw {
         Answer, Guard, QueryReply, Reply, Request, SpaceIdentity, SpaceRequest, Stamp,
     };
 
-    pub use crate::feed::Feed;
     pub use crate::pages::Pages;
 }
 

@@ -13,7 +13,6 @@
 //! | `mailbox`, `memory` | what waits for a stream, and how it counts against the budget |
 //! | `watches` | the watches of one stream |
 
-mod filter;
 mod follower;
 mod history;
 mod hub;
@@ -21,7 +20,6 @@ mod index;
 mod mailbox;
 mod memory;
 mod pages;
-mod polling;
 mod scans;
 mod span;
 mod watches;
