@@ -6,7 +6,8 @@
 seed=$((16#$(git rev-parse --short=8 HEAD 2>/dev/null || echo 1)))
 export DIFATO_FAULTY=$target/debug/examples/faulty-guest
 etcd_suites=(etcdctl python node tls settings failover moving large monitoring
-    details differential users rights revocation policy leases catching_up admission)
+    details differential users rights revocation policy leases catching_up admission
+    bundles feeds)
 # Scripts for users take the image in target/vm-image, so only a release's programs go there.
 if long; then image=$PWD/target/vm-image; else image=$target/test-image; fi
 

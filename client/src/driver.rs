@@ -13,6 +13,7 @@ mod listening;
 mod news;
 mod outcomes;
 mod paths;
+mod polling;
 mod queue;
 mod reading;
 mod renewing;
@@ -30,6 +31,7 @@ use protocol::client_session::{self as session, ClientSession, SessionConfig, Ti
 use protocol::ignored::Ignored;
 use protocol::listener;
 use protocol::messages::{ToClient, ToServer, max_frame_bytes};
+use protocol::polls;
 use protocol::queries::{self, Freshness};
 use protocol::signing::SigningKey;
 use protocol::tickets::{Endpoint, Renewals};
@@ -46,6 +48,7 @@ use crate::{Delivered, Reply};
 use following::Probe;
 use listening::Listening;
 use news::NewsFeed;
+use polling::Polling;
 pub(crate) use queue::Request;
 use queue::RequestQueue;
 pub(crate) use reading::Reader;
@@ -91,6 +94,7 @@ pub(crate) struct Driver {
     /// It wanted a lane, the cluster has none, and another process has taken its session over.
     is_contested: bool,
     reading: Reading,
+    polling: Polling,
     /// [`ANSWER_GAP`] after the last long answer to a query.
     receives_until: Instant,
     listening: Option<Listening>,
@@ -151,7 +155,8 @@ impl Driver {
             session,
             may_be_resumed: false,
             is_contested: false,
-            reading: Reading::new(config.servers.len(), micros(config.resend)),
+            reading: Reading::new(&config, micros(config.resend)),
+            polling: Polling::new(config.servers.len()),
             receives_until: now,
             listening: None,
             presences: Vec::new(),
@@ -280,9 +285,17 @@ impl Driver {
                 }
                 self.step_listener(listener::Input::Connected(server), now);
                 self.step_asker(queries::Input::Connected(server), now);
+                self.step_poller(polls::Input::Connected(server), now);
             }
             Incoming::Renewed => self.on_renewed(server, now),
             Incoming::Lost => self.on_lost(server, now),
+            Incoming::Answer(named, bytes) if polls::is_poll(named.answer.number) => {
+                count = bytes;
+                if !self.polling.poller.expects(server) {
+                    connection.count_useless(now, bytes);
+                }
+                self.step_poller(polls::Input::Answer(server, named.answer), now);
+            }
             Incoming::Answer(answer, bytes) => {
                 count = bytes;
                 if bytes >= READ_BYTES {
@@ -336,6 +349,7 @@ impl Driver {
         self.step_session(session::Input::Disconnected(server), now);
         self.step_listener(listener::Input::Disconnected(server), now);
         self.step_asker(queries::Input::Disconnected(server), now);
+        self.step_poller(polls::Input::Disconnected(server), now);
     }
 
     /// E5: discards the news and the refusal that came on a connection that has ended.
@@ -474,6 +488,7 @@ impl Driver {
             self.step_listener(listener::Input::Tick, now);
         }
         self.run_read_timers(now);
+        self.run_poll_timer(now);
         self.share_slow_servers(now);
         self.check_silences(now);
         while self.queue.next_deadline().is_some_and(|at| at <= now)
@@ -506,7 +521,8 @@ impl Driver {
     fn arm_timer(&mut self, cx: &mut Context<'_>, now: Instant, renewal: Option<Instant>) -> bool {
         let reads = self.reading.asker.next_deadline();
         let silence = self.silence_deadline();
-        let cores = [self.session.next_deadline(), self.listener_deadline(), reads, silence];
+        let poll = self.polling.poller.next_deadline();
+        let cores = [self.session.next_deadline(), self.listener_deadline(), reads, silence, poll];
         let cores =
             cores.into_iter().flatten().map(|at| self.started + Duration::from_micros(at.0));
         let sockets = self.connections.iter().filter_map(Connection::next_deadline);

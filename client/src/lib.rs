@@ -148,6 +148,8 @@ pub mod raw {
         Body, CatchingUp, Delivery, Held, Reply, StableAt, Stage, ToClient,
     };
     #[doc(inline)]
+    pub use protocol::polls::PollEnd;
+    #[doc(inline)]
     pub use protocol::trace::{Moment, Point, Points};
     pub use shared_registers::channel::ChannelError;
     pub use shared_registers::crypto::Digest;

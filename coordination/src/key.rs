@@ -5,7 +5,7 @@
 
 mod storage;
 
-use std::borrow::Borrow;
+use std::borrow::{Borrow, Cow};
 use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -153,6 +153,20 @@ impl Key {
     /// Its fields.
     pub fn fields(&self) -> impl Iterator<Item = Field> + '_ {
         split(&self.0).filter_map(Field::decode)
+    }
+
+    /// The content of its only field, if that is [`Field::Bytes`]. It is copied only if it has a
+    /// zero byte.
+    pub fn only_bytes(&self) -> Option<Cow<'_, [u8]>> {
+        let content = self.0.strip_prefix(&[BYTES])?.strip_suffix(&END)?;
+        if !content.contains(&0) {
+            return Some(content.into());
+        }
+        let mut fields = self.fields();
+        match (fields.next(), fields.next()) {
+            (Some(Field::Bytes(bytes)), None) => Some(bytes.into()),
+            _ => None,
+        }
     }
 
     /// The number of its fields.

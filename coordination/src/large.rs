@@ -7,9 +7,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::{LARGE_ENTRY_BYTES, MAX_SPACE_BYTES, MIN_ENTRY_BYTES};
+use crate::limits::{BUNDLED_STEPS, LARGE_ENTRY_BYTES, MAX_SPACE_BYTES, MIN_ENTRY_BYTES};
 use crate::validation::{at_most, require};
-use crate::{Error, ImportStep, Key, LeaseId, Measure, Mistake};
+use crate::{Batch, Error, ImportStep, Key, LeaseId, Measure, Mistake, Operation, Range};
 
 /// These bytes of a cluster's id say that it has the large limits from its start. The first state
 /// must never change, because requests are replayed on it. So no setting selects it.
@@ -140,4 +140,30 @@ pub enum LargeRequest {
     /// of a space. Answer: `Leases`, with those that exist, in the order of the request. One that
     /// the caller may not renew has a `ttl_ms` of 0.
     Renew(String, #[serde(deserialize_with = "crate::codec::counted")] Vec<LeaseId>),
+    /// From level 3 on: runs up to [`WRITES_PER_BUNDLE`](crate::limits::WRITES_PER_BUNDLE) encoded
+    /// requests, each with its own envelope and a batch that [fits](Batch::fits_bundle). Answer:
+    /// `Done`, with [their replies](crate::Reply::decode_with_bundle).
+    Bundle(#[serde(deserialize_with = "crate::codec::counted")] Vec<Bytes>),
+}
+
+impl Batch {
+    /// Whether it may share a request with others: it writes, names only a few single keys, and
+    /// returns entries only if a test fails.
+    pub fn fits_bundle(&self) -> bool {
+        let is_key = |range: &Range| matches!(range, Range::Key(_));
+        let is_write = |operation: &Operation| match operation {
+            Operation::Put(put) => put.content.is_some() && !put.numbered && !put.old,
+            Operation::Delete(delete) => is_key(&delete.range) && !delete.old,
+            Operation::Get(_) | Operation::Batch(_) => false,
+        };
+        let is_write_or_read = |operation: &Operation| match operation {
+            Operation::Get(get) => is_key(&get.range) && get.revision.is_none(),
+            _ => is_write(operation),
+        };
+        self.tests.len() + self.then.len() + self.otherwise.len() <= BUNDLED_STEPS
+            && !self.then.is_empty()
+            && self.tests.iter().all(|test| is_key(&test.range))
+            && self.then.iter().all(is_write)
+            && self.otherwise.iter().all(is_write_or_read)
+    }
 }

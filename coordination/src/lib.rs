@@ -13,6 +13,7 @@
 //! | `query` | the reads that need no ordering |
 //! | `reply`, `error` | what the service answers |
 //! | `wire`, `codec`, `validation` | their bytes, and the checks that need no state |
+//! | `kept_buffer` | the memory that long messages use in turn |
 //! | `service` | the state machine that servers run |
 //! | [`level`], `rules` | a cluster's level and capacity, and the rules of each level |
 //! | [`first_settings`] | the level and the capacity with which a cluster begins |
@@ -26,8 +27,11 @@ mod codec;
 pub mod encryption;
 mod envelope;
 mod error;
+mod feed;
 pub mod first_settings;
 mod import;
+#[doc(hidden)]
+pub mod kept_buffer;
 mod key;
 mod large;
 pub mod level;
@@ -51,6 +55,7 @@ pub use batch::{Batch, Compare, Content, Delete, Get, LeaseChange, Operation, Pu
 pub use bytes::Bytes;
 pub use envelope::{ENCRYPTION_BYTES, Envelope, Guard, KeyId, Objection, Protection, Stamp};
 pub use error::{Action, Capacity, Error, Measure, Mistake, Taken};
+pub use feed::{FeedPage, FeedPoll};
 pub use import::{ImportStep, ImportedChange, ImportedVersion};
 pub use key::{Field, Key};
 pub use large::{

@@ -34,6 +34,15 @@ pub const MAX_DECODED_PARTS: usize = MAX_STEPS * (1 + MAX_FIELDS);
 /// How deep batches may be nested.
 pub const MAX_DEPTH: usize = 16;
 
+/// Writes that share one request.
+pub const WRITES_PER_BUNDLE: usize = 64;
+/// Bytes of one of them, with its envelope.
+pub const BUNDLED_WRITE_BYTES: usize = 16 << 10;
+/// Its tests and operations. A whole bundle has fewer than one batch may have.
+pub const BUNDLED_STEPS: usize = 16;
+/// Bytes of their results. The reply stays so small that servers never drop it to make room.
+pub const BUNDLE_REPLY_BYTES: usize = 3584;
+
 /// Entries that one read or one test examines. All tests of a waiting batch share this bound.
 pub const EXAMINED_PER_READ: usize = 10_000;
 /// While a lease exists, a server declines queries if it has executed no batch for this long.
@@ -47,12 +56,27 @@ pub const EXAMINED_PER_REQUEST: usize = 500_000;
 pub const EXAMINED_IN_VAIN: usize = 100_000;
 /// Changes that a preview examines. If there are more, the client has to collect.
 pub const EXAMINED_PER_PREVIEW: usize = 2048;
+/// The level from which servers answer the polls of feeds (N6).
+pub const FEED_LEVEL: u32 = 3;
+/// The ranges of one feed.
+pub const FEED_RANGES: usize = 32;
+/// A page of a feed ends without an event once it has passed so many changes.
+pub const FEED_LAG_CHANGES: u64 = 64;
+/// It also ends after so many bytes of them.
+pub const FEED_LAG_BYTES: u64 = 256 << 10;
+/// The history that a space keeps is at least so many times as long as either.
+pub(crate) const FEED_LAG_SHARE: u64 = 64;
 /// Going through this many bytes of a key, a value or a list of readers counts as one more entry.
 pub const BYTES_PER_EXAMINED: usize = 512;
 /// A request that goes through fewer bytes of the state is light (P1). No result depends on this.
 pub(crate) const LIGHT_WORK_BYTES: u64 = 64 << 10;
 /// Bytes that one read returns, unless its first entry is larger.
 pub const READ_BYTES: usize = 256 << 10;
+/// A shorter message does not use a kept buffer. No result depends on this.
+pub(crate) const KEPT_BUFFER_FROM_BYTES: usize = 64 << 10;
+/// Values stay in their reply if it is larger than they are by at most one of so many parts. No
+/// result depends on this.
+pub(crate) const SHARED_REPLY_WASTE_PART: usize = 4;
 
 /// Changes in the history of a space, without large limits.
 pub const HISTORY_CHANGES: usize = 10_000;

@@ -31,6 +31,13 @@ impl SpaceRequest {
             _ => false,
         }
     }
+
+    /// The read, if this is a batch of one read without tests.
+    pub(crate) fn lone_get(&self) -> Option<&Get> {
+        let SpaceRequest::Batch(batch) = self else { return None };
+        let [Operation::Get(get)] = &batch.then[..] else { return None };
+        batch.tests.is_empty().then_some(get)
+    }
 }
 
 impl Batch {

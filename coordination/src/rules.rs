@@ -21,8 +21,12 @@ pub(crate) struct Rules {
     pub(crate) knows_capacity: bool,
     /// Envelopes, policies and conversions exist.
     pub(crate) knows_encryption: bool,
+    /// The polls of feeds are answered.
+    pub(crate) has_feeds: bool,
     /// The requests that renew and import many leases exist, and the capacity bounds the leases.
     pub(crate) has_many_leases: bool,
+    /// Writes can share one request.
+    pub(crate) knows_bundled_writes: bool,
 
     /// The most bytes that the service stores.
     pub(crate) total_bytes: u64,
@@ -67,7 +71,9 @@ pub(crate) const SMALL: Rules = Rules {
     knows_large_requests: false,
     knows_capacity: false,
     knows_encryption: false,
+    has_feeds: false,
     has_many_leases: false,
+    knows_bundled_writes: false,
     total_bytes: TOTAL_BYTES,
     total_includes_history: true,
     space_bytes: TOTAL_BYTES,
@@ -118,7 +124,13 @@ const LEVEL_1: Rules = Rules {
 const LEVEL_2: Rules =
     Rules { level: 2, knows_encryption: true, allows_wide_batches: true, ..LEVEL_1 };
 
-const LEVEL_3: Rules = Rules { level: 3, has_many_leases: true, ..LEVEL_2 };
+const LEVEL_3: Rules = Rules {
+    level: 3,
+    has_feeds: true,
+    has_many_leases: true,
+    knows_bundled_writes: true,
+    ..LEVEL_2
+};
 
 static LEVELS: [Rules; LEVEL as usize] = [LEVEL_1, LEVEL_2, LEVEL_3];
 

@@ -13,6 +13,7 @@
 //! | `work` | how heavy a request is, for the turns in a batch |
 //! | `conditions`, `reading`, `execution` | the tests, reads and changes of a batch |
 //! | `querying` | reads that are not ordered |
+//! | `feeding` | polls for the next changes |
 //! | `leases` | leases and their end |
 //! | `tickets`, `waits`, `watches`, `interest` | clients that wait for something |
 //! | `collecting`, `lanes` | how they get it, and which of their processes does |
@@ -28,6 +29,7 @@ mod defragmentation;
 mod dispatch;
 mod entries;
 mod execution;
+mod feeding;
 mod footprint;
 mod history;
 mod importing;
@@ -58,12 +60,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::application::{
-    Application, ClientId, Delivered, Footprint, Malformed, Micros, OrderNumber, Query,
+    Application, ClientId, Delivered, Footprint, Malformed, Micros, OrderNumber, Polled, Query,
 };
 use protocol::snapshot::Part;
 use serde::{Deserialize, Serialize};
 
 use self::budget::Budget;
+pub(crate) use self::items::Version;
 use self::lanes::Lanes;
 use self::leases::Leases;
 use self::protection::Caller;
@@ -74,9 +77,10 @@ use self::spaces::Spaces;
 use self::store::Store;
 use self::tickets::Tickets;
 use self::waits::Queues;
+use crate::kept_buffer::KeptBuffer;
 use crate::limits::{
-    DEFAULT_ENTRY_BYTES, HISTORY_CHANGES, MASS_DELETION_KEYS, MAX_REPLY_BYTES, PASSED_PER_DELETED,
-    READ_BYTES, SEGMENT_BYTES, TOTAL_BYTES,
+    DEFAULT_ENTRY_BYTES, HISTORY_CHANGES, LARGE_MESSAGE_BYTES, MASS_DELETION_KEYS, MAX_REPLY_BYTES,
+    PASSED_PER_DELETED, READ_BYTES, SEGMENT_BYTES, TOTAL_BYTES,
 };
 use crate::rules::{self, Rules};
 use crate::wire::{self, Command, Delivery};
@@ -143,6 +147,8 @@ pub struct Service {
     footprint_before: u64,
     /// The estimated work of that request. Not part of the state.
     last_work: u64,
+    /// For the results of queries. Not part of the state.
+    list_buffer: KeptBuffer,
     /// The clients and lanes whose news the server has not fetched. Not part of the state.
     announced: BTreeSet<u32>,
     /// Reports to the operator, and when it last did for each space. Not part of the state.
@@ -185,6 +191,7 @@ impl Service {
             order: 0,
             footprint_before: 0,
             last_work: 0,
+            list_buffer: KeptBuffer::new(LARGE_MESSAGE_BYTES),
             rules: &rules::SMALL,
             capacity: None,
             announced: BTreeSet::new(),
@@ -327,7 +334,15 @@ impl Application for Service {
     }
 
     fn query(&self, query: &Query<'_>) -> Option<Vec<u8>> {
-        Some(self.answer_query(query)?.encode())
+        self.answer_query(query).map(Vec::from)
+    }
+
+    fn query_shared(&self, query: &Query<'_>) -> Option<Bytes> {
+        self.answer_query(query)
+    }
+
+    fn poll(&self, client: ClientId, payload: &[u8]) -> Polled {
+        self.answer_poll(client.0, payload).unwrap_or(Polled::Declined)
     }
 
     fn work_of(&self, client: ClientId, payload: &[u8]) -> u64 {

@@ -6,14 +6,16 @@
 //! | `formats` | every format byte and mark |
 //! | `command` | the server's decoder, and which requests exist under which rules |
 //! | `response` | a reply with what follows it |
+//! | `list` | a page as the result of a query, without a copy of each entry |
 //! | `messages` | `encode` and `decode` of the public types |
 //! | `objections` | the refusals that travel as `Denied` |
 
 mod command;
 mod formats;
+pub(crate) mod list;
 mod messages;
 mod objections;
 mod response;
 
 pub(crate) use command::{Command, Delivery, decode};
-pub(crate) use response::{Appendix, Response};
+pub(crate) use response::{Appendix, BundledResult, Response};

@@ -140,6 +140,14 @@ impl<W: WordsMut + Send> Application for Noting<W> {
         self.inner.query(query)
     }
 
+    fn query_shared(&self, query: &Query<'_>) -> Option<Bytes> {
+        self.inner.query_shared(query)
+    }
+
+    fn poll(&self, client: ClientId, payload: &[u8]) -> protocol::application::Polled {
+        self.inner.poll(client, payload)
+    }
+
     fn work_of(&self, client: ClientId, payload: &[u8]) -> u64 {
         self.inner.work_of(client, payload)
     }

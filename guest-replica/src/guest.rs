@@ -363,7 +363,8 @@ impl Guest<'_> {
     }
 
     fn has_news(&self, wanted: News) -> bool {
-        self.registers.files.has_news(wanted) || self.questions.has_tickets(&self.registers.files)
+        let files = &self.registers.files;
+        files.has_news(wanted) || self.questions.has_tickets(files) || self.core.has_voucher(files)
     }
 
     /// Tells the host that this guest is about to sleep, and checks for records again. Returns how
@@ -501,6 +502,7 @@ impl Guest<'_> {
         if turn.records_lost {
             return Err(owner::records_lost(self.setup));
         }
+        self.retry_polls();
         Ok(turn.more)
     }
 

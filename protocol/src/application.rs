@@ -47,6 +47,23 @@ impl Query<'_> {
     }
 }
 
+/// What an application says to a [poll](Application::poll).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Polled {
+    /// The client has to find out in another way.
+    Declined,
+    /// The server asks again after later batches.
+    NotYet,
+    /// There is a result.
+    Ready {
+        /// The result. It should be the same in later states, because servers differ in progress.
+        bytes: Vec<u8>,
+        /// A number that says how far this server has come. It is no part of the result.
+        mark: u64,
+    },
+}
+
 /// The size of an application's state (U12).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -98,6 +115,19 @@ pub trait Application: Send {
     fn query(&self, query: &Query<'_>) -> Option<Vec<u8>> {
         let _ = query;
         None
+    }
+
+    /// Like [`Self::query`], which the default calls. Servers call this one, so an application can
+    /// write long results into a buffer that it keeps.
+    fn query_shared(&self, query: &Query<'_>) -> Option<Bytes> {
+        self.query(query).map(Bytes::from)
+    }
+
+    /// Answers a query that may wait for its result (N4). The client believes `f + 1` equal
+    /// results, which may be of any age. The call must be quick. The default declines.
+    fn poll(&self, client: ClientId, payload: &[u8]) -> Polled {
+        let _ = (client, payload);
+        Polled::Declined
     }
 
     /// Estimates the bytes of the state that a request would copy or go through, or 0 if it is

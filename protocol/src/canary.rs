@@ -296,6 +296,23 @@ canaries! {
     Q8OtherSpace,
     /// Q8: a server refuses a read that needs only `f + 1` answers, instead of declining it.
     Q8Error,
+    /// Q10: a client uses one nonce for all its queries.
+    Q10SameNonce,
+    /// Q11: a guest answers before it has executed the last live batch.
+    Q11OpenBatch,
+    /// Q11: a guest looks for that batch in the term that it has entered.
+    Q11EnteredTerm,
+    /// Q11: a guest sends a result with the lengths of a later state.
+    Q11OldResult,
+    Q12Recovering in host,
+    /// Q13: a client accepts `f` answers.
+    Q13FewAnswers,
+    /// Q13: a client accepts answers with different lengths.
+    Q13AnyLengths,
+    /// Q13: a client does not check vouchers.
+    Q13AnyVoucher,
+    /// Q13: a read may have shorter lengths than its caller's read before it.
+    Q13PassesRead,
     /// G3: a seal needs no signature of the admin key.
     G3Unsigned,
     /// G3: the signature of a seal does not cover the present cluster id.

@@ -49,6 +49,7 @@
 //! | U17 | end what earlier guests have claimed | `replica/repair/open_claims` |
 //! | N1 | send news | `replica/news`, `guest/answers` |
 //! | N3 | keep the order private | `guest/answers` |
+//! | N4 | hold polls | `guest/polls` |
 //! | Q2, Q4 | answer queries | `guest/queries`, `replica/answers` |
 //! | G3, G4 | end the generation | `replica/sealing`, `guest/claims` |
 //! | section 6 | checkpoints | `replica/checkpoints`, `guest/claims`, `reader/start`, `snapshot` |
@@ -65,6 +66,7 @@ mod claims;
 mod events;
 mod frames;
 mod held;
+mod polls;
 pub mod port;
 mod pulse;
 mod queries;
@@ -89,6 +91,7 @@ use claims::PendingClaims;
 pub use events::{Action, Command, Event, Note, Receipt};
 use frames::Frames;
 use held::HeldAnswers;
+use polls::Polls;
 use pulse::Pulse;
 use queries::QueryAnswers;
 pub use reading::{NotRestored, Read};
@@ -165,6 +168,7 @@ pub struct Guest<'a> {
     unread: bool,
     frames: Frames,
     held: HeldAnswers,
+    polls: Polls,
     queries: QueryAnswers,
     claims: PendingClaims,
     subscriptions: Subscriptions,
@@ -210,6 +214,7 @@ impl<'a> Guest<'a> {
             unread: true,
             frames: Frames::default(),
             held: HeldAnswers::default(),
+            polls: Polls::default(),
             queries: QueryAnswers::default(),
             claims: PendingClaims::default(),
             subscriptions: Subscriptions::default(),

@@ -87,6 +87,8 @@ pub mod oracle;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod percentile;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod polls;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod pool;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod queries;

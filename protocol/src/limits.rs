@@ -408,8 +408,16 @@ pub const SHORT_RESULT_BYTES: usize = 1 << 10;
 pub(crate) const QUERY_BYTES_HELD: usize = 32 << 20;
 /// Q7: one client gets one of this many shares of the answers and bytes that a guest holds.
 pub(crate) const QUERY_SHARES: usize = 4;
+/// Q12: so many of the slots of E2 are for vouchers. They come after those for handshakes.
+pub(crate) const VOUCHER_SLOTS: usize = shared_registers::ticket::SLOTS / 2;
 /// Q2: a guest discards an answer that could not leave for this long.
 pub(crate) const QUERY_HELD_FOR: Micros = Micros::from_ms(3_000);
+/// The polls that wait in a guest (N4). One client gets one of [`QUERY_SHARES`].
+pub(crate) const POLLS_HELD: usize = 256;
+/// So many late answers to polls are not taken for a flood.
+pub(crate) const POLL_ANSWERS_OWED: u32 = 1024;
+/// How long a client waits for the bytes of a poll's result, beyond its patience (N5).
+pub(crate) const LONGEST_POLL: Micros = Micros::from_ms(3_000);
 /// U20: queries whose answers a client compares at a time.
 pub(crate) const QUERIES_COMPARED: u64 = MAX_IN_FLIGHT as u64;
 /// Q3: a query is ordered if its last answer is this much overdue.

@@ -1,4 +1,4 @@
-//! Reads without ordering (Q1 to Q9): the frames of a query and of its answer.
+//! Reads without ordering (Q1 to Q13): the frames of a query and of its answer.
 //!
 //! A client's [`Asker`] sends each query to all servers and compares their answers. A guest answers
 //! with [`Port::query`](crate::guest::port::Port::query).
@@ -7,6 +7,7 @@ mod asker;
 mod comparisons;
 mod pauses;
 mod verdict;
+mod vouchers;
 
 use bytes::Bytes;
 use shared_registers::codec::{Malformed, Reader};
@@ -15,19 +16,30 @@ use shared_registers::ids::OrderNumber;
 
 use crate::limits::SHORT_RESULT_BYTES;
 pub use asker::{Asker, Freshness, InFlight, Input, Output};
+pub use vouchers::{Nonce, Voucher, VoucherKeys};
 
 /// The counter of a status by which a guest shows that it knows queries. Earlier releases lack it,
 /// and would close the connection on a [`QueryFrame`].
 pub const QUERIES_ANSWERED: &str = "queries_answered";
+/// The counter by which a guest shows that it knows vouchers (Q10).
+pub const QUERIES_VOUCHED: &str = "queries_vouched";
 
 // Other frames begin with the index of a variant, in four bytes. These tags are no such index.
 const QUERY: [u8; 4] = *b"QURY";
 const ANSWER: [u8; 4] = *b"ANSW";
 const STATE: [u8; 4] = *b"STAT";
+const VOUCHED: [u8; 4] = *b"VCHD";
 
 /// U20: the bit of a query's number that asks for the state's name. A guest of an earlier release
 /// takes it for a part of the number, so a client need not know which release it asks.
 const WANTS_STATE: u64 = 1 << 63;
+/// Q10: the bits of a query's number that say that its payload begins with a [`Nonce`].
+const WANTS_VOUCHER: u64 = WANTS_STATE | 1 << 62;
+
+/// A query's number without these bits.
+fn plain_number(number: u64) -> u64 {
+    if number & WANTS_STATE == 0 { number } else { number & !WANTS_VOUCHER }
+}
 
 /// `QUERY`: a client asks for a result without having the request ordered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,9 +53,30 @@ pub struct QueryFrame {
 }
 
 impl QueryFrame {
-    /// The same query, for a caller that decodes [`NamedAnswer`]s. Its number must be below 2^63.
+    /// The same query, for a caller that decodes [`NamedAnswer`]s. Its number must be below 2^62.
     pub fn asking_for_state(self) -> QueryFrame {
         QueryFrame { number: self.number | WANTS_STATE, ..self }
+    }
+
+    /// The same query, which also asks for a voucher (Q10).
+    fn with_nonce(self, nonce: &Nonce) -> QueryFrame {
+        let payload = [nonce, &self.payload[..]].concat().into();
+        QueryFrame { number: self.number | WANTS_VOUCHER, payload, ..self }
+    }
+
+    /// The number of its read.
+    pub fn number(&self) -> u64 {
+        plain_number(self.number)
+    }
+
+    /// Its nonce, if it asks for a voucher, and what the application gets.
+    pub fn split_nonce(&self) -> (Option<Nonce>, &[u8]) {
+        match self.payload.split_first_chunk() {
+            Some((nonce, rest)) if self.number & WANTS_VOUCHER == WANTS_VOUCHER => {
+                (Some(*nonce), rest)
+            }
+            _ => (None, &self.payload),
+        }
     }
 
     pub(crate) fn wants_state(&self) -> bool {
@@ -92,9 +125,13 @@ pub struct QueryResult {
 impl QueryResult {
     /// The result with these bytes. A long one includes them only if they are wanted.
     pub fn new(order: OrderNumber, bytes: Vec<u8>, wants_bytes: bool) -> QueryResult {
+        QueryResult::shared(order, bytes.into(), wants_bytes)
+    }
+
+    pub(crate) fn shared(order: OrderNumber, bytes: Bytes, wants_bytes: bool) -> QueryResult {
         let (digest, len) = (Digest::of(&[&bytes]), u32::try_from(bytes.len()).unwrap_or(u32::MAX));
         let result = QueryResult { order, digest, len, bytes: None };
-        QueryResult { bytes: (wants_bytes || result.is_short()).then(|| bytes.into()), ..result }
+        QueryResult { bytes: (wants_bytes || result.is_short()).then_some(bytes), ..result }
     }
 
     /// Whether its bytes, if it has any, fit its digest.
@@ -151,7 +188,7 @@ impl AnswerFrame {
 }
 
 /// An answer with the name of the state that its result is from (U20). Its frame is `STATE` if it
-/// has a name, and otherwise `ANSWER`.
+/// has a name, and otherwise `ANSWER`. With a voucher, `VOUCHED` encloses that frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedAnswer {
     /// The answer.
@@ -159,22 +196,28 @@ pub struct NamedAnswer {
     /// The chain value after the last executed batch. `None` if the query has not asked for it, or
     /// if the guest declines or is of an earlier release.
     pub state: Option<Digest>,
+    /// `None` if the query has no nonce, or if the guest declines (Q11).
+    pub voucher: Option<Box<Voucher>>,
 }
 
 impl From<AnswerFrame> for NamedAnswer {
     fn from(answer: AnswerFrame) -> NamedAnswer {
-        NamedAnswer { answer, state: None }
+        NamedAnswer { answer, state: None, voucher: None }
     }
 }
 
 impl NamedAnswer {
     /// The number that its query had before [`QueryFrame::asking_for_state`].
     pub fn number(&self) -> u64 {
-        self.answer.number & !WANTS_STATE
+        plain_number(self.answer.number)
     }
 
     /// Appends the encoded frame to `out`.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
+        if let Some(voucher) = &self.voucher {
+            out.extend_from_slice(&VOUCHED);
+            voucher.encode_into(out);
+        }
         if let Some(state) = &self.state {
             out.extend_from_slice(&STATE);
             out.extend_from_slice(&state.0);
@@ -182,13 +225,21 @@ impl NamedAnswer {
         self.answer.encode_into(out);
     }
 
-    /// Decodes either frame, if it fills `bytes`. Returns `None` for any other frame.
+    /// Decodes one of these frames, if it fills `bytes`. Returns `None` for any other frame.
     pub fn decode(bytes: &[u8]) -> Option<NamedAnswer> {
+        let Some(rest) = bytes.strip_prefix(&VOUCHED) else {
+            return NamedAnswer::decode_unvouched(bytes);
+        };
+        let (voucher, rest) = Voucher::split_from(rest)?;
+        Some(NamedAnswer { voucher: Some(voucher.into()), ..NamedAnswer::decode_unvouched(rest)? })
+    }
+
+    fn decode_unvouched(bytes: &[u8]) -> Option<NamedAnswer> {
         let Some(rest) = bytes.strip_prefix(&STATE) else {
             return AnswerFrame::decode(bytes).map(NamedAnswer::from);
         };
         let (state, answer) = rest.split_first_chunk()?;
-        Some(NamedAnswer { answer: AnswerFrame::decode(answer)?, state: Some(Digest(*state)) })
+        Some(NamedAnswer { state: Some(Digest(*state)), ..AnswerFrame::decode(answer)?.into() })
     }
 }
 

@@ -518,6 +518,14 @@ impl Reader {
         self.terms.get(&term)
     }
 
+    /// Q11: the last live batch of the highest open term, or its base. No later batch is committed
+    /// anywhere, unless its proposal is unread.
+    pub(crate) fn last_live(&self) -> Batch {
+        let from = if broken(Canary::Q11EnteredTerm) { self.entered } else { Term(0) };
+        let highest = self.terms.range(from..).rfind(|(_, term)| term.is_open());
+        highest.map_or(Batch(0), |(_, term)| term.last())
+    }
+
     /// The last committed batch (C1).
     pub fn committed(&self) -> Batch {
         self.committed.1

@@ -105,6 +105,8 @@ pub enum Canary {
     E2CheckWithoutTicket,
     /// E2: a party without a key gets a ticket of zeros.
     E2ZeroTicket,
+    /// Q12: a host vouches although it may have lost records.
+    Q12Recovering,
     /// R10: a marked host forwards an unsynced copy, or counts it in `LENGTHS`.
     R10PassesCopy,
     /// R10: unsynced claims make a checkpoint stable.

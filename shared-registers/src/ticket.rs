@@ -3,6 +3,7 @@
 //!
 //! The guest writes a *question* into a slot of the write file: a party, three bytes of zeros and
 //! the digest. The host writes the ticket and a [`check`] into the same slot of the read file (E2).
+//! A question for a [`voucher`] has [`VOUCHER`] after the party, and a nonce for the digest (Q12).
 
 use nix::time::ClockId;
 
@@ -16,6 +17,8 @@ pub const SLOTS: usize = 32;
 pub const QUESTION_BYTES: usize = 8 + DIGEST_BYTES;
 /// Bytes of an answer: the ticket, and then the check.
 pub const ANSWER_BYTES: usize = 2 * DIGEST_BYTES;
+/// The byte that marks a question for a voucher.
+pub const VOUCHER: u8 = 1;
 
 /// The ticket for the handshake with this digest. The label keeps a guest from getting the MAC of a
 /// request. The cluster id keeps it from speaking for a restored cluster, which has the same keys.
@@ -25,6 +28,12 @@ pub fn derive(key: &MacKey, cluster: &ClusterId, digest: &Digest) -> Secret {
     }
     let cluster = if broken(Canary::E1NoClusterId) { &[0; 32] } else { &cluster.0 };
     Secret::new(key.mac(&[b"difato ticket\0", cluster, &digest.0]).0)
+}
+
+/// Q12: shows a client that its host has exposed these `lengths` since the client chose `nonce`.
+pub fn voucher(key: &MacKey, cluster: &ClusterId, nonce: &[u8; 32], lengths: &[u64]) -> Secret {
+    let lengths = Vec::from_iter(lengths.iter().flat_map(|length| length.to_le_bytes()));
+    Secret::new(key.mac(&[b"difato lengths\0", &cluster.0, nonce, &lengths]).0)
 }
 
 /// The operator's lasting key with a host, from the request key that client 0 shares with it.

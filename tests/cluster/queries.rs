@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::{Client, ClientConfig, Freshness};
 use coordination_client::{Config, Coordination, Error, Range, Space, SpaceOptions, Who, key};
 use testing::processes::clients::runtime;
-use testing::processes::{Builder, Cluster, PATIENCE, Role, until};
+use testing::processes::{Builder, Cluster, PATIENCE, Role, counter, until};
 use tokio::runtime::Runtime;
 
 use crate::DIFATO;
@@ -56,6 +56,53 @@ fn reads_of_the_library_and_the_commands_leave_no_record() {
     assert_eq!(get(), "3");
     cluster.restart(Role::Guest, 2);
     until_unordered(&cluster, || assert_eq!(get(), "3"));
+}
+
+/// Requires a write and then 100 reads that see it, of which at most 5 are ordered. A read may meet
+/// a beat, and on a busy machine a query may time out.
+fn until_vouched(cluster: &Cluster, runtime: &Runtime, space: &Space, len: usize) {
+    let mut round = 0u8;
+    until("the reads are not ordered", || {
+        round = round.wrapping_add(1);
+        let value = vec![round; len];
+        runtime.block_on(async { space.put(key!["a"], value.clone()).await }).unwrap();
+        let before = cluster.status(1);
+        for _ in 0..100 {
+            assert_eq!(runtime.block_on(space.get(key!["a"])).unwrap().unwrap().value, value);
+        }
+        let after = cluster.status(1);
+        let ordered = after.delivered.0 - before.delivered.0;
+        let vouched = counter(&after, "queries_vouched") - counter(&before, "queries_vouched");
+        println!("100 reads of {len} bytes: {ordered} ordered, {vouched} vouched");
+        ordered <= 5 && vouched >= 95
+    });
+}
+
+#[test]
+fn q13_reads_are_not_ordered_while_servers_are_down() {
+    for (f, down) in [(1, &[2][..]), (1, &[0]), (2, &[3, 4])] {
+        let mut cluster = Builder::new(DIFATO).application("coordination").f(f).start();
+        let runtime = runtime();
+        let space = space(&cluster, &runtime);
+        for server in down {
+            cluster.kill(Role::Guest, *server);
+            cluster.kill(Role::Host, *server);
+        }
+        until_vouched(&cluster, &runtime, &space, 10);
+        until_vouched(&cluster, &runtime, &space, 5_000);
+    }
+}
+
+#[test]
+fn q13_a_reader_sees_a_dead_holder_go_while_a_server_is_down() {
+    let mut cluster = start();
+    let runtime = runtime();
+    let space = space(&cluster, &runtime);
+    cluster.kill(Role::Guest, 2);
+    until_vouched(&cluster, &runtime, &space, 10);
+    let lease = runtime.block_on(space.grant_lease(None, Duration::ZERO)).unwrap();
+    runtime.block_on(async { space.put(key!["a"], "dead").lease(lease.number).await }).unwrap();
+    until("the entry is gone", || runtime.block_on(space.get(key!["a"])).unwrap().is_none());
 }
 
 #[test]

@@ -1,7 +1,10 @@
 """What each call needs (A7), and leases that have the keys of others (A8)."""
 
+import os
 import re
+import tempfile
 import urllib.request
+from unittest import mock
 
 from accounts import (
     BAD_TOKEN,
@@ -305,6 +308,12 @@ class Ranges(Accounts):
 
     @only_difato
     def test_nobody_may_name_a_lease_of_the_front_ends(self):
+        # Below level 3, a front end with a watch always has a lease.
+        folder = f"{self.enterContext(tempfile.TemporaryDirectory())}/c"
+        self.enterContext(mock.patch.dict(os.environ, DIFATO_DIR=folder))
+        difato("cluster", "init", folder, "--f=0", "--encrypted", "--older-servers")
+        for role in "host-agent", "guest-replica":
+            self.launch(os.environ["DIFATO"], role, "--dir", folder, "--id=0")
         self.start()
         user = self.user("user", READWRITE=b"mine/")
         watch = self.open(user, "Watch", create_request=prefix(b"mine/"))

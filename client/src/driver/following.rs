@@ -12,7 +12,7 @@ use shared_registers::ids::ServerId;
 use shared_registers::ticket::boot_time;
 use tokio::time::Instant;
 
-use super::{Driver, connections, renewing};
+use super::{Driver, Polling, connections, renewing};
 use crate::config::ClientConfig;
 use crate::connection::{Connection, Incoming};
 use crate::generation::save;
@@ -112,8 +112,9 @@ impl Driver {
         (self.connections, self.missed) = (connections(&config), vec![false; n]);
         (self.renewals, self.first) = (renewing::schedule(&config), 0);
         self.session.follow(self.micros_at(now), cluster, config.order_keys.clone());
-        self.reading.asker.follow(n);
+        self.reading.follow(&config);
         self.news.follow(n);
+        self.polling = Polling::new(n);
         if let Some(listening) = &mut self.listening {
             listening.listener.follow(cluster, n);
             listening.refused.clear();

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 use protocol::client_session::Ticket;
 use protocol::messages::ToServer;
-use protocol::queries::{Asker, Freshness, InFlight, Input, Output};
+use protocol::queries::{Asker, Freshness, InFlight, Input, Output, VoucherKeys};
+use shared_registers::crypto::Secret;
 use shared_registers::ids::{Micros, OrderId, ServerId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Driver, Request};
-use crate::Reply;
+use crate::{ClientConfig, Reply};
 
 /// Where the result of a read goes.
 pub(crate) enum Reader {
@@ -32,14 +33,28 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    pub(super) fn new(n: usize, patience: Micros) -> Reading {
-        let (asker, readers) = (Asker::new(n, patience), BTreeMap::new());
+    pub(super) fn new(config: &ClientConfig, patience: Micros) -> Reading {
+        let mut asker = Asker::new(config.servers.len(), patience);
+        asker.use_vouchers(voucher_keys(config));
+        let readers = BTreeMap::new();
         Reading { asker, readers, last: 0, last_write: Ticket(0), outputs: Vec::new() }
+    }
+
+    /// G8: continues with the servers of the next generation.
+    pub(super) fn follow(&mut self, config: &ClientConfig) {
+        self.asker.follow(config.servers.len());
+        self.asker.use_vouchers(voucher_keys(config));
     }
 
     pub(super) fn is_idle(&self) -> bool {
         self.readers.is_empty()
     }
+}
+
+fn voucher_keys(config: &ClientConfig) -> VoucherKeys {
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed).expect("the kernel has random bytes, which connections need too");
+    VoucherKeys::new(config.cluster, config.order_keys.clone(), &Secret::new(seed))
 }
 
 impl Driver {

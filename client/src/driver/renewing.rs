@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use protocol::polls;
 use protocol::queries;
 use protocol::tickets::{KeyKind, Renewals};
 use shared_registers::ids::{Micros, ServerId};
@@ -55,6 +56,7 @@ impl Driver {
         }
         self.session.renewed(server, &mut self.session_outputs);
         self.step_asker(queries::Input::Connected(server), now);
+        self.step_poller(polls::Input::Connected(server), now);
         let now = self.micros_at(now);
         if let Some(listening) = &mut self.listening {
             listening.listener.renewed(now, server, &mut self.listener_outputs);

@@ -1,5 +1,7 @@
 //! Renews many leases with one request (L4). Their numbers go in, and a result for each comes out.
 
+pub(crate) mod writes;
+
 use coordination::LargeRequest;
 
 use crate::large::UNKNOWN;

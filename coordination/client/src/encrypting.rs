@@ -6,8 +6,9 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use client::Freshness;
 use coordination::encryption::{Comparison, Forgery, Nonces, SpaceKey, tests_of_values};
-use coordination::{Envelope, Guard};
+use coordination::{Envelope, Guard, QueryReply, StaleQuery, StaleRead};
 use futures_util::future::try_join_all;
 use zeroize::Zeroizing;
 
@@ -15,7 +16,8 @@ use crate::limits::COMPARISONS_IN_FLIGHT;
 use crate::space_keys::Pin;
 use crate::transport::{Payload, Place, Replied};
 use crate::{
-    Answer, Batch, Error, Outcome, Refusal, Request, Result, Space, SpaceRequest, Subject, Test,
+    Answer, Batch, Error, Get, Outcome, Refusal, Reply, Request, Result, Space, SpaceRequest,
+    Subject, Test,
 };
 
 /// A request that is checked, and about to be sent.
@@ -87,7 +89,13 @@ impl Space {
     /// Sends a payload as it is.
     pub(crate) async fn send(&self, payload: Payload) -> Result<Replied> {
         let had_envelope = payload.has_envelope();
-        let replied = self.coordination.exchange(payload).await?;
+        let replied = if payload.may_be_bundled()
+            && let Some(replied) = self.coordination.try_bundled(&payload.bytes).await
+        {
+            replied?
+        } else {
+            self.coordination.exchange(payload).await?
+        };
         self.driver().keys.check(&self.name, had_envelope, &replied.reply).map(|()| replied)
     }
 
@@ -110,13 +118,16 @@ impl Space {
             return self.send_and_open(key, &mut request, place).await;
         }
         let transport = &self.driver().transport;
+        // The service checks each verdict, so an old page only costs a second attempt.
+        let mut freshness = if place == Place::Any { Freshness::Any } else { Freshness::InOrder };
         let (_turn, place) = match place.is_in_turn() {
             true => (Some(transport.turns.take(transport.deadline).await?), place.within_turn()),
             false => (None, place),
         };
         let began = Instant::now();
         loop {
-            self.decide(key, &tests, inner(&mut request)).await?;
+            self.decide(key, &tests, inner(&mut request), freshness).await?;
+            freshness = Freshness::InOrder;
             match self.send_and_open(key, &mut request, place).await {
                 Err(Error::Contended) if began.elapsed() < transport.deadline => {}
                 result => return result,
@@ -143,7 +154,7 @@ impl Space {
         let Some(key) = self.pin()? else { return Ok(batch) };
         let mut request = SpaceRequest::Batch(batch);
         let tests = Vec::from_iter(tests_of_values(&mut request).into_iter().map(|it| it.clone()));
-        self.decide(&key, &tests, &mut request).await?;
+        self.decide(&key, &tests, &mut request, Freshness::InOrder).await?;
         expect!(request, SpaceRequest::Batch(batch) => batch)
     }
 
@@ -153,10 +164,12 @@ impl Space {
         key: &SpaceKey,
         tests: &[Test],
         request: &mut SpaceRequest,
+        freshness: Freshness,
     ) -> Result<()> {
         let mut verdicts = Vec::with_capacity(tests.len());
         for some in tests.chunks(COMPARISONS_IN_FLIGHT) {
-            verdicts.extend(try_join_all(some.iter().map(|test| self.compare(key, test))).await?);
+            let comparisons = some.iter().map(|test| self.compare(key, test, freshness));
+            verdicts.extend(try_join_all(comparisons).await?);
         }
         for (test, verdict) in tests_of_values(request).into_iter().zip(verdicts) {
             test.subject = verdict;
@@ -164,15 +177,13 @@ impl Space {
         Ok(())
     }
 
-    async fn compare(&self, key: &SpaceKey, test: &Test) -> Result<Subject> {
+    async fn compare(&self, key: &SpaceKey, test: &Test, freshness: Freshness) -> Result<Subject> {
         let (mut comparison, began) = (Comparison::new(test), Instant::now());
         while let Some(get) = comparison.next_read() {
             if began.elapsed() > self.driver().transport.deadline {
                 return Err(Error::Contended);
             }
-            let read = SpaceRequest::Batch(Batch::default().then(get.clone()));
-            let read = Payload::of(&Request::Space(self.name().into(), read), Place::InOwnTurn)?;
-            let mut done = match self.send(read.within(self.envelope(key))).await?.reply.answer {
+            let mut done = match self.read_sealed(key, get, freshness).await?.answer {
                 // The batch then gets the refusal that it would get in a plain space.
                 Err(Refusal::Denied { .. } | Refusal::NoSpace(_)) => break,
                 answer => expect!(answer?, Answer::Batch(done) => done)?,
@@ -181,5 +192,24 @@ impl Space {
             comparison.take(key, page).map_err(|why| self.forged(why))?;
         }
         Ok(comparison.verdict())
+    }
+
+    /// Reads a page, and leaves its values encrypted.
+    async fn read_sealed(&self, key: &SpaceKey, get: &Get, freshness: Freshness) -> Result<Reply> {
+        let batch = || Batch::default().then(get.clone());
+        if freshness == Freshness::Any {
+            let transport = &self.driver().transport;
+            let read = StaleRead::Batch(batch());
+            let query =
+                StaleQuery { space: self.name().into(), is_marked: transport.marks(), read };
+            let payload = [self.envelope(key), query.encode()].concat();
+            let bytes = transport.query(payload, freshness).await;
+            if let Some(result) = bytes.and_then(|bytes| QueryReply::decode(&bytes)) {
+                return Ok(result.reply);
+            }
+        }
+        let read = Request::Space(self.name().into(), SpaceRequest::Batch(batch()));
+        let read = Payload::of(&read, Place::InOwnTurn)?;
+        Ok(self.send(read.within(self.envelope(key))).await?.reply)
     }
 }

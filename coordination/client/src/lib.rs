@@ -96,6 +96,7 @@
 // | `conversion`, `policy` | its new key, and its users |
 // | `lease`, `wait`, `watch`, `lock` | what lasts longer than one request |
 // | `bundles` | many renewals in one request |
+// | `feed` | changes without ordered requests |
 // | `key_text`, `escape` | keys and bytes as the command `difato` reads and prints them |
 // | `transport` | sending one request |
 // | `driver`, `inbox`, `clock` | I/O around `coordination::session` |
@@ -135,6 +136,7 @@ mod driver;
 mod encrypting;
 mod error;
 pub mod escape;
+mod feed;
 mod identity;
 mod import;
 mod inbox;
@@ -163,6 +165,8 @@ mod writing;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+#[doc(hidden)]
+pub use coordination::kept_buffer::KeptBuffer;
 #[doc(inline)]
 pub use coordination::{
     Batch, Bytes, DEFAULT_SPACE, Entry, Error as Refusal, Event, Field, Key, Range, Revision, key,
@@ -245,6 +249,7 @@ pub mod raw {
         Answer, Guard, QueryReply, Reply, Request, SpaceIdentity, SpaceRequest, Stamp,
     };
 
+    pub use crate::feed::Feed;
     pub use crate::pages::Pages;
 }
 

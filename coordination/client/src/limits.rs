@@ -18,8 +18,19 @@ pub const LOCK_WATCHES: usize = 32;
 pub(crate) const BYTES_PER_PLACE: usize = 16 << 10;
 /// One in so many places in flight is left to renewals and the other requests that go ahead.
 pub(crate) const PLACES_PER_RESERVED: usize = 8;
+/// Bytes of the writes that share one request.
+pub(crate) const BUNDLE_BYTES: usize = 48 << 10;
+/// Writes that wait for a bundle. Further ones are sent alone.
+pub(crate) const WAITING_WRITES: usize = 2048;
+/// How often a busy connection asks a cluster without such bundles whether it has them now.
+pub(crate) const BUNDLE_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause before the library tries again what is safe to repeat.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// After this time without an event, a feed moves on to the present revision. A front end delays a
+/// compaction for longer than that.
+pub(crate) const FEED_IDLE_TIME: Duration = Duration::from_millis(200);
+/// A feed fails if a poll that need not wait has no result for this long.
+pub(crate) const FEED_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a lease is created if each has run out before its reply arrives.
 pub(crate) const LEASE_ATTEMPTS: usize = 3;
 /// The lease that waits and watches share grows to at most so many times the default.

@@ -22,6 +22,8 @@ impl Space {
     /// Tries to answer a request that [only reads](SpaceRequest::only_reads) without ordering it.
     /// The result is linearizable, but may pass this connection's unanswered requests. If there is
     /// none, send the request with [`Self::request`].
+    ///
+    /// The values of a page may share their memory. Copy one that you keep longer than the others.
     pub async fn query(&self, request: &SpaceRequest) -> Option<QueryReply> {
         let transport = &self.driver().transport;
         let encode = |request| {
@@ -74,12 +76,13 @@ impl Space {
         };
         let result = payload.map(|payload| self.driver().transport.query(payload, freshness));
         Box::pin(async move {
-            let mut result = result?.await?;
-            match (&mut result.reply.answer, opening) {
-                (Err(refusal), opening) if objection(refusal, opening.is_some()).is_some() => None,
-                (Ok(answer), Some((key, request))) => {
-                    key.open_answer(&request, answer).ok().map(|()| result)
-                }
+            let bytes = result?.await?;
+            let result = match &opening {
+                Some((key, request)) => key.open_result(request, bytes)?,
+                None => QueryReply::decode_shared(bytes)?,
+            };
+            match &result.reply.answer {
+                Err(refusal) if objection(refusal, opening.is_some()).is_some() => None,
                 _ => Some(result),
             }
         })

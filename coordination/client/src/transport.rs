@@ -5,17 +5,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::{Client, ClientConfig, ClientError, Freshness, News, NoLane, Read};
-use coordination::{LargeRequest, Protection};
+use coordination::{Envelope, LargeRequest, Protection};
 use protocol::limits::MAX_IN_FLIGHT;
 use shared_registers::ids::OrderNumber;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
+use crate::bundles::writes::Writes;
 use crate::identity::Claim;
 use crate::large::UNKNOWN;
 use crate::limits::{
-    BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES, PLACES_PER_RESERVED,
-    RENEWAL_LANE_REQUESTS, REPEATED_BYTES,
+    BUNDLED_WRITE_BYTES, BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
+    PLACES_PER_RESERVED, RENEWAL_LANE_REQUESTS, REPEATED_BYTES,
 };
 use crate::renewal_lane::RenewalLane;
 use crate::turns::Turns;
@@ -61,6 +62,8 @@ pub(crate) struct Payload {
     only_reads: bool,
     /// It renews a lease.
     pub(crate) renews: bool,
+    /// See [`Batch::fits_bundle`](crate::Batch::fits_bundle).
+    fits_bundle: bool,
 }
 
 impl Payload {
@@ -72,12 +75,38 @@ impl Payload {
         }
         let only_reads = matches!(place, Place::InTurn | Place::InOwnTurn) && request.only_reads();
         let renews = matches!(request, Request::Space(_, SpaceRequest::Keep(_)));
-        Ok(Payload { bytes, start: 0, place, only_reads, renews })
+        let fits_bundle =
+            matches!(request, Request::Space(_, SpaceRequest::Batch(it)) if it.fits_bundle());
+        Ok(Payload { bytes, start: 0, place, only_reads, renews, fits_bundle })
     }
 
     pub(crate) fn large(request: &LargeRequest, place: Place) -> Payload {
         let only_reads = matches!(request, LargeRequest::Limits(_, None));
-        Payload { bytes: request.encode(), start: 0, place, only_reads, renews: false }
+        Payload {
+            bytes: request.encode(),
+            start: 0,
+            place,
+            only_reads,
+            renews: false,
+            fits_bundle: false,
+        }
+    }
+
+    /// An encoded write that has its places in flight already.
+    pub(crate) fn ahead(write: &[u8]) -> Payload {
+        Payload {
+            bytes: write.to_vec(),
+            start: write.len() - Envelope::split(write).1.len(),
+            place: Place::Ahead,
+            only_reads: false,
+            renews: false,
+            fits_bundle: false,
+        }
+    }
+
+    /// Whether it may share a request with other writes.
+    pub(crate) fn may_be_bundled(&self) -> bool {
+        self.fits_bundle && self.place == Place::Any && self.bytes.len() <= BUNDLED_WRITE_BYTES
     }
 
     /// Puts it into an envelope.
@@ -108,11 +137,21 @@ pub(crate) struct Replied {
     /// Known only if the request was not ordered.
     pub(crate) space: Option<SpaceIdentity>,
     pub(crate) protection: Option<Protection>,
+    /// The replies to the writes of a bundle.
+    pub(crate) bundled: Vec<Option<Reply>>,
 }
 
 impl Replied {
-    fn new(order: OrderNumber, reply: Reply) -> Replied {
-        Replied { order, reply, limits: None, level: None, space: None, protection: None }
+    pub(crate) fn new(order: OrderNumber, reply: Reply) -> Replied {
+        Replied {
+            order,
+            reply,
+            limits: None,
+            level: None,
+            space: None,
+            protection: None,
+            bundled: Vec::new(),
+        }
     }
 }
 
@@ -120,7 +159,7 @@ pub(crate) struct Transport {
     /// `None` once it is closed.
     open: Mutex<Option<(Arc<Client>, Claim)>>,
     /// The program's requests queue here instead of in the client, so that renewals pass them.
-    places: Semaphore,
+    places: Arc<Semaphore>,
     all_places: usize,
     /// The session of the last reply, and 0 before the first.
     session: AtomicU64,
@@ -130,6 +169,7 @@ pub(crate) struct Transport {
     marks: AtomicBool,
     renewals: Arc<RenewalLane>,
     pub(crate) turns: Turns,
+    pub(crate) writes: Writes,
     pub(crate) deadline: Duration,
 }
 
@@ -154,13 +194,14 @@ impl Transport {
         (
             Transport {
                 open,
-                places,
+                places: Arc::new(places),
                 all_places,
                 session,
                 takes_large,
                 marks,
                 renewals,
                 turns,
+                writes: Writes::new(),
                 deadline,
             },
             news,
@@ -206,16 +247,28 @@ impl Transport {
     }
 
     async fn queue(&self, payload: Payload) -> Result<Replied> {
-        let wanted = (1 + payload.bytes.len() / BYTES_PER_PLACE).min(self.all_places) as u32;
-        let _places = match self.places.try_acquire_many(wanted) {
-            Ok(places) => places,
-            // Boxed, so that the timer does not enlarge the future of every request.
-            Err(_) => Box::pin(timeout(self.deadline, self.places.acquire_many(wanted)))
-                .await
-                .map_err(|_| Error::Busy(self.deadline))?
-                .map_err(|_| Error::Closed)?,
-        };
+        let _places = self.take_places(payload.bytes.len()).await?;
         self.invoke(payload).await
+    }
+
+    /// Whether none of the program's requests is in flight.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.places.available_permits() == self.all_places
+    }
+
+    /// Waits for the places in flight of a request with so many bytes.
+    pub(crate) async fn take_places(&self, bytes: usize) -> Result<OwnedSemaphorePermit> {
+        let wanted = (1 + bytes / BYTES_PER_PLACE).min(self.all_places) as u32;
+        match self.places.clone().try_acquire_many_owned(wanted) {
+            Ok(places) => Ok(places),
+            // Boxed, so that the timer does not enlarge the future of every request.
+            Err(_) => {
+                Box::pin(timeout(self.deadline, self.places.clone().acquire_many_owned(wanted)))
+                    .await
+                    .map_err(|_| Error::Busy(self.deadline))?
+                    .map_err(|_| Error::Closed)
+            }
+        }
     }
 
     /// Sends a query now, ahead of all requests. There is no result if it must be ordered.
@@ -223,13 +276,13 @@ impl Transport {
         &self,
         payload: Vec<u8>,
         freshness: Freshness,
-    ) -> impl Future<Output = Option<QueryReply>> + Send + Sync + use<> {
+    ) -> impl Future<Output = Option<Vec<u8>>> + Send + Sync + use<> {
         let result = self.client().ok().map(|client| client.query(payload, freshness));
         let renewals = self.renewals.clone();
         async move {
             let bytes = result?.await?;
             renewals.note_message(bytes.len());
-            QueryReply::decode(&bytes)
+            Some(bytes)
         }
     }
 
@@ -283,6 +336,9 @@ impl Transport {
         self.session.store(id.session, Ordering::Relaxed);
         if let Ok((reply, limits)) = Reply::decode_with_limits(&bytes) {
             return Ok(Replied { limits, ..Replied::new(order, reply) });
+        }
+        if let Ok((reply, bundled)) = Reply::decode_with_bundle(&bytes) {
+            return Ok(Replied { bundled, ..Replied::new(order, reply) });
         }
         if let Ok((reply, protection)) = Reply::decode_with_protection(&bytes) {
             return Ok(Replied { protection: Some(protection), ..Replied::new(order, reply) });

@@ -6,11 +6,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
+use coordination_client::KeptBuffer;
 use tokio::sync::{Mutex, Notify};
 
 use crate::limits::{
-    CALL_COST_BYTES, CONNECTION_COST_BYTES, MAX_REQUESTS_SHARE, MAX_STREAM_WINDOW_BYTES,
-    MIN_MEMORY_BUDGET, WINDOWS_PER_SHARE,
+    CALL_COST_BYTES, CONNECTION_COST_BYTES, KEPT_ANSWER_PART, MAX_REQUESTS_SHARE,
+    MAX_STREAM_WINDOW_BYTES, MIN_MEMORY_BUDGET, WHOLE_ANSWER_BYTES, WINDOWS_PER_SHARE,
 };
 
 pub(crate) struct Budget {
@@ -29,6 +30,8 @@ pub(crate) struct Budget {
     pub(crate) streams: Share,
     /// Encoded answers that their connections have not taken yet.
     pub(crate) answers: Share,
+    /// Holds one of those answers at a time. Its largest size is taken off their share.
+    pub(crate) answer_buffer: Arc<KeptBuffer>,
     /// Long reads and snapshots, until they are encoded.
     pub(crate) bulk: Share,
 }
@@ -37,6 +40,7 @@ impl Budget {
     pub(crate) fn new(bytes: u64) -> Budget {
         let bytes = bytes.max(MIN_MEMORY_BUDGET);
         let eighth = usize::try_from(bytes).unwrap_or(usize::MAX) / 8;
+        let kept = (eighth / KEPT_ANSWER_PART).min(WHOLE_ANSWER_BYTES);
         Budget {
             bytes,
             connections: 2 * eighth / CONNECTION_COST_BYTES,
@@ -45,7 +49,8 @@ impl Budget {
             requests: Share::new(eighth.min(MAX_REQUESTS_SHARE)),
             writes: Share::new(eighth / 2),
             streams: Share::new(eighth),
-            answers: Share::new(eighth),
+            answers: Share::new(eighth - kept),
+            answer_buffer: Arc::new(KeptBuffer::new(kept)),
             bulk: Share::new(eighth + eighth / 2),
         }
     }

@@ -12,25 +12,28 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
 use crate::auth::Loaded;
+use crate::context::Context;
 use crate::limits::{BUNDLED_KEY_BYTES, BUNDLED_READS};
 use crate::locked;
+use crate::turns::Work;
 
 /// Its first read owns it. If that gives up, the others ask by themselves.
 struct Bundle {
     /// The policy that allows all its reads.
     loaded: Arc<Loaded>,
+    is_serializable: bool,
     /// The other reads. `None` once it is closed.
     joined: Mutex<Option<Vec<Joined>>>,
 }
 
 type Joined = (Get, oneshot::Sender<Option<QueryReply>>);
 
-/// The bundle that takes further reads, if any.
+/// The bundles that take further reads, if any: linearizable ones, and serializable ones.
 #[derive(Default)]
-pub(crate) struct Bundles(Mutex<Weak<Bundle>>);
+pub(crate) struct Bundles([Mutex<Weak<Bundle>>; 2]);
 
 /// The read of a batch that may go into a bundle.
-pub(crate) fn bundled(batch: &Batch) -> Option<&Get> {
+fn bundled(batch: &Batch) -> Option<&Get> {
     let [Operation::Get(get @ Get { range: Range::Key(key), .. })] = &batch.then[..] else {
         return None;
     };
@@ -38,21 +41,33 @@ pub(crate) fn bundled(batch: &Batch) -> Option<&Get> {
     (is_plain && key.as_bytes().len() <= BUNDLED_KEY_BYTES).then_some(get)
 }
 
-async fn query(loaded: &Loaded, all: Vec<Operation>) -> Option<QueryReply> {
-    loaded.space.query(&SpaceRequest::Batch(Batch { then: all, ..Batch::default() })).await
+async fn query(loaded: &Loaded, batch: Batch, is_serializable: bool) -> Option<QueryReply> {
+    match is_serializable {
+        true => loaded.space.query_any_age(batch).await,
+        false => loaded.space.query(&SpaceRequest::Batch(batch)).await,
+    }
 }
 
 impl Bundles {
-    /// The result is that of a query with only this read.
-    pub(crate) async fn query(&self, loaded: &Arc<Loaded>, get: &Get) -> Option<QueryReply> {
-        let shared = match self.join(loaded, get) {
-            Ok(answer) => answer.await.ok(),
-            Err(own) => own.lead(get).await,
-        };
-        match shared {
-            Some(result) => result,
-            None => query(loaded, vec![get.clone().into()]).await,
+    /// The result is that of a query with only this batch. It waits while too many are open.
+    pub(crate) async fn query(
+        &self,
+        context: &Context,
+        loaded: &Arc<Loaded>,
+        batch: &Batch,
+        is_serializable: bool,
+    ) -> Option<QueryReply> {
+        if let Some(get) = bundled(batch) {
+            let shared = match self.join(loaded, get, is_serializable) {
+                Ok(answer) => answer.await.ok(),
+                Err(own) => own.lead(context, get).await,
+            };
+            if let Some(result) = shared {
+                return result;
+            }
         }
+        let _turn = context.front.turns.take(context.lines(), Work::Query, 1).await;
+        query(loaded, batch.clone(), is_serializable).await
     }
 
     /// Opens a new bundle if none takes the read.
@@ -60,8 +75,9 @@ impl Bundles {
         &self,
         loaded: &Arc<Loaded>,
         get: &Get,
+        is_serializable: bool,
     ) -> Result<oneshot::Receiver<Option<QueryReply>>, Arc<Bundle>> {
-        let open = &mut *locked(&self.0);
+        let open = &mut *locked(&self.0[usize::from(is_serializable)]);
         if let Some(bundle) = open.upgrade().filter(|it| Arc::ptr_eq(&it.loaded, loaded))
             && let Some(joined) = locked(&bundle.joined).as_mut()
             && joined.len() + 1 < BUNDLED_READS
@@ -70,7 +86,8 @@ impl Bundles {
             joined.push((get.clone(), sender));
             return Ok(receiver);
         }
-        let own = Arc::new(Bundle { loaded: loaded.clone(), joined: Mutex::new(Some(Vec::new())) });
+        let joined = Mutex::new(Some(Vec::new()));
+        let own = Arc::new(Bundle { loaded: loaded.clone(), is_serializable, joined });
         *open = Arc::downgrade(&own);
         Err(own)
     }
@@ -78,14 +95,21 @@ impl Bundles {
 
 impl Bundle {
     /// Sends the query, and hands out its results. `None` if each read has to ask by itself.
-    async fn lead(&self, get: &Get) -> Option<Option<QueryReply>> {
+    async fn lead(&self, context: &Context, get: &Get) -> Option<Option<QueryReply>> {
         yield_now().await;
+        // It holds the reads of other connections, so it does not wait behind those of its own.
+        let _turn = context.front.turns.take(&context.front.own_lines, Work::Query, 1).await;
         let joined = locked(&self.joined).take()?;
         let (others, senders): (Vec<_>, Vec<_>) = joined.into_iter().unzip();
         let all = [get.clone()].into_iter().chain(others).map(Operation::from).collect();
-        let result = query(&self.loaded, all).await;
+        let batch = Batch { then: all, ..Batch::default() };
+        let result = query(&self.loaded, batch, self.is_serializable).await;
         if senders.is_empty() {
             return Some(result);
+        }
+        // Q8: servers decline the whole query if they would refuse one of its reads.
+        if result.is_none() && self.is_serializable {
+            return None;
         }
         let Some(result) = result else {
             senders.into_iter().for_each(|sender| drop(sender.send(None)));

@@ -6,6 +6,7 @@
 use std::iter::once;
 
 use bytes::Bytes;
+use coordination_client::KeptBuffer;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
 use prost::Message;
@@ -19,6 +20,14 @@ use crate::json::Json;
 use crate::limits::{INLINE_ITEMS, PIECE_BYTES, SMALL_BYTES, WHOLE_ANSWER_BYTES};
 use crate::messages::*;
 
+/// In gRPC, a flag and the length come before each message.
+pub(crate) const PREFIX_BYTES: usize = 5;
+
+pub(crate) fn prefix(length: u32) -> [u8; PREFIX_BYTES] {
+    let [a, b, c, d] = length.to_be_bytes();
+    [0, a, b, c, d]
+}
+
 /// How messages are encoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Format {
@@ -27,6 +36,7 @@ pub(crate) enum Format {
 }
 
 pub(crate) enum Encoded {
+    /// As protobuf, it begins with its [`prefix`].
     Whole(Bytes),
     /// With the bytes of the answer as protobuf.
     Long(usize, BoxStream<'static, Bytes>),
@@ -49,13 +59,19 @@ pub(crate) trait Answer: Message + Json + Sized + 'static {
 }
 
 impl Format {
+    /// The bytes that come before each message.
+    pub(crate) fn prefix_bytes(self) -> usize {
+        if self == Format::Protobuf { PREFIX_BYTES } else { 0 }
+    }
+
     /// A long answer counts in the budget until its last piece is encoded.
     pub(crate) async fn encode(self, answer: impl Answer, budget: &Budget) -> Result<Encoded> {
         let items = answer.items();
         let encoded = if items > INLINE_ITEMS {
-            bulk::in_background(move || self.begin(answer)).await?
+            let buffer = budget.answer_buffer.clone();
+            bulk::in_background(move || self.begin(answer, &buffer)).await?
         } else {
-            self.begin(answer)
+            self.begin(answer, &budget.answer_buffer)
         };
         let Encoded::Long(length, pieces) = encoded else { return Ok(encoded) };
         let held = budget.bulk.charge(length + items * size_of::<KeyValue>());
@@ -77,10 +93,16 @@ impl Format {
         self.encode(answer, budget).await
     }
 
-    fn begin(self, answer: impl Answer) -> Encoded {
+    fn begin(self, answer: impl Answer, buffer: &KeptBuffer) -> Encoded {
         let length = answer.encoded_len();
         if length <= WHOLE_ANSWER_BYTES {
-            return Encoded::Whole(self.whole(&answer).into());
+            return Encoded::Whole(match self {
+                Format::Protobuf => buffer.fill(PREFIX_BYTES + length, |out| {
+                    out.extend_from_slice(&prefix(length as u32));
+                    answer.encode_raw(out);
+                }),
+                Format::Json => self.whole(&answer).into(),
+            });
         }
         let next = |mut pieces: Bulk<Option<Pieces>>| async move {
             yield_now().await;

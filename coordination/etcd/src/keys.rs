@@ -1,28 +1,37 @@
 //! Converts keys, ranges and entries. An etcd key is a key of one field of bytes.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use coordination_client::{self as service, Entry, Field, FieldPattern, Key, Range, key};
 
 use crate::messages::{Event, KeyValue, event_type};
 
 /// `None` for a key that etcd's clients do not see.
 pub(crate) fn visible(key: &Key) -> Option<Bytes> {
-    let mut fields = key.fields();
-    match (fields.next(), fields.next()) {
-        (Some(Field::Bytes(bytes)), None) => Some(bytes.into()),
-        _ => None,
-    }
+    Some(key.only_bytes()?.into_owned().into())
 }
 
 pub(crate) fn key_value(entry: Entry) -> Option<KeyValue> {
-    Some(KeyValue {
-        key: visible(&entry.key)?,
+    Some(with_key(visible(&entry.key)?, entry))
+}
+
+/// [`key_value`] for each entry of a page. The keys share one block of memory.
+pub(crate) fn key_values(page: Vec<Entry>) -> impl Iterator<Item = Option<KeyValue>> {
+    let mut keys = BytesMut::with_capacity(page.iter().map(|it| it.key.as_bytes().len()).sum());
+    page.into_iter().map(move |entry| {
+        keys.extend_from_slice(&entry.key.only_bytes()?);
+        Some(with_key(keys.split().freeze(), entry))
+    })
+}
+
+fn with_key(key: Bytes, entry: Entry) -> KeyValue {
+    KeyValue {
+        key,
         create_revision: entry.created as i64,
         mod_revision: entry.changed as i64,
         version: entry.version as i64,
         value: entry.value,
         lease: entry.lease.unwrap_or(0),
-    })
+    }
 }
 
 pub(crate) fn event(change: service::Event) -> Option<Event> {

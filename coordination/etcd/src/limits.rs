@@ -28,6 +28,8 @@ pub(crate) const MAX_PEM_BYTES: usize = 1 << 20;
 pub(crate) const MAX_READ_BYTES: u64 = u32::MAX as u64;
 /// Bytes of an answer that is encoded at once. The largest event with its old value fits.
 pub(crate) const WHOLE_ANSWER_BYTES: usize = 4 << 20;
+/// The buffer that is kept for such answers takes at most one of so many parts of their share.
+pub(crate) const KEPT_ANSWER_PART: usize = 8;
 /// Bytes at which a piece of a longer answer ends.
 pub(crate) const PIECE_BYTES: usize = 128 << 10;
 /// Entries that a call sorts or measures itself. Another thread takes more.

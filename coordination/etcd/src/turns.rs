@@ -1,7 +1,7 @@
 //! Which work goes to the cluster next. A call asks for a turn, and gets it in fair order.
 //!
-//! Each kind of work has a few turns of its own, so a small call never waits for bulk. Renewals,
-//! probes and small reads need none. A connection has only one call at a time in each queue, so
+//! Each kind of work has a few turns of its own, so a small call never waits for bulk. Renewals
+//! and probes need none. A connection has only one call at a time in each queue, so
 //! the turns go round the connections.
 
 use std::sync::Arc;
@@ -12,10 +12,14 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use crate::budget::{Held, Share};
 use crate::context::Context;
 use crate::errors::{Result, failed};
-use crate::limits::{LARGE_READS, LARGE_WRITES, ORDERED_CALLS, UNKNOWN_LISTS};
+use crate::limits::{
+    BUNDLED_WRITES, LARGE_READS, LARGE_WRITES, OPEN_QUERIES, ORDERED_CALLS, UNKNOWN_LISTS,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
+    /// The client would order the reads that it has no room to ask for.
+    Query,
     Ordered,
     LargeWrite,
     /// The first page of a list that may have any size.
@@ -30,11 +34,23 @@ pub(crate) enum Work {
     LargeUpload,
     /// An ordered read whose reply the servers have dropped among too many long ones.
     RepeatedRead,
+    /// A small write that can share its request (L6).
+    BundledWrite,
 }
 
 /// By kind of work.
-const TURNS: [usize; 8] =
-    [ORDERED_CALLS, LARGE_WRITES, UNKNOWN_LISTS, LARGE_READS, 1, 1, 1, LARGE_READS];
+const TURNS: &[usize] = &[
+    OPEN_QUERIES,
+    ORDERED_CALLS,
+    LARGE_WRITES,
+    UNKNOWN_LISTS,
+    LARGE_READS,
+    1,
+    1,
+    1,
+    LARGE_READS,
+    BUNDLED_WRITES,
+];
 
 pub(crate) type Turn<'a> = SemaphorePermit<'a>;
 
@@ -46,10 +62,10 @@ pub(crate) struct Turns([Semaphore; TURNS.len()]);
 
 impl Turns {
     pub(crate) fn new() -> Turns {
-        Turns(TURNS.map(Semaphore::new))
+        Turns(std::array::from_fn(|work| Semaphore::new(TURNS[work])))
     }
 
-    async fn take(&self, lines: &Lines, work: Work, count: u32) -> Turn<'_> {
+    pub(crate) async fn take(&self, lines: &Lines, work: Work, count: u32) -> Turn<'_> {
         let _first = lines.0[work as usize].lock().await;
         self.0[work as usize].acquire_many(count).await.expect("nothing closes it")
     }

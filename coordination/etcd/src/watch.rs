@@ -13,6 +13,7 @@
 //! | `mailbox`, `memory` | what waits for a stream, and how it counts against the budget |
 //! | `watches` | the watches of one stream |
 
+mod filter;
 mod follower;
 mod history;
 mod hub;
@@ -20,6 +21,7 @@ mod index;
 mod mailbox;
 mod memory;
 mod pages;
+mod polling;
 mod scans;
 mod span;
 mod watches;

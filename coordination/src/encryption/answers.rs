@@ -7,8 +7,10 @@ use bytes::Bytes;
 use protocol::canary::{Canary, broken};
 
 use super::{Forgery, SpaceKey};
+use crate::wire::list::List;
 use crate::{
-    Answer, Batch, BatchOutcome, Entry, Event, Get, Operation, Outcome, Range, SpaceRequest,
+    Answer, Batch, BatchOutcome, Entry, Event, Get, Operation, Outcome, QueryReply, Range,
+    SpaceRequest,
 };
 
 type Checked = Result<(), Forgery>;
@@ -34,6 +36,34 @@ impl SpaceKey {
             ) => Err(Forgery::Form),
             _ => Ok(()),
         }
+    }
+
+    /// Decodes and decrypts the result of a query. Its values may [share their
+    /// memory](QueryReply::decode_shared). `None` if it is malformed or a [`Forgery`].
+    pub fn open_result(&self, request: &SpaceRequest, bytes: Vec<u8>) -> Option<QueryReply> {
+        if let Some(get) = request.lone_get().filter(|get| !get.keys_only)
+            && let Some(list) = List::parse(&bytes)
+        {
+            return self.open_list(&get.range, list, bytes);
+        }
+        let mut result = QueryReply::decode(&bytes)?;
+        if let Ok(answer) = &mut result.reply.answer {
+            self.open_answer(request, answer).ok()?;
+        }
+        Some(result)
+    }
+
+    fn open_list(&self, range: &Range, mut list: List, mut bytes: Vec<u8>) -> Option<QueryReply> {
+        let selection = range.selection();
+        let mut scratch = Vec::new();
+        for (entry, place) in list.values() {
+            if !selection.contains(&entry.key) && !broken(Canary::S6AnyEntry) {
+                return None;
+            }
+            let plain = self.open_value(entry, &mut bytes[place.clone()], &mut scratch)?;
+            *place = place.start + plain.start..place.start + plain.end;
+        }
+        Some(list.into_reply(bytes))
     }
 
     /// Decrypts what a batch has done.

@@ -3,7 +3,9 @@
 //! A value is its kind, 24 random bytes, and XChaCha20-Poly1305. It is bound to its kind, to the
 //! space's name, to the entry's key, and to the mark `secret`.
 
-use bytes::Bytes;
+use std::ops::Range;
+
+use bytes::{Buf, Bytes};
 use chacha20::{R20, hchacha};
 use protocol::canary::{Canary, broken};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
@@ -98,25 +100,38 @@ impl SpaceKey {
     ///
     /// [`Forgery::Policy`].
     pub fn open_policy(&self, stored: Bytes) -> Result<Bytes, Forgery> {
-        self.open(POLICY, (&[], false), stored).ok_or(Forgery::Policy)
+        in_place(stored, |stored| self.open(POLICY, (&[], false), stored, &mut Vec::new()))
+            .ok_or(Forgery::Policy)
     }
 
     /// Decrypts an entry's value. The caller has checked that it asked for this key.
     pub(super) fn open_entry(&self, entry: &mut Entry) -> Result<(), Forgery> {
-        let (key, stored) = (entry.key.as_bytes(), std::mem::take(&mut entry.value));
-        if broken(Canary::S2TakesPlaintext) && !matches!(stored.first(), Some(&(ENTRY | NUMBERED)))
-        {
-            entry.value = stored;
-            return Ok(());
-        }
-        let is_numbered = stored.first() == Some(&NUMBERED)
-            && matches!(entry.key.fields().last(), Some(Field::Int(_)));
-        let value = match is_numbered {
-            true => self.open(NUMBERED, (&key[..key.len() - NUMBER_BYTES], entry.secret), stored),
-            false => self.open(ENTRY, (key, entry.secret), stored),
-        };
+        let stored = std::mem::take(&mut entry.value);
+        let value = in_place(stored, |stored| self.open_value(entry, stored, &mut Vec::new()));
         entry.value = value.ok_or_else(|| Forgery::Value(entry.key.clone()))?;
         Ok(())
+    }
+
+    /// The same for a value that is not in its entry. Returns where in `stored` the plaintext is.
+    /// Calls that share their `scratch` need no allocation each.
+    pub(super) fn open_value(
+        &self,
+        entry: &Entry,
+        stored: &mut [u8],
+        scratch: &mut Vec<u8>,
+    ) -> Option<Range<usize>> {
+        if broken(Canary::S2TakesPlaintext) && !matches!(stored.first(), Some(&(ENTRY | NUMBERED)))
+        {
+            return Some(0..stored.len());
+        }
+        let key = entry.key.as_bytes();
+        let is_numbered = stored.first() == Some(&NUMBERED)
+            && matches!(entry.key.fields().last(), Some(Field::Int(_)));
+        if is_numbered {
+            let prefix = &key[..key.len() - NUMBER_BYTES];
+            return self.open(NUMBERED, (prefix, entry.secret), stored, scratch);
+        }
+        self.open(ENTRY, (key, entry.secret), stored, scratch)
     }
 
     fn seal(&self, kind: u8, place: (&[u8], bool), value: &[u8], nonces: &mut Nonces) -> Bytes {
@@ -127,21 +142,23 @@ impl SpaceKey {
         stored.extend_from_slice(value);
         let (cipher, nonce) = self.cipher(&header);
         let body = &mut stored[HEADER_BYTES..];
-        let tag = cipher.seal_in_place_separate_tag(nonce, binding(kind, place), body);
+        let tag =
+            cipher.seal_in_place_separate_tag(nonce, binding(kind, place, &mut Vec::new()), body);
         stored.extend_from_slice(tag.expect("a value has less than 256 GiB").as_ref());
         stored.into()
     }
 
-    fn open(&self, kind: u8, place: (&[u8], bool), stored: Bytes) -> Option<Bytes> {
-        // The bytes of a reply have no other owner, so this copies nothing.
-        let mut stored = Vec::from(stored);
+    fn open(
+        &self,
+        kind: u8,
+        place: (&[u8], bool),
+        stored: &mut [u8],
+        scratch: &mut Vec<u8>,
+    ) -> Option<Range<usize>> {
         let (header, body) = stored.split_first_chunk_mut().filter(|(it, _)| it[0] == kind)?;
         let (cipher, nonce) = self.cipher(header);
-        let length = cipher.open_in_place(nonce, binding(kind, place), body).ok()?.len();
-        stored.truncate(HEADER_BYTES + length);
-        let mut value = Bytes::from(stored);
-        bytes::Buf::advance(&mut value, HEADER_BYTES);
-        Some(value)
+        let length = cipher.open_in_place(nonce, binding(kind, place, scratch), body).ok()?.len();
+        Some(HEADER_BYTES..HEADER_BYTES + length)
     }
 
     /// XChaCha20 is ChaCha20 under a key from the nonce's first 16 bytes. `ring` has only the
@@ -158,9 +175,23 @@ impl SpaceKey {
 }
 
 /// The space's name is in the key already.
-fn binding(kind: u8, (key, secret): (&[u8], bool)) -> Aad<Vec<u8>> {
+fn binding<'a>(kind: u8, (key, secret): (&[u8], bool), scratch: &'a mut Vec<u8>) -> Aad<&'a [u8]> {
     let key = if broken(Canary::S5AnyKey) { &[] } else { key };
-    Aad::from([&[kind, secret.into()], key].concat())
+    scratch.clear();
+    scratch.reserve(2 + key.len());
+    scratch.extend_from_slice(&[kind, secret.into()]);
+    scratch.extend_from_slice(key);
+    Aad::from(&scratch[..])
+}
+
+/// Returns the part of `stored` that `open` has decrypted. Bytes with one owner are not copied.
+fn in_place(stored: Bytes, open: impl FnOnce(&mut [u8]) -> Option<Range<usize>>) -> Option<Bytes> {
+    let mut stored = Vec::from(stored);
+    let plain = open(&mut stored)?;
+    stored.truncate(plain.end);
+    let mut value = Bytes::from(stored);
+    value.advance(plain.start);
+    Some(value)
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! Passes each ordered command to the code that executes it. A [`Command`] goes in, and a
 //! [`Response`] comes out.
 
+mod bundles;
+
 use super::Service;
 use super::execution::Run;
 use super::large::Room;
@@ -159,6 +161,7 @@ impl Service {
                 self.replace_policy(id, caller, &policy)?;
                 (id, Answer::Done, None)
             }
+            LargeRequest::Bundle(writes) => return self.run_bundle(client, &writes),
             LargeRequest::Renew(space, numbers) => {
                 let id = self.usable_space(caller, &space)?;
                 (id, self.keep_leases(id, caller, &numbers)?, None)

@@ -41,13 +41,13 @@ pub(super) enum Doomed {
     },
 }
 
-/// An [`Entry`] whose key and value are borrowed.
+/// An [`Entry`] whose key and value are borrowed. Both have the same encoding.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Version<'a> {
+pub(crate) struct Version<'a> {
     #[serde(with = "serde_bytes")]
-    pub(super) key: &'a [u8],
+    pub(crate) key: &'a [u8],
     #[serde(with = "serde_bytes")]
-    pub(super) value: &'a [u8],
+    pub(crate) value: &'a [u8],
     pub(super) created: Revision,
     pub(super) changed: Revision,
     pub(super) version: u64,
@@ -92,8 +92,12 @@ impl<'a> Version<'a> {
     }
 
     pub(super) fn into_entry(self, key: &Key) -> Entry {
+        let value = Bytes::copy_from_slice(self.value);
+        self.into_entry_with(key.clone(), value)
+    }
+
+    pub(crate) fn into_entry_with(self, key: Key, value: Bytes) -> Entry {
         let Version { created, changed, version, owner, readers, lease, secret, .. } = self;
-        let (key, value) = (key.clone(), Bytes::copy_from_slice(self.value));
         Entry { key, value, created, changed, version, owner, readers, lease, secret }
     }
 

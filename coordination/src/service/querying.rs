@@ -1,46 +1,67 @@
 //! Answers reads without changing the state (Q4, Q5, Q7, Q8). A query goes in. Its result comes
 //! out, or nothing if the read must be ordered.
 
+use bytes::Bytes;
 use protocol::application::Query;
 use protocol::canary::{Canary, broken};
 
 use super::Service;
 use super::budget::Budget;
+use super::items::Version;
 use super::large::Room;
 use super::protection::Caller;
 use super::reading::View;
 use super::space::SpaceId;
 use crate::limits::{EXAMINED_PER_READ, QUERY_IDLE_US};
 use crate::query::{QueryReply, SpaceIdentity, StaleQuery, StaleRead};
+use crate::wire::list::Page;
 use crate::wire::{self, Command, Delivery};
 use crate::{
     Answer, Batch, BatchOutcome, Error, LargeRequest, Measure, Mistake, Operation, Outcome, Reply,
-    Request, SpaceRequest, codec,
+    Request, Revision, SpaceRequest, codec,
 };
 
+/// The result of a query.
+enum Queried {
+    Reply(Box<QueryReply>),
+    /// One page, which was encoded straight from the store.
+    List(Bytes),
+}
+
+impl From<QueryReply> for Queried {
+    fn from(reply: QueryReply) -> Queried {
+        Queried::Reply(Box::new(reply))
+    }
+}
+
 impl Service {
-    pub(super) fn answer_query(&self, query: &Query<'_>) -> Option<QueryReply> {
+    pub(super) fn answer_query(&self, query: &Query<'_>) -> Option<Bytes> {
         let client = query.client.0;
         let (envelope, command) = wire::decode(query.payload, client, Delivery::Query, self.rules);
         let caller = Caller { client, envelope: envelope.as_ref() };
-        match command {
+        let result = match command {
             Command::Stale(stale) => {
                 let result = self.answer_stale(caller, stale)?;
-                (result.reply.answer.is_ok() || broken(Canary::Q8Error)).then_some(result)
+                let is_refused = matches!(&result, Queried::Reply(it) if it.reply.answer.is_err());
+                (!is_refused || broken(Canary::Q8Error)).then_some(result)
             }
             _ if self.may_have_expired(query.idle.0) => None,
             Command::Basic { request, is_marked } => {
                 self.read_only(caller, request, self.room(is_marked))
             }
             Command::Large(LargeRequest::Limits(name, None)) => {
-                Some(self.read_limits(caller, &name))
+                Some(self.read_limits(caller, &name).into())
             }
             // This tells a client without ordering that the cluster has no large limits.
             Command::TooEarly(LargeRequest::Limits(_, None)) => {
-                Some(self.query_reply(None, Err(Mistake::Encoding.into())))
+                Some(self.query_reply(None, Err(Mistake::Encoding.into())).into())
             }
             Command::Large(_) | Command::TooEarly(_) | Command::Invalid(_) => None,
-        }
+        };
+        Some(match result? {
+            Queried::Reply(reply) => reply.encode().into(),
+            Queried::List(bytes) => bytes,
+        })
     }
 
     /// Q5: whether an ordered request might end a lease. Only such a request moves the clock.
@@ -50,24 +71,41 @@ impl Service {
         next_end_us.is_some_and(|end_us| end_us <= now_us || idle_us > QUERY_IDLE_US)
     }
 
-    fn read_only(&self, caller: Caller<'_>, request: Request, room: Room) -> Option<QueryReply> {
+    fn read_only(&self, caller: Caller<'_>, request: Request, room: Room) -> Option<Queried> {
         if !request.only_reads() || self.validate(&request).is_err() {
             return None;
         }
         let answer = match request {
             Request::Space(name, request) => {
-                return self.read_space(caller, &name, |view| match request {
-                    SpaceRequest::Batch(batch) => view.read_batch(&batch, room).map(Answer::Batch),
-                    SpaceRequest::Changes { range, from, old } => {
-                        view.changes(&range, from, old, room).map(Answer::Changes)
-                    }
-                    _ => Ok(Answer::Space(view.space.info(&name))),
-                });
+                let read = |view: &mut View<'_>| self.read_in(view, &name, request, room);
+                return self.read_space(caller, &name, read);
             }
             Request::Spaces { after } => self.list_spaces(caller.client, after.as_deref()),
             _ => Answer::Settings(self.head.settings.clone()),
         };
-        Some(self.query_reply(None, Ok(answer)))
+        Some(self.query_reply(None, Ok(answer)).into())
+    }
+
+    fn read_in(
+        &self,
+        view: &mut View<'_>,
+        name: &str,
+        request: SpaceRequest,
+        room: Room,
+    ) -> Result<Queried, Error> {
+        let head = &view.space.head;
+        if let Some(get) = request.lone_get() {
+            let page = view.page(get, None, room.for_lone_read(), |version, _| version)?;
+            return self.list_reply(head.id, head.revision, &page, room);
+        }
+        let answer = match request {
+            SpaceRequest::Batch(batch) => Answer::Batch(view.read_batch(&batch, room)?),
+            SpaceRequest::Changes { range, from, old } => {
+                Answer::Changes(view.changes(&range, from, old, room)?)
+            }
+            _ => Answer::Space(view.space.info(name)),
+        };
+        Ok(self.query_reply(Some(head.id), Ok(answer)).into())
     }
 
     fn read_limits(&self, caller: Caller<'_>, name: &str) -> QueryReply {
@@ -80,7 +118,7 @@ impl Service {
         }
     }
 
-    fn answer_stale(&self, caller: Caller<'_>, query: StaleQuery) -> Option<QueryReply> {
+    fn answer_stale(&self, caller: Caller<'_>, query: StaleQuery) -> Option<Queried> {
         let StaleQuery { space: name, is_marked, read } = query;
         let room = self.room(is_marked);
         let request = |batch| Request::Space(name.clone(), SpaceRequest::Batch(batch));
@@ -91,18 +129,21 @@ impl Service {
         };
         self.validate(&request(Batch::default().then(get.clone()))).ok()?;
         get.revision?;
+        let is_other = of.is_some() && self.spaces.find(&name).map(SpaceIdentity) != of;
+        if is_other && !broken(Canary::Q8OtherSpace) {
+            return None;
+        }
         let mut result = self.read_space(caller, &name, |view| {
             let page = match every {
                 Some(every) => view.boundaries(&get, every as usize)?,
-                None => view.get_until(&get, until.as_ref(), room.for_lone_read())?,
+                None => view.page(&get, until.as_ref(), room.for_lone_read(), |it, _| it)?,
             };
-            let outcome = Outcome::Get(page);
-            Budget::of(Measure::Reply, room.reply_bytes).spend(codec::size(&outcome))?;
-            Ok(Answer::Batch(BatchOutcome { passed: true, outcomes: vec![outcome] }))
+            self.list_reply(view.space.head.id, 0, &page, room)
         })?;
-        result.reply.revision = 0;
-        let is_other = of.is_some() && result.space != of;
-        (!is_other || broken(Canary::Q8OtherSpace)).then_some(result)
+        if let Queried::Reply(refusal) = &mut result {
+            refusal.reply.revision = 0;
+        }
+        Some(result)
     }
 
     /// Q7: declines if the read needs more work than a query may take.
@@ -110,17 +151,29 @@ impl Service {
         &self,
         caller: Caller<'_>,
         name: &str,
-        read: impl FnOnce(&mut View<'_>) -> Result<Answer, Error>,
-    ) -> Option<QueryReply> {
+        read: impl FnOnce(&mut View<'_>) -> Result<Queried, Error>,
+    ) -> Option<Queried> {
         let id = match self.usable_space(caller, name) {
             Ok(id) => id,
-            Err(error) => return Some(self.query_reply(None, Err(error))),
+            Err(error) => return Some(self.query_reply(None, Err(error)).into()),
         };
         let mut work = Budget::of(Measure::Examined, EXAMINED_PER_READ);
         match read(&mut self.view(id, caller.client, &mut work)) {
             Err(Error::TooLarge(Measure::Examined, _)) => None,
-            answer => Some(self.query_reply(Some(id), answer)),
+            Err(error) => Some(self.query_reply(Some(id), Err(error)).into()),
+            Ok(result) => Some(result),
         }
+    }
+
+    fn list_reply(
+        &self,
+        space: SpaceId,
+        revision: Revision,
+        page: &Page<Version<'_>>,
+        room: Room,
+    ) -> Result<Queried, Error> {
+        Budget::of(Measure::Reply, room.reply_bytes).spend(page.outcome_bytes())?;
+        Ok(Queried::List(page.encode(revision, SpaceIdentity(space), &self.list_buffer)))
     }
 
     fn query_reply(&self, space: Option<SpaceId>, answer: Result<Answer, Error>) -> QueryReply {

@@ -12,6 +12,7 @@ use super::store::{ItemId, Store};
 use crate::limits::{CHANGES_PER_COUNT, EXAMINED_PER_READ, MAX_BOUNDARIES};
 use crate::range::Span;
 use crate::rules::Rules;
+use crate::wire::list::Page;
 use crate::{Changes, Error, Event, Found, Get, Key, Measure, Position, Range, Revision, codec};
 
 /// A key that a read examines.
@@ -48,16 +49,17 @@ impl<'a> View<'a> {
 
     /// Reads one page, or one larger entry.
     pub(super) fn get(&mut self, get: &Get, room: Room) -> Result<Found, Error> {
-        self.get_until(get, None, room)
+        self.page(get, None, room, Version::into_entry).map(Page::into_found)
     }
 
-    /// Like [`Self::get`], but the read ends before `until`.
-    pub(super) fn get_until(
+    /// Like [`Self::get`], but the read ends before `until`, and `take` makes the entries.
+    pub(super) fn page<E>(
         &mut self,
         get: &Get,
         until: Option<&Key>,
         room: Room,
-    ) -> Result<Found, Error> {
+        take: impl Fn(Version<'a>, &Key) -> E,
+    ) -> Result<Page<E>, Error> {
         self.rights.to_read()?;
         let selection = get.range.selection();
         let mut span = remaining(&selection.span, get);
@@ -68,7 +70,7 @@ impl<'a> View<'a> {
         }
         let total = self.count(&span, get.revision, selection.filters(), room)?;
         let (counts, count) = (total.is_none(), total.unwrap_or(0) as u64);
-        let mut found = Found { entries: Vec::new(), count, uncounted: None, next: None };
+        let mut found = Page { entries: Vec::new(), count, uncounted: None, next: None };
         let (mut bytes, mut examined) = (0, 0);
         for Candidate { key, id, mass_deletions } in self.candidates(&span, get) {
             if found.next.is_some() && !counts {
@@ -101,7 +103,7 @@ impl<'a> View<'a> {
             if get.limit == Some(taken) || (taken > 0 && bytes > room.page_bytes) {
                 found.next = Some(key.clone());
             } else {
-                found.entries.push(version.into_entry(key));
+                found.entries.push(take(version, key));
             }
         }
         Ok(found)
@@ -109,17 +111,21 @@ impl<'a> View<'a> {
 
     /// Every `every`th key of the rest of a read, as entries without values. It skips whole chunks
     /// of the index, and leaves out what the client may not read.
-    pub(super) fn boundaries(&mut self, get: &Get, every: usize) -> Result<Found, Error> {
+    pub(super) fn boundaries(
+        &mut self,
+        get: &Get,
+        every: usize,
+    ) -> Result<Page<Version<'a>>, Error> {
         self.rights.to_read()?;
         let mut all = self.space.entries.within(&remaining(&get.range.selection().span, get));
         let skipped = every.clamp(1, EXAMINED_PER_READ) - 1;
         let mut next = |n| if get.backwards { all.nth_back(n) } else { all.nth(n) };
-        let mut found = Found { entries: Vec::new(), count: 0, uncounted: None, next: None };
+        let mut found = Page { entries: Vec::new(), count: 0, uncounted: None, next: None };
         next(0);
         for (key, entry) in std::iter::from_fn(|| next(skipped)).take(MAX_BOUNDARIES) {
             self.examine(key)?;
             let version = Version { value: &[], ..self.load(entry.id)? };
-            found.entries.extend(self.rights.reads(&version).then(|| version.into_entry(key)));
+            found.entries.extend(self.rights.reads(&version).then_some(version));
         }
         Ok(found)
     }
@@ -236,7 +242,7 @@ impl<'a> View<'a> {
     }
 
     /// The change as the client may see it, if at all.
-    fn event(
+    pub(super) fn event(
         &mut self,
         change: Change<'_>,
         with_old: bool,

@@ -52,6 +52,11 @@ fn queue_id(space: &Space, client: u32, wait: &Wait) -> QueueId {
 }
 
 impl Queues {
+    /// Whether a change has concerned a wait that is not served yet.
+    pub(super) fn has_woken(&self) -> bool {
+        !self.woken.is_empty()
+    }
+
     pub(super) fn join(&mut self, space: &mut Space, handle: Handle, arrival: ItemId, wait: &Wait) {
         let id = queue_id(space, handle.client, wait);
         let members = self.members.entry(id).or_default();

@@ -9,7 +9,7 @@ use crate::limits::{
     BYTES_PER_EXAMINED, EXAMINED_PER_READ, LARGE_MESSAGE_BYTES, LEASES_PER_PAGE, LIGHT_WORK_BYTES,
 };
 use crate::wire::{self, Command, Delivery};
-use crate::{Batch, Key, Operation, Range, Request, SpaceRequest, Subject, Test};
+use crate::{Batch, Key, LargeRequest, Operation, Range, Request, SpaceRequest, Subject, Test};
 
 /// The work of one request so far.
 struct Estimate<'a> {
@@ -22,6 +22,9 @@ impl Service {
     /// The work of the other commands follows their length, or only administrators send them.
     pub(super) fn estimate_work(&self, client: u32, payload: &[u8]) -> u64 {
         let (_, command) = wire::decode(payload, client, Delivery::Ordered, self.rules);
+        if let Command::Large(LargeRequest::Bundle(writes)) = &command {
+            return self.estimate_bundle(client, writes);
+        }
         if let Command::Basic { request, .. } = &command
             && let Request::Space(name, inner) = request
             && let Some(id) = self.spaces.find(name)
@@ -30,6 +33,21 @@ impl Service {
             return self.work_in_space(id, inner);
         }
         0
+    }
+
+    /// The writes of a bundle count as one request.
+    pub(super) fn work_of_writes<'a>(&self, writes: impl Iterator<Item = &'a Request>) -> u64 {
+        let mut bytes = 0;
+        for write in writes {
+            if let Request::Space(name, SpaceRequest::Batch(batch)) = write
+                && let Some(id) = self.spaces.find(name)
+            {
+                let mut work = Estimate { service: self, space: self.spaces.get(id), bytes };
+                work.add_batch(batch);
+                bytes = work.bytes;
+            }
+        }
+        if bytes < LIGHT_WORK_BYTES { 0 } else { bytes }
     }
 
     /// It is 0 for a light request.

@@ -77,6 +77,7 @@ fn is_known(request: &LargeRequest, client: u32, rules: &Rules) -> bool {
         LargeRequest::Level { .. } | LargeRequest::Capacity(_) => rules.knows_capacity,
         LargeRequest::Protection { .. } | LargeRequest::Policy(..) => rules.knows_encryption,
         LargeRequest::Renew(..) => rules.has_many_leases,
+        LargeRequest::Bundle(_) => rules.knows_bundled_writes,
         LargeRequest::Import { step, .. } => match step {
             ImportStep::Begin { .. }
             | ImportStep::Changes(_)

@@ -16,11 +16,15 @@ pub(super) const LARGE: u8 = 0xf5;
 pub(super) const STALE: u8 = 0xf6;
 /// An [`Envelope`](crate::Envelope). The request or the query follows it, with its own format byte.
 pub(super) const ENVELOPE: u8 = 0xf7;
+/// A [`FeedPoll`](crate::FeedPoll).
+pub(super) const FEED: u8 = 0xfa;
 
 /// Precedes a [`LevelInfo`](crate::LevelInfo) after a reply.
 pub(super) const LEVEL_MARK: u8 = 0xff;
 /// Precedes a [`Protection`](crate::Protection) after a reply.
 pub(super) const PROTECTION_MARK: u8 = 0xfe;
+/// Precedes the results of bundled writes after a reply.
+pub(super) const BUNDLE_MARK: u8 = 0xfd;
 
 pub(super) fn encode(format: u8, value: &impl Serialize) -> Vec<u8> {
     let mut out = Vec::with_capacity(1 + codec::size(value));

@@ -1,10 +1,10 @@
 //! The public types of requests, queries and replies, to bytes and back.
 
-use super::formats::{self, ENVELOPE, LARGE, MARKED, PLAIN, STALE};
+use super::formats::{self, ENVELOPE, FEED, LARGE, MARKED, PLAIN, STALE};
 use crate::limits::{LARGE_MESSAGE_BYTES, MAX_ENVELOPE_BYTES, MAX_MESSAGE_BYTES};
 use crate::{
-    Envelope, Error, Guard, KeyId, LargeRequest, Measure, Mistake, Preview, QueryReply, Reply,
-    Request, StaleQuery,
+    Envelope, Error, FeedPage, FeedPoll, Guard, KeyId, LargeRequest, Measure, Mistake, Preview,
+    QueryReply, Reply, Request, StaleQuery,
 };
 
 macro_rules! message {
@@ -69,6 +69,30 @@ impl QueryReply {
 
     /// Decodes what [`Self::encode`] gave.
     pub fn decode(bytes: &[u8]) -> Option<QueryReply> {
+        formats::decode(PLAIN, bytes)
+    }
+}
+
+impl FeedPoll {
+    /// Its bytes.
+    pub fn encode(&self) -> Vec<u8> {
+        formats::encode(FEED, self)
+    }
+
+    /// Decodes what [`Self::encode`] gave.
+    pub fn decode(bytes: &[u8]) -> Option<FeedPoll> {
+        formats::decode(FEED, bytes)
+    }
+}
+
+impl FeedPage {
+    /// Its bytes.
+    pub fn encode(&self) -> Vec<u8> {
+        formats::encode(PLAIN, self)
+    }
+
+    /// Decodes what [`Self::encode`] gave.
+    pub fn decode(bytes: &[u8]) -> Option<FeedPage> {
         formats::decode(PLAIN, bytes)
     }
 }

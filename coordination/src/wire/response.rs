@@ -1,6 +1,6 @@
 //! The result of an ordered command goes in, and bytes come out. Clients decode them here too.
 
-use super::formats::{self, LEVEL_MARK, PLAIN, PROTECTION_MARK};
+use super::formats::{self, BUNDLE_MARK, LEVEL_MARK, PLAIN, PROTECTION_MARK};
 use crate::{Answer, Error, LevelInfo, LimitsInfo, Mistake, Protection, Reply, Revision, codec};
 
 /// What follows a reply, because [`Answer`] cannot get a new variant.
@@ -9,7 +9,11 @@ pub(crate) enum Appendix {
     Limits(LimitsInfo),
     Level(LevelInfo),
     Protection(Protection),
+    Bundle(Vec<BundledResult>),
 }
+
+/// The result of a write in a bundle, or `None` if it has not run.
+pub(crate) type BundledResult = Option<(Revision, Result<Answer, Error>)>;
 
 /// The result of any ordered command.
 pub(crate) struct Response {
@@ -37,6 +41,7 @@ impl Response {
             Some(Appendix::Limits(info)) => codec::append(&info, &mut out),
             Some(Appendix::Level(info)) => codec::append(&(LEVEL_MARK, info), &mut out),
             Some(Appendix::Protection(info)) => codec::append(&(PROTECTION_MARK, info), &mut out),
+            Some(Appendix::Bundle(all)) => codec::append(&(BUNDLE_MARK, all), &mut out),
             None => {}
         }
         out
@@ -54,6 +59,22 @@ impl Reply {
         let plain = formats::decode(PLAIN, bytes).map(|reply| (reply, None));
         let with_limits = || formats::decode(PLAIN, bytes).map(|(all, of)| (all, Some(of)));
         plain.or_else(with_limits).ok_or(Mistake::Encoding.into())
+    }
+
+    /// Decodes the reply to [`LargeRequest::Bundle`](crate::LargeRequest::Bundle), and that to each
+    /// of its writes. A write without a reply has changed nothing, and must be sent alone.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Malformed`] for any other reply.
+    pub fn decode_with_bundle(bytes: &[u8]) -> Result<(Reply, Vec<Option<Reply>>), Error> {
+        let decoded: Option<(Reply, u8, Vec<BundledResult>)> = formats::decode(PLAIN, bytes);
+        let Some((whole, BUNDLE_MARK, results)) = decoded else {
+            return Err(Mistake::Encoding.into());
+        };
+        let reply = |(revision, answer)| Reply { revision, answer, ..whole };
+        let replies = results.into_iter().map(|result| result.map(reply)).collect();
+        Ok((whole, replies))
     }
 
     /// Decodes the reply to a request about the level or the capacity, if that has succeeded.

@@ -82,3 +82,27 @@ fn requests_at_the_real_limits_give_the_recorded_bytes_from_every_first_state() 
     });
     assert_recorded("limits", &lines);
 }
+
+#[test]
+fn bundles_of_writes_give_the_recorded_bytes() {
+    let write = |at: usize| {
+        let key = nth(at % 7);
+        let put = Put::new(key.clone(), vec![7; 4 * at]);
+        let batch = match at % 5 {
+            0 => then(Delete::new(key)),
+            1 => then(put.leased(9)),
+            2 => when(Test::absent(key.clone())).then(put).otherwise(Get::new(key)),
+            3 => all((0..at % 20).map(|i| Put::new(nth(10 + i), "value"))),
+            _ => then(Put { old: at % 3 == 1, ..put }),
+        };
+        Bytes::from(batch.into_request().encode())
+    };
+    let lines = [2, 3].map(|level| {
+        let mut recorder = Recorder::new(Service::at_level(level, DEFAULT_CAPACITY).unwrap(), 0);
+        for numbers in [0..0, 0..65, 0..64, 200..264, 4050..4114] {
+            recorder.send(1, &LargeRequest::Bundle(numbers.map(write).collect()).encode());
+        }
+        format!("bundles {:?} {}", recorder.row(), recorder.digests())
+    });
+    assert_recorded("bundles", &lines);
+}

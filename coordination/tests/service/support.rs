@@ -52,9 +52,14 @@ impl Server {
         self.exchange(client, payload).0
     }
 
+    /// Also checks that a list has the same bytes and the same meaning as any other result.
     pub(crate) fn query(&self, client: u32, payload: &[u8], idle_ms: u64) -> Option<QueryReply> {
         let query = Query::new(ClientId(client), payload, Micros::from_ms(idle_ms));
-        self.service.query(&query).map(|bytes| QueryReply::decode(&bytes).unwrap())
+        let bytes = self.service.query(&query)?;
+        let result = QueryReply::decode(&bytes).unwrap();
+        assert_eq!(result.encode(), bytes);
+        assert_eq!(QueryReply::decode_shared(bytes).as_ref(), Some(&result));
+        Some(result)
     }
 
     /// Also checks that a query, unless it is declined, gives what ordering does.

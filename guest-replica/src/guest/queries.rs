@@ -47,6 +47,18 @@ impl QueryLimits {
 }
 
 impl Guest<'_> {
+    /// N4: each try of a poll counts against the time for queries.
+    pub(super) fn retry_polls(&mut self) {
+        for token in self.core.due_polls() {
+            let began = self.clock.now();
+            let allowed = self.query_limits.paid_at <= began.plus(QUERY_BURST);
+            let (mut port, mut io) = self.split();
+            port.retry_poll(token, allowed, &mut io);
+            self.now = self.clock.now();
+            self.query_limits.charge(began, self.now);
+        }
+    }
+
     pub(super) fn handle_query(&mut self, token: Token, client: ClientId, query: &QueryFrame) {
         let began = self.clock.now();
         let allowed = self.query_limits.admit(began, client);

@@ -277,6 +277,13 @@ counters! {
         queries_declined: Event, Clients, "0.3",
             "Reads that were declined, so that their clients had them ordered",
             "Clients order reads for other reasons too.";
+        polls_answered: Event, Clients, "0.5",
+            "Pages of changes that were sent to watching front ends without ordering";
+        polls_declined: Event, Clients, "0.5",
+            "Requests for such a page that were declined";
+        queries_vouched: Event, Clients, "0.5",
+            "Reads that were answered with a voucher of the host",
+            "Clients ask for one when they cannot use the answers of all servers.";
         answers_given_up: Event, Clients, "0.2",
             "Answers dropped because too many were waiting for a disk sync";
         subscriptions_refused: Refusal(11), Clients, "0.2",

@@ -2,6 +2,8 @@
 //!
 //! The answers have queues of their own, so that no reply is given up for them (R9).
 
+mod vouchers;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use shared_registers::crypto::Digest;
@@ -10,7 +12,11 @@ use shared_registers::ids::{Batch, ClientId, Micros};
 use super::{Connection, Core, Guest};
 use crate::canary::{Canary, broken};
 use crate::limits::{ANSWERS_HELD, QUERY_BYTES_HELD, QUERY_HELD_FOR, QUERY_SHARES};
-use crate::queries::{AnswerFrame, NamedAnswer, QUERIES_ANSWERED, QueryFrame, QueryResult};
+use crate::polls::is_poll;
+use crate::queries::{
+    AnswerFrame, NamedAnswer, QUERIES_ANSWERED, QUERIES_VOUCHED, QueryFrame, QueryResult,
+};
+use vouchers::{Unvouched, Vouchers};
 
 struct Waiting {
     /// The disk must have this batch first.
@@ -48,13 +54,15 @@ impl Amount {
 struct ClientAnswers {
     /// Each has its oldest first, and is not empty.
     queues: BTreeMap<Connection, VecDeque<Waiting>>,
+    /// It includes those that wait for a voucher.
     amount: Amount,
 }
 
-/// The answers that wait for the disk or for their connection.
+/// The answers that wait for a voucher, for the disk or for their connection.
 #[derive(Default)]
 pub(super) struct QueryAnswers {
     clients: BTreeMap<ClientId, ClientAnswers>,
+    vouchers: Vouchers,
     total: Amount,
     answered: u64,
     declined: u64,
@@ -62,17 +70,46 @@ pub(super) struct QueryAnswers {
 
 impl QueryAnswers {
     /// A client whose processes do not read must leave room for the other clients.
-    fn has_room(&self, client: ClientId) -> bool {
+    pub(super) fn has_room(&self, client: ClientId) -> bool {
         let own = self.clients.get(&client).map(|it| it.amount).unwrap_or_default();
         self.total.is_below_share(1) && own.is_below_share(QUERY_SHARES)
     }
 
     fn push(&mut self, to: Connection, client: ClientId, waiting: Waiting) {
-        let own = self.clients.entry(client).or_default();
-        own.amount.add(&waiting.answer);
-        self.total.add(&waiting.answer);
-        own.queues.entry(to).or_default().push_back(waiting);
-        self.answered += 1;
+        self.charge(client, &waiting.answer);
+        self.enqueue(to, client, waiting);
+    }
+
+    /// N4: queues the result of a poll, which follows from this batch.
+    pub(super) fn push_poll(
+        &mut self,
+        now: Micros,
+        (to, client): (Connection, ClientId),
+        batch: Batch,
+        answer: AnswerFrame,
+    ) {
+        let until = now.plus(QUERY_HELD_FOR);
+        self.push(to, client, Waiting { batch, until, answer: answer.into() });
+    }
+
+    fn charge(&mut self, client: ClientId, answer: &NamedAnswer) {
+        self.clients.entry(client).or_default().amount.add(answer);
+        self.total.add(answer);
+    }
+
+    /// Takes an answer that is [charged](Self::charge).
+    fn enqueue(&mut self, to: Connection, client: ClientId, waiting: Waiting) {
+        self.clients.entry(client).or_default().queues.entry(to).or_default().push_back(waiting);
+    }
+
+    /// Replaces a result for which there will be no voucher.
+    fn decline(&mut self, Unvouched { to, client, waiting, .. }: Unvouched) {
+        self.clients.entry(client).or_default().amount.remove(&waiting.answer);
+        self.total.remove(&waiting.answer);
+        let answer = AnswerFrame { number: waiting.answer.answer.number, result: None }.into();
+        self.charge(client, &answer);
+        self.enqueue(to, client, Waiting { batch: Batch(0), until: waiting.until, answer });
+        self.declined += 1;
     }
 
     /// Removes each connection's answers, up to the first that is not `done`.
@@ -86,13 +123,14 @@ impl QueryAnswers {
                 }
                 !queue.is_empty()
             });
-            !queues.is_empty()
+            amount.count > 0
         });
     }
 
     pub(super) fn list(&self, out: &mut Vec<(String, u64)>) {
         out.push((QUERIES_ANSWERED.to_owned(), self.answered));
         out.push(("queries_declined".to_owned(), self.declined));
+        out.push((QUERIES_VOUCHED.to_owned(), self.vouchers.received));
     }
 }
 
@@ -105,7 +143,11 @@ impl Guest<'_> {
         query: &QueryFrame,
         allowed: bool,
     ) -> Option<AnswerFrame> {
-        let QueryFrame { number, wants_bytes, payload } = query;
+        if is_poll(query.number) {
+            return self.on_poll(now, (to, client), query, allowed);
+        }
+        let QueryFrame { number, wants_bytes, .. } = query;
+        let (nonce, payload) = query.split_nonce();
         let is_recovering = self.reads_only && !broken(Canary::Q2Recovering);
         let replica = match &self.core {
             Core::Replica { replica, active } if *active || broken(Canary::Q2CatchingUp) => {
@@ -113,23 +155,32 @@ impl Guest<'_> {
             }
             Core::Replica { .. } | Core::CatchingUp(_) => None,
         };
+        let replica = replica.filter(|it| nonce.is_none() || vouchers::is_settled(it));
         let found = replica.and_then(|it| Some((it, it.query(now, client, payload)?)));
         let Some((replica, bytes)) = found else {
             self.queries.declined += 1;
             return Some(AnswerFrame { number: *number, result: None });
         };
-        let result = Some(QueryResult::new(replica.last_delivered(), bytes, *wants_bytes));
+        let result = Some(QueryResult::shared(replica.last_delivered(), bytes, *wants_bytes));
         // U20: a replica declines within a batch, so the chain value names its state.
         let (batch, mut chain) = replica.reader().taken();
         if broken(Canary::U20ByOrder) {
             chain = Digest::of(&[&replica.last_delivered().0.to_le_bytes()]);
         }
         let state = query.wants_state().then_some(chain);
-        let answer = NamedAnswer { answer: AnswerFrame { number: *number, result }, state };
+        let answer =
+            NamedAnswer { answer: AnswerFrame { number: *number, result }, state, voucher: None };
         if !self.held.covers(batch) {
             self.held.sync_at_once(now);
         }
-        self.queries.push(to, client, Waiting { batch, until: now.plus(QUERY_HELD_FOR), answer });
+        let waiting = Waiting { batch, until: now.plus(QUERY_HELD_FOR), answer };
+        if let Some(nonce) = nonce {
+            self.queries.charge(client, &waiting.answer);
+            self.queries.vouchers.unasked.push_back(Unvouched { to, client, nonce, waiting });
+        } else {
+            self.queries.answered += 1;
+            self.queries.push(to, client, waiting);
+        }
         None
     }
 
@@ -160,7 +211,7 @@ mod tests {
             let mut answers = QueryAnswers::default();
             while answers.has_room(ClientId(1)) {
                 let waiting = Waiting { batch: Batch(1), until: Micros(0), answer: answer.clone() };
-                answers.push(answers.answered % 8, ClientId(1), waiting);
+                answers.push(answers.total.count as u64 % 8, ClientId(1), waiting);
             }
             assert_eq!((answers.total.count, answers.has_room(ClientId(2))), (held, true));
             let mut looks = 0;

@@ -46,6 +46,7 @@ impl Guest<'_> {
         };
         self.counters.list(&mut status.counters);
         self.queries.list(&mut status.counters);
+        self.polls.list(&mut status.counters);
         status.counters.push(("answers_given_up".to_owned(), self.held.given_up()));
         let still = self.host_stalled_for().unwrap_or(Micros(0));
         status.counters.push(("host_still_ms".to_owned(), still.0 / 1_000));

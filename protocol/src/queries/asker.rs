@@ -1,7 +1,8 @@
-//! The client's side of queries, as a state machine without I/O (Q1, Q3, Q6, Q8, U20).
+//! The client's side of queries, as a state machine without I/O (Q1, Q3, Q6, Q8, Q10, U20).
 //! Reads, answers and connection events go in. Results, and reads to be ordered, come out.
 
 mod senders;
+mod vouched;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +13,8 @@ use shared_registers::ids::{Micros, OrderNumber, ServerId};
 use super::comparisons::{Comparisons, Statement};
 use super::pauses::Pauses;
 use super::verdict::{self, Said, Verdict};
-use super::{AnswerFrame, NamedAnswer, QUERIES_ANSWERED, QueryFrame, QueryResult};
+use super::vouchers::{VoucherKeys, Vouching};
+use super::{AnswerFrame, NamedAnswer, QUERIES_ANSWERED, QUERIES_VOUCHED, QueryFrame, QueryResult};
 use crate::canary::{Canary, broken};
 use crate::client_session::slow_link::{LONG_BYTES, LinkCanary, is_broken, transfer_time};
 use crate::ignored::Ignored;
@@ -114,7 +116,10 @@ enum Server {
     Connected,
     /// Its status will show whether it knows queries.
     Asked,
-    Ready,
+    Ready {
+        /// Whether it knows Q11.
+        vouches: bool,
+    },
     /// It is not connected, or of an earlier release.
     Unusable,
 }
@@ -124,6 +129,8 @@ struct Read {
     freshness: Freshness,
     /// By server.
     said: Vec<Said>,
+    /// Present if it follows Q13.
+    vouching: Option<Vouching>,
     /// The server that sends a long result.
     sender: ServerId,
     /// The confirmed length of the result, once rivals were asked for it too (Z8).
@@ -164,6 +171,8 @@ pub struct Asker {
     copies_until: Micros,
     believed: OrderNumber,
     pauses: Pauses,
+    vouched_pauses: Pauses,
+    voucher_keys: Option<VoucherKeys>,
     /// No read's deadline is before this.
     quiet_until: Micros,
     ignored: Vec<Ignored>,
@@ -198,6 +207,8 @@ impl Asker {
             copies_until: Micros(0),
             believed: OrderNumber(0),
             pauses: Pauses::default(),
+            vouched_pauses: Pauses::default(),
+            voucher_keys: None,
             quiet_until: Micros(u64::MAX),
             ignored: vec![Ignored::default(); n],
             comparisons: Comparisons::default(),
@@ -226,20 +237,22 @@ impl Asker {
                 self.decide_in_order(now, out);
             }
             Input::Drained => {}
-            Input::Answer(server, answer) => self.on_answer(now, server, answer, None, out),
+            Input::Answer(server, answer) => self.on_answer(now, server, answer.into(), out),
             Input::NamedAnswer(server, named) => {
                 let answer = AnswerFrame { number: named.number(), ..named.answer };
-                self.on_answer(now, server, answer, named.state, out);
+                self.on_answer(now, server, NamedAnswer { answer, ..named }, out);
             }
             Input::Status(server, status) => {
-                let knows = status.counters.iter().any(|(name, _)| name == QUERIES_ANSWERED);
-                self.set(now, server, if knows { Server::Ready } else { Server::Unusable }, out);
+                let knows = |counter| status.counters.iter().any(|(name, _)| name == counter);
+                let ready = Server::Ready { vouches: knows(QUERIES_VOUCHED) };
+                let state = if knows(QUERIES_ANSWERED) { ready } else { Server::Unusable };
+                self.set(now, server, state, out);
             }
             Input::Connected(server) => {
                 // U20: after a power failure, the same name may stand for another state.
                 self.comparisons.clear();
                 let state = match self.servers[server.index()] {
-                    Server::Ready => Server::Ready,
+                    ready @ Server::Ready { .. } => ready,
                     _ if self.last.is_some() => Server::Asked,
                     _ => Server::Connected,
                 };
@@ -260,6 +273,7 @@ impl Asker {
         self.backlogs = vec![None; n];
         for read in self.reads.values_mut() {
             read.rivals.clear();
+            read.vouching = read.vouching.take().map(|it| Vouching::new(it.nonce));
             read.said = (0..n).map(|_| Said::Nothing).collect();
             read.sender = ServerId(read.sender.0 % n as u16);
         }
@@ -321,7 +335,9 @@ impl Asker {
         let is_in_order = freshness == Freshness::InOrder;
         let follows_write = in_flight == InFlight::Writes && !broken(Canary::Q6PassesWrite);
         let fits = payload.len() <= MAX_QUERY_BYTES && self.reads.len() < MAX_IN_FLIGHT;
-        if !fits || !self.may_ask(now, freshness) || is_in_order && follows_write {
+        let may_ask = self.may_ask(now, freshness);
+        let vouching = if may_ask { None } else { self.begin_vouching(now, number, freshness) };
+        if !fits || !may_ask && vouching.is_none() || is_in_order && follows_write {
             if is_in_order {
                 self.order_all_in_order(out);
             }
@@ -332,7 +348,8 @@ impl Asker {
             payload: payload.into(),
             freshness,
             said: vec![Said::Nothing; self.servers.len()],
-            sender: self.choose_sender(now, number),
+            sender: self.choose_sender(now, number, vouching.is_some()),
+            vouching,
             raced: None,
             rivals: Vec::new(),
             believed: self.believed,
@@ -381,6 +398,7 @@ impl Asker {
         }
         for (number, read) in self.reads.iter_mut().filter(|(_, read)| read.sent.is_some()) {
             read.said[server.index()] = Said::Nothing;
+            read.vouching.iter_mut().for_each(|vouching| vouching.forget(server));
             read.rivals.retain(|rival| *rival != server);
             self.owed[server.index()] += read.ask(*number, (server, state), out);
         }
@@ -393,8 +411,7 @@ impl Asker {
         &mut self,
         now: Micros,
         server: ServerId,
-        AnswerFrame { number, result }: AnswerFrame,
-        state: Option<Digest>,
+        NamedAnswer { answer: AnswerFrame { number, result }, state, voucher }: NamedAnswer,
         out: &mut Vec<Output>,
     ) {
         let ignored = &mut self.ignored[server.index()];
@@ -419,6 +436,9 @@ impl Asker {
         let statement = Statement::of(state, result.as_ref());
         self.comparisons.on_answer(number, server, statement, &mut self.ignored);
         read.said[server.index()] = result.map_or(Said::No, Said::Result);
+        if let Some((vouching, keys)) = read.vouching.as_mut().zip(self.voucher_keys.as_ref()) {
+            vouching.hear(keys, server, voucher);
+        }
         let lengths = || read.said.iter().filter_map(Said::result).map(|it| u64::from(it.len));
         if read.due.is_none() && lengths().count() > self.servers.len() / 2 {
             let shortest = lengths().min().unwrap_or(0);
@@ -481,24 +501,28 @@ impl Asker {
         // Z4: the link may have caused the lag.
         let is_behind_long = self.long_bytes - read.long_before >= LONG_BYTES as u64;
         let lag = if is_behind_long { Micros(0) } else { lag };
-        let verdict = match read.freshness {
-            Freshness::Any => verdict::any(&read.said),
-            Freshness::InOrder | Freshness::Current => verdict::current(&read.said, read.believed),
+        let verdict = match &read.vouching {
+            Some(vouching) => vouching.verdict(&read.said, read.sender, read.believed),
+            None if read.freshness == Freshness::Any => verdict::any(&read.said),
+            None => verdict::current(&read.said, read.believed),
         };
         match verdict {
             Verdict::Open => return None,
-            Verdict::Declined => self.pauses.on_declined(now, sent),
-            Verdict::Failed => self.pauses.on_failed(now),
+            Verdict::Declined => self.pauses_of(number).on_declined(now, sent),
+            Verdict::Failed => self.pauses_of(number).on_failed(now),
             Verdict::Accepted(order, bytes) => {
-                let was_raced = self.remove(number).is_some_and(|read| read.raced.is_some());
-                if was_raced && !is_broken(LinkCanary::Z8ForgetsCopies) {
+                self.pauses_of(number).on_accepted(now, lag);
+                let read = self.remove(number)?;
+                self.pass_lengths_on(&read);
+                if read.raced.is_some() && !is_broken(LinkCanary::Z8ForgetsCopies) {
                     self.on_reply_bytes(|| now, bytes.len());
                 }
                 if bytes.len() >= LONG_BYTES {
                     self.last_long = Some((now.since(sent), bytes.len() as u64));
                 }
-                self.pauses.on_accepted(now, lag);
                 self.believed = self.believed.max(order);
+                // Bytes that have no other owner become a vector without a copy.
+                drop(read);
                 out.push(Output::Done { number, order, bytes: bytes.into() });
                 return Some(true);
             }
@@ -537,7 +561,9 @@ impl Asker {
         self.allow_for_transfers(now);
         let late = self.reads.iter().filter(|(_, read)| read.deadline <= now);
         for number in Vec::from_iter(late.map(|(number, _)| *number)) {
-            self.pauses.pause(now);
+            if self.reads.contains_key(&number) {
+                self.pauses_of(number).pause(now);
+            }
             self.judge_sender(now, number);
             self.give_up(number, out);
         }
@@ -568,7 +594,7 @@ impl Asker {
         let read = self.reads.remove(&number)?;
         self.expected_bytes -= read.due.map_or(0, |(_, shortest)| shortest);
         let sender = read.sender.index();
-        let was_asked = read.sent.is_some() && self.servers[sender] == Server::Ready;
+        let was_asked = read.sent.is_some() && matches!(self.servers[sender], Server::Ready { .. });
         if was_asked && matches!(read.said[sender], Said::Nothing) {
             self.long_owed[sender] += 1;
         }
@@ -581,12 +607,16 @@ impl Read {
     /// Sends the query to a server, if that can answer. Returns the number of queries sent.
     fn ask(&mut self, number: u64, (to, state): (ServerId, Server), out: &mut Vec<Output>) -> u64 {
         match state {
-            Server::Ready => {
+            Server::Ready { .. } if state.may_answer(self.vouching.is_some()) => {
                 let (wants_bytes, payload) = (to == self.sender, self.payload.clone());
-                out.push(Output::Send(to, QueryFrame { number, wants_bytes, payload }));
+                let mut query = QueryFrame { number, wants_bytes, payload };
+                if let Some(vouching) = &self.vouching {
+                    query = query.with_nonce(&vouching.nonce);
+                }
+                out.push(Output::Send(to, query));
                 return 1;
             }
-            Server::Unusable => self.said[to.index()] = Said::No,
+            Server::Ready { .. } | Server::Unusable => self.said[to.index()] = Said::No,
             Server::Connecting | Server::Connected | Server::Asked => {}
         }
         0

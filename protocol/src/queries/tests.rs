@@ -1,5 +1,6 @@
 mod liars;
 mod slow_servers;
+mod vouched;
 
 use shared_registers::ids::{Micros, ServerId};
 
@@ -92,6 +93,22 @@ fn frames_come_back_as_they_went() {
         assert_eq!(AnswerFrame::decode(&bytes), Some(answer));
         assert_eq!(AnswerFrame::decode(&bytes[..bytes.len() - 1]), None);
     }
+}
+
+#[test]
+fn an_accepted_result_is_not_copied() {
+    let mut bench = Bench::new();
+    let mut arrived = None;
+    let mut outputs = Vec::new();
+    for output in bench.read() {
+        let Output::Send(server, query) = output else { continue };
+        let result = QueryResult::new(OrderNumber(1), vec![1; 5000], query.wants_bytes);
+        arrived = arrived.or(result.bytes.as_ref().map(|bytes| bytes.as_ptr()));
+        let answer = AnswerFrame { number: query.number, result: Some(result) };
+        outputs.extend(bench.step(Input::Answer(server, answer)));
+    }
+    let [Output::Done { bytes, .. }] = &outputs[..] else { panic!("{outputs:?}") };
+    assert_eq!(Some(bytes.as_ptr()), arrived);
 }
 
 #[test]

@@ -1,10 +1,11 @@
 //! Builds `REPLY` and `STALE` messages from the ledger, and decides whether this server includes
 //! the reply bytes (section 3, P5). Also executes queries (Q4), and sends news (N1).
 
+use bytes::Bytes;
 use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
 
 use super::{Action, Config, Replica};
-use crate::application::Query;
+use crate::application::{Polled, Query};
 use crate::canary::{Canary, broken};
 use crate::lanes;
 use crate::ledger::Verdict;
@@ -94,16 +95,32 @@ impl Replica {
     }
 
     /// The result of a query, unless it must be ordered. K3 applies as to a request.
-    pub(crate) fn query(&self, now: Micros, client: ClientId, payload: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn query(&self, now: Micros, client: ClientId, payload: &[u8]) -> Option<Bytes> {
+        if !self.may_read(client, payload) {
+            return None;
+        }
+        let query = Query::new(client, payload, now.since(self.executed_at));
+        let result = self.application.query_shared(&query);
+        result.filter(|bytes| bytes.len() <= self.config.max_payload_bytes)
+    }
+
+    /// N4: the same for a poll.
+    pub(crate) fn poll(&self, client: ClientId, payload: &[u8]) -> Polled {
+        if !self.may_read(client, payload) {
+            return Polled::Declined;
+        }
+        let most = self.config.max_payload_bytes;
+        match self.application.poll(client, payload) {
+            Polled::Ready { bytes, .. } if bytes.len() > most => Polled::Declined,
+            polled => polled,
+        }
+    }
+
+    fn may_read(&self, client: ClientId, payload: &[u8]) -> bool {
         let is_known = self.verdict(OrderId { client, session: 0, count: 1 }) != Verdict::Unknown;
         // G3: the next generation may have left this state.
         let is_sealed = self.successor().is_some() && !broken(Canary::G3AnswersAfter);
-        if !is_known || is_sealed || self.is_paused() || payload.len() > MAX_QUERY_BYTES {
-            return None;
-        }
-        let result =
-            self.application.query(&Query::new(client, payload, now.since(self.executed_at)));
-        result.filter(|bytes| bytes.len() <= self.config.max_payload_bytes)
+        is_known && !is_sealed && !self.is_paused() && payload.len() <= MAX_QUERY_BYTES
     }
 
     pub(super) fn send_stale(&self, id: OrderId, out: &mut Vec<Action>) {

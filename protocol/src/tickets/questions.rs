@@ -10,6 +10,7 @@ use shared_registers::words::{Words, WordsMut};
 
 use crate::canary::{Canary, broken};
 use crate::guest::registers::GuestRegisters;
+use crate::limits::VOUCHER_SLOTS;
 
 /// What a ticket is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,7 +22,7 @@ pub struct Question {
 }
 
 impl Question {
-    fn encode(&self) -> [u8; QUESTION_BYTES] {
+    pub(crate) fn encode(&self) -> [u8; QUESTION_BYTES] {
         let (mut bytes, party) = ([0; QUESTION_BYTES], self.party.bytes());
         bytes[..party.len()].copy_from_slice(&party);
         bytes[8..].copy_from_slice(&self.digest.0);
@@ -66,7 +67,7 @@ impl Questions {
             tickets.push((asker, ticket));
             false
         });
-        let mut slots = 0..SLOTS;
+        let mut slots = 0..SLOTS - VOUCHER_SLOTS;
         for (_, question) in waiting {
             let Some(slot) = slots.find(|slot| !self.0.contains_key(slot)) else { break };
             registers.ask(slot, &question.encode());

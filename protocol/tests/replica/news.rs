@@ -1,10 +1,12 @@
-//! N1, N3: when servers send news, and what a private order refuses.
+//! N1, N3, N4: when servers send news and answer polls, and what a private order refuses.
 
 use protocol::application::MAX_PREVIEW_BYTES;
 use protocol::guest::Event;
 use protocol::limits::{ANSWERS_HELD, NEWS_PAUSE};
 use protocol::messages::ToServer;
 use protocol::news::News;
+use protocol::polls::POLL;
+use protocol::queries::QueryFrame;
 use shared_registers::ids::{ClientId, OrderNumber};
 use testing::guests::{Guests, config, roomy};
 use testing::hosts::{Shape, id};
@@ -173,4 +175,48 @@ fn n3_only_a_private_order_refuses_listeners() {
         assert_eq!(cluster.received.contains_key(&(WATCHER, id(0))), !private);
         assert_eq!(cluster.news.is_empty(), !private, "the application `log` has no news");
     }
+}
+
+fn poll(cluster: &mut Guests, from: (u64, ClientId), number: u64) {
+    let frame = QueryFrame { number: POLL + number, wants_bytes: false, payload: "".into() };
+    cluster.query(2, from, &frame);
+}
+
+/// The numbers of the answered polls, each with whether it has a result.
+fn polled(cluster: &mut Guests) -> Vec<(u64, bool)> {
+    cluster.retry_polls(2);
+    cluster.answers.drain(..).map(|(_, _, it)| (it.number - POLL, it.result.is_some())).collect()
+}
+
+#[test]
+fn n4_the_last_poll_of_a_connection_is_answered_once_it_has_a_result() {
+    let mut cluster = cluster(roomy(1));
+    cluster.settle();
+    (1..=2).for_each(|number| poll(&mut cluster, (1, WATCHER), number));
+    send(&mut cluster, 0, 1, &[0]);
+    assert_eq!(polled(&mut cluster), []);
+    send(&mut cluster, 0, 2, &[1]);
+    assert_eq!(polled(&mut cluster), [(2, true)]);
+    send(&mut cluster, 0, 3, &[1]);
+    assert_eq!(polled(&mut cluster), []);
+}
+
+#[test]
+fn n4_a_result_waits_for_the_disk() {
+    let mut cluster = with_stuck_disk();
+    poll(&mut cluster, (1, WATCHER), 1);
+    assert_eq!(polled(&mut cluster), []);
+    repair_disk(&mut cluster);
+    assert_eq!(polled(&mut cluster), [(1, true)]);
+}
+
+#[test]
+fn n4_a_client_has_a_share_of_the_polls_which_time_frees() {
+    let mut cluster = cluster(roomy(1));
+    cluster.settle();
+    (1..=65).for_each(|number| poll(&mut cluster, (number, WATCHER), number));
+    poll(&mut cluster, (66, ClientId(0)), 66);
+    cluster.pass(3000);
+    poll(&mut cluster, (67, WATCHER), 67);
+    assert_eq!(polled(&mut cluster), [(65, false)]);
 }

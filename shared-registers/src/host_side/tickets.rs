@@ -1,5 +1,5 @@
-//! Answers the guest's questions for tickets (E2). The slots of the write file go in, and those of
-//! the read file come out.
+//! Answers the guest's questions for tickets (E2) and vouchers (Q12). The slots of the write file
+//! go in, and those of the read file come out.
 
 use std::sync::atomic::Ordering;
 
@@ -7,8 +7,8 @@ use super::HostRegisters;
 use crate::canary::{Canary, broken};
 use crate::channel::Party;
 use crate::crypto::{Digest, MacKey, Secret};
-use crate::layout::{question_word, write};
-use crate::ticket::{self, QUESTION_BYTES, SLOTS};
+use crate::layout::{question_word, read, write};
+use crate::ticket::{self, QUESTION_BYTES, SLOTS, VOUCHER};
 use crate::words::{Words, WordsMut};
 
 /// What the write file held at the last look.
@@ -28,9 +28,12 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     }
 
     /// Answers each slot that has changed. `keys` finds this host's key with a party. A party
-    /// without a key gets no answer.
+    /// without a key gets no ticket. A voucher that the host refuses is all zeros.
     pub fn answer_questions(&mut self, keys: impl Fn(Party) -> Option<MacKey>) {
         self.asked.count = self.write.load(write::ASKED, Ordering::Acquire);
+        let lengths = self.exposed_all();
+        let may_lack_records = self.recovering() || self.header(read::UNCONFIRMED) != 0;
+        let vouches = !may_lack_records || broken(Canary::Q12Recovering);
         for (slot, known) in self.asked.questions.iter_mut().enumerate() {
             // Read the slot once and use only the copy, because the guest can change the file.
             let mut question = [0; QUESTION_BYTES];
@@ -40,8 +43,12 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             if std::mem::replace(known, question) == question {
                 continue;
             }
-            let [a, b, c, d, e, _, _, _, digest @ ..] = question;
+            let [a, b, c, d, e, kind, _, _, digest @ ..] = question;
             let ticket = match Party::parse(&[a, b, c, d, e]).and_then(&keys) {
+                Some(key) if kind == VOUCHER && vouches => {
+                    ticket::voucher(&key, &self.geometry.cluster, &digest, &lengths)
+                }
+                _ if kind == VOUCHER => Secret::new([0; 32]),
                 Some(key) => ticket::derive(&key, &self.geometry.cluster, &Digest(digest)),
                 None if broken(Canary::E2ZeroTicket) => Secret::new([0; 32]),
                 None => continue,

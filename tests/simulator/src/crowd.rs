@@ -127,7 +127,7 @@ impl Sim {
             let token = self.plan.defaults.then(|| slot.rng.random());
             let run = u64::from(client.0) * 1_000_000 + epoch;
             let caller = self.plan.queries_of(client).map(|queries| {
-                Caller::new((client, epoch), &self.plan, queries, Sim::derive(&mut slot.rng))
+                Caller::new((client, epoch), keys, &self.plan, queries, Sim::derive(&mut slot.rng))
             });
             let program = self.plan.service.filter(|_| caller.is_none()).map(|service| {
                 let what = Box::new(Observation::Started(run, slot.clock));

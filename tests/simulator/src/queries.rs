@@ -1,4 +1,4 @@
-//! What `--queries` adds to a run of the coordination service: reads without ordering (Q1 to Q9).
+//! What `--queries` adds to a run of the coordination service: reads without ordering (Q1 to Q13).
 //!
 //! | module | purpose |
 //! |---|---|
@@ -7,6 +7,7 @@
 //! | `workload` | the reads and writes that the process asks for |
 //! | `traffic` | queries and answers at the guests, and the lies of compromised ones |
 //! | `accusations` | the check, in every run, that clients count only liars (U20) |
+//! | [`vouchers`] | scenes of their own, in which a liar tries to pass off a stale read |
 //!
 //! Callers add [`Call`]s to the history. [`crate::checkers::reads`] verifies them.
 
@@ -14,6 +15,7 @@ pub(crate) mod accusations;
 pub(crate) mod caller;
 mod plan;
 pub(crate) mod traffic;
+pub mod vouchers;
 mod workload;
 
 use shared_registers::ids::OrderNumber;

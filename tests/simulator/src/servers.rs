@@ -364,6 +364,7 @@ impl Sim {
                 }
             }
         }
+        self.ask_for_vouchers(server);
         if rings {
             let delay = self.draw_duration((Micros(5), Micros(100)));
             self.after(delay, Event::HostPoll(server));

@@ -213,6 +213,16 @@ impl Sim {
         }
     }
 
+    /// Q12: lets a host see its guest's questions for vouchers.
+    pub(crate) fn ask_for_vouchers(&mut self, server: ServerId) {
+        let entry = &self.servers[server.index()];
+        if entry.guest.as_ref().is_some_and(|guest| guest.awaits_voucher())
+            && entry.host.as_ref().is_some_and(|host| host.registers().has_questions())
+        {
+            self.soon(TicketEvent::Host(server));
+        }
+    }
+
     /// E2, the host's part.
     fn give_tickets(&mut self, server: ServerId) {
         let host = self.servers[server.index()].host.as_mut();

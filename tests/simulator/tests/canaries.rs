@@ -23,7 +23,7 @@ use rand_chacha::ChaCha8Rng;
 use simulator::canary::{self, Canary};
 use simulator::guest::strategies::{Attack, ClaimLie, Strategy, When};
 use simulator::plan::{Durability, Overrides, Plan};
-use simulator::queries::{AnswerLie, Scene};
+use simulator::queries::{AnswerLie, Scene, vouchers};
 use simulator::{
     Options, break_ins, capacity, delays, encryption, generations, leftovers, run, self_repair,
     sharing, slow_stores,
@@ -150,6 +150,7 @@ fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
         _ if rule(canary) == "P9" => delays::run,
         _ if rule(canary) == "U17" => leftovers::run,
         _ if matches!(canary, Canary::U7Remembers | Canary::U18TrustsDisk) => leftovers::run,
+        _ if matches!(rule(canary).as_str(), "Q10" | "Q11" | "Q12" | "Q13") => vouchers::run,
         _ if options.overrides.queries => run,
         Some('G') => generations::run,
         Some('M') => sharing::run,

@@ -101,6 +101,8 @@ pub struct Guests {
     pub news: BTreeMap<(ClientId, ServerId), Vec<News>>,
     /// The answers to queries, each with its connection and server.
     pub answers: Vec<(Connection, ServerId, AnswerFrame)>,
+    /// The answers to queries that have asked for the state's name, each with its server.
+    pub named_answers: Vec<(ServerId, NamedAnswer)>,
     /// The subscriptions and fetches that were refused because the order is private (N3).
     pub refused: Vec<(ClientId, ServerId)>,
     /// A guest that ignores all requests of a session, as a compromised one may.
@@ -115,6 +117,7 @@ pub struct Guests {
 struct Collector {
     actions: Vec<Action>,
     answers: Vec<(Connection, AnswerFrame)>,
+    named_answers: Vec<NamedAnswer>,
     /// Whether the guest has read or written a record.
     used_registers: bool,
 }
@@ -126,7 +129,11 @@ impl Driver for Collector {
     }
 
     fn answer_query_named(&mut self, to: Connection, named: &NamedAnswer) -> bool {
-        let NamedAnswer { answer, state } = named;
+        let NamedAnswer { answer, state, .. } = named;
+        if named.number() != answer.number {
+            self.named_answers.push(named.clone());
+            return true;
+        }
         assert_eq!(*state, None, "these clients do not ask for the state's name (U20)");
         self.answers.push((to, answer.clone()));
         true
@@ -188,7 +195,18 @@ impl Guests {
     pub fn down(hosts: Hosts, config: Config, application: fn() -> Box<dyn Application>) -> Guests {
         let slots = (0..hosts.shape.n).map(|_| GuestSlot::default()).collect();
         let (received, news, answers, refused, ignored) = Default::default();
-        Guests { hosts, received, news, answers, refused, ignored, application, config, slots }
+        Guests {
+            hosts,
+            named_answers: Vec::new(),
+            received,
+            news,
+            answers,
+            refused,
+            ignored,
+            application,
+            config,
+            slots,
+        }
     }
 
     /// The number of servers.
@@ -356,6 +374,7 @@ impl Guests {
         let more = work(&mut Port::new(now, guest, self.hosts.guest(i), &mut out), &mut driver);
         assert!(out.is_empty(), "actions are left after the turn: {out:?}");
         self.answers.extend(driver.answers.into_iter().map(|(to, answer)| (to, id(i), answer)));
+        self.named_answers.extend(driver.named_answers.into_iter().map(|named| (id(i), named)));
         self.apply_actions(i, driver.actions) || driver.used_registers || more
     }
 
@@ -426,6 +445,24 @@ impl Guests {
             port.query(from, (query, true), driver);
             port.finish_turn(driver)
         });
+    }
+
+    /// Like [`Self::query`], but the guest's turn is still to come.
+    pub fn query_before_turn(&mut self, to: usize, client: ClientId, query: &QueryFrame) {
+        self.drive(to, |port, driver| {
+            port.query((client.0.into(), client), (query, true), driver);
+            false
+        });
+    }
+
+    /// Lets a guest try its polls again, as the guest program does after each turn.
+    pub fn retry_polls(&mut self, i: usize) {
+        for on in self.guest(i).due_polls() {
+            self.drive(i, |port, driver| {
+                port.retry_poll(on, true, driver);
+                false
+            });
+        }
     }
 
     /// Passes a message from guest `from` to guest `to`.

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use protocol::application::{Application, Bytes, ClientId, Delivered, Malformed, OrderNumber};
+use protocol::application::{
+    Application, Bytes, ClientId, Delivered, Malformed, OrderNumber, Polled,
+};
 use protocol::messages::{decode, encode};
 
 /// Each byte of a request names a client, who gets the request as news and as its preview. The
@@ -22,6 +24,12 @@ impl Application for Mailboxes {
             self.changed.push(client);
         }
         self.clock.to_le_bytes().to_vec()
+    }
+
+    /// Waits for the client's first news.
+    fn poll(&self, client: ClientId, _: &[u8]) -> Polled {
+        let Some((order, request)) = self.last.get(&client) else { return Polled::NotYet };
+        Polled::Ready { bytes: request.to_vec(), mark: order.0 }
     }
 
     fn snapshot(&mut self) -> Vec<Bytes> {

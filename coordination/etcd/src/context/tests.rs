@@ -54,7 +54,7 @@ fn only_the_listed_places_skip_the_check_of_a_caller() {
     assert_eq!(uses_of(".unchecked_space()"), unchecked);
     // Further pages (A2).
     assert_eq!(uses_of("with_need(Need::Nothing)"), ["front/requests.rs"]);
-    assert_eq!(uses_of("current().space"), ["watch/follower.rs"]);
+    assert_eq!(uses_of("current().space"), ["watch/follower.rs", "watch/polling.rs"]);
     let whole_connection = [
         "front/requests.rs",  // Which servers are reached.
         "front/requests.rs",  // The level.
@@ -65,6 +65,7 @@ fn only_the_listed_places_skip_the_check_of_a_caller() {
         "metrics.rs",         // The counts of wrong answers.
         "server.rs",          // The first request.
         "server.rs",          // The program that runs the front end.
+        "watch/polling.rs",   // The requests that end leases on time.
     ];
     assert_eq!(uses_of("front.coordination()"), whole_connection);
 }

@@ -7,18 +7,17 @@ use coordination_client::limits::{CHANGE_COST_BYTES, QUERY_IDLE_US};
 use coordination_client::{
     Answer, Batch, BatchOutcome, Capacity, ClientError, Compaction, Entry, Error, Found, Get,
     LevelInfo, LimitsInfo, Operation, Outcome, Pages, Range, Refusal, Reply, Revision, Space,
-    SpaceIdentity, SpaceInfo, SpaceRequest,
+    SpaceIdentity, SpaceInfo, SpaceRequest, Subject,
 };
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Usage, batch_outcome, persist, single_outcome};
 use crate::auth::needs::Need;
-use crate::bundles::bundled;
 use crate::context::Context;
 use crate::errors::{OVERTAKEN, Result, UNEXPECTED, failed, refused, require};
 use crate::limits::{
     BULK_BYTES, LIMITS_INTERVAL, PROBE_INTERVAL, QUERY_TIMEOUT, READ_REPEATS, REQUEST_TIMEOUT,
-    RETRY_PAUSE, UNSEEN_BYTES_PER_WRITE, WAKE_PAUSES,
+    RETRY_PAUSE, SMALL_WRITE_BYTES, UNSEEN_BYTES_PER_WRITE, WAKE_PAUSES,
 };
 use crate::turns::{Turn, Work};
 
@@ -28,7 +27,11 @@ impl Context {
         let sent = Instant::now();
         if request.only_reads() {
             let loaded = self.grant().await?.loaded;
-            if let Some(result) = self.in_time(sent, loaded.space.query(&request)).await {
+            let query = || async {
+                let _turn = self.front.turns.take(self.lines(), Work::Query, 1).await;
+                loaded.space.query(&request).await
+            };
+            if let Some(result) = self.ask_twice(sent, query).await {
                 return Ok(result.reply);
             }
         }
@@ -44,16 +47,10 @@ impl Context {
         let is_list =
             matches!(&batch.then[..], [Operation::Get(get)] if !matches!(get.range, Range::Key(_)));
         let sent = Instant::now();
-        let is_idle = self.front.quorum.silence().as_micros() > (QUERY_IDLE_US / 2).into();
+        let is_idle = self.may_be_idle();
         let loaded = self.grant().await?.loaded;
-        let query = || async { loaded.space.query(&SpaceRequest::Batch(batch.clone())).await };
-        let mut result = if is_serializable {
-            self.in_time(sent, loaded.space.query_any_age(batch.clone())).await
-        } else if let Some(get) = bundled(&batch) {
-            self.in_time(sent, self.front.bundles.query(&loaded, get)).await
-        } else {
-            self.in_time(sent, query()).await
-        };
+        let query = || self.front.bundles.query(self, &loaded, &batch, is_serializable);
+        let mut result = self.ask_twice(sent, query).await;
         // A query tells the length of its result, so only one server sends that. The first long
         // reply to an ordered read comes from several (Z3).
         if result.is_none() && is_idle && is_list && Box::pin(self.wake_servers(sent)).await? {
@@ -63,6 +60,25 @@ impl Context {
             Some(result) => Ok((result.reply, result.space)),
             None => Ok((self.order(SpaceRequest::Batch(batch), sent).await?, None)),
         }
+    }
+
+    /// Q3: a write to any key can make the answers to a query differ, so a second one may succeed.
+    async fn ask_twice<T, F>(&self, sent: Instant, query: impl Fn() -> F) -> Option<T>
+    where
+        F: Future<Output = Option<T>>,
+    {
+        let attempts = async {
+            match query().await {
+                // Idle servers would decline again (Q5).
+                None if !self.may_be_idle() => query().await,
+                result => result,
+            }
+        };
+        self.in_time(sent, attempts).await
+    }
+
+    fn may_be_idle(&self) -> bool {
+        self.front.quorum.silence().as_micros() > (QUERY_IDLE_US / 2).into()
     }
 
     /// Q5: idle servers decline queries until a request is ordered. Returns whether all answer now.
@@ -153,6 +169,9 @@ impl Context {
         let large = match request {
             SpaceRequest::Batch(batch) if written_bytes(batch) >= BULK_BYTES => {
                 Some(self.turn(Work::LargeWrite).await?)
+            }
+            SpaceRequest::Batch(batch) if self.front.space.bundles(batch) && is_small(batch) => {
+                return Ok([None, Some(self.turn(Work::BundledWrite).await?)]);
             }
             SpaceRequest::Batch(_)
             | SpaceRequest::Lease { .. }
@@ -311,6 +330,12 @@ impl Context {
     pub(crate) fn unchecked_space(&self) -> &Space {
         &self.front.space
     }
+}
+
+/// A test of a value may be long, and may need a read of its own.
+fn is_small(batch: &Batch) -> bool {
+    let tests_a_value = batch.tests.iter().any(|test| matches!(test.subject, Subject::Value(_)));
+    !tests_a_value && written_bytes(batch) <= SMALL_WRITE_BYTES
 }
 
 /// Estimates what a batch adds to the history.

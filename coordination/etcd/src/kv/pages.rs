@@ -9,7 +9,7 @@ use super::check::{self, Writes};
 use crate::bulk::{self, Bulk};
 use crate::context::Context;
 use crate::errors::{COMPACTED, OVERTAKEN, Result, TOO_LONG};
-use crate::keys::key_value;
+use crate::keys::key_values;
 use crate::limits::{INLINE_ITEMS, MAX_READ_BYTES, WHOLE_ANSWER_BYTES};
 use crate::messages::{KeyValue, RangeRequest, RangeResponse, sort_order, sort_target};
 use crate::refusals::Limit;
@@ -155,22 +155,39 @@ impl<'a> Reader<'a> {
         answer: &mut RangeResponse,
         wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<()> {
-        let before = answer.kvs.len();
-        for entry in page {
-            match key_value(entry) {
-                Some(kv) if request.admits(&kv) && wanted(&kv.key) => {
-                    self.bytes += (size_of::<KeyValue>() + kv.key.len() + kv.value.len()) as u64;
-                    answer.kvs.push(kv);
-                }
-                Some(_) => {}
-                None => answer.count -= 1,
-            }
-        }
+        let added = add_page(answer, page, |kv| request.admits(kv) && wanted(&kv.key));
+        let size = |kv: &KeyValue| (size_of::<KeyValue>() + kv.key.len() + kv.value.len()) as u64;
+        self.bytes += added.iter().map(size).sum::<u64>();
         if self.is_long() {
-            bulk::pack(&mut answer.kvs[before..]);
+            bulk::pack(added);
         }
         if self.bytes > MAX_READ_BYTES { Err(Limit::Read.causes(TOO_LONG)) } else { Ok(()) }
     }
+}
+
+/// Appends the wanted entries, and returns them. They keep the memory of no other entry, because
+/// the budget counts only them.
+fn add_page(
+    answer: &mut RangeResponse,
+    page: Vec<Entry>,
+    wanted: impl Fn(&KeyValue) -> bool,
+) -> &mut [KeyValue] {
+    let before = answer.kvs.len();
+    let offered = page.len();
+    for kv in key_values(page) {
+        match kv {
+            Some(kv) if wanted(&kv) => answer.kvs.push(kv),
+            Some(_) => {}
+            None => answer.count -= 1,
+        }
+    }
+    let added = &mut answer.kvs[before..];
+    if added.len() < offered {
+        for part in added.iter_mut().flat_map(|kv| [&mut kv.key, &mut kv.value]) {
+            *part = Bytes::copy_from_slice(part);
+        }
+    }
+    added
 }
 
 /// Reads one page, at `revision` unless the request names one.
@@ -230,3 +247,6 @@ impl RangeRequest {
         answer
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -10,7 +10,7 @@ use crate::budget::Held;
 use crate::context::Context;
 use crate::errors::{COMPACTED, Messages, Result, UNEXPECTED, require};
 use crate::front::single_outcome;
-use crate::keys::key_value;
+use crate::keys::key_values;
 use crate::limits::{BULK_BYTES, SCAN_COST_BYTES};
 use crate::messages::{
     Empty, HashRequest, HashResponse, KeyValue, RangeRequest, RangeResponse, RangeStreamResponse,
@@ -53,7 +53,7 @@ impl Scan {
             self.pages = Some(context.pages(space, &page.entries));
             page
         };
-        let kvs = Vec::from_iter(page.entries.into_iter().filter_map(key_value));
+        let kvs = Vec::from_iter(key_values(page.entries).flatten());
         self.get.limit = self.get.limit.map(|limit| limit.saturating_sub(kvs.len() as u64));
         self.get.resume = page.next;
         self.is_over = self.get.resume.is_none() || self.get.limit == Some(0);

@@ -66,8 +66,15 @@ pub(crate) const BULK_BYTES: usize = 256 << 10;
 pub(crate) const ORDERED_CALLS: usize = 224;
 /// Those among them that write bulk.
 pub(crate) const LARGE_WRITES: usize = 8;
+/// Small writes at a time, besides those calls. They share requests.
+pub(crate) const BUNDLED_WRITES: usize = 1024;
+/// What such a write adds to the history at most. All of them together fit into the requests in
+/// flight.
+pub(crate) const SMALL_WRITE_BYTES: usize = 3 << 10;
 /// Reads of one large page at a time.
 pub(crate) const LARGE_READS: usize = 4;
+/// Queries of calls at a time. The rest of a client's 256 is for pages and tests of values.
+pub(crate) const OPEN_QUERIES: usize = 192;
 /// How often a read is sent again because the servers have dropped its reply.
 pub(crate) const READ_REPEATS: usize = 8;
 /// Lists of unknown size at a time, while such lists turn out small.

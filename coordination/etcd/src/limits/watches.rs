@@ -14,6 +14,8 @@ pub(crate) const MAILBOX_BYTES: usize = 8 << 20;
 pub(crate) const RECENT_BYTES: usize = 8 << 20;
 /// Bytes of events after which the follower must have reached the revision that the space had.
 pub(crate) const LAG_BYTES: usize = 2 << 20;
+/// Bytes of the ranges that a feed names. Beyond them, it follows the whole space.
+pub(crate) const FILTER_BYTES: usize = 4 << 10;
 /// Groups of ranges in which a follower that has fallen behind reads what is watched.
 pub(crate) const WATCH_GROUPS: usize = 64;
 /// Those that are read side by side.
@@ -66,6 +68,8 @@ pub(crate) const INDEXED_BYTES: usize = 256;
 
 /// How long the space is followed after the last watch has ended, at least.
 pub(crate) const FOLLOW_LINGER: Duration = Duration::from_millis(500);
+/// How long a watch of the service stands in for a feed that the servers do not answer.
+pub(crate) const FEED_RETRY: Duration = Duration::from_secs(5);
 /// How long a large revision or a busy range may hold up the watches of other keys.
 pub(crate) const LAG_TIME: Duration = Duration::from_millis(200);
 /// How long a write waits for the watches, at most.

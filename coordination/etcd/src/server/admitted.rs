@@ -7,7 +7,6 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tonic::{Code, Status};
 
-use super::grpc::PREFIX_BYTES;
 use super::intake::Received;
 use crate::encoding::{Encoded, Format};
 use crate::errors::{Messages, Result};
@@ -55,7 +54,7 @@ impl Record {
 
     fn count_answer(&self, answer: &Encoded) {
         self.tally.counts.sent.count(match answer {
-            Encoded::Whole(bytes) => bytes.len(),
+            Encoded::Whole(bytes) => bytes.len() - self.format.prefix_bytes(),
             Encoded::Long(length, _) => *length,
         });
     }
@@ -80,8 +79,7 @@ impl Admitted {
             if matches!(method, Method::Single(_)) {
                 reader.keep_request(request);
             } else {
-                let prefix = if reader.format == Format::Protobuf { PREFIX_BYTES } else { 0 };
-                locked(&reader.received).remove(prefix + request.len());
+                locked(&reader.received).remove(reader.format.prefix_bytes() + request.len());
             }
         });
         let answers = call.run(method, requests.boxed()).await;

@@ -19,15 +19,13 @@ use tonic::{Code, Status, Streaming};
 use super::admitted::Admitted;
 use super::cores::Cores;
 use super::intake;
-use crate::encoding::Encoded;
+use crate::encoding::{Encoded, PREFIX_BYTES, prefix};
 use crate::errors::{Messages, Result, TOO_LONG, too_large};
 use crate::limits::MAX_REQUEST_BYTES;
 use crate::methods::Answers;
 
 /// The size at which the buffer of a call begins. Most requests are smaller.
 const BUFFER_BYTES: usize = 512;
-/// A flag and the length come before each message.
-pub(super) const PREFIX_BYTES: usize = 5;
 const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
@@ -38,10 +36,9 @@ pub(super) async fn answer(
 ) -> Response<Body> {
     let answers = match run(admitted, request, cores).await {
         // Most calls end here, with two frames that are ready.
-        Ok(Answers::One(answer @ Encoded::Whole(_))) => match framed(answer) {
-            Ok((all, _)) => return respond(stream::iter([Frame::data(all), success()])),
-            Err(error) => return error.into_http(),
-        },
+        Ok(Answers::One(Encoded::Whole(all))) => {
+            return respond(stream::iter([Frame::data(all), success()]));
+        }
         Ok(Answers::One(answer)) => stream::once(ready(Ok(answer))).boxed(),
         Ok(Answers::Stream(answers)) => answers,
         Err(error) => return error.into_http(),
@@ -120,12 +117,13 @@ fn success() -> Frame<Bytes> {
 
 /// The beginning of a message on the wire, and its rest.
 fn framed(answer: Encoded) -> Result<(Bytes, Option<BoxStream<'static, Bytes>>)> {
-    let (length, start, rest) = match answer {
-        Encoded::Whole(bytes) => (bytes.len(), bytes, None),
-        Encoded::Long(length, pieces) => (length, Bytes::new(), Some(pieces)),
-    };
-    let length = u32::try_from(length).map_err(|_| TOO_LONG)?.to_be_bytes();
-    Ok(([&[0], &length[..], &start].concat().into(), rest))
+    match answer {
+        Encoded::Whole(all) => Ok((all, None)),
+        Encoded::Long(length, pieces) => {
+            let length = u32::try_from(length).map_err(|_| TOO_LONG)?;
+            Ok((Bytes::copy_from_slice(&prefix(length)), Some(pieces)))
+        }
+    }
 }
 
 /// Leaves decoding a message to its method.

@@ -13,14 +13,13 @@ use tokio::time::{Instant, timeout_at};
 use tonic::body::Body;
 
 use super::admitted::{Admitted, Record};
-use super::grpc::PREFIX_BYTES;
 use super::intake::unreadable;
 use super::unsent::time_for;
 use crate::auth::needs::Need;
 use crate::auth::{Caller, Permit};
 use crate::context::Context;
 use crate::deadline::Deadline;
-use crate::encoding::Format;
+use crate::encoding::{Format, PREFIX_BYTES};
 use crate::errors::{Result, SLOW_BODY, TOO_MANY_REQUESTS};
 use crate::limits::{
     BODY_TIMEOUT, BULK_BYTES, MAX_JSON_BYTES, MAX_REQUEST_BYTES, REQUEST_COPIES, SENDER_STALL,

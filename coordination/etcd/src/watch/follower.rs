@@ -1,8 +1,9 @@
 //! Fetches the events for the hub.
 //!
-//! While it keeps up, it follows the whole space with one watch of the service. When it falls
-//! behind, it reads only the watched ranges from the history, each at its own pace. So no watch
-//! falls behind because of other keys.
+//! While it keeps up, it follows the watched ranges with a feed. Where the servers offer none, it
+//! follows the whole space with one watch of the service. When it falls behind, it reads the
+//! watched ranges from the history, each at its own pace. So no watch falls behind because of other
+//! keys.
 
 use coordination_client::{Error, Range, Revision, Space};
 use futures_util::stream::FuturesUnordered;
@@ -12,18 +13,20 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::history::History;
 use super::hub::Lagging;
+use super::polling::{self, End};
 use super::span::Span;
 use crate::context::Context;
 use crate::front::persist;
 use crate::limits::{
-    GROUP_BYTES, GROUPS_IN_FLIGHT, LAG_BYTES, LAG_TIME, PAGE_COST_BYTES, RETRY_PAUSE, WATCH_GROUPS,
+    FEED_RETRY, GROUP_BYTES, GROUPS_IN_FLIGHT, LAG_BYTES, LAG_TIME, LIMITS_INTERVAL,
+    PAGE_COST_BYTES, RETRY_PAUSE, WATCH_GROUPS,
 };
 
-/// Feeds the hub from a revision on, until no watch needs it or it fails.
-pub(super) async fn run(context: Context, after: Revision) {
+/// Feeds the hub until no watch needs it or it fails.
+pub(super) async fn run(context: Context) {
     let mut failure = None;
     tokio::select! {
-        end = feed(&context, after) => match end {
+        end = feed(&context) => match end {
             Some(error @ Error::SpaceReplaced(_)) => failure = Some(error.to_string()),
             // Each watch finds the cause when it reads the history.
             _ => sleep(RETRY_PAUSE).await,
@@ -33,31 +36,55 @@ pub(super) async fn run(context: Context, after: Revision) {
     context.front.hub.stop(failure);
 }
 
-async fn feed(context: &Context, mut after: Revision) -> Option<Error> {
+async fn feed(context: &Context) -> Option<Error> {
+    let hub = &context.front.hub;
     let info = || persist(|| context.info());
-    let id = match tokio::try_join!(follow(context, after), info().map(Ok)) {
-        Ok(((), first)) => first.ok()?.id,
-        Err(error) => return Some(error),
-    };
+    let (first, mut has_feeds) = tokio::join!(info(), polling::has_feeds(context));
+    let id = first.ok()?.id;
     loop {
-        let now = info().await.ok()?;
-        if now.id != id {
-            return Some(Error::SpaceReplaced(now.name));
-        }
-        // Only a space that has lost revisions is behind its follower.
-        now.revision.checked_sub(after)?;
-        read_watched(context, now.revision).await;
-        after = context.front.hub.skip_towards(now.revision);
-        if after >= now.revision
-            && let Err(error) = follow(context, after).await
-        {
+        if let Err(error) = follow(context, id, &mut has_feeds).await {
             return Some(error);
+        }
+        loop {
+            let now = info().await.ok()?;
+            if now.id != id {
+                return Some(Error::SpaceReplaced(now.name));
+            }
+            // Only a space that has lost revisions is behind its follower.
+            now.revision.checked_sub(hub.complete())?;
+            read_watched(context, now.revision).await;
+            if hub.skip_towards(now.revision) >= now.revision {
+                break;
+            }
         }
     }
 }
 
+/// Follows in the best way that the servers offer. Returns when the history has to be read.
+async fn follow(context: &Context, id: u64, has_feeds: &mut bool) -> Result<(), Error> {
+    if *has_feeds {
+        let end = polling::follow(context, id).await;
+        // A watch of the service would not notice that the space has been replaced before it.
+        if end == End::Interrupted || !context.info().await.is_ok_and(|now| now.id == id) {
+            return Ok(());
+        }
+        return timeout(FEED_RETRY, follow_space(context)).await.unwrap_or(Ok(()));
+    }
+    let upgrade = async {
+        while !*has_feeds {
+            sleep(LIMITS_INTERVAL).await;
+            *has_feeds = polling::has_feeds(context).await;
+        }
+    };
+    tokio::select! {
+        end = follow_space(context) => end,
+        () = upgrade => Ok(()),
+    }
+}
+
 /// Follows the whole space. Returns when that has fallen behind, or when the policy has changed.
-async fn follow(context: &Context, after: Revision) -> Result<(), Error> {
+async fn follow_space(context: &Context) -> Result<(), Error> {
+    let after = context.front.hub.complete();
     match follow_within(context, &context.front.auth.current().space, after).await {
         // The next request loads the new one (A4).
         Err(Error::OldPolicy) => Ok(()),

@@ -13,6 +13,7 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
+use super::filter::Filter;
 use super::follower;
 use super::index::Index;
 use super::mailbox::{Address, Mailbox, Mailboxes, News, Pause};
@@ -92,10 +93,12 @@ struct State {
     attached: HashMap<u64, Attached>,
     last_serial: u64,
     index: Index,
-    /// Has all events after the revision `forgotten`. At most [`RECENT_BYTES`].
+    /// Has all events of the filter after the revision `forgotten`. At most [`RECENT_BYTES`].
     recent: VecDeque<SharedEvent>,
     recent_bytes: usize,
     forgotten: Revision,
+    /// `recent` may lack events outside the filter.
+    is_filtered: bool,
     /// The writes of this front end whose events have not arrived.
     unseen: Vec<(Revision, OwnedSemaphorePermit)>,
 }
@@ -142,6 +145,13 @@ impl State {
         }
     }
 
+    fn forget_recent(&mut self, complete: Revision) {
+        self.recent = VecDeque::new();
+        self.recent_bytes = 0;
+        self.forgotten = complete;
+        self.is_filtered = false;
+    }
+
     fn remember(&mut self, event: SharedEvent, meter: &Meter) {
         self.recent_bytes += event.cost();
         self.recent.push_back(event);
@@ -159,6 +169,10 @@ pub(crate) struct Hub {
     /// The revision up to which all is delivered, or `None` while the space is not followed. It
     /// changes only while `state` is locked.
     complete: watch::Sender<Option<Revision>>,
+    /// Covers all attached watches. It changes only while `state` is locked.
+    pub(super) filter: watch::Sender<Filter>,
+    /// The highest revision that a call has waited for.
+    pub(super) awaited: watch::Sender<Revision>,
     /// What is left of [`UNSEEN_BYTES`].
     credit: Arc<Semaphore>,
     /// Each watch holds a clone, attached or not.
@@ -188,6 +202,8 @@ impl Hub {
         Hub {
             state: Mutex::default(),
             complete: watch::Sender::new(None),
+            filter: watch::Sender::default(),
+            awaited: watch::Sender::new(0),
             credit: Arc::new(Semaphore::new(UNSEEN_BYTES)),
             places: Arc::default(),
             watches: Meter::new(share, share.limit() / 8 * 3),
@@ -224,6 +240,11 @@ impl Hub {
         self.complete.borrow().is_some()
     }
 
+    /// The revision up to which all is delivered.
+    pub(super) fn complete(&self) -> Revision {
+        self.complete.borrow().unwrap_or(0)
+    }
+
     /// Lets each stream check its watches against a new policy.
     pub(crate) fn wake_all(&self) {
         self.mailboxes.wake_all();
@@ -254,6 +275,13 @@ impl Hub {
 
     /// Waits until this revision is delivered, or the space is not followed.
     pub(crate) async fn reached(&self, revision: Revision) {
+        if self.complete.borrow().is_some_and(|complete| complete < revision) {
+            self.awaited.send_if_modified(|awaited| {
+                let is_later = *awaited < revision;
+                *awaited = revision.max(*awaited);
+                is_later
+            });
+        }
         drop(self.complete.subscribe().wait_for(|at| at.is_none_or(|at| at >= revision)).await);
     }
 
@@ -266,6 +294,8 @@ impl Hub {
             let news = failure.clone().map_or(News::Paused(Pause::Released), News::SpaceReplaced);
             watch.deliver(news, complete);
         }
+        self.filter.send_replace(Filter::default());
+        self.awaited.send_replace(0);
         *state = State { last_serial: state.last_serial, ..State::default() };
     }
 
@@ -285,8 +315,19 @@ impl Hub {
     }
 
     /// Delivers the next revisions of the whole space. Returns their bytes.
-    pub(super) fn distribute(&self, Revisions { events, complete, .. }: Revisions) -> usize {
+    pub(super) fn distribute(&self, next: Revisions) -> usize {
+        self.advance(&mut locked(&self.state), next)
+    }
+
+    /// The same for the events of a filter. Delivers nothing if a watch needs more by now.
+    pub(super) fn distribute_filtered(&self, next: Revisions, filter: &Filter) -> Option<usize> {
         let state = &mut *locked(&self.state);
+        let is_current = *self.filter.borrow() == *filter;
+        state.is_filtered = true;
+        is_current.then(|| self.advance(state, next))
+    }
+
+    fn advance(&self, state: &mut State, Revisions { events, complete, .. }: Revisions) -> usize {
         let before = self.complete.send_replace(Some(complete)).unwrap_or(0);
         state.unseen.retain(|(revision, _)| *revision > complete);
         let bytes = events.iter().map(change_bytes).sum();
@@ -343,7 +384,7 @@ impl Hub {
         let before = self.complete.borrow().unwrap_or(0);
         let each = state.attached.values().map(|watch| watch.complete(before));
         let complete = each.fold(current, Revision::min).max(before);
-        (state.recent, state.recent_bytes, state.forgotten) = (VecDeque::new(), 0, complete);
+        state.forget_recent(complete);
         state.unseen.retain(|(revision, _)| *revision > complete);
         self.complete.send_replace(Some(complete));
         complete
@@ -365,11 +406,14 @@ pub(super) fn attach(
     searched: usize,
 ) -> Option<u64> {
     let state = &mut *locked(&front.hub.state);
+    if front.hub.filter.send_if_modified(|filter| filter.add(interest)) && state.is_filtered {
+        state.forget_recent(front.hub.complete());
+    }
     let complete = *front.hub.complete.borrow();
     let complete = complete.unwrap_or_else(|| {
         state.forgotten = current;
         front.hub.complete.send_replace(Some(current));
-        tokio::spawn(follower::run(Context::own_work(front.clone()), current));
+        tokio::spawn(follower::run(Context::own_work(front.clone())));
         current
     });
     let first = state.recent.partition_point(|event| event.revision() < interest.from);

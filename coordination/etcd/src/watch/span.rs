@@ -17,7 +17,7 @@ pub(super) struct Span {
 }
 
 impl Span {
-    fn of(interest: &Interest) -> Span {
+    pub(super) fn of(interest: &Interest) -> Span {
         let end = match interest.keys() {
             Keys::One(key) => Some([key, &[0]].concat().into()),
             Keys::Span(_, end) => end.map(|_| interest.range_end.clone()),

@@ -144,6 +144,9 @@ impl Recorder {
     }
 
     fn decode(&mut self, bytes: &[u8]) -> Reply {
+        if let Ok((reply, _)) = Reply::decode_with_bundle(bytes) {
+            return reply;
+        }
         if let Ok((reply, _)) = Reply::decode_with_level(bytes) {
             self.note("level");
             return reply;

@@ -93,6 +93,14 @@ impl<R: Words, W: WordsMut> Port<'_, '_, R, W> {
         }
     }
 
+    /// Tries a [due poll](Guest::due_polls) again, or declines it unless it is `allowed` (N4).
+    pub fn retry_poll(&mut self, on: Connection, allowed: bool, driver: &mut impl Driver) {
+        if let Some(declined) = self.guest.retry_poll(self.now, on, allowed) {
+            driver.answer_query_named(on, &declined.into());
+        }
+        self.guest.send_answers(self.now, |to, answer| driver.answer_query_named(to, answer));
+    }
+
     /// Runs one turn. `look` is as for [`Self::act`].
     ///
     /// # Errors
@@ -117,6 +125,7 @@ impl<R: Words, W: WordsMut> Port<'_, '_, R, W> {
     /// more to do at once.
     pub fn finish_turn(&mut self, driver: &mut impl Driver) -> bool {
         self.write_frames(driver);
+        self.guest.exchange_vouchers(self.now, self.registers);
         driver.before_ring(self.guest);
         // If replies left before the ring, a slow application would delay this guest's votes.
         if driver.has_doorbell() && self.registers.must_ring() {

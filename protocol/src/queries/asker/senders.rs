@@ -6,7 +6,7 @@
 
 use shared_registers::ids::{Micros, ServerId};
 
-use super::{Asker, Freshness, Output, Read, Server};
+use super::{Asker, Output, Read};
 use crate::client_session::slow_link::{LONG_BYTES, LinkCanary, is_broken};
 use crate::limits::{BYTES_PER_RACED_BYTE, SHORT_RESULT_BYTES, UNUSUALLY_LATE};
 use crate::queries::verdict::Said;
@@ -52,7 +52,7 @@ impl Asker {
         let asked = self.reads.iter().rfind(|(_, read)| read.sent.is_some() && read.lacks(server));
         self.backlogs[server.index()] = asked.map(|(number, _)| *number);
         for read in self.reads.values_mut().filter(|it| it.due.is_some() && it.lacks(server)) {
-            if read.freshness != Freshness::Any || read.sender == server {
+            if read.needs_all() || read.sender == server {
                 read.deadline = now;
                 self.quiet_until = now;
             }
@@ -60,11 +60,11 @@ impl Asker {
     }
 
     /// The backups take turns, so that long results travel in parallel.
-    pub(super) fn choose_sender(&self, now: Micros, number: u64) -> ServerId {
+    pub(super) fn choose_sender(&self, now: Micros, number: u64, is_vouched: bool) -> ServerId {
         let sequencer = self.sequencer;
         let is_fit = |it: &ServerId| {
             *it != sequencer
-                && self.servers[it.index()] != Server::Unusable
+                && self.servers[it.index()].may_answer(is_vouched)
                 && !self.slow.contains(now, *it)
         };
         let fit = || ServerId::all(self.servers.len()).filter(is_fit);
@@ -81,7 +81,7 @@ impl Asker {
     /// Z9: whether a read needs the answer of a slow server, while `f + 1` others have answered.
     fn waits_for_slow(&self, now: Micros, read: &Read) -> bool {
         let mut all = ServerId::all(self.servers.len());
-        read.freshness != Freshness::Any
+        read.needs_all()
             && read.due.is_some()
             && all.any(|it| read.lacks(it) && self.slow.contains(now, it))
             && !is_broken(LinkCanary::Z9WaitsForSlow)

@@ -7,7 +7,11 @@ use crate::limits::{QUERIES_COMPARED, QUERY_HELD_FOR};
 fn named(number: u64, state: u8, text: &str) -> NamedAnswer {
     let result = Some(QueryResult::new(OrderNumber(5), text.into(), false));
     let answer = AnswerFrame { number: number | WANTS_STATE, result };
-    NamedAnswer { answer, state: (state > 0).then_some(Digest([state; DIGEST_BYTES])) }
+    NamedAnswer {
+        answer,
+        state: (state > 0).then_some(Digest([state; DIGEST_BYTES])),
+        voucher: None,
+    }
 }
 
 impl Bench {

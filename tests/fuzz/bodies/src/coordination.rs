@@ -53,6 +53,7 @@ pub(crate) fn run(mut bytes: &[u8]) {
             service.advance(micros);
             let queried = service.query(&Query::new(id.client, payload, Micros(0)));
             let queried = queried.map(|it| QueryReply::decode(&it).expect("clients can decode it"));
+            let queried = (queried, service.poll(id.client, payload));
             let reply = service.execute(&Delivered { order, id, time: Micros(0), payload });
             let decodes = Reply::decode_with_limits(&reply).is_ok()
                 || Reply::decode_with_level(&reply).is_ok()
@@ -66,6 +67,7 @@ pub(crate) fn run(mut bytes: &[u8]) {
 
 /// What a decoder accepts survives another round trip.
 fn decode(bytes: &[u8]) {
+    assert_eq!(QueryReply::decode_shared(bytes.to_vec()), QueryReply::decode(bytes));
     if let Ok(request) = Request::decode(bytes) {
         assert_eq!(Request::decode(&request.encode()), Ok(request));
     }
@@ -84,6 +86,10 @@ fn decode(bytes: &[u8]) {
 fn open(key: &SpaceKey, asked: &mut SpaceRequest, message: &[u8]) {
     if let Ok(Request::Space(_, request)) = Request::decode(message) {
         *asked = request;
+    }
+    let result = key.open_result(asked, message.to_vec());
+    if let Some(Ok(Answer::Batch(done))) = result.map(|it| it.reply.answer) {
+        assert!(!has_value(&done), "{done:?}");
     }
     let Ok(Reply { answer: Ok(mut answer), .. }) = Reply::decode(message) else { return };
     if let Answer::Batch(done) = &answer

@@ -1,4 +1,4 @@
-//! Checks reads without ordering (Q1 to Q9). A history goes in, and the first violation comes out.
+//! Checks reads without ordering (Q1 to Q13). A history goes in, and the first violation comes out.
 //!
 //! `replay` executes the final order again, and finds the states that give each accepted result.
 //! Each call then gets the earliest state that it may have. No other choice leaves more room for

@@ -3,8 +3,8 @@
 
 use coordination::encryption::{Comparison, Forgery, SpaceKey};
 use coordination::{
-    Answer, BatchOutcome, Compare, Entry, Found, Key, Operation, Outcome, Range, SpaceRequest,
-    Subject, Test,
+    Answer, BatchOutcome, Compare, Entry, Found, Key, Operation, Outcome, QueryReply, Range, Reply,
+    SpaceRequest, Subject, Test,
 };
 
 use super::dice::Dice;
@@ -159,7 +159,9 @@ pub(super) fn try_one(
     }
     count(counts, &format!("all servers lie: {lie:?}"));
     let entry = entry.clone();
+    let queried = key.open_result(request, as_result_of_query(forged.clone()));
     let opened = key.open_answer(request, &mut forged);
+    same(&format!("the lie {lie:?} in a query"), queried.is_some(), opened.is_ok())?;
     if keys_only && !matches!(lie, Lie::OtherEntry) {
         let value = places(request, &mut forged).swap_remove(index).entry.value.len();
         return same("a value in a list of keys", (opened, value), (Ok(()), 0));
@@ -174,6 +176,15 @@ pub(super) fn try_one(
         Comparison::new(&test).take(key, page),
         Err(why),
     )
+}
+
+fn as_result_of_query(answer: Answer) -> Vec<u8> {
+    let reply = Reply { revision: 1, news: 0, next_expiry_us: None, answer: Ok(answer) };
+    let mut bytes = QueryReply { reply, limits: None, space: None }.encode();
+    // Only the service can make a space's identity. This turns `None` into `Some(1)`.
+    bytes.pop();
+    bytes.extend([1, 1]);
+    bytes
 }
 
 /// Values must not pass in a part of the answer that the client does not look at.

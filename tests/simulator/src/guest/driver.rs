@@ -197,6 +197,11 @@ impl Guest {
         self.start_pause.is_some() || self.serves()
     }
 
+    /// Q12: whether a core waits for its host's voucher.
+    pub(crate) fn awaits_voucher(&self) -> bool {
+        self.cores.iter().any(|(core, _)| core.awaits_voucher())
+    }
+
     /// E2: asks the host for the tickets of these handshakes, and returns those that have come.
     pub(crate) fn exchange_tickets(
         &mut self,

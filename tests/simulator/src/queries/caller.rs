@@ -7,13 +7,15 @@ use std::collections::{BTreeMap, VecDeque};
 use coordination::{QueryReply, Reply};
 use protocol::client_session;
 use protocol::messages::{ToClient, ToServer};
-use protocol::queries::{self, Asker, Freshness, InFlight};
+use protocol::queries::{self, Asker, Freshness, InFlight, VoucherKeys};
 use rand_chacha::ChaCha8Rng;
+use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 
 use super::workload::{Wanted, Workload};
 use super::{Call, CallKind, QueryPlan};
 use crate::client::{Input, Output};
+use crate::cluster::order_keys;
 use crate::history::Event;
 use crate::plan::Plan;
 
@@ -40,13 +42,17 @@ pub(crate) struct Caller {
 impl Caller {
     pub(crate) fn new(
         (client, epoch): (ClientId, u64),
+        keys: ClientId,
         plan: &Plan,
         queries: &QueryPlan,
         rng: ChaCha8Rng,
     ) -> Caller {
+        let mut asker = Asker::new(plan.n, plan.timing.resend);
+        let seed = Secret::new(rng.get_seed());
+        asker.use_vouchers(VoucherKeys::new(plan.cluster(), order_keys(keys, plan.n), &seed));
         Caller {
             client,
-            asker: Asker::new(plan.n, plan.timing.resend),
+            asker,
             workload: Workload::new(client, queries, plan.defaults, rng),
             last: epoch * 1_000_000,
             asked: BTreeMap::new(),

@@ -8,9 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::application::Bytes;
 use protocol::messages::ToClient;
-use protocol::queries::{AnswerFrame, NamedAnswer, QueryFrame, QueryResult};
+use protocol::queries::{AnswerFrame, NamedAnswer, Nonce, QueryFrame, QueryResult, Voucher};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{ClientId, OrderNumber, ServerId};
+use shared_registers::ticket;
+use testing::keys::order_key;
 
 use super::accusations::Accusations;
 use super::{AnswerLie, Claim};
@@ -29,6 +31,8 @@ pub(crate) struct Traffic {
     forgotten: BTreeMap<ServerId, OrderNumber>,
     /// The queries that correct servers have got: the payload, and what was confirmed then.
     asked: BTreeMap<(ServerId, ClientId, u64), (Bytes, OrderNumber)>,
+    /// The nonces of the queries that any server has got.
+    nonces: BTreeMap<(ClientId, u64), Nonce>,
     /// By payload: the last result that a correct server has sent.
     results: BTreeMap<Bytes, QueryResult>,
     /// The queries to which the liars have repeated an answer.
@@ -78,17 +82,20 @@ impl Sim {
 
     /// A query reaches a guest.
     pub(crate) fn take_query(&mut self, server: ServerId, client: ClientId, query: QueryFrame) {
-        let number = query.number;
+        let number = query.number();
+        let (nonce, payload) = query.split_nonce();
+        let payload = query.payload.slice_ref(payload);
+        self.traffic.nonces.extend(nonce.map(|nonce| ((client, number), nonce)));
         if !self.is_byzantine(server) {
             let recovers = self.servers[server.index()].recovers();
             let forgotten = self.traffic.forgotten.get(&server).filter(|_| recovers);
             let confirmed = self.traffic.confirmed.get(&server).max(forgotten);
             let confirmed = confirmed.copied().unwrap_or_default();
             let asked = self.traffic.asked.entry((server, client, number));
-            asked.or_insert((query.payload.clone(), confirmed));
+            asked.or_insert((payload, confirmed));
             return self.step_guest(server, GuestInput::Query(client, query.asking_for_state()));
         }
-        let old = self.traffic.results.get(&query.payload).cloned();
+        let old = self.traffic.results.get(&payload).cloned();
         let (kind, result) = match (self.lie_for(client, number), old) {
             (AnswerLie::None, _) | (AnswerLie::Replay(_), None) => {
                 return self
@@ -108,7 +115,22 @@ impl Sim {
     }
 
     fn send_lie(&mut self, server: ServerId, client: ClientId, answer: AnswerFrame) {
-        self.send_answer(server, client, NamedAnswer { answer, state: self.traffic.state });
+        let voucher = self.voucher_of(server, client, answer.number).map(Box::new);
+        self.send_answer(
+            server,
+            client,
+            NamedAnswer { answer, state: self.traffic.state, voucher },
+        );
+    }
+
+    /// The voucher that a liar would get from its host now (Q12).
+    fn voucher_of(&self, liar: ServerId, client: ClientId, number: u64) -> Option<Voucher> {
+        let nonce = self.traffic.nonces.get(&(client, number))?;
+        let host = self.servers[liar.index()].host.as_ref()?;
+        let lengths = host.registers().exposed_all();
+        let mac = ticket::voucher(&order_key(client, liar), &self.plan.cluster(), nonce, &lengths);
+        let vouches = !host.registers().recovering() && !host.is_unconfirmed();
+        vouches.then(|| Voucher { lengths, mac: *mac.bytes() })
     }
 
     /// An answer leaves the core of a guest.
@@ -122,6 +144,9 @@ impl Sim {
                     named.number(),
                     result.order
                 ));
+            }
+            if named.voucher.is_some() {
+                self.count("answers with a voucher");
             }
             self.traffic.state = named.state;
             self.traffic.results.insert(payload, result.clone());

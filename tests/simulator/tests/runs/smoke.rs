@@ -217,15 +217,25 @@ fn the_coordination_service_passes_and_everything_happened_in_it() {
 }
 
 #[test]
+fn q13_no_liar_passes_off_stale_reads() {
+    for seed in 0..simulator::queries::vouchers::SEEDS {
+        let failures = simulator::queries::vouchers::run(seed, &Options::default()).failures;
+        assert!(failures.is_empty(), "seed {seed}: {failures:?}");
+    }
+}
+
+#[test]
 fn reads_without_ordering_pass_and_everything_happened_to_them() {
+    let mut has_vouched = false;
     let (mut kinds, mut lies) = (BTreeSet::new(), BTreeSet::new());
     for seed in 1..=300 {
         let (f, coordination) = (Some(1), seed % 10 == 0);
         let overrides = Overrides { f, queries: true, coordination, ..Overrides::default() };
         let report = checked(seed, &Options { overrides, ..Options::default() });
         kinds.extend(report.service.into_iter().filter(|it| it.1 > 0).map(|(kind, _)| kind));
+        has_vouched |= report.faults.contains_key("answers with a voucher");
         lies.extend(report.faults.into_keys().filter(|kind| kind.starts_with("answer: ")));
-        if seed >= 20 && kinds.len() == 6 && lies.len() == 7 {
+        if seed >= 20 && has_vouched && kinds.len() == 6 && lies.len() == 7 {
             return;
         }
     }
