@@ -164,6 +164,30 @@ canaries! {
     ClockBeforeFrame in host,
     /// N2: a client believes the news of a single server.
     NewsFromOne,
+    /// N4: a guest never tries a poll again.
+    N4NoRetry,
+    /// N4: a result leaves before the disk has the records.
+    N4Unsynced,
+    /// N4: one client may take all places for polls.
+    N4NoShare,
+    /// N5: a client believes the result of `f` servers.
+    N5OnF,
+    /// N5: bytes need not fit their digest.
+    N5AnyBytes,
+    /// N5: no second server is asked for the bytes.
+    N5OneSender,
+    /// N5: a client believes the highest mark.
+    N5HighestMark,
+    /// N5: a poll fails as soon as one server declines.
+    N5OneDeclines,
+    /// N6: a server answers for revisions that it has not reached.
+    N6Unreached,
+    /// N6: a server answers for history that it has dropped.
+    N6Compacted,
+    /// N6: a page goes on to the server's present revision.
+    N6ToPresent,
+    /// N6: a server does not check that the client may read the space.
+    N6AnyReader,
     /// Coordination: a waiting request outlives its lease.
     WaitWithoutLease,
     /// Coordination: a client believes a late reply about an earlier lease.

@@ -2,6 +2,7 @@
 //! complete. Where the page ends does not depend on the space's present revision.
 
 use protocol::application::Polled;
+use protocol::canary::{Canary, broken};
 
 use super::Service;
 use super::budget::Budget;
@@ -40,12 +41,16 @@ impl Service {
         let poll = FeedPoll::decode(message).filter(|poll| self.is_valid_poll(poll))?;
         let caller = Caller { client, envelope: envelope.as_ref() };
         let id = self.usable_space(caller, &poll.space).ok().filter(|id| *id == poll.space_id)?;
-        self.rights(id, client).to_read().ok()?;
+        if !broken(Canary::N6AnyReader) {
+            self.rights(id, client).to_read().ok()?;
+        }
         let space = self.spaces.get(id);
-        if space.head.revision < poll.until {
+        if space.head.revision < poll.until && !broken(Canary::N6Unreached) {
             return Some(Polled::NotYet);
         }
-        space.check_history(poll.from).ok()?;
+        if !broken(Canary::N6Compacted) {
+            space.check_history(poll.from).ok()?;
+        }
         let mut work = Budget::of(Measure::Examined, EXAMINED_PER_READ);
         let mut view = self.view(id, client, &mut work);
         let page = view.feed(&poll, self.allowed_lag(id), self.room(poll.is_marked));
@@ -95,7 +100,7 @@ impl View<'_> {
         let mut last = poll.until;
         let mut may_end = !poll.waits;
         for change in self.space.history.from(poll.from, &span) {
-            if may_end && change.at.revision > last {
+            if may_end && change.at.revision > last && !broken(Canary::N6ToPresent) {
                 break;
             }
             last = last.max(change.at.revision);

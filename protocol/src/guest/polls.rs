@@ -7,6 +7,7 @@ use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber};
 
 use super::{Connection, Guest};
 use crate::application::{MAX_PREVIEW_BYTES, Polled};
+use crate::canary::{Canary, broken};
 use crate::limits::{POLLS_HELD, QUERY_HELD_FOR, QUERY_SHARES};
 use crate::queries::{AnswerFrame, QueryFrame, QueryResult};
 
@@ -29,7 +30,8 @@ pub(super) struct Polls {
 impl Polls {
     fn has_room(&self, client: ClientId) -> bool {
         let own = self.held.values().filter(|poll| poll.client == client).count();
-        self.held.len() < POLLS_HELD && own < POLLS_HELD / QUERY_SHARES
+        let is_in_share = own < POLLS_HELD / QUERY_SHARES || broken(Canary::N4NoShare);
+        self.held.len() < POLLS_HELD && is_in_share
     }
 
     pub(super) fn list(&self, out: &mut Vec<(String, u64)>) {
@@ -57,7 +59,8 @@ impl Guest<'_> {
     /// The connections whose polls were last tried before the last executed batch. Pass each to
     /// [`Port::retry_poll`](super::port::Port::retry_poll).
     pub fn due_polls(&self) -> Vec<Connection> {
-        let Some(replica) = self.replica().filter(|it| !it.is_paused()) else { return Vec::new() };
+        let replica = self.replica().filter(|it| !it.is_paused() && !broken(Canary::N4NoRetry));
+        let Some(replica) = replica else { return Vec::new() };
         let due = self.polls.held.iter().filter(|(_, it)| it.tried != replica.reader().taken().0);
         due.map(|(on, _)| *on).collect()
     }
@@ -91,6 +94,7 @@ impl Guest<'_> {
             Some((batch, Polled::Ready { bytes, mark })) => {
                 let sends_bytes = wants_bytes || bytes.len() <= MAX_PREVIEW_BYTES;
                 let result = Some(QueryResult::new(OrderNumber(mark), bytes, sends_bytes));
+                let batch = if broken(Canary::N4Unsynced) { Batch(0) } else { batch };
                 self.queries.push_poll(now, (to, client), batch, AnswerFrame { number, result });
                 self.polls.answered += 1;
             }
