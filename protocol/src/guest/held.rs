@@ -22,6 +22,9 @@ use crate::messages::{self, ToClient};
 use crate::reader::Reader;
 use crate::replica::{Config, Replica};
 
+/// R9: how much longer than [`SYNC_PATIENCE`] a sequencer with a slow disk waits at most.
+const MAX_ADDED_PATIENCE: Micros = Micros::from_ms(50);
+
 /// The held answers and the sync state.
 #[derive(Default)]
 pub(super) struct HeldAnswers {
@@ -37,6 +40,10 @@ pub(super) struct HeldAnswers {
     wanted_in: Term,
     /// When to request a sync for later batches.
     want_at: Option<Micros>,
+    /// When [`Self::request_sync`] asked for the sync that is under way.
+    requested_at: Option<Micros>,
+    /// How long such a sync has lately taken, up to [`MAX_ADDED_PATIENCE`].
+    sync_time: Micros,
     /// Batches that the disk may not have yet, each with the last delivery up to there.
     marks: VecDeque<(Batch, OrderNumber)>,
     /// The last delivery that the disk has.
@@ -146,24 +153,39 @@ impl HeldAnswers {
     }
 
     /// Returns whether to request a sync for new deliveries. A closely followed sequencer waits
-    /// first: the backups answer its clients earlier, and may share its disk.
+    /// first: the backups answer its clients earlier, and its sync would hold up the next proposal.
     pub(super) fn request_sync(&mut self, now: Micros, replica: &Replica) -> bool {
         let taken = replica.reader().taken().0;
         if self.wanted_in < replica.reader().oldest() {
             // Those votes are pruned. Only a later term's votes can now release the answers.
             self.wanted = self.wanted.min(self.synced);
         }
+        self.measure_sync(now);
         if !self.waits || taken <= self.synced.max(self.wanted) {
             self.want_at = None;
             return false;
         }
-        let patience = if replica.is_followed() { SYNC_PATIENCE } else { Micros(0) };
+        let patience = match replica.is_followed() {
+            true => SYNC_PATIENCE.plus(self.sync_time),
+            false => Micros(0),
+        };
         let at = *self.want_at.get_or_insert(now.plus(patience));
         if now >= at {
             (self.wanted, self.want_at) = (taken, None);
             self.wanted_in = replica.reader().committing_term();
+            self.requested_at = Some(now);
         }
         now >= at
+    }
+
+    /// The estimate falls slowly, because a sync that had already begun seems short.
+    fn measure_sync(&mut self, now: Micros) {
+        if !self.awaits_sync()
+            && let Some(at) = self.requested_at.take()
+        {
+            let faded = Micros(self.sync_time.0 * 7 / 8);
+            self.sync_time = now.since(at).max(faded).min(MAX_ADDED_PATIENCE);
+        }
     }
 
     /// Whether an answer that follows from this batch may leave.
