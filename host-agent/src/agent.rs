@@ -98,6 +98,8 @@ struct Agent {
     /// How long the loop polls for work before it sleeps.
     spin: Micros,
     tick_at: Micros,
+    /// When the last routine `LENGTHS` were sent.
+    announced_at: Micros,
     /// How long this iteration's sync took, if that was longer than an exchange.
     slow_sync: Option<Micros>,
     /// When a full ring was logged last.
@@ -156,9 +158,9 @@ impl Agent {
             self.log_recovery(now.mono, log);
             self.log_sync_mode(now.mono, log);
             if now.mono >= self.tick_at {
-                self.tick_at = now.mono.plus(self.exchange);
+                self.tick_at = now.mono.max(self.announced_at).plus(self.exchange);
                 self.bell.drain();
-                self.host.step(now, Input::Tick).expect("only a frame can be at fault");
+                self.host.tick_silently(now);
             }
             self.net.expire(now, &mut self.host, log);
             self.net.dial(now.mono);
@@ -209,17 +211,29 @@ impl Agent {
     fn ring_and_send(&mut self, now: Now, log: &mut Log<'_>) -> bool {
         let began = self.mono();
         self.ring();
-        let more = self.net.send(now, &mut self.host, log);
+        let mut more = self.net.send(now, &mut self.host, log);
         self.ring();
-        let took = self.mono().since(began);
-        if took < self.exchange || !self.host.registers().syncs_first() {
-            return more;
+        let mut ended = self.mono();
+        if ended >= self.lengths_due() {
+            self.host.announce_lengths();
+            more = self.net.send(now, &mut self.host, log);
+            self.ring();
+            ended = self.mono();
+            self.announced_at = ended;
+            // An idle host then wakes once for both.
+            self.tick_at = now.mono;
         }
-        // R10: `LENGTHS` need all copies on the disk, so now they cost no sync of their own.
-        self.slow_sync = Some(took);
-        self.tick_at = self.mono().plus(self.exchange);
-        self.host.announce_lengths();
-        self.net.send(now, &mut self.host, log)
+        let took = ended.since(began);
+        if took >= self.exchange && self.host.registers().syncs_first() {
+            self.slow_sync = Some(took);
+        }
+        more
+    }
+
+    /// R10: `LENGTHS` need all copies on the disk, so they wait for a sync that comes anyway.
+    fn lengths_due(&self) -> Micros {
+        let due = self.announced_at.plus(self.exchange);
+        if self.host.registers().has_unsynced_copies() { due.plus(self.exchange) } else { due }
     }
 
     /// R10: after a slow sync, lets the guest answer the copies that have come meanwhile. One sync
@@ -249,7 +263,7 @@ impl Agent {
         let has_work = |Agent { host, syncs, .. }: &Self| {
             host.has_frames() || host.registers().has_questions() || syncs.is_wanted(host)
         };
-        let next = self.tick_at.min(self.net.next_deadline());
+        let next = self.tick_at.min(self.lengths_due()).min(self.net.next_deadline());
         let spin_until = self.mono().plus(self.spin).min(next);
         while !more && self.spin > Micros(0) && self.mono() < spin_until {
             let count = self.wait(events, EpollTimeout::ZERO)?;

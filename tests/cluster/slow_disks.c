@@ -1,6 +1,8 @@
 // Preloaded by slow_disks.rs. Delays a call that syncs by as many milliseconds as the file
 // ${SLOW_DISK}CALL says. The file is read again and again, so a test can end a delay.
+// If the file ${SLOW_DISK}count exists, each call adds a byte to it.
 
+#include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/syscall.h>
@@ -18,8 +20,20 @@ static long delay_of(const char *call) {
     return ms;
 }
 
+static void count(void) {
+    char path[4096];
+    snprintf(path, sizeof path, "%scount", getenv("SLOW_DISK"));
+    int file = open(path, O_WRONLY | O_APPEND | O_CLOEXEC);
+    if (file < 0) return;
+    if (write(file, ".", 1) != 1) abort();
+    close(file);
+}
+
 static void delay(const char *call) {
-    for (long waited = 0; waited < delay_of(call); waited += 50) usleep(50000);
+    count();
+    for (long waited = 0, left; (left = delay_of(call) - waited) > 0; waited += 50) {
+        usleep(1000 * (left < 50 ? left : 50));
+    }
 }
 
 int fdatasync(int fd) {

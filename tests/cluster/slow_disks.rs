@@ -11,7 +11,7 @@ use guard::limits::SILENCE;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use testing::processes::clients::{Caller, Traffic, runtime};
-use testing::processes::{Builder, Cluster, Folder, Role, counter, path, poll, until};
+use testing::processes::{Builder, Cluster, Folder, Role, counter, path, poll, until, until_ok};
 
 use crate::DIFATO;
 use crate::health::{await_log, await_verdict};
@@ -139,6 +139,27 @@ fn m6_a_front_end_keeps_a_lease_beside_many_writes_when_the_syncs_become_slow() 
         for call in [BACKGROUND, INLINE] {
             delay(&cluster, HOST, call, SLOW_MS);
         }
+    });
+}
+
+#[test]
+fn r10_a_write_takes_one_sync_on_each_server() {
+    const WRITES: u64 = 20;
+    let cluster = start(Builder::new(DIFATO).application("coordination").encrypted());
+    delay(&cluster, HOST, BACKGROUND, 5);
+    let count = cluster.folder.beside().join(format!("{HOST}-count"));
+    let runtime = runtime();
+    let _entered = runtime.enter();
+    let space = Coordination::connect(&cluster.folder.dir, None).unwrap().space_unchecked("etcd");
+    // A pause of the machine adds syncs, so one series without any is enough.
+    until_ok("a series of writes needs no further syncs", || {
+        fs::write(&count, "").unwrap();
+        for _ in 0..WRITES {
+            runtime.block_on(space.put(key!["key"], "value").into_future()).unwrap();
+        }
+        let syncs = fs::metadata(&count).unwrap().len();
+        assert!(syncs >= 2 * WRITES, "{syncs} syncs are too few to be safe");
+        if syncs <= 3 * WRITES + WRITES / 4 { Ok(()) } else { Err(format!("{syncs} syncs")) }
     });
 }
 

@@ -167,6 +167,7 @@ impl Agent {
             spin: Micros(cluster.timing.spin_us),
             slow_sync: None,
             tick_at: Micros(0),
+            announced_at: Micros(0),
             full_logged: None,
             waits_logged: None,
             missed_a_peer: false,

@@ -7,7 +7,7 @@ use shared_registers::ids::{Micros, ServerId};
 use shared_registers::layout::{is_retired, read};
 use shared_registers::words::{News, Words, WordsMut};
 
-use super::{Host, Now};
+use super::{Host, Input, Now};
 use crate::recovery::Recovery;
 
 impl<R: WordsMut, W: Words> Host<R, W> {
@@ -31,7 +31,17 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         !self.sync_first.always && self.sync_first.lingers(now)
     }
 
-    /// R10: sends `LENGTHS` now, between two ticks.
+    /// A tick without `LENGTHS`, for an agent that chooses their time itself.
+    pub(crate) fn tick_silently(&mut self, now: Now) {
+        if self.n == 1 {
+            self.step(now, Input::Tick).expect("only a frame can be at fault");
+        } else {
+            self.check_sync_mode(now);
+            self.publish_hints(now);
+        }
+    }
+
+    /// Sends `LENGTHS` to all peers.
     pub(crate) fn announce_lengths(&mut self) {
         self.peers.announce();
     }

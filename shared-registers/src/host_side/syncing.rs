@@ -115,6 +115,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.uncounted || self.unsynced.get()
     }
 
+    /// R10: whether the guest is shown copies that are not on the disk.
+    pub fn has_unsynced_copies(&self) -> bool {
+        self.unsynced_copies
+    }
+
     /// R10: takes the guest's sync request, if the next commit fulfils it.
     pub fn take_sync_request(&mut self) -> bool {
         let request = self.requested_sync().filter(|_| self.shows_copies);
