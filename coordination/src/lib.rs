@@ -55,7 +55,7 @@ pub use batch::{Batch, Compare, Content, Delete, Get, LeaseChange, Operation, Pu
 pub use bytes::Bytes;
 pub use envelope::{ENCRYPTION_BYTES, Envelope, Guard, KeyId, Objection, Protection, Stamp};
 pub use error::{Action, Capacity, Error, Measure, Mistake, Taken};
-pub use feed::{FeedPage, FeedPoll};
+pub use feed::{FeedCursor, FeedPage, FeedPoll};
 pub use import::{ImportStep, ImportedChange, ImportedVersion};
 pub use key::{Field, Key};
 pub use large::{

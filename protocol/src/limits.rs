@@ -416,8 +416,10 @@ pub(crate) const QUERY_HELD_FOR: Micros = Micros::from_ms(3_000);
 pub(crate) const POLLS_HELD: usize = 256;
 /// So many late answers to polls are not taken for a flood.
 pub(crate) const POLL_ANSWERS_OWED: u32 = 1024;
-/// How long a client waits for the bytes of a poll's result, beyond its patience (N5).
-pub(crate) const LONGEST_POLL: Micros = Micros::from_ms(3_000);
+/// N5: once `f + 1` servers have answered a poll and differ, the others get this long.
+pub(crate) const POLL_STRAGGLER_TIME: Micros = Micros::from_ms(2_000);
+/// How long a poll's result may wait for slow disks and links (N4, N5).
+pub const LONGEST_POLL: Micros = Micros::from_ms(6_000);
 /// U20: queries whose answers a client compares at a time.
 pub(crate) const QUERIES_COMPARED: u64 = MAX_IN_FLIGHT as u64;
 /// Q3: a query is ordered if its last answer is this much overdue.

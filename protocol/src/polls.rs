@@ -7,7 +7,12 @@ use bytes::Bytes;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Micros, ServerId};
 
-use crate::limits::{LONGEST_POLL, POLL_ANSWERS_OWED, QUERY_BYTES_PER_US, QUERY_GRACE};
+use crate::canary::{Canary, broken};
+use crate::client_session::TRANSFER_CAP;
+use crate::limits::{
+    CLIENT_BYTES_PER_US, LONGEST_POLL, POLL_ANSWERS_OWED, POLL_STRAGGLER_TIME, QUERY_BYTES_PER_US,
+    QUERY_GRACE,
+};
 use crate::queries::{AnswerFrame, QueryFrame, QueryResult};
 #[cfg(test)]
 use tests::is_broken;
@@ -23,14 +28,14 @@ pub fn is_poll(number: u64) -> bool {
 /// Ways to break N5, which the unit tests must notice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PollCanary {
-    /// One server's result is believed.
-    FromOne,
-    /// Bytes need not fit the digest.
-    AnyBytes,
-    /// No second server is asked for the bytes.
-    OneSender,
-    /// The highest mark is believed.
-    HighestMark,
+    /// Any frame that has begun gets the longest time.
+    TrustsFrame,
+    /// A frame that has begun gets no time.
+    IgnoresFrame,
+    /// A sender that stalls is named again.
+    KeepsSender,
+    /// A silent server gets all the patience, although the others differ.
+    AwaitsSilent,
     /// The marks of late answers are ignored.
     NoLateMarks,
     /// An answer outlasts its connection.
@@ -71,6 +76,8 @@ pub enum Input {
         /// It syncs last (R9), so it is not the first choice for the bytes.
         sequencer: ServerId,
     },
+    /// Starts [`Poller::probed_mark`] anew, with the next poll.
+    Probe,
     /// A server's answer to any poll.
     Answer(ServerId, AnswerFrame),
     /// A connection was opened or renewed.
@@ -89,6 +96,8 @@ struct Server {
     is_connected: bool,
     /// From its last result, also a late one.
     mark: u64,
+    /// From its first result for a poll after the last probe.
+    probed: Option<u64>,
     /// How many frames it has not answered. At most [`POLL_ANSWERS_OWED`].
     owed: u32,
     /// It was asked for the bytes of the open poll.
@@ -111,8 +120,10 @@ struct Open {
     payload: Bytes,
     /// When it times out or, once the digest is agreed, when the bytes are overdue.
     due: Micros,
-    /// Until then, a sender may go on with a frame that it has begun.
+    /// When the wait for the bytes ends, after all who have them were asked.
     latest: Micros,
+    /// Since when the sender's frame has put `due` off.
+    overdue_since: Option<Micros>,
     is_agreed: bool,
 }
 
@@ -120,6 +131,8 @@ struct Open {
 pub struct Poller {
     servers: Vec<Server>,
     number: u64,
+    /// The number of the last poll before the last probe.
+    probed_after: u64,
     open: Option<Open>,
     /// The server that was last asked for the bytes.
     sender: usize,
@@ -139,6 +152,7 @@ impl Poller {
         Poller {
             servers,
             number: POLL,
+            probed_after: POLL,
             open: None,
             sender: 0,
             first_sender: 0,
@@ -161,14 +175,25 @@ impl Poller {
         self.servers[server.index()].owed > 0
     }
 
+    /// A mark that a correct server has reached. It can rise after a poll has ended. Once the
+    /// correct servers have answered, it is at least what they all had at the [`Input::Probe`].
+    pub fn probed_mark(&self) -> u64 {
+        believed(self.servers.iter().map(|server| server.probed.unwrap_or(0)))
+    }
+
     /// Handles one input. Returns the end of the open poll, if that has come.
     pub fn step(&mut self, now: Micros, input: Input, out: &mut Frames) -> Option<PollEnd> {
         match input {
             Input::Poll { payload, patience, sequencer } => {
                 let due = now.plus(patience);
                 let latest = due.plus(LONGEST_POLL);
-                self.open = Some(Open { payload, due, latest, is_agreed: false });
+                self.open =
+                    Some(Open { payload, due, latest, overdue_since: None, is_agreed: false });
                 self.begin(sequencer, out);
+            }
+            Input::Probe => {
+                self.probed_after = self.number;
+                self.servers.iter_mut().for_each(|server| server.probed = None);
             }
             Input::Answer(server, answer) => self.hear(server, answer),
             Input::Connected(server) => {
@@ -176,13 +201,7 @@ impl Poller {
                 self.send(server.index(), out);
             }
             Input::Disconnected(server) => self.reset(server, false),
-            Input::Tick { is_receiving } => {
-                let open = self.open.as_mut()?;
-                self.is_sender_slow |= open.is_agreed;
-                if is_receiving && now < open.latest {
-                    open.due = now.plus(QUERY_GRACE);
-                }
-            }
+            Input::Tick { is_receiving } => self.on_tick(now, is_receiving),
         }
         let end = self.decide(now, out)?;
         self.open = None;
@@ -193,6 +212,29 @@ impl Poller {
             }
         }
         Some(end)
+    }
+
+    fn on_tick(&mut self, now: Micros, is_receiving: bool) {
+        let frame_time = self.frame_time();
+        let Some(open) = &mut self.open else { return };
+        let is_slow = open.is_agreed || is_receiving;
+        self.is_sender_slow |= is_slow && !is_broken(PollCanary::KeepsSender);
+        let since = *open.overdue_since.get_or_insert(now);
+        if is_receiving && now.since(since) < frame_time && !is_broken(PollCanary::IgnoresFrame) {
+            open.due = now.plus(QUERY_GRACE);
+        }
+    }
+
+    /// How long the sender may go on with an overdue frame. Only a length that `f` other servers
+    /// name earns time: if the sender is faulty, one of them is correct.
+    fn frame_time(&self) -> Micros {
+        let f = self.servers.len() / 2;
+        if f == 0 || is_broken(PollCanary::TrustsFrame) {
+            return TRANSFER_CAP;
+        }
+        let others = self.servers.iter().enumerate().filter(|(i, _)| *i != self.sender);
+        let lengths = others.filter_map(|(_, server)| Some(server.result()?.len as u64));
+        Micros(nth_highest(lengths, f - 1) / CLIENT_BYTES_PER_US).min(TRANSFER_CAP)
     }
 
     fn begin(&mut self, sequencer: ServerId, out: &mut Frames) {
@@ -234,13 +276,16 @@ impl Poller {
             && !(is_late && is_broken(PollCanary::NoLateMarks))
         {
             server.mark = result.order.0;
+            if answer.number > self.probed_after {
+                server.probed.get_or_insert(server.mark);
+            }
         }
         if is_late {
             return;
         }
         answer.result.take_if(|QueryResult { digest, bytes, .. }| {
             let differs = bytes.as_ref().is_some_and(|bytes| Digest::of(&[bytes]) != *digest);
-            differs && !is_broken(PollCanary::AnyBytes)
+            differs && !broken(Canary::N5AnyBytes)
         });
         server.answer = Some(answer);
     }
@@ -248,19 +293,25 @@ impl Poller {
     fn decide(&mut self, now: Micros, out: &mut Frames) -> Option<PollEnd> {
         let open = self.open.as_mut()?;
         let servers = &self.servers;
-        let f = if is_broken(PollCanary::FromOne) { 0 } else { servers.len() / 2 };
+        let f = (servers.len() / 2).saturating_sub(usize::from(broken(Canary::N5OnF)));
         let results = || servers.iter().filter_map(Server::result);
         let name = |result: &QueryResult| (result.digest, result.len);
         let copies = |of| results().filter(move |result| name(result) == of);
         let Some(agreed) = results().map(name).find(|it| copies(*it).count() > f) else {
             let most = results().map(|it| copies(name(it)).count()).max().unwrap_or(0);
-            if most + servers.iter().filter(|it| it.may_answer()).count() <= f {
+            let answers = servers.iter().filter(|it| it.answer.is_some()).count();
+            let gives_up = broken(Canary::N5OneDeclines) && answers > results().count();
+            if gives_up || most + servers.iter().filter(|it| it.may_answer()).count() <= f {
                 return Some(PollEnd::Failed);
+            }
+            if answers > f && !is_broken(PollCanary::AwaitsSilent) {
+                open.due = open.due.min(now.plus(POLL_STRAGGLER_TIME));
             }
             return (now >= open.due).then_some(PollEnd::TimedOut);
         };
         if let Some(bytes) = copies(agreed).find_map(|result| result.bytes.clone()) {
-            return Some(PollEnd::Agreed { bytes, mark: self.mark() });
+            let mark = believed(servers.iter().map(|server| server.mark));
+            return Some(PollEnd::Agreed { bytes, mark });
         }
         let bytes_due = now.plus(QUERY_GRACE).plus(Micros(agreed.1 as u64 / QUERY_BYTES_PER_US));
         if !std::mem::replace(&mut open.is_agreed, true) {
@@ -272,9 +323,10 @@ impl Poller {
             return None;
         }
         let next = servers.iter().position(|server| has_it(server) && !server.sends_bytes);
-        match next.filter(|_| !is_broken(PollCanary::OneSender)) {
+        match next.filter(|_| !broken(Canary::N5OneSender)) {
             Some(next) => {
                 open.due = bytes_due;
+                open.overdue_since = None;
                 self.sender = next;
                 self.is_sender_slow = true;
                 self.send(next, out);
@@ -284,14 +336,19 @@ impl Poller {
         }
         None
     }
+}
 
-    /// The `(f + 1)`-th highest mark.
-    fn mark(&self) -> u64 {
-        let mut marks = Vec::from_iter(self.servers.iter().map(|server| server.mark));
-        marks.sort_unstable();
-        let f = if is_broken(PollCanary::HighestMark) { 0 } else { marks.len() / 2 };
-        marks.into_iter().nth_back(f).unwrap_or(0)
-    }
+/// The `(f + 1)`-th highest of all servers' marks.
+fn believed(marks: impl ExactSizeIterator<Item = u64>) -> u64 {
+    let f = if broken(Canary::N5HighestMark) { 0 } else { marks.len() / 2 };
+    nth_highest(marks, f)
+}
+
+/// Counts from 0. Returns 0 if there are too few values.
+fn nth_highest(values: impl Iterator<Item = u64>, n: usize) -> u64 {
+    let mut values = Vec::from_iter(values);
+    values.sort_unstable();
+    values.into_iter().nth_back(n).unwrap_or(0)
 }
 
 #[cfg(test)]

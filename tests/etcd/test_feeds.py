@@ -1,4 +1,4 @@
-"""Watches order no requests. Each test has a cluster of its own, and counts what that does."""
+"""Events need no requests. Each test has a cluster of its own, and counts what that does."""
 
 import json
 import os
@@ -6,14 +6,17 @@ import signal
 import subprocess
 import tempfile
 import time
+from contextlib import suppress
 from pathlib import Path
 from unittest import mock
 
+import grpc
 from accounts import Accounts, difato, only_difato
 from callers import Caller, prefix
 from etcd3 import etcdrpc as rpc
-from harness import PATIENCE_S, until
-from test_catching_up import Watcher
+from harness import PATIENCE_S, run, until
+from test_catching_up import READS, Watcher
+from test_monitoring import scrape
 
 WRITES = 200
 # What three front ends may order each second, to end leases and to check the quorum.
@@ -22,7 +25,7 @@ ROUTINE_PER_S = 3
 
 @only_difato
 class Feeds(Accounts):
-    def start(self, *flags, fault=None):
+    def start(self, *flags, fault=None, around_host=()):
         """Starts three servers and three front ends. Guest 1 is the first to be asked for bytes."""
         folder = Path(self.enterContext(tempfile.TemporaryDirectory())) / "c"
         self.enterContext(mock.patch.dict(os.environ, DIFATO_DIR=str(folder)))
@@ -33,7 +36,7 @@ class Feeds(Accounts):
             if fault and server == 1:
                 guest = ["env", f"DIFATO_FAULT={fault}", os.environ["DIFATO_FAULTY"]]
             place = "--dir", folder, f"--id={server}"
-            host = self.launch(os.environ["DIFATO"], "host-agent", *place)
+            host = self.launch(*around_host, os.environ["DIFATO"], "host-agent", *place)
             self.servers.append((host, self.launch(*guest, "guest-replica", *place)))
         self.fronts = [self.serve("etcd") for _ in range(3)]
         self.put(b"ready")
@@ -101,6 +104,24 @@ class Feeds(Accounts):
             self.skipTest("needs DIFATO_FAULTY")
         self.start(fault="false-results")
         self.assertLessEqual(self.surplus(self.watch(key=b"key")), 0)
+
+    def test_feeds_go_on_while_each_sync_takes_1500_ms(self):
+        folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        source = Path(__file__).parents[2] / "bench/slow_syncs.c"
+        run("cc", "-pthread", "-o", folder / "slow_syncs", source)
+        self.start(around_host=(folder / "slow_syncs", folder / "slow", "1500"))
+        watchers = self.watch(key=b"key")
+        reads = [scrape(front.url)(READS) for front in self.fronts]
+        (folder / "slow").touch()
+        for count, size in enumerate([10, 20_000, 10], 1):
+            # The write takes effect even if its call times out.
+            with suppress(grpc.RpcError):
+                self.put(b"key", size)
+            for watcher in watchers:
+                while len(watcher.events[0]) < count:
+                    self.assertFalse(watcher.take().canceled)
+        (folder / "slow").unlink()
+        self.assertEqual([scrape(front.url)(READS) for front in self.fronts], reads)
 
     def test_a_later_watch_gets_the_keys_and_old_values_that_earlier_ones_did_not_want(self):
         self.start()

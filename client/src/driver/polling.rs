@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::polls::{Input, PollEnd, Poller};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::{Command, Driver, micros};
@@ -12,15 +12,28 @@ use crate::Client;
 pub(super) struct Polling {
     pub(super) poller: Poller,
     caller: Option<oneshot::Sender<PollEnd>>,
+    probed: watch::Sender<u64>,
 }
 
 impl Polling {
     pub(super) fn new(n: usize) -> Polling {
-        Polling { poller: Poller::new(n), caller: None }
+        Polling { poller: Poller::new(n), caller: None, probed: watch::Sender::new(0) }
     }
 }
 
 impl Client {
+    /// Follows the [mark](Poller::probed_mark) that the next polls find, until the next call.
+    #[doc(hidden)]
+    pub fn probe_mark(&self) -> watch::Receiver<u64> {
+        let (probed, marks) = watch::channel(0);
+        // If the client has stopped, the next poll fails.
+        let _ = self.commands.send(Command::Run(Box::new(move |driver: &mut Driver, now| {
+            driver.polling.probed = probed;
+            driver.step_poller(Input::Probe, now);
+        })));
+        marks
+    }
+
     /// Sends a query that [waits at the servers](crate::Application::poll), for at most `patience`.
     /// It needs `f + 1` servers, and is never ordered. A client has one poll at a time, so an
     /// earlier one fails. No server may be older than 0.3.
@@ -60,6 +73,8 @@ impl Driver {
         for (to, frame) in frames {
             self.connections[to.index()].send_query(&frame);
         }
+        let mark = self.polling.poller.probed_mark();
+        self.polling.probed.send_if_modified(|known| std::mem::replace(known, mark) < mark);
         if let Some(end) = end
             && let Some(caller) = self.polling.caller.take()
         {

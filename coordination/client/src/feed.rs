@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use client::raw::PollEnd;
-use coordination::{FeedPage, FeedPoll};
-use tokio::time::sleep;
+use coordination::{FeedCursor, FeedPage, FeedPoll};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
-use crate::limits::{FEED_IDLE_TIME, FEED_TIMEOUT, RETRY_PAUSE};
+use crate::limits::RETRY_PAUSE;
 use crate::{Coordination, Event, Position, Range, Request, Revision, Revisions, Space};
 
 impl Space {
@@ -25,7 +26,8 @@ impl Space {
             until: after,
             waits: false,
         };
-        Feed { space: self.clone(), poll, events: Vec::new(), is_behind: true }
+        let probed = watch::channel(0).1;
+        Feed { space: self.clone(), cursor: FeedCursor::new(poll), events: Vec::new(), probed }
     }
 }
 
@@ -48,36 +50,32 @@ impl Coordination {
 /// leaves every failure to its caller.
 pub struct Feed {
     space: Space,
-    /// The next poll.
-    poll: FeedPoll,
+    cursor: FeedCursor,
     /// The beginning of one revision.
     events: Vec<Event>,
-    /// The space may have changed since the last page, so the next one tells how far to go.
-    is_behind: bool,
+    /// The revision that the last probe has found. Late answers raise it.
+    probed: watch::Receiver<Revision>,
 }
 
 impl Feed {
     /// The highest revision that the space is known to have.
     pub fn newest(&self) -> Revision {
-        self.poll.until
+        self.cursor.poll.until
     }
 
     /// Whether [`Self::next`] waits for a change.
     pub fn waits(&self) -> bool {
-        self.poll.waits
+        self.cursor.poll.waits
     }
 
     /// Whether it holds a part of a revision.
     pub fn is_within_revision(&self) -> bool {
-        self.poll.from.index > 0
+        self.cursor.poll.from.index > 0
     }
 
     /// Goes on to a revision that the space has, without waiting for a change.
     pub fn hurry_to(&mut self, revision: Revision) {
-        if revision >= self.poll.from.revision {
-            self.poll.until = self.poll.until.max(revision);
-            self.poll.waits = false;
-        }
+        self.cursor.hurry_to(revision);
     }
 
     /// Reads one page, and returns the revisions that it completes, which may be none. Dropping the
@@ -85,46 +83,38 @@ impl Feed {
     pub async fn next(&mut self) -> Option<Revisions> {
         let key = self.space.pin().ok()?;
         let transport = &self.space.driver().transport;
-        self.poll.is_marked = transport.marks();
+        self.cursor.poll.is_marked = transport.marks();
         let mut payload = key.as_ref().map(|key| self.space.envelope(key)).unwrap_or_default();
-        payload.extend(self.poll.encode());
-        let patience = if self.poll.waits { FEED_IDLE_TIME } else { FEED_TIMEOUT };
-        let end = transport.client().ok()?.poll(payload, patience);
-        match end.await {
-            PollEnd::Agreed { bytes, mark } => {
-                let mut page = FeedPage::decode(&bytes).filter(|page| self.is_next(page))?;
-                if let Some(key) = key {
-                    key.open_events(&Range::ALL, &mut page.changes.events).ok()?;
-                }
-                self.take(page, mark);
-            }
-            PollEnd::TimedOut if self.poll.waits => {
-                self.poll.waits = false;
-                self.is_behind = true;
-            }
-            _ => return None,
+        payload.extend(self.cursor.poll.encode());
+        let client = transport.client().ok()?;
+        if self.cursor.is_behind() {
+            self.probed = client.probe_mark();
         }
-        let complete = self.poll.from.revision - 1;
+        let began = Instant::now();
+        let end = client.poll(payload, self.cursor.patience());
+        // An open poll must not keep a closed connection alive.
+        drop(client);
+        let FeedPoll { from, waits, .. } = self.cursor.poll;
+        let is_passed = async { self.probed.wait_for(|mark| *mark >= from.revision).await.is_ok() };
+        tokio::select! {
+            biased;
+            end = end => match end {
+                PollEnd::Agreed { bytes, mark } => {
+                    let mut page = FeedPage::decode(&bytes).filter(|it| self.cursor.is_next(it))?;
+                    if let Some(key) = key {
+                        key.open_events(&Range::ALL, &mut page.changes.events).ok()?;
+                    }
+                    self.cursor.pass(&page.changes, mark, began.elapsed());
+                    self.events.extend(page.changes.events);
+                }
+                PollEnd::TimedOut if waits => self.cursor.on_idle(),
+                _ => return None,
+            },
+            true = is_passed, if waits => {}
+        }
+        self.cursor.hurry_to(*self.probed.borrow());
+        let complete = self.cursor.poll.from.revision - 1;
         let whole = self.events.partition_point(|event| event.at.revision <= complete);
         Some(Revisions { events: self.events.drain(..whole).collect(), complete, initial: false })
-    }
-
-    fn is_next(&self, page: &FeedPage) -> bool {
-        page.space_id == self.poll.space_id
-            && page.from == self.poll.from
-            && page.from <= page.changes.next
-    }
-
-    fn take(&mut self, FeedPage { changes, .. }: FeedPage, mark: Revision) {
-        self.poll.from = changes.next;
-        self.poll.until = self.poll.until.max(mark).max(changes.complete());
-        self.poll.waits = true;
-        if std::mem::take(&mut self.is_behind) {
-            self.hurry_to(mark);
-        }
-        if changes.more {
-            self.hurry_to(changes.next.revision);
-        }
-        self.events.extend(changes.events);
     }
 }

@@ -26,11 +26,6 @@ pub(crate) const WAITING_WRITES: usize = 2048;
 pub(crate) const BUNDLE_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause before the library tries again what is safe to repeat.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// After this time without an event, a feed moves on to the present revision. A front end delays a
-/// compaction for longer than that.
-pub(crate) const FEED_IDLE_TIME: Duration = Duration::from_millis(200);
-/// A feed fails if a poll that need not wait has no result for this long.
-pub(crate) const FEED_TIMEOUT: Duration = Duration::from_secs(1);
 /// How often a lease is created if each has run out before its reply arrives.
 pub(crate) const LEASE_ATTEMPTS: usize = 3;
 /// The lease that waits and watches share grows to at most so many times the default.

@@ -11,7 +11,7 @@ use shared_registers::ids::{Batch, ClientId, Micros};
 
 use super::{Connection, Core, Guest};
 use crate::canary::{Canary, broken};
-use crate::limits::{ANSWERS_HELD, QUERY_BYTES_HELD, QUERY_HELD_FOR, QUERY_SHARES};
+use crate::limits::{ANSWERS_HELD, LONGEST_POLL, QUERY_BYTES_HELD, QUERY_HELD_FOR, QUERY_SHARES};
 use crate::polls::is_poll;
 use crate::queries::{
     AnswerFrame, NamedAnswer, QUERIES_ANSWERED, QUERIES_VOUCHED, QueryFrame, QueryResult,
@@ -88,7 +88,7 @@ impl QueryAnswers {
         batch: Batch,
         answer: AnswerFrame,
     ) {
-        let until = now.plus(QUERY_HELD_FOR);
+        let until = now.plus(LONGEST_POLL);
         self.push(to, client, Waiting { batch, until, answer: answer.into() });
     }
 

@@ -68,6 +68,7 @@ struct World {
     /// The answers on their way, by their arrival.
     answers: BTreeMap<(Micros, ServerId), AnswerFrame>,
     asked_for_bytes: usize,
+    patience: Micros,
 }
 
 impl World {
@@ -76,7 +77,14 @@ impl World {
         for server in ServerId::all(servers.len()) {
             poller.step(Micros(0), Input::Connected(server), &mut Vec::new());
         }
-        World { poller, servers, now: Micros(0), answers: BTreeMap::new(), asked_for_bytes: 0 }
+        World {
+            poller,
+            servers,
+            now: Micros(0),
+            answers: BTreeMap::new(),
+            asked_for_bytes: 0,
+            patience: PATIENCE,
+        }
     }
 
     fn step(&mut self, input: Input) -> Option<PollEnd> {
@@ -94,7 +102,7 @@ impl World {
 
     fn begin(&mut self) {
         let poll =
-            Input::Poll { payload: Bytes::new(), patience: PATIENCE, sequencer: ServerId(0) };
+            Input::Poll { payload: Bytes::new(), patience: self.patience, sequencer: ServerId(0) };
         assert_eq!(self.step(poll), None);
     }
 
@@ -132,19 +140,84 @@ fn clusters(f: usize) -> Vec<Vec<Conduct>> {
 #[test]
 fn n5_liars_change_no_result_and_delay_it_for_a_bounded_time() {
     use PollCanary::*;
-    catches(&[FromOne, AnyBytes, OneSender, HighestMark, NoLateMarks], || {
+    catches(&[NoLateMarks, TrustsFrame], || {
         for servers in (0..=2).flat_map(clusters) {
             let mut world = World::new(servers.clone());
-            let trickle = if servers.contains(&Trickles) { LONGEST_POLL.0 + PATIENCE.0 } else { 0 };
+            let trickles = servers.iter().filter(|it| **it == Trickles).count() as u64;
             for round in 0..4 {
                 let began = world.now;
                 let PollEnd::Agreed { bytes, mark } = world.poll() else { panic!("{servers:?}") };
                 assert!(bytes == TRUTH[..], "{servers:?}");
                 assert!(mark == MARK || (round == 0 && mark < MARK), "{servers:?}");
                 // Each liar has had its turn as the sender by then.
-                let most = if round < 2 { trickle + 3 * QUERY_GRACE.0 } else { QUERY_GRACE.0 };
+                let most = if round < 2 { (trickles + 3) * QUERY_GRACE.0 } else { QUERY_GRACE.0 };
                 assert!(world.now.since(began).0 < most, "{servers:?}");
             }
+        }
+    });
+}
+
+#[test]
+fn n5_a_sender_that_stalls_delays_no_idle_poll_and_is_replaced() {
+    catches(&[PollCanary::TrustsFrame, PollCanary::KeepsSender], || {
+        for others in [vec![Silent], vec![Silent, Silent, Invents]] {
+            let mut world = World::new([vec![Silent, Trickles], others].concat());
+            assert_eq!(world.poll(), PollEnd::TimedOut);
+            assert_eq!(world.now, PATIENCE);
+            world.begin();
+            assert_eq!(world.poller.sender(), ServerId(2));
+        }
+    });
+}
+
+#[test]
+fn n5_a_long_result_gets_the_time_of_a_slow_link_also_with_a_server_down() {
+    catches(&[PollCanary::IgnoresFrame], || {
+        for confirming in [&[0][..], &[0, 2]] {
+            let mut world = World::new(vec![Silent, Trickles, Silent]);
+            world.begin();
+            let answer = |from| {
+                let result = Some(QueryResult::new(OrderNumber(MARK), vec![1; 1 << 20], from == 1));
+                Input::Answer(ServerId(from), AnswerFrame { number: POLL + 1, result })
+            };
+            confirming.iter().for_each(|from| assert_eq!(world.step(answer(*from)), None));
+            while world.now < Micros((1 << 20) / CLIENT_BYTES_PER_US) {
+                assert_eq!(world.advance(), None);
+            }
+            assert!(matches!(world.step(answer(1)), Some(PollEnd::Agreed { .. })));
+            assert_eq!(world.asked_for_bytes, 1);
+        }
+    });
+}
+
+#[test]
+fn n5_liars_neither_shorten_the_patience_for_slow_disks_nor_use_it_up() {
+    catches(&[PollCanary::AwaitsSilent], || {
+        let time = |servers| {
+            let mut world = World { patience: LONGEST_POLL, ..World::new(servers) };
+            assert_eq!(world.poll(), PollEnd::TimedOut);
+            world.now
+        };
+        assert_eq!(time(vec![Silent, Declines, Silent]), LONGEST_POLL);
+        assert!(time(vec![Correct, Declines, Silent]) < POLL_STRAGGLER_TIME.plus(QUERY_GRACE));
+    });
+}
+
+#[test]
+fn n5_one_probe_finds_the_mark_of_the_correct_servers() {
+    catches(&[PollCanary::NoLateMarks], || {
+        for servers in (0..=2).flat_map(clusters) {
+            // Some answers to this poll arrive after the probe, and are out of date.
+            let mut world = World::new(vec![Marks(1); servers.len()]);
+            world.poll();
+            world.servers.clone_from(&servers);
+            world.step(Input::Probe);
+            world.poll();
+            while !world.answers.is_empty() {
+                assert!(world.poller.probed_mark() <= MARK, "{servers:?}");
+                world.advance();
+            }
+            assert_eq!(world.poller.probed_mark(), MARK, "{servers:?}");
         }
     });
 }

@@ -205,6 +205,7 @@ fn n4_the_last_poll_of_a_connection_is_answered_once_it_has_a_result() {
 fn n4_a_result_waits_for_the_disk() {
     let mut cluster = with_stuck_disk();
     poll(&mut cluster, (1, WATCHER), 1);
+    cluster.pass(4500);
     assert_eq!(polled(&mut cluster), []);
     repair_disk(&mut cluster);
     assert_eq!(polled(&mut cluster), [(1, true)]);

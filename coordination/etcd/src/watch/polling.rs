@@ -1,4 +1,4 @@
-//! Follows the watched ranges with a feed, which orders no request (N6). Its pages go into the hub.
+//! Follows the watched ranges with a feed, and orders only ticks (N6). Its pages go into the hub.
 
 use coordination_client::limits::FEED_LEVEL;
 use tokio::time::Instant;
