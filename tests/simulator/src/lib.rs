@@ -19,6 +19,7 @@
 //! | [`guest`] | correct and Byzantine guests |
 //! | [`service`] | clients and faults for the coordination service |
 //! | [`queries`] | clients and lies for reads without ordering |
+//! | [`feeds`] | a follower that polls lying guests, in a world of its own |
 //! | [`key_changes`] | changes of the client list, and renewals of connections |
 //! | [`break_ins`] | an attacker who moves from guest to guest, in a world of its own |
 //! | [`leftovers`] | that attacker in a cluster, with what its earlier guests wrote |
@@ -53,6 +54,7 @@ pub mod delays;
 pub mod encryption;
 pub mod engine;
 mod faults;
+pub mod feeds;
 pub mod generations;
 mod guard;
 pub mod guest;

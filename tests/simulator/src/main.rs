@@ -105,6 +105,11 @@ struct Args {
         "coordination", "queries", "key_changes", "break_ins", "sharing", "generations",
         "self_repair", "slow_stores", "capacity", "rival", "verbose"])]
     encryption: bool,
+    /// Follow the changes of some keys with polls, while guests lie about them
+    #[arg(long, conflicts_with_all = ["calm", "defaults", "large_rings", "blackouts",
+        "coordination", "queries", "key_changes", "break_ins", "sharing", "generations",
+        "self_repair", "slow_stores", "delays", "capacity", "encryption", "rival", "verbose"])]
+    feeds: bool,
     /// Run another protocol instead of DifATo
     #[arg(long, ignore_case = true,
         conflicts_with_all = ["large_rings", "blackouts", "coordination", "key_changes"])]
@@ -156,6 +161,7 @@ impl Args {
             None if self.self_repair => Mode::SelfRepair,
             None if self.capacity => Mode::Capacity,
             None if self.encryption => Mode::Encryption,
+            None if self.feeds => Mode::Feeds,
             None => Mode::Clusters,
         }
     }

@@ -2,8 +2,8 @@
 
 use crate::rivals::{self, Rival};
 use crate::{
-    Options, Report, break_ins, capacity, delays, encryption, generations, self_repair, sharing,
-    slow_stores,
+    Options, Report, break_ins, capacity, delays, encryption, feeds, generations, self_repair,
+    sharing, slow_stores,
 };
 
 /// What a run simulates.
@@ -27,6 +27,8 @@ pub enum Mode {
     Capacity,
     /// See [`encryption`].
     Encryption,
+    /// See [`feeds`].
+    Feeds,
     /// Another protocol than DifATo.
     Rival(Rival),
 }
@@ -44,6 +46,7 @@ impl Mode {
             Mode::SelfRepair => self_repair::run(seed, options),
             Mode::Capacity => capacity::run(seed, options),
             Mode::Encryption => encryption::run(seed, options),
+            Mode::Feeds => feeds::run(seed, options),
             Mode::Rival(rival) => rivals::run(rival, seed, options),
         }
     }
@@ -61,6 +64,7 @@ impl Mode {
             Mode::SelfRepair => "--self-repair",
             Mode::Capacity => "--capacity",
             Mode::Encryption => "--encryption",
+            Mode::Feeds => "--feeds",
         };
         format!("{} {flag}", options.command(seed))
     }

@@ -25,8 +25,8 @@ use simulator::guest::strategies::{Attack, ClaimLie, Strategy, When};
 use simulator::plan::{Durability, Overrides, Plan};
 use simulator::queries::{AnswerLie, Scene, vouchers};
 use simulator::{
-    Options, break_ins, capacity, delays, encryption, generations, leftovers, run, self_repair,
-    sharing, slow_stores,
+    Options, break_ins, capacity, delays, encryption, feeds, generations, leftovers, run,
+    self_repair, sharing, slow_stores,
 };
 
 /// Seeds that a canary may survive.
@@ -147,6 +147,7 @@ fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {
         _ if is_about_encryption(canary) => encryption::run,
         _ if matches!(canary, Canary::P1AnyWork | Canary::L4AnyLease) => simulator::renewals::run,
         Some('E') => break_ins::steal_keys,
+        _ if matches!(rule(canary).as_str(), "N4" | "N5" | "N6") => feeds::run,
         _ if rule(canary) == "P9" => delays::run,
         _ if rule(canary) == "U17" => leftovers::run,
         _ if matches!(canary, Canary::U7Remembers | Canary::U18TrustsDisk) => leftovers::run,

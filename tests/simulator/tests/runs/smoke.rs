@@ -217,6 +217,19 @@ fn the_coordination_service_passes_and_everything_happened_in_it() {
 }
 
 #[test]
+fn n5_feeds_pass_with_every_lie_and_with_compactions() {
+    let mut seen = BTreeSet::new();
+    for seed in 1..=9 {
+        let report = simulator::feeds::run(seed, &Options::default());
+        assert!(report.failures.is_empty(), "seed {seed}: {:?}", report.failures);
+        assert!(report.service["events of feeds"] > 0, "seed {seed} has no event");
+        seen.extend(report.faults.into_keys());
+    }
+    assert_eq!(seen.iter().filter(|fault| fault.starts_with("liar")).count(), 10, "{seen:?}");
+    assert!(seen.contains("compaction"), "{seen:?}");
+}
+
+#[test]
 fn q13_no_liar_passes_off_stale_reads() {
     for seed in 0..simulator::queries::vouchers::SEEDS {
         let failures = simulator::queries::vouchers::run(seed, &Options::default()).failures;
