@@ -184,24 +184,3 @@ class ManyLists(OwnCluster):
         self.start_cluster()
         self.put_all()
         until(lambda: self.cost(read_lists)["ordered"] == 0)
-
-
-class SecondQuery(OwnCluster):
-    def test_a_read_that_meets_a_write_is_asked_again_before_it_is_ordered(self):
-        def write_and_read(key):
-            # Neither call can share a request or a query.
-            for _ in range(25):
-                revision = self.root.Put(key=key, prev_kv=True)["header"]["revision"]
-                self.assertEqual(self.root.Range(**prefix(key))["kvs"][0]["mod_revision"], revision)
-
-        def mixed_load():
-            side_by_side(write_and_read, KEYS[:8])
-
-        def second_queries_help():
-            cost = self.cost(mixed_load)
-            repeated = cost["queries"] - 200
-            ordered_reads = cost["ordered"] - 200
-            return repeated >= 3 and ordered_reads <= repeated / 2
-
-        self.start_cluster()
-        until(second_queries_help)

@@ -31,7 +31,7 @@ impl Context {
                 let _turn = self.front.turns.take(self.lines(), Work::Query, 1).await;
                 loaded.space.query(&request).await
             };
-            if let Some(result) = self.ask_twice(sent, query).await {
+            if let Some(result) = self.in_time(sent, query()).await {
                 return Ok(result.reply);
             }
         }
@@ -47,10 +47,10 @@ impl Context {
         let is_list =
             matches!(&batch.then[..], [Operation::Get(get)] if !matches!(get.range, Range::Key(_)));
         let sent = Instant::now();
-        let is_idle = self.may_be_idle();
+        let is_idle = self.front.quorum.silence().as_micros() > (QUERY_IDLE_US / 2).into();
         let loaded = self.grant().await?.loaded;
         let query = || self.front.bundles.query(self, &loaded, &batch, is_serializable);
-        let mut result = self.ask_twice(sent, query).await;
+        let mut result = self.in_time(sent, query()).await;
         // A query tells the length of its result, so only one server sends that. The first long
         // reply to an ordered read comes from several (Z3).
         if result.is_none() && is_idle && is_list && Box::pin(self.wake_servers(sent)).await? {
@@ -60,25 +60,6 @@ impl Context {
             Some(result) => Ok((result.reply, result.space)),
             None => Ok((self.order(SpaceRequest::Batch(batch), sent).await?, None)),
         }
-    }
-
-    /// Q3: a write to any key can make the answers to a query differ, so a second one may succeed.
-    async fn ask_twice<T, F>(&self, sent: Instant, query: impl Fn() -> F) -> Option<T>
-    where
-        F: Future<Output = Option<T>>,
-    {
-        let attempts = async {
-            match query().await {
-                // Idle servers would decline again (Q5).
-                None if !self.may_be_idle() => query().await,
-                result => result,
-            }
-        };
-        self.in_time(sent, attempts).await
-    }
-
-    fn may_be_idle(&self) -> bool {
-        self.front.quorum.silence().as_micros() > (QUERY_IDLE_US / 2).into()
     }
 
     /// Q5: idle servers decline queries until a request is ordered. Returns whether all answer now.
