@@ -120,23 +120,23 @@ class Writes(OwnCluster):
                    "success": [{"request_put": {"key": key}}],
                    "failure": [{"request_put": {"key": b"failures"}},
                                {"request_range": {"key": b"long"}}]}
-                  for key in [b"a", b"b", b"c", b"d"] * 25]
+                  for key in [b"a", b"b", b"c", b"d"] * 250]
         failed = [it for it in together(self.root, "Txn", create) if not it.succeeded]
         values = [it.responses[1].response_range.kvs[0].value for it in failed]
-        self.assertEqual(values, [b"v" * 2000] * 96)
-        self.assertEqual(self.root.Range(key=b"failures")["kvs"][0]["version"], "96")
+        self.assertEqual(values, [b"v" * 2000] * 996)
+        self.assertEqual(self.root.Range(key=b"failures")["kvs"][0]["version"], "996")
 
         busy = self.root.endpoint
         self.root = Caller(self.serve("etcd"))
         self.enable()
         self.add_user("ann", WRITE=b"k/")
         ann = self.login("ann", busy)
-        leases = [0, 77, self.lease(b"k/own"), self.lease(b"foreign")] * 25
+        leases = [0, 77, self.lease(b"k/own"), self.lease(b"foreign")] * 250
         puts = [{"key": key, "lease": lease} for key, lease in zip(KEYS, leases)]
-        self.assertEqual([it is None for it in together(ann, "Put", puts)], [False, True] * 50)
+        self.assertEqual([it is None for it in together(ann, "Put", puts)], [False, True] * 500)
         # The busy front end still has the policy that allows them.
         self.root.UserRevokeRole(name="ann", role="ann")
-        self.assertEqual(together(ann, "Put", puts), [None] * 100)
+        self.assertEqual(together(ann, "Put", puts), [None] * 1000)
 
 
 class ManyKeys(OwnCluster):

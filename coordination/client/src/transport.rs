@@ -251,9 +251,9 @@ impl Transport {
         self.invoke(payload).await
     }
 
-    /// Whether none of the program's requests is in flight.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.places.available_permits() == self.all_places
+    /// Whether at least half of the places in flight are taken.
+    pub(crate) fn is_crowded(&self) -> bool {
+        self.places.available_permits() <= self.all_places / 2
     }
 
     /// Waits for the places in flight of a request with so many bytes.

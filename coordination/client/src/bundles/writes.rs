@@ -88,7 +88,8 @@ impl Coordination {
     fn join_bundle(&self, write: &[u8]) -> Option<oneshot::Receiver<Option<Result<Replied>>>> {
         let writes = self.writes();
         let mut waiting = locked(&writes.waiting);
-        if waiting.is_none() && self.0.driver.transport.is_idle() {
+        // While there are enough places, single requests are quicker.
+        if waiting.is_none() && !self.0.driver.transport.is_crowded() {
             return None;
         }
         if !writes.is_known.load(Ordering::Relaxed) {
@@ -128,8 +129,10 @@ impl Coordination {
         }
     }
 
-    async fn start_bundle(&self, Bundle { writes, mut callers, bytes }: Bundle) {
+    async fn start_bundle(&self, Bundle { writes, callers, bytes }: Bundle) {
         let places = self.0.driver.transport.take_places(bytes).await;
+        let wanted = writes.into_iter().zip(callers).filter(|(_, caller)| !caller.is_closed());
+        let (writes, mut callers): (Vec<_>, Vec<_>) = wanted.unzip();
         let service = self.clone();
         tokio::spawn(async move {
             let order = async {
