@@ -11,6 +11,8 @@ mod network;
 mod scenes;
 mod truth;
 
+use std::collections::BTreeSet;
+
 use coordination::{Revision, key};
 use protocol::limits::LONGEST_POLL;
 use protocol::polls::Input;
@@ -38,6 +40,8 @@ const LONGEST_LAG_MS: u64 = 30;
 const PASSES_WITHIN: Micros = Micros::from_ms(500);
 /// If that change is compacted, the feed may wait for a result and for its bytes before it ends.
 const ENDS_WITHIN: Micros = Micros(PASSES_WITHIN.0 + 2 * LONGEST_POLL.0);
+/// N6: what a liar can add when a connection is renewed. [`PASSES_WITHIN`] has room for that once.
+const DELAY_PER_RENEWAL: Micros = Micros::from_ms(200);
 
 type Checked = Result<(), String>;
 
@@ -50,6 +54,8 @@ struct World {
     /// The revision of the last progress request.
     awaited: Revision,
     lags_until: Micros,
+    /// When connections were renewed.
+    renewals: BTreeSet<Micros>,
 }
 
 impl World {
@@ -65,6 +71,7 @@ impl World {
             journal: Journal::new("feeds", seed),
             awaited: 0,
             lags_until: Micros(0),
+            renewals: BTreeSet::new(),
         }
     }
 
@@ -97,6 +104,7 @@ impl World {
 
     fn renew(&mut self, server: usize) -> Checked {
         self.links[server].renew();
+        self.renewals.insert(self.cluster.guests.now());
         self.follower.outbox.retain(|(to, _)| *to != id(server));
         self.follower.step(&self.cluster, Input::Connected(id(server)))
     }
@@ -163,7 +171,9 @@ impl World {
         if !is_compacted {
             self.journal.report.recovered = self.journal.report.recovered.max(Some(delay));
         }
-        if delay > if is_compacted { ENDS_WITHIN } else { PASSES_WITHIN } {
+        let limit = if is_compacted { ENDS_WITHIN } else { PASSES_WITHIN };
+        let further_renewals = self.renewals.range(now.since(delay)..).skip(1).count() as u64;
+        if delay.0 > limit.0 + further_renewals * DELAY_PER_RENEWAL.0 {
             return Err(format!("the feed is {} ms behind, at {at:?}", delay.0 / 1000));
         }
         Ok(())
