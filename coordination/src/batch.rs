@@ -92,7 +92,8 @@ pub enum Compare {
 }
 
 impl Compare {
-    pub(crate) fn holds(self, ordering: Ordering) -> bool {
+    /// Whether it is true if the left side relates to the right one in this way.
+    pub fn holds(self, ordering: Ordering) -> bool {
         match self {
             Compare::Equal => ordering.is_eq(),
             Compare::NotEqual => ordering.is_ne(),

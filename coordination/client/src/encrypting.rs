@@ -1,24 +1,17 @@
 //! The way of each request to a space (S6, S7). In an encrypted space, a request gets encrypted
-//! values, verdicts and an envelope here, and its answer is checked and decrypted.
+//! values and an envelope here, and its answer is checked and decrypted.
 //!
 //! Grants and changes also arrive as previews, so waits and watches open them with a [`Pin`].
 
 use std::sync::Arc;
-use std::time::Instant;
 
-use client::Freshness;
-use coordination::encryption::{Comparison, Forgery, Nonces, SpaceKey, tests_of_values};
-use coordination::{Envelope, Guard, QueryReply, StaleQuery, StaleRead};
-use futures_util::future::try_join_all;
+use coordination::encryption::{Forgery, Nonces, SpaceKey, tests_of_values};
+use coordination::{Envelope, Guard};
 use zeroize::Zeroizing;
 
-use crate::limits::COMPARISONS_IN_FLIGHT;
 use crate::space_keys::Pin;
 use crate::transport::{Payload, Place, Replied};
-use crate::{
-    Answer, Batch, Error, Get, Outcome, Refusal, Reply, Request, Result, Space, SpaceRequest,
-    Subject, Test,
-};
+use crate::{Error, Request, Result, Space, SpaceRequest};
 
 /// A request that is checked, and about to be sent.
 pub(crate) enum Prepared {
@@ -86,8 +79,8 @@ impl Space {
         }
     }
 
-    /// Sends a payload as it is.
-    pub(crate) async fn send(&self, payload: Payload) -> Result<Replied> {
+    /// Sends a payload as it is. Only [`Self::send`] knows whether a plain value may leave.
+    pub(crate) async fn send_unchecked(&self, payload: Payload) -> Result<Replied> {
         let had_envelope = payload.has_envelope();
         let replied = if payload.may_be_bundled()
             && let Some(replied) = self.coordination.try_bundled(&payload.bytes).await
@@ -101,7 +94,7 @@ impl Space {
 
     async fn send_encrypted(
         &self,
-        key: &SpaceKey,
+        key: &Arc<SpaceKey>,
         mut request: Request,
         place: Place,
     ) -> Result<Replied> {
@@ -112,30 +105,13 @@ impl Space {
             inner if inner.only_reads() => {}
             inner => key.seal_request(inner, &mut nonces()?),
         }
-        let tests =
-            Vec::from_iter(tests_of_values(inner(&mut request)).into_iter().map(|it| it.clone()));
-        if tests.is_empty() {
+        if tests_of_values(inner(&mut request)).is_empty() {
             return self.send_and_open(key, &mut request, place).await;
         }
-        let transport = &self.driver().transport;
-        // The service checks each verdict, so an old page only costs a second attempt.
-        let mut freshness = if place == Place::Any { Freshness::Any } else { Freshness::InOrder };
-        let (_turn, place) = match place.is_in_turn() {
-            true => (Some(transport.turns.take(transport.deadline).await?), place.within_turn()),
-            false => (None, place),
-        };
-        let began = Instant::now();
-        loop {
-            self.decide(key, &tests, inner(&mut request), freshness).await?;
-            freshness = Freshness::InOrder;
-            match self.send_and_open(key, &mut request, place).await {
-                Err(Error::Contended) if began.elapsed() < transport.deadline => {}
-                result => return result,
-            }
-        }
+        Box::pin(self.send_comparing(key, request, place)).await
     }
 
-    async fn send_and_open(
+    pub(crate) async fn send_and_open(
         &self,
         key: &SpaceKey,
         request: &mut Request,
@@ -147,69 +123,5 @@ impl Space {
             key.open_answer(inner(request), answer).map_err(|why| self.forged(why))?;
         }
         Ok(replied)
-    }
-
-    /// The batch of a wait, with verdicts in place of the values that it tests.
-    pub(crate) async fn decided(&self, batch: Batch) -> Result<Batch> {
-        let Some(key) = self.pin()? else { return Ok(batch) };
-        let mut request = SpaceRequest::Batch(batch);
-        let tests = Vec::from_iter(tests_of_values(&mut request).into_iter().map(|it| it.clone()));
-        self.decide(&key, &tests, &mut request, Freshness::InOrder).await?;
-        expect!(request, SpaceRequest::Batch(batch) => batch)
-    }
-
-    /// Gives each test of values in the request the verdict on its original in `tests`.
-    async fn decide(
-        &self,
-        key: &SpaceKey,
-        tests: &[Test],
-        request: &mut SpaceRequest,
-        freshness: Freshness,
-    ) -> Result<()> {
-        let mut verdicts = Vec::with_capacity(tests.len());
-        for some in tests.chunks(COMPARISONS_IN_FLIGHT) {
-            let comparisons = some.iter().map(|test| self.compare(key, test, freshness));
-            verdicts.extend(try_join_all(comparisons).await?);
-        }
-        for (test, verdict) in tests_of_values(request).into_iter().zip(verdicts) {
-            test.subject = verdict;
-        }
-        Ok(())
-    }
-
-    async fn compare(&self, key: &SpaceKey, test: &Test, freshness: Freshness) -> Result<Subject> {
-        let (mut comparison, began) = (Comparison::new(test), Instant::now());
-        while let Some(get) = comparison.next_read() {
-            if began.elapsed() > self.driver().transport.deadline {
-                return Err(Error::Contended);
-            }
-            let mut done = match self.read_sealed(key, get, freshness).await?.answer {
-                // The batch then gets the refusal that it would get in a plain space.
-                Err(Refusal::Denied { .. } | Refusal::NoSpace(_)) => break,
-                answer => expect!(answer?, Answer::Batch(done) => done)?,
-            };
-            let page = expect!(done.outcomes.pop(), Some(Outcome::Get(page)) => page)?;
-            comparison.take(key, page).map_err(|why| self.forged(why))?;
-        }
-        Ok(comparison.verdict())
-    }
-
-    /// Reads a page, and leaves its values encrypted.
-    async fn read_sealed(&self, key: &SpaceKey, get: &Get, freshness: Freshness) -> Result<Reply> {
-        let batch = || Batch::default().then(get.clone());
-        if freshness == Freshness::Any {
-            let transport = &self.driver().transport;
-            let read = StaleRead::Batch(batch());
-            let query =
-                StaleQuery { space: self.name().into(), is_marked: transport.marks(), read };
-            let payload = [self.envelope(key), query.encode()].concat();
-            let bytes = transport.query(payload, freshness).await;
-            if let Some(result) = bytes.and_then(|bytes| QueryReply::decode(&bytes)) {
-                return Ok(result.reply);
-            }
-        }
-        let read = Request::Space(self.name().into(), SpaceRequest::Batch(batch()));
-        let read = Payload::of(&read, Place::InOwnTurn)?;
-        Ok(self.send(read.within(self.envelope(key))).await?.reply)
     }
 }

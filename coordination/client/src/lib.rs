@@ -92,7 +92,8 @@
 // | `querying`, `pages` | reads that pass other calls, and long reads |
 // | `large`, `import` | the large limits, and entries from elsewhere |
 // | `key_file`, `space_keys` | the keys of encrypted spaces |
-// | `encrypting`, `turns` | the values and comparisons of such a space |
+// | `encrypting`, `comparing`, `turns` | the values and comparisons of such a space |
+// | `plain_spaces` | which spaces may get a plain value |
 // | `conversion`, `policy` | its new key, and its users |
 // | `lease`, `wait`, `watch`, `lock` | what lasts longer than one request |
 // | `bundles` | many renewals in one request |
@@ -129,6 +130,7 @@ macro_rules! awaitable {
 
 mod bundles;
 mod clock;
+mod comparing;
 mod config;
 mod connection;
 mod conversion;
@@ -148,6 +150,7 @@ mod level;
 pub mod limits;
 mod lock;
 mod pages;
+mod plain_spaces;
 mod policy;
 mod querying;
 mod reading;

@@ -13,6 +13,9 @@ pub const DEFAULT_LEASE: Duration = Duration::from_secs(10);
 pub const WATCH_BUFFER_BYTES: usize = 4 << 20;
 /// How many of a client's [`WATCHES_PER_CLIENT`] its held locks use. Further locks are polled.
 pub const LOCK_WATCHES: usize = 32;
+/// How long a client of an encrypted cluster relies on an answer that a space is plain. A call that
+/// begins so long after the space was encrypted or deleted sends no plain value there.
+pub const PLAIN_SPACE_TIME: Duration = Duration::from_secs(1);
 
 /// A request takes one place in flight, and one more for each this many bytes.
 pub(crate) const BYTES_PER_PLACE: usize = 16 << 10;
@@ -70,6 +73,10 @@ pub(crate) const KEY_FILE_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const KNOWN_PLAIN_SPACES: usize = 4 * MAX_SPACES;
 /// Tests of encrypted values whose entries are read side by side.
 pub(crate) const COMPARISONS_IN_FLIGHT: usize = 16;
+/// Batches that test the same encrypted value, and are sent without waiting for each other.
+pub(crate) const CHAINED_BATCHES: usize = 64;
+/// Tested keys and ranges whose queue a connection remembers.
+pub(crate) const KNOWN_QUEUES: usize = 1024;
 /// Entries that a conversion reads with one request, at most.
 pub(crate) const CONVERSION_READS: usize = 1024;
 /// How long a conversion tries to catch up with a space that changes.

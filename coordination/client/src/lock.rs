@@ -154,8 +154,9 @@ impl LockBuilder {
                 drop(this.lease.clone().map(|lease| this.settle(lease, granted(end))));
                 Box::pin(async {})
             };
-            let mut waiting =
-                Waiting::begin(&self.space, &lease, self.batch(&lease), Box::new(undo))?;
+            let batch = self.batch(&lease);
+            self.persist(|| self.space.check_plain_wait(&batch)).await?;
+            let mut waiting = Waiting::begin(&self.space, &lease, batch, Box::new(undo))?;
             let end = waiting.end().await;
             match self.settle(lease, granted(end)) {
                 Err(error) if error.is_transient() && self.lease.is_none() => {}

@@ -7,6 +7,7 @@ use client::Freshness;
 use coordination::encryption::tests_of_values;
 use coordination::{QueryReply, StaleQuery, StaleRead};
 
+use crate::plain_spaces::has_value;
 use crate::space_keys::objection;
 use crate::transport::Place;
 use crate::{Batch, Get, Reply, Request, Result, Space, SpaceRequest};
@@ -63,6 +64,7 @@ impl Space {
         freshness: Freshness,
     ) -> Queried {
         let (payload, opening) = match self.pin() {
+            Ok(None) if has_value(&request) && !self.takes_plain_values() => (None, None),
             Ok(None) => (Some(encode(request)), None),
             // Such a request would show a value.
             Ok(Some(_)) if !request.only_reads() || !tests_of_values(&mut request).is_empty() => {

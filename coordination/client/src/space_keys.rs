@@ -16,6 +16,7 @@ use shared_registers::cluster::{Cluster, Paths, decode};
 use crate::key_file::{self, GET_IT, KeyFile};
 use crate::large::UNKNOWN;
 use crate::limits::{KEY_FILE_INTERVAL, KNOWN_PLAIN_SPACES};
+use crate::plain_spaces::PlainSpaces;
 use crate::{Error, Refusal, Reply, Result, locked};
 
 /// `None` for a plain space.
@@ -27,6 +28,7 @@ pub(crate) struct SpaceKeys {
     began_encrypted: bool,
     /// With the time at which each file was read. A space that was once known as encrypted stays.
     known: Mutex<HashMap<String, (Result<Pin>, Instant)>>,
+    pub(crate) plain: PlainSpaces,
 }
 
 impl SpaceKeys {
@@ -34,10 +36,12 @@ impl SpaceKeys {
     pub(crate) fn load(paths: &Paths, cluster: &Cluster) -> SpaceKeys {
         let text = fs::read(paths.cluster_toml()).ok().and_then(|bytes| decode(&bytes).ok());
         let origin = ClusterOrigin::of(cluster.id());
+        let began_encrypted = text.is_some_and(|text| origin.began_encrypted(&text));
         let keys = SpaceKeys {
             paths: Paths::new(paths.dir()),
-            began_encrypted: text.is_some_and(|text| origin.began_encrypted(&text)),
+            began_encrypted,
             known: Mutex::default(),
+            plain: PlainSpaces::new(began_encrypted),
         };
         key_file::spaces(paths).iter().for_each(|space| drop(keys.read_again(space)));
         keys
@@ -63,6 +67,9 @@ impl SpaceKeys {
             (Some((old, _)), new) if counter(&old) > counter(&new) => old,
             (_, new) => new,
         };
+        if !matches!(pin, Ok(None)) {
+            self.plain.expect_encryption();
+        }
         if known.len() >= KNOWN_PLAIN_SPACES {
             known.retain(|_, (pin, _)| !matches!(pin, Ok(None)));
         }
@@ -95,6 +102,7 @@ impl SpaceKeys {
             Some(Objection::Stale) => Err(Error::Contended),
             Some(Objection::OldPolicy) => Err(Error::OldPolicy),
             Some(objection) => {
+                self.plain.expect_encryption();
                 // The next request then uses a file that has arrived meanwhile.
                 let _ = self.read_again(space);
                 Err(self.explain(space, objection))

@@ -5,19 +5,21 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::{Client, ClientConfig, ClientError, Freshness, News, NoLane, Read};
-use coordination::{Envelope, LargeRequest, Protection};
+use coordination::{Envelope, ImportStep, LargeRequest, Protection};
 use protocol::limits::MAX_IN_FLIGHT;
 use shared_registers::ids::OrderNumber;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
 use crate::bundles::writes::Writes;
+use crate::comparing::queues::Queues;
 use crate::identity::Claim;
 use crate::large::UNKNOWN;
 use crate::limits::{
     BUNDLED_WRITE_BYTES, BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
     PLACES_PER_RESERVED, RENEWAL_LANE_REQUESTS, REPEATED_BYTES,
 };
+use crate::plain_spaces::has_value;
 use crate::renewal_lane::RenewalLane;
 use crate::turns::Turns;
 use crate::{
@@ -57,7 +59,9 @@ pub(crate) struct Payload {
     pub(crate) bytes: Vec<u8>,
     /// The request begins here, after its envelope.
     start: usize,
-    place: Place,
+    pub(crate) place: Place,
+    /// It writes a value or compares with one. Without an envelope, that value is plain.
+    pub(crate) has_value: bool,
     /// It needs no ordering.
     only_reads: bool,
     /// It renews a lease.
@@ -77,7 +81,8 @@ impl Payload {
         let renews = matches!(request, Request::Space(_, SpaceRequest::Keep(_)));
         let fits_bundle =
             matches!(request, Request::Space(_, SpaceRequest::Batch(it)) if it.fits_bundle());
-        Ok(Payload { bytes, start: 0, place, only_reads, renews, fits_bundle })
+        let has_value = matches!(request, Request::Space(_, it) if has_value(it));
+        Ok(Payload { bytes, start: 0, place, has_value, only_reads, renews, fits_bundle })
     }
 
     pub(crate) fn large(request: &LargeRequest, place: Place) -> Payload {
@@ -86,6 +91,7 @@ impl Payload {
             bytes: request.encode(),
             start: 0,
             place,
+            has_value: matches!(request, LargeRequest::Import { step: ImportStep::Changes(_), .. }),
             only_reads,
             renews: false,
             fits_bundle: false,
@@ -98,6 +104,7 @@ impl Payload {
             bytes: write.to_vec(),
             start: write.len() - Envelope::split(write).1.len(),
             place: Place::Ahead,
+            has_value: false,
             only_reads: false,
             renews: false,
             fits_bundle: false,
@@ -169,6 +176,7 @@ pub(crate) struct Transport {
     marks: AtomicBool,
     renewals: Arc<RenewalLane>,
     pub(crate) turns: Turns,
+    pub(crate) comparisons: Queues,
     pub(crate) writes: Writes,
     pub(crate) deadline: Duration,
 }
@@ -201,6 +209,7 @@ impl Transport {
                 marks,
                 renewals,
                 turns,
+                comparisons: Queues::default(),
                 writes: Writes::new(),
                 deadline,
             },

@@ -1,8 +1,9 @@
 //! Keeps a program's later requests behind a batch that compares encrypted values (S7). Such a
-//! batch takes several round trips, and may be repeated.
+//! batch takes several round trips, and may be repeated. They also stay behind a plain value that
+//! waits for an answer about its space (S3).
 
 use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::poll_immediate;
@@ -17,6 +18,8 @@ pub(crate) struct Turns {
     gate: Mutex<()>,
     /// How many have the gate, or wait for it.
     queued: AtomicUsize,
+    /// How many have ever asked for it.
+    asked: AtomicU64,
 }
 
 pub(crate) struct Turn<'a> {
@@ -30,14 +33,33 @@ impl Drop for Turn<'_> {
     }
 }
 
+impl Turn<'_> {
+    /// Ends the turn as soon as the first poll has given the request its place.
+    pub(crate) async fn begin<T>(self, request: impl Future<Output = T>) -> T {
+        let mut request = pin!(request);
+        let at_once = poll_immediate(&mut request).await;
+        drop(self);
+        match at_once {
+            Some(result) => result,
+            None => request.await,
+        }
+    }
+}
+
 impl Turns {
     /// Waits for earlier batches, and holds up all later requests until the result is dropped.
     pub(crate) async fn take(&self, deadline: Duration) -> Result<Turn<'_>> {
         self.queued.fetch_add(1, Ordering::Relaxed);
+        self.asked.fetch_add(1, Ordering::Relaxed);
         let mut turn = Turn { turns: self, gate: None };
         turn.gate =
             Some(timeout(deadline, self.gate.lock()).await.map_err(|_| Error::Busy(deadline))?);
         Ok(turn)
+    }
+
+    /// The number of the turn that was asked for last.
+    pub(crate) fn last(&self) -> u64 {
+        self.asked.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_free(&self) -> bool {
@@ -50,12 +72,6 @@ impl Turns {
         deadline: Duration,
         request: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        let (turn, mut request) = (self.take(deadline).await?, pin!(request));
-        let at_once = poll_immediate(&mut request).await;
-        drop(turn);
-        match at_once {
-            Some(result) => result,
-            None => request.await,
-        }
+        self.take(deadline).await?.begin(request).await
     }
 }

@@ -89,15 +89,17 @@ impl Comparison {
         Ok(())
     }
 
+    /// Whether the test passes, once it needs no further page.
+    pub fn has_passed(&self) -> bool {
+        self.entries > 0 && !self.has_failed
+    }
+
     /// What takes the place of the test's subject. If a read was denied, call this anyway: the
     /// service then refuses the test as it does in a plain space, if it gets that far.
     pub fn verdict(&self) -> Subject {
         let (entries, digest) = (self.entries, self.headers.finalize().into());
         let mut bytes = Vec::new();
-        codec::append(
-            &Verdict { passed: entries > 0 && !self.has_failed, entries, digest },
-            &mut bytes,
-        );
+        codec::append(&Verdict { passed: self.has_passed(), entries, digest }, &mut bytes);
         Subject::Value(bytes.into())
     }
 }

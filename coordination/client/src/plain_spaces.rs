@@ -1,0 +1,152 @@
+//! Keeps a plain value in the client until its space is known to exist and to be plain (S3).
+//! Servers store a request even if they refuse it.
+//!
+//! Each answer to a request without an envelope shows that. Without a recent one, the client asks.
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use crate::clock::boot_time;
+use crate::limits::{KNOWN_PLAIN_SPACES, PLAIN_SPACE_TIME};
+use crate::transport::{Payload, Place, Replied};
+use crate::{
+    Answer, Batch, Coordination, Error, Operation, Request, Result, Space, SpaceRequest, Subject,
+    Test, locked,
+};
+
+pub(crate) struct PlainSpaces {
+    /// Without a sign of encryption, a client sends its values at once.
+    expects_encryption: AtomicBool,
+    /// By space: the boot time at which the last request began that found it plain.
+    confirmed: Mutex<HashMap<Arc<str>, Duration>>,
+}
+
+impl PlainSpaces {
+    pub(crate) fn new(expects_encryption: bool) -> PlainSpaces {
+        PlainSpaces { expects_encryption: expects_encryption.into(), confirmed: Mutex::default() }
+    }
+
+    /// Takes note that the cluster has an encrypted space.
+    pub(crate) fn expect_encryption(&self) {
+        self.expects_encryption.store(true, Ordering::Relaxed);
+    }
+
+    fn holds_for(&self, space: &str, call_began: Duration) -> bool {
+        locked(&self.confirmed).get(space).is_some_and(|at| call_began < *at + PLAIN_SPACE_TIME)
+    }
+
+    fn note(&self, space: &Arc<str>, began: Duration, result: &Result<Replied>) {
+        let mut confirmed = locked(&self.confirmed);
+        match result.as_ref().map(|replied| &replied.reply.answer) {
+            Ok(Ok(Answer::Batch(_) | Answer::Space(_))) => {
+                if confirmed.len() >= KNOWN_PLAIN_SPACES {
+                    confirmed.clear();
+                }
+                let at = confirmed.entry(space.clone()).or_default();
+                *at = began.max(*at);
+            }
+            // `Done` also answers the deletion of the space, and the end of its conversion.
+            Ok(Ok(Answer::Done) | Err(_)) | Err(_) => drop(confirmed.remove(space)),
+            Ok(Ok(_)) => {}
+        }
+    }
+}
+
+/// Whether a request writes a value or compares with one. An empty value shows nothing.
+pub(crate) fn has_value(request: &SpaceRequest) -> bool {
+    match request {
+        SpaceRequest::Batch(batch) => batch_has_value(batch),
+        SpaceRequest::Wait { tests, then, .. } => {
+            tests.iter().any(test_has_value) || then.iter().any(operation_has_value)
+        }
+        _ => false,
+    }
+}
+
+fn batch_has_value(batch: &Batch) -> bool {
+    let mut operations = batch.then.iter().chain(&batch.otherwise);
+    batch.tests.iter().any(test_has_value) || operations.any(operation_has_value)
+}
+
+fn test_has_value(test: &Test) -> bool {
+    matches!(&test.subject, Subject::Value(value) if !value.is_empty())
+}
+
+fn operation_has_value(operation: &Operation) -> bool {
+    match operation {
+        Operation::Put(put) => put.content.as_ref().is_some_and(|it| !it.value.is_empty()),
+        Operation::Batch(inner) => batch_has_value(inner),
+        Operation::Get(_) | Operation::Delete(_) => false,
+    }
+}
+
+impl Coordination {
+    /// Whether the cluster began encrypted, or this client knows of an encrypted space. It then
+    /// sends a plain value only to a space that has just answered as a plain one.
+    pub fn expects_encryption(&self) -> bool {
+        self.0.driver.keys.plain.expects_encryption.load(Ordering::Relaxed)
+    }
+}
+
+impl Space {
+    /// Whether a plain value may leave now, without a question to the servers.
+    pub(crate) fn takes_plain_values(&self) -> bool {
+        !self.coordination.expects_encryption()
+            || self.driver().keys.plain.holds_for(&self.name, boot_time())
+    }
+
+    /// Sends a payload as it is. If it has a plain value that must not leave, the result is the
+    /// refusal that it would have got.
+    pub(crate) async fn send(&self, payload: Payload) -> Result<Replied> {
+        if payload.has_envelope() || !self.coordination.expects_encryption() {
+            return self.send_unchecked(payload).await;
+        }
+        // Boxed, so that it does not enlarge the future of every request.
+        Box::pin(self.send_if_plain(payload)).await
+    }
+
+    async fn send_if_plain(&self, mut payload: Payload) -> Result<Replied> {
+        if !payload.has_value || self.takes_plain_values() {
+            return self.send_and_note(payload).await;
+        }
+        let began = boot_time();
+        let transport = &self.driver().transport;
+        let mut turn = None;
+        if payload.place.is_in_turn() {
+            turn = Some(transport.turns.take(transport.deadline).await?);
+            payload.place = Place::InOwnTurn;
+        }
+        if !self.driver().keys.plain.holds_for(&self.name, began) {
+            let shown = self.show_without_key().await?;
+            if shown.reply.answer.is_err() {
+                return Ok(shown);
+            }
+        }
+        match turn {
+            Some(turn) => turn.begin(self.send_and_note(payload)).await,
+            None => self.send_and_note(payload).await,
+        }
+    }
+
+    /// Fails unless this batch may leave as a wait, which does not go through [`Self::send`].
+    pub(crate) async fn check_plain_wait(&self, batch: &Batch) -> Result<()> {
+        if self.takes_plain_values() || !batch_has_value(batch) || self.pin()?.is_some() {
+            return Ok(());
+        }
+        Box::pin(self.show_without_key()).await?.reply.answer.map(drop).map_err(Error::from)
+    }
+
+    async fn show_without_key(&self) -> Result<Replied> {
+        let show = Request::Space(self.name().into(), SpaceRequest::Show);
+        self.send_and_note(Payload::of(&show, Place::InOwnTurn)?).await
+    }
+
+    async fn send_and_note(&self, payload: Payload) -> Result<Replied> {
+        let began = boot_time();
+        let result = self.send_unchecked(payload).await;
+        self.driver().keys.plain.note(&self.name, began, &result);
+        result
+    }
+}
