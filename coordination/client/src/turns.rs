@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::poll_immediate;
 use tokio::sync::{Mutex, MutexGuard};
+use tokio::task::unconstrained;
 use tokio::time::timeout;
 
 use crate::{Error, Result};
@@ -52,8 +53,9 @@ impl Turns {
         self.queued.fetch_add(1, Ordering::Relaxed);
         self.asked.fetch_add(1, Ordering::Relaxed);
         let mut turn = Turn { turns: self, gate: None };
-        turn.gate =
-            Some(timeout(deadline, self.gate.lock()).await.map_err(|_| Error::Busy(deadline))?);
+        // The first poll must join the queue, even if the task has used up its budget.
+        let gate = unconstrained(self.gate.lock());
+        turn.gate = Some(timeout(deadline, gate).await.map_err(|_| Error::Busy(deadline))?);
         Ok(turn)
     }
 
