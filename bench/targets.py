@@ -55,6 +55,10 @@ ROWS = {
     "slow-down": Row("read, one server down, syncs of 5 ms", "get", 1.0, one_down=True, sync_ms=5),
     "processor": Row("processor time of a write, 64 outstanding", "write-64", 0.55,
                      figure="all_cpu_us"),
+    "plain-workers": Row("40 workers compare one value, plain space", "compare-40",
+                         figure="interval_us", encrypted=False),
+    "workers": Row("40 workers compare one value", "compare-40", 3.0, base="plain-workers",
+                   figure="interval_us"),
 }
 
 
@@ -87,7 +91,8 @@ def started(options: Options, row: Row, system: str) -> Iterator[Callable[[], Re
             [result] = jobs.measure(options.driver, setup, cluster, workloads=[row.workload],
                                     time_ms=options.time_ms, value_bytes=row.value_bytes,
                                     watch_at=cluster.endpoints[:row.watches])
-            return result | {"all_cpu_us": result["servers_cpu_us"] + result["client_cpu_us"]}
+            return result | {"all_cpu_us": result["servers_cpu_us"] + result["client_cpu_us"],
+                             "interval_us": 1e6 / result["per_s"]}
 
         with start as cluster, slow_syncs.applied(setup):
             yield measure_round

@@ -358,6 +358,7 @@ fn an_encrypted_space_is_measured_beside_a_plain_one() {
         ("get-64", "at_least", 0.9),
         ("write-64", "at_least", 0.9),
         ("list", "at_most", 1.2),
+        ("compare-40", "at_least", 0.334),
     ];
     assert_eq!(costs.len(), targets.len());
     for (cost, (workload, bound, target)) in costs.iter().zip(targets) {

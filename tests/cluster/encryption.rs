@@ -5,10 +5,13 @@
 
 mod backups;
 mod bundles;
+mod comparisons;
 mod conversion;
 mod key_files;
 mod liars;
 mod library;
+mod plain_values;
+mod saved_keys;
 
 use std::fs;
 use std::path::PathBuf;

@@ -112,15 +112,19 @@ impl Place {
 }
 
 /// A front end.
-struct Etcd {
+pub(crate) struct Etcd {
     process: Running,
     address: String,
     place: Place,
 }
 
 impl Etcd {
+    pub(crate) fn start(dir: PathBuf, space: &str, flags: &str) -> Etcd {
+        Place { dir, space: space.into() }.serve(flags)
+    }
+
     /// Sends an object with these members, and does not wait for the answer.
-    fn begin(&self, path: &str, members: &str) -> Exchange {
+    pub(crate) fn begin(&self, path: &str, members: &str) -> Exchange {
         self.begin_with("", path, members)
     }
 
@@ -133,7 +137,7 @@ impl Etcd {
     }
 
     #[track_caller]
-    fn ask(&self, path: &str, members: &str) -> Value {
+    pub(crate) fn ask(&self, path: &str, members: &str) -> Value {
         let mut exchange = self.begin(path, members);
         let answer = exchange.next();
         assert_eq!(exchange.status, 200, "{answer}");
@@ -148,7 +152,7 @@ impl Etcd {
     }
 
     #[track_caller]
-    fn put(&self, key: &str, value: &str) -> u64 {
+    pub(crate) fn put(&self, key: &str, value: &str) -> u64 {
         revision(&self.ask("kv/put", &format!("'key': <{key}>, 'value': <{value}>")))
     }
 

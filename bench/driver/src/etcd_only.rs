@@ -1,10 +1,10 @@
-//! Adds what is measured only through the etcd API: the workload `list`, and idle watches beside
-//! any workload.
+//! Adds what is measured only through the etcd API: the workloads `list` and `compare-40`, and idle
+//! watches beside any workload.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use etcd_client::{GetOptions, Txn, TxnOp, WatchStream};
+use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp, WatchStream};
 use tokio::time::timeout;
 
 use crate::Job;
@@ -17,6 +17,9 @@ const LIST: &str = "list";
 const LISTED_PREFIX: &str = "/listed/";
 const LISTED_KEYS: usize = 1000;
 const PUTS_PER_TRANSACTION: usize = 100;
+const COMPARE: &str = "compare-40";
+const COMPARED_KEY: &str = "/usage";
+const WORKERS: usize = 40;
 
 /// Runs the plan's workloads while the job's watches are open.
 pub(crate) async fn measure(job: &Job, plan: &Plan) -> Result<Vec<Report>> {
@@ -25,6 +28,10 @@ pub(crate) async fn measure(job: &Job, plan: &Plan) -> Result<Vec<Report>> {
     if plan.workloads.iter().any(|name| name == LIST) {
         let report = timeout(PATIENCE + 2 * plan.time, list(job, plan.time)).await;
         reports.push(report.context("the workload list did not finish")??);
+    }
+    if plan.workloads.iter().any(|name| name == COMPARE) {
+        let report = timeout(PATIENCE + 2 * plan.time, compare(job, plan.time)).await;
+        reports.push(report.context("the workload compare-40 did not finish")??);
     }
     if !watches.is_empty() {
         timeout(PATIENCE, check_watches(job, watches)).await.context("a watch is silent")??;
@@ -47,6 +54,20 @@ async fn check_watches(job: &Job, watches: Vec<WatchStream>) -> Result<()> {
         await_change(&mut watch).await?;
     }
     Ok(())
+}
+
+/// Measures workers that all write one key if its value is below a limit.
+async fn compare(job: &Job, time: Duration) -> Result<Report> {
+    let mut client = connect(job, job.address).await?;
+    client.put(COMPARED_KEY, VALUE, None).await?;
+    let write = async move |_lane: usize| {
+        let below = Compare::value(COMPARED_KEY, CompareOp::Less, "z");
+        let txn = Txn::new().when([below]).and_then([TxnOp::put(COMPARED_KEY, VALUE, None)]);
+        ensure!(client.kv_client().txn(txn).await?.succeeded(), "a comparison failed");
+        Ok(())
+    };
+    let work = async |time| repeat(WORKERS, time, write.clone()).await;
+    warm_up_and_report(COMPARE, &job.pids, time, work).await
 }
 
 /// Measures linearizable reads of a whole prefix, one at a time. The first run writes its keys.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use cluster_tools::table::columns;
 use cluster_tools::temp_cluster::{Spec, TempCluster};
-use coordination::{Batch, Key, Put, Range, SpaceOptions, Who, key};
+use coordination::{Batch, Compare, Key, Put, Range, SpaceOptions, Subject, Test, Who, key};
 use coordination_client::{Coordination, Space};
 use serde::Serialize;
 
@@ -22,6 +22,8 @@ const LISTED_VALUE: &[u8] = &[7; 4096];
 const PUTS_PER_BATCH: u64 = 64;
 /// What a space holds besides the list, and so also its history.
 const SPARE_BYTES: u64 = 16 << 20;
+/// So many workers compare and write one value.
+const WORKERS: usize = 40;
 
 #[derive(Clone, Copy)]
 enum Workload {
@@ -30,6 +32,8 @@ enum Workload {
     Get(usize),
     /// Of this many entries.
     List(u64),
+    /// All [`WORKERS`] write one key if its value is below a limit.
+    Compare,
 }
 
 /// A bound of encrypted / plain.
@@ -68,6 +72,9 @@ impl Workload {
             Workload::Write(lanes) => ("write", lanes),
             Workload::Get(lanes) => ("get", lanes),
             Workload::List(_) => return ("list".to_owned(), "ms", Target::AtMost(1.2)),
+            Workload::Compare => {
+                return (format!("compare-{WORKERS}"), "per_s", Target::AtLeast(0.334));
+            }
         };
         match lanes {
             1 => (name.to_owned(), "p50_us", Target::AtMost(1.05)),
@@ -90,6 +97,18 @@ impl Workload {
                     Ok(())
                 };
                 repeat(lanes, time, get).await?
+            }
+            Workload::Compare => {
+                let below = Test::new(own_key(0), Compare::Less, Subject::Value("z".into()));
+                let batch = Batch::default().when(below).then(Put::new(own_key(0), VALUE));
+                let compare = async move |_| {
+                    ensure!(
+                        space.batch(batch.clone()).await?.outcome.passed,
+                        "a comparison failed"
+                    );
+                    Ok(())
+                };
+                repeat(WORKERS, time, compare).await?
             }
             Workload::List(entries) => return Ok(list(&space, entries).await?.as_secs_f64() * 1e3),
         };
@@ -193,6 +212,7 @@ pub(super) async fn measure(
     }
     settle(&cluster.pids()).await?;
     costs.push(Workload::List(entries).compare(&spaces, rounds, time).await?);
+    costs.push(Workload::Compare.compare(&spaces, rounds, time).await?);
     cluster.close().map(|()| costs)
 }
 

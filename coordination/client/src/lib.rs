@@ -48,7 +48,7 @@
 //!
 //! ```text
 //! export DIFATO_DIR=cluster
-//! difato cluster init --application coordination
+//! difato cluster init --encrypted
 //! difato cluster up &
 //! ```
 //!
@@ -95,6 +95,7 @@
 // | `encrypting`, `comparing`, `turns` | the values and comparisons of such a space |
 // | `plain_spaces` | which spaces may get a plain value |
 // | `conversion`, `policy` | its new key, and its users |
+// | `switching` | calls that meet the replacement of a key |
 // | `lease`, `wait`, `watch`, `lock` | what lasts longer than one request |
 // | `bundles` | many renewals in one request |
 // | `feed` | changes without ordered requests |
@@ -139,6 +140,7 @@ mod encrypting;
 mod error;
 pub mod escape;
 mod feed;
+mod first_settings;
 mod identity;
 mod import;
 mod inbox;
@@ -158,6 +160,7 @@ mod renewal_lane;
 mod secrets;
 mod space;
 mod space_keys;
+mod switching;
 mod transport;
 mod tuples;
 mod turns;

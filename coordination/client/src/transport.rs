@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::{Client, ClientConfig, ClientError, Freshness, News, NoLane, Read};
-use coordination::{Envelope, ImportStep, LargeRequest, Protection};
+use coordination::{CopyPage, Envelope, ImportStep, LargeRequest, Protection};
 use protocol::limits::MAX_IN_FLIGHT;
 use shared_registers::ids::OrderNumber;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -144,6 +144,7 @@ pub(crate) struct Replied {
     /// Known only if the request was not ordered.
     pub(crate) space: Option<SpaceIdentity>,
     pub(crate) protection: Option<Protection>,
+    pub(crate) copy: Option<Box<CopyPage>>,
     /// The replies to the writes of a bundle.
     pub(crate) bundled: Vec<Option<Reply>>,
 }
@@ -157,6 +158,7 @@ impl Replied {
             level: None,
             space: None,
             protection: None,
+            copy: None,
             bundled: Vec::new(),
         }
     }
@@ -351,6 +353,9 @@ impl Transport {
         }
         if let Ok((reply, protection)) = Reply::decode_with_protection(&bytes) {
             return Ok(Replied { protection: Some(protection), ..Replied::new(order, reply) });
+        }
+        if let Ok((reply, page)) = Reply::decode_with_copy(&bytes) {
+            return Ok(Replied { copy: Some(Box::new(page)), ..Replied::new(order, reply) });
         }
         let (reply, level) =
             Reply::decode_with_level(&bytes).map_err(|_| Error::WrongApplication)?;

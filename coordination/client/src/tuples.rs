@@ -15,6 +15,8 @@ impl Space {
 
 /// A space whose tuples may repeat.
 ///
+/// A tuple is the name of an entry, so servers and backups show it, also in an encrypted space.
+///
 /// A tuple has up to 15 fields. It is stored as a key with one more field, a number that the
 /// service fills in. The patterns and results of these functions leave that field out. Of several
 /// matches, the smallest comes first, and of equal ones the oldest.

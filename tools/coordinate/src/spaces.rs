@@ -7,9 +7,11 @@ pub(crate) mod limits;
 use std::path::Path;
 
 use anyhow::Result;
+use cluster_folder::Folder;
+use cluster_folder::shell::quote_path;
 use cluster_tools::error::bad_input;
 use cluster_tools::{capacity, large_limits, output};
-use coordination_client::limits::{HISTORY_BYTES, MAX_SPACE_BYTES};
+use coordination_client::limits::{HISTORY_BYTES, MAX_SPACE_BYTES, PLAIN_SPACE_TIME};
 use coordination_client::{
     Coordination, Error, LevelInfo, Refusal, Space, SpaceInfo, SpaceLimits, SpaceOptions, Who,
     key_file,
@@ -42,8 +44,14 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
         SpaceCommand::Encrypt { name, from } => {
             encryption::encrypt(&service.space_unchecked(name), &dir, *from, as_json).await
         }
-        SpaceCommand::Create { name, encrypted, flags } => {
+        SpaceCommand::Create { name, encrypted, plain, flags } => {
+            if *plain {
+                check_no_key(&dir, name)?;
+            }
             let (space, level) = create(service, &dir, (name, *encrypted), flags).await?;
+            if !plain && service.expects_encryption() && !space.is_encrypted()? {
+                warn_of_plain_space(&dir, name);
+            }
             make_room_and_show(&space, &space.info().await?, flags, level).await
         }
         SpaceCommand::Change { flags, .. } if *flags == OptionFlags::default() => {
@@ -67,11 +75,38 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
                 output::eprint(&format!(
                     "{at} stays, for backups and for a new space of this name"
                 ));
+            } else if service.expects_encryption() {
+                // S3: running clients take the space for plain until then.
+                tokio::time::sleep(PLAIN_SPACE_TIME).await;
             }
             print::result(as_json, &json!({ "deleted": name }), &format!("deleted space {name}"))
         }
     };
     limits::advise_on_size(args.target.connected(work).await)
+}
+
+/// A key file would make the new space an encrypted one.
+fn check_no_key(dir: &Path, name: &str) -> Result<()> {
+    let key = key_file::path(&Paths::new(dir), name);
+    if !key.exists() {
+        return Ok(());
+    }
+    Err(bad_input(format!(
+        "the name {name:?} has the key file {}, so its space cannot be plain; choose another \
+         name, or leave out --plain",
+        key.display()
+    )))
+}
+
+fn warn_of_plain_space(dir: &Path, name: &str) {
+    let command = match Folder::is_operators(&Paths::new(dir)) {
+        true => format!("run `difato space encrypt {name} --client 0 --dir {}`", quote_path(dir)),
+        false => "ask the operator to encrypt it".to_owned(),
+    };
+    output::eprint(&format!(
+        "the space {name:?} is not encrypted, so servers and backups will show its values; before \
+         you store any, {command}; --encrypted or --plain avoids this warning"
+    ));
 }
 
 async fn list(as_json: bool, service: &Coordination) -> Result<()> {

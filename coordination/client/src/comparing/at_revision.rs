@@ -130,7 +130,9 @@ impl View<'_> {
                 return Ok((seen == total).then_some(passed));
             }
             if page.entries.is_empty() {
-                return Ok((!passed && total.checked_sub(seen) == Some(page.count)).then_some(false));
+                return Ok(
+                    (!passed && total.checked_sub(seen) == Some(page.count)).then_some(false)
+                );
             }
             let limit = (!passed).then_some(0);
             let rest = Get { resume: page.next, limit, ..Get::new(test.range.clone()) };

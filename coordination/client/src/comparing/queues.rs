@@ -77,7 +77,8 @@ impl Queues {
 
     fn add_by_range(&self, call: Box<Call>) {
         let hash = |test: &Test| {
-            let range = SpaceRequest::Batch(Batch::default().when(Test::exists(test.range.clone())));
+            let range =
+                SpaceRequest::Batch(Batch::default().when(Test::exists(test.range.clone())));
             self.hasher.hash_one(Request::Space(call.space.name().into(), range).encode())
         };
         let hashes: Vec<u64> = call.tests.iter().take(KNOWN_QUEUES).map(hash).collect();

@@ -27,6 +27,9 @@ pub(crate) enum SpaceCommand {
         /// Encrypt its values on the clients, with a new key in DIR/keys/spaces.
         #[arg(long)]
         encrypted: bool,
+        /// Leave its values readable for the servers, without the warning of an encrypted cluster.
+        #[arg(long, conflicts_with = "encrypted")]
+        plain: bool,
         #[command(flatten)]
         flags: OptionFlags,
     },
