@@ -42,7 +42,7 @@ def native(program: str, setup: Setup, quick: bool = False,
         "--f", count // 2, *["--encrypted"] * encrypted)
     if quick:
         settings = folder / "server.toml"
-        settings.write_text(settings.read_text().replace("always_sync_first = true", ""))
+        settings.write_text(settings.read_text().replace("sync_first = true", "sync_first = false"))
 
     def status() -> list[dict[str, Any]]:
         """The servers that are up."""

@@ -33,6 +33,23 @@ pub fn load(paths: &Paths) -> Result<Directory, ConfigError> {
     })
 }
 
+/// Fails if the folder has lost its `clients.toml`. Secrets would be sealed for revoked keys.
+///
+/// # Errors
+///
+/// The folder has had that file, and has it no more.
+pub fn check_present(paths: &Paths) -> Result<(), ConfigError> {
+    let path = path(paths);
+    if path.exists() || !paths.had("clients").exists() {
+        return Ok(());
+    }
+    Err(ConfigError(format!(
+        "{} is missing, and only it says which keys are revoked; put back a copy from the \
+         operator's folder or from a host",
+        path.display()
+    )))
+}
+
 /// Checks that a client exists. For an added client, its key file is evidence enough.
 ///
 /// # Errors

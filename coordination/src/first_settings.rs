@@ -3,12 +3,14 @@
 //!
 //! Requests are replayed on that state, so it must never change: the id has a digest of the
 //! settings. They are one comment line of that file, because clients of earlier releases refuse an
-//! unknown key, and because the file reaches every guest, bundle, plan and backup.
+//! unknown key, and because the file reaches every guest, bundle, plan and backup. Tools for TOML
+//! drop comments, so each folder has them in the file [`COPY`] too.
 //!
 //! A client of release 0.4 learns from that line that it must encrypt (S2), but only if the number
 //! of the level is 2. So a line with keys keeps that number, and has a leading zero for each
 //! further level: `level=02` is level 3.
 
+mod mending;
 mod origin;
 
 use std::fmt;
@@ -20,6 +22,7 @@ use crate::large::ID_MARK;
 use crate::level::{ENCRYPTION_LEVEL, LEVEL};
 use crate::limits::MAX_CAPACITY;
 use crate::{DEFAULT_SPACE, ETCD_SPACE, KeyId, Service, has_large_mark};
+pub use mending::COPY;
 pub use origin::ClusterOrigin;
 
 /// The line begins with this. Words of the form `NAME=VALUE` follow.

@@ -51,7 +51,9 @@ impl Settings {
     /// Notes that the folder has a wall. From then on, it fails if none is named (W8).
     pub fn keep_wall(&self, paths: &Paths, me: ServerId) -> Result<(), ConfigError> {
         // A guest that prepares for its wall leaves the second file, in earlier releases too.
-        let marks = [paths.run().join("walled"), paths.snapshots(me).join("size")];
+        // The third is there before the first start.
+        let marks =
+            [paths.run().join("walled"), paths.snapshots(me).join("size"), paths.had("wall")];
         if self.wall == Some(Wall::Sandbox) {
             let _ = fs::DirBuilder::new().mode(0o700).create(paths.run());
             let _ = fs::File::create_new(&marks[0]);

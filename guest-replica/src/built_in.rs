@@ -3,6 +3,7 @@
 
 #[cfg(feature = "coordination")]
 mod coordination;
+pub(crate) mod first_settings;
 
 use protocol::application;
 
@@ -17,6 +18,16 @@ const COORDINATION: &str = "coordination";
 /// mistake in place of a custom one.
 pub(crate) fn is_built_in(name: &str) -> bool {
     name == COORDINATION || application::by_name(name).is_some()
+}
+
+/// Gives a folder of an earlier release the copy of its first settings. It needs the paths.
+#[cfg_attr(not(feature = "coordination"), expect(unused_variables))]
+pub(crate) fn copy_first_settings(setup: &Setup) {
+    #[cfg(feature = "coordination")]
+    if let Err(error) = coordination::copy_first_settings(setup) {
+        let dir = setup.paths.dir().display();
+        tracing::warn!("cannot copy the first settings from cluster.toml into {dir}: {error}");
+    }
 }
 
 /// The application that `cluster.toml` names, if the settings suit it.

@@ -149,6 +149,7 @@ type Factory = Box<dyn FnMut() -> Box<dyn Application>>;
 /// both signals in the calling thread; other threads must not take them.
 pub fn run(options: Options) -> Result<(), GuestError> {
     let setup = Setup::load(&options.dir, options.id)?;
+    built_in::copy_first_settings(&setup);
     let make = built_in::select(&setup)?;
     guest::run(setup, make, signals()?)
 }

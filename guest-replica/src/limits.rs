@@ -197,3 +197,6 @@ pub(crate) const SEQUENCER_QUERY_PERCENT: u64 = 25;
 pub(crate) const SEQUENCING: Micros = Micros::from_ms(1_000);
 /// Q7: queries may take their share of this much time at once.
 pub(crate) const QUERY_BURST: Micros = Micros::from_ms(50);
+
+/// How much is read of the copy of the first settings, which is one line.
+pub(crate) const MAX_FIRST_SETTINGS_BYTES: u64 = 4096;

@@ -74,6 +74,7 @@ fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), G
         let hello = if image.is_some() { guard::machine::HELLO } else { HELLO };
         control.tell(&[hello]).map_err(GuestError::system("answer the guard"))?;
         let setup = Setup::load(&options.dir, options.id)?;
+        built_in::copy_first_settings(&setup);
         match image {
             Some(image) => archive::write(&setup, image.as_ref())?,
             // An earlier machine's files include its guest's keys.
@@ -88,11 +89,12 @@ fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), G
     let stop = signals()?;
     allow_connections();
     let geometry = Cluster::load(&Paths::new(&options.dir))?.geometry(ServerId(options.id));
+    let first_settings = built_in::first_settings::read_copy(&options.dir);
     drop_rights().map_err(GuestError::system("give up this process's rights"))?;
     let resources = Resources::new()?;
     lock_with_holes(geometry.write_file_bytes())
         .map_err(GuestError::system("lock this process into the sandbox"))?;
-    let setup = Setup::from_supply(options, Supply::Guard(control))?;
+    let setup = Setup::from_supply(options, Supply::Guard(control), first_settings)?;
     if guest::run_locked(&setup, application(&setup)?, stop, resources)? {
         std::process::exit(REPLACE_ME.into());
     }

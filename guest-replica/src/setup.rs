@@ -27,6 +27,7 @@ use shared_registers::cluster::{
 use shared_registers::crypto::PublicKey;
 use shared_registers::ids::{Micros, ServerId};
 
+use crate::built_in::first_settings::read_copy;
 use crate::error::GuestError;
 use crate::keys::Keys;
 use crate::limits::{MAX_CONNECTIONS, RECORDS_PER_TURN, SOURCE_SILENCE};
@@ -42,6 +43,8 @@ pub(crate) struct Setup {
     /// A sandboxed guest has the paths only for its messages.
     pub(crate) paths: Paths,
     pub(crate) cluster: Cluster,
+    /// The copy of the first settings, or nothing (U11).
+    pub(crate) first_settings: String,
     /// The public keys of the initial clients.
     pub(crate) publics: Vec<PublicKey>,
     /// The guest's fixed keys, until it accepts only tickets (E6).
@@ -75,6 +78,7 @@ impl Setup {
             me,
             publics,
             fixed_keys,
+            first_settings: read_copy(dir),
             supply: Rc::new(Supply::own(&paths, &cluster, me)),
             store_path: store::find(&paths, me),
             unset_durability: unset_durability(&paths, &cluster),
@@ -92,6 +96,7 @@ impl Setup {
         Ok(Setup {
             started: Instant::now(),
             me: cluster.server(options.id)?.0,
+            first_settings: String::new(),
             publics: Vec::new(),
             fixed_keys: RefCell::new(None),
             supply: Rc::new(Supply::Guard(control)),
@@ -104,7 +109,11 @@ impl Setup {
     }
 
     /// As [`Setup::load`], behind a wall.
-    pub(crate) fn from_supply(options: &Options, supply: Supply) -> Result<Setup, GuestError> {
+    pub(crate) fn from_supply(
+        options: &Options,
+        supply: Supply,
+        first_settings: String,
+    ) -> Result<Setup, GuestError> {
         let paths = Paths::new(&options.dir);
         let wrong = |path: PathBuf| move |why| ConfigError(format!("{}: {why}", path.display()));
         let text = read(&supply, Request::Configuration).map_err(wrong(paths.cluster_toml()))?;
@@ -125,6 +134,7 @@ impl Setup {
             tick: tick(
                 supply.open(Request::Tick).map_err(GuestError::system("ask the guard"))?.size,
             ),
+            first_settings,
             supply: Rc::new(supply),
             store_path: paths.snapshot_disk(me),
             unset_durability: unset_durability_in(&text, &paths, &cluster),

@@ -44,7 +44,8 @@
   tasks:
     - name: Delete the plan
       ansible.builtin.file:
-        path: "{{ difato_dir }}/plan.toml"
+        path: "{{ difato_dir }}/{{ item }}"
         state: absent
+      loop: [plan.sealed, plan.hosts, plan.toml]
       delegate_to: localhost
       become: false

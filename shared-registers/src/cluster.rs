@@ -4,6 +4,7 @@
 //! ```text
 //! DIR/cluster.toml            the same for everyone, no secrets
 //! DIR/server.toml             the settings of this machine's server, if there are any
+//! DIR/.had-KEY                marks a setting that a missing line must not weaken
 //! DIR/keys/host-0.key ...     link keys and request keys of a host, clients' public keys
 //! DIR/keys/guest-0.key ...    clients' public keys, and the guest's fixed keys if it has any
 //! DIR/keys/client-0.key ...   request keys, reply keys and signing key of a client
@@ -21,6 +22,7 @@
 //! ```
 
 mod key_file;
+pub mod marks;
 pub mod names;
 mod server;
 mod text;
@@ -570,6 +572,11 @@ impl Paths {
     /// The settings that concern one server alone.
     pub fn server_toml(&self) -> PathBuf {
         self.0.join("server.toml")
+    }
+
+    /// One of the [`marks`].
+    pub fn had(&self, key: &str) -> PathBuf {
+        self.0.join(format!(".had-{key}"))
     }
 
     /// The list of retired servers.

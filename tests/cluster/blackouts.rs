@@ -217,7 +217,7 @@ fn blackouts(durability: &str, always_sync_first: bool, down_from: Option<u32>, 
     small_rings(&dir(&disk));
     if !always_sync_first {
         let file = dir(&disk).join("server.toml");
-        let text = fs::read_to_string(&file).unwrap().replace("always_sync_first = true", "");
+        let text = fs::read_to_string(&file).unwrap().replace("first = true", "first = false");
         fs::write(&file, text).unwrap();
         fs::File::open(file).unwrap().sync_all().unwrap();
     }

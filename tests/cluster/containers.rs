@@ -100,7 +100,8 @@ fn a_user_without_a_name_creates_runs_and_changes_a_cluster_on_a_volume() {
     command(&format!("cluster init v --trusted {trusted} --payload {payload}")).run().done();
     assert_says(&command("cluster init v").run(), 2, "exists already");
     let names = fs::read_dir(folder.beside().join("v")).unwrap().map(|it| it.unwrap().file_name());
-    assert!(names.into_iter().all(|name| !name.to_string_lossy().starts_with('.')));
+    let is_leftover = |name: &str| name.starts_with('.') && !name.starts_with(".had-");
+    assert!(names.into_iter().all(|name| !is_leftover(&name.to_string_lossy())));
 
     let up = serving(command("cluster up v"));
     command("client add --dir v").run().done();

@@ -43,6 +43,7 @@ mod large_state;
 mod liars;
 mod limits;
 mod listening;
+mod lost_lines;
 mod lost_machines;
 mod machines;
 mod members;

@@ -154,7 +154,7 @@ fn tags_go_off_and_on_while_the_cluster_serves_and_a_mistake_in_server_toml_is_n
     let mut cluster = Builder::new(DIFATO).start();
     let (caller, paths) = (Caller::new(&cluster.folder, 0), cluster.folder.paths());
     let mut orders = caller.invoke_all("with tags", 10);
-    for (settings, tags) in [("", false), ("record_tags = true", true), ("record_tags=true", true)]
+    for (settings, tags) in [("record_tags = false", false), ("record_tags=true", true), ("", true)]
     {
         fs::write(paths.server_toml(), settings).unwrap();
         for id in cluster.ids() {
@@ -183,8 +183,10 @@ fn a_restored_cluster_keeps_its_mode() {
     let mut cluster = Builder::new(DIFATO).start();
     let paths = cluster.folder.paths();
     Caller::new(&cluster.folder, 0).invoke("one");
-    let (new, _) = back_up(&cluster.folder, "new");
     fs::remove_file(paths.server_toml()).unwrap();
+    let (new, _) = back_up(&cluster.folder, "new");
+    // Now it is a folder of release 0.2.
+    fs::remove_file(paths.had("always_sync_first")).unwrap();
     let (old, _) = back_up(&cluster.folder, "old");
     cluster.kill_all();
     for (file, always) in [(new, true), (old, false)] {

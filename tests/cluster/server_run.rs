@@ -149,7 +149,7 @@ fn bad_settings_and_a_failed_start_are_named() {
         ("memory = 'lots'", "`memory` is wrong: expected a size"),
         ("disk = -1", "`disk` is wrong"),
         ("rejuvenate = 12", "`rejuvenate` is wrong: expected a period"),
-        ("rejuvenate = '1s'", "too short for 3 servers"),
+        ("wall = 'none'\nrejuvenate = '1s'", "too short for 3 servers"),
     ] {
         fs::write(folder.paths().server_toml(), settings).unwrap();
         refused(&[], words);

@@ -76,6 +76,8 @@ fn a_coordination_cluster_without_its_durability_line_warns() {
     let file = folder.paths().cluster_toml();
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, text.replace("\ndurability = ", "\n# durability = ")).unwrap();
+    // An earlier release has made the folder.
+    fs::remove_file(folder.paths().had("durability")).unwrap();
     let warns = |text: &str| text.contains("no `durability` line") && text.contains("lock twice");
     let running = up(&folder);
     let status = await_verdict(&folder, "cluster.toml has no `durability` line").done();

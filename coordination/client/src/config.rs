@@ -55,6 +55,7 @@ impl Config {
         if !cluster.application.eq_ignore_ascii_case(coordination::NAME) {
             Err(other_application(&paths, &cluster))?;
         }
+        directory::check_present(&paths)?;
         let changes = directory::load(&paths)?;
         let find = |id| directory::find(&paths, &cluster, &changes, id);
         let claim = match client.map(find).transpose()? {

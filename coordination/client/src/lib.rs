@@ -239,7 +239,7 @@ pub mod admin {
         Settings, SpaceInfo, SpaceLimits, SpaceOptions, Who, encryption::SpaceKey,
     };
 
-    pub use crate::conversion::Conversion;
+    pub use crate::conversion::{Conversion, Converted};
     pub use crate::import::Import;
     pub use crate::secrets::sealing_key;
 }

@@ -1,18 +1,22 @@
 //! The keys that a connection has for encrypted spaces (S2). A space's name goes in, and its key
 //! comes out, or nothing for a plain space, or why the space is blocked.
 //!
-//! Only this machine's files decide that. What servers say can only make a request fail.
+//! Only this machine's files decide that. What servers say can only make a request fail, or
+//! make the client go on to the next key that it was given (S14).
 
 use std::collections::HashMap;
 use std::fs;
+use std::io::ErrorKind;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use coordination::Objection;
 use coordination::encryption::SpaceKey;
-use coordination::first_settings::{ClusterOrigin, FIRST_SPACES};
-use shared_registers::cluster::{Cluster, Paths, decode};
+use coordination::first_settings::FIRST_SPACES;
+use coordination::{KeyId, Objection};
+use shared_registers::cluster::{Cluster, Paths};
 
+use crate::first_settings::{Beginning, may_be_encrypted};
 use crate::key_file::{self, GET_IT, KeyFile};
 use crate::large::UNKNOWN;
 use crate::limits::{KEY_FILE_INTERVAL, KNOWN_PLAIN_SPACES};
@@ -22,29 +26,91 @@ use crate::{Error, Refusal, Reply, Result, locked};
 /// `None` for a plain space.
 pub(crate) type Pin = Option<Arc<SpaceKey>>;
 
+pub(crate) fn id_of(pin: &Pin) -> Option<KeyId> {
+    pin.as_ref().map(|key| key.id())
+}
+
 pub(crate) struct SpaceKeys {
     paths: Paths,
-    /// The first settings say that the [`FIRST_SPACES`] are encrypted.
-    began_encrypted: bool,
+    /// What the first settings say about the [`FIRST_SPACES`].
+    beginning: Beginning,
     /// With the time at which each file was read. A space that was once known as encrypted stays.
     known: Mutex<HashMap<String, (Result<Pin>, Instant)>>,
+    /// How often a space has got another key. It changes only while `known` is locked.
+    switches: AtomicU64,
+    /// The next keys that the folder had at the start.
+    first_next_keys: HashMap<String, Arc<SpaceKey>>,
     pub(crate) plain: PlainSpaces,
 }
 
 impl SpaceKeys {
     /// Reads all files now, because a program may later lose the right to.
     pub(crate) fn load(paths: &Paths, cluster: &Cluster) -> SpaceKeys {
-        let text = fs::read(paths.cluster_toml()).ok().and_then(|bytes| decode(&bytes).ok());
-        let origin = ClusterOrigin::of(cluster.id());
-        let began_encrypted = text.is_some_and(|text| origin.began_encrypted(&text));
-        let keys = SpaceKeys {
+        let beginning = Beginning::of(paths, cluster);
+        let mut keys = SpaceKeys {
             paths: Paths::new(paths.dir()),
-            began_encrypted,
+            beginning,
             known: Mutex::default(),
-            plain: PlainSpaces::new(began_encrypted),
+            switches: AtomicU64::new(0),
+            first_next_keys: HashMap::new(),
+            plain: PlainSpaces::new(beginning != Beginning::Plain),
         };
         key_file::spaces(paths).iter().for_each(|space| drop(keys.read_again(space)));
+        for space in key_file::spaces_with_next_key(paths) {
+            keys.plain.expect_encryption();
+            let _ = keys.read_again(&space);
+            if let Ok(Some(key)) = keys.next(&space) {
+                keys.first_next_keys.insert(space, key);
+            }
+        }
         keys
+    }
+
+    pub(crate) fn switches(&self) -> u64 {
+        self.switches.load(Ordering::Relaxed)
+    }
+
+    /// The key in a space's file `NAME.next`.
+    pub(crate) fn next(&self, space: &str) -> Result<Pin> {
+        match KeyFile::load(&key_file::next_path(&self.paths, space), space) {
+            Ok(file) => Ok(file.and_then(|file| file.key)),
+            Err(error) => self.first_next_keys.get(space).cloned().map(Some).ok_or(error),
+        }
+    }
+
+    /// S14: takes the key that the servers have `named`, if it is newer and this client has it.
+    pub(crate) fn switch_to(&self, space: &str, named: KeyId) -> Result<()> {
+        // The next key is read first, because it may just be becoming the present one.
+        let next = self.next(space);
+        if id_of(&self.read_again(space)?).is_some_and(|own| own.counter >= named.counter) {
+            return Ok(());
+        }
+        if let Some(key) = next?.filter(|key| key.id() == named) {
+            self.store_switch(space, named);
+            return self.keep_newer(space, Ok(Some(key))).map(drop);
+        }
+        if key_file::spare_path(&self.paths, space, named).exists() {
+            let why = format!(
+                "`difato space encrypt {space} --client 0` was interrupted, or still runs; run it \
+                 to its end"
+            );
+            return Err(Error::SpaceKey { space: space.to_owned(), why });
+        }
+        Ok(())
+    }
+
+    /// Keeps later processes from the earlier key.
+    fn store_switch(&self, space: &str, id: KeyId) {
+        let path = key_file::used_path(&self.paths, space, id);
+        let folder = self.paths.dir().join(key_file::FOLDER);
+        let stored = fs::File::create_new(&path).and_then(|_| fs::File::open(folder)?.sync_all());
+        if let Some(error) = stored.err().filter(|it| it.kind() != ErrorKind::AlreadyExists) {
+            tracing::warn!(
+                "the space {space:?} has its next key now, but {} cannot be written ({error}); \
+                 install a new bundle, so that no program starts with the old key",
+                path.display()
+            );
+        }
     }
 
     pub(crate) fn get(&self, space: &str) -> Result<Pin> {
@@ -58,13 +124,21 @@ impl SpaceKeys {
 
     /// Reads a space's file. It never goes back to an earlier key, or to none.
     pub(crate) fn read_again(&self, space: &str) -> Result<Pin> {
-        let (new, mut known) = (self.read(space), locked(&self.known));
+        self.keep_newer(space, self.read(space))
+    }
+
+    fn keep_newer(&self, space: &str, new: Result<Pin>) -> Result<Pin> {
+        let mut known = locked(&self.known);
         let counter = |pin: &Result<Pin>| Some(pin.as_ref().ok()?.as_ref()?.id().counter);
         let pin = match (known.remove(space), new) {
             // The name is invalid.
             (_, Err(refusal @ Error::Refused(_))) => return Err(refusal),
             (Some((old @ Err(_), _)), Ok(None)) => old,
             (Some((old, _)), new) if counter(&old) > counter(&new) => old,
+            (Some((old, _)), new) if counter(&old) < counter(&new) => {
+                self.switches.fetch_add(1, Ordering::Relaxed);
+                new
+            }
             (_, new) => new,
         };
         if !matches!(pin, Ok(None)) {
@@ -77,16 +151,33 @@ impl SpaceKeys {
         pin
     }
 
+    /// The present key, or the next one if a client of this folder has switched to it.
     fn read(&self, space: &str) -> Result<Pin> {
+        let next = self.next(space);
+        if matches!(next, Ok(None)) {
+            return self.read_present(space);
+        }
+        let used = key_file::used_keys(&self.paths, space).into_iter().max();
+        let present = self.read_present(space)?;
+        if used <= id_of(&present) {
+            return Ok(present);
+        }
+        let next = next?.filter(|key| Some(key.id()) == used);
+        next.map(Some).ok_or_else(|| self.explain(space, Objection::NewerKey))
+    }
+
+    fn read_present(&self, space: &str) -> Result<Pin> {
         let path = key_file::path(&self.paths, space);
         match KeyFile::load(&path, space)? {
             Some(KeyFile { key: None, .. }) => Err(Error::SpaceKey {
                 space: space.to_owned(),
                 why: format!("it is encrypted, and {} lacks its key; {GET_IT}", path.display()),
             }),
-            None if self.began_encrypted && FIRST_SPACES.contains(&space) => {
-                Err(self.explain(space, Objection::NoKey))
-            }
+            None if FIRST_SPACES.contains(&space) => match self.beginning {
+                Beginning::Plain => Ok(None),
+                Beginning::Encrypted => Err(self.explain(space, Objection::NoKey)),
+                Beginning::Unknown => Err(may_be_encrypted(&self.paths, space)),
+            },
             file => Ok(file.and_then(|file| file.key)),
         }
     }
@@ -101,6 +192,7 @@ impl SpaceKeys {
             None => Ok(()),
             Some(Objection::Stale) => Err(Error::Contended),
             Some(Objection::OldPolicy) => Err(Error::OldPolicy),
+            Some(Objection::Held) => Err(Error::Held),
             Some(objection) => {
                 self.plain.expect_encryption();
                 // The next request then uses a file that has arrived meanwhile.
@@ -114,9 +206,6 @@ impl SpaceKeys {
         let path = key_file::path(&self.paths, space);
         let at = path.display();
         let why = match objection {
-            Objection::NoKey | Objection::NewerKey if self.has_newer_spare(space) => format!(
-                "`difato space encrypt {space}` was interrupted, or still runs; run it to its end"
-            ),
             Objection::NoKey => {
                 format!("it is encrypted, and its key file {at} is missing; {GET_IT}")
             }
@@ -132,15 +221,6 @@ impl SpaceKeys {
             ),
         };
         Error::SpaceKey { space: space.to_owned(), why }
-    }
-
-    fn has_newer_spare(&self, space: &str) -> bool {
-        let present = KeyFile::load(&key_file::path(&self.paths, space), space).ok().flatten();
-        let next = present.map_or(1, |file| file.id.counter.saturating_add(1));
-        let start = format!("{}.{next}-", space.replace('/', "+"));
-        let files = fs::read_dir(self.paths.dir().join(key_file::FOLDER)).into_iter().flatten();
-        let mut names = files.flatten().filter_map(|file| file.file_name().into_string().ok());
-        names.any(|name| name.starts_with(&start) && name.ends_with(key_file::SPARE))
     }
 }
 

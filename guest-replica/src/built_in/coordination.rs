@@ -1,8 +1,11 @@
 //! The coordination service as a built-in application.
 
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use coordination::first_settings::ClusterOrigin;
+use coordination::first_settings::{COPY, ClusterOrigin, PREFIX};
 use coordination::limits::{LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES};
 use guard::opener::Request;
 use shared_registers::cluster::{Cluster, ConfigError, decode};
@@ -16,10 +19,32 @@ pub(super) fn select(setup: &Setup) -> Result<Factory, ConfigError> {
     let text = match &*setup.supply {
         Supply::Guard(_) | Supply::Machine(_) => read(&setup.supply, Request::Configuration),
         // An own supply would start its threads too early.
-        _ => std::fs::read(&path).map_err(|why| why.to_string()).and_then(|it| decode(&it)),
+        _ => fs::read(&path).map_err(|why| why.to_string()).and_then(|it| decode(&it)),
     };
     let text = text.map_err(|why| ConfigError(format!("{}: {why}", path.display())))?;
-    constructor(&setup.cluster, &path, &text)
+    let mended = ClusterOrigin::of(setup.cluster.id()).mend(&text, &[&setup.first_settings], &[]);
+    if mended.is_some() {
+        tracing::warn!(
+            "the line `{PREFIX} ...` of {} is missing or changed; this guest uses the settings \
+             that match cluster_id",
+            path.display()
+        );
+    }
+    constructor(&setup.cluster, &path, &mended.unwrap_or(text))
+}
+
+pub(super) fn copy_first_settings(setup: &Setup) -> io::Result<()> {
+    let text = decode(&fs::read(setup.paths.cluster_toml())?).map_err(io::Error::other)?;
+    let copy = ClusterOrigin::of(setup.cluster.id()).copy_from(&text);
+    let Some(copy) = copy.filter(|it| *it != setup.first_settings) else { return Ok(()) };
+    // Several guests may share the folder.
+    let new = setup.paths.dir().join(format!(".{COPY}-{}", setup.me));
+    let _ = fs::remove_file(&new);
+    let mut file = File::create_new(&new)?;
+    file.set_permissions(Permissions::from_mode(0o644))?;
+    file.write_all(copy.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(new, setup.paths.dir().join(COPY))
 }
 
 /// The service's constructor, if the settings in the file `path` suit it.

@@ -63,6 +63,8 @@ fn pack(setup: &Setup, mut to: Cpio<'_>) -> io::Result<()> {
     to.add_file("init", "/proc/self/exe")?;
     to.add_file(&format!("given/{}", given::CLUSTER), setup.paths.cluster_toml())?;
     to.add_file(&format!("given/{}", given::KEYS), setup.paths.guest_keys(setup.me))?;
+    let copy = setup.first_settings.as_bytes();
+    to.add(&format!("given/{}", given::FIRST_SETTINGS), S_IFREG, copy.len() as u64, copy)?;
     // A library that is loaded first is found under the name that it gives itself.
     let mut preload = String::new();
     let maps = String::from_utf8_lossy(&fs::read("/proc/self/maps")?).into_owned();

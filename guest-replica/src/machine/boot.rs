@@ -154,6 +154,8 @@ pub(crate) fn lay_out(paths: &Paths, me: ServerId) -> Result<(), VmError> {
     }
     given::move_to(given::CLUSTER, &paths.cluster_toml())?;
     given::move_to(given::KEYS, &paths.guest_keys(me))?;
+    // A host of an earlier release gives none.
+    let _ = given::move_to(given::FIRST_SETTINGS, &paths.dir().join(given::FIRST_SETTINGS));
     given::remove()?;
     let links = [
         (registers.write, paths.write_file(me)),

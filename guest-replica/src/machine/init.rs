@@ -16,6 +16,7 @@ use relay::Inside;
 use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
 
+use crate::built_in::first_settings::read_copy;
 use crate::error::GuestError;
 use crate::guest::{self, Resources};
 use crate::machine::boot::{boot_without_network, power_off};
@@ -119,7 +120,8 @@ fn serve(
     application: impl FnOnce(&Setup) -> Result<Factory, GuestError>,
 ) -> Result<u8, GuestError> {
     crate::log::never_wait();
-    let setup = Setup::from_supply(options, Supply::Machine(devices.clone()))?;
+    let first_settings = read_copy(FOLDER.as_ref());
+    let setup = Setup::from_supply(options, Supply::Machine(devices.clone()), first_settings)?;
     let again = guest::run_locked(&setup, application(&setup)?, signals()?, Resources::new()?)?;
     Ok(if again { REPLACE_ME } else { 0 })
 }

@@ -12,7 +12,9 @@ use nix::sys::epoll::{EpollEvent, EpollFlags};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use shared_registers::advice::unset_durability;
-use shared_registers::cluster::{Cluster, HostKeys, Paths, ServerSettings, load_keys, names};
+use shared_registers::cluster::{
+    Cluster, ConfigError, HostKeys, Paths, ServerSettings, load_keys, marks, names,
+};
 use shared_registers::crypto::MacKey;
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::layout::read;
@@ -60,6 +62,11 @@ impl Setup {
         let cluster = Cluster::load(&paths)?;
         let (me, _) = cluster.server(options.id)?;
         let settings = ServerSettings::load(&paths)?;
+        marks::check(&paths)?;
+        for (key, is_strong) in marks::strengths(&cluster, &settings) {
+            // A full disk must not prevent the start.
+            let _ = is_strong.then(|| File::create_new(paths.had(key)));
+        }
         let (order_keys, links) = load_host_keys(&paths.host_keys(me), &cluster, me)?;
         let clients = ClientFile {
             path: paths.host_keys(me).with_extension("clients"),
@@ -67,6 +74,13 @@ impl Setup {
             stamp: None,
             version: 0,
         };
+        if paths.keys().join("clients.key").exists() && !clients.path.exists() {
+            Err(ConfigError(format!(
+                "keys/host-{me}.clients is missing, so revoked keys would be admitted; run `difato \
+                 client apply --dir {:?}`",
+                options.dir
+            )))?;
+        }
         Ok(Setup { paths, me, cluster, cluster_stamp, settings, clients, order_keys, links })
     }
 

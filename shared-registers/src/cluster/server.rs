@@ -7,12 +7,14 @@ use std::path::PathBuf;
 use serde::{Deserialize, Deserializer};
 use toml::Value;
 
-use super::{ConfigError, Paths, describe, text};
+use super::marks::lacks_key;
+use super::{Cluster, ConfigError, Paths, describe, text};
 
 const HINT: &str =
     " (see docs/configuration.md; the settings of a whole cluster are in cluster.toml)";
 
-/// `server.toml`. Without the file, or without a key, the setting is off.
+/// `server.toml`. Without the file, or without a key, the setting is off, unless
+/// [`ServerSettings::load`] keeps it.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default, remote = "Self")]
 #[non_exhaustive]
@@ -85,14 +87,23 @@ impl<'de> Deserialize<'de> for ServerSettings {
 }
 
 impl ServerSettings {
-    /// Reads `DIR/server.toml`.
+    /// Reads `DIR/server.toml`. Once they were on, only `false` ends syncing first and the tags.
     pub fn load(paths: &Paths) -> Result<ServerSettings, ConfigError> {
         let path = paths.server_toml();
-        let settings = match text::read(&path) {
+        let mut settings = match text::read(&path) {
             Ok(text) => toml::from_str(&text).map_err(|error| describe(&text, &error) + HINT),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(ServerSettings::default()),
             Err(error) => Err(error.to_string()),
+        }
+        .map_err(|why| ConfigError(format!("{}: {why}", path.display())))?;
+        // Every cluster with first settings (U11) began with both, also if its folder has no marks.
+        let stays = |key| {
+            lacks_key(&path, key)
+                && (paths.had(key).exists()
+                    || Cluster::load(paths).is_ok_and(|it| it.cluster_id[16..19] == *b"1st"))
         };
-        settings.map_err(|why| ConfigError(format!("{}: {why}", path.display())))
+        settings.always_sync_first |= stays("always_sync_first");
+        settings.record_tags |= stays("record_tags");
+        Ok(settings)
     }
 }

@@ -61,7 +61,7 @@ fn the_capacity_follows_the_operator_and_the_spaces_within_the_guests_limits() {
 #[test]
 fn a_restore_keeps_the_first_settings_and_no_guest_starts_with_others() {
     let _permit = Permit::wait();
-    let folder = builder().capacity("100MB").init();
+    let folder = builder().capacity("100000001").init();
     let (running, shell) = (up(&folder), shell(&folder));
     shell.ok("put k v");
     interrupt(running);
@@ -69,6 +69,7 @@ fn a_restore_keeps_the_first_settings_and_no_guest_starts_with_others() {
     restore(&folder, &[&back_up(&folder, "backup").0]);
     let file = folder.paths().cluster_toml();
     let text = fs::read_to_string(&file).unwrap();
+    fs::remove_file(folder.dir.join("first-settings")).unwrap();
     for (from, to, why) in [("=100", "=200", "does not match"), ("settings:", "", "is missing")] {
         fs::write(&file, text.replace(from, to)).unwrap();
         assert_sentence(&folder.command("guest-replica", &["--id", "0"]), 2, why);
@@ -76,7 +77,7 @@ fn a_restore_keeps_the_first_settings_and_no_guest_starts_with_others() {
     }
     fs::write(&file, text).unwrap();
     let running = up(&folder);
-    assert_eq!(shell.json("settings")["capacity_bytes"], 100_000_000);
+    assert_eq!(shell.json("settings")["capacity_bytes"], 100_000_001);
     assert_eq!(shell.ok("get k"), "v");
     interrupt(running);
 }

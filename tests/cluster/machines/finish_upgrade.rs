@@ -13,7 +13,7 @@ const OLD_FOLDER: &str = r#"
     difato cluster init c --machines $M0,$M1,$M2 --clients 4 --fixed-keys --older-servers
     sed -Ei 's/^(cluster_id = ")(.{32}).{32}/\1\2\2/; s/^(max_payload_bytes =).*/\1 2097152/' \
         c/cluster.toml
-    rm c/server.toml
+    rm c/server.toml c/.had-*
 "#;
 
 #[test]

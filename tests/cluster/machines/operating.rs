@@ -181,8 +181,8 @@ fn an_upgrade_restarts_one_server_at_a_time_and_stops_at_the_first_problem() {
 fn a_server_of_plain_processes_moves_to_a_new_folder_with_its_records() {
     let (_permit, site) = (Permit::wait(), Site::new());
     site.init();
-    // Release 937869b had no such file.
-    fs::remove_file(site.file("c/server.toml")).unwrap();
+    // Release 937869b had no such files.
+    site.run("rm c/server.toml c/.had-*").done();
     let start = |role, id| site.script(&format!("exec difato {role} --dir c --id {id}")).spawn();
     let old =
         Vec::from_iter((0..3).map(|id| ["guest-replica", "host-agent"].map(|it| start(it, id))));

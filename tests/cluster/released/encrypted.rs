@@ -38,12 +38,34 @@ fn the_servers_of_d0164e9_and_their_backup_open_whole() {
     assert!(read.starts_with(&read_state(&folder, "servers")));
     drop(servers.map(stop));
 
+    run("mkdir open; tar -xmf cluster.keys -C open; tar -czf again.tgz open
+         difato backup --check monday.backup --keys again.tgz");
     // The keys of the spaces must come back from the saved keys.
     fs::remove_dir_all(folder.dir.join("keys/spaces")).unwrap();
     let servers = restore_servers(&folder, "--keys cluster.keys");
     read += &read_state(&folder, "restored");
     drop(servers.map(stop));
     assert_eq!(read, fs::read_to_string(released("expected-d0164e9.txt")).unwrap());
+}
+
+#[test]
+fn the_folders_of_d0164e9_gain_a_copy_of_their_first_settings() {
+    let _permit = Permit::wait();
+    let _addresses = stored_addresses();
+    let folder = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
+    unpack(&released("data-d0164e9.tar.zst"), folder.beside());
+    let run = |text: &str| script(&folder, text).run().done();
+    run("mkdir app; tar -xf client.bundle -C app");
+    for _ in ["with the comments", "without them"] {
+        let mut servers = start_servers(&folder, "s");
+        servers.iter_mut().for_each(|server| await_line(server, "now active"));
+        run("difato get --dir app --space vault password; difato status --dir c || true");
+        drop(servers.map(stop));
+        for dir in ["c", "app", "s0", "s1", "s2"] {
+            assert!(run(&format!("cat {dir}/first-settings")).contains(" capacity=209715200 "));
+            crate::lost_lines::rewrite(&folder.beside().join(dir).join("cluster.toml"));
+        }
+    }
 }
 
 /// Returns a section of `expected-d0164e9.txt`, as far as the operator's folder can read it.

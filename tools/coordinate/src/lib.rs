@@ -99,7 +99,11 @@ impl Target {
 
     /// Connects, does the work, names lying servers, and ends the leases of the connection.
     async fn connected<T>(&self, work: impl AsyncFnOnce(&Coordination) -> Result<T>) -> Result<T> {
-        let service = Coordination::connect(self.dir()?, self.client)?;
+        let dir = self.dir()?;
+        let service = Coordination::connect(&dir, self.client)?;
+        if !cluster_folder::kept::copy_path(&Paths::new(&dir)).exists() {
+            cluster_folder::Folder::keep_settings(&dir);
+        }
         let done = work(&service).await;
         let failure = done.as_ref().err().and_then(|error| error.downcast_ref::<Error>());
         // The error of an unanswered request names them itself.

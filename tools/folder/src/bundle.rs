@@ -25,21 +25,24 @@ pub use input::{Bundle, Input};
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::Paths;
 
+use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::{is_plain_name, open_regular};
-use crate::kinds;
 use crate::kinds::{Kind, Rule};
 use crate::space_keys::{self, SpaceKeys};
+use crate::{kinds, server_settings};
 
 /// The name of the first entry.
-const LABEL: &str = "bundle.json";
+pub(crate) const LABEL: &str = "bundle.json";
 /// A new layout or meaning gets a new number.
 const FORMAT: u32 = 1;
 /// The same layout, with the party `operator`.
-const OPERATORS_FORMAT: u32 = 2;
+pub(crate) const OPERATORS_FORMAT: u32 = 2;
 /// The same layout, for clients that get the keys of spaces.
 const SPACES_FORMAT: u32 = 3;
-const BLOCK: usize = 512;
+/// The same layout, with the next key of a space.
+const NEXT_KEY_FORMAT: u32 = 4;
+pub(crate) const BLOCK: usize = 512;
 
 /// Whose files a bundle has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,9 +55,9 @@ pub enum Party {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Label {
-    format: u32,
-    party: Party,
+pub(crate) struct Label {
+    pub(crate) format: u32,
+    pub(crate) party: Party,
 }
 
 impl Party {
@@ -84,7 +87,7 @@ impl Party {
     }
 
     /// Whether `name`, a path in a cluster's folder, is one of its files.
-    fn owns(&self, name: &str) -> bool {
+    pub(crate) fn owns(&self, name: &str) -> bool {
         let ((rule, ids), kind) = (self.rule_and_ids(), Kind::of(name));
         let is_plain = name.split('/').all(is_plain_name) || space_keys::is_key_file(name);
         is_plain
@@ -113,11 +116,22 @@ impl<'a, W: Write> Writer<'a, W> {
         spaces: &SpaceKeys,
     ) -> Result<Writer<'a, W>> {
         let keys = spaces.files();
-        let format = if keys.is_empty() { FORMAT } else { SPACES_FORMAT };
+        let format = if keys.is_empty() {
+            FORMAT
+        } else if spaces.has_next() {
+            NEXT_KEY_FORMAT
+        } else {
+            SPACES_FORMAT
+        };
         let mut writer = Writer::labelled(to, paths, Label { format, party: party.clone() })?;
-        for path in [paths.cluster_toml()].into_iter().chain(party.files(paths)) {
+        writer.add_bytes("cluster.toml", ClusterText::load(paths)?.as_bytes(), 0o644)?;
+        for path in party.files(paths) {
             let cannot = || format!("cannot read {}", path.display());
-            if path.try_exists().with_context(cannot)? {
+            if path == paths.server_toml()
+                && let Some(text) = server_settings::completed(paths)?
+            {
+                writer.add_bytes("server.toml", text.as_bytes(), 0o644)?;
+            } else if path.try_exists().with_context(cannot)? {
                 // Settings and keys may be links, as in a container's volume.
                 let is_stored = Kind::at(paths, &path).is(Rule::State);
                 let file =
@@ -185,6 +199,13 @@ fn cannot_send(error: io::Error) -> anyhow::Error {
         _ => error.to_string(),
     };
     anyhow::anyhow!("cannot write the bundle: {why}; correct that, and export it again")
+}
+
+/// Whether a bundle has the right digest. `tar` has `read` it up to the second empty block.
+pub(crate) fn has_digest(bytes: &[u8], read: usize) -> bool {
+    bytes.split_at_checked(read + BLOCK).is_some_and(|(archive, rest)| {
+        rest.starts_with(&last_block(blake3::Hasher::new().update(archive)))
+    })
 }
 
 fn last_block(hasher: &blake3::Hasher) -> [u8; BLOCK] {

@@ -1,19 +1,22 @@
 //! Changes values in the text of a `cluster.toml`. Its comments and its layout stay as they are.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::net::SocketAddr;
 
 use anyhow::{Context, Result};
 use client::generation::advance;
-use coordination::Service;
-use coordination::first_settings::{ClusterOrigin, FirstSettings, PREFIX};
+use coordination::first_settings::{ClusterOrigin, FIRST_SPACES, FirstSettings, PREFIX};
+use coordination::{KeyId, Service};
+use coordination_client::key_file::KeyFile;
 use protocol::generation::SignedPlan;
-use shared_registers::cluster::{Cluster, Paths, ServerAddresses, decode, names};
+use shared_registers::cluster::{Cluster, Paths, ServerAddresses, decode, marks, names};
 use shared_registers::crypto::{ClusterId, PublicKey};
 use toml_edit::{DocumentMut, Item, Value};
 
 use crate::error::bad_input;
+use crate::kept;
+use crate::space_keys::SpaceKeys;
+use crate::state::read_whole;
 
 /// The text of a valid `cluster.toml`.
 #[derive(Clone)]
@@ -29,11 +32,38 @@ impl ClusterText {
         text.cluster().map(|_| text)
     }
 
-    /// Reads a folder's file.
+    /// Reads a folder's file, with the lines that it has lost and that the folder has [`kept`].
     pub fn load(paths: &Paths) -> Result<ClusterText> {
         let path = paths.cluster_toml();
-        let bytes = fs::read(&path).with_context(|| format!("cannot change {}", path.display()))?;
-        ClusterText::new(&bytes)
+        let mut text = ClusterText::new(&read_whole(&path)?)?;
+        if text.origin()?.lacks_first_settings(&text.0) {
+            text.mend(&[&kept::read_copy(paths)], &SpaceKeys::read(paths).unwrap_or_default())?;
+        }
+        if paths.had("durability").exists() && marks::lacks_key(&path, "durability") {
+            text.edit(|file| {
+                set(&mut file["limits"]["durability"], "disk");
+                Ok(())
+            })?;
+        }
+        Ok(text)
+    }
+
+    /// Puts lost or altered first settings back: from `others`, which may be of any generation, or
+    /// from the id and the first `keys`. Fails if the text then has no usable ones.
+    pub fn find_first_settings(&mut self, others: &[&ClusterText], keys: &SpaceKeys) -> Result<()> {
+        self.mend(&Vec::from_iter(others.iter().map(|other| other.0.as_str())), keys)?;
+        self.first_settings().map(drop)
+    }
+
+    fn mend(&mut self, sources: &[&str], keys: &SpaceKeys) -> Result<()> {
+        if let Some(mended) = self.origin()?.mend(&self.0, sources, &first_keys(keys)) {
+            self.0 = mended;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn copy_of_first_settings(&self) -> Option<String> {
+        self.origin().ok()?.copy_from(&self.0)
     }
 
     pub fn as_bytes(&self) -> &[u8] {
@@ -151,7 +181,8 @@ impl ClusterText {
                 }
             }
             Ok(())
-        })
+        })?;
+        self.mend(&[&operators.0], &SpaceKeys::default())
     }
 
     /// Sets a value outside the tables. A new line gets the comment.
@@ -182,6 +213,15 @@ impl ClusterText {
 pub enum KeyMode {
     Prepared,
     Expiring,
+}
+
+/// The pairs of keys with which the [`FIRST_SPACES`] may have begun.
+fn first_keys(keys: &SpaceKeys) -> Vec<[KeyId; 2]> {
+    let files = keys.files().into_iter().filter_map(|(_, text)| KeyFile::parse(text.as_bytes()));
+    let first = Vec::from_iter(files.filter(|file| file.id.counter == 1));
+    let [default, etcd] = FIRST_SPACES
+        .map(|space| Vec::from_iter(first.iter().filter(|it| it.space == space).map(|it| it.id)));
+    default.iter().flat_map(|default| etcd.iter().map(|etcd| [*default, *etcd])).collect()
 }
 
 /// Replaces a value, and keeps the spaces and the comment around it.
@@ -234,7 +274,7 @@ mod tests {
     #[test]
     fn comments_line_ends_and_a_byte_order_mark_survive_a_change() {
         let folder = testing::processes::Folder::made(1, 1, |_| {});
-        let plain = fs::read_to_string(folder.paths().cluster_toml()).unwrap();
+        let plain = std::fs::read_to_string(folder.paths().cluster_toml()).unwrap();
         let old = format!("\u{feff}# ours\r\n{}", plain.replace('\n', "  # why\r\n"));
         let mut text = ClusterText::new(old.as_bytes()).unwrap();
         let mut servers = text.cluster().unwrap().servers;

@@ -248,7 +248,11 @@ fn both_sides_of_a_change_of_generation() {
     let secret = Folder::lock_host(host.dir()).unwrap().make_next_key().unwrap();
     let file = site.plan(&secret);
     site.survives_crashes(|| site.lock().write_plan(&file));
+    let plan = site.dir.join("plan.toml");
+    let hosts_copy = fs::read(&plan).unwrap();
     site.survives_crashes(|| site.lock().mark_seal_sent(&file));
+    fs::write(&plan, hosts_copy).unwrap();
+    assert!(PlanFile::read(&plan).unwrap().seal_sent);
     site.survives_crashes(|| site.lock().adopt(&file));
     site.survives_crashes(|| {
         let lock = SwitchLock::try_take(&host)?.ok().unwrap();

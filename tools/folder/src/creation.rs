@@ -97,8 +97,8 @@ const COORDINATION_EXPLANATION: &str = "\
 # change_cap_ms       The shortest lease is 8 x f x this value, rounded up to seconds.
 # max_payload_bytes   It must be at least 4194304.
 # retain_*            Nobody can listen in this cluster, so guests need not keep messages.
-# first-settings      What the cluster began with. That line looks like a comment, but servers
-#                     refuse to start if it is changed or removed. See `difato settings`.
+# first-settings      What the cluster began with. Do not change or remove that line. The file
+#                     `first-settings` has a copy. For another capacity, see `difato settings`.
 
 ";
 

@@ -19,12 +19,12 @@ use shared_registers::ids::ServerId;
 use shared_registers::limits::MAX_SERVERS;
 use zeroize::Zeroizing;
 
-use crate::admin;
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::cannot_replace;
 use crate::replace::{become_owner, replace};
 use crate::shell::quote_path;
+use crate::{admin, kept};
 
 /// A cluster's folder.
 pub struct Folder {
@@ -63,13 +63,26 @@ impl Folder {
         let locked = Folder::lock_host(dir);
         // If there is no folder, this error says more.
         let folder = Folder::open(dir)?;
-        Ok(LockedFolder { folder, _lock: locked?._lock })
+        let folder = LockedFolder { folder, _lock: locked?._lock };
+        // The folder may be read-only.
+        let _ = kept::update(&folder.paths);
+        Ok(folder)
+    }
+
+    /// Gives a folder of an earlier release the [`kept`] files, if that is possible at once.
+    pub fn keep_settings(dir: &Path) {
+        let lock = File::open(dir).map(|dir| Flock::lock(dir, FlockArg::LockExclusiveNonblock));
+        if let Ok(Ok(_held)) = lock {
+            let _ = kept::update(&Paths::new(dir));
+        }
     }
 
     /// [`Folder::lock`], and then [`Folder::become_owner`].
     pub fn lock_as_owner(dir: &Path) -> Result<LockedFolder> {
         let folder = Folder::lock(dir)?;
-        Folder::become_owner(dir).map(|()| folder)
+        Folder::become_owner(dir)?;
+        let _ = kept::update(&folder.paths);
+        Ok(folder)
     }
 
     /// Locks a folder that may have no `cluster.toml`.
@@ -191,6 +204,8 @@ impl LockedFolder {
         let cluster = text.cluster()?;
         write(&self.paths, &path, text.as_bytes())?;
         self.folder.cluster = cluster;
+        // The set-up may have chosen other first settings.
+        let _ = kept::update(&self.paths);
         Ok(())
     }
 }

@@ -12,6 +12,7 @@
 //! | `replace`, `steps` | the one way to replace a file; single writes, syncs and renames |
 //! | [`new_folder`], [`creation`] | a folder that appears whole; that of a new cluster |
 //! | [`cluster_text`], [`server_settings`], [`retired`] | the three files with settings |
+//! | [`kept`] | what outlasts an edit of the settings |
 //! | [`clients`] | the client list and its keys |
 //! | `key_scheme`, `legacy` | which key files a cluster has; fixed keys, and their end |
 //! | [`space_keys`] | the keys of encrypted spaces |
@@ -38,6 +39,7 @@ pub mod error;
 pub mod files;
 mod folder;
 pub mod host;
+pub mod kept;
 pub mod key_claim;
 mod key_scheme;
 mod kinds;

@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 use crate::error::bad_input;
 use crate::kinds::{Kind, Rule};
 use crate::steps::{sync, sync_parent};
-use crate::{Folder, steps};
+use crate::{Folder, kept, steps};
 
 /// The start of the hidden folder's name.
 const HIDDEN: &str = ".difato-init-";
@@ -54,6 +54,7 @@ pub fn check_unused(dir: &Path) -> Result<()> {
 /// Creates `dir` with the files that `write` makes and syncs. Never changes an existing cluster.
 pub(crate) fn create(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Result<()> {
     check_unused(dir)?;
+    let write = |paths: &Paths| write(paths).and_then(|()| kept::update(paths));
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
     let parent = parent.unwrap_or(Path::new("."));
     if !parent.is_dir() {

@@ -13,7 +13,7 @@ use nix::fcntl::{Flock, FlockArg};
 use protocol::generation::Origin;
 use protocol::roster::GuestPublics;
 use protocol::snapshot::Snapshot;
-use shared_registers::cluster::{Cluster, HostKeys, Paths, PeerKey};
+use shared_registers::cluster::{Cluster, HostKeys, Isolation, Paths, PeerKey, ServerSettings};
 use shared_registers::ids::{ClientId, ServerId};
 
 use crate::cluster_text::ClusterText;
@@ -95,11 +95,14 @@ impl SwitchLock {
         }
         // A host that joins again may have kept a file with a weaker wall.
         let chosen = file.attachment.server_settings.as_deref().filter(|_| !stays);
-        let is_weaker =
-            chosen.is_some() && !matches!(server_settings::with_wall_vm(&self.paths), Ok(Some(_)));
+        let named = ServerSettings::load(&self.paths).ok().and_then(|own| own.isolation);
+        let is_weaker = chosen.is_some() && named != Some(Isolation::Vm);
         if is_weaker || !self.paths.server_toml().exists() {
-            // A server without the file has had the setting off.
-            server_settings::write(&paths, chosen, !stays && file.attachment.always_sync_first)?;
+            let syncs_first = match stays {
+                true => server_settings::always_syncs_first(&self.paths),
+                false => file.attachment.always_sync_first,
+            };
+            server_settings::write(&paths, chosen, syncs_first)?;
         }
         if file.plan().origin == Origin::Nothing {
             creation::mark_fresh(&paths, me)?;

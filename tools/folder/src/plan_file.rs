@@ -19,6 +19,12 @@ use crate::files::{cannot_replace, read_text};
 use crate::state::backup::Backup;
 use crate::{LockedFolder, folder, state, steps};
 
+/// The extension of a file with the id of a plan whose seal was sent. It outlasts a `plan.toml`
+/// that is copied back from a host, without the line `seal_sent`.
+const SEALED: &str = "sealed";
+/// The extension of the file in which the Ansible role notes the hosts of its plan.
+const HOSTS: &str = "hosts";
+
 /// The plan's digest covers it.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -87,7 +93,9 @@ impl PlanFile {
         let text = parse_keys::<Text>(&read_text(path)?).ok();
         let parts = text.and_then(|text| Some((SignedPlan::decode(&text.plan).ok()?, text)));
         let file = parts.ok_or(damaged.into()).and_then(|(signed, text)| {
-            Ok(PlanFile { seal_sent: text.seal_sent, ..PlanFile::new(signed, text.attachment)? })
+            let file = PlanFile::new(signed, text.attachment)?;
+            let noted = read_text(&path.with_extension(SEALED)).unwrap_or_default();
+            Ok(PlanFile { seal_sent: text.seal_sent || noted.trim() == file.hex_id(), ..file })
         });
         file.map_err(|why: String| {
             bad_input(format!("cannot use the plan {}: {why}", path.display()))
@@ -103,6 +111,10 @@ impl PlanFile {
     /// The settings with which the cluster began, or begins now.
     pub fn first_settings(&self) -> Option<FirstSettings> {
         ClusterOrigin::of(self.new.id()).first_settings(&self.attachment.settings).ok()?
+    }
+
+    fn hex_id(&self) -> String {
+        hex::encode(self.new.id().0)
     }
 
     pub fn plan(&self) -> &Plan {
@@ -135,6 +147,7 @@ impl LockedFolder {
         }
         let (plan, attachment) = (file.signed.encode(), file.attachment.clone());
         let text = Text { seal_sent: false, plan, attachment };
+        steps::remove(&plan_path(&self.paths).with_extension(HOSTS))?;
         folder::write_toml(&self.paths, &plan_path(&self.paths), &text)
     }
 
@@ -145,11 +158,11 @@ impl LockedFolder {
         if stored.signed != file.signed {
             bail!("nothing was sealed, because another command has replaced {}", path.display());
         }
-        if stored.seal_sent {
-            return Ok(());
+        if !stored.seal_sent {
+            let text = format!("seal_sent = true\n{}", read_text(&path)?);
+            folder::write(&self.paths, &path, text.as_bytes())?;
         }
-        let text = format!("seal_sent = true\n{}", read_text(&path)?);
-        folder::write(&self.paths, &path, text.as_bytes())
+        folder::write(&self.paths, &path.with_extension(SEALED), file.hex_id().as_bytes())
     }
 
     /// Writes the backup that hosts get with the plan, and returns its path.
@@ -164,8 +177,10 @@ impl LockedFolder {
     /// The change is done.
     pub fn remove_plan(&self) -> Result<()> {
         let path = plan_path(&self.paths);
-        steps::remove(&path.with_extension("backup"))
-            .and_then(|()| steps::remove(&path))
+        let remove = |extension| steps::remove(&path.with_extension(extension));
+        ["backup", SEALED, HOSTS, "toml"]
+            .into_iter()
+            .try_for_each(remove)
             .context("cannot remove plan.toml")
     }
 }

@@ -12,10 +12,13 @@ use std::{fs, io};
 use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::User;
-use shared_registers::cluster::{Cluster, HostKeys, Paths, Retired, ServerSettings, load_keys};
+use shared_registers::cluster::{
+    Cluster, HostKeys, Paths, Retired, ServerSettings, load_keys, marks,
+};
 use shared_registers::ids::ServerId;
 
 use crate::bundle::{Bundle, Party, Writer};
+use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::{cannot_replace, is_plain_name};
 use crate::shell::quote_path;
@@ -103,6 +106,8 @@ fn check_files(paths: &Paths, id: ServerId) -> Result<()> {
     load_keys::<HostKeys>(&paths.host_keys(id))?;
     KeyScheme::of(&Cluster::load(paths)?).check_guest(paths, id)?;
     ServerSettings::load(paths)?;
+    ClusterText::load(paths)?.first_settings()?;
+    marks::check(paths)?;
     Retired::load(paths)?;
     clients::check_list(paths)
 }

@@ -9,7 +9,7 @@ use toml_edit::{DocumentMut, value};
 
 use crate::files::read_text;
 use crate::new_folder::add_file;
-use crate::{LockedFolder, folder};
+use crate::{LockedFolder, folder, kept};
 
 const NEW: &str = "\
 # Settings of the DifATo server on this machine. Copy this file to each host. Hosts may differ.
@@ -62,10 +62,35 @@ pub(crate) fn write(
     add_file(paths, &paths.server_toml(), text.as_bytes())
 }
 
+/// The text of a folder's settings for another folder, with the lines that it has lost and that the
+/// folder has [`kept`]. `None` if it has lost none, or has a mistake.
+pub fn completed(paths: &Paths) -> Result<Option<String>> {
+    let Ok(settings) = ServerSettings::load(paths) else { return Ok(None) };
+    let mut file = read_file(paths)?;
+    let before = file.len();
+    for (key, is_on, on) in [
+        ("wall", paths.had(kept::VM).exists(), value("vm")),
+        ("wall", paths.had(kept::WALL).exists(), value("sandbox")),
+        ("record_tags", settings.record_tags, value(true)),
+        ("always_sync_first", settings.always_sync_first, value(true)),
+    ] {
+        if is_on {
+            file.entry(key).or_insert(on);
+        }
+    }
+    Ok((file.len() > before).then(|| file.to_string()))
+}
+
+fn read_file(paths: &Paths) -> Result<DocumentMut> {
+    let path = paths.server_toml();
+    Ok(if path.exists() { read_text(&path)?.parse()? } else { DocumentMut::new() })
+}
+
 /// The text of a folder's settings, if the defaults would have a weaker wall.
 pub fn with_wall_vm(paths: &Paths) -> Result<Option<String>> {
-    let is_vm = ServerSettings::load(paths)?.isolation == Some(Isolation::Vm);
-    is_vm.then(|| read_text(&paths.server_toml())).transpose()
+    let named = ServerSettings::load(paths)?.isolation;
+    let is_vm = named.map_or_else(|| paths.had(kept::VM).exists(), |wall| wall == Isolation::Vm);
+    is_vm.then(|| completed(paths)?.map_or_else(|| read_text(&paths.server_toml()), Ok)).transpose()
 }
 
 /// As [`with_wall_vm`], on a host. If its file names no wall or has a mistake, its last guest counts.
@@ -92,8 +117,7 @@ impl LockedFolder {
     pub fn complete_server_settings(&self, sandbox: bool) -> Result<()> {
         let path = self.paths.server_toml();
         ServerSettings::load(&self.paths)?;
-        let old = if path.exists() { read_text(&path)? } else { String::new() };
-        let mut file: DocumentMut = old.parse()?;
+        let mut file = read_file(&self.paths)?;
         file.entry("record_tags").or_insert(value(true));
         if sandbox {
             file.entry("wall").or_insert(value("sandbox"));

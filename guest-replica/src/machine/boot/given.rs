@@ -12,6 +12,8 @@ use super::VmError;
 const FOLDER: &str = "/given";
 /// The cluster's shared configuration.
 pub(crate) const CLUSTER: &str = "cluster.toml";
+/// The copy of the first settings. It has the same name in a cluster's folder.
+pub(crate) const FIRST_SETTINGS: &str = "first-settings";
 /// This guest's keys.
 pub(crate) const KEYS: &str = "guest.key";
 

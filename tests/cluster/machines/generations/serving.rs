@@ -21,7 +21,7 @@ fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
     // G9: the keys that `init` has made for the servers are never used.
     assert!(fleet.change("").contains("has never run"));
     // From here on, the operator's folder is that of a cluster in the quick mode.
-    fleet.run("sed -i /^always_sync_first/d c/server.toml");
+    fleet.run("sed -i /^always_sync_first/s/true/false/ c/server.toml");
     fleet.run(
         "[ ! -e c/keys/host-0.key ]; difato client add --dir c --ssh
          difato client export --dir c --id 1,4 | difato client install - --dir app; cp -a app old",

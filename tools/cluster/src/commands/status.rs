@@ -87,7 +87,13 @@ impl Check {
             Source::Server(own) => {
                 let (now, id) = (own.check().await, own.id.index());
                 let own_verdict = Some(own.verdict(&now));
-                Check { asked: id..id + 1, own_verdict, ..Check::new(&own.folder.cluster, now) }
+                let notes = Vec::from_iter(operator_folder::lost_line(&own.folder));
+                Check {
+                    asked: id..id + 1,
+                    own_verdict,
+                    notes,
+                    ..Check::new(&own.folder.cluster, now)
+                }
             }
         }
     }
@@ -168,6 +174,7 @@ pub fn run(args: StatusArgs) -> Result<()> {
         // W9: the folder's owner reads the report. A container may forbid that change of user.
         let _ = Folder::become_owner(&args.dir);
     }
+    Folder::keep_settings(&args.dir);
     if args.watch {
         return watch::run(&args, source);
     }

@@ -4,10 +4,12 @@ use std::path::Path;
 
 use cluster_folder::Folder;
 use cluster_folder::admin::plan_path;
+use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::saved_keys::USUAL_NAME;
 use coordination_client::key_file::{self, KeyFile};
 use nix::unistd::{AccessFlags, access};
+use shared_registers::cluster::marks;
 
 use crate::health::outdated::Outdated;
 use crate::health::warnings::Warning;
@@ -27,7 +29,26 @@ pub(crate) fn warnings(dir: &Path, outdated: Option<&Outdated>) -> Vec<Warning> 
         .or_else(|| misplaced_keys(&folder))
         .or_else(|| outdated_file(&folder))
         .into_iter()
+        .chain(lost_line(&folder))
         .collect()
+}
+
+/// An edit has taken a line from `cluster.toml`.
+pub(crate) fn lost_line(folder: &Folder) -> Option<Warning> {
+    if let Err(error) = marks::check(&folder.paths) {
+        let what = "no server starts with this folder's settings".to_owned();
+        return Some(Warning { what, advice: error.to_string() });
+    }
+    if !folder.has_lost_first_settings() {
+        return None;
+    }
+    let advice = match ClusterText::load(&folder.paths).and_then(|text| text.first_settings()) {
+        Ok(Some(line)) => format!("programs of release 0.4 need it, so put it back: {line}"),
+        _ => "take it from another copy of that file".to_owned(),
+    };
+    let file = folder.paths.cluster_toml();
+    let what = format!("the line of the first settings in {} is lost or changed", file.display());
+    Some(Warning { what, advice })
 }
 
 /// The new generation serves, and the last steps are missing.

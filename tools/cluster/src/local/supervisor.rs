@@ -150,6 +150,7 @@ impl Supervisor {
         wall: Option<Wall>,
     ) -> Result<Supervisor> {
         let paths = Paths::new(dir);
+        Folder::keep_settings(dir);
         let mut this = Supervisor {
             members: Vec::new(),
             dir: dir.to_owned(),

@@ -30,7 +30,7 @@ use crate::error::bad_input;
 use crate::files::cannot_replace;
 use crate::replace::{move_into_place, replace};
 use crate::steps::{sync, sync_all};
-use crate::{Folder, KeyScheme, LockedFolder, host, steps};
+use crate::{Folder, KeyScheme, LockedFolder, host, kept, steps};
 
 impl Folder {
     pub fn list_path(&self) -> PathBuf {
@@ -231,12 +231,26 @@ impl LockedFolder {
         if let Some(files) = staged {
             sync_all(&staging, files).and_then(|()| sync(&keys)).map_err(cannot_write(&keys))?;
         }
+        if self.withdraws_a_key(&list.roster) {
+            self.withdraw_next_keys()?;
+        }
         self.write_keys(&self.list_path(), list.text()?.as_bytes())?;
         let unfinished = "the change is stored, but needs `difato client apply` to take effect";
         if staged.is_some() {
             self.move_staged(&list.roster).map_err(cannot_write(&keys)).context(unfinished)?;
         }
         self.write_derived(list).context(unfinished)
+    }
+
+    /// Whether this roster revokes or rotates a client of the folder's list.
+    fn withdraws_a_key(&self, new: &Roster) -> bool {
+        let old = self.list().ok().flatten().map(|list| list.roster);
+        new.members.iter().any(|(id, member)| {
+            match old.as_ref().and_then(|it| it.members.get(id)) {
+                Some(before) => before.key != member.key,
+                None => *id < self.cluster.clients || member.key.is_none(),
+            }
+        })
     }
 
     fn move_staged(&self, roster: &Roster) -> io::Result<()> {
@@ -279,7 +293,8 @@ impl LockedFolder {
         }
         let text = toml::to_string(&list.directory(&self.cluster))?;
         let text = format!("# Written by `difato client`. It holds no secrets.\n{text}");
-        self.write_keys(&directory::path(&self.paths), text.as_bytes())
+        self.write_keys(&directory::path(&self.paths), text.as_bytes())?;
+        kept::mark(&self.paths, kept::CLIENTS)
     }
 
     /// With a plan, they derive from client 0's key file, which the folder may lack.

@@ -20,10 +20,11 @@ use crate::files::cannot_replace;
 use crate::replace::move_into_place;
 use crate::space_keys::SpaceKeys;
 use crate::steps::{sync, sync_all};
-use crate::{Folder, LockedFolder, new_folder};
+use crate::{Folder, LockedFolder, kept, new_folder};
 
 /// Fails unless the folder has the keys of these clients, and none is revoked.
 pub fn check_keys(paths: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
+    directory::check_present(paths)?;
     let (cluster, changes) = (Cluster::load(paths)?, directory::load(paths)?);
     for id in ids {
         let client = directory::find(paths, &cluster, &changes, *id)?;
@@ -74,8 +75,10 @@ fn update(folder: &LockedFolder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Res
     let mut files = Vec::from_iter(party.files(&new).into_iter().zip(party.files(paths)));
     files.extend(is_later.then(|| (new.cluster_toml(), paths.cluster_toml())));
     files.retain(|(new, old)| new.exists() && read(new) != read(old));
-    let spaces = folder.newer_space_keys(&SpaceKeys::read(&new)?)?;
-    if files.is_empty() && spaces.is_empty() {
+    let offered = SpaceKeys::read(&new)?;
+    let spaces = folder.newer_space_keys(&offered)?;
+    let next = folder.newer_next_keys(&offered)?;
+    if files.is_empty() && spaces.is_empty() && next.is_empty() {
         return Err(bad_input(format!(
             "these keys are installed already in {at}, and nothing was changed"
         )));
@@ -83,10 +86,12 @@ fn update(folder: &LockedFolder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Res
     fs::create_dir_all(paths.keys()).map_err(cannot)?;
     // These come first, so that no new client is ever here without them.
     spaces.iter().try_for_each(|file| folder.set_space_key(file))?;
+    next.iter().try_for_each(|file| folder.set_next_key(file))?;
     (files.iter().try_for_each(|(new, old)| move_into_place(paths, new, old)))
         .and_then(|()| sync(&paths.keys()))
         .and_then(|()| sync(paths.dir()))
-        .map_err(cannot)
+        .map_err(cannot)?;
+    kept::update(paths)
 }
 
 /// Whether a plan has replaced the cluster of this clients' folder by `cluster`.

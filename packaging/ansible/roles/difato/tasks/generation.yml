@@ -13,8 +13,10 @@
     quiet: true
 
 - name: Look for an unfinished change
-  ansible.builtin.command:
-    argv: [grep, --quiet, --line-regexp, --fixed-strings, "{{ difato_note }}", "{{ difato_plan }}"]
+  ansible.builtin.shell: >-
+    test -e {{ difato_plan | quote }} &&
+    grep --quiet --line-regexp --fixed-strings {{ difato_note | quote }}
+    {{ difato_plan | quote }} {{ difato_note_copy | quote }}
   delegate_to: localhost
   become: false
   run_once: true # noqa: run-once[task]

@@ -38,6 +38,7 @@
       awk -v to="$offers" 'BEGIN {RS = "\f"} {print >(sprintf("%s/%02d", to, NR))}'
       difato cluster plan --dir {{ difato_dir | quote }} "$offers"/*
       echo {{ difato_note | quote }} >>{{ difato_plan | quote }}
+      echo {{ difato_note | quote }} >{{ difato_note_copy | quote }}
     stdin: "{{ difato_hosts | map('extract', hostvars, ['difato_offer', 'stdout']) | join('\f') }}"
   delegate_to: localhost
   become: false

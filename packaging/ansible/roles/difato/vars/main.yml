@@ -24,7 +24,8 @@ difato_ids: "{{ groups.difato | map('extract', hostvars, 'difato_id') | map('int
 difato_hosts: "{{ difato_ids | zip(groups.difato) | sort | map('last') | list }}"
 difato_all_hosts_answer: "{{ ansible_play_hosts | length == groups.difato | length }}"
 difato_plan: "{{ difato_dir }}/plan.toml"
-# The last line of a plan that the play has made.
+# The last line of a plan that the play has made. A second file has it too, and goes with that plan.
+difato_note_copy: "{{ difato_dir }}/plan.hosts"
 difato_note: "# For {{ difato_hosts | join(' ') }}"
 # A host's copy of the plan, and in `said` the output and the exit code of its switch.
 difato_work: /run/difato-change

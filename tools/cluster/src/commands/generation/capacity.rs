@@ -1,11 +1,13 @@
 //! Compares the capacity with the machines of a plan (U11). Their offers go in. The first settings
 //! of a cluster that has never run come out, and warnings.
 
+use std::path::PathBuf;
+
 use anyhow::Result;
 use cluster_folder::admin::Admin;
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::plan_file::PlanFile;
-use cluster_folder::state::backup::Backup;
+use cluster_folder::state::loaded::StateFacts;
 
 use super::offer::Offer;
 use super::sealing;
@@ -14,6 +16,22 @@ use crate::health::level::Level;
 use crate::output;
 use crate::remote::ssh;
 use crate::session::Operator;
+
+/// An offer without its room is of release 0.3, or a tool has dropped that comment from its file.
+/// Only the operator can tell which, so the cluster must not lose its capacity for it.
+pub(super) fn check_files(admin: &Admin, files: &[PathBuf], offers: &[Offer]) -> Result<()> {
+    let Some((file, _)) = files.iter().zip(offers).find(|(_, offer)| offer.room.is_none()) else {
+        return Ok(());
+    };
+    if ClusterText::load(&admin.paths)?.first_settings()?.is_none() {
+        return Ok(());
+    }
+    Err(bad_input(format!(
+        "{} lacks its last line, a comment on the host's memory; copy the file unchanged, or \
+         upgrade that host if it runs release 0.3",
+        file.display()
+    )))
+}
 
 /// Fits the `settings` of a cluster that has never run to its machines.
 pub(super) fn choose(settings: &mut ClusterText, offers: &[Offer], is_vm: bool) -> Result<()> {
@@ -53,13 +71,13 @@ pub(super) fn warn(
     admin: &Admin,
     file: &PlanFile,
     offers: &[Offer],
-    backup: Option<&Backup>,
+    backup: Option<&StateFacts>,
 ) -> Result<()> {
     let new = Vec::from_iter(file.new.servers.iter().zip(offers).filter(|it| !file.stays(it.0)));
     let mut level = file.first_settings().map_or(0, |first| u64::from(first.level));
     let capacity = match backup {
         _ if new.is_empty() => None,
-        Some(backup) => backup.try_capacity()?,
+        Some(backup) => backup.capacity,
         None if file.needs_seal() => {
             let reports = sealing::query(&Operator::of_client_0(&file.old, &admin.client_0)?)?;
             level = Level::of(&reports).map_or(level, |now| now.level);

@@ -12,6 +12,7 @@ use cluster_folder::files::read_text;
 use cluster_folder::plan_file::{Attachment, PlanFile};
 use cluster_folder::shell::quote_path;
 use cluster_folder::state::backup::Backup;
+use cluster_folder::state::loaded::LoadedBackup;
 use cluster_folder::{Folder, clients, server_settings, state};
 use protocol::generation::{Origin, Plan, PlannedServer, SignedPlan, seal};
 use shared_registers::cluster::{Cluster, decode};
@@ -20,7 +21,7 @@ use shared_registers::limits::MAX_SERVERS;
 
 use super::args::PlanArgs;
 use super::offer::{Offer, PresentServer, settings_digest};
-use super::{capacity, replaced, sealing};
+use super::{capacity, replaced, restoring, sealing};
 use crate::commands::generation::description::describe;
 use crate::commands::generation::{lost_folder, new_settings};
 use crate::error::bad_input;
@@ -32,15 +33,17 @@ use crate::{addresses, output};
 pub fn run(args: &PlanArgs) -> Result<()> {
     let read = |path: &Path| Offer::parse(&read_text(path)?, &path.display().to_string());
     let offers = args.offers.iter().map(|path| read(path)).collect::<Result<Vec<_>>>()?;
-    let read_backup = |file| Backup::read_for(&args.dir, file, args.before);
-    let backup = args.backup.as_deref().map(read_backup).transpose()?;
-    let restored = backup.as_ref().map(Backup::describe).unwrap_or_default();
     let saved = args.keys.read()?;
-    let admin = lost_folder::open(&args.dir, saved.as_ref(), backup.as_ref())?;
+    let read_backup = |file| restoring::load(&args.dir, file, args.before, saved.as_ref());
+    let backup = args.backup.as_deref().map(read_backup).transpose()?;
+    let restored = backup.as_deref().map(Backup::describe).unwrap_or_default();
+    let admin = lost_folder::open(&args.dir, saved.as_ref(), backup.as_deref())?;
     Folder::become_owner(&args.dir)?;
+    let closed = restoring::block_spaces(&admin, backup.as_ref())?;
     sealing::check_replaceable(&admin, backup.is_some())?;
+    capacity::check_files(&admin, &args.offers, &offers)?;
     let file = make(&admin, &offers, backup.as_ref(), args.older_clients)?;
-    let description = restored + &describe(&file, &admin, &offers);
+    let description = restored + &closed + &describe(&file, &admin, &offers);
     let path = plan_path(&admin.paths);
     match PlanFile::read(&path) {
         // Hosts may wait with it already.
@@ -83,9 +86,11 @@ pub(super) fn check_count(n: usize) -> Result<()> {
 pub(super) fn make(
     admin: &Admin,
     offers: &[Offer],
-    backup: Option<&Backup>,
+    backup: Option<&LoadedBackup>,
     older_clients: bool,
 ) -> Result<PlanFile> {
+    let facts = backup.map(|loaded| &loaded.facts);
+    let backup = backup.map(|loaded| &**loaded);
     check_offers(admin, offers)?;
     let staying = if backup.is_some() { Vec::new() } else { staying(admin, offers)? };
     let (origin, mut settings) = match backup {
@@ -137,7 +142,7 @@ pub(super) fn make(
         replaced::check_stopped(admin, &file)?;
     }
     addresses::warnings(&file.new.servers).iter().for_each(|warning| output::eprint(warning));
-    capacity::warn(admin, &file, offers, backup)?;
+    capacity::warn(admin, &file, offers, facts)?;
     Ok(file)
 }
 
@@ -231,12 +236,6 @@ fn check_staying(cluster: &Cluster, staying: &[Staying<'_>]) -> Result<()> {
 
 fn settings_of(admin: &Admin, backup: &Backup) -> Result<ClusterText> {
     let mut settings = backup.settings().clone();
-    if first_id(&settings.cluster()?) != first_id(&admin.cluster) {
-        return Err(bad_input(format!(
-            "the backup is of another cluster than {}",
-            admin.paths.dir().display()
-        )));
-    }
     settings.take_trusted_lines(&ClusterText::load(&admin.paths)?)?;
     Ok(settings)
 }

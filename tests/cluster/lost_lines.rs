@@ -1,0 +1,184 @@
+//! Tests folders whose files have lost comments or lines (R10, U11).
+
+use std::fs;
+use std::path::Path;
+
+use shared_registers::cluster::{Durability, Paths, ServerSettings};
+use testing::processes::command::{CommandLine, CommandOutput};
+use testing::processes::permit::Permit;
+use testing::processes::{Builder, Folder, Role, path};
+
+use crate::DIFATO;
+use crate::backup::{back_up, restore};
+use crate::power::reboot;
+use crate::up::{interrupt, up};
+
+/// No search finds this capacity, so only the copy has it.
+const ODD_CAPACITY: &str = "123456789";
+
+fn service() -> Builder {
+    Builder::new(DIFATO).application("coordination")
+}
+
+/// Reads and writes a file as a tool for TOML does.
+pub(crate) fn rewrite(file: &Path) {
+    let table: toml::Table = fs::read_to_string(file).unwrap().parse().unwrap();
+    fs::write(file, table.to_string()).unwrap();
+}
+
+/// Runs a script beside the cluster's folder `c`.
+fn script(folder: &Folder, text: &str) -> CommandOutput {
+    let text = format!(r#"cd "$1"; difato() {{ "$0" "$@"; }}; {text}"#);
+    CommandLine::new("sh", ["-ec", &text, DIFATO, path(folder.beside())]).run()
+}
+
+#[track_caller]
+fn refuses(folder: &Folder, text: &str, cause: &str) -> String {
+    let said = script(folder, text);
+    assert!(said.code == Some(2) && said.stderr.contains(cause), "{said}");
+    said.stderr
+}
+
+#[test]
+fn without_comments_guests_start_and_backups_and_bundles_are_whole() {
+    let _permit = Permit::wait();
+    let folder = service().encrypted().capacity(ODD_CAPACITY).init();
+    let running = up(&folder);
+    folder.command("put", &["k", "v"]).done();
+    rewrite(&folder.paths().cluster_toml());
+    rewrite(&folder.paths().server_toml());
+    let (backup, _) = back_up(&folder, "backup");
+    interrupt(running);
+
+    let running = up(&folder);
+    assert_eq!(folder.command("get", &["k"]).done(), "v\n");
+    let status = folder.command("status", &[]).stdout;
+    assert!(status.contains("put it back: # first-settings: level="), "{status}");
+    interrupt(running);
+    for party in ["client", "server"] {
+        let steps = format!(
+            "difato {party} export --dir c --id 1 | difato {party} install - --dir {party}
+             grep '^# first-settings:' {party}/cluster.toml
+             cmp c/first-settings {party}/first-settings"
+        );
+        script(&folder, &steps).done();
+    }
+
+    restore(&folder, &[&backup]);
+    script(&folder, "cp client/keys/spaces/* c/keys/spaces").done();
+    rewrite(&folder.paths().cluster_toml());
+    let running = up(&folder);
+    assert_eq!(folder.command("get", &["k"]).done(), "v\n");
+    interrupt(running);
+}
+
+/// No server runs, so a request that was sent would get no answer.
+#[test]
+fn a_client_without_the_comment_and_the_key_sends_nothing() {
+    let folder = service().encrypted().init();
+    script(&folder, "rm -r c/keys/spaces; sed -i s/=true/=false/ c/cluster.toml").done();
+    let put = "difato put --dir c k v";
+    refuses(&folder, put, "it is encrypted, and its key file");
+    rewrite(&folder.paths().cluster_toml());
+    refuses(&folder, put, "it is encrypted, and its key file");
+    fs::remove_file(folder.dir.join("first-settings")).unwrap();
+    refuses(&folder, put, "does not say whether it is encrypted");
+}
+
+#[test]
+fn a_folder_that_has_lost_both_places_gets_the_settings_from_the_id() {
+    let _permit = Permit::wait();
+    for builder in [service(), service().encrypted()] {
+        let folder = builder.init();
+        script(&folder, "mv c/first-settings .; sed -i '/^#/d' c/cluster.toml").done();
+        let running = up(&folder);
+        script(&folder, "cmp first-settings c/first-settings; rm c/first-settings").done();
+        folder.command("put", &["k", "v"]).done();
+        interrupt(running);
+    }
+}
+
+#[test]
+fn two_servers_whose_file_names_only_the_wall_go_on_after_a_blackout() {
+    let mut cluster = service().start();
+    cluster.kill_all();
+    // A folder of release 0.4 has no marks.
+    script(&cluster.folder, r#"rm c/.had-*; echo 'wall = "sandbox"' >c/server.toml"#).done();
+    let settings = ServerSettings::load(&cluster.folder.paths()).unwrap();
+    assert!(settings.always_sync_first && settings.record_tags);
+    let mut cluster = cluster.serving();
+    assert!(cluster.folder.paths().had("always_sync_first").exists());
+    cluster.folder.command("put", &["k", "v"]).done();
+    cluster.kill_all();
+    for id in [1, 2] {
+        reboot(&cluster, id);
+        cluster.start(Role::Host, id);
+        cluster.start(Role::Guest, id);
+    }
+    assert_eq!(cluster.folder.command("get", &["k"]).done(), "v\n");
+}
+
+#[test]
+fn only_an_explicit_value_weakens_a_server_and_its_bundle() {
+    let folder = Builder::new(DIFATO).init();
+    let first = ServerSettings::load(&folder.paths()).unwrap();
+    let installed = |edit: &str| {
+        let install = "difato server export --dir c --id 0 | difato server install - --dir host";
+        script(&folder, &format!("{edit}; rm -rf host; {install}")).done();
+        ServerSettings::load(&Paths::new(folder.beside().join("host"))).unwrap()
+    };
+    for edit in ["rm c/server.toml", "touch c/server.toml"] {
+        assert_eq!(installed(edit), first, "{edit}");
+        refuses(&folder, "difato server run --dir c --id 1", "names no wall");
+    }
+    let quick = installed("echo always_sync_first = false >c/server.toml");
+    assert!(!quick.always_sync_first && quick.record_tags);
+    // A folder of release 0.2 keeps its mode.
+    assert_eq!(installed("rm c/server.toml c/.had-*"), ServerSettings::default());
+}
+
+#[test]
+fn no_host_starts_with_a_weaker_default_and_a_backup_keeps_the_durability() {
+    let mut cluster = service().start();
+    cluster.folder.command("put", &["k", "v"]).done();
+    script(&cluster.folder, "cp c/cluster.toml whole").done();
+    for key in ["change_cap_ms", "durability"] {
+        let folder = &cluster.folder;
+        script(folder, &format!("grep -v ^{key} whole >new; mv new c/cluster.toml")).done();
+        let cause = format!("has lost its `{key}` line");
+        refuses(folder, "difato host-agent --dir c --id 0", &cause);
+        assert!(folder.command("status", &[]).stdout.contains(&cause));
+    }
+    let (backup, _) = back_up(&cluster.folder, "backup");
+    cluster.kill_all();
+    restore(&cluster.folder, &[&backup]);
+    assert_eq!(cluster.folder.description().limits.durability, Durability::Disk);
+}
+
+#[test]
+fn a_lost_file_of_the_client_list_revives_no_key() {
+    let folder = service().init();
+    script(&folder, "difato client revoke 2 --dir c; rm c/clients.toml c/keys/host-0.clients")
+        .done();
+    refuses(&folder, "difato get --dir c k", "clients.toml is missing");
+    refuses(&folder, "difato client export --dir c --id 2 >bundle", "clients.toml is missing");
+    let said = refuses(&folder, "difato host-agent --dir c --id 0", "host-0.clients is missing");
+    script(&folder, said.split('`').nth(1).unwrap()).done();
+    script(&folder, "ls c/clients.toml c/keys/host-0.clients").done();
+}
+
+#[test]
+fn an_offer_without_its_comment_takes_no_capacity_from_a_new_cluster() {
+    let folder = service().f(0).init();
+    let server = folder.description().servers[0];
+    let addresses = format!("--trusted {} --payload {}", server.trusted, server.payload);
+    script(&folder, &format!("difato server prepare --dir h {addresses} >whole; cp whole cut"))
+        .done();
+    rewrite(&folder.beside().join("cut"));
+    refuses(&folder, "difato cluster plan --dir c cut", "cut lacks its last line");
+    rewrite(&folder.paths().cluster_toml());
+    script(&folder, "difato cluster plan --dir c whole").done();
+    rewrite(&folder.dir.join("plan.toml"));
+    script(&folder, "difato server switch --dir h c/plan.toml; grep '^# first-s' h/cluster.toml")
+        .done();
+}
