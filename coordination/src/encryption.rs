@@ -7,11 +7,13 @@
 //! |---|---|
 //! | `space_key` | the key, and the bytes of one value |
 //! | `requests`, `answers` | all values of a request, and of an answer |
+//! | `resealing` | the values of a space that gets a new key |
 //! | `comparison` | a test of values |
 
 mod answers;
 mod comparison;
 mod requests;
+mod resealing;
 mod space_key;
 
 pub use comparison::{Comparison, tests_of_values};

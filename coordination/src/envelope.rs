@@ -111,6 +111,8 @@ pub enum Objection {
     Stale,
     /// The policy has another stamp.
     OldPolicy,
+    /// The space is about to get a new key, and takes no write for a moment.
+    Held,
 }
 
 /// The operand of a test of values in an encrypted space: the client has read them, and decided.

@@ -14,7 +14,7 @@ use crate::limits::{
     LEASES_PER_CLIENT, MAX_IMPORTED_NUMBER, MAX_LISTED_CLIENTS, MAX_STEPS, MAX_TTL_MS,
 };
 use crate::validation::{self, at_most, require};
-use crate::{Capacity, Entry, Error, Key, KeyId, LeaseId, Measure, Mistake, Revision};
+use crate::{Capacity, CopyStep, Entry, Error, Key, KeyId, LeaseId, Measure, Mistake, Revision};
 
 /// One step of an import. Variants and fields keep their order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +58,9 @@ pub enum ImportStep {
     /// From level 3 on: up to [`LEASES_PER_CLIENT`] leases besides those of `Finish`. They begin
     /// together with those.
     Leases(#[serde(deserialize_with = "crate::codec::counted")] Vec<(LeaseId, u64)>),
+    /// From level 3 on: a step of a conversion while programs run, in place of `Entries` and
+    /// `FinishConversion`. A [`CopyPage`](crate::CopyPage) follows its answer.
+    Copy(CopyStep),
 }
 
 /// A write or a deletion.
@@ -123,6 +126,10 @@ impl ImportStep {
                     at_most(readers as u64, MAX_LISTED_CLIENTS as u64, Measure::Clients)?;
                     require(entry.lease != Some(0), Mistake::ZeroLease)
                 })
+            }
+            // A page has so many entries, and as many waits.
+            ImportStep::Copy(step) => {
+                at_most(step.values.len() as u64, 2 * MAX_STEPS as u64, Measure::Steps)
             }
             ImportStep::Abort
             | ImportStep::Policy(_)

@@ -144,6 +144,9 @@ pub enum LargeRequest {
     /// requests, each with its own envelope and a batch that [fits](Batch::fits_bundle). Answer:
     /// `Done`, with [their replies](crate::Reply::decode_with_bundle).
     Bundle(#[serde(deserialize_with = "crate::codec::counted")] Vec<Bytes>),
+    /// From level 3 on: estimates the data at the end of a conversion of this space (right
+    /// `administer`). Answer: as for `Level`.
+    LevelWithCopy(String),
 }
 
 impl Batch {

@@ -13,6 +13,8 @@ pub const LEVEL: u32 = 3;
 pub const ENCRYPTION_LEVEL: u32 = 2;
 /// From this level on, leases are renewed in bundles, and their number follows the capacity.
 pub const MANY_LEASES_LEVEL: u32 = 3;
+/// From this level on, a space can get a new key while programs write to it.
+pub const LIVE_CONVERSION_LEVEL: u32 = 3;
 
 /// The level of the service, and how much of its capacity is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

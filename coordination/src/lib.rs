@@ -8,7 +8,7 @@
 //! | `key`, `range` | keys, and the ways to name several of them |
 //! | `batch`, `request`, `options` | what a client asks |
 //! | `large`, `import` | the options and requests of a cluster with large limits |
-//! | `envelope` | what servers see of an encrypted space |
+//! | `envelope`, `copy` | what servers see of an encrypted space, and of its new key |
 //! | [`encryption`] | what clients do in an encrypted space |
 //! | `query` | the reads that need no ordering |
 //! | `reply`, `error` | what the service answers |
@@ -24,6 +24,7 @@
 
 mod batch;
 mod codec;
+mod copy;
 pub mod encryption;
 mod envelope;
 mod error;
@@ -53,6 +54,7 @@ mod wire;
 
 pub use batch::{Batch, Compare, Content, Delete, Get, LeaseChange, Operation, Put, Subject, Test};
 pub use bytes::Bytes;
+pub use copy::{CopyPage, CopyStage, CopyStep, StoredValue};
 pub use envelope::{ENCRYPTION_BYTES, Envelope, Guard, KeyId, Objection, Protection, Stamp};
 pub use error::{Action, Capacity, Error, Measure, Mistake, Taken};
 pub use feed::{FeedCursor, FeedPage, FeedPoll};

@@ -165,6 +165,10 @@ pub const KEPT_DEAD_PART: usize = 16;
 
 /// An import ends if it takes no step for this many microseconds of the lease clock.
 pub const IMPORT_PAUSE_US: u64 = 60_000_000;
+/// A conversion holds the writes of its space for at most so many microseconds of the lease clock.
+pub const HOLD_US: u64 = 1_500_000;
+/// Items of the state that one step of a copy examines for its page.
+pub const EXAMINED_PER_COPY: usize = 50_000;
 /// The highest revision or version that an import brings. JSON holds such a number exactly.
 pub const MAX_IMPORTED_NUMBER: u64 = 1 << 53;
 

@@ -27,6 +27,8 @@ pub(crate) struct Rules {
     pub(crate) has_many_leases: bool,
     /// Writes can share one request.
     pub(crate) knows_bundled_writes: bool,
+    /// A space can get a new key while programs write to it.
+    pub(crate) converts_live: bool,
 
     /// The most bytes that the service stores.
     pub(crate) total_bytes: u64,
@@ -74,6 +76,7 @@ pub(crate) const SMALL: Rules = Rules {
     has_feeds: false,
     has_many_leases: false,
     knows_bundled_writes: false,
+    converts_live: false,
     total_bytes: TOTAL_BYTES,
     total_includes_history: true,
     space_bytes: TOTAL_BYTES,
@@ -129,6 +132,7 @@ const LEVEL_3: Rules = Rules {
     has_feeds: true,
     has_many_leases: true,
     knows_bundled_writes: true,
+    converts_live: true,
     ..LEVEL_2
 };
 

@@ -19,12 +19,14 @@
 //! | `collecting`, `lanes` | how they get it, and which of their processes does |
 //! | `restoring`, `importing` | a restored backup, and entries from elsewhere |
 //! | `protection`, `converting` | encrypted spaces, and how a space gets a new key |
+//! | `copying`, `switching` | how it gets one while programs run |
 
 mod budget;
 mod capacity;
 mod collecting;
 mod conditions;
 mod converting;
+mod copying;
 mod defragmentation;
 mod dispatch;
 mod entries;
@@ -50,6 +52,7 @@ mod sorted;
 mod space;
 mod spaces;
 mod store;
+mod switching;
 mod tickets;
 mod waits;
 mod watches;

@@ -479,6 +479,24 @@ canaries! {
     S7AnyVerdict,
     /// S8: a conversion takes effect although the space has moved on.
     S8AnyRevision,
+    /// S11: any administrator copies the entries of other clients.
+    S11AnyCopier,
+    /// S11: a copy takes effect although it lacks a write.
+    S11MissesWrites,
+    /// S11: a copy keeps the entries that were deleted meanwhile.
+    S11KeepsDeleted,
+    /// S12: a hold does not expire.
+    S12EndlessHold,
+    /// S12: a hold refuses renewals.
+    S12HoldsRenewals,
+    /// S12: a copy takes effect after its hold has expired.
+    S12SwitchesLate,
+    /// S13: the waits for a lock lose their order at the switch.
+    S13AnyOrder,
+    /// S13: a wait keeps its value under the old key.
+    S13OldValue,
+    /// S13: a watch goes on behind changes that it has not sent.
+    S13SkipsChanges,
     /// A2: the service takes a request that was checked under an earlier policy.
     A2AnyStamp,
     /// A4: a watch outlives its policy.

@@ -33,9 +33,9 @@ replace_a_spaces_key() {
     local commands
     say "a space gets a new key"
     mapfile -t commands < <(commands_under 'Encrypt a space, or replace its key')
-    expect 'under key 2-' operator "${commands[0]}"
-    expect_failure outdated operator 'ssh app difato get greeting'
-    expect '' operator "$(printf '%s\n' "${commands[@]:1}")"
+    expect 'prepared key 2-' operator "${commands[0]}"
+    expect hello operator 'ssh app difato get greeting'
+    expect 'under key 2-' operator "$(printf '%s\n' "${commands[@]:1}")"
     expect hello operator 'ssh app difato get greeting'
 }
 

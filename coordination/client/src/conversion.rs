@@ -1,22 +1,27 @@
-//! Gives a space a new key, and keeps its entries (S8). Its values go in under the old key or under
-//! none, and come out under the new one.
+//! Gives a space a new key, and keeps its entries (S8, S11, S12). Its values go in under the old
+//! key or under none, and come out under the new one.
 //!
-//! Each round lists the keys, and copies the entries that differ from the copy. The service takes
-//! the copy only if the space has not changed since that list.
+//! The service hands out what the copy lacks, and holds writes for the last round trip. A cluster
+//! at level 2 cannot do that, so `rounds` converts a space there that nobody writes to.
 
-use std::collections::BTreeMap;
+mod rounds;
+
 use std::sync::Arc;
 use std::time::Instant;
 
 use coordination::encryption::SpaceKey;
-use coordination::{Guard, ImportStep, Stamp};
+use coordination::level::LIVE_CONVERSION_LEVEL;
+use coordination::{CopyStage, CopyStep, Guard, ImportStep, LargeRequest, Stamp};
 
 use crate::encrypting::nonces;
-use crate::limits::{CONVERSION_PATIENCE, CONVERSION_READS, IMPORT_STEP_BYTES, RETRY_PAUSE};
-use crate::{
-    Answer, Batch, Entry, Error, Get, Import, Key, Measure, Outcome, Range, Refusal, Result,
-    Revision, Space, SpaceRequest,
-};
+use crate::limits::{CONVERSION_PASSES, CONVERSION_PATIENCE, PAUSE_AFTER_HOLD, REPORTED_UNOPENED};
+use crate::transport::{Payload, Place, Replied};
+use crate::{Error, Import, Key, LevelInfo, Result, Space};
+
+const TOO_BUSY: Error = Error::Usage(
+    "the space keeps its key, because the copy did not catch up with its writers; try again nearer \
+     to the servers, or under less load",
+);
 
 /// A conversion that has begun. Until it has finished, the space is as it was.
 pub struct Conversion {
@@ -24,13 +29,23 @@ pub struct Conversion {
     space: Space,
     import: Import,
     key: Arc<SpaceKey>,
-    /// The entries of the copy, each with the revision that last changed it.
-    copied: BTreeMap<Key, Revision>,
+    is_live: bool,
+}
+
+/// The result of a conversion.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Converted {
+    /// The number of entries.
+    pub entries: usize,
+    /// The first few entries that did not open with the old key. They keep their bytes.
+    pub unopened: Vec<Key>,
 }
 
 impl Space {
-    /// Begins a conversion to the key `to`, and ends any other import into this space. It needs
-    /// the rights `administer` and `read`. Only client 0 can convert other clients' entries.
+    /// Begins a conversion to the key `to`, and ends any other import into this space. Client 0
+    /// needs no right from level 3 on. Another client needs `administer` and `read`, and must own
+    /// all entries.
     ///
     /// `from` says how to read the values, whatever this client's files say. **Never take it from
     /// the servers:** they could have their forgeries encrypted.
@@ -40,124 +55,124 @@ impl Space {
         to: Arc<SpaceKey>,
     ) -> Result<Conversion> {
         let space = Space { given: Some(from), guard: None, ..self.clone() };
+        let is_live = self.converts_live().await?;
         let import = Import::begin(&space, ImportStep::BeginConversion(to.id())).await?;
-        Ok(Conversion { space, import, key: to, copied: BTreeMap::new() })
+        Ok(Conversion { space, import, key: to, is_live })
+    }
+
+    /// Checks that the space has the key `from`. From level 3 on, it also checks the right
+    /// `administer`, and estimates the cluster's data at the end of a conversion.
+    pub async fn check_conversion(&self, from: Option<Arc<SpaceKey>>) -> Result<Option<LevelInfo>> {
+        let space = Space { given: Some(from), guard: None, ..self.clone() };
+        if !self.converts_live().await? {
+            return space.info().await.map(|_| None);
+        }
+        let replied = space.send_large(&LargeRequest::LevelWithCopy(self.name().into())).await?;
+        replied.reply.answer?;
+        Ok(replied.level)
+    }
+
+    async fn converts_live(&self) -> Result<bool> {
+        Ok(self.coordination.level().await?.is_some_and(|now| now.level >= LIVE_CONVERSION_LEVEL))
+    }
+
+    /// Sends a request once, under this space's key.
+    pub(crate) async fn send_large(&self, request: &LargeRequest) -> Result<Replied> {
+        let mut payload = Payload::large(request, Place::InTurn);
+        if let Some(key) = self.pin()? {
+            payload = payload.within(self.envelope(&key));
+        }
+        self.send(payload).await
     }
 }
 
 impl Conversion {
     /// Copies the space, and puts the copy in its place. Returns the number of entries. `progress`
-    /// gets the entries that the present round has copied, and their number.
+    /// gets the entries that are copied, and the number of those to copy.
     ///
     /// # Errors
     ///
     /// Unless the error [may have happened](Error::may_have_happened), the space is as it was.
-    pub async fn finish(mut self, mut progress: impl FnMut(usize, usize)) -> Result<usize> {
-        let mut refused_at = None;
-        let error = loop {
-            match self.round(&mut progress).await {
-                Ok(()) => return Ok(self.copied.len()),
-                Err(
-                    Error::Contended | Error::OldPolicy | Error::Refused(Refusal::TooOld { .. }),
-                ) => {}
-                Err(error) => break error,
-            }
-            if refused_at.get_or_insert_with(Instant::now).elapsed() > CONVERSION_PATIENCE {
-                break Error::Usage("the space keeps changing; stop the programs that use it");
-            }
-            tokio::time::sleep(RETRY_PAUSE).await;
-        };
-        if !error.is_transient() {
-            self.import.abort().await;
+    pub async fn finish(self, progress: impl FnMut(usize, usize)) -> Result<usize> {
+        let converted = self.finish_if(progress, || Ok(())).await?;
+        for key in &converted.unopened {
+            tracing::warn!(%key, "a value did not open with the old key, and stays unreadable");
         }
-        Err(error)
+        Ok(converted.entries)
     }
 
-    async fn round(&mut self, progress: &mut impl FnMut(usize, usize)) -> Result<()> {
-        let (revision, current) = self.list().await?;
-        let gone = self.copied.keys().filter(|key| !current.contains_key(*key));
-        for key in Vec::from_iter(gone.cloned()) {
-            self.copied.remove(&key);
-            self.import.add_deletion(key).await?;
+    /// Like [`Self::finish`], but calls `check` just before the switch, and ends with its error.
+    pub async fn finish_if(
+        mut self,
+        mut progress: impl FnMut(usize, usize),
+        check: impl Fn() -> Result<()>,
+    ) -> Result<Converted> {
+        let result = match self.is_live {
+            true => self.copy_live(&mut progress, check).await,
+            false => self.copy_in_rounds(&mut progress, check).await,
+        };
+        if result.as_ref().is_err_and(|error| !error.is_transient()) {
+            self.import.abort().await;
         }
-        let differs = |(key, changed): &(Key, Revision)| self.copied.get(key) != Some(changed);
-        let mut wanted = Vec::from_iter(current.into_iter().filter(differs));
-        // A space with `drop_oldest` goes by the order in which its entries were stored.
-        wanted.sort_by_key(|(_, changed)| *changed);
-        self.copy(&wanted, progress).await?;
-        let (policy, stamp) = self.space.policy().await?.unzip();
-        // An empty one is copied too, if it is stored. It replaces that of an earlier round.
-        if let Some(policy) = policy.filter(|_| stamp != Some(Stamp::of(&[]))) {
+        result
+    }
+
+    async fn copy_live(
+        &mut self,
+        progress: &mut impl FnMut(usize, usize),
+        check: impl Fn() -> Result<()>,
+    ) -> Result<Converted> {
+        let old = self.space.pin()?;
+        let mut nonces = nonces()?;
+        let mut guard = self.copy_policy().await?;
+        let mut step = CopyStep::default();
+        let mut unopened = Vec::new();
+        let mut handled = 0;
+        let mut overdue_since: Option<Instant> = None;
+        while overdue_since.is_none_or(|since| since.elapsed() < CONVERSION_PATIENCE) {
+            if step.goal != CopyStage::Open {
+                overdue_since.get_or_insert_with(Instant::now);
+                check()?;
+            }
+            let sent = self.import.guarded_step(ImportStep::Copy(step.clone()), guard.clone());
+            let page = match sent.await {
+                Err(Error::OldPolicy) => {
+                    guard = self.copy_policy().await?;
+                    continue;
+                }
+                page => page?.ok_or(Error::WrongApplication)?,
+            };
+            if page.stage == CopyStage::Switched {
+                return Ok(Converted { entries: page.total as usize, unopened });
+            }
+            if page.stage == CopyStage::Open {
+                progress(page.copied.min(page.total) as usize, page.total as usize);
+            }
+            handled += page.entries.len() as u64;
+            if handled / CONVERSION_PASSES > page.total {
+                overdue_since.get_or_insert_with(Instant::now);
+            }
+            let has_expired = step.goal == CopyStage::Switched && page.stage == CopyStage::Open;
+            step = self.key.next_step(old.as_deref(), page, &mut nonces, |key| {
+                unopened.extend((unopened.len() < REPORTED_UNOPENED).then_some(key));
+            });
+            if has_expired {
+                // The writers get their turn, and the copy catches up before the next hold.
+                tokio::time::sleep(PAUSE_AFTER_HOLD).await;
+                step.goal = CopyStage::Open;
+            }
+        }
+        Err(TOO_BUSY)
+    }
+
+    /// Returns the guard that refuses a step once the space has another policy.
+    async fn copy_policy(&mut self) -> Result<Option<Guard>> {
+        let Some((policy, stamp)) = self.space.policy().await? else { return Ok(None) };
+        // An empty one is copied too, if it is stored. It replaces an earlier copy.
+        if stamp != Stamp::of(&[]) {
             let stored = self.key.seal_policy(&policy, &mut nonces()?);
             self.import.step(ImportStep::Policy(stored)).await?;
         }
-        self.import.finish_conversion(revision, stamp.map(|it| Guard::new(it, None))).await
-    }
-
-    async fn list(&mut self) -> Result<(Revision, BTreeMap<Key, Revision>)> {
-        let (mut pages, mut all, mut revision) =
-            (self.space.list(Range::ALL).keys_only(), BTreeMap::new(), 0);
-        while let Some(page) = pages.next_page().await? {
-            revision = page.revision;
-            all.extend(page.entries.into_iter().map(|entry| (entry.key, entry.changed)));
-            self.import.keep_alive().await?;
-        }
-        match self
-            .space
-            .list(Range::ALL)
-            .at(revision)
-            .count()
-            .await?
-            .saturating_sub(all.len() as u64)
-        {
-            0 => Ok((revision, all)),
-            entries => Err(Error::Unreadable { space: self.space.name().to_owned(), entries }),
-        }
-    }
-
-    async fn copy(
-        &mut self,
-        wanted: &[(Key, Revision)],
-        progress: &mut impl FnMut(usize, usize),
-    ) -> Result<()> {
-        let (mut done, mut width, mut nonces) = (0, CONVERSION_READS, nonces()?);
-        while done < wanted.len() {
-            let some = &wanted[done..wanted.len().min(done + width)];
-            let entries = match self.read(some).await {
-                Err(Error::Refused(Refusal::TooLarge(Measure::Reply | Measure::Request, _)))
-                    if some.len() > 1 =>
-                {
-                    width = some.len().div_ceil(4);
-                    continue;
-                }
-                entries => entries?,
-            };
-            let sizes = entries.iter().map(|it| 2 * it.key.as_bytes().len() + it.value.len());
-            width = (IMPORT_STEP_BYTES * some.len() / sizes.sum::<usize>().max(1))
-                .clamp(1, CONVERSION_READS);
-            for mut entry in entries {
-                entry.value =
-                    self.key.seal_value(&entry.key, entry.secret, &entry.value, &mut nonces);
-                self.copied.insert(entry.key.clone(), entry.changed);
-                self.import.add_entry(entry).await?;
-            }
-            self.import.keep_alive().await?;
-            done += some.len();
-            progress(done, wanted.len());
-        }
-        Ok(())
-    }
-
-    /// Reads these entries as they are now. If one has changed, another round follows anyway.
-    async fn read(&self, keys: &[(Key, Revision)]) -> Result<Vec<Entry>> {
-        let then = keys.iter().map(|(key, _)| Get::new(key).into()).collect();
-        let request = SpaceRequest::Batch(Batch { then, ..Batch::default() });
-        let reply = match self.space.query(&request).await {
-            Some(result) => result.reply,
-            None => self.space.request(request).await?,
-        };
-        let done = expect!(reply.answer?, Answer::Batch(done) => done)?;
-        let found = |outcome| if let Outcome::Get(it) = outcome { it.entries } else { Vec::new() };
-        Ok(done.outcomes.into_iter().flat_map(found).collect())
+        Ok(Some(Guard::new(stamp, None)))
     }
 }

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use coordination::encryption::Nonces;
 use coordination::limits::{LEASES_PER_CLIENT, MAX_STEPS};
-use coordination::{Guard, ImportStep, LargeRequest};
+use coordination::{CopyPage, Guard, ImportStep, LargeRequest};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 
 use crate::encrypting::nonces;
@@ -28,7 +28,7 @@ pub struct Import {
     /// The changes of an import, or the entries and deletions of a conversion.
     unsent: (Vec<ImportedChange>, Vec<Entry>, Vec<Key>),
     unsent_bytes: usize,
-    sent: FuturesOrdered<BoxFuture<Result<()>>>,
+    sent: FuturesOrdered<BoxFuture<Result<Option<CopyPage>>>>,
     last_step: Instant,
 }
 
@@ -122,18 +122,17 @@ impl Import {
     }
 
     /// After [`Error::Contended`] and [`Error::OldPolicy`], the conversion is still open.
-    pub(crate) async fn finish_conversion(
+    pub(crate) async fn guarded_step(
         &mut self,
-        revision: Revision,
+        step: ImportStep,
         guard: Option<Guard>,
-    ) -> Result<()> {
+    ) -> Result<Option<CopyPage>> {
         self.flush().await?;
-        self.space.guard = guard.map(Into::into);
-        let finished = self.send(ImportStep::FinishConversion(revision), 0).await;
-        self.space.guard = None;
+        let space = Space { guard: guard.map(Into::into), ..self.space.clone() };
+        let result = ask(space, self.next_request(step)?).await;
         // The service refuses an envelope before it counts the step.
-        self.next_index -= u64::from(matches!(finished, Err(Error::OldPolicy)));
-        finished
+        self.next_index -= u64::from(matches!(result, Err(Error::OldPolicy)));
+        result
     }
 
     /// Sends a step after all that was added, and waits for its answer.
@@ -169,22 +168,17 @@ impl Import {
 
     /// Sends a step, and waits until at most `in_flight` are unanswered.
     async fn send(&mut self, step: ImportStep, in_flight: usize) -> Result<()> {
-        step.validate()?;
-        let (space, run, index) = (self.space.name().into(), self.run, self.next_index);
-        let (request, space) =
-            (LargeRequest::Import { space, run, index, step }, self.space.clone());
-        (self.next_index, self.last_step) = (index + 1, Instant::now());
-        self.sent.push_back(Box::pin(async move {
-            match space.ask_large(request).await {
-                Err(Error::Refused(UNKNOWN)) => Err(NO_LARGE_LIMITS),
-                Err(Error::Refused(Refusal::Expired(_))) => Err(Error::Usage(
-                    "the import has ended without effect, because it paused for a minute or \
-                     another one began",
-                )),
-                answer => answer.map(drop),
-            }
-        }));
+        let request = self.next_request(step)?;
+        self.sent.push_back(Box::pin(ask(self.space.clone(), request)));
         self.await_steps(in_flight).await
+    }
+
+    fn next_request(&mut self, step: ImportStep) -> Result<LargeRequest> {
+        step.validate()?;
+        let index = self.next_index;
+        self.next_index += 1;
+        self.last_step = Instant::now();
+        Ok(LargeRequest::Import { space: self.space.name().into(), run: self.run, index, step })
     }
 
     async fn await_steps(&mut self, in_flight: usize) -> Result<()> {
@@ -192,5 +186,18 @@ impl Import {
             self.sent.next().await.transpose()?;
         }
         Ok(())
+    }
+}
+
+async fn ask(space: Space, request: LargeRequest) -> Result<Option<CopyPage>> {
+    let replied = space.send_large(&request).await?;
+    match replied.reply.answer {
+        Ok(_) => Ok(replied.copy.map(|page| *page)),
+        Err(UNKNOWN) => Err(NO_LARGE_LIMITS),
+        Err(Refusal::Expired(_)) => Err(Error::Usage(
+            "the import has ended without effect, because it paused for a minute or another one \
+             began",
+        )),
+        Err(refusal) => Err(refusal.into()),
     }
 }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 pub use coordination::ENCRYPTION_BYTES;
-pub use coordination::level::{ENCRYPTION_LEVEL, MANY_LEASES_LEVEL, lease_limit};
+pub use coordination::level::{
+    ENCRYPTION_LEVEL, MANY_LEASES_LEVEL, capacity_for_data, data_limit, lease_limit,
+};
 pub use coordination::limits::*;
 
 /// The time of a lease if the program names none, unless the shortest lease is longer.
@@ -29,6 +31,8 @@ pub(crate) const WAITING_WRITES: usize = 2048;
 pub(crate) const BUNDLE_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause before the library tries again what is safe to repeat.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The pause before a write is sent again that the hold before a new key has refused.
+pub(crate) const HOLD_PAUSE: Duration = Duration::from_millis(20);
 /// How often a lease is created if each has run out before its reply arrives.
 pub(crate) const LEASE_ATTEMPTS: usize = 3;
 /// The lease that waits and watches share grows to at most so many times the default.
@@ -81,5 +85,11 @@ pub(crate) const KNOWN_QUEUES: usize = 1024;
 pub(crate) const CONVERSION_READS: usize = 1024;
 /// How long a conversion tries to catch up with a space that changes.
 pub(crate) const CONVERSION_PATIENCE: Duration = Duration::from_secs(30);
+/// That time begins with the first hold, or once it has copied so many times the space's entries.
+pub(crate) const CONVERSION_PASSES: u64 = 16;
+/// How long a conversion leaves the space to its writers after a hold has expired.
+pub(crate) const PAUSE_AFTER_HOLD: Duration = Duration::from_secs(2);
+/// How many entries that do not open a conversion names.
+pub(crate) const REPORTED_UNOPENED: usize = 10;
 /// A conversion takes a step at least this often, so that the service does not end it.
 pub(crate) const IMPORT_HEARTBEAT: Duration = Duration::from_secs(10);

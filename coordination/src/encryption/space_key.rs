@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use super::Forgery;
 use crate::envelope::{ENCRYPTION_BYTES, HEADER_BYTES};
-use crate::{Entry, Field, Key, KeyId};
+use crate::{Entry, Field, Key, KeyId, StoredValue};
 
 /// The value of an entry with the given key.
 const ENTRY: u8 = 1;
@@ -120,18 +120,36 @@ impl SpaceKey {
         stored: &mut [u8],
         scratch: &mut Vec<u8>,
     ) -> Option<Range<usize>> {
+        self.open_at((&entry.key, entry.secret), stored, scratch)
+    }
+
+    /// Decrypts a value that is to get a new key.
+    pub(super) fn open_stored(&self, stored: &StoredValue) -> Option<Bytes> {
+        let StoredValue { key, secret, .. } = stored;
+        in_place(stored.value.clone(), |bytes| match stored.numbered {
+            true => self.open(NUMBERED, (key.as_bytes(), *secret), bytes, &mut Vec::new()),
+            false => self.open_at((key, *secret), bytes, &mut Vec::new()),
+        })
+    }
+
+    fn open_at(
+        &self,
+        (key, secret): (&Key, bool),
+        stored: &mut [u8],
+        scratch: &mut Vec<u8>,
+    ) -> Option<Range<usize>> {
         if broken(Canary::S2TakesPlaintext) && !matches!(stored.first(), Some(&(ENTRY | NUMBERED)))
         {
             return Some(0..stored.len());
         }
-        let key = entry.key.as_bytes();
-        let is_numbered = stored.first() == Some(&NUMBERED)
-            && matches!(entry.key.fields().last(), Some(Field::Int(_)));
+        let is_numbered =
+            stored.first() == Some(&NUMBERED) && matches!(key.fields().last(), Some(Field::Int(_)));
+        let key = key.as_bytes();
         if is_numbered {
             let prefix = &key[..key.len() - NUMBER_BYTES];
-            return self.open(NUMBERED, (prefix, entry.secret), stored, scratch);
+            return self.open(NUMBERED, (prefix, secret), stored, scratch);
         }
-        self.open(ENTRY, (key, entry.secret), stored, scratch)
+        self.open(ENTRY, (key, secret), stored, scratch)
     }
 
     fn seal(&self, kind: u8, place: (&[u8], bool), value: &[u8], nonces: &mut Nonces) -> Bytes {

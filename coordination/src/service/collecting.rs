@@ -8,7 +8,7 @@ use super::large::Room;
 use super::tickets::{Handle, Pending, State};
 use super::watches::Watch;
 use crate::limits::{EXAMINED_PER_PREVIEW, EXAMINED_PER_REQUEST};
-use crate::{Collected, Measure, Objection, Position, Preview, Update, codec};
+use crate::{Collected, Measure, Position, Preview, Update, codec};
 
 /// A preview's format byte and the lengths of its two lists fit into this.
 const PREVIEW_FRAMING_BYTES: usize = 8;
@@ -71,6 +71,7 @@ impl Service {
         self.tickets.update(&mut self.store, handle, |pending| {
             pending.sent_at = self.order;
             if let (State::Watching(watch), Some(update)) = (&mut pending.state, update) {
+                watch.on_sent();
                 (watch.unacknowledged, watch.unsent) = match &update.changes {
                     Ok(page) => (page.events.first().map(|e| e.at), page.more.then_some(page.next)),
                     Err(_) => (None, watch.start()),
@@ -90,9 +91,9 @@ impl Service {
         let State::Watching(watch) = &pending.state else { return None };
         let from = watch.start()?;
         let mut view = self.view(pending.space, handle.client, work);
-        let changes = match watch.is_outdated() {
-            true => Err(Objection::OldPolicy.to_error(handle.client)),
-            false => view.changes(&watch.range, from, watch.wants_old(), room),
+        let changes = match watch.ending() {
+            Some(ending) => ending.map_err(|objection| objection.to_error(handle.client)),
+            None => view.changes(&watch.range, from, watch.wants_old(), room),
         };
         Some(Update { ticket: handle.ticket, changes })
     }

@@ -6,12 +6,13 @@
 use protocol::canary::{Canary, broken};
 
 use super::Service;
+use super::copying::check_copier;
 use super::execution::{EntryLimit, check_total};
 use super::footprint::put_bytes;
 use super::items::Version;
-use super::rights::require;
 use super::space::{Space, SpaceId};
-use crate::{Action, Capacity, Entry, Error, Key, Objection, Revision};
+use super::store::Store;
+use crate::{Capacity, Entry, Error, Key, Objection, Revision};
 
 impl Space {
     /// Makes this the oldest revision, and drops its own changes too.
@@ -44,8 +45,7 @@ impl Service {
         let current = self.spaces.get(target).head.revision;
         let limit = EntryLimit::of_stored(self.spaces.get(hidden));
         for entry in &written {
-            // Programs rely on an entry's owner, and only client 0 can act as any client anyway.
-            require(client, client == 0 || client == entry.owner, Action::TakeFrom(entry.owner))?;
+            check_copier(client, entry.owner)?;
             limit.check(&entry.key, entry.value.len())?;
             let asked = entry.created.max(entry.changed);
             (asked <= current).then_some(()).ok_or(Error::FutureRevision { asked, current })?;
@@ -53,24 +53,35 @@ impl Service {
         let content = |it: &Entry| it.value.len() + Version::of(it).readers_bytes() * 2;
         let puts = written.iter().map(|it| put_bytes(&it.key, content(it)));
         self.make_room_for(puts.chain(deleted.iter().map(|key| put_bytes(key, 0))).sum());
-        let space = self.spaces.get_mut(hidden);
-        let count = written.len() + deleted.len();
-        // A space writes into its next revision.
-        space.head.revision = 0;
-        for key in deleted {
-            if space.entries.get(&key).is_some() {
-                space.delete(&mut self.store, key);
+        self.change_copy(hidden, written.len() + deleted.len(), |space, store| {
+            for key in deleted {
+                if space.entries.get(&key).is_some() {
+                    space.delete(store, key);
+                }
             }
-        }
-        written.iter().for_each(|it| space.write(&mut self.store, &it.key, Version::of(it)));
-        space.head.revision = 1;
-        self.retain_history(hidden, count);
+            written.iter().for_each(|it| space.write(store, &it.key, Version::of(it)));
+        });
         self.admit_bytes(0)?;
         // Encryption may take a full space beyond its size. It then stays usable, but cannot grow.
         let old = self.spaces.get(target);
         let fits =
             self.spaces.get(hidden).plain_bytes() <= old.options.bytes.max(old.plain_bytes());
         fits.then_some(()).ok_or(Error::Full(Capacity::Space, old.options.bytes))
+    }
+
+    /// Makes up to `count` changes in the hidden space.
+    pub(super) fn change_copy(
+        &mut self,
+        hidden: SpaceId,
+        count: usize,
+        change: impl FnOnce(&mut Space, &mut Store),
+    ) {
+        let space = self.spaces.get_mut(hidden);
+        // A space writes into its next revision.
+        space.head.revision = 0;
+        change(space, &mut self.store);
+        space.head.revision = 1;
+        self.retain_history(hidden, count);
     }
 
     /// Fails unless the hidden space can be a copy of the target as it is now.
@@ -83,6 +94,7 @@ impl Service {
         let (new, old) = (self.spaces.get(hidden), self.spaces.get(target));
         let is_copy = old.head.revision == revision
             && !old.entries.holds_any()
+            && !new.entries.holds_any()
             && old.entries.len() == new.entries.len();
         match is_copy || broken(Canary::S8AnyRevision) {
             true => Ok(()),

@@ -78,6 +78,7 @@ impl Service {
         if !matches!(request, SpaceRequest::Delete) {
             self.check_envelope(id, caller)?;
             self.check_leases(id, caller, &request)?;
+            self.check_hold(id, client, &request)?;
         }
         match request {
             SpaceRequest::Batch(batch) => self.run_batch(run, &batch).map(Answer::Batch),
@@ -144,8 +145,13 @@ impl Service {
             }
             LargeRequest::Import { space, run, index, step } => {
                 let id = self.usable_space(caller, &space)?;
-                self.import_step(client, (id, &space), (run, index), step)?;
-                (self.spaces.find(&space).unwrap_or(id), Answer::Done, None)
+                let page = self.import_step(client, (id, &space), (run, index), step)?;
+                (self.spaces.find(&space).unwrap_or(id), Answer::Done, page.map(Appendix::Copy))
+            }
+            LargeRequest::LevelWithCopy(space) => {
+                let id = self.usable_space(caller, &space)?;
+                self.rights(id, client).to_administer()?;
+                (id, Answer::Done, Some(Appendix::Level(self.level_with_copy(id))))
             }
             LargeRequest::LeaseKeys { space, number, after } => {
                 let id = self.usable_space(caller, &space)?;

@@ -296,6 +296,11 @@ impl Entries {
         held.map(|(key, (_, id))| (key, *id))
     }
 
+    /// The held keys that `other` does not hold for the same grant.
+    pub(super) fn held_beyond<'a>(&'a self, other: &'a Entries) -> impl Iterator<Item = &'a Key> {
+        self.held_by_grant.difference(&other.held_by_grant).map(|(_, key)| key)
+    }
+
     pub(super) fn held_for(&self, grant: Handle) -> Vec<Key> {
         keys_of(&self.held_by_grant, grant).cloned().collect()
     }

@@ -12,7 +12,7 @@ use super::retention::Retention;
 use super::space::{Space, SpaceId};
 use crate::limits::IMPORT_PAUSE_US;
 use crate::{
-    Capacity, Error, ImportStep, ImportedChange, KeyId, LeaseId, Mistake, Revision, Taken,
+    Capacity, CopyPage, Error, ImportStep, ImportedChange, KeyId, LeaseId, Mistake, Revision, Taken,
 };
 
 /// What the hidden space of a running import has in addition.
@@ -34,6 +34,10 @@ impl Space {
         self.retention.as_ref()?.import
     }
 
+    pub(super) fn is_import_into(&self, target: SpaceId) -> bool {
+        self.import().is_some_and(|import| import.target == target)
+    }
+
     fn set_import(&mut self, import: Option<Import>) {
         self.retention.iter_mut().for_each(|retention| retention.import = import);
     }
@@ -50,7 +54,7 @@ impl Service {
         (target, name): (SpaceId, &str),
         (run, index): (u64, u64),
         step: ImportStep,
-    ) -> Result<(), Error> {
+    ) -> Result<Option<CopyPage>, Error> {
         self.rights(target, client).to_administer()?;
         let of_target = |space: &Space| Some((space.head.id, space.import()?));
         let running = self.spaces.all().filter_map(of_target).find(|(_, it)| it.target == target);
@@ -69,7 +73,7 @@ impl Service {
             let import = Import { target, client, run, next_index: 1, oldest, ends_us };
             self.begin_import(import, name, key)?;
             running.inspect(|&(hidden, _)| self.abandon(hidden));
-            return Ok(());
+            return Ok(None);
         }
         let gone = Error::Expired(run as LeaseId);
         let own = running.filter(|(_, import)| (import.client, import.run) == (client, run));
@@ -82,7 +86,7 @@ impl Service {
         let done = match step {
             ImportStep::Abort => {
                 self.abandon(hidden);
-                return Ok(());
+                return Ok(None);
             }
             _ if index != import.next_index => Err(gone),
             ImportStep::Policy(policy) => {
@@ -95,6 +99,10 @@ impl Service {
                 self.finish_conversion((hidden, target), name);
                 Ok(())
             }
+            ImportStep::Copy(step) if converts => {
+                let copy = |()| self.copy_step((hidden, target), name, client, &step);
+                return checked.and_then(copy).map(Some).inspect_err(|_| self.abandon(hidden));
+            }
             ImportStep::Changes(changes) if !converts => {
                 checked.and_then(|()| self.import_changes(hidden, import, changes))
             }
@@ -106,7 +114,7 @@ impl Service {
             }
             _ => Err(Mistake::Encoding.into()),
         };
-        done.inspect_err(|_| self.abandon(hidden))
+        done.map(|()| None).inspect_err(|_| self.abandon(hidden))
     }
 
     fn check_empty(&self, target: SpaceId, name: &str) -> Result<(), Error> {
@@ -139,6 +147,9 @@ impl Service {
 
     /// Ends an import without effect. Its space is freed in steps.
     pub(super) fn abandon(&mut self, hidden: SpaceId) {
+        if let Some(import) = self.spaces.get(hidden).import() {
+            self.end_hold(import.target);
+        }
         self.spaces.get_mut(hidden).set_import(None);
         self.leases.remove_all(&mut self.store, hidden);
         self.retire(hidden);

@@ -27,6 +27,8 @@ pub(super) enum Item<'a> {
     DeletedAll(SpaceId, Revision, Cow<'a, Doomed>),
     /// From level 2 on: the key of an encrypted space, and its policy.
     Protection(SpaceId, KeyId, #[serde(with = "serde_bytes")] &'a [u8]),
+    /// From level 3 on: a space takes no writes until the lease clock reaches this.
+    Hold(SpaceId, u64),
 }
 
 /// The entries of a mass deletion, among those that are current before it.

@@ -12,6 +12,7 @@ use super::protection::Protected;
 use super::retention::Retention;
 use super::space::{Space, SpaceHead, SpaceId, Stored};
 use super::store::{ItemId, Layout, Store};
+use super::switching::Hold;
 use super::{Head, Lanes, Service, Sizes};
 use crate::rules::{self, Rules};
 use crate::{Key, Stamp, codec};
@@ -179,6 +180,9 @@ impl Service {
                     .replace(protected)
                     .is_none()
                     .then_some(())?;
+            }
+            Item::Hold(space, ends_us) => {
+                self.spaces.try_get_mut(space)?.hold = Some(Hold { item: id, ends_us });
             }
             Item::Ticket(handle, pending) => {
                 self.spaces.try_get_mut(pending.space)?;

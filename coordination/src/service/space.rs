@@ -15,6 +15,7 @@ use super::items::{Doomed, Item, Summary, Version};
 use super::protection::Protected;
 use super::retention::Retention;
 use super::store::{ItemId, Store};
+use super::switching::Hold;
 use super::tickets::Handle;
 use super::waits::QueueId;
 use crate::limits::{BYTES_PER_SWEPT, HISTORY_BYTES};
@@ -54,6 +55,7 @@ pub(super) struct Space {
     pub(super) retention: Option<Retention>,
     /// Set if the space is encrypted.
     pub(super) protected: Option<Protected>,
+    pub(super) hold: Option<Hold>,
     pub(super) queues: Interest<QueueId>,
     pub(super) watches: Interest<Handle>,
 }
@@ -70,6 +72,7 @@ impl Space {
             history: History::default(),
             retention: None,
             protected: None,
+            hold: None,
             queues,
             watches,
         }

@@ -202,6 +202,7 @@ impl Service {
             self.announce(handle);
         }
         self.leases.remove_all(&mut self.store, id);
+        self.end_hold(id);
         self.spaces.ids.remove(name);
         self.warned_us.remove(&id);
         self.retire(id);

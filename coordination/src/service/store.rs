@@ -94,7 +94,12 @@ impl<Data: AsRef<[u8]>> Segment<Data> {
     }
 
     fn items(&self) -> impl Iterator<Item = (ItemId, &[u8])> {
-        let live = (0..self.offsets.len()).filter(|&index| !self.is_removed(index));
+        self.items_from(0)
+    }
+
+    fn items_from(&self, from: ItemId) -> impl Iterator<Item = (ItemId, &[u8])> {
+        let start = self.offsets.partition_point(|&offset| self.at(offset).0 < from);
+        let live = (start..self.offsets.len()).filter(|&index| !self.is_removed(index));
         live.map(|index| self.at(self.offsets[index]))
     }
 
@@ -314,6 +319,17 @@ impl Store {
     /// All items, oldest first.
     pub(super) fn items(&self) -> impl Iterator<Item = (ItemId, &[u8])> {
         self.sealed.values().flat_map(Segment::items).chain(self.open.items())
+    }
+
+    /// The same from this id on, whose item need not exist.
+    pub(super) fn items_from(&self, from: ItemId) -> impl Iterator<Item = (ItemId, &[u8])> {
+        let first = self.sealed.range(..=from).next_back().map_or(0, |(first, _)| *first);
+        let sealed = self.sealed.range(first..).flat_map(move |(_, it)| it.items_from(from));
+        sealed.chain(self.open.items_from(from))
+    }
+
+    pub(super) fn try_get(&self, id: ItemId) -> Option<&[u8]> {
+        self.items_from(id).next().filter(|(found, _)| *found == id).map(|(_, item)| item)
     }
 
     /// The layout, the open segment and the sealed ones.

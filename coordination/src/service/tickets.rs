@@ -73,6 +73,10 @@ impl Tickets {
         &self.all[&handle].1
     }
 
+    pub(super) fn item(&self, handle: Handle) -> ItemId {
+        self.all[&handle].0
+    }
+
     pub(super) fn of_client(&self, client: u32) -> impl Iterator<Item = (Handle, &Pending)> {
         let from = self.all.range(Handle::first_of(client)..);
         let own = from.take_while(move |(handle, _)| handle.client == client);

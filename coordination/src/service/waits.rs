@@ -124,7 +124,7 @@ impl Service {
         for members in self.queues.members.values() {
             let Some(head) = members.values().next().filter(|_| room > 0) else { break };
             let (space, wait) = self.waiting(*head);
-            let lock = LockId::awaited_by(space, &wait.tests);
+            let lock = LockId::awaited_by(self.spaces.get(space).shown_id(), &wait.tests);
             for key in members.values().take(room).map_while(|one| Some((lock?, one.client))) {
                 *waits.entry(key).or_default() += 1;
             }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::Service;
 use super::space::SpaceId;
 use super::tickets::{Handle, Pending, State};
-use crate::{Answer, Error, LeaseId, Position, Range, Revision};
+use crate::{Answer, Changes, Error, LeaseId, Objection, Position, Range, Revision};
 
 /// The watch includes previous entries. Alone, this bit is stored as a `bool` was.
 const OLD: u8 = 1;
@@ -14,6 +14,10 @@ const OLD: u8 = 1;
 const STAMPED: u8 = 2;
 /// That policy has been replaced.
 const OUTDATED: u8 = 4;
+/// Its space has got a new key.
+const OLD_KEY: u8 = 8;
+/// It had sent all its changes by then, and has yet to tell its client so.
+const COMPLETE: u8 = 16;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Watch {
@@ -36,8 +40,30 @@ impl Watch {
         self.flags & OLD != 0
     }
 
-    pub(super) fn is_outdated(&self) -> bool {
-        self.flags & OUTDATED != 0
+    /// S13: makes it fail. The history under the new key begins at `first`.
+    pub(super) fn end_for_new_key(&mut self, first: Position) {
+        let is_complete = self.unsent.is_none() || broken(Canary::S13SkipsChanges);
+        if is_complete {
+            self.flags |= COMPLETE;
+            self.unsent = Some(first);
+        }
+        self.flags |= OLD_KEY;
+    }
+
+    /// What it reports in place of changes, if it has ended. A client that has missed nothing first
+    /// learns where it can go on under the new key.
+    pub(super) fn ending(&self) -> Option<Result<Changes, Objection>> {
+        if self.flags & COMPLETE != 0 && self.unacknowledged.is_none() {
+            Some(Ok(Changes { events: Vec::new(), next: self.unsent?, more: true }))
+        } else if self.flags & OLD_KEY != 0 {
+            Some(Err(Objection::NewerKey))
+        } else {
+            (self.flags & OUTDATED != 0).then_some(Err(Objection::OldPolicy))
+        }
+    }
+
+    pub(super) fn on_sent(&mut self) {
+        self.flags &= !COMPLETE;
     }
 
     /// Where the client has to read on, if there is anything to read.

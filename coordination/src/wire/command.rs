@@ -78,6 +78,7 @@ fn is_known(request: &LargeRequest, client: u32, rules: &Rules) -> bool {
         LargeRequest::Protection { .. } | LargeRequest::Policy(..) => rules.knows_encryption,
         LargeRequest::Renew(..) => rules.has_many_leases,
         LargeRequest::Bundle(_) => rules.knows_bundled_writes,
+        LargeRequest::LevelWithCopy(_) => rules.converts_live,
         LargeRequest::Import { step, .. } => match step {
             ImportStep::Begin { .. }
             | ImportStep::Changes(_)
@@ -88,6 +89,7 @@ fn is_known(request: &LargeRequest, client: u32, rules: &Rules) -> bool {
             | ImportStep::Entries { .. }
             | ImportStep::FinishConversion(_) => rules.knows_encryption,
             ImportStep::Leases(_) => rules.has_many_leases,
+            ImportStep::Copy(_) => rules.converts_live,
         },
     }
 }

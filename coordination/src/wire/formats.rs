@@ -25,6 +25,8 @@ pub(super) const LEVEL_MARK: u8 = 0xff;
 pub(super) const PROTECTION_MARK: u8 = 0xfe;
 /// Precedes the results of bundled writes after a reply.
 pub(super) const BUNDLE_MARK: u8 = 0xfd;
+/// Precedes a [`CopyPage`](crate::CopyPage) after a reply.
+pub(super) const COPY_MARK: u8 = 0xfc;
 
 pub(super) fn encode(format: u8, value: &impl Serialize) -> Vec<u8> {
     let mut out = Vec::with_capacity(1 + codec::size(value));

@@ -6,12 +6,13 @@ use crate::{Action, Error, Key, Objection, key};
 
 impl Objection {
     /// Each has an id that no client has, from `u32::MAX` downwards. New ones go last.
-    const NUMBERED: [Objection; 5] = [
+    const NUMBERED: [Objection; 6] = [
         Objection::NotEncrypted,
         Objection::NewerKey,
         Objection::OtherKey,
         Objection::Stale,
         Objection::OldPolicy,
+        Objection::Held,
     ];
 
     /// Programs of earlier releases print this, so it reads well.

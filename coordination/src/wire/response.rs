@@ -1,7 +1,9 @@
 //! The result of an ordered command goes in, and bytes come out. Clients decode them here too.
 
-use super::formats::{self, BUNDLE_MARK, LEVEL_MARK, PLAIN, PROTECTION_MARK};
-use crate::{Answer, Error, LevelInfo, LimitsInfo, Mistake, Protection, Reply, Revision, codec};
+use super::formats::{self, BUNDLE_MARK, COPY_MARK, LEVEL_MARK, PLAIN, PROTECTION_MARK};
+use crate::{
+    Answer, CopyPage, Error, LevelInfo, LimitsInfo, Mistake, Protection, Reply, Revision, codec,
+};
 
 /// What follows a reply, because [`Answer`] cannot get a new variant.
 pub(crate) enum Appendix {
@@ -10,6 +12,7 @@ pub(crate) enum Appendix {
     Level(LevelInfo),
     Protection(Protection),
     Bundle(Vec<BundledResult>),
+    Copy(CopyPage),
 }
 
 /// The result of a write in a bundle, or `None` if it has not run.
@@ -42,6 +45,7 @@ impl Response {
             Some(Appendix::Level(info)) => codec::append(&(LEVEL_MARK, info), &mut out),
             Some(Appendix::Protection(info)) => codec::append(&(PROTECTION_MARK, info), &mut out),
             Some(Appendix::Bundle(all)) => codec::append(&(BUNDLE_MARK, all), &mut out),
+            Some(Appendix::Copy(page)) => codec::append(&(COPY_MARK, page), &mut out),
             None => {}
         }
         out
@@ -75,6 +79,18 @@ impl Reply {
         let reply = |(revision, answer)| Reply { revision, answer, ..whole };
         let replies = results.into_iter().map(|result| result.map(reply)).collect();
         Ok((whole, replies))
+    }
+
+    /// Decodes the reply to [`ImportStep::Copy`](crate::ImportStep::Copy), if that has succeeded.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Malformed`] for any other reply.
+    pub fn decode_with_copy(bytes: &[u8]) -> Result<(Reply, CopyPage), Error> {
+        match formats::decode(PLAIN, bytes) {
+            Some((reply, COPY_MARK, page)) => Ok((reply, page)),
+            _ => Err(Mistake::Encoding.into()),
+        }
     }
 
     /// Decodes the reply to a request about the level or the capacity, if that has succeeded.

@@ -14,6 +14,7 @@ macro_rules! inner {
 mod batches;
 mod bounds;
 mod capacity;
+mod copying;
 mod dice;
 mod digests;
 mod encryption;

@@ -62,13 +62,17 @@ impl Server {
         Some(result)
     }
 
-    /// Also checks that a query, unless it is declined, gives what ordering does.
-    pub(crate) fn exchange(&mut self, client: u32, payload: &[u8]) -> (Reply, Option<LimitsInfo>) {
+    pub(crate) fn execute_raw(&mut self, client: u32, payload: &[u8]) -> Vec<u8> {
         self.order += 1;
         let id = OrderId { client: ClientId(client), ..OrderId::default() };
         let message = Delivered { order: OrderNumber(self.order), id, time: Micros(0), payload };
+        self.service.execute(&message)
+    }
+
+    /// Also checks that a query, unless it is declined, gives what ordering does.
+    pub(crate) fn exchange(&mut self, client: u32, payload: &[u8]) -> (Reply, Option<LimitsInfo>) {
         let queried = self.query(client, payload, 0);
-        let bytes = self.service.execute(&message);
+        let bytes = self.execute_raw(client, payload);
         let with_level = |_| Reply::decode_with_level(&bytes).map(|(reply, _)| (reply, None));
         let with_key = |_| Reply::decode_with_protection(&bytes).map(|(reply, _)| (reply, None));
         let decoded = Reply::decode_with_limits(&bytes).or_else(with_level).or_else(with_key);

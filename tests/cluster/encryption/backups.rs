@@ -49,7 +49,7 @@ fn a_restored_space_is_blocked_until_its_key_is_back_and_an_older_one_needs_the_
     }
     let first = user.key_id("default");
     user.script(
-        "difato backup monday
+        "difato space change default --users 5-7 --client 0; difato backup monday
          for space in default was-plain; do difato space encrypt $space --client 0; done
          difato cluster save-keys cluster.keys",
     )
@@ -58,18 +58,43 @@ fn a_restored_space_is_blocked_until_its_key_is_back_and_an_older_one_needs_the_
     let said = user.script("mv c lost; difato restore monday --dir c; mkdir -p c/logs").done();
     let cluster = cluster.serving();
     user.fails(&format!("put k {PASSWORD} --space etcd"), &["\"etcd\"", "lacks its key"]);
-    user.script(said.lines().find(|line| line.contains("tar -xf")).expect(&said)).done();
+    user.script(said.lines().find(|line| line.contains("restore-keys")).expect(&said)).done();
     assert_eq!(user.ok("get k --space etcd"), "in-etcd");
 
     for (space, from) in [("default", &first.to_string()[..]), ("was-plain", "plain")] {
         let encrypt = format!("space encrypt {space} --client 0");
-        user.fails(&format!("put k {PASSWORD} --space {space}"), &["difato space encrypt --help"]);
+        user.fails(
+            &format!("put k {PASSWORD} --space {space} --client 5"),
+            &["difato space encrypt --help"],
+        );
         user.fails(&encrypt, &[&format!("`--from {from}`"), "break-in"]);
         let wrong = user.key_id(space);
         user.fails(&format!("{encrypt} --from {wrong}"), &["nothing was changed"]);
         user.ok(&format!("{encrypt} --from {from}"));
-        assert_eq!(user.ok(&format!("get k --space {space}")), format!("in-{space}"));
+        assert_eq!(user.ok(&format!("get k --space {space} --client 5")), format!("in-{space}"));
         assert_eq!(user.key_id(space).counter, wrong.counter + 1);
     }
     assert!(!super::servers_have_seen(&cluster, PASSWORD));
+}
+
+#[test]
+fn a_restore_with_the_saved_keys_needs_nothing_else_and_names_the_way_to_an_earlier_key() {
+    let mut cluster = builder().start();
+    let user = User::of(&cluster);
+    user.ok(&format!("put k {PASSWORD}"));
+    user.script(
+        "difato backup --no-keys monday; difato space encrypt default --client 0
+         difato client revoke 2; difato cluster save-keys cluster.keys",
+    )
+    .done();
+    cluster.kill_all();
+    let bare = user.script("difato restore monday --dir bare --json").done();
+    assert!(bare.contains(r#""spaces_without_key":["default","etcd"]"#), "{bare}");
+    let restore = "mv c lost; difato restore monday --keys cluster.keys; mkdir -p c/logs";
+    let said = user.script(restore).done();
+    assert!(!said.contains("No key") && !said.contains("lacks"), "{said}");
+    let _cluster = cluster.serving();
+    user.script(said.lines().find(|line| line.contains("--from")).expect(&said)).done();
+    assert_eq!(user.ok("get k"), PASSWORD);
+    user.fails("get k --client 2", &["revoked"]);
 }

@@ -1,20 +1,26 @@
-//! `difato space encrypt` (S8).
+//! `difato space encrypt` (S8, S11, S12).
 
 use std::fs;
 
+use cluster_folder::Folder;
 use coordination_client::key_file::{self, KeyFile};
-use coordination_client::{Batch, Entry, Put, Range, key};
+use coordination_client::{Batch, Entry, Error, Put, Range, key};
 use shared_registers::cluster::Paths;
 use testing::processes::clients::runtime;
-use testing::processes::{Cluster, until};
+use testing::processes::{Builder, Cluster, until};
 
 use super::{PASSWORD, User, builder};
 
 const ENCRYPT: &str = "space encrypt s --client 0";
 
+/// An encrypted cluster for older servers begins at level 2.
+fn at_level_2() -> Builder {
+    builder().level_0()
+}
+
 /// A cluster with the plain space `s`, which has so many entries of 20,000 bytes.
-fn filled(entries: i64) -> (Cluster, User) {
-    let cluster = builder().start();
+fn filled(builder: Builder, entries: i64) -> (Cluster, User) {
+    let cluster = builder.start();
     let user = User::of(&cluster);
     user.ok("space create s --client 0 --per-client 64MiB");
     runtime().block_on(async {
@@ -44,7 +50,16 @@ fn spares(user: &User) -> usize {
 
 #[test]
 fn entries_keep_their_revisions_owners_readers_and_leases() {
-    let (_cluster, user) = filled(30);
+    keeps_the_entries(builder());
+}
+
+#[test]
+fn level_2_keeps_them_too() {
+    keeps_the_entries(at_level_2());
+}
+
+fn keeps_the_entries(builder: Builder) {
+    let (_cluster, user) = filled(builder, 30);
     let lease = user.ok("lease grant 1h --space s --client 3");
     for line in [
         format!("put password {PASSWORD} --client 1"),
@@ -59,10 +74,7 @@ fn entries_keep_their_revisions_owners_readers_and_leases() {
     let before = entries(&user).unwrap();
     user.fails("space encrypt s --client 1", &["client 1"]);
     user.fails("space encrypt missing --client 0", &["missing"]);
-    user.ok("put private v --space s --client 4 --readers 5");
-    user.fails(ENCRYPT, &["may not read 1 of the entries", "\"s\""]);
-    assert!(spares(&user) == 0 && !user.key_file("s").exists());
-    user.ok("delete private --space s --client 4");
+    assert!(!user.key_file("s").exists());
 
     for counter in [1, 2] {
         assert_eq!(user.json(ENCRYPT)["entries"], before.len());
@@ -94,17 +106,14 @@ fn convert(
 /// Puts a key where the command keeps it until the space has it.
 fn next_key(user: &User, counter: u32) -> KeyFile {
     let new = KeyFile::generate("s", counter).unwrap();
-    let spare = key_file::spare_path(&Paths::new(&user.dir), "s", new.id);
-    // The copy has the right mode.
-    fs::copy(user.key_file("default"), &spare).unwrap();
-    fs::write(&spare, &*new.to_text()).unwrap();
+    Folder::lock_as_owner(&user.dir).unwrap().set_next_key(&new).unwrap();
     new
 }
 
 #[test]
 #[ignore = "takes 20 s or more: .ci/run slow"]
-fn a_conversion_catches_up_with_changes_and_gives_up_if_they_never_end() {
-    let (_cluster, user) = filled(3);
+fn at_level_2_a_conversion_catches_up_with_changes_and_gives_up_if_they_never_end() {
+    let (_cluster, user) = filled(at_level_2(), 3);
     let (before, new) = (entries(&user).unwrap(), next_key(&user, 1));
     let error = convert(&user, &new, || drop(user.ok("put busy v --space s"))).unwrap_err();
     assert!(error.to_string().contains("stop the programs that use it"), "{error}");
@@ -125,7 +134,7 @@ fn a_conversion_catches_up_with_changes_and_gives_up_if_they_never_end() {
 
 #[test]
 fn a_killed_conversion_leaves_the_old_space_or_the_new_one() {
-    let (cluster, user) = filled(100);
+    let (cluster, user) = filled(builder(), 100);
     let (before, mut killed) = (entries(&user).unwrap(), 0);
     let delivered = || cluster.status(0).delivered.0;
     // Each run is killed after one more request, until one finishes.
@@ -140,10 +149,7 @@ fn a_killed_conversion_leaves_the_old_space_or_the_new_one() {
         }
         drop(running);
         killed += 1;
-        match entries(&user) {
-            Ok(now) => assert!(now == before),
-            Err(error) => assert!(error.to_string().contains("was interrupted"), "{error}"),
-        }
+        assert!(entries(&user).unwrap() == before);
         // The last request of the killed run may arrive during the next.
         until("a run finishes", || user.command(ENCRYPT).run().code == Some(0));
         assert!(entries(&user).unwrap() == before);
@@ -153,8 +159,125 @@ fn a_killed_conversion_leaves_the_old_space_or_the_new_one() {
     let old = user.key_id("s");
     let new = next_key(&user, old.counter + 1);
     convert(&user, &new, || ()).unwrap();
-    user.fails("get int:1 --space s", &["`difato space encrypt s` was interrupted"]);
+    assert!(entries(&user).unwrap() == before);
     assert_eq!(user.json(ENCRYPT)["key_id"], new.id.to_string());
     assert!(entries(&user).unwrap() == before);
     assert!(key_file::spare_path(&Paths::new(&user.dir), "s", old).exists());
+}
+
+#[test]
+fn no_right_and_no_secret_blocks_client_0() {
+    let (_cluster, user) = filled(builder(), 0);
+    user.ok("put sealed hush --space s --client 4 --secret --readers 5");
+    user.ok("put orphan hush --space s --client 6 --secret --readers 6");
+    user.ok("client revoke 6");
+    user.ok("space change s --users 5-7 --client 0");
+    for _ in 0..2 {
+        assert_eq!(user.json(ENCRYPT)["entries"], 2);
+        assert_eq!(user.ok("get sealed --space s --client 5"), "hush");
+        user.fails("get sealed --space s --client 0", &["client 0"]);
+    }
+}
+
+#[test]
+fn at_level_2_the_refusal_of_client_0_names_the_upgrade() {
+    let (_cluster, user) = filled(at_level_2(), 0);
+    user.ok("put private v --space s --client 4 --readers 5");
+    user.fails(ENCRYPT, &["may not read 1 of the entries", "\"s\"", "finish-upgrade"]);
+    user.ok("space change s --users 5-7 --client 0");
+    user.fails(ENCRYPT, &["finish-upgrade"]);
+    assert_eq!(user.ok("get private --space s --client 5"), "v");
+}
+
+#[test]
+fn a_lack_of_capacity_shows_before_any_change_and_the_advice_helps() {
+    let (_cluster, user) = filled(builder().capacity("32MiB"), 0);
+    user.ok("settings --capacity 32MiB --client 0");
+    runtime().block_on(async {
+        let space = user.connect(2).space_unchecked("s");
+        for n in 0..220 {
+            space.put(key![n], vec![0; 60_000]).await.unwrap();
+        }
+    });
+    user.fails(&format!("{ENCRYPT} --prepare"), &["nothing was changed", "twice"]);
+    let said = user.command(ENCRYPT).run();
+    assert_eq!(spares(&user), 0);
+    user.script(said.stderr.split('`').nth(1).unwrap()).done();
+    assert_eq!(user.json(ENCRYPT)["entries"], 220);
+}
+
+#[test]
+fn the_space_gets_the_prepared_key_unless_a_revoked_client_may_have_it() {
+    let (_cluster, user) = filled(builder(), 1);
+    let prepare = || user.json(&format!("{ENCRYPT} --prepare"))["key_id"].clone();
+    let first = prepare();
+    assert_eq!(prepare(), first);
+    assert_eq!(user.json("space show s")["encrypted"], false);
+    assert_eq!(user.json(ENCRYPT)["key_id"], first);
+
+    prepare();
+    user.ok("client revoke 6");
+    user.ok(ENCRYPT);
+    assert_eq!(user.key_id("s").counter, 3);
+
+    // The command was killed just after the switch.
+    convert(&user, &next_key(&user, 4), || ()).unwrap();
+    user.ok("client revoke 7");
+    user.ok(ENCRYPT);
+    assert_eq!(user.key_id("s").counter, 5);
+    assert_eq!(entries(&user).unwrap().len(), 1);
+}
+
+#[test]
+fn a_copy_outlives_a_new_policy_and_a_hold_that_expires() {
+    let (_cluster, user) = filled(builder(), 1);
+    user.ok(ENCRYPT);
+    let old = KeyFile::load(&user.key_file("s"), "s").unwrap().unwrap();
+    let new = next_key(&user, 2);
+    let replace_policy = || {
+        runtime().block_on(async {
+            let space = user.connect(1).space_unchecked("s");
+            let (_, stamp) = space.policy().await.unwrap().unwrap();
+            space.replace_policy(stamp, b"users").await.unwrap();
+        });
+    };
+    let checks = std::cell::Cell::new(0);
+    let stall_in_the_hold = || {
+        if checks.replace(checks.get() + 1) == 1 {
+            std::thread::scope(|scope| drop(scope.spawn(replace_policy)));
+            user.ok("put late v --space s");
+        }
+        Ok(())
+    };
+    runtime().block_on(async {
+        let space = user.connect(0).space_unchecked("s");
+        let begin = || space.begin_conversion(old.key.clone(), new.key.clone().unwrap());
+        begin().await.unwrap().finish_if(|_, _| (), || Err(Error::Cancelled)).await.unwrap_err();
+        assert_eq!(space.key_id().await.unwrap(), Some(old.id));
+        begin().await.unwrap().finish_if(|_, _| (), stall_in_the_hold).await.unwrap();
+        assert_eq!(space.policy().await.unwrap().unwrap().0, "users");
+    });
+    assert_eq!(user.ok("get late --space s"), "v");
+}
+
+#[test]
+fn ten_thousand_keys_get_a_new_key_under_a_steady_writer() {
+    let (_cluster, user) = filled(builder(), 0);
+    let runtime = runtime();
+    let space = runtime.block_on(async { user.connect(2).space_unchecked("s") });
+    let mut expected = vec![String::new(); 10_000];
+    for some in Vec::from_iter(0..10_000).chunks(125) {
+        let then = some.iter().map(|n: &i64| Put::new(key![*n], "").into()).collect();
+        runtime.block_on(space.batch(Batch { then, ..Batch::default() })).unwrap();
+    }
+    std::thread::scope(|scope| {
+        let operator = scope.spawn(|| [user.ok(ENCRYPT), user.ok(ENCRYPT)]);
+        for write in (0..).take_while(|_| !operator.is_finished()) {
+            let n = write * 7919 % expected.len();
+            expected[n] = write.to_string();
+            runtime.block_on(space.put(key![n as i64], &expected[n]).into_future()).unwrap();
+        }
+    });
+    assert_eq!(user.key_id("s").counter, 2);
+    assert!(entries(&user).unwrap().into_iter().map(|entry| entry.value).eq(expected));
 }

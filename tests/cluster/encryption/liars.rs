@@ -176,9 +176,10 @@ fn a_client_refuses_what_all_servers_forge_and_sends_them_no_plaintext() {
             }
         }
     });
-    // A conversion encrypts no forgery.
-    user.fails("space encrypt default --client 0", &["suspect a break-in"]);
-    assert_eq!(user.key_id("default").counter, 1);
+    // A conversion encrypts no forgery, and none keeps the space under its old key.
+    let said = user.command("space encrypt default --client 0").run();
+    assert_eq!(said.stderr.matches("suspect a break-in").count(), 2, "{said}");
+    assert_eq!(user.key_id("default").counter, 2);
     is_refused(&user, "default", "altered");
     is_refused(&user, "default", "plain");
 

@@ -1,4 +1,4 @@
-//! Encrypted spaces (S1 to S8, A1, A2, A4, A8). A seed goes in, and a [`Report`] comes out.
+//! Encrypted spaces (S1 to S13, A1, A2, A4, A8). A seed goes in, and a [`Report`] comes out.
 //!
 //! This world is only the service, and clients that use [`coordination::encryption`].
 //!
@@ -8,7 +8,7 @@
 //! | `client`, `dice` | what a client does with a request, and random requests |
 //! | `pair` | the same requests in a plain space and in an encrypted one |
 //! | `lies` | what all servers together can make of an answer |
-//! | `conversion` | a space gets a new key |
+//! | `conversion`, `switching` | a space gets a new key, as at level 2 and as at level 3 |
 //! | `policy` | keys in envelopes, stamps, writable ranges and imports |
 
 mod client;
@@ -18,6 +18,7 @@ mod lies;
 mod pair;
 mod policy;
 mod servers;
+mod switching;
 
 use std::fmt::Debug;
 
@@ -54,6 +55,7 @@ fn run_all(dice: &mut Dice, report: &mut Report) -> Checked {
     result?;
     pair::wait_for_a_value(dice)?;
     conversion::keep_the_ages(dice)?;
+    switching::run(dice)?;
     policy::run(dice)
 }
 

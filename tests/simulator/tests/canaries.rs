@@ -139,6 +139,7 @@ fn can_catch(canary: Canary, seed: u64, options: &Options) -> bool {
 fn is_about_encryption(canary: Canary) -> bool {
     matches!(canary, Canary::S6AnyEntry | Canary::S7AnyVerdict)
         || matches!(rule(canary).as_str(), "S2" | "S3" | "S5" | "S8" | "A2" | "A4" | "A8")
+        || matches!(rule(canary).as_str(), "S11" | "S12" | "S13")
 }
 
 fn find_failing_seed(canary: Canary, first: Option<u64>) -> Outcome {

@@ -3,6 +3,7 @@
 pub mod args;
 mod encryption;
 pub(crate) mod limits;
+mod new_key;
 
 use std::path::Path;
 
@@ -22,6 +23,7 @@ use shared_registers::cluster::Paths;
 
 use crate::print;
 use crate::spaces::args::{LimitFlags, OptionFlags, SettingsArgs, SpaceArgs, SpaceCommand};
+use crate::spaces::new_key::NewKey;
 
 const COLUMNS: [&str; 5] = ["name", "revision", "entries", "used_bytes", "bytes"];
 const DETAILS: [&str; 8] =
@@ -41,8 +43,8 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
         show(as_json, space, info).await
     };
     let work = async |service: &Coordination| match &args.command {
-        SpaceCommand::Encrypt { name, from } => {
-            encryption::encrypt(&service.space_unchecked(name), &dir, *from, as_json).await
+        SpaceCommand::Encrypt { name, from, prepare } => {
+            NewKey::new(service.space_unchecked(name), &dir, as_json).run(*from, *prepare).await
         }
         SpaceCommand::Create { name, encrypted, plain, flags } => {
             if *plain {

@@ -270,6 +270,7 @@ fn coordination_steps() -> Vec<Vec<u8>> {
 
 /// More of them, in an encrypted space: a policy, a conversion, and answers for a client to open.
 fn encrypted_steps() -> Vec<Vec<u8>> {
+    use coordination::CopyStage::{Held, Switched};
     use coordination::ImportStep::{BeginConversion, Entries, FinishConversion, Policy};
     use coordination::SpaceRequest::{self, Changes, Create, Keep, Lease, Watch};
     use coordination::encryption::{Comparison, SpaceKey};
@@ -286,6 +287,11 @@ fn encrypted_steps() -> Vec<Vec<u8>> {
     let guarded = |bytes| step(1, [Envelope::encode(id(1), &guard), bytes].concat());
     let import = |index, it| {
         step(27, LargeRequest::Import { space: "s".into(), run: 0, index, step: it }.encode())
+    };
+    let copy = |goal| {
+        let mut step = coordination::CopyStep::default();
+        step.goal = goal;
+        coordination::ImportStep::Copy(step)
     };
     let answer =
         |it| step(0, Reply { revision: 1, news: 0, next_expiry_us: None, answer: Ok(it) }.encode());
@@ -337,6 +343,7 @@ fn encrypted_steps() -> Vec<Vec<u8>> {
             import(3, FinishConversion(2)),
             batch,
         ],
+        vec![import(0, BeginConversion(id(2))), import(1, copy(Held)), import(2, copy(Switched))],
         vec![
             answer(Answer::Batch(BatchOutcome { passed: false, outcomes })),
             ask(Changes { range: Range::ALL, from, old: true }),

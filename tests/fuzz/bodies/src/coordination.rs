@@ -57,6 +57,8 @@ pub(crate) fn run(mut bytes: &[u8]) {
             let reply = service.execute(&Delivered { order, id, time: Micros(0), payload });
             let decodes = Reply::decode_with_limits(&reply).is_ok()
                 || Reply::decode_with_level(&reply).is_ok()
+                || Reply::decode_with_bundle(&reply).is_ok()
+                || Reply::decode_with_copy(&reply).is_ok()
                 || Reply::decode_with_protection(&reply).is_ok();
             assert!(decodes, "clients can decode every reply");
             (queried, reply, previews(service, order), service.snapshot(), service.level_info())

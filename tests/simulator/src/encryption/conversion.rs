@@ -1,16 +1,18 @@
-//! Gives a space a new key, with the steps that `difato space encrypt` sends (S8).
+//! Gives a space a new key, with the steps that `difato space encrypt` sends at level 2 (S8).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use coordination::encryption::SpaceKey;
 use coordination::{
-    Answer, Entry, ImportStep, Key, Objection, Put, Revision, SpaceOptions, SpaceRequest, key,
+    Answer, CopyStage, Entry, ImportStep, Key, Objection, Put, Revision, SpaceOptions,
+    SpaceRequest, key,
 };
 
 use super::client::{Client, objection, only};
 use super::dice::Dice;
 use super::servers::Servers;
+use super::switching::Copier;
 use super::{Checked, MARKER, same};
 
 pub(super) struct Conversion {
@@ -86,7 +88,11 @@ pub(super) fn keep_the_ages(dice: &mut Dice) -> Checked {
         }
         revision = conversion.copy(servers, dice)?.0;
     }
-    same("the end of a conversion", conversion.finish(servers, revision)?, true)?;
+    if dice.one_in(2) {
+        same("the end of a conversion", conversion.finish(servers, revision)?, true)?;
+    } else {
+        Copier::begin(servers, client, new.clone())?.reach(CopyStage::Switched, servers, dice)?;
+    }
     let client = Client::new(0, Some(new));
     let Answer::Space(info) = client.ok(servers, dice, SpaceRequest::Show)? else {
         return Err("a space is not shown".into());

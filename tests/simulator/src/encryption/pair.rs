@@ -1,12 +1,13 @@
 //! Sends the same random requests to a plain space, and to one that is or becomes encrypted. All
-//! answers must be the same, with their errors (S5 to S8).
+//! answers must be the same, with their errors (S5 to S13).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use coordination::encryption::{SpaceKey, tests_of_values};
+use coordination::limits::HOLD_US;
 use coordination::{
-    Answer, Batch, Compare, Delete, Get, Grant, Objection, Put, Range, Reply, Request,
+    Answer, Batch, Compare, CopyStage, Delete, Get, Grant, Objection, Put, Range, Reply, Request,
     SpaceRequest, Subject, Test, Ticket, Update, key,
 };
 
@@ -14,6 +15,7 @@ use super::client::{Client, objection, only};
 use super::conversion::Conversion;
 use super::dice::{CLIENTS, Dice, RUN};
 use super::servers::Servers;
+use super::switching::{Copier, collect};
 use super::{Checked, Counts, MARKER, count, lies, require, same};
 
 /// The random steps before, between and after the conversions.
@@ -29,6 +31,9 @@ pub(super) struct Pair<'a> {
     open: BTreeMap<Ticket, (u32, SpaceRequest)>,
     /// What each client's last collect has covered.
     covered: [u64; CLIENTS as usize],
+    /// The keys of the waits that have outlived a switch.
+    earlier_keys: BTreeMap<Ticket, Option<Rc<SpaceKey>>>,
+    may_be_held: bool,
 }
 
 impl<'a> Pair<'a> {
@@ -37,15 +42,28 @@ impl<'a> Pair<'a> {
         let plain = Client::new(0, None).create(dice)?;
         let tested = Client::new(0, key.clone()).create(dice)?;
         let (open, covered) = Default::default();
-        Ok(Pair { dice, counts, plain, tested, key, open, covered })
+        Ok(Pair {
+            dice,
+            counts,
+            plain,
+            tested,
+            key,
+            open,
+            covered,
+            earlier_keys: BTreeMap::new(),
+            may_be_held: false,
+        })
     }
 
     pub(super) fn run(&mut self) -> Checked {
         self.ask(0, only(Put::new(key!["kept"], MARKER)))?;
         require(self.plain.restore()?, || "the search misses a plain value".into())?;
-        for _ in 0..2 {
+        let mut conversions =
+            [Self::convert, Self::convert_live, Self::convert, Self::convert_live];
+        conversions.rotate_left(self.dice.below(2));
+        for convert in conversions {
             (0..STEPS).try_for_each(|_| self.step())?;
-            self.convert()?;
+            convert(self)?;
         }
         (0..STEPS).try_for_each(|_| self.step())?;
         self.tested.restore().map(drop)
@@ -94,6 +112,10 @@ impl<'a> Pair<'a> {
             }
             self.align()?;
             let reply = client.send(&mut self.tested, sealed)?;
+            if self.may_be_held && objection(&reply.answer) == Some(Objection::Held) {
+                count(self.counts, "a write meets a hold");
+                return self.align().map(|()| reply);
+            }
             if objection(&reply.answer) != Some(Objection::Stale) {
                 break reply;
             }
@@ -142,8 +164,9 @@ impl<'a> Pair<'a> {
     }
 
     fn open_grant(&mut self, grant: &mut Grant) -> Checked {
+        let key = self.earlier_keys.get(&grant.ticket).unwrap_or(&self.key);
         let (Some(key), Ok(done), (_, SpaceRequest::Wait { then, .. })) =
-            (&self.key, &mut grant.outcome, &self.open[&grant.ticket])
+            (key, &mut grant.outcome, &self.open[&grant.ticket])
         else {
             return Ok(());
         };
@@ -194,6 +217,53 @@ impl<'a> Pair<'a> {
         self.ask(0, only(Get::new(Range::ALL)))?;
         self.ask(0, SpaceRequest::Leases { after: None })?;
         self.ask(0, SpaceRequest::Show).map(drop)
+    }
+
+    /// The same with a hold. Grants and the waits for locks go on as in the plain space.
+    fn convert_live(&mut self) -> Checked {
+        let new = self.dice.space_key(self.key.as_ref().map_or(1, |key| key.id().counter + 1));
+        let old = Client::new(0, self.key.clone());
+        let mut copier = Copier::begin(&mut self.tested, old, new.clone())?;
+        loop {
+            let stage = copier.step(&mut self.tested, self.dice)?;
+            self.align()?;
+            self.may_be_held = stage == CopyStage::Held;
+            if stage == CopyStage::Switched {
+                break;
+            }
+            if self.may_be_held && self.dice.one_in(5) {
+                count(self.counts, "a hold expires");
+                self.plain.advance(HOLD_US);
+                self.tested.advance(HOLD_US);
+                self.may_be_held = false;
+            }
+            (0..self.dice.below(10)).try_for_each(|_| self.step())?;
+        }
+        (0..CLIENTS).try_for_each(|client| self.end_what_a_switch_ends(client))?;
+        for ticket in self.open.keys() {
+            self.earlier_keys.entry(*ticket).or_insert_with(|| self.key.clone());
+        }
+        self.key = Some(new);
+        self.dice.revisions.0 = self.ask(0, only(Get::new(Range::ALL)))?.revision;
+        Client::new(0, None).send(&mut self.plain, SpaceRequest::Forget(self.dice.revisions.0))?;
+        self.tested.ask(0, &Request::Tick.encode())?;
+        self.ask(0, SpaceRequest::Leases { after: None }).map(drop)
+    }
+
+    /// Cancels the watches of a client, and its waits that have failed for the new key.
+    fn end_what_a_switch_ends(&mut self, client: u32) -> Checked {
+        let all = collect(&mut self.tested, client, 0)?;
+        same("the tickets after a switch", all.open, collect(&mut self.plain, client, 0)?.open)?;
+        let has_failed = |grant: &&Grant| objection(&grant.outcome) == Some(Objection::NewerKey);
+        let waits = all.grants.iter().filter(has_failed).map(|grant| grant.ticket);
+        for ticket in waits.chain(all.updates.iter().map(|update| update.ticket)) {
+            let cancel = Request::Cancel { ticket, give_back: false }.encode();
+            self.tested.ask(client, &cancel)?;
+            let ended = self.plain.ask(client, &cancel)?.answer;
+            same("a ticket that a switch ends", ended, Ok(Answer::Cancelled(None)))?;
+            self.open.remove(&ticket);
+        }
+        Ok(())
     }
 
     /// Takes the waits, the watches and the history from the plain space.

@@ -42,6 +42,9 @@ pub(crate) enum SpaceCommand {
         /// or `plain`.
         #[arg(long, value_name = "ID|plain", value_parser = source)]
         from: Option<Source>,
+        /// Only store the next key, so that the clients can get it before the switch.
+        #[arg(long)]
+        prepare: bool,
     },
     /// Change the given options of a space, and keep the others.
     Change {
@@ -80,10 +83,11 @@ fn source(text: &str) -> Result<Source, &'static str> {
 }
 
 const ENCRYPT: &str = "\
-Stop the programs that use the space first. Entries keep their revisions, owners and leases, and the
-history goes. Meanwhile the cluster holds the space twice. If the command is interrupted, run it
-again. Afterwards save the keys, and export each client again. Old plain values stay on the servers'
-disks and in backups, for a while also in new ones. See docs/encryption.md.";
+To keep programs running, give --prepare first, save the keys, and export and install each client.
+Then run the command without it. Writes pause briefly at the end. Entries keep their revisions,
+owners and leases, and the history goes. Meanwhile the cluster holds the space twice. If the command
+is interrupted, run it again. Old plain values stay on the servers' disks and in backups, for a
+while also in new ones. See docs/encryption.md.";
 
 const NEW_RIGHTS: &str = "\
 Without --users, --read, --add and --take, all clients may use the space. With one of them, each

@@ -1,0 +1,258 @@
+//! `difato space encrypt` (S8, S9, S11).
+//!
+//! The next key is on this machine's disk before the servers hear of it, and stays there after a
+//! failure. So whenever the command ends, no data is without its key.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Result;
+use cluster_folder::Folder;
+use cluster_folder::shell::quote_path;
+use cluster_tools::error::bad_input;
+use cluster_tools::output;
+use coordination_client::admin::Converted;
+use coordination_client::key_file::{self, KeyFile};
+use coordination_client::limits::{MAX_CAPACITY, PLAIN_SPACE_TIME, capacity_for_data, data_limit};
+use coordination_client::{Action, Error, KeyId, LevelInfo, Refusal, Space, SpaceKey};
+use serde_json::json;
+use shared_registers::cluster::Paths;
+
+use super::args::Source;
+use super::encryption::{check_level, tell_of_new_key};
+use crate::print;
+use crate::progress::Progress;
+
+/// The advised capacity leaves one of so many parts for what programs add during the copy.
+const GROWTH_PART: u64 = 8;
+
+const WITHDRAWN: Error = Error::Usage(
+    "the space keeps its key, because the next one was withdrawn during the copy; run this again",
+);
+
+/// The key that the values have now. `None` for a plain space.
+type OldKey = Option<Arc<SpaceKey>>;
+
+/// One run of the command.
+pub(super) struct NewKey {
+    space: Space,
+    paths: Paths,
+    as_json: bool,
+}
+
+impl NewKey {
+    pub(super) fn new(space: Space, dir: &Path, as_json: bool) -> NewKey {
+        NewKey { space, paths: Paths::new(dir), as_json }
+    }
+
+    pub(super) async fn run(&self, mut from: Option<Source>, only_prepares: bool) -> Result<()> {
+        let name = self.space.name();
+        let dir = self.paths.dir();
+        check_level(self.space.coordination(), dir).await?;
+        let named = self.space.key_id().await?;
+        if let Some(switched) = self.left_by_earlier_run(named)? {
+            // A revoked client may know a key that is no longer the next one, so it is replaced.
+            let is_final = self.next()?.is_some_and(|next| next.id == switched.id);
+            Folder::lock_as_owner(dir)?.set_space_key(&switched)?;
+            if is_final && !only_prepares {
+                let spaces = self.space.coordination().spaces().await?;
+                let entries = spaces.iter().find(|it| it.name == name).map_or(0, |it| it.entries);
+                self.remind();
+                return self.report(switched.id, entries);
+            }
+            from = Some(Source::Key(switched.id));
+        }
+        let old = self.source(named, from)?;
+        let level = self.space.check_conversion(old.clone()).await?;
+        level.map_or(Ok(()), |level| self.check_capacity(level))?;
+        let (new, was_prepared) = self.store_next_key(&old)?;
+        if only_prepares {
+            return self.report_prepared(new.id, level.is_some());
+        }
+        let converted = self.convert(old.clone(), &new).await.map_err(|it| self.explain(it))?;
+        Folder::lock_as_owner(dir)?.set_space_key(&new)?;
+        if old.is_none() {
+            // For so long, a client relies on an answer that the space is plain.
+            tokio::time::sleep(PLAIN_SPACE_TIME).await;
+        }
+        for key in &converted.unopened {
+            output::eprint(&format!(
+                "the value of {key} did not open with the old key, and stays unreadable; it is \
+                 damaged or forged, so suspect a break-in"
+            ));
+        }
+        if was_prepared {
+            self.remind();
+        } else {
+            tell_of_new_key(dir, &key_file::path(&self.paths, name));
+        }
+        self.report(new.id, converted.entries as u64)
+    }
+
+    fn load(&self, path: &Path) -> Result<Option<KeyFile>, Error> {
+        KeyFile::load(path, self.space.name())
+    }
+
+    fn present(&self) -> Result<Option<KeyFile>, Error> {
+        self.load(&key_file::path(&self.paths, self.space.name()))
+    }
+
+    fn next(&self) -> Result<Option<KeyFile>, Error> {
+        let file = self.load(&key_file::next_path(&self.paths, self.space.name()))?;
+        Ok(file.filter(|file| file.key.is_some()))
+    }
+
+    /// The file with this key, of whichever kind.
+    fn find(&self, id: KeyId) -> Result<Option<KeyFile>> {
+        let spare = self.load(&key_file::spare_path(&self.paths, self.space.name(), id))?;
+        let all = [self.present()?, self.next()?, spare];
+        Ok(all.into_iter().flatten().find(|file| file.id == id && file.key.is_some()))
+    }
+
+    /// The key of a run that has ended between the switch and the last change of the files.
+    fn left_by_earlier_run(&self, named: Option<KeyId>) -> Result<Option<KeyFile>> {
+        let counter = self.present()?.map_or(0, |file| file.id.counter);
+        named.filter(|id| id.counter > counter).map_or(Ok(None), |id| self.find(id))
+    }
+
+    /// S9: only this machine's files and the operator say how the values are read. What the servers
+    /// have `named` serves only for the advice.
+    fn source(&self, named: Option<KeyId>, from: Option<Source>) -> Result<OldKey> {
+        let name = self.space.name();
+        let file = match from {
+            None => self.space.is_encrypted().and_then(|_| self.present())?,
+            Some(Source::Plain) => None,
+            Some(Source::Key(id)) => Some(self.find(id)?.ok_or_else(|| self.lacks(id))?),
+        };
+        let own = file.as_ref().map(|file| file.id);
+        let key = file.and_then(|file| file.key);
+        let (has, flag) = match named {
+            _ if named == own => return Ok(key),
+            Some(id) if from.is_some() || self.find(id)?.is_some() => {
+                (format!("has the key {id}"), id.to_string())
+            }
+            Some(id) if own.is_some_and(|own| own.counter > id.counter) => Err(self.lacks(id))?,
+            // The first request names the file that is missing or outdated.
+            Some(_) => return Ok(key),
+            None => ("is not encrypted".to_owned(), "plain".to_owned()),
+        };
+        Err(bad_input(format!(
+            "nothing was changed, because the servers say that the space {name:?} {has}; if you \
+             have restored such a backup, give `--from {flag}`, and otherwise suspect a break-in"
+        )))
+    }
+
+    fn lacks(&self, id: KeyId) -> anyhow::Error {
+        bad_input(format!(
+            "there is no {}; take it from the saved keys with `difato cluster restore-keys --dir \
+             {} FILE`",
+            key_file::spare_path(&self.paths, self.space.name(), id).display(),
+            quote_path(self.paths.dir())
+        ))
+    }
+
+    fn check_capacity(&self, LevelInfo { capacity, data_bytes, .. }: LevelInfo) -> Result<()> {
+        if data_bytes <= data_limit(capacity) {
+            return Ok(());
+        }
+        let needed = capacity_for_data(data_bytes.saturating_add(data_bytes / GROWTH_PART));
+        Err(bad_input(format!(
+            "nothing was changed, because the cluster cannot hold the space {:?} twice; delete \
+             entries, or run `difato settings --capacity {}MiB --dir {} --client 0`",
+            self.space.name(),
+            needed.min(MAX_CAPACITY).div_ceil(1 << 20),
+            quote_path(self.paths.dir())
+        )))
+    }
+
+    /// Returns the next key, and whether the folder had it already.
+    fn store_next_key(&self, old: &OldKey) -> Result<(KeyFile, bool)> {
+        let folder = Folder::lock_as_owner(self.paths.dir())?;
+        let present = self.present()?.map_or(0, |file| file.id.counter);
+        let used = present.max(old.as_ref().map_or(0, |key| key.id().counter));
+        let prepared = self.next()?.filter(|next| next.id.counter > used);
+        let was_prepared = prepared.is_some();
+        // A client that has a withdrawn key must take this one as newer.
+        let counter = used.max(self.highest_spare()).saturating_add(1);
+        let next = prepared.map_or_else(|| KeyFile::generate(self.space.name(), counter), Ok)?;
+        folder.set_next_key(&next)?;
+        Ok((next, was_prepared))
+    }
+
+    fn highest_spare(&self) -> u32 {
+        let counter = |file: fs::DirEntry| {
+            let id: KeyId = file.file_name().to_str()?.rsplit('.').nth(1)?.parse().ok()?;
+            let is_own = file.path() == key_file::spare_path(&self.paths, self.space.name(), id);
+            is_own.then_some(id.counter)
+        };
+        let files = fs::read_dir(self.paths.dir().join(key_file::FOLDER)).into_iter().flatten();
+        files.flatten().filter_map(counter).max().unwrap_or(0)
+    }
+
+    async fn convert(&self, old: OldKey, new: &KeyFile) -> Result<Converted, Error> {
+        let key = new.key.clone().expect("a next key is never only an id");
+        let conversion = self.space.begin_conversion(old, key).await?;
+        let progress = Progress::new();
+        progress.begin("encrypting", 100);
+        let show = |done: usize, all: usize| {
+            progress.set((done.saturating_mul(100) / all.max(1)) as u64);
+        };
+        let is_still_next = || self.next()?.filter(|it| it.id == new.id).map(drop).ok_or(WITHDRAWN);
+        let converted = conversion.finish_if(show, is_still_next).await;
+        progress.end();
+        converted
+    }
+
+    fn explain(&self, error: Error) -> anyhow::Error {
+        let name = self.space.name();
+        match error {
+            Error::Unreadable { .. }
+            | Error::Refused(Refusal::Denied { action: Action::Read, .. })
+                if self.space.coordination().client_id() == 0 =>
+            {
+                anyhow::Error::from(error).context(format!(
+                    "client 0 can encrypt what it may not read in {name:?} only after {}",
+                    self.upgrade()
+                ))
+            }
+            Error::Forged { .. } => error.into(),
+            _ if error.may_have_happened() => anyhow::Error::from(error)
+                .context("the space has its old key or the new one; run this again"),
+            _ => error.into(),
+        }
+    }
+
+    fn upgrade(&self) -> String {
+        format!("`difato cluster finish-upgrade --dir {}`", quote_path(self.paths.dir()))
+    }
+
+    /// A key that an interrupted run has made may never have left this folder.
+    fn remind(&self) {
+        output::eprint(
+            "the space has the key that was prepared; save the keys again, and export each client \
+             that lacks it",
+        );
+    }
+
+    fn report_prepared(&self, id: KeyId, is_live: bool) -> Result<()> {
+        let name = self.space.name();
+        tell_of_new_key(self.paths.dir(), &key_file::next_path(&self.paths, name));
+        if !is_live {
+            output::eprint(&format!("programs can run on only after {}", self.upgrade()));
+        }
+        let text = format!(
+            "prepared key {id} for space {name}; once the clients have it, run this again without \
+             --prepare"
+        );
+        print::result(self.as_json, &json!({ "prepared": name, "key_id": id.to_string() }), &text)
+    }
+
+    fn report(&self, id: KeyId, entries: u64) -> Result<()> {
+        let name = self.space.name();
+        let json = json!({ "encrypted": name, "entries": entries, "key_id": id.to_string() });
+        let noun = if entries == 1 { "entry" } else { "entries" };
+        let text = format!("encrypted space {name}, with {entries} {noun}, under key {id}");
+        print::result(self.as_json, &json, &text)
+    }
+}
