@@ -63,6 +63,11 @@ impl NewKey {
             }
             from = Some(Source::Key(switched.id));
         }
+        // A folder whose clients have switched does not go back on the servers' word.
+        let is_used = |next: &KeyFile| key_file::used_path(&self.paths, name, next.id).exists();
+        if let Some(used) = self.next()?.filter(is_used) {
+            Folder::lock_as_owner(dir)?.set_space_key(&used)?;
+        }
         let old = self.source(named, from)?;
         let level = self.space.check_conversion(old.clone()).await?;
         level.map_or(Ok(()), |level| self.check_capacity(level))?;
@@ -100,7 +105,8 @@ impl NewKey {
 
     fn next(&self) -> Result<Option<KeyFile>, Error> {
         let file = self.load(&key_file::next_path(&self.paths, self.space.name()))?;
-        Ok(file.filter(|file| file.key.is_some()))
+        let present = self.present()?.map_or(0, |file| file.id.counter);
+        Ok(file.filter(|file| file.key.is_some() && file.id.counter > present))
     }
 
     /// The file with this key, of whichever kind.
