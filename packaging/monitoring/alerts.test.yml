@@ -201,6 +201,21 @@ tests:
         eval_time: 25h
         exp_samples: []
 
+  - name: a front end is named for as long as it lacks its key
+    interval: 1m
+    input_series:
+      - {series: 'difato_etcd_lacks_key{instance="app"}', values: 0 0 1 1 0 0}
+    alert_rule_test:
+      - {alertname: DifatoFrontEndLacksKey, eval_time: 1m, exp_alerts: []}
+      - alertname: DifatoFrontEndLacksKey
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: app}
+            exp_annotations:
+              summary: The front end app lacks the key of its space.
+              description: All its calls fail. Its log names the key file, and says how to get it.
+      - {alertname: DifatoFrontEndLacksKey, eval_time: 5m, exp_alerts: []}
+
   - name: one wrong answer names its guest within a minute, and for an hour
     interval: 15s
     input_series:

@@ -250,6 +250,13 @@ groups:
             `sudo systemctl restart difato-server` on server {{ $labels.server }}, while
             `difato status` shows all others as healthy.
 
+      - alert: DifatoFrontEndLacksKey
+        expr: difato_etcd_lacks_key == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The front end {{ $labels.instance }} lacks the key of its space.
+          description: All its calls fail. Its log names the key file, and says how to get it.
+
       - alert: DifatoStrangerOnTrustedNetwork
         expr: increase(difato_host_refusals_total{reason="links_refused"}[5m]) > 0
         for: 10m

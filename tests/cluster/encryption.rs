@@ -12,6 +12,7 @@ mod liars;
 mod library;
 mod plain_values;
 mod saved_keys;
+mod switching;
 
 use std::fs;
 use std::path::PathBuf;

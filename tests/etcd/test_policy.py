@@ -149,7 +149,7 @@ class Policy(Accounts):
         expected = self.describe(self.root)
         self.b.process.close()
         difato("space", "encrypt", self.space, "--client=0")
-        self.assertIsNotNone(outcome(self.root.Range, key=b"a/1"))
+        self.assertEqual(outcome(self.root.Range, key=b"a/1"), BAD_TOKEN)
         front = self.serve(self.space)
         self.check_filled(front, expected)
         self.assertEqual(outcome(self.root.at(front).Range, key=b"a/1"), BAD_TOKEN)
@@ -166,6 +166,40 @@ class Policy(Accounts):
         self.assertEqual(outcome(self.login, "root"), BAD_LOGIN)
         self.assertEqual(self.describe(self.login("root", secret=password("new"))), expected)
         app.Put(key=b"a/2")
+
+    def test_the_rights_of_the_space_keep_other_clients_from_resetting_root(self):
+        self.start()
+        self.login("root")
+        self.assertEqual(self.b.log().count("open to all clients"), 1)
+        self.a.process.close()
+        self.b.process.close()
+        difato("space", "change", self.space, "--client=0", "--users=0,2")
+        self.assertIn("client 1", self.reset_root(password("new"), fails=True))
+        difato("get", "--all", "--space", self.space, "--client=1", fails=True)
+        front = self.serve(self.space, "--client=2")
+        self.login("root", front).UserList()
+        self.assertNotIn("open to all clients", front.log())
+
+    def test_a_grant_replaces_a_permission_that_an_imported_role_has_twice(self):
+        source = self.serve_etcd()
+        self.root = Caller(source)
+        self.enable()
+        self.add_user("app")
+        # etcd compares a new permission only with the first one that begins at the same key.
+        self.grant("app", "READ", key=b"a/")
+        for _ in range(2):
+            self.grant("app", "READWRITE", **prefix(b"a/"))
+        self.assertEqual(len(self.root.RoleGet(role="app")["perm"]), 3)
+        space = self.new_space()
+        self.import_into(space, self.save(source))
+        front = self.serve(space)
+        self.root = self.login("root", front)
+        app = self.login("app", front)
+        app.Put(key=b"a/1")
+        self.grant("app", "READ", **prefix(b"a/"))
+        self.assertEqual(outcome(app.Put, key=b"a/1"), DENIED)
+        self.assertEqual(keys(app.Range(key=b"a/1")), [b"a/1"])
+        self.assertEqual(len(self.root.RoleGet(role="app")["perm"]), 2)
 
     def test_reset_root_creates_root_and_gives_it_a_password(self):
         for existing in False, True:

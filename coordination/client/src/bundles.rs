@@ -6,6 +6,7 @@ use coordination::LargeRequest;
 
 use crate::large::UNKNOWN;
 use crate::limits::LEASES_PER_BUNDLE;
+use crate::space_keys::Pin;
 use crate::transport::{Payload, Place};
 use crate::{Action, Answer, LeaseId, Measure, Refusal, Reply, Result, Space};
 
@@ -18,10 +19,14 @@ impl Space {
         if numbers.len() > LEASES_PER_BUNDLE {
             Err(Refusal::TooLarge(Measure::Operations, LEASES_PER_BUNDLE as u64))?;
         }
+        self.with_present_key(Place::Ahead, |key| self.renew_with(key, numbers)).await
+    }
+
+    async fn renew_with(&self, key: Pin, numbers: &[LeaseId]) -> Result<Option<Vec<Reply>>> {
         let request = LargeRequest::Renew(self.name().into(), numbers.to_vec());
         let mut payload = Payload::large(&request, Place::Ahead);
         payload.renews = true;
-        if let Some(key) = self.pin()? {
+        if let Some(key) = key {
             payload = payload.within(self.envelope(&key));
         }
         let has_envelope = payload.has_envelope();

@@ -10,15 +10,16 @@ use std::time::Duration;
 
 use client::News;
 use coordination::session::{Call, Executed, Handle, Input, Output, Session, Stop};
-use coordination::{Envelope, Guard};
+use coordination::{Envelope, Guard, KeyId};
 use shared_registers::ids::{Micros, OrderNumber};
 use tokio::runtime;
 use tokio::sync::{oneshot, watch};
 
 use crate::clock::{Alarm, boot_time, micros};
 use crate::inbox::Inbox;
-use crate::space_keys::SpaceKeys;
-use crate::transport::{Payload, Place, Transport};
+use crate::space_keys::{SpaceKeys, id_of};
+use crate::switching::{Switching, is_about_key};
+use crate::transport::{Payload, Place, Replied, Transport};
 use crate::{Error, LeaseId, Loss, Reply, Request, Result, SpaceRequest, locked};
 
 /// What the handles of a lease know.
@@ -65,6 +66,7 @@ struct State {
 pub(crate) struct Driver {
     pub(crate) transport: Transport,
     pub(crate) keys: SpaceKeys,
+    pub(crate) switching: Switching,
     pub(crate) runtime: runtime::Handle,
     state: Mutex<State>,
     alarm: Arc<Alarm>,
@@ -91,7 +93,9 @@ impl Driver {
             envelope: None,
         });
         let (runtime, clean_ups) = (runtime::Handle::current(), watch::Sender::new(()));
-        let driver = Arc::new(Driver { transport, keys, runtime, state, alarm, clean_ups });
+        let switching = Switching::default();
+        let driver =
+            Arc::new(Driver { transport, keys, switching, runtime, state, alarm, clean_ups });
         tokio::spawn(listen(Arc::downgrade(&driver), driver.alarm.clone(), news));
         Ok(driver)
     }
@@ -148,18 +152,45 @@ impl Driver {
         }
     }
 
-    fn payload(&self, request: &Request, starting: &mut Option<Vec<u8>>) -> Result<Payload> {
+    /// Also returns the key that it has chosen for a request about a lease.
+    fn payload(
+        &self,
+        request: &Request,
+        starting: &mut Option<Vec<u8>>,
+    ) -> Result<(Payload, Option<KeyId>)> {
         request.validate()?;
+        let mut key = None;
         let envelope = match request {
-            Request::Space(_, SpaceRequest::Wait { .. } | SpaceRequest::Watch { .. }) => {
-                starting.take()
-            }
+            Request::Space(_, inner) if opens_ticket(inner) => starting.take(),
             Request::Space(name, _) => {
-                self.keys.get(name)?.map(|key| Envelope::encode(key.id(), &Guard::default()))
+                key = id_of(&self.keys.get(name)?);
+                key.map(|id| Envelope::encode(id, &Guard::default()))
             }
             _ => None,
         };
-        Ok(envelope.into_iter().fold(Payload::of(request, Place::Ahead)?, Payload::within))
+        Ok((envelope.into_iter().fold(Payload::of(request, Place::Ahead)?, Payload::within), key))
+    }
+
+    /// A request about a lease follows a new key here (S15). Waits and watches do that themselves.
+    async fn exchange(
+        self: Arc<Self>,
+        request: Request,
+        mut payload: Payload,
+        mut key: Option<KeyId>,
+    ) -> Result<(OrderNumber, Reply)> {
+        loop {
+            let had_envelope = payload.has_envelope();
+            let Replied { order, reply, .. } = self.transport.request(payload).await?;
+            let Request::Space(space, inner) = &request else { return Ok((order, reply)) };
+            let Err(error) = self.keys.check(space, had_envelope, &reply) else {
+                return Ok((order, reply));
+            };
+            if opens_ticket(inner) || !is_about_key(&error) || !self.follow_key(space, key).await? {
+                // For the session, a request that meets an objection was not ordered.
+                return Err(error);
+            }
+            (payload, key) = self.payload(&request, &mut None)?;
+        }
     }
 
     /// Submits a request now. Returns its result if that is known at once.
@@ -169,19 +200,12 @@ impl Driver {
         request: Request,
         starting: &mut Option<Vec<u8>>,
     ) -> Option<Step> {
-        let payload = match self.payload(&request, starting) {
+        let (payload, key) = match self.payload(&request, starting) {
             Ok(payload) => payload,
             Err(error) => return Some(step_for(call, Err(error))),
         };
-        let (driver, renewal) = (self.clone(), payload.renews.then(|| payload.bytes.clone()));
-        let space = if let Request::Space(name, _) = request { Some(name) } else { None };
-        let mut reply = Box::pin(async move {
-            let had_envelope = payload.has_envelope();
-            let replied = driver.transport.request(payload).await?;
-            // For the session, a request that meets an objection was not ordered.
-            space.iter().try_for_each(|it| driver.keys.check(it, had_envelope, &replied.reply))?;
-            Ok((replied.order, replied.reply))
-        });
+        let renewal = payload.renews.then(|| payload.bytes.clone());
+        let mut reply = Box::pin(self.clone().exchange(request, payload, key));
         if let Poll::Ready(result) = reply.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             return Some(step_for(call, result));
         }
@@ -242,6 +266,10 @@ impl Driver {
         self.transport.close().await;
         locked(&self.state).receivers.clear();
     }
+}
+
+fn opens_ticket(request: &SpaceRequest) -> bool {
+    matches!(request, SpaceRequest::Wait { .. } | SpaceRequest::Watch { .. })
 }
 
 fn step_for(call: Call, result: Result<(OrderNumber, Reply)>) -> Step {

@@ -14,9 +14,9 @@ use crate::transport::{Payload, Place, Replied};
 use crate::{Error, Request, Result, Space, SpaceRequest};
 
 /// A request that is checked, and about to be sent.
-pub(crate) enum Prepared {
-    Plain(Payload),
-    Encrypted(Box<(Arc<SpaceKey>, Request, Place)>),
+pub(crate) struct Prepared {
+    request: Box<Request>,
+    place: Place,
 }
 
 pub(crate) fn nonces() -> Result<Nonces> {
@@ -46,7 +46,11 @@ impl Space {
 
     /// This space with its present key, for work of several steps that must all use one.
     pub(crate) fn pinned(&self) -> Result<Space> {
-        Ok(Space { given: Some(self.pin()?), ..self.clone() })
+        Ok(self.with_key(self.pin()?))
+    }
+
+    pub(crate) fn with_key(&self, key: Pin) -> Space {
+        Space { given: Some(key), ..self.clone() }
     }
 
     pub(crate) fn envelope(&self, key: &SpaceKey) -> Vec<u8> {
@@ -61,21 +65,24 @@ impl Space {
         if let SpaceRequest::Lease { ttl_ms, .. } = &mut request {
             *ttl_ms = (*ttl_ms).max(self.coordination.shortest_lease().as_millis() as u64);
         }
-        // A space whose key is lost can still be deleted.
-        let needs_key = !matches!(request, SpaceRequest::Delete);
         let request = Request::Space(self.name().into(), request);
         if place == Place::Any { request.validate_wide() } else { request.validate() }?;
-        Ok(match if needs_key { self.pin()? } else { None } {
-            Some(key) => Prepared::Encrypted(Box::new((key, request, place))),
-            None => Prepared::Plain(Payload::of(&request, place)?),
-        })
+        Ok(Prepared { request: Box::new(request), place })
     }
 
-    pub(crate) async fn exchange(&self, prepared: Prepared) -> Result<Replied> {
-        match prepared {
-            Prepared::Plain(payload) => self.send(payload).await,
+    pub(crate) async fn exchange(&self, Prepared { request, place }: Prepared) -> Result<Replied> {
+        // A space whose key is lost can still be deleted.
+        if matches!(*request, Request::Space(_, SpaceRequest::Delete)) {
+            return self.send_with(None, &request, place).await;
+        }
+        self.with_present_key(place, |key| self.send_with(key, &request, place)).await
+    }
+
+    async fn send_with(&self, key: Pin, request: &Request, place: Place) -> Result<Replied> {
+        match key {
+            None => self.send(Payload::of(request, place)?).await,
             // Boxed, so that it does not enlarge the future of every request.
-            Prepared::Encrypted(all) => Box::pin(self.send_encrypted(&all.0, all.1, all.2)).await,
+            Some(key) => Box::pin(self.send_encrypted(&key, request.clone(), place)).await,
         }
     }
 

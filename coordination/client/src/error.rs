@@ -119,6 +119,9 @@ pub enum Error {
     /// The program has closed the connection.
     #[error("the connection to the coordination service was closed")]
     Closed,
+    /// Until the deadline, the space held its writes for a new key. Nothing has changed.
+    #[error("the space holds its writes while `difato space encrypt` switches its key; try again")]
+    Held,
 }
 
 impl From<Refusal> for Error {
@@ -126,6 +129,7 @@ impl From<Refusal> for Error {
         match Objection::of(&refusal) {
             Some(Objection::Stale) => Error::Contended,
             Some(Objection::OldPolicy) => Error::OldPolicy,
+            Some(Objection::Held) => Error::Held,
             _ => Error::Refused(refusal),
         }
     }
@@ -155,6 +159,7 @@ impl Error {
             self,
             Error::Unanswered(ClientError::Deadline(_) | ClientError::Gone(_))
                 | Error::Busy(_)
+                | Error::Held
                 | Error::Unavailable(_)
                 | Error::Unknown
                 | Error::LeaseLost(Loss::NotRenewed | Loss::Gone | Loss::Unanswered)

@@ -2,6 +2,9 @@
 //!
 //! A client that has it neither sends nor accepts a plain value in that space. A file without the
 //! line `key` only says that the space is encrypted, and so blocks it.
+//!
+//! `NAME.next` has the key that the space is about to get. A client that switches to it leaves the
+//! empty file `NAME.ID.used` (S14).
 
 use std::fs;
 use std::io::ErrorKind::{NotADirectory, NotFound};
@@ -24,6 +27,9 @@ pub const FOLDER: &str = "keys/spaces";
 pub const PRESENT: &str = "key";
 /// The extension of an earlier key, and of one that the space is about to get.
 pub const SPARE: &str = "spare";
+/// The extension of the key to which clients switch when the space does.
+pub const NEXT: &str = "next";
+const USED: &str = "used";
 
 /// The file of a space's present key.
 pub fn path(paths: &Paths, space: &str) -> PathBuf {
@@ -35,14 +41,39 @@ pub fn spare_path(paths: &Paths, space: &str, id: KeyId) -> PathBuf {
     paths.dir().join(FOLDER).join(format!("{}.{id}.{SPARE}", space.replace('/', "+")))
 }
 
+/// The file of its next key. It counts only if its counter is above that of the present key.
+pub fn next_path(paths: &Paths, space: &str) -> PathBuf {
+    path(paths, space).with_extension(NEXT)
+}
+
+/// The file that says that a client of this folder has switched to this key.
+pub fn used_path(paths: &Paths, space: &str, id: KeyId) -> PathBuf {
+    spare_path(paths, space, id).with_extension(USED)
+}
+
+/// The keys that have such a file.
+pub fn used_keys(paths: &Paths, space: &str) -> Vec<KeyId> {
+    let id = |name: &String| name.strip_prefix(space)?.strip_prefix('.')?.parse().ok();
+    stems(paths, USED).iter().filter_map(id).collect()
+}
+
 /// The spaces that have a file for their present key, by name.
 pub fn spaces(paths: &Paths) -> Vec<String> {
+    stems(paths, PRESENT).into_iter().filter(|name| check_name(name).is_ok()).collect()
+}
+
+/// The spaces that have a file for their next key, by name.
+pub fn spaces_with_next_key(paths: &Paths) -> Vec<String> {
+    stems(paths, NEXT).into_iter().filter(|name| check_name(name).is_ok()).collect()
+}
+
+fn stems(paths: &Paths, extension: &str) -> Vec<String> {
     let space = |file: fs::DirEntry| {
         let name = file.file_name().into_string().ok()?;
-        Some(name.strip_suffix(PRESENT)?.strip_suffix('.')?.replace('+', "/"))
+        Some(name.strip_suffix(extension)?.strip_suffix('.')?.replace('+', "/"))
     };
     let files = fs::read_dir(paths.dir().join(FOLDER)).into_iter().flatten().flatten();
-    let mut all = Vec::from_iter(files.filter_map(space).filter(|name| check_name(name).is_ok()));
+    let mut all = Vec::from_iter(files.filter_map(space));
     all.sort();
     all
 }
@@ -146,5 +177,6 @@ impl KeyFile {
 }
 
 /// How a client gets the right file.
-pub(crate) const GET_IT: &str = "get it with `difato client export` on the operator's machine, or \
-     unpack it from the saved keys, which are a tar file";
+pub(crate) const GET_IT: &str = "get it with `difato client export` on the operator's machine; if \
+     that lacks it too, give `difato cluster restore-keys` the saved keys, or the file of a client \
+     that has it";

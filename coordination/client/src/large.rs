@@ -2,6 +2,7 @@
 
 use coordination::LargeRequest;
 
+use crate::space_keys::Pin;
 use crate::transport::{Payload, Place, Replied};
 use crate::{
     Answer, Coordination, Error, Key, LeaseId, LimitsInfo, Mistake, Refusal, Result, Space,
@@ -39,11 +40,11 @@ impl Space {
         &self,
         request: LargeRequest,
     ) -> Result<(Answer, Option<LimitsInfo>)> {
-        let mut payload = Payload::large(&request, Place::InTurn);
-        if let Some(key) = self.pin()? {
-            payload = payload.within(self.envelope(&key));
-        }
-        let Replied { reply, limits, .. } = self.send(payload).await?;
+        let attempt = |key: Pin| {
+            let payload = Payload::large(&request, Place::InTurn);
+            self.send(key.iter().map(|key| self.envelope(key)).fold(payload, Payload::within))
+        };
+        let Replied { reply, limits, .. } = self.with_present_key(Place::InTurn, attempt).await?;
         Ok((reply.answer?, limits))
     }
 

@@ -155,10 +155,19 @@ impl LockBuilder {
                 Box::pin(async {})
             };
             let batch = self.batch(&lease);
-            self.persist(|| self.space.check_plain_wait(&batch)).await?;
-            let mut waiting = Waiting::begin(&self.space, &lease, batch, Box::new(undo))?;
-            let end = waiting.end().await;
-            match self.settle(lease, granted(end)) {
+            let space = self.space.pinned()?;
+            let end = match self.persist(|| space.check_plain_wait(&batch)).await {
+                Ok(()) => Waiting::begin(&space, &lease, batch, Box::new(undo))?.end().await,
+                Err(error) => WaitEnd::Failed(error),
+            };
+            let result = match granted(end) {
+                Err(error) => match self.space.recover(space.own_key_id(), error).await {
+                    Ok(()) => continue,
+                    Err(error) => Err(error),
+                },
+                done => done,
+            };
+            match self.settle(lease, result) {
                 Err(error) if error.is_transient() && self.lease.is_none() => {}
                 result => return result,
             }

@@ -8,6 +8,7 @@ use shared_registers::crypto::Secret;
 
 use crate::encrypting::nonces;
 use crate::large::UNKNOWN;
+use crate::space_keys::Pin;
 use crate::transport::{Payload, Place};
 use crate::{Bytes, Error, Result, Space};
 
@@ -29,7 +30,11 @@ impl Space {
 
     /// Its policy, which is empty if it has none, with the stamp. `None` for a plain space.
     pub async fn policy(&self) -> Result<Option<(Bytes, Stamp)>> {
-        let Some(key) = self.pin()? else { return Ok(None) };
+        self.with_present_key(Place::Any, |key| self.policy_with(key)).await
+    }
+
+    async fn policy_with(&self, key: Pin) -> Result<Option<(Bytes, Stamp)>> {
+        let Some(key) = key else { return Ok(None) };
         let objection = match self.protection(true).await? {
             Some(Protection { key: id, policy, .. }) if id == key.id() => {
                 let stamp = Stamp::of(&policy);
@@ -51,7 +56,11 @@ impl Space {
     ///
     /// [`Error::OldPolicy`] if another client was quicker.
     pub async fn replace_policy(&self, old: Stamp, policy: &[u8]) -> Result<Stamp> {
-        let space = self.pinned()?.guarded(Guard::new(old, None));
+        self.with_present_key(Place::InTurn, |key| self.replace_policy_with(key, old, policy)).await
+    }
+
+    async fn replace_policy_with(&self, key: Pin, old: Stamp, policy: &[u8]) -> Result<Stamp> {
+        let space = self.with_key(key).guarded(Guard::new(old, None));
         let stored = space.pin()?.ok_or(NOT_ENCRYPTED)?.seal_policy(policy, &mut nonces()?);
         let stamp = Stamp::of(&stored);
         space.ask_large(LargeRequest::Policy(self.name().into(), stored)).await.map(|_| stamp)

@@ -1,7 +1,8 @@
 //! Reading entries: one key, or a range in pages of one revision.
 
 use crate::{
-    Entry, Error, Found, Get, Key, Outcome, Pages, Range, Result, Revision, SecretValue, Space,
+    Entry, Error, Found, Get, Key, KeyId, Outcome, Pages, Range, Result, Revision, SecretValue,
+    Space,
 };
 
 impl Space {
@@ -22,7 +23,7 @@ impl Space {
 
     /// Reads a range as it was at one revision. Await it for all entries, or take it page by page.
     pub fn list(&self, range: impl Into<Range>) -> ListBuilder {
-        ListBuilder { space: self.clone(), get: Get::new(range), pages: None, finished: false }
+        ListBuilder::new(self, Get::new(range))
     }
 
     /// Counts the entries of a range, also those that this client may not read.
@@ -41,6 +42,7 @@ pub struct Listing {
 }
 
 /// A read of a range. It fails with `TooOld` if the history drops its revision between two pages.
+/// If a new key of the space does that, a read that is awaited as a whole begins again.
 #[must_use = "nothing is read unless you await it"]
 pub struct ListBuilder {
     space: Space,
@@ -48,10 +50,25 @@ pub struct ListBuilder {
     get: Get,
     /// Present after the first page, if more follow.
     pages: Option<Pages>,
+    /// The space's key when `pages` began.
+    key: Option<KeyId>,
     finished: bool,
 }
 
 impl ListBuilder {
+    fn new(space: &Space, get: Get) -> ListBuilder {
+        ListBuilder { space: space.clone(), get, pages: None, key: None, finished: false }
+    }
+
+    /// Goes back to the `first` read if a new key has caused the error, and otherwise returns it.
+    fn begin_again(&mut self, first: &Get, error: Error) -> Result<()> {
+        if first.revision.is_some() || !self.space.has_overtaken(self.key, &error) {
+            return Err(error);
+        }
+        *self = ListBuilder::new(&self.space, first.clone());
+        Ok(())
+    }
+
     /// Reads at most this many entries in all.
     pub fn limit(mut self, limit: u64) -> Self {
         self.get.limit = Some(limit);
@@ -91,6 +108,16 @@ impl ListBuilder {
     /// Counts the entries instead, whatever the limit.
     pub async fn count(mut self) -> Result<u64> {
         self.get.limit = Some(0);
+        let first = self.get.clone();
+        loop {
+            match self.count_pages().await {
+                Err(error) => self.begin_again(&first, error)?,
+                count => return count,
+            }
+        }
+    }
+
+    async fn count_pages(&mut self) -> Result<u64> {
         let mut count = 0;
         loop {
             let (_, found) = self.read().await?;
@@ -109,10 +136,18 @@ impl ListBuilder {
         {
             return Ok((revision, page));
         }
+        if self.pages.is_none() {
+            self.key = self.space.own_key_id();
+        }
         let done = self.space.run_identified(self.get.clone().into()).await?;
         let (now, page, space) = expect!(done, (now, Outcome::Get(page), it) => (now, page, it))?;
         if self.pages.as_ref().is_some_and(|pages| pages.are_of_another(space)) {
-            return Err(Error::SpaceReplaced(self.space.name().into()));
+            let key = self.space.own_key_id();
+            if std::mem::replace(&mut self.key, key) == key {
+                return Err(Error::SpaceReplaced(self.space.name().into()));
+            }
+            // The copy with the new key has this revision too.
+            self.pages = None;
         }
         if self.pages.is_none() && (page.next.is_some() || page.uncounted.is_some()) {
             self.pages = Some(Pages::new(self.space.clone(), space, &page.entries));
@@ -121,6 +156,16 @@ impl ListBuilder {
     }
 
     async fn run(mut self) -> Result<Listing> {
+        let first = self.get.clone();
+        loop {
+            match self.read_pages().await {
+                Err(error) => self.begin_again(&first, error)?,
+                all => return all,
+            }
+        }
+    }
+
+    async fn read_pages(&mut self) -> Result<Listing> {
         let mut all = Listing::default();
         while let Some(page) = self.next_page().await? {
             all.revision = page.revision;

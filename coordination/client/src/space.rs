@@ -78,7 +78,7 @@ impl Space {
         expect!(replied.reply.answer?, Answer::Batch(outcome) => outcome.passed)
     }
 
-    /// Runs one operation. It is encoded at once, which keeps the future small.
+    /// Runs one operation. It is boxed at once, which keeps the future small.
     pub(crate) fn run(
         &self,
         operation: Operation,

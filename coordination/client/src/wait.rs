@@ -97,6 +97,28 @@ impl<T> WaitBuilder<T> {
         }
     }
 
+    /// Waits once, for at most the time `left`. Also returns why the wait was cancelled, if it was.
+    async fn queue(
+        &mut self,
+        pinned: &Space,
+        lease: &Lease,
+        batch: Batch,
+        left: Duration,
+    ) -> Result<(WaitEnd, Option<Error>)> {
+        let answer_time = self.space.coordination.answer_time();
+        // The space may have a new key by then.
+        let space = self.space.clone();
+        let undo = move |_, end| -> BoxFuture<()> { Box::pin(restore(space, end)) };
+        let mut waiting = Waiting::begin(pinned, lease, batch, Box::new(undo))?;
+        let why = tokio::select! {
+            biased;
+            end = waiting.end() => return Ok((end, None)),
+            () = &mut self.cancel => Error::Cancelled,
+            () = sleep(left) => Error::TimedOut(self.timeout),
+        };
+        Ok((waiting.cancel(answer_time).await, Some(why)))
+    }
+
     async fn run(mut self) -> Result<T> {
         if !self.batch.otherwise.is_empty() {
             return Err(Error::Usage("a batch that waits has no `otherwise`; leave it out"));
@@ -121,23 +143,15 @@ impl<T> WaitBuilder<T> {
             let (space, batch) = (self.space.pinned()?, &self.batch);
             let batch = tokio::select! {
                 biased;
-                batch = persist(|| space.decided(batch.clone())) => batch?,
+                batch = persist(|| space.decided(batch.clone())) => batch,
                 () = &mut self.cancel => return Err(Error::Cancelled),
                 () = sleep(left(self.timeout).saturating_add(answer_time)) => {
                     return Err(Error::Unavailable(for_lease));
                 }
             };
-            let undo = |space, end| -> BoxFuture<()> { Box::pin(restore(space, end)) };
-            let mut waiting = Waiting::begin(&space, &lease, batch, Box::new(undo))?;
-            let (end, cancelled) = tokio::select! {
-                biased;
-                end = waiting.end() => (end, None),
-                () = &mut self.cancel => {
-                    (waiting.cancel(answer_time).await, Some(Error::Cancelled))
-                }
-                () = sleep(left(self.timeout)) => {
-                    (waiting.cancel(answer_time).await, Some(Error::TimedOut(self.timeout)))
-                }
+            let (end, cancelled) = match batch {
+                Ok(batch) => self.queue(&space, &lease, batch, left(self.timeout)).await?,
+                Err(error) => (WaitEnd::Failed(error), None),
             };
             match end {
                 WaitEnd::Ran(done) => {
@@ -154,7 +168,13 @@ impl<T> WaitBuilder<T> {
                 WaitEnd::Failed(lost @ Error::LeaseLost(_))
                     if repeatable && lost.is_transient() => {}
                 WaitEnd::Failed(Error::Contended) => {}
-                WaitEnd::Failed(error) => return Err(error),
+                WaitEnd::Failed(error) => {
+                    self.space.recover(space.own_key_id(), error).await?;
+                    // Even with a short time limit, the batch gets one attempt that counts.
+                    if matches!(cancelled, Some(Error::TimedOut(_))) && !left(for_lease).is_zero() {
+                        continue;
+                    }
+                }
             }
             if let Some(why) = cancelled {
                 return Err(why);

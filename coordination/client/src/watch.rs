@@ -15,6 +15,7 @@ use crate::driver::Receiver;
 use crate::inbox::Inbox;
 use crate::limits::{LEASE_ATTEMPTS, POLL_INTERVAL, POLL_TIME, RETRY_PAUSE};
 use crate::space_keys::Pin;
+use crate::switching::is_about_key;
 use crate::{
     Changes, Entry, Error, Event, Lease, Loss, Position, Range, Refusal, Result, Revision, Space,
 };
@@ -27,6 +28,7 @@ impl Space {
     }
 }
 
+#[derive(Clone)]
 enum Start {
     Entries,
     Now,
@@ -34,6 +36,7 @@ enum Start {
 }
 
 /// The options of a watch.
+#[derive(Clone)]
 #[must_use = "nothing is watched unless you await it"]
 pub struct WatchBuilder {
     space: Space,
@@ -69,6 +72,16 @@ impl WatchBuilder {
     }
 
     async fn run(self) -> Result<Watch> {
+        loop {
+            let key = self.space.own_key_id();
+            match self.clone().begin().await {
+                Err(error) if self.space.has_overtaken(key, &error) => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn begin(self) -> Result<Watch> {
         let link = match &self.lease {
             Some(lease) => Link::Leased(lease.clone()),
             None => match self.space.shared_lease().await {
@@ -279,7 +292,10 @@ impl Watch {
                 }
                 self.events.extend(arrived.events);
                 self.next = arrived.next.unwrap_or(self.next);
-                if arrived.stopped.transpose()?.is_some() {
+                if matches!(&arrived.stopped, Some(Err(error)) if is_about_key(error)) {
+                    // The check of the space then switches to the new key, or says what is missing.
+                    self.link = Link::Paused(Instant::now() + RETRY_PAUSE);
+                } else if arrived.stopped.transpose()?.is_some() {
                     self.link = Link::Paused(Instant::now());
                 }
                 return Ok(arrived.started || arrived.next.is_some());

@@ -2,6 +2,7 @@
 
 mod quorum;
 mod requests;
+mod space_key;
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -82,6 +83,8 @@ pub(crate) struct Front {
     /// Whether the cluster is known to have the large limits. It keeps them for good.
     large_limits: AtomicBool,
     quorum: Quorum,
+    /// Why it cannot use its space, while it lacks the key.
+    key_problem: Mutex<Option<String>>,
     /// What [`Self::recent_usage`] has read last. `None` if that failed.
     last_usage: Mutex<Option<Usage>>,
     /// Held while it reads.
@@ -118,6 +121,7 @@ impl Front {
             stopping: watch::Sender::new(false),
             large_limits: AtomicBool::new(false),
             quorum: Quorum::new(Instant::now()),
+            key_problem: Mutex::default(),
             space,
             options,
             settings,

@@ -40,6 +40,7 @@ pub(crate) async fn health(context: &Context, query: &str) -> Verdict {
         Ok(Some((info, level))) if !excluded && context.front.alarms.no_space(&info, level) => {
             "ALARM NOSPACE".into()
         }
+        Ok(None) if !excluded => context.front.key_problem().unwrap_or_default(),
         Ok(_) => String::new(),
         Err(error) if TIMED_OUT.is(&error) && !context.front.has_quorum() => {
             "RAFT NO LEADER".into()

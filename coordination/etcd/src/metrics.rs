@@ -94,6 +94,7 @@ impl Collector for Scrape {
     fn encode(&self, encoder: DescriptorEncoder) -> fmt::Result {
         let (page, front) = (&mut Page(encoder), &*self.front);
         write_server(page, front)?;
+        write_key(page, front)?;
         self.usage.iter().try_for_each(|usage| write_space(page, usage))?;
         write_work(page, front)?;
         write_budget(page, &front.budget)?;
@@ -156,6 +157,13 @@ fn write_server(page: &mut Page, front: &Front) -> fmt::Result {
     page.text("etcd_server_id", ("server_id", &id), "The front end's member id")?;
     page.gauge("etcd_server_is_learner", 0, "A front end is never a learner")?;
     page.gauge("etcd_server_has_leader", front.has_quorum().into(), "1 if the cluster answers")
+}
+
+fn write_key(page: &mut Page, front: &Front) -> fmt::Result {
+    let lacks_key = front.key_problem().is_some().into();
+    let next = front.next_key().map_or(0, |id| id.counter.into());
+    page.gauge("difato_etcd_lacks_key", lacks_key, "1 if it lacks the key of its space")?;
+    page.gauge("difato_etcd_next_key", next, "The counter of the next key that it has, or 0")
 }
 
 fn write_space(page: &mut Page, usage: &Usage) -> fmt::Result {

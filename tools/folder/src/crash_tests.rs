@@ -286,6 +286,29 @@ fn keys_are_saved_updated_and_taken_out_again() {
 }
 
 #[test]
+fn s14_no_crash_loses_a_next_key_or_undoes_a_switch() {
+    let site = Site::new(true);
+    let paths = Paths::new(&site.dir);
+    let file = key_file::next_path(&paths, "default");
+    let present = || KeyFile::load(&key_file::path(&paths, "default"), "default").unwrap().unwrap();
+    let [withdrawn, used] = [2, 3].map(|counter| KeyFile::generate("default", counter).unwrap());
+    site.survives_crashes(|| site.lock().set_next_key(&withdrawn));
+    site.survives_crashes(|| site.lock().withdraw_next_keys());
+    assert!(!file.exists() && present().id.counter == 1);
+    assert!(SpaceKeys::read(&paths).unwrap().find("default", withdrawn.id).is_some());
+
+    site.lock().set_next_key(&used).unwrap();
+    let mark = key_file::used_path(&paths, "default", used.id);
+    std::fs::write(&mark, "").unwrap();
+    site.survives_crashes(|| {
+        let done = site.lock().set_space_key(&used);
+        assert!(present().id == used.id || file.exists() && mark.exists());
+        done
+    });
+    assert!(!file.exists() && !mark.exists());
+}
+
+#[test]
 fn a_space_gets_a_new_key_and_no_crash_loses_one() {
     let site = Site::new(true);
     let (paths, saved) = (Paths::new(&site.dir), site.dir.with_file_name("saved"));

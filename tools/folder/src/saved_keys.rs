@@ -2,6 +2,14 @@
 //!
 //! It is a [bundle](crate::bundle) with the operator's settings and keys. The keys that the folder
 //! does not need move into it. `saved-keys.toml` stays behind, and tells when it is outdated.
+//! The module `forms` lists the other forms in which it is read.
+
+mod armor;
+mod forms;
+mod put_back;
+mod short;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -9,19 +17,22 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use client::directory;
 use coordination_client::key_file::FOLDER;
+use coordination_client::sealing_key;
 use protocol::generation::SignedPlan;
 use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;
-use serde::de::DeserializeOwned;
+pub use put_back::put_back;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{Cluster, Paths, decode, parse_keys};
+use shared_registers::cluster::{ClientKeys, Cluster, Paths, parse_keys};
 use shared_registers::crypto::PublicKey;
 use shared_registers::ids::ClientId;
 use zeroize::Zeroizing;
 
+use self::forms::{CONFIG, Files, Form, Opened, refused};
 use crate::admin::AdminKeys;
-use crate::bundle::{Input, Party, Writer};
 use crate::clients::KeyFiles;
+use crate::clients::list::ClientList;
 use crate::cluster_text::{ClusterText, first_id};
 use crate::error::bad_input;
 use crate::files::{cannot_replace, read_text};
@@ -32,7 +43,7 @@ use crate::replace::replace_outside;
 use crate::space_keys::{SpaceKeys, is_key_file};
 use crate::state::{cannot_create, parent_of, read_whole};
 use crate::steps::sync_all;
-use crate::{Folder, LockedFolder, clients, folder, kinds, new_folder, steps};
+use crate::{Folder, LockedFolder, clients, folder, kinds, new_folder, server_settings, steps};
 
 const ADMIN_KEY: &str = "keys/admin.key";
 
@@ -52,13 +63,14 @@ struct Note {
     cluster_id: String,
     has_admin_key: bool,
     client_list: u32,
-    /// The ids of the spaces' present keys.
+    /// The ids of the spaces' present keys, and of newer ones.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     space_keys: BTreeSet<String>,
 }
 
 fn ids(keys: &SpaceKeys) -> BTreeSet<String> {
-    keys.present().filter(|it| it.key.is_some()).map(|it| it.id.to_string()).collect()
+    let present = keys.present().filter(|it| it.key.is_some()).map(|it| it.id.to_string());
+    present.chain(keys.ahead().map(|it| format!("next {}", it.id))).collect()
 }
 
 impl Note {
@@ -78,25 +90,71 @@ impl Note {
     }
 }
 
+/// Whether a file of the saved keys has the form that its name requires.
+fn is_whole(name: &str, bytes: &[u8]) -> bool {
+    let is_clients = name.starts_with("keys/client-") && !name.ends_with(".former.key");
+    match name {
+        ADMIN_KEY => forms::parse::<AdminKeys>(bytes).is_some(),
+        "keys/clients.key" => ClientList::parse(bytes).is_some(),
+        _ if is_clients => forms::parse::<ClientKeys>(bytes).is_some(),
+        _ => forms::parse::<BTreeMap<String, IgnoredAny>>(bytes)
+            .is_some_and(|lines| !lines.is_empty() || name.ends_with(".toml")),
+    }
+}
+
 impl SavedKeys {
-    /// Reads a file or a pipe.
+    /// Reads a file or a pipe, also the text form, and what was unpacked or packed again.
     pub fn read(path: &Path) -> Result<SavedKeys> {
-        let refused = |why: &str| bad_input(format!("{} {why}", path.display()));
-        let mut input = Input::open(path)?;
-        let Some(bundle) = input.begin().ok().filter(|it| it.party == Party::Operator) else {
-            return Err(refused(
-                "is not a file of `difato cluster save-keys`, or is damaged; check that it is not \
-                 the backup, and decompress or decrypt it if necessary",
-            ));
-        };
-        let (cluster, config) = (bundle.cluster.clone(), bundle.config.clone());
-        let files = bundle.read_files().ok().filter(|files| SpaceKeys::among(files).is_some());
-        let files = files.ok_or_else(|| refused("is damaged or cut off; use another copy"))?;
-        Ok(SavedKeys { path: path.to_owned(), cluster, config, files })
+        SavedKeys::checked(path, forms::read(path)?)
+    }
+
+    fn checked(path: &Path, Opened { mut files, has_digest, .. }: Opened) -> Result<SavedKeys> {
+        let damaged =
+            |name: &str| refused(path, &format!("has a damaged {name}; use another copy"));
+        let lacking = || refused(path, "lacks cluster.toml; pack it with all files that it had");
+        let config = files.remove(CONFIG).ok_or_else(lacking)?.to_vec();
+        let cluster = ClusterText::new(&config).and_then(|text| text.cluster());
+        let cluster = cluster.map_err(|why| refused(path, &format!("has an unusable {why}")))?;
+        SpaceKeys::among(&files).ok_or_else(|| damaged("file in keys/spaces"))?;
+        let saved = SavedKeys { path: path.to_owned(), cluster, config, files };
+        if !has_digest && let Some(name) = saved.damaged_file() {
+            return Err(damaged(name));
+        }
+        Ok(saved)
+    }
+
+    /// A file that cannot be parsed, or whose key does not fit the public one in `cluster.toml`.
+    fn damaged_file(&self) -> Option<&str> {
+        if self.files.contains_key(ADMIN_KEY) && self.admin_key().is_none() {
+            return Some(ADMIN_KEY);
+        }
+        let changed = self.signed_list().map(|list| list.roster.members).unwrap_or_default();
+        let wrong = short::clients(&self.files).find(|(_, id, keys)| {
+            let public = self.cluster.sealing_keys.get(*id as usize);
+            !changed.contains_key(id) && public.is_some_and(|it| *it != sealing_key(&keys.signing))
+        });
+        let mut files = self.files.iter().filter(|(name, _)| !name.starts_with(FOLDER));
+        let unreadable = files.find(|(name, bytes)| !is_whole(name, bytes));
+        unreadable.map(|(name, _)| name.as_str()).or(wrong.map(|(name, ..)| name.as_str()))
+    }
+
+    /// The text form, for a password manager.
+    pub fn to_text(&self) -> Result<Zeroizing<String>> {
+        let files = short::essentials(&self.all_files(), &self.cluster)?;
+        let text = forms::to_text(&files)?;
+        let opens = forms::open(text.as_bytes()).is_ok_and(|it| it.files == files);
+        ensure!(opens, "{} has no text form; keep the file itself", self.path.display());
+        Ok(text)
+    }
+
+    fn all_files(&self) -> Files {
+        let mut files = self.files.clone();
+        files.insert(CONFIG.to_owned(), self.config.clone().into());
+        files
     }
 
     fn parse<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
-        parse_keys(&Zeroizing::new(decode(self.files.get(name)?).ok()?)).ok()
+        forms::parse(self.files.get(name)?)
     }
 
     /// The admin key, if it is that of the saved `cluster.toml`.
@@ -114,6 +172,11 @@ impl SavedKeys {
     pub fn has_servers_keys(&self) -> bool {
         let has = |party, id| self.files.contains_key(&format!("keys/{party}-{id}.key"));
         (0..self.cluster.n()).all(|id| has("host", id) && has("guest", id))
+    }
+
+    /// The saved `cluster.toml`.
+    pub fn settings(&self) -> Result<ClusterText> {
+        ClusterText::new(&self.config)
     }
 
     /// The keys of the encrypted spaces.
@@ -180,17 +243,11 @@ impl SavedKeys {
         Note::new(file, &self.cluster, self.client_list(), ids(&self.space_keys()))
     }
 
-    fn write(&self) -> Result<()> {
-        let (mut bytes, nowhere) = (Zeroizing::new(Vec::new()), Paths::new(""));
-        let mut writer = Writer::for_operator(&mut *bytes, &nowhere)?;
-        writer.add_bytes("cluster.toml", &self.config, 0o644)?;
-        self.files
-            .iter()
-            .try_for_each(|(it, bytes)| writer.add_bytes(it, bytes, Kind::of(it).mode()))?;
-        writer.finish(|| Ok(()))?;
+    fn write(&self, form: &Form) -> Result<()> {
+        let (bytes, files) = form.pack(self.all_files(), &self.cluster)?;
         replace_outside(&self.path, &bytes).map_err(|error| cannot_create(&self.path, &error))?;
         // It is about to have the only copy of the admin key.
-        let is_whole = SavedKeys::read(&self.path)?.files == self.files;
+        let is_whole = SavedKeys::read(&self.path)?.all_files() == files;
         ensure!(is_whole, "{} has changed while it was written", self.path.display());
         Ok(())
     }
@@ -255,13 +312,16 @@ impl LockedFolder {
             )));
         }
         let version = clients::current_list(self)?.0.roster.version;
-        let mut files = self.earlier_files(path, version)?;
+        let (mut files, form) = self.earlier_files(path, version)?;
         let mut spaces = SpaceKeys::read(paths).context("nothing was saved")?;
         spaces.merge(SpaceKeys::among(&files).unwrap_or_default());
         files.retain(|name, _| !is_key_file(name));
         let names = kinds::find(paths, Rule::Saved)?.into_iter();
         for name in names.filter(|it| !it.starts_with(FOLDER) && paths.dir().join(it).exists()) {
             files.insert(name.clone(), read_whole(&paths.dir().join(name))?);
+        }
+        if let Some(text) = server_settings::completed(paths)? {
+            files.insert("server.toml".to_owned(), text.into_bytes().into());
         }
         let as_bytes =
             |(name, text): (_, Zeroizing<String>)| (name, text.as_bytes().to_vec().into());
@@ -278,7 +338,7 @@ impl LockedFolder {
                  what you saved last"
             )));
         }
-        saved.write()?;
+        saved.write(&form)?;
         folder::write_toml(paths, &Note::path(paths), &saved.note())?;
         (self.misplaced_keys().iter().try_for_each(|name| steps::remove(&paths.dir().join(name))))
             .and_then(|()| steps::sync(&paths.keys()))
@@ -286,12 +346,8 @@ impl LockedFolder {
         Ok(saved)
     }
 
-    /// What is still of use in the file that is about to be replaced.
-    fn earlier_files(
-        &self,
-        path: &Path,
-        client_list: u32,
-    ) -> Result<BTreeMap<String, Zeroizing<Vec<u8>>>> {
+    /// What is still of use in the file that is about to be replaced, and its form.
+    fn earlier_files(&self, path: &Path, client_list: u32) -> Result<(Files, Form)> {
         let (at, file) = (self.paths.dir(), path.display());
         match path.metadata() {
             Ok(found) if !found.is_file() => {
@@ -300,9 +356,16 @@ impl LockedFolder {
                 )));
             }
             Ok(found) if found.len() > 0 => {}
-            _ => return Ok(BTreeMap::new()),
+            _ => return Ok((Files::new(), Form::Tar)),
         }
-        let mut old = SavedKeys::read(path).context("nothing was saved")?;
+        let mut opened = forms::read(path).context("nothing was saved")?;
+        if let Some(name) = &opened.stranger {
+            return Err(bad_input(format!(
+                "nothing was saved, because {file} would lose {name:?}; pack it without that file"
+            )));
+        }
+        let form = std::mem::take(&mut opened.form);
+        let mut old = SavedKeys::checked(path, opened).context("nothing was saved")?;
         old.check_cluster(&self.cluster, at).context("nothing was saved")?;
         let plan = SignedPlan::of(&old.cluster)?;
         if old.client_list() > client_list
@@ -314,6 +377,6 @@ impl LockedFolder {
         if old.cluster.plan() != self.cluster.plan() {
             old.files.retain(|name, _| !Kind::of(name).is(Rule::EndsAtSwitch));
         }
-        Ok(old.files)
+        Ok((old.files, form))
     }
 }

@@ -1,7 +1,10 @@
 //! The keys of encrypted spaces (S1, S2, S8), in `keys/spaces`. Backups and servers never get them.
 //!
 //! A space has one *present* key. A key that it had before, or is about to get, is a *spare*. No
-//! change here loses a key, because some backup may need it.
+//! change here loses a key, because some backup may need it. The *next* key is the spare to which
+//! running clients may switch (S14).
+
+mod next;
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata, Permissions};
@@ -11,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use coordination::KeyId;
-use coordination_client::key_file::{self, FOLDER, KeyFile, PRESENT, SPARE};
+use coordination_client::key_file::{self, FOLDER, KeyFile, NEXT, PRESENT, SPARE};
 use shared_registers::cluster::Paths;
 use zeroize::Zeroizing;
 
@@ -27,6 +30,7 @@ use crate::{LockedFolder, folder, steps};
 pub struct SpaceKeys {
     present: BTreeMap<String, KeyFile>,
     spares: BTreeMap<(String, KeyId), KeyFile>,
+    next: BTreeMap<String, KeyFile>,
 }
 
 /// Whether this path in a cluster's folder is that of such a file.
@@ -34,7 +38,9 @@ pub(crate) fn is_key_file(name: &str) -> bool {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.+".contains(&byte);
     let file = name.strip_prefix(FOLDER).and_then(|rest| rest.strip_prefix('/'));
     let parts = file.filter(|it| it.bytes().all(plain)).and_then(|it| it.rsplit_once('.'));
-    parts.is_some_and(|(stem, extension)| !stem.is_empty() && [PRESENT, SPARE].contains(&extension))
+    parts.is_some_and(|(stem, extension)| {
+        !stem.is_empty() && [PRESENT, SPARE, NEXT].contains(&extension)
+    })
 }
 
 impl SpaceKeys {
@@ -59,6 +65,10 @@ impl SpaceKeys {
         let (file, nowhere) = (KeyFile::parse(bytes)?, Paths::new(""));
         if key_file::path(&nowhere, &file.space) == Path::new(name) {
             self.present.insert(file.space.clone(), file);
+        } else if key_file::next_path(&nowhere, &file.space) == Path::new(name) {
+            file.key.as_ref()?;
+            self.spares.insert((file.space.clone(), file.id), file.clone());
+            self.next.insert(file.space.clone(), file);
         } else if name.ends_with(SPARE) {
             self.spares.insert((file.space.clone(), file.id), file);
         } else {
@@ -89,24 +99,33 @@ impl SpaceKeys {
         all.into_iter().flatten().find(|file| file.id == id && file.key.is_some())
     }
 
-    /// What a client gets: all present keys, or these. The other spaces are blocked.
+    /// What a client gets: all present and next keys, or these. The other spaces are blocked.
     pub fn for_client(&self, spaces: Option<&[String]>) -> Result<SpaceKeys> {
-        let lacks = |space: &&String| self.present.get(*space).is_none_or(|it| it.key.is_none());
+        let lacks = |space: &&String| {
+            self.present.get(*space).or(self.next.get(*space)).is_none_or(|it| it.key.is_none())
+        };
         if let Some(space) = spaces.into_iter().flatten().find(lacks) {
             return Err(bad_input(format!(
                 "this folder has no key for the space {space:?}; name only encrypted spaces"
             )));
         }
-        Ok(SpaceKeys::of(self.present().map(|file| match spaces {
+        let mut keys = SpaceKeys::of(self.present().map(|file| match spaces {
             Some(spaces) if !spaces.contains(&file.space) => {
                 KeyFile::blocking(&file.space, file.id)
             }
             _ => file.clone(),
-        })))
+        }));
+        keys.next = self.next.clone();
+        keys.next.retain(|space, file| {
+            self.is_ahead(file) && spaces.is_none_or(|it| it.contains(space))
+        });
+        Ok(keys)
     }
 
-    /// Adds other keys. Of two present keys of a space, the older becomes a spare.
+    /// Adds other keys. Of two present keys of a space, the older becomes a spare. A next key stays
+    /// only as a spare, so that saved keys bring back none that was withdrawn.
     pub(crate) fn merge(&mut self, other: SpaceKeys) {
+        self.next.clear();
         self.spares.extend(other.spares);
         for (space, mut file) in other.present {
             let own = self.present.entry(space.clone()).or_insert_with(|| file.clone());
@@ -126,7 +145,8 @@ impl SpaceKeys {
         let spares =
             self.spares.values().map(|it| (key_file::spare_path(nowhere, &it.space, it.id), it));
         let all = spares.chain(self.present().map(|it| (key_file::path(nowhere, &it.space), it)));
-        all.map(|(path, file)| (name_in(nowhere, &path), file.to_text())).collect()
+        let next = self.next.values().map(|it| (key_file::next_path(nowhere, &it.space), it));
+        all.chain(next).map(|(path, file)| (name_in(nowhere, &path), file.to_text())).collect()
     }
 
     /// Adds them to a folder that nobody uses yet.
@@ -139,17 +159,26 @@ impl SpaceKeys {
 }
 
 fn damaged(path: &Path) -> anyhow::Error {
+    if path.extension().is_some_and(|it| it == NEXT) {
+        return bad_input(format!(
+            "the next key in {} is damaged; put a copy of that space's newest `.spare` file there",
+            path.display()
+        ));
+    }
     bad_input(format!(
-        "the key file {} of an encrypted space is damaged, or has another space's key; put back \
-         the one in the saved keys",
+        "the key file {} of an encrypted space is damaged, or has another space's key; give the \
+         saved keys to `difato cluster restore-keys`",
         path.display()
     ))
 }
 
 /// A space's present key, unless its file is missing or beyond use.
 fn present_in(paths: &Paths, space: &str) -> Result<Option<KeyFile>> {
-    let path = key_file::path(paths, space);
-    let bytes = path.exists().then(|| read_whole(&path)).transpose()?;
+    usable_file(&key_file::path(paths, space), space)
+}
+
+fn usable_file(path: &Path, space: &str) -> Result<Option<KeyFile>> {
+    let bytes = path.exists().then(|| read_whole(path)).transpose()?;
     Ok(bytes.and_then(|bytes| KeyFile::parse(&bytes)).filter(|file| file.space == space))
 }
 
@@ -172,6 +201,9 @@ impl LockedFolder {
 
     /// Removes a key that its space has certainly never had.
     pub fn remove_unused_key(&self, file: &KeyFile) -> Result<()> {
+        if next::next_in(&self.paths, &file.space)?.is_some_and(|it| it.id == file.id) {
+            next::remove(&key_file::next_path(&self.paths, &file.space))?;
+        }
         let is_present = present_in(&self.paths, &file.space)?.is_some_and(|it| it.id == file.id);
         let path = match is_present {
             true => key_file::path(&self.paths, &file.space),
@@ -182,11 +214,15 @@ impl LockedFolder {
 
     /// Makes this the present key of its space. The previous one becomes a spare.
     pub fn set_space_key(&self, file: &KeyFile) -> Result<()> {
+        let next = next::next_in(&self.paths, &file.space)?;
+        // A file that only blocks the space takes no key away.
+        let file = next.as_ref().filter(|next| next.id == file.id).unwrap_or(file);
         let old = present_in(&self.paths, &file.space)?;
         if let Some(old) = old.filter(|old| old.id != file.id && old.key.is_some()) {
             self.add_spare_key(&old)?;
         }
         self.write_space_key(&key_file::path(&self.paths, &file.space), file)?;
+        self.retire_next_key(file)?;
         let spare = key_file::spare_path(&self.paths, &file.space, file.id);
         match file.key {
             Some(_) => steps::remove(&spare).map_err(|error| cannot_replace(&spare, error)),
@@ -205,9 +241,16 @@ impl LockedFolder {
             match present_in(&self.paths, &file.space)? {
                 Some(own) if own.id == file.id && (own.key.is_some() || file.key.is_none()) => {}
                 Some(own) if own.id != file.id && own.id.counter >= file.id.counter => {
+                    let advice = match own.key.is_some() && own.id.counter > file.id.counter {
+                        true => {
+                            "it may be the only copy, so give it to `difato cluster restore-keys` \
+                             on the operator's machine, and export the bundle again"
+                        }
+                        false => "if the bundle is new, move that file away, and keep it",
+                    };
                     return Err(bad_input(format!(
                         "nothing was changed, because {} has another key for the space {:?}, which \
-                         is not older than the bundle's; export the bundle again",
+                         is not older than the bundle's; {advice}",
                         key_file::path(&self.paths, &file.space).display(),
                         file.space
                     )));

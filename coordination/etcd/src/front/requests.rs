@@ -186,7 +186,7 @@ impl Context {
         mut answer: Pin<&mut impl Future<Output = Result<T, Error>>>,
     ) -> Result<T, Error> {
         if let Some(answer) = self.front.before(sent + REQUEST_TIMEOUT, answer.as_mut()).await {
-            return answer;
+            return answer.inspect_err(|error| self.front.note_key_problem(error));
         }
         self.front.quorum.on_overdue(sent, Instant::now());
         // Boxed, so that this does not enlarge the future of every request.
@@ -296,7 +296,7 @@ impl Context {
         Ok(limits.is_some_and(keeps))
     }
 
-    /// Orders a request whenever the quorum is in doubt. Never returns.
+    /// Orders a request whenever the quorum or the key is in doubt. Never returns.
     pub(crate) async fn probe(self) {
         loop {
             sleep(if self.front.has_quorum() { PROBE_INTERVAL } else { RETRY_PAUSE }).await;
@@ -304,6 +304,7 @@ impl Context {
                 // `order` takes note of the result.
                 let _ = self.check_quorum().await;
             }
+            self.check_key().await;
         }
     }
 

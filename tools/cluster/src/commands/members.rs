@@ -18,6 +18,7 @@ use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::clients::current_list;
 use cluster_folder::clients::list::{ClientList, NewKeys};
+use cluster_folder::shell::quote_path;
 use coordination_client::key_file;
 use protocol::limits::MAX_ROTATIONS;
 use shared_registers::limits::MAX_CLIENTS;
@@ -73,7 +74,16 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
         servers::check_ready(&folder, &old.roster, &new.roster)?;
     }
     let lose_secrets = matches!(change, Change::Rotate { lose_secrets: true, .. });
+    let prepared = key_file::spaces_with_next_key(&folder.paths);
     folder.change_clients((&old, &new), &changes, lose_secrets)?;
+    for space in prepared.iter().filter(|it| !key_file::next_path(&folder.paths, it).exists()) {
+        output::eprint(&format!(
+            "the next key of the space {space:?} is withdrawn, because the old files of a client \
+             may have it; make another with `difato space encrypt {space} --prepare --dir {} \
+             --client 0`",
+            quote_path(&args.folder.dir)
+        ));
+    }
     let folder = folder.unlock();
     // Print the new key files even if a host agent does not follow.
     let followed = servers::await_local_hosts(&folder, new.roster.version);

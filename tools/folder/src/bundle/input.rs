@@ -4,7 +4,6 @@
 //! folder, because the digest comes last.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fs::{File, Permissions};
 use std::io::{BufReader, ErrorKind, IsTerminal, Read};
 use std::os::unix::fs::PermissionsExt;
@@ -15,9 +14,11 @@ use std::{fs, io};
 use anyhow::{Result, anyhow};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::limits::MAX_CLIENTS;
-use zeroize::Zeroizing;
 
-use super::{BLOCK, FORMAT, LABEL, Label, OPERATORS_FORMAT, Party, SPACES_FORMAT, last_block};
+use super::{
+    BLOCK, FORMAT, LABEL, Label, NEXT_KEY_FORMAT, OPERATORS_FORMAT, Party, SPACES_FORMAT,
+    last_block,
+};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::kinds::{Kind, Rule};
@@ -30,8 +31,6 @@ const MAX_HELD_BYTES: u64 = 16 << 20;
 const MAX_TEXT_BYTES: u64 = 64 << 20;
 /// The most bytes of all files, with their holes.
 const MAX_BYTES: u64 = 16 << 40;
-/// The most bytes of files that are read into memory.
-const MAX_READ_BYTES: u64 = 256 << 20;
 const MAX_FILES: usize = 1 << 20;
 
 /// A stream that should be a bundle.
@@ -85,7 +84,10 @@ impl Input {
         let label = next(LABEL).ok_or_else(|| stream.not_a_bundle())?;
         let label: serde_json::Value =
             serde_json::from_slice(&label).map_err(|_| stream.damaged())?;
-        if [FORMAT, OPERATORS_FORMAT, SPACES_FORMAT].iter().all(|known| label["format"] != *known) {
+        if [FORMAT, OPERATORS_FORMAT, SPACES_FORMAT, NEXT_KEY_FORMAT]
+            .iter()
+            .all(|known| label["format"] != *known)
+        {
             return Err(bad_input(
                 "the bundle's format is unknown to this release; install the release that wrote it",
             ));
@@ -119,18 +121,6 @@ impl Bundle<'_> {
             entry.unpack(&path)?;
             fs::set_permissions(&path, Permissions::from_mode(Kind::of(&name).mode()))
         })
-    }
-
-    /// All files but `cluster.toml`, by name. No key touches a disk.
-    pub(crate) fn read_files(self) -> Result<BTreeMap<String, Zeroizing<Vec<u8>>>> {
-        let mut files = BTreeMap::new();
-        self.for_each_file(MAX_READ_BYTES, |name, entry| {
-            let mut bytes = Zeroizing::new(vec![0; entry.size() as usize]);
-            entry.read_exact(&mut bytes)?;
-            files.insert(name, bytes);
-            Ok(())
-        })?;
-        Ok(files)
     }
 
     fn for_each_file(

@@ -53,6 +53,15 @@ fn update(folder: &LockedFolder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Res
     let (paths, at) = (&folder.paths, folder.paths.dir().display());
     let is_later = is_later_generation(folder, &bundle.cluster)?;
     if folder.cluster.id() != bundle.cluster.id() && !is_later {
+        let admin_key = bundle.cluster.admin_key();
+        let is_same = admin_key.is_some() && admin_key == folder.cluster.admin_key();
+        let time = |cluster| SignedPlan::of(cluster).map(|it| it.map(|signed| signed.plan.time));
+        if is_same && time(&bundle.cluster)? < time(&folder.cluster)? {
+            return Err(bad_input(format!(
+                "the bundle was exported before the servers were set up or last changed, so {at} \
+                 was not changed; export it again"
+            )));
+        }
         return Err(bad_input(format!(
             "{at} belongs to another cluster and was not changed; move it away, or name another \
              folder with --dir"

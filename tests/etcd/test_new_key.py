@@ -1,0 +1,144 @@
+"""Front ends that serve while their space gets a new key (S14, S15)."""
+
+import tempfile
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from itertools import count
+
+from accounts import BAD_TOKEN, Accounts, difato, keys, only_difato, outcome, password
+from callers import Caller, prefix
+from harness import PATIENCE_S, run, until
+from single import request
+
+CLIENT = 5
+
+
+@only_difato
+class NewKey(Accounts):
+    def begin(self, kind="--encrypted"):
+        """Starts a front end with a folder of its own."""
+        self.space = self.new_space(kind)
+        self.folder = f"{tempfile.mkdtemp()}/front"
+        self.export()
+        self.a = self.b = self.serve(self.space, "--dir", self.folder)
+        self.root = Caller(self.a)
+
+    def export(self):
+        script = f'"$DIFATO" client export --id {CLIENT} | "$DIFATO" client install - --dir "$0"'
+        run("sh", "-c", script, self.folder)
+
+    def metric(self, name):
+        lines = request(self.a.url, "/metrics")[1].splitlines()
+        return next(int(line.split()[1]) for line in lines if line.startswith(f"{name} "))
+
+    def replace_key(self):
+        difato("space", "encrypt", self.space, "--client=0", "--prepare")
+        self.export()
+        self.assertGreater(self.metric("difato_etcd_next_key"), 0)
+        difato("space", "encrypt", self.space, "--client=0")
+        until(lambda: self.metric("difato_etcd_next_key") == 0)
+
+    def test_no_call_fails_and_no_event_is_skipped(self):
+        self.begin("--plain")
+        root = self.root
+        lease = self.lease(b"leased")
+        for index in range(30):
+            root.Put(key=b"large/%d" % index, value=bytes(100_000))
+        first = int(root.Put(key=b"w/count", value=b"0")["header"]["revision"]) + 1
+        watch = self.open(root, "Watch", create_request=prefix(b"w/"))
+        watch.next()
+        has_ended = threading.Event()
+
+        def put(number):
+            old = root.Put(key=b"w/put", prev_kv=True).get("prev_kv", {})
+            self.assertEqual(int(old.get("version", 0)), number)
+
+        def compare(number):
+            test = {"key": b"w/count", "target": "VALUE", "value": b"%d" % number}
+            write = {"request_put": {"key": b"w/count", "value": b"%d" % (number + 1)}}
+            self.assertTrue(root.Txn(compare=[test], success=[write])["succeeded"])
+
+        def read(_):
+            self.assertEqual(len(root.Range(**prefix(b"large/"))["kvs"]), 30)
+
+        def renew(_):
+            self.assertEqual(root.LeaseKeepAlive(ID=lease)["TTL"], "600")
+            root.LeaseRevoke(ID=self.lease())
+
+        def repeat(step):
+            for number in count():
+                is_last = has_ended.is_set()
+                step(number)
+                if is_last:
+                    return
+
+        with ThreadPoolExecutor(4) as pool:
+            results = pool.map(repeat, [put, compare, read, renew])
+            try:
+                for _ in range(3):
+                    self.replace_key()
+            finally:
+                has_ended.set()
+            list(results)
+        self.check_events(watch, first, int(root.Put(key=b"w/end")["header"]["revision"]))
+        self.assertEqual(keys(root.Range(key=b"leased")), [b"leased"])
+        self.assertNotIn("all calls fail", self.a.log())
+
+    def check_events(self, watch, expected, last):
+        while expected <= last:
+            answer = watch.unread.get(timeout=PATIENCE_S)
+            if answer.get("canceled"):
+                self.assertGreaterEqual(int(answer["compact_revision"]), expected)
+                return
+            for event in answer.get("events", []):
+                self.assertEqual(int(event["kv"]["mod_revision"]), expected)
+                expected += 1
+
+    def test_a_lock_its_queue_and_a_current_watch_go_on(self):
+        self.begin()
+        held = self.root.Lock(name=b"l", lease=self.lease())["key"]
+        queued = self.open(self.root, "Lock", name=b"l", lease=self.lease())
+        until(lambda: len(keys(self.root.Range(**prefix(b"l/")))) == 2)
+        watch = self.open(self.root, "Watch", create_request={"key": b"k"})
+        watch.next()
+        for version in "123":
+            self.root.Put(key=b"k", value=b"v")
+            [event] = watch.next()["events"]
+            self.assertEqual((event["kv"]["version"], event["kv"]["value"]), (version, "dg=="))
+            self.replace_key()
+        self.assertTrue(queued.unread.empty())
+        self.root.Unlock(key=held)
+        self.assertNotEqual(queued.next()["key"], held)
+
+    def test_tokens_end_and_etcdctl_logs_in_again(self):
+        self.begin()
+        self.enable()
+        lease = int(self.root.LeaseGrant(TTL=15)["ID"])
+        flags = f"--endpoints={self.a.url}", f"--user=root:{password('root')}"
+        flags += (f"--dial-timeout={PATIENCE_S}s",)
+        renewals = self.launch("etcdctl", *flags, "lease", "keep-alive", f"{lease:x}")
+        self.assertIn("keepalived", renewals.line())
+        self.replace_key()
+        self.assertEqual(outcome(self.root.Put, key=b"k"), BAD_TOKEN)
+        self.login("root").Put(key=b"k", lease=lease)
+        for line in renewals.lines(renewals.unread.qsize() + 2):
+            self.assertIn("keepalived", line)
+
+    def test_a_front_end_without_the_key_says_so_until_it_arrives(self):
+        self.begin()
+        self.assertEqual(self.metric("difato_etcd_lacks_key"), 0)
+        difato("space", "encrypt", self.space, "--client=0")
+        until(lambda: self.metric("difato_etcd_lacks_key") == 1)
+        self.assertIn("difato client export", outcome(self.root.Put, key=b"k")[1])
+        for path in "/health", "/health?serializable=true", "/readyz":
+            status, text, _ = request(self.a.url, path)
+            self.assertEqual(status, 503)
+            self.assertIn("newer key", text)
+        self.assertEqual(request(self.a.url, "/livez")[0], 200)
+        self.assertEqual(self.a.log().count("difato client export"), 1)
+
+        self.export()
+        until(lambda: "has the key of its space again" in self.a.log())
+        self.assertEqual(self.metric("difato_etcd_lacks_key"), 0)
+        self.assertEqual(request(self.a.url, "/health")[0], 200)
+        self.root.Put(key=b"k")
