@@ -184,7 +184,14 @@ impl Queue {
     }
 
     /// Answers the first calls. Those that must be repeated keep their places.
-    fn finish_round(&mut self, results: Vec<Result<Replied>>) {
+    fn finish_round(&mut self, mut results: Vec<Result<Replied>>) {
+        // A caller repeats a batch that was held. No later one has written, and none may pass it.
+        let held = results.iter().position(|result| matches!(result, Err(Error::Held)));
+        if let Some(held) = held.filter(|_| self.keeps_order) {
+            self.take_arrivals();
+            results.truncate(held);
+            results.resize_with(self.calls.len(), || Err(Error::Held));
+        }
         let is_stale = |result: &Result<Replied>| matches!(result, Err(Error::Contended));
         self.chain_length = CHAINED_BATCHES.min(match results.iter().position(is_stale) {
             None => 2 * self.chain_length,
