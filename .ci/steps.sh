@@ -176,6 +176,13 @@ step_kubernetes() { build; .ci/kubernetes; }
 # links and examples of the manual
 step_manual() { build; CI_LONG='' .ci/manual; }
 
+# the manual's commands in a random order
+step_random_operator() {
+    build
+    need strace strace || true # The script says so.
+    if long; then .ci/random-operator 1-40 "$seed-$((seed + 19))"; else .ci/random-operator 1-6; fi
+}
+
 # replicated SQLite
 step_sqlite() {
     build

@@ -1,0 +1,115 @@
+"""The steps that start servers: the set-up, restarts, and new keys as in docs/new-keys.md."""
+
+from __future__ import annotations
+
+import contextlib
+
+import advice
+import daily
+import files
+from machines import TIMEOUT_S, Fault, Result
+from model import VISIBLE
+from servers import await_serving, cut_power
+from world import FIRST_CLIENTS, World
+
+PLAN_STEPS = ("difato restore", "difato server", "difato cluster seal", "difato status")
+
+
+def offers(world: World) -> str:
+    """Prepares each host, and returns the arguments for `cluster plan`."""
+    for server in world.servers:
+        addresses = f"--trusted {server.trusted} --payload {server.payload}"
+        offer = f"../{world.operator.name}/{server.name}.pub"
+        world.complete(server, f"difato server prepare --dir s {addresses} >{offer}")
+    return " ".join(f"{server.name}.pub" for server in world.servers)
+
+
+def hand_out_plan(world: World) -> None:
+    for server in world.servers:
+        for file in world.operator.folder.glob("plan.*"):
+            server.fetch(file)
+
+
+def seal(world: World, plan: Result) -> None:
+    sealed = world.complete(world.operator, advice.named(plan, "difato cluster seal"))
+    advice.remember(world, sealed, but=PLAN_STEPS)
+    await_serving(world.operator, world.servers)
+
+
+def finish(world: World) -> None:
+    world.check_markers()
+    for server in world.servers:
+        world.complete(server, "difato server finish --dir s")
+        server.must("rm plan.*")
+    world.operator.must("rm c/plan.*")
+
+
+def set_up(world: World) -> None:
+    operator = world.operator
+    trusted = ",".join(server.trusted for server in world.servers)
+    payload = ",".join(server.payload for server in world.servers)
+    operator.must(
+        f"difato cluster init c --encrypted --clients {FIRST_CLIENTS} --capacity 64MiB "
+        f"--trusted {trusted} --payload {payload}"
+    )
+    early, late = world.apps
+    operator.must(f"difato client export --id {early.client} --to {early.name}")
+    if world.chance(0.5):
+        plan = world.complete(operator, f"difato cluster plan {offers(world)}")
+        hand_out_plan(world)
+        for server in world.servers:
+            world.complete(server, advice.named(plan, "difato server switch") + " --dir s")
+            server.boot()
+        seal(world, plan)
+        finish(world)
+    else:
+        for number, server in enumerate(world.servers):
+            operator.must(f"difato server export --id {number} >../{server.name}/bundle")
+            server.must("difato server install --dir s bundle")
+            server.boot()
+        await_serving(operator, world.servers)
+    advice.save_keys(world)
+    advice.export(world, late)
+    for name in world.spaces:
+        daily.write(world, name)
+    # Names are visible, so this shows that the search reaches what servers store.
+    late.must(f"difato put {world.marker(hidden=False)} {world.marker(hidden=True)}")
+    assert any(files.search(it.folder, VISIBLE) for it in world.servers), "the search is blind"
+
+
+def new_server_keys(world: World) -> None:
+    line = f"difato cluster plan --keys cluster.keys {offers(world)}"
+    plan = world.complete(world.operator, line)
+    hand_out_plan(world)
+    with contextlib.ExitStack() as stack:
+        line = advice.named(plan, "difato server switch") + " --dir s"
+        switches = [server.start(line) for server in world.servers]
+        for switch in switches:
+            stack.callback(switch.stop)
+        for switch in switches:
+            switch.wait_for("Ready")
+        seal(world, plan)
+        for switch in switches:
+            if switch.child.wait(TIMEOUT_S) != 0:
+                raise Fault(f"a host does not switch\n{switch.log.read_text()}")
+    finish(world)
+
+
+def restart_servers(world: World) -> None:
+    chosen = world.random.sample(world.servers, world.random.choice([1, 3]))
+    for server in chosen:
+        server.stop()
+    for server in chosen:
+        server.boot()
+    await_serving(world.operator, world.servers)
+
+
+def power_failure(world: World) -> None:
+    """Two of three must serve again, whatever has happened to `server.toml`."""
+    cut_power(world.servers)
+    late, *others = world.random.sample(world.servers, 3)
+    for server in others:
+        server.boot()
+    await_serving(world.operator, world.servers)
+    late.boot()
+    await_serving(world.operator, world.servers)

@@ -1,0 +1,69 @@
+"""What must be readable, and by whom. Only answered commands change it. Times are step numbers."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from pathlib import Path
+
+# Each value is a marker: one of these, and a number. No server may ever have a hidden one.
+HIDDEN = "marker-of-a-value-that-only-clients-may-see-"
+VISIBLE = "marker-in-the-open-"
+
+# `None` stands for all clients.
+Clients = set[int] | None
+
+
+def includes(clients: Clients, client: int) -> bool:
+    return clients is None or client in clients
+
+
+def listed(clients: Clients) -> str:
+    return "all" if clients is None else ",".join(map(str, sorted(clients)))
+
+
+@dataclass
+class Entry:
+    value: str
+    readers: Clients = None
+
+
+@dataclass
+class Space:
+    encrypted: bool
+    readers: Clients = None
+    writers: Clients = None
+    entries: dict[str, Entry] = field(default_factory=dict)
+    # In these two cases, clients may fail until `space encrypt` has run to its end.
+    interrupted: bool = False
+    rolled_back: bool = False
+
+    @property
+    def is_settled(self) -> bool:
+        return not (self.interrupted or self.rolled_back)
+
+    def seen_by(self, client: int) -> dict[str, str]:
+        return {key: it.value for key, it in self.entries.items() if includes(it.readers, client)}
+
+
+@dataclass
+class SavedKeys:
+    file: Path
+    # It has the keys of all steps before this one.
+    time: int
+    clients: set[int]
+
+
+@dataclass
+class Backup:
+    file: Path
+    time: int
+    spaces: dict[str, Space]
+    # When each space, and the clients, had last got new keys.
+    keyed: dict[str, int]
+    clients_changed: int
+    # The saved keys with which `backup --check` has approved it.
+    approved: list[SavedKeys] = field(default_factory=list)
+
+    def needs_newer(self, keys: SavedKeys) -> set[str]:
+        """The spaces whose key may be missing."""
+        return {name for name in self.spaces if self.keyed.get(name, -1) >= keys.time}
