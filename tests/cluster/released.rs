@@ -3,6 +3,7 @@
 //! stopped.
 
 mod encrypted;
+mod lost_line;
 
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -148,6 +148,8 @@ fn u10_a_restore_drops_all_later_requests_of_the_coordination_service() {
     let ((file, last), before) = (back_up(folder, "late"), (kept + 1).to_string());
     cluster.kill_all();
     let new = cluster.folder.beside().join("new");
+    let check = difato(["backup", "--check", &file, "--before", &before, "--json"]);
+    assert_eq!(super::json(check.run())["order"], kept);
     let cut = difato(["restore", &file, "--dir", path(&new), "--before", &before, "--json"]);
     let said = super::json(cut.run());
     assert_eq!((&said["order"], &said["dropped"]), (&json!(kept), &json!(last - kept)));

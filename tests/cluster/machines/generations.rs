@@ -1,6 +1,7 @@
 //! Tests `difato cluster change` and its single steps (G1 to G10).
 
 mod bad_days;
+mod checked_backups;
 mod decoders;
 mod disasters;
 mod lagging;

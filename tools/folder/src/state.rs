@@ -12,16 +12,20 @@
 //! | `archive` | the format of a backup |
 //! | `own_files` | what a backup takes from the folder, and not from a host |
 //! | `backup`, `restore` | a backup that is read and verified; a whole cluster from it |
+//! | `loaded` | tries out a backup's state and files |
+//! | `closed_spaces` | names and blocks the restored spaces that lack their keys |
 //! | `planned` | the first state of a plan's generation |
 //! | `read_file` | the first read file of a restored server |
 
 pub mod archive;
 pub mod backup;
 mod capture;
+pub mod closed_spaces;
 pub mod decoding;
 mod hosts;
 mod keeper;
 mod limits;
+pub mod loaded;
 mod own_files;
 pub mod planned;
 mod read_file;
@@ -147,7 +151,7 @@ fn archive_of(
     Ok(Archive {
         format: Format::Two,
         header,
-        config: ClusterText::new(&read_whole(&paths.cluster_toml())?)?,
+        config: ClusterText::load(paths)?,
         key_contents: Vec::new(),
         snapshot: Snapshot::initial(&cluster.id(), cluster.n(), content),
     })

@@ -7,7 +7,7 @@ const CHANGE: &str = "difato cluster change --dir c --keys cluster.keys --yes";
 
 /// The command in a message that has these words: in backticks, or on a line of its own.
 #[track_caller]
-fn printed<'a>(message: &'a str, words: &str) -> &'a str {
+pub(super) fn printed<'a>(message: &'a str, words: &str) -> &'a str {
     let mut parts = message.split(['`', '\n']);
     parts.find(|it| it.contains(words)).unwrap_or_else(|| panic!("{words} in {message}")).trim()
 }
@@ -170,10 +170,48 @@ fn a_machine_moves_with_one_command_even_if_the_folder_is_lost_and_the_saved_key
 }
 
 #[test]
+fn a_note_and_a_backup_restore_everything() {
+    let fleet = Fleet::new();
+    fleet.init("--machines $M0,$M1,$M2 --encrypted");
+    fleet.change("");
+    fleet.run(
+        r"difato put --dir c --client 1 --secret password swordfish
+          difato backup --dir c --ssh --no-keys monday
+          difato cluster save-keys --dir c cluster.keys --print >text; [ $(wc -c <text) -lt 6000 ]
+          (echo Production; fold -w 50 text) | sed 's/^/  /; s/$/\r/' >note
+          difato backup --check monday --keys note",
+    );
+    fleet.stop("$M0 $M1 $M2");
+    fleet.run(
+        "rm -r c cluster.keys $M0 $M1 $M2
+         difato cluster change --dir c --keys note --backup monday --yes
+         grep -q Production note; difato cluster restore-keys --dir again note
+         difato client export --dir again --id 1 | difato client install - --dir client",
+    );
+    assert_eq!(fleet.run("difato get --dir client password").trim(), "swordfish");
+}
+
+#[test]
+fn a_bundle_from_before_the_set_up_gets_advice_that_helps() {
+    let fleet = Fleet::new();
+    fleet.init("--machines $M0,$M1,$M2 --encrypted");
+    let said = fleet.try_run("difato client export --dir c --id 1 >early");
+    assert!(said.stderr.contains("export this bundle again afterwards"), "{said}");
+    fleet.run("difato client install early --dir client");
+    fleet.change("");
+    let said = fleet.try_run("difato put --dir client k v");
+    assert!(said.stderr.contains("exported before the cluster was set up"), "{said}");
+    fleet.run("difato client export --dir c --id 1 | difato client install - --dir client");
+    let said = fleet.try_run("difato client install early --dir client");
+    assert_refused(&said, 2, "exported before the servers were set up");
+    fleet.run("difato put --dir client k v");
+}
+
+#[test]
 fn a_wrong_file_is_refused_and_never_costs_the_admin_key() {
     let fleet = Fleet::set_up();
     fleet.run(
-        "difato backup --dir c --ssh monday; head -c -600 cluster.keys >cut; gzip -k cluster.keys
+        "difato backup --dir c --ssh monday; head -c -600 cluster.keys >cut; gzip -k cut
          difato cluster init d; difato server export --dir d --id 0 >bundle
          difato cluster save-keys --dir d other; cksum monday cut other cluster.keys >sums",
     );
@@ -188,7 +226,7 @@ fn a_wrong_file_is_refused_and_never_costs_the_admin_key() {
         ("cluster change --dir lost --backup monday", "give --keys"),
         ("cluster change --dir c --keys other", "another cluster"),
         ("cluster change --dir c --keys bundle", "is not a file of"),
-        ("cluster change --dir c --keys cluster.keys.gz", "decompress"),
+        ("cluster change --dir c --keys cut.gz", "cut off"),
         ("cluster change --dir c --keys cluster.keys --package monday", "not a Debian package"),
         ("backup --check monday --keys other", "another cluster"),
         ("backup --check <(head -c -1 monday)", "incomplete"),

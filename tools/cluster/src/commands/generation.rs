@@ -26,5 +26,6 @@ pub(crate) mod offer;
 pub mod planning;
 mod readiness;
 mod replaced;
+mod restoring;
 pub mod sealing;
 pub(crate) mod switch;

@@ -4,13 +4,16 @@
 use std::io::Read;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use cluster_folder::cluster_text::first_id;
 use cluster_folder::state::archive::Archive;
 use shared_registers::cluster::{Cluster, ServerAddresses};
 
 use crate::output;
 use crate::remote::{ssh, unit};
+
+/// The exit code of a backup that is written, but cannot be restored as it is.
+pub(crate) const FLAWED: u8 = 3;
 
 /// The backup of the first host that has every answered request. With `--allow-stale`, and without
 /// such a host, the newest of all.
@@ -44,10 +47,17 @@ fn fetch_from(
     let mut words = vec!["difato", "backup", "--dir", unit::DIR, "--no-keys", "-"];
     words.extend(["--timeout", &timeout]);
     words.extend(allow_stale.then_some("--allow-stale"));
-    let read = |output: &mut dyn Read| {
-        Archive::read(output).map_err(|why| anyhow!("its backup is unusable: {why}"))
-    };
-    let mut archive = ssh::read(server, &words, read)?;
+    let mut received = None;
+    let ended = ssh::read(server, &words, |output: &mut dyn Read| {
+        let read = Archive::read(output).map_err(|why| anyhow!("its backup is unusable: {why}"));
+        read.map(|archive| received = Some(archive))
+    });
+    // This folder may have what the host lacks, and the result is tried out again.
+    let is_flawed = ended.as_ref().err().and_then(ssh::exit_code) == Some(FLAWED.into());
+    if !is_flawed {
+        ended?;
+    }
+    let mut archive = received.context("its backup is unusable")?;
     archive.remove_keys();
     let identity = |it: &Cluster| (it.id(), first_id(it), it.f);
     ensure!(

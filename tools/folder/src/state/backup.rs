@@ -7,10 +7,11 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
 use coordination::KeyId;
+use coordination::first_settings::{ClusterOrigin, FirstSettingsError, PREFIX};
 use guest_replica::offline;
 use protocol::roster::GuestPublics;
-use protocol::snapshot::{NotCut, Snapshot};
-use shared_registers::cluster::{decode, parse_keys};
+use protocol::snapshot::NotCut;
+use shared_registers::cluster::{Paths, decode, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
 use shared_registers::ids::{Micros, OrderNumber};
 
@@ -18,10 +19,13 @@ use super::archive::DAMAGED;
 use crate::clients::KeyFiles;
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
+use crate::saved_keys::SavedKeys;
+use crate::space_keys::SpaceKeys;
 use crate::state;
 use crate::state::archive::{Archive, GuestKind};
 use crate::state::date;
 use crate::state::decoding::{self, Failure};
+use crate::state::loaded::{StateFacts, does_not_load};
 use crate::state::planned::{Target, write_read_file};
 use crate::state::restore;
 
@@ -119,39 +123,51 @@ impl Backup {
     /// Builds the state as a restore does, and drops it. Returns the encrypted spaces if the
     /// application's part was loaded too. Only the coordination service's can be.
     pub fn try_out(&self) -> Result<Option<Vec<(String, KeyId)>>> {
-        self.try_out_with(self.archive.snapshot.clone())
+        let facts = self.archive.load(state::now())?;
+        Ok(facts.is_loaded.then_some(facts.encrypted))
     }
 
-    /// As [`Self::try_out`], with half the memory. The backup has no state afterwards.
-    pub fn use_up(&mut self) -> Result<Option<Vec<(String, KeyId)>>> {
-        let snapshot = self.archive.snapshot.clone();
-        self.archive.snapshot.take_parts();
-        self.for_hosts = Arc::new(self.archive.without_keys());
-        self.try_out_with(snapshot)
+    /// As [`Archive::use_up`].
+    pub fn use_up(&mut self) -> Result<StateFacts> {
+        let mut without_state = self.archive.without_keys();
+        without_state.snapshot.take_parts();
+        self.for_hosts = Arc::new(without_state);
+        self.archive.use_up()
     }
 
-    fn try_out_with(&self, snapshot: Snapshot) -> Result<Option<Vec<(String, KeyId)>>> {
-        let cluster = self.settings().cluster()?;
-        self.settings().first_settings()?;
-        let refused = |_| bad_input("the state in this backup does not load; use another backup");
-        let mut first = decoding::restored(&snapshot, &cluster, state::now())?.map_err(refused)?;
-        drop(snapshot);
-        if !restore::is_service(&self.archive, &cluster) {
-            return Ok(None);
-        }
-        let service = decoding::service(self.settings(), first.take_parts(), state::now())?;
-        Ok(Some(service.map_err(refused)?.encrypted))
-    }
-
-    /// The capacity of the coordination service in this backup, if it has one.
-    pub fn try_capacity(&self) -> Result<Option<u64>> {
-        let cluster = self.settings().cluster()?;
-        Ok(restore::load_service(&self.archive, &cluster, state::now())?.and_then(|it| it.capacity))
-    }
-
-    /// As [`Self::try_capacity`], but `None` after an error.
+    /// The capacity of the coordination service in this backup, if it has one and loads.
     pub fn capacity(&self) -> Option<u64> {
-        self.try_capacity().ok()?
+        self.archive.load(state::now()).ok()?.capacity
+    }
+
+    /// Release 0.4 saved `cluster.toml` even without its first settings. This takes them from the
+    /// saved keys, or from the folder `dir` if that exists. The cluster's id vouches for them.
+    pub fn complete(&mut self, saved: Option<&SavedKeys>, dir: Option<&Path>) -> Result<()> {
+        let mut texts = Vec::from_iter(saved.map(SavedKeys::settings).transpose()?);
+        let mut keys = saved.map(SavedKeys::space_keys).unwrap_or_default();
+        if let Some(paths) = dir.map(Paths::new) {
+            texts.extend(ClusterText::load(&paths).ok());
+            keys.merge(SpaceKeys::read(&paths).unwrap_or_default());
+        }
+        self.complete_from(&Vec::from_iter(&texts), &keys)
+    }
+
+    /// As [`Self::complete`], from other copies of `cluster.toml` and the keys of the first spaces.
+    pub fn complete_from(&mut self, texts: &[&ClusterText], keys: &SpaceKeys) -> Result<()> {
+        let config = &mut self.archive.config;
+        if let Err(why) = config.find_first_settings(texts, keys) {
+            let origin = ClusterOrigin::of(config.cluster()?.id());
+            return Err(match origin.first_settings(str::from_utf8(config.as_bytes())?) {
+                Err(FirstSettingsError::Unknown) => why,
+                _ => bad_input(format!(
+                    "the cluster.toml in this backup has lost its line `{PREFIX} ...`; give --keys \
+                     with saved keys that have it"
+                )),
+            });
+        }
+        let config = config.clone();
+        self.for_hosts = Arc::new(Archive { config, ..self.for_hosts.without_keys() });
+        Ok(())
     }
 
     pub fn check_clock(&self, now: Micros) -> Result<()> {
@@ -162,10 +178,8 @@ impl Backup {
     /// Writes a server's records and its snapshot. `time` is the plan's, so all hosts agree.
     pub(crate) fn restore(&self, target: Target<'_>, time: Micros) -> Result<()> {
         let ((paths, cluster, id), Archive { header, snapshot, .. }) = (target, &self.archive);
-        let (clock, _) = restore::try_inspect(&self.archive, cluster, time)?;
-        let first = decoding::restored(snapshot, cluster, clock)?;
-        let first =
-            first.map_err(|_| bad_input(format!("cannot restore the backup: {DAMAGED}")))?;
+        let clock = self.archive.load(time)?.clock;
+        let first = decoding::restored(snapshot, cluster, clock)?.map_err(does_not_load)?;
         let stored = match header.guests {
             GuestKind::Process => {
                 offline::create_folder(&paths.snapshots(id), &first, header.owner.as_deref())

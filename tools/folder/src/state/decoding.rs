@@ -42,6 +42,7 @@ pub(super) use self::wire::NotReplayed;
 use self::wire::Question;
 use super::capture::State;
 use super::limits::{ANSWER_BYTES, ANSWER_GROWTH, NAME_BYTES};
+use super::loaded::StateFacts;
 use crate::cluster_text::ClusterText;
 
 /// The only argument of a decoder.
@@ -217,20 +218,12 @@ pub(super) fn replay(
     answer?.map_err(anyhow::Error::msg)
 }
 
-/// What commands need to know of a coordination service.
-pub(super) struct ServiceFacts {
-    /// The clock of a restore at the time that was given.
-    pub(super) clock: Micros,
-    pub(super) capacity: Option<u64>,
-    pub(super) encrypted: Vec<(String, KeyId)>,
-}
-
 /// Loads the coordination service. Each part that nobody else holds is freed once it is sent.
 pub(super) fn service(
     settings: &ClusterText,
     mut parts: Vec<Arc<Part>>,
     now: Micros,
-) -> Result<Result<ServiceFacts, Malformed>, Failure> {
+) -> Result<Result<StateFacts, Malformed>, Failure> {
     parts.retain(|part| matches!(part.entry().kind, Kind::Application | Kind::Backlog));
     let question = Question::Service { settings: settings.as_bytes().to_vec(), now };
     ask(("the service's state", None), &question, size_of_parts(&parts, |_| true), |channel| {
@@ -245,7 +238,8 @@ pub(super) fn service(
         let clock = Micros(channel.number()?);
         let capacity = wire::optional(channel)?;
         let spaces = (0..channel.count(MAX_SPACES)?).map(|_| encrypted_space(channel));
-        Ok(Ok(ServiceFacts { clock, capacity, encrypted: spaces.collect::<io::Result<_>>()? }))
+        let encrypted = spaces.collect::<io::Result<_>>()?;
+        Ok(Ok(StateFacts { is_loaded: true, clock, capacity, encrypted }))
     })
 }
 

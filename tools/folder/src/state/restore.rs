@@ -7,18 +7,23 @@ use anyhow::Result;
 use client::directory;
 use coordination::KeyId;
 use guest_replica::offline;
+use protocol::snapshot::{Kind, Snapshot};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::{Micros, ServerId};
 
+use crate::clients::KeyFiles;
 use crate::new_folder::add_file;
+use crate::saved_keys::SavedKeys;
 use crate::space_keys::SpaceKeys;
-use crate::state::archive::{Archive, Format, GuestKind};
-use crate::state::decoding::{self, ServiceFacts};
+use crate::state::archive::{Archive, GuestKind, Header};
 use crate::state::limits::CLOCK_SKEW;
 use crate::state::planned::write_read_file;
 use crate::state::{cannot_create, date};
 use crate::steps::sync_all;
-use crate::{Folder, host, new_folder, server_settings, steps};
+use crate::{Folder, LockedFolder, host, new_folder, server_settings, steps};
+
+/// Every format of the coordination service's state begins with this.
+const SERVICE_TAG: &[u8] = b"difato coordination ";
 
 pub fn check_clock(archive: &Archive, now: Micros) -> Result<(), String> {
     if now.plus(CLOCK_SKEW).0 >= archive.header.taken_us {
@@ -31,48 +36,26 @@ pub fn check_clock(archive: &Archive, now: Micros) -> Result<(), String> {
     ))
 }
 
-/// What the application gets as the time of the restore. The coordination service makes it its
-/// revision, and may get another clock than the microseconds since 1970.
-///
-/// Also returns the encrypted spaces, so that the state is loaded once.
-pub fn try_inspect(
-    archive: &Archive,
-    cluster: &Cluster,
-    now: Micros,
-) -> Result<(Micros, Vec<(String, KeyId)>)> {
-    let service = match archive.format {
-        Format::One => None,
-        Format::Two => load_service(archive, cluster, now)?,
-    };
-    Ok(service.map_or((now, Vec::new()), |it| (it.clock, it.encrypted)))
-}
-
-/// As [`try_inspect`], but a decoder that fails counts as a state that does not load.
+/// The clock and the encrypted spaces of [`Archive::load`]. It hides that function's errors.
 pub fn inspect(
     archive: &Archive,
-    cluster: &Cluster,
+    _cluster: &Cluster,
     now: Micros,
 ) -> (Micros, Vec<(String, KeyId)>) {
-    try_inspect(archive, cluster, now).unwrap_or((now, Vec::new()))
+    archive.load(now).map_or((now, Vec::new()), |facts| (facts.clock, facts.encrypted))
 }
 
 /// Whether the backup's application is the coordination service.
-pub(super) fn is_service(archive: &Archive, cluster: &Cluster) -> bool {
-    // A user's guest program ignores `application`.
-    cluster.application == coordination::NAME
-        && archive.header.owner.as_ref().is_none_or(|owner| owner == coordination::NAME)
-}
-
-/// `None` for another application, and for a state that does not load.
-pub(super) fn load_service(
-    archive: &Archive,
-    cluster: &Cluster,
-    now: Micros,
-) -> Result<Option<ServiceFacts>> {
-    if !is_service(archive, cluster) {
-        return Ok(None);
-    }
-    Ok(decoding::service(&archive.config, archive.snapshot.parts().to_vec(), now)?.ok())
+pub(super) fn is_service(header: &Header, cluster: &Cluster, snapshot: &Snapshot) -> bool {
+    // A user's guest program ignores `application`, and may have left no name beside its disk.
+    let is_own = match &header.owner {
+        Some(owner) => owner == coordination::NAME,
+        None => {
+            let first = snapshot.parts().iter().find(|it| it.entry().kind == Kind::Application);
+            first.is_none_or(|part| part.read_at(0, SERVICE_TAG.len())[..] == *SERVICE_TAG)
+        }
+    };
+    cluster.application == coordination::NAME && is_own
 }
 
 /// Creates the folder `dir`, with all servers of `cluster` and the state of a backup. Its
@@ -80,16 +63,46 @@ pub(super) fn load_service(
 pub fn create(
     dir: &Path,
     cluster: &Cluster,
+    state: (&Archive, &[(String, KeyId)]),
+    time: Micros,
+) -> Result<()> {
+    create_with_keys(dir, cluster, state, time, None)
+}
+
+/// As [`create`]. The folder also gets what the `saved` keys have beyond the backup.
+pub fn create_with_keys(
+    dir: &Path,
+    cluster: &Cluster,
     (archive, encrypted): (&Archive, &[(String, KeyId)]),
     time: Micros,
+    saved: Option<&SavedKeys>,
 ) -> Result<()> {
     new_folder::create(dir, |paths| {
         SpaceKeys::blocking(encrypted)
             .add_to(paths)
             .and_then(|()| write_all(paths, cluster, archive, time))
             .map_err(|error| cannot_create(dir, &error))?;
-        Folder::lock(paths.dir())?.remove_fixed_keys()
+        let mut folder = Folder::lock(paths.dir())?;
+        if let Some(saved) = saved {
+            add_servers_keys(&folder, saved)?;
+            saved.complete(&mut folder)?;
+            folder.finish_list()?;
+        }
+        folder.remove_fixed_keys()
     })
+}
+
+/// Adds the [`missing_keys`], if the saved ones are of the same generation.
+fn add_servers_keys(folder: &LockedFolder, saved: &SavedKeys) -> Result<()> {
+    if saved.cluster.plan() != folder.cluster.plan() {
+        return Ok(());
+    }
+    for name in missing_keys(&folder.paths, &folder.cluster) {
+        if let Some(bytes) = saved.key_file(&name) {
+            folder.write_keys(&folder.paths.keys().join(name), bytes)?;
+        }
+    }
+    Ok(())
 }
 
 fn write_all(paths: &Paths, cluster: &Cluster, archive: &Archive, time: Micros) -> io::Result<()> {

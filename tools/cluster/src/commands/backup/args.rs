@@ -25,6 +25,10 @@ pub struct BackupArgs {
     /// Also check that this file of `difato cluster save-keys` is enough to restore it.
     #[arg(long, value_name = "FILE", requires = "check")]
     pub(crate) keys: Option<PathBuf>,
+    /// Check the backup without its requests from this order number on.
+    #[arg(long, value_name = "NUMBER", value_parser = crate::units::order_number)]
+    #[arg(allow_negative_numbers = true, requires = "check")]
+    pub(crate) before: Option<OrderNumber>,
     /// Fetch the state from a server's machine, over ssh.
     #[arg(long)]
     pub(crate) ssh: bool,
@@ -46,7 +50,8 @@ pub struct BackupArgs {
 const BACKUP: &str = "\
 The cluster may be running or stopped. The backup holds every request that was answered before the
 command began, cluster.toml, and the key files in DIR/keys. It lacks the keys of encrypted spaces,
-so their values stay closed. All else in it is not encrypted.";
+so their values stay closed. All else in it is not encrypted.
+Exit code 3 means that the backup is written, but cannot be restored as it is.";
 
 /// `difato restore`.
 #[derive(Args)]
@@ -57,6 +62,9 @@ pub struct RestoreArgs {
     /// The folder to create. If it exists, it must be empty.
     #[arg(long, env = "DIFATO_DIR")]
     pub(crate) dir: PathBuf,
+    /// The file of `difato cluster save-keys`, for the keys and settings that the backup lacks.
+    #[arg(long, value_name = "FILE", conflicts_with = "plan")]
+    pub(crate) keys: Option<PathBuf>,
     /// Restore with new keys, on one host of this plan. DIR is the folder of `server prepare`.
     #[arg(long, value_name = "FILE",
           conflicts_with_all = ["trusted", "payload", "ring_bytes", "guests", "json"])]

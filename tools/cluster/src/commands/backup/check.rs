@@ -8,7 +8,9 @@ use cluster_folder::saved_keys::SavedKeys;
 use cluster_folder::space_keys::SpaceKeys;
 use cluster_folder::state;
 use cluster_folder::state::backup::Backup;
+use cluster_folder::state::closed_spaces::name_spaces;
 use cluster_folder::state::date;
+use cluster_folder::state::loaded::StateFacts;
 use protocol::signing::SigningKey;
 use serde_json::json;
 use shared_registers::cluster::Paths;
@@ -19,12 +21,15 @@ use crate::output;
 
 pub(super) fn run(args: &BackupArgs) -> Result<()> {
     let saved = args.keys.as_deref().map(SavedKeys::read).transpose()?;
-    let mut backup = Backup::read(&args.file, None)?;
+    let mut backup = Backup::read(&args.file, args.before)?;
     let cluster = backup.settings().cluster()?;
     backup.check_clock(state::now())?;
-    let encrypted = backup.use_up()?;
+    saved.iter().try_for_each(|saved| saved.check_cluster(&cluster, &args.file))?;
+    // The folder may be lost when the backup is needed, so it gives no settings.
+    backup.complete(saved.as_ref(), None)?;
+    let StateFacts { is_loaded, encrypted, .. } = backup.use_up()?;
+    backup.archive.check_files()?;
     let header = &backup.archive.header;
-    let (is_loaded, encrypted) = (encrypted.is_some(), encrypted.unwrap_or_default());
     let at_hand = match (&saved, &args.dir) {
         (Some(saved), _) => Some((saved.space_keys(), &saved.path)),
         (None, Some(dir)) if !encrypted.is_empty() => {
@@ -38,7 +43,6 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
     let closed = Vec::from_iter(encrypted.iter().filter(lacks).map(|it| it.0.as_str()));
     let encrypted = Vec::from_iter(encrypted.iter().map(|it| it.0.as_str()));
     if let Some(saved) = &saved {
-        saved.check_cluster(&cluster, &args.file)?;
         check_keys(saved, &backup, &closed)?;
     }
     let (order, taken) = (backup.archive.snapshot.delivered().0, date(header.taken_us));
@@ -78,10 +82,6 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
         text += &format!("\nWith {}, that is all that a restore needs.", saved.path.display());
     }
     output::print(&text)
-}
-
-fn name_spaces(names: &[&str]) -> String {
-    format!("the encrypted space{} {}", if names.len() == 1 { "" } else { "s" }, names.join(", "))
 }
 
 /// `closed` are the backup's spaces that the saved keys do not open.

@@ -7,13 +7,15 @@ use std::net::SocketAddr;
 
 use anyhow::{Result, anyhow};
 use cluster_folder::cluster_text::ClusterText;
-use cluster_folder::saved_keys::USUAL_NAME;
+use cluster_folder::new_folder;
+use cluster_folder::saved_keys::{SavedKeys, USUAL_NAME};
 use cluster_folder::shell::quote_path;
 use cluster_folder::state::archive::{DAMAGED, GuestKind};
 use cluster_folder::state::backup::Backup;
-use cluster_folder::state::restore::{check_clock, missing_keys, try_inspect};
+use cluster_folder::state::closed_spaces::ClosedSpaces;
+use cluster_folder::state::loaded::StateFacts;
+use cluster_folder::state::restore::{check_clock, create_with_keys, missing_keys};
 use cluster_folder::state::{date, decoding, now};
-use cluster_folder::{new_folder, state};
 use coordination::KeyId;
 use coordination::first_settings::ClusterOrigin;
 use serde_json::json;
@@ -29,19 +31,28 @@ use crate::{addresses, output};
 pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
     new_folder::check_unused(&args.dir)?;
     let refused = |why: &str| bad_input(format!("cannot restore {}: {why}", args.file.display()));
+    let saved = args.keys.as_deref().map(SavedKeys::read).transpose()?;
     let mut backup = Backup::read_for(&args.dir, &args.file, args.before)?;
+    if let Some(saved) = &saved {
+        saved.check_cluster(&backup.settings().cluster()?, &args.file)?;
+    }
+    backup.complete(saved.as_ref(), None)?;
     let archive = &mut backup.archive;
     let time = now();
     check_clock(archive, time).map_err(|why| refused(&why))?;
     let cluster = reconfigure(&mut archive.config, args)?;
-    let (clock, encrypted) = try_inspect(archive, &cluster, time)?;
+    let StateFacts { clock, encrypted, .. } = archive.load(time)?;
     let restored = decoding::restored(&archive.snapshot, &cluster, clock)?;
     archive.snapshot = restored.map_err(|_| refused(DAMAGED))?;
     archive.header.guests = args.guests.map_or(archive.header.guests, GuestKind::from);
     finish_despite_signals()?;
-    state::restore::create(&args.dir, &cluster, (archive, &encrypted), time)?;
+    if let Err(why) = archive.check_files() {
+        output::eprint(&why.to_string());
+    }
+    create_with_keys(&args.dir, &cluster, (archive, &encrypted), time, saved.as_ref())?;
+    let closed = ClosedSpaces::find(&Paths::new(&args.dir), &encrypted)?;
     addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
-    output::print(&summary(args, &cluster, &backup, &encrypted))
+    output::print(&summary(args, &cluster, &backup, &encrypted, &closed))
 }
 
 /// Sets a new cluster id, and what the flags give.
@@ -73,6 +84,7 @@ fn summary(
     cluster: &Cluster,
     backup: &Backup,
     encrypted: &[(String, KeyId)],
+    closed: &ClosedSpaces,
 ) -> String {
     let Backup { archive, dropped, .. } = backup;
     let (header, order) = (&archive.header, archive.snapshot.delivered().0);
@@ -83,6 +95,7 @@ fn summary(
             "dir": at.to_string(), "cluster_id": id, "order": order, "taken": taken,
             "may_be_stale": header.may_be_stale, "guests": header.guests, "missing_keys": missing,
             "dropped": dropped, "encrypted_spaces": Vec::from_iter(encrypted.iter().map(|it| &it.0)),
+            "spaces_without_key": closed.without_key,
         });
         return result.to_string();
     }
@@ -94,17 +107,11 @@ fn summary(
     if header.may_be_stale {
         text += "The backup was made with --allow-stale, and may lack earlier answered requests.\n";
     }
+    text += &closed.describe(&args.dir);
     if !cluster.plan().is_empty() && !missing.is_empty() {
         return text + &with_new_keys(args, &missing);
     }
     text += "Next:\n  Stop the old cluster, and give every client the new cluster.toml.\n";
-    if !encrypted.is_empty() {
-        text += &format!(
-            "  No backup has the keys of encrypted spaces. Copy keys/spaces from the old folder, or \
-             run:\n    tar -xf {USUAL_NAME} -C {} keys/spaces\n",
-            quote_path(&args.dir)
-        );
-    }
     let is_vm = matches!(header.guests, GuestKind::Vm);
     if !missing.is_empty() {
         let what = match is_vm {
@@ -135,13 +142,15 @@ fn with_new_keys(args: &RestoreArgs, missing: &[String]) -> String {
     let missing = missing.join(", ");
     let (at, file) = (quote_path(&args.dir), quote_path(&args.file));
     let before = args.before.map(|number| format!(" --before {number}")).unwrap_or_default();
+    let keys = args.keys.as_deref().filter(|path| path.is_file());
+    let keys = keys.map_or(USUAL_NAME.to_owned(), quote_path);
     let change = format!("difato cluster change --dir {at} --backup {file}{before}");
     format!(
         "The backup lacks {missing}.\n\
          So this folder cannot start by itself: the servers' keys never left their hosts.\n\
          Stop the old cluster. Then restore with new keys, with the file of `cluster \
          save-keys`:\n  \
-         {change} --keys {USUAL_NAME}\n\
+         {change} --keys {keys}\n\
          If you have saved an archive of the folder keys/ instead:\n  \
          tar -xzf all-keys.tar.gz -C {at} --skip-old-files && {change}\n\
          For other machines add --machines, and for machines without difato add --package."

@@ -13,12 +13,13 @@ use cluster_folder::saved_keys::SavedKeys;
 use cluster_folder::shell::quote_path;
 use cluster_folder::state::backup::Backup;
 use cluster_folder::state::date;
+use cluster_folder::state::loaded::LoadedBackup;
 use protocol::generation::Origin;
 use shared_registers::cluster::{Paths, ServerAddresses};
 
 use super::args::ChangeArgs;
 use super::offer::Offer;
-use super::{planning, replaced, sealing};
+use super::{planning, replaced, restoring, sealing};
 use crate::commands::generation::description::describe;
 use crate::commands::generation::lost_folder;
 use crate::error::bad_input;
@@ -33,18 +34,20 @@ use crate::{addresses, output, remote};
 pub fn run(args: &ChangeArgs) -> Result<()> {
     args.package.as_deref().map_or(Ok(()), package::check)?;
     let saved = args.keys.read()?;
-    let read_backup = |file| Backup::read_for(&args.dir, file, args.before);
+    let read_backup = |file| restoring::load(&args.dir, file, args.before, saved.as_ref());
     let backup = args.backup.as_deref().map(read_backup).transpose()?;
-    let admin = lost_folder::open(&args.dir, saved.as_ref(), backup.as_ref())?;
+    let admin = lost_folder::open(&args.dir, saved.as_ref(), backup.as_deref())?;
     admin.check_owner()?;
     let servers = args.machines.as_deref().map(|words| servers(&admin, words)).transpose()?;
+    let closed = restoring::block_spaces(&admin, backup.as_ref())?;
+    closed.lines().for_each(say);
     let file = match unfinished(&admin, servers.as_deref(), args)? {
         Some(file) => file,
         None => {
             plan(&admin, servers.as_ref().unwrap_or(&admin.cluster.servers), backup.as_ref(), args)?
         }
     };
-    carry_out(&admin, &file, backup.as_ref(), args).map_err(|error| {
+    carry_out(&admin, &file, backup.as_deref(), args).map_err(|error| {
         anyhow!(
             "the change is unfinished: {error:#}; correct that, and run the command again; if a \
              host has lost its files for good, {}",
@@ -55,6 +58,7 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
     lost_folder::update_saved_keys(&folder, saved.as_ref());
     folder.remove_plan()?;
     say(&format!("The change is done. {}", sealing::next_steps(&args.dir, &file)));
+    closed.lines().for_each(say);
     operator_folder::remind(&args.dir);
     Ok(())
 }
@@ -124,7 +128,7 @@ fn unfinished(
 fn plan(
     admin: &Admin,
     servers: &[ServerAddresses],
-    backup: Option<&Backup>,
+    backup: Option<&LoadedBackup>,
     args: &ChangeArgs,
 ) -> Result<PlanFile> {
     ssh::check_sudo(servers)?;
@@ -135,7 +139,7 @@ fn plan(
     }
     let unchanged = |error: anyhow::Error| error.context("nothing was changed");
     let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>().map_err(unchanged)?;
-    let restored = backup.map(Backup::describe).unwrap_or_default();
+    let restored = backup.map(|it| it.describe()).unwrap_or_default();
     let file = planning::make(admin, &offers, backup, args.older_clients)?;
     if file.needs_seal() {
         sealing::check_sealable(admin, &file).map_err(unchanged)?;

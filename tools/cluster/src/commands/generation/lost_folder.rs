@@ -49,9 +49,6 @@ pub(super) fn open(
         )));
     }
     let Some(keys) = saved else { return Admin::open(dir, None) };
-    if let Some(backup) = backup {
-        keys.check_cluster(&backup.settings().cluster()?, Path::new("the backup"))?;
-    }
     if is_lost {
         keys.create_folder(dir)?;
         output::print(&format!("Made {} from {}.", dir.display(), keys.path.display()))?;

@@ -10,9 +10,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use client::generation::HostSecret;
-use cluster_folder::cluster_text::first_id;
+use cluster_folder::cluster_text::{ClusterText, first_id};
 use cluster_folder::next::{NextFolder, SwitchLock};
 use cluster_folder::plan_file::PlanFile;
+use cluster_folder::space_keys::SpaceKeys;
 use cluster_folder::state::backup::Backup;
 use cluster_folder::state::decoding::{self, Failure};
 use cluster_folder::state::planned;
@@ -65,13 +66,15 @@ pub(crate) fn restore(
     plan: &Path,
 ) -> Result<()> {
     let file = PlanFile::read(plan)?;
-    let backup = Backup::read_for(dir, backup, before)?;
+    let mut backup = Backup::read_for(dir, backup, before)?;
     if file.plan().origin != Origin::Backup(backup.digest()) {
         return Err(bad_input(
             "the plan is not for this backup, or has another --before; see `difato cluster plan \
              --backup`",
         ));
     }
+    let planned = ClusterText::new(file.attachment.settings.as_bytes())?;
+    backup.complete_from(&[&planned], &SpaceKeys::default())?;
     if backup.archive.header.keys.iter().any(|name| name.starts_with("client-")) {
         output::eprint(
             "this backup has clients' keys, which open secrets; delete it here, and give \

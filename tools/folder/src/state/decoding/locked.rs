@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use guest_replica::decoder::Channel;
 use guest_replica::offline::StoreReader;
+use protocol::application::Application;
 use protocol::limits::{MAX_MANIFEST_BYTES, MAX_PART_BYTES};
 use protocol::snapshot::{Content, Manifest, NotCut, Part, Snapshot, restore_application};
 use shared_registers::cluster::Cluster;
@@ -157,8 +158,10 @@ fn service(channel: &mut Channel, settings: &[u8], now: Micros) -> io::Result<()
     let first = ClusterText::new(settings).and_then(|settings| settings.first_state()).ok();
     let loaded = first.and_then(|mut it| restore_application(&mut it, &parts).ok().map(|()| it));
     channel.send_flag(loaded.is_some())?;
-    let Some(service) = loaded else { return Ok(()) };
-    channel.send_number(service.restore_clock(now).0)?;
+    let Some(mut service) = loaded else { return Ok(()) };
+    let clock = service.restore_clock(now);
+    service.on_cluster_restored(clock);
+    channel.send_number(clock.0)?;
     wire::send_optional(channel, service.capacity())?;
     let encrypted = service.encrypted_spaces();
     channel.send_number(encrypted.len() as u64)?;

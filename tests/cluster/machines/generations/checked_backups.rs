@@ -1,0 +1,115 @@
+//! Tests G9: a backup that succeeds can be restored, and no restore takes a state that does not
+//! load, or leaves a space open without its key.
+
+use std::fs::File;
+
+use cluster_folder::state::archive::Archive;
+use protocol::snapshot::Snapshot;
+
+use super::Fleet;
+use super::disasters::printed;
+use crate::backup::assert_refused;
+
+const PLAN: &str = "difato cluster plan --dir c --keys cluster.keys 0.pub --backup";
+const CHANGE: &str = "difato cluster change --dir c --keys cluster.keys --yes --backup";
+
+impl Fleet {
+    /// One server with encrypted spaces, and the saved keys.
+    fn encrypted() -> Fleet {
+        let fleet = Fleet::new();
+        fleet.init("--f 0 --machines $M0 --encrypted");
+        fleet.change("");
+        fleet.run("difato cluster save-keys --dir c cluster.keys; difato put --dir c k swordfish");
+        fleet
+    }
+
+    /// Copies the backup `monday` with another state, and with intact digests.
+    fn write_backup(&self, name: &str, state: &str, owner: Option<&str>) {
+        let mut archive = Archive::read(File::open(self.site.file("monday")).unwrap()).unwrap();
+        archive.snapshot = Snapshot::of_chunks(1, 1, [state.as_bytes().to_vec()]);
+        archive.header.owner = owner.map(String::from);
+        archive.write(File::create(self.site.file(name)).unwrap()).unwrap();
+    }
+}
+
+#[test]
+fn g9_a_backup_succeeds_only_if_it_restores_although_files_were_rewritten() {
+    let fleet = Fleet::encrypted();
+    fleet.run(
+        "sed -i '/^#/d' c/cluster.toml $M0/cluster.toml
+         difato backup --dir $M0 local --json | grep -q '\"state_loaded\":true'
+         difato backup --dir $M0 - >piped; difato backup --dir c --ssh remote
+         for it in local piped remote; do
+             difato backup --check $it; difato restore $it --dir from-$it
+         done",
+    );
+
+    fleet.run("cp $M0/keys/host-0.key kept; truncate -s 300 $M0/keys/host-0.key");
+    assert_refused(&fleet.try_run("difato backup --dir $M0 cut"), 3, "host-0.key was damaged");
+    assert_refused(&fleet.try_run("difato backup --check cut"), 2, "host-0.key was damaged");
+
+    fleet.run("cp kept $M0/keys/host-0.key; sed -i '/^#/d' $M0/cluster.toml");
+    for target in ["bare", "- >piped"] {
+        let script = format!("rm -f $M0/first-settings; difato backup --dir $M0 {target}");
+        assert_refused(&fleet.try_run(&script), 3, "first-settings");
+    }
+    fleet.run("difato backup --dir c --ssh mended; difato backup --check mended");
+    for backup in ["bare", "cut"] {
+        fleet.stop("$M0");
+        fleet.run(&format!("rm -r c $M0; {CHANGE} {backup}"));
+        assert_eq!(fleet.run("difato get --dir c k"), "swordfish\n");
+    }
+}
+
+#[test]
+fn g9_no_restore_begins_with_a_state_that_does_not_load() {
+    let fleet = Fleet::encrypted();
+    fleet.run("difato backup --dir c --ssh monday; difato server prepare --dir $M0 >0.pub");
+    fleet.write_backup("broken", "nonsense", Some("coordination"));
+    fleet.write_backup("unnamed", "difato coordination 5\nnonsense", None);
+    fleet.site.hook("command='cat broken'");
+    assert_refused(&fleet.try_run("difato backup --dir c --ssh fetched"), 3, "does not load");
+    fleet.site.hook("");
+    fleet.stop("$M0");
+    fleet.run("rm -r c");
+    for backup in ["broken", "unnamed"] {
+        for command in ["difato backup --check", "difato restore --dir c", PLAN, CHANGE] {
+            assert_refused(&fleet.try_run(&format!("{command} {backup}")), 2, "does not load");
+            assert!(!fleet.site.file("c").exists(), "{command}");
+        }
+    }
+    fleet.write_backup("custom", "the state of a user's own application", None);
+    fleet.run("difato backup --check custom; difato restore custom --dir c");
+}
+
+#[test]
+fn g9_a_restore_with_outdated_saved_keys_names_and_blocks_the_spaces_without_a_key() {
+    let fleet = Fleet::encrypted();
+    fleet.run(
+        "difato space create --dir c --client 0 --encrypted vault
+         difato put --dir c --space vault k swordfish
+         difato space encrypt --dir c --client 0 default
+         cp cluster.keys old.keys; difato cluster save-keys --dir c cluster.keys
+         mv cluster.keys new.keys; difato backup --dir c --ssh monday",
+    );
+    let by_hand = format!(
+        "difato server prepare --dir $M0 >0.pub; {PLAN} monday
+         difato restore c/plan.backup --dir $M0 --plan c/plan.toml; touch $M0.enabled
+         difato cluster seal --dir c --keys cluster.keys"
+    );
+    for restore in [by_hand, format!("{CHANGE} monday")] {
+        fleet.stop("$M0");
+        let said = fleet.run(&format!("rm -r c; cp old.keys cluster.keys; {restore}"));
+        assert!(said.contains("No key here opens the encrypted spaces default, vault,"), "{said}");
+        fleet.run("difato put --dir c --space etcd k marlin; rm -rf exported");
+        fleet.run("difato client export --dir c --id 1 | difato client install - --dir exported");
+        for flags in ["--dir c", "--dir c --space vault", "--dir exported --space vault"] {
+            let put = fleet.try_run(&format!("difato put {flags} k marlin"));
+            assert!(put.code != Some(0) && put.stderr.contains("lacks its key"), "{put}");
+        }
+        fleet.run("ls c/keys/spaces/default.1-*.spare; ! grep -rq -D skip marlin $M0");
+        fleet.run(&format!("cp new.keys cluster.keys; {}", printed(&said, "restore-keys")));
+        let both = "difato get --dir c k; difato get --dir c --space vault k";
+        assert_eq!(fleet.run(both), "swordfish\nswordfish\n");
+    }
+}

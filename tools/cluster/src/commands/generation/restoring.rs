@@ -1,0 +1,40 @@
+//! Prepares `--backup` of `cluster plan` and `cluster change` (G9). A file goes in, and a backup
+//! that is known to load comes out, before any folder or host is changed.
+
+use std::path::Path;
+
+use anyhow::Result;
+use cluster_folder::admin::Admin;
+use cluster_folder::cluster_text::first_id;
+use cluster_folder::saved_keys::SavedKeys;
+use cluster_folder::state::backup::Backup;
+use cluster_folder::state::closed_spaces::ClosedSpaces;
+use cluster_folder::state::loaded::LoadedBackup;
+use shared_registers::ids::OrderNumber;
+
+use crate::error::bad_input;
+
+pub(super) fn load(
+    dir: &Path,
+    file: &Path,
+    before: Option<OrderNumber>,
+    saved: Option<&SavedKeys>,
+) -> Result<LoadedBackup> {
+    let mut backup = Backup::read_for(dir, file, before)?;
+    if let Some(saved) = saved {
+        saved.check_cluster(&backup.settings().cluster()?, Path::new("the backup"))?;
+    }
+    backup.complete(saved, Some(dir))?;
+    LoadedBackup::new(backup)
+}
+
+/// Blocks the backup's spaces that the folder has no key for. Returns lines that name them.
+pub(super) fn block_spaces(admin: &Admin, backup: Option<&LoadedBackup>) -> Result<String> {
+    let Some(backup) = backup else { return Ok(String::new()) };
+    let dir = admin.paths.dir();
+    if first_id(&backup.settings().cluster()?) != first_id(&admin.cluster) {
+        return Err(bad_input(format!("the backup is of another cluster than {}", dir.display())));
+    }
+    admin.lock()?.expect_spaces(&backup.facts.encrypted)?;
+    Ok(ClosedSpaces::find(&admin.paths, &backup.facts.encrypted)?.describe(dir))
+}
