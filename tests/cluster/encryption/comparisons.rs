@@ -147,7 +147,8 @@ fn a_comparison_that_only_reads_is_not_repeated_for_a_busy_value() {
     let user = User::of(&cluster);
     user.ok("space create forgetful --encrypted --client 0");
     runtime().block_on(async {
-        let limits = SpaceLimits { compaction: Compaction::Revisions(0), ..SpaceLimits::default() };
+        let mut limits = SpaceLimits::default();
+        limits.compaction = Compaction::Revisions(0);
         user.connect(0).space_unchecked("forgetful").set_limits(limits).await.unwrap();
     });
     for (name, per_read) in [("default", 2), ("forgetful", 3)] {
