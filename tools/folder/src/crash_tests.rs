@@ -299,7 +299,7 @@ fn s14_no_crash_loses_a_next_key_or_undoes_a_switch() {
 
     site.lock().set_next_key(&used).unwrap();
     let mark = key_file::used_path(&paths, "default", used.id);
-    std::fs::write(&mark, "").unwrap();
+    fs::write(&mark, "").unwrap();
     site.survives_crashes(|| {
         let done = site.lock().set_space_key(&used);
         assert!(present().id == used.id || file.exists() && mark.exists());
