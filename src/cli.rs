@@ -135,6 +135,8 @@ pub(crate) enum ClusterCommand {
     FinishUpgrade(cluster_tools::finish_upgrade::args::FinishUpgradeArgs),
     /// Write the one file to keep for a disaster, and move the admin key into it.
     SaveKeys(cluster_tools::save_keys::SaveKeysArgs),
+    /// Put lost or damaged key files back into the operator's folder.
+    RestoreKeys(cluster_tools::restore_keys::RestoreKeysArgs),
     /// Sign a plan for the hosts that `difato server prepare` has described.
     Plan(generation::args::PlanArgs),
     /// End the present generation, so that the plan's servers take over.

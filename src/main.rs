@@ -74,6 +74,9 @@ fn run(command: Command) -> Result<()> {
         Command::Cluster(ClusterCommand::Up(args)) => up::run(args),
         Command::Cluster(ClusterCommand::Change(args)) => generation::change::run(&args),
         Command::Cluster(ClusterCommand::SaveKeys(args)) => cluster_tools::save_keys::run(&args),
+        Command::Cluster(ClusterCommand::RestoreKeys(args)) => {
+            cluster_tools::restore_keys::run(&args)
+        }
         Command::Cluster(ClusterCommand::FinishUpgrade(args)) => finish_upgrade::run(&args),
         Command::Cluster(ClusterCommand::Plan(args)) => generation::planning::run(&args),
         Command::Cluster(ClusterCommand::Seal(args)) => generation::sealing::run(&args),

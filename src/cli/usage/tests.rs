@@ -65,6 +65,7 @@ fn every_command_with_results_has_json() {
         "cluster change",
         "cluster finish-upgrade",
         "cluster plan",
+        "cluster restore-keys",
         "cluster save-keys",
         "cluster seal",
         "completions",

@@ -84,8 +84,8 @@ fn status_names_a_damaged_key_and_the_saved_keys_bring_it_back() {
     operator.script("difato cluster save-keys cluster.keys").done();
     fs::write(operator.key_file("default"), "damaged").unwrap();
     let said = operator.ok("status");
-    assert!(said.contains("default.key is damaged") && said.contains("a tar file"), "{said}");
-    operator.script("tar -xmf cluster.keys -C c keys/spaces").done();
+    assert!(said.contains("default.key is damaged") && said.contains("restore-keys"), "{said}");
+    operator.script("difato cluster restore-keys cluster.keys").done();
     assert_eq!(operator.ok("get k"), "stored");
     assert!(!operator.ok("status").contains("default.key"));
 }

@@ -11,6 +11,7 @@ pub mod init;
 pub mod listen;
 pub mod members;
 pub mod monitor;
+pub mod restore_keys;
 pub mod retire;
 pub mod save_keys;
 pub mod send;

@@ -35,8 +35,8 @@ pub mod units;
 
 pub use cluster_folder::registers;
 pub use commands::{
-    backup, demo, finish_upgrade, generation, init, listen, members, monitor, retire, save_keys,
-    send, server, status, trial_boot, up,
+    backup, demo, finish_upgrade, generation, init, listen, members, monitor, restore_keys, retire,
+    save_keys, send, server, status, trial_boot, up,
 };
 pub use health::{capacity, large_limits, operator_folder, outages};
 pub use local::{load, supervisor, temp_cluster};

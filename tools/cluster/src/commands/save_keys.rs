@@ -24,6 +24,9 @@ pub struct SaveKeysArgs {
     /// The operator's folder.
     #[arg(long, env = environment::DIR)]
     dir: PathBuf,
+    /// Also print the keys as text, for a password manager. The text works wherever the file does.
+    #[arg(long)]
+    print: bool,
 }
 
 const DETAILS: &str = "\
@@ -39,7 +42,8 @@ pub fn run(args: &SaveKeysArgs) -> Result<()> {
     check_is_set_up(&args.dir)?;
     let folder = Folder::lock_as_owner(&args.dir)?;
     let moved = operator_folder::name_keys(&folder.misplaced_keys());
-    let lacking = folder.save_keys(&args.file)?.lacking_clients();
+    let saved = folder.save_keys(&args.file)?;
+    let lacking = saved.lacking_clients();
     let (at, file) = (args.dir.display(), args.file.display());
     if let Some(first) = lacking.first() {
         output::eprint(&format!(
@@ -49,12 +53,18 @@ pub fn run(args: &SaveKeysArgs) -> Result<()> {
         ));
     }
     let moved = moved.map(|keys| format!(" Only that file has {keys} now.")).unwrap_or_default();
-    output::print(&format!(
+    let done = format!(
         "Saved the keys of {at} in {file}.{moved}\n\
          Keep two copies in safe places, apart from this machine and from the backups.\n\
          You need it to change the servers and to restore a backup. Whoever has it owns \
          the cluster."
-    ))
+    );
+    if !args.print {
+        return output::print(&done);
+    }
+    let text = saved.to_text()?;
+    output::eprint(&format!("{done}\nThe text can do the same. It has {} characters.", text.len()));
+    output::print(&text)
 }
 
 /// The set-up gives a cluster another identity, which an earlier file would not fit.

@@ -1,0 +1,56 @@
+//! `difato cluster restore-keys`: the saved keys go in, and the operator's folder gets the key
+//! files that it has lost.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+use cluster_folder::saved_keys::put_back;
+use cluster_folder::space_keys::SpaceKeys;
+use shared_registers::cluster::Paths;
+
+use crate::health::operator_folder;
+use crate::{environment, output};
+
+/// More files than this are only counted.
+const MAX_NAMED_FILES: usize = 6;
+
+/// `difato cluster restore-keys`.
+#[derive(Args)]
+#[command(after_help = DETAILS)]
+pub struct RestoreKeysArgs {
+    /// The saved keys in any form, or a client's copy of one file in keys/spaces; - is stdin.
+    file: PathBuf,
+    /// The operator's folder. If it does not exist, it is made anew.
+    #[arg(long, env = environment::DIR)]
+    dir: PathBuf,
+    /// Also put back the admin key, and the keys of servers that run elsewhere.
+    #[arg(long)]
+    all: bool,
+}
+
+const DETAILS: &str = "\
+It adds missing key files, and replaces damaged ones. Of two keys of a space, the newer is used, and
+the older is kept for old backups. It needs no running cluster. See docs/operations.md.";
+
+/// Runs `difato cluster restore-keys`.
+pub fn run(args: &RestoreKeysArgs) -> Result<()> {
+    let names = put_back(&args.dir, &args.file, args.all)?;
+    let at = args.dir.display();
+    let file = args.file.display();
+    output::print(&match names.len() {
+        0 => format!("{file} has no key that {at} needs."),
+        1..=MAX_NAMED_FILES => format!("Put {} into {at}.", names.join(", ")),
+        count => format!("Put {count} key files into {at}."),
+    })?;
+    let spaces = SpaceKeys::read(&Paths::new(&args.dir))?;
+    for blocked in spaces.present().filter(|it| it.key.is_none()) {
+        output::eprint(&format!(
+            "{at} still lacks the key {} of the space {:?}; run this again with newer saved keys, \
+             or with the file of a client that has it",
+            blocked.id, blocked.space
+        ));
+    }
+    operator_folder::remind(&args.dir);
+    Ok(())
+}
