@@ -101,14 +101,14 @@ impl Policy {
         self.count_change()
     }
 
-    /// It replaces a permission for the same keys.
+    /// It replaces all permissions for the same keys. A role from etcd can have several.
     pub(super) fn grant_permission(&mut self, role: &str, new: Permission) -> Result<()> {
         require(is_range(&new), INVALID_MANAGEMENT)?;
         let all = &mut self.role(role)?.permissions;
-        match all.iter_mut().find(|old| old.key == new.key && old.range_end == new.range_end) {
-            Some(old) => old.kind = new.kind,
-            None => all.insert(all.partition_point(|old| old.key <= new.key), new),
-        }
+        let is_same = |old: &Permission| old.key == new.key && old.range_end == new.range_end;
+        let first = all.iter().position(is_same);
+        all.retain(|old| !is_same(old));
+        all.insert(first.unwrap_or_else(|| all.partition_point(|old| old.key <= new.key)), new);
         self.count_change()
     }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use blake3::Hash;
 use bytes::Bytes;
-use coordination_client::{Guard, Space, SpaceInfo, Stamp};
+use coordination_client::{Guard, Space, SpaceInfo, Stamp, Who};
 use futures_util::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
 use tokio::time::{Instant, sleep};
@@ -86,6 +86,8 @@ pub(crate) struct Auth {
     pub(super) changing: tokio::sync::Mutex<()>,
     pub(super) uses: Uses,
     pub(super) passwords: Passwords,
+    /// Whether the log says that every client can go past the users.
+    has_warned_of_rights: AtomicBool,
 }
 
 impl Auth {
@@ -98,6 +100,7 @@ impl Auth {
             changing: Default::default(),
             uses: Uses::new(settings.token_ttl),
             passwords: Passwords::new(settings.bcrypt_cost),
+            has_warned_of_rights: AtomicBool::new(false),
         }
     }
 
@@ -171,6 +174,22 @@ impl Context {
         // Other calls wait for it, so it runs without this caller's deadline.
         let info = Context::own_work(self.front.clone()).info().await;
         let info = info.inspect(|info| self.front.hub.check_space(info));
+        let info = info.inspect(|info| self.warn_if_open(info));
         last.insert((began, info)).1.clone()
+    }
+
+    /// Users bind only a front end's callers. The space's rights must keep other clients out.
+    fn warn_if_open(&self, SpaceInfo { name, options, .. }: &SpaceInfo) {
+        let auth = &self.front.auth;
+        if [&options.read, &options.add, &options.take].contains(&&Who::All)
+            && auth.current().policy.is_enabled
+            && !auth.has_warned_of_rights.swap(true, Ordering::Relaxed)
+        {
+            (self.front.options.warn)(&format!(
+                "the space {name} has users, but is open to all clients of the cluster, and those \
+                 with its key need no password; admit only the front ends, as \"Users\" in \
+                 docs/etcd.md shows"
+            ));
+        }
     }
 }

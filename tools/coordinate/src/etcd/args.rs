@@ -51,6 +51,7 @@ pub(crate) enum Subcommands {
     Moving(super::import::EtcdCommand),
     /// Give etcd's user root a new password, from the terminal or standard input.
     ///
-    /// It makes the user and its role if they are missing, and needs only this client's key files.
+    /// It makes the user and its role if they are missing. It needs no password, only the space's
+    /// key and the right `take`. `difato space change --users` says which clients have that.
     ResetRoot,
 }
