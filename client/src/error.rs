@@ -32,9 +32,10 @@ pub enum ClientError {
     /// `f + 1` servers do not accept the client's keys.
     #[error(
         "the MACs of {servers} of {n} servers do not verify: the keys in {key_file} do not match \
-         theirs; they were revoked or rotated, or belong to another cluster, or this one was \
-         restored; get the current key file and cluster.toml with `difato client export`, or run \
-         `difato keys prepare` if the cluster's keys now expire"
+         theirs; they were revoked or rotated, were exported before the cluster was set up or \
+         restored, or belong to another cluster; get the current key file and cluster.toml with \
+         `difato client export`; only keys from before an upgrade to expiring keys need `difato \
+         keys prepare` instead"
     )]
     WrongKey {
         /// How many servers' handshakes failed.

@@ -2,17 +2,21 @@
 //! bundle, and come out on the clients' machine.
 
 use std::fs;
+use std::path::Path;
 
 use anyhow::Result;
 use cluster_folder::bundle::{Input, Party, Writer};
-use cluster_folder::clients;
 use cluster_folder::clients::install::check_keys;
 use cluster_folder::files::cannot_replace;
 use cluster_folder::shell::quote_path;
 use cluster_folder::space_keys::SpaceKeys;
+use cluster_folder::{Folder, clients};
+use coordination_client::key_file::{self, KeyFile};
+use nix::unistd::{Uid, User};
 use shared_registers::cluster::Paths;
 use zeroize::Zeroizing;
 
+use crate::addresses::is_local;
 use crate::commands::members::args::{ExportArgs, InstallArgs};
 use crate::error::bad_input;
 use crate::{environment, output, remote};
@@ -25,6 +29,12 @@ pub(super) fn export(args: &ExportArgs) -> Result<()> {
         Vec::from_iter(all.iter().map(|it| it.trim().to_owned()).filter(|it| !it.is_empty()))
     };
     let spaces = SpaceKeys::read(&paths)?.for_client(args.spaces.as_ref().map(named).as_deref())?;
+    if Folder::open(&args.dir).is_ok_and(|it| awaits_set_up(&it)) {
+        output::eprint(
+            "this cluster is not set up yet, and the set-up gives it a new id; export this bundle \
+             again afterwards",
+        );
+    }
     let Some(machine) = &args.to else {
         let stdout = output::for_bundle("difato client install")?;
         return Writer::start_with(stdout, &paths, &party, &spaces)?.finish(|| Ok(()));
@@ -32,6 +42,13 @@ pub(super) fn export(args: &ExportArgs) -> Result<()> {
     let mut bundle = Zeroizing::new(Vec::new());
     Writer::start_with(&mut *bundle, &paths, &party, &spaces)?.finish(|| Ok(()))?;
     output::print(&format!("{machine}: {}", remote::client::install(machine, bundle)?.trim_end()))
+}
+
+/// A trial cluster starts as it is. Its hosts and guests have loopback addresses of their own.
+fn awaits_set_up(folder: &Folder) -> bool {
+    let mut servers = folder.cluster.servers.iter();
+    let is_trial = servers.all(|it| is_local(&it.trusted) && it.trusted.ip() != it.payload.ip());
+    folder.has_never_run() && folder.cluster.keys_expire() && !is_trial
 }
 
 pub(super) fn install(args: &InstallArgs) -> Result<()> {
@@ -52,11 +69,37 @@ pub(super) fn install(args: &InstallArgs) -> Result<()> {
     let flag = if is_usual { String::new() } else { format!(" --dir {}", quote_path(dir)) };
     let last = ids.last().expect("a bundle has a client");
     let example = match cluster.application == coordination::NAME {
-        true if *last > 0 => format!("lock{flag} nightly -- echo hello"),
-        true => format!("lock{flag} --client 0 nightly -- echo hello"),
+        true if *last > 0 => example(dir, &flag),
+        true => example(dir, &format!("{flag} --client 0")),
         false => format!("send{flag} --client {last} hello"),
     };
     let keys =
         if ids.len() == 1 { format!("client {last}") } else { format!("{} clients", ids.len()) };
-    output::print(&format!("Installed {keys} in {}. Try:\n  difato {example}", dir.display()))
+    let sudo = sudo(is_usual).unwrap_or_default();
+    let at = dir.display();
+    output::print(&format!("Installed {keys} in {at}. Try:\n  {sudo}difato {example}"))
+}
+
+/// A command that the folder's keys suffice for. Only in the space `default` does it write.
+fn example(dir: &Path, flags: &str) -> String {
+    let paths = Paths::new(dir);
+    let is_open = |space: &str| {
+        let file = KeyFile::load(&key_file::path(&paths, space), space);
+        file.is_ok_and(|file| file.is_none_or(|it| it.key.is_some()))
+    };
+    if is_open("default") {
+        return format!("lock{flags} nightly -- echo hello");
+    }
+    match key_file::spaces(&paths).iter().find(|space| is_open(space)) {
+        Some(space) => format!("get{flags} --space={space} --all --count"),
+        None => format!("space list{flags}"),
+    }
+}
+
+/// Whoever has installed the keys through sudo cannot read them without it.
+fn sudo(needs_home: bool) -> Option<String> {
+    let caller = environment::value("SUDO_USER")?;
+    let owner = User::from_uid(Uid::effective()).ok()??.name;
+    let flags = if needs_home { "-Hu" } else { "-u" };
+    (caller != *owner).then(|| format!("sudo {flags} {owner} "))
 }
