@@ -43,7 +43,7 @@ class NewKey(Accounts):
         root = self.root
         lease = self.lease(b"leased")
         for index in range(30):
-            root.Put(key=b"large/%d" % index, value=bytes(100_000))
+            root.Put(key=b"large/%d" % index, value=bytes(60_000))
         first = int(root.Put(key=b"w/count", value=b"0")["header"]["revision"]) + 1
         watch = self.open(root, "Watch", create_request=prefix(b"w/"))
         watch.next()

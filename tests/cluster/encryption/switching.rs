@@ -186,7 +186,7 @@ fn s15_a_long_read_goes_on_or_begins_again() {
     let [operator, app] = users(&cluster, "--encrypted --bytes 64MiB --per-client 64MiB");
     check(&app, async |space| {
         for index in 0..60 {
-            space.put(key![index], vec![7; 100_000]).await?;
+            space.put(key![index], vec![7; 60_000]).await?;
         }
         let mut outdated = space.list(Range::ALL);
         assert!(outdated.next_page().await?.unwrap().entries.len() < 60);
