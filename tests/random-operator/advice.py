@@ -67,7 +67,11 @@ def follow(world: World, advice: Advice) -> None:
             machine = advice.machine
             for app in [machine] if isinstance(machine, ClientMachine) else world.apps:
                 start = re.sub(r" --(id|to) \S+", "", command)
-                export(world, app, start)
+                exported = export(world, app, start)
+                to_finish = f"difato space encrypt {advice.space} "
+                if to_finish in exported.stderr and advice.space in world.spaces:
+                    follow(world, Advice(named(exported, to_finish), world.operator, advice.space))
+                    export(world, app, start)
                 if advice.space in world.spaces and machine is world.operator:
                     read(world, app, app.client, advice.space)
         case ["space", "encrypt"] if "--help" in words:
@@ -145,13 +149,13 @@ def save_keys(world: World, line: str = SAVE_KEYS) -> None:
 
 def export(
     world: World, app: ClientMachine, start: str = "difato client export", only: str = ""
-) -> None:
+) -> Result:
     """Gives a machine its bundle, with the keys of all spaces or of `only` one."""
     line = f"{start} --id {app.client}" + (f" --spaces {only}" if only else "")
     if world.chance(0.5):
-        result = world.operator.must(f"{line} --to {app.name}")
+        exported = result = world.operator.must(f"{line} --to {app.name}")
     else:
-        world.operator.must(f"{line} >../{app.name}/bundle")
+        exported = world.operator.must(f"{line} >../{app.name}/bundle")
         result = world.maybe_kill(app, "difato client install bundle")
         if result.killed:
             result = app.run("difato client install bundle")
@@ -165,6 +169,7 @@ def export(
         app.has_next = set(world.prepared)
     if "Try:" in result.stdout:
         try_example(world, app, named_commands(result)[0])
+    return exported
 
 
 def try_example(world: World, app: ClientMachine, command: str) -> None:

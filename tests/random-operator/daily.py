@@ -92,6 +92,7 @@ def create_space(world: World) -> None:
         world.forget_next_keys({name})
         world.note_new_key(name)
     advice.remember(world, result, name)
+    world.last_space = name
     write(world, name)
 
 
@@ -126,7 +127,7 @@ def prepare_key(world: World) -> None:
 
 
 def replace_key(world: World) -> None:
-    name = world.random.choice(sorted(world.prepared & set(world.spaces) or world.spaces))
+    name = min(world.prepared & set(world.spaces), default=world.any_space())
     advice.encrypt(world, name, may_stop=True)
     if world.chance(0.5):
         advice.read(world, *any_user(world), name)

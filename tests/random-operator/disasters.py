@@ -53,7 +53,7 @@ def check_backup(world: World) -> None:
     line = f"difato backup --check {backup.file} --keys"
     result = world.operator.run(f"{line} {keys.file}")
     if not result.ok:
-        are_old = backup.needs_newer(keys) or backup.clients_changed >= keys.time
+        are_old = backup.needs_newer(keys) or backup.has_newer_clients(keys)
         result.expect(are_old, "`backup --check` refuses keys that are new enough")
         advice.named(result, "difato cluster save-keys")
         advice.remember(world, result)
@@ -71,8 +71,7 @@ def plan_restore(world: World, backup: Backup, keys: SavedKeys) -> Result:
     plan = world.maybe_kill(world.operator, line)
     if plan.killed:
         plan = world.operator.run(line)
-    lacks_clients = backup.clients_changed >= keys.time and keys not in backup.approved
-    if lacks_clients and "give --older-clients" in plan.stderr:
+    if backup.has_newer_clients(keys) and "give --older-clients" in plan.stderr:
         world.counts["followed messages"] += 1
         plan = world.operator.run(f"{line} --older-clients")
     return plan.expect(plan.ok, "a backup cannot be restored")
@@ -92,7 +91,11 @@ def bring_back(world: World, backup: Backup, keys: SavedKeys, loses_folder: bool
     operator.must(f"cp {keys.file} cluster.keys")
     if loses_folder and world.chance(0.3):
         flag = "" if world.is_release_0_4 or world.chance(0.5) else "--keys cluster.keys"
-        world.complete(operator, f"difato restore {backup.file} {flag}", done="not empty")
+        result = world.maybe_kill(operator, f"difato restore {backup.file} {flag}")
+        if not result.killed and not (
+            backup.has_newer_clients(keys) and "--older-clients" in result.stderr
+        ):
+            result.check()
     plan = plan_restore(world, backup, keys)
     generations.hand_out_plan(world)
     for server in world.servers:

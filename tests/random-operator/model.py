@@ -64,6 +64,9 @@ class Backup:
     # The saved keys with which `backup --check` has approved it.
     approved: list[SavedKeys] = field(default_factory=list)
 
+    def has_newer_clients(self, keys: SavedKeys) -> bool:
+        return self.clients_changed >= keys.time and keys not in self.approved
+
     def needs_newer(self, keys: SavedKeys) -> set[str]:
         """The spaces whose key may be missing."""
         return {name for name in self.spaces if self.keyed.get(name, -1) >= keys.time}

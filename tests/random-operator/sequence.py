@@ -66,7 +66,10 @@ class Outcome:
 def draw(seed: int, length: int, only: list[str]) -> list[Step]:
     """A shorter sequence of a seed is the beginning of a longer one."""
     steps = [step for step in WEIGHTS if not only or step.__name__ in only]
-    return Random(seed).choices(steps, [WEIGHTS[step] for step in steps], k=length)
+    random = Random(f"{seed}/steps")
+    # Each seed favours some kinds, so that rare ones meet too.
+    weights = [WEIGHTS[step] * random.choice([1, 1, 4]) for step in steps]
+    return random.choices(steps, weights, k=length)
 
 
 def run(difato: Path, seed: int, length: int, only: list[str]) -> Outcome:

@@ -54,6 +54,7 @@ class World:
         (root / "safe").mkdir()
 
         self.spaces = {name: Space(encrypted=True) for name in ("default", "etcd")}
+        self.last_space = "default"
         # The clients that are not revoked.
         self.clients = set(range(FIRST_CLIENTS))
         self.clients_changed = -1
@@ -76,7 +77,10 @@ class World:
         return self.random.random() < probability
 
     def any_space(self) -> str:
-        return self.random.choice(sorted(self.spaces))
+        """It is often the last one again, because faults take two steps in one space."""
+        if self.chance(0.5) or self.last_space not in self.spaces:
+            self.last_space = self.random.choice(sorted(self.spaces))
+        return self.last_space
 
     def some_clients(self) -> set[int]:
         others = sorted(self.clients - {0})
