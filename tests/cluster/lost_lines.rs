@@ -124,7 +124,7 @@ fn only_an_explicit_value_weakens_a_server_and_its_bundle() {
     let first = ServerSettings::load(&folder.paths()).unwrap();
     let installed = |edit: &str| {
         let install = "difato server export --dir c --id 0 | difato server install - --dir host";
-        script(&folder, &format!("{edit}; rm -rf host; {install}")).done();
+        script(&folder, &format!("{edit}; rm -rf host/*; {install}")).done();
         ServerSettings::load(&Paths::new(folder.beside().join("host"))).unwrap()
     };
     for edit in ["rm c/server.toml", "touch c/server.toml"] {

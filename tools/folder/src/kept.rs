@@ -3,7 +3,7 @@
 
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::Result;
@@ -69,12 +69,15 @@ pub(crate) fn mark(paths: &Paths, key: &str) -> Result<()> {
     }
 }
 
+pub(crate) fn is_mark(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".had-"))
+}
+
 /// Removes them all, from a folder that may serve another cluster next.
 pub(crate) fn erase(paths: &Paths) -> io::Result<()> {
-    let start = paths.had("").into_os_string().into_encoded_bytes();
     for entry in fs::read_dir(paths.dir())? {
         let path = entry?.path();
-        if path.as_os_str().as_encoded_bytes().starts_with(&start) {
+        if is_mark(&path) {
             steps::remove(&path)?;
         }
     }

@@ -25,7 +25,7 @@ use crate::{Folder, kept, steps};
 const HIDDEN: &str = ".difato-init-";
 
 /// Fails unless `dir` is missing or empty. A new volume's `lost+found` and an interrupted command's
-/// hidden folder do not count.
+/// hidden folder do not count. Nor do the marks that `rm -r DIR/*` leaves.
 pub fn check_unused(dir: &Path) -> Result<()> {
     match fs::symlink_metadata(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
@@ -39,7 +39,7 @@ pub fn check_unused(dir: &Path) -> Result<()> {
     };
     let entries = entries(dir).map_err(|error| cannot_create(dir, &error))?;
     let is_hidden = |path: &PathBuf| is_leftover(path) && !path.ends_with("lost+found");
-    if entries.iter().all(is_leftover) {
+    if entries.iter().all(|path| is_leftover(path) || kept::is_mark(path)) {
         Ok(())
     } else if entries.iter().any(is_hidden) && !Paths::new(dir).cluster_toml().exists() {
         let at = dir.display();
@@ -84,6 +84,7 @@ fn fill(dir: &Path, write: impl FnOnce(&Paths) -> Result<()>) -> Result<()> {
     // Several containers may start with the same volume at once.
     let _lock = Folder::lock_host(dir)?;
     check_unused(dir)?;
+    kept::erase(&Paths::new(dir)).map_err(cannot)?;
     let hidden = hidden_in(dir).map_err(cannot)?;
     let paths = Paths::new(hidden.path());
     write(&paths)?;
