@@ -113,3 +113,37 @@ fn g9_a_restore_with_outdated_saved_keys_names_and_blocks_the_spaces_without_a_k
         assert_eq!(fleet.run(both), "swordfish\nswordfish\n");
     }
 }
+
+#[test]
+fn g9_a_backup_without_any_request_has_its_encrypted_spaces() {
+    let fleet = Fleet::new();
+    fleet.init("--f 0 --machines $M0 --encrypted");
+    fleet.change("");
+    let said = fleet.run("difato backup --dir c --ssh empty; difato restore empty --dir new");
+    assert!(said.contains("No key here opens the encrypted spaces default, etcd,"), "{said}");
+}
+
+#[test]
+fn g9_a_hosts_backup_restores_with_saved_keys_that_have_older_or_newer_clients() {
+    let fleet = Fleet::encrypted();
+    fleet.run(
+        "cp cluster.keys old.keys; difato client rotate 2 --dir c --ssh
+         difato backup --dir $M0 monday; difato backup --dir $M0 --no-keys bare
+         difato client rotate 0 --dir c --ssh; difato cluster save-keys --dir c cluster.keys",
+    );
+    let check = fleet.try_run("difato backup --check monday --keys old.keys");
+    assert_refused(&check, 2, "lacks the newest key of client 2");
+    fleet.stop("$M0");
+    fleet.run("rm -r c $M0; difato restore monday --dir c --keys cluster.keys");
+    fleet.run(&format!("{CHANGE} monday"));
+    assert_eq!(fleet.run("difato get --dir c --client 0 k"), "swordfish\n");
+
+    fleet.stop("$M0");
+    fleet.run("rm -r c $M0; cp old.keys cluster.keys");
+    let restore = "difato restore bare --dir c";
+    assert_refused(&fleet.try_run(&format!("{restore} --keys old.keys")), 2, "--older-clients");
+    fleet.run(restore);
+    assert_refused(&fleet.try_run(&format!("{CHANGE} bare")), 2, "give --older-clients");
+    fleet.run(&format!("{CHANGE} bare --older-clients"));
+    assert_eq!(fleet.run("difato get --dir c --client 2 k"), "swordfish\n");
+}

@@ -132,7 +132,14 @@ impl LockedFolder {
     /// Takes over a newer client list, with the keys that it names. Client 0 has signed the list,
     /// so its source need not be trusted.
     pub fn take_clients_of(&self, source: &impl KeyFiles) -> Result<()> {
-        let (own, _) = super::current_list(self)?;
+        // The folder may already have the key of client 0 that only the newer list names.
+        let own = match self.list()? {
+            Some(list) => {
+                self.check(&list.roster, false)?;
+                self.install(&list).map(|()| list)?
+            }
+            None => super::current_list(self)?.0,
+        };
         let is_newer = |it: &ClientList| {
             it.roster.first_signer == own.roster.first_signer
                 && it.roster.version > own.roster.version
@@ -149,6 +156,12 @@ impl LockedFolder {
             self.stage(ClientId(*id), &keys)?;
         }
         self.install(&list)
+    }
+
+    /// Removes `clients.toml`, so that an older list than its version can take effect.
+    pub fn forget_later_clients(&self) -> Result<()> {
+        let files = [self.paths.had(kept::CLIENTS), directory::path(&self.paths)];
+        files.iter().try_for_each(|path| steps::remove(path).map_err(cannot_write(path)))
     }
 
     /// Repeats step 3, if the folder has a list.

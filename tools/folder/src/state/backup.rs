@@ -10,6 +10,7 @@ use coordination::KeyId;
 use coordination::first_settings::{ClusterOrigin, FirstSettingsError, PREFIX};
 use guest_replica::offline;
 use protocol::roster::GuestPublics;
+use protocol::signing::SigningKey;
 use protocol::snapshot::NotCut;
 use shared_registers::cluster::{Paths, decode, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
@@ -168,6 +169,24 @@ impl Backup {
         let config = config.clone();
         self.for_hosts = Arc::new(Archive { config, ..self.for_hosts.without_keys() });
         Ok(())
+    }
+
+    /// Whether it knows of changes of clients whose signed list neither it nor `saved` has.
+    pub fn has_lost_clients(&self, saved: &SavedKeys) -> bool {
+        let own = self.signed_list().map_or(0, |list| list.roster.version);
+        self.archive.client_list() > own.max(saved.client_list())
+    }
+
+    /// The clients that were added or rotated after `saved`, and whose keys it lacks too.
+    pub fn clients_without_key(&self, saved: &SavedKeys) -> Vec<u32> {
+        let newer = self.signed_list().filter(|it| it.roster.version > saved.client_list());
+        let earlier = saved.signed_list().map(|it| it.roster.members).unwrap_or_default();
+        let mut members = newer.map(|it| it.roster.members).unwrap_or_default();
+        members.retain(|id, member| {
+            let own = self.client_key(*id).map(|keys| SigningKey::new(&keys.signing).public());
+            ![None, own, earlier.get(id).and_then(|it| it.key)].contains(&member.key)
+        });
+        members.into_keys().collect()
     }
 
     pub fn check_clock(&self, now: Micros) -> Result<()> {

@@ -32,6 +32,7 @@ impl ClosedSpaces {
                 closed.with_earlier_key.push((space.clone(), *id));
             }
         }
+        closed.without_key.sort();
         Ok(closed)
     }
 

@@ -86,7 +86,6 @@ pub fn create_with_keys(
         if let Some(saved) = saved {
             add_servers_keys(&folder, saved)?;
             saved.complete(&mut folder)?;
-            folder.finish_list()?;
         }
         folder.remove_fixed_keys()
     })

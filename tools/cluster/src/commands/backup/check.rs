@@ -2,8 +2,6 @@
 //! nothing, and opens no connection.
 
 use anyhow::Result;
-use cluster_folder::clients::KeyFiles;
-use cluster_folder::clients::list::ClientList;
 use cluster_folder::saved_keys::SavedKeys;
 use cluster_folder::space_keys::SpaceKeys;
 use cluster_folder::state;
@@ -11,7 +9,6 @@ use cluster_folder::state::backup::Backup;
 use cluster_folder::state::closed_spaces::name_spaces;
 use cluster_folder::state::date;
 use cluster_folder::state::loaded::StateFacts;
-use protocol::signing::SigningKey;
 use serde_json::json;
 use shared_registers::cluster::Paths;
 
@@ -86,20 +83,11 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
 
 /// `closed` are the backup's spaces that the saved keys do not open.
 fn check_keys(saved: &SavedKeys, backup: &Backup, closed: &[&str]) -> Result<()> {
-    let (at, newer) = (
-        saved.path.display(),
-        backup.signed_list().filter(|it| it.roster.version > saved.client_list()),
-    );
-    let version = newer.as_ref().map_or(saved.client_list(), |list| list.roster.version);
-    let signs = |list: &ClientList| {
-        let keys = [saved.client_key(0), backup.client_key(0)].into_iter().flatten();
-        keys.map(|keys| SigningKey::new(&keys.signing).public())
-            .any(|it| it == list.roster.signer())
-    };
-    let lacks = if version < backup.archive.client_list() {
+    let at = saved.path.display();
+    let lacks = if backup.has_lost_clients(saved) {
         "the newest client list"
-    } else if !newer.iter().all(signs) {
-        "the newest key of client 0"
+    } else if let Some(id) = backup.clients_without_key(saved).first() {
+        &format!("the newest key of client {id}")
     } else if saved.admin_key().is_none()
         && (backup.settings().cluster()?.admin_key().is_some() || !saved.has_servers_keys())
     {

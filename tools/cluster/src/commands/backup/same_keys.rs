@@ -35,6 +35,15 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
     let mut backup = Backup::read_for(&args.dir, &args.file, args.before)?;
     if let Some(saved) = &saved {
         saved.check_cluster(&backup.settings().cluster()?, &args.file)?;
+        if backup.has_lost_clients(saved) {
+            return Err(refused(
+                "it has a newer client list than the saved keys; give newer ones, or restore with \
+                 new keys and --older-clients, as in docs/operations.md",
+            ));
+        }
+        for id in backup.clients_without_key(saved) {
+            output::eprint(&format!("neither file has the newest key of client {id}"));
+        }
     }
     backup.complete(saved.as_ref(), None)?;
     let archive = &mut backup.archive;

@@ -36,7 +36,8 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
     let saved = args.keys.read()?;
     let read_backup = |file| restoring::load(&args.dir, file, args.before, saved.as_ref());
     let backup = args.backup.as_deref().map(read_backup).transpose()?;
-    let admin = lost_folder::open(&args.dir, saved.as_ref(), backup.as_deref())?;
+    let admin =
+        lost_folder::open(&args.dir, saved.as_ref(), backup.as_deref(), args.older_clients)?;
     admin.check_owner()?;
     let servers = args.machines.as_deref().map(|words| servers(&admin, words)).transpose()?;
     let closed = restoring::block_spaces(&admin, backup.as_ref())?;

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Result;
+use client::directory;
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::plan_file::replaces;
 use cluster_folder::saved_keys::SavedKeys;
@@ -39,6 +40,7 @@ pub(super) fn open(
     dir: &Path,
     saved: Option<&SavedKeys>,
     backup: Option<&Backup>,
+    older_clients: bool,
 ) -> Result<Admin> {
     let is_lost = matches!(Paths::new(dir).cluster_toml().try_exists(), Ok(false));
     if is_lost && saved.is_none() {
@@ -58,6 +60,9 @@ pub(super) fn open(
     keys.check_cluster(&folder.cluster, dir).map_err(|why| {
         bad_input(format!("{why}; name the right file, or a --dir that does not exist yet"))
     })?;
+    if let Some(backup) = backup.filter(|it| it.has_lost_clients(keys)) {
+        drop_lost_clients(&folder, backup, older_clients)?;
+    }
     keys.complete(&mut folder)?;
     backup.map_or(Ok(()), |backup| folder.take_clients_of(backup))?;
     let folder = folder.unlock();
@@ -66,6 +71,22 @@ pub(super) fn open(
         follow_servers(&Admin::open(dir, saved)?)?;
     }
     Admin::open(dir, saved)
+}
+
+/// A folder of `difato restore` has the version of the backup's client list, but may lack it.
+fn drop_lost_clients(folder: &LockedFolder, backup: &Backup, older_clients: bool) -> Result<()> {
+    let version = directory::load(&folder.paths)?.version;
+    let has_list = folder.list()?.is_some_and(|list| list.roster.version >= version);
+    if has_list || version != backup.archive.client_list() {
+        return Ok(());
+    }
+    if older_clients {
+        return folder.forget_later_clients();
+    }
+    Err(bad_input(
+        "the backup has a newer client list than the saved keys; if there are no newer ones, give \
+         --older-clients, and then revoke and rotate again what you had since",
+    ))
 }
 
 fn follow_backup(admin: &Admin, backup: &Backup) -> Result<()> {

@@ -37,7 +37,8 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let read_backup = |file| restoring::load(&args.dir, file, args.before, saved.as_ref());
     let backup = args.backup.as_deref().map(read_backup).transpose()?;
     let restored = backup.as_deref().map(Backup::describe).unwrap_or_default();
-    let admin = lost_folder::open(&args.dir, saved.as_ref(), backup.as_deref())?;
+    let admin =
+        lost_folder::open(&args.dir, saved.as_ref(), backup.as_deref(), args.older_clients)?;
     Folder::become_owner(&args.dir)?;
     let closed = restoring::block_spaces(&admin, backup.as_ref())?;
     sealing::check_replaceable(&admin, backup.is_some())?;

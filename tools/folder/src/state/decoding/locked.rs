@@ -156,10 +156,14 @@ fn replay(
 fn service(channel: &mut Channel, settings: &[u8], now: Micros) -> io::Result<()> {
     let parts = wire::parts(channel)?;
     let first = ClusterText::new(settings).and_then(|settings| settings.first_state()).ok();
-    let loaded = first.and_then(|mut it| restore_application(&mut it, &parts).ok().map(|()| it));
+    // A cluster that has had no request has only its first state.
+    let loaded = first.and_then(|mut it| {
+        (parts.is_empty() || restore_application(&mut it, &parts).is_ok()).then_some(it)
+    });
     channel.send_flag(loaded.is_some())?;
     let Some(mut service) = loaded else { return Ok(()) };
-    let clock = service.restore_clock(now);
+    // Hosts of release 0.4 restore such a backup with the long clock, and all hosts must agree.
+    let clock = if parts.is_empty() { now } else { service.restore_clock(now) };
     service.on_cluster_restored(clock);
     channel.send_number(clock.0)?;
     wire::send_optional(channel, service.capacity())?;
