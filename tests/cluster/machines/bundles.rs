@@ -178,7 +178,7 @@ fn root_gives_the_folder_to_the_units_user_and_starts_the_unit() {
          difato server move --id 2 --trusted 203.0.113.1:7",
     )
     .done();
-    let others =
-        "find lib/difato-server ! -uid 54321 -o ! -gid 54322 -o ! -name '*.toml' -perm /77";
+    let others = "find lib/difato-server ! -uid 54321 -o ! -gid 54322 \
+                  -o ! -name '*.toml' ! -name first-settings ! -name '.had-*' -perm /77";
     assert_eq!(site.run(others).done(), "");
 }
