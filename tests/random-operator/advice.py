@@ -113,6 +113,9 @@ def insist(world: World, machine: Machine, line: str, name: str) -> Result:
         result.expect(result.stderr != previous, "the command that an error names does not help")
         result.expect(may_fail(world, machine, name), "a client with all keys and rights fails")
         previous = result.stderr
+        if "copy the new cluster.toml" in result.stderr:
+            machine.must(f"cp {world.operator.folder}/cluster.toml {machine.folder}")
+            continue
         offered = [Advice(command, machine, name) for command in named_commands(result)]
         fitting = [advice for advice in offered if applies(world, advice)]
         result.expect(fitting, "an error names no command that fits")
