@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
+use tokio::time::Instant;
 
 use crate::budget::{Held, Share};
 use crate::context::Context;
@@ -15,6 +16,7 @@ use crate::errors::{Result, failed};
 use crate::limits::{
     BUNDLED_WRITES, LARGE_READS, LARGE_WRITES, OPEN_QUERIES, ORDERED_CALLS, UNKNOWN_LISTS,
 };
+use crate::locked;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
@@ -58,16 +60,34 @@ pub(crate) type Turn<'a> = SemaphorePermit<'a>;
 #[derive(Clone, Default)]
 pub(crate) struct Lines(Arc<[Mutex<()>; TURNS.len()]>);
 
-pub(crate) struct Turns([Semaphore; TURNS.len()]);
+pub(crate) struct Turns {
+    free: [Semaphore; TURNS.len()],
+    /// When a query was last answered while many others were open.
+    queries_moved: std::sync::Mutex<Option<Instant>>,
+}
 
 impl Turns {
     pub(crate) fn new() -> Turns {
-        Turns(std::array::from_fn(|work| Semaphore::new(TURNS[work])))
+        Turns {
+            free: std::array::from_fn(|work| Semaphore::new(TURNS[work])),
+            queries_moved: std::sync::Mutex::default(),
+        }
+    }
+
+    pub(crate) fn note_answered_query(&self) {
+        if self.free[Work::Query as usize].available_permits() <= OPEN_QUERIES / 2 {
+            *locked(&self.queries_moved) = Some(Instant::now());
+        }
+    }
+
+    /// When the queue of queries last moved, if that was after `since`.
+    pub(crate) fn queries_moved_after(&self, since: Instant) -> Option<Instant> {
+        locked(&self.queries_moved).filter(|moved| *moved > since)
     }
 
     pub(crate) async fn take(&self, lines: &Lines, work: Work, count: u32) -> Turn<'_> {
         let _first = lines.0[work as usize].lock().await;
-        self.0[work as usize].acquire_many(count).await.expect("nothing closes it")
+        self.free[work as usize].acquire_many(count).await.expect("nothing closes it")
     }
 }
 

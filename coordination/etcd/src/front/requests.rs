@@ -24,14 +24,14 @@ use crate::turns::{Turn, Work};
 impl Context {
     /// Runs a request. The service's refusal is in the reply.
     pub(crate) async fn request(&self, request: SpaceRequest) -> Result<Reply> {
-        let sent = Instant::now();
+        let mut sent = Instant::now();
         if request.only_reads() {
             let loaded = self.grant().await?.loaded;
-            let query = || async {
+            let query = async {
                 let _turn = self.front.turns.take(self.lines(), Work::Query, 1).await;
                 loaded.space.query(&request).await
             };
-            if let Some(result) = self.in_time(sent, query()).await {
+            if let Some(result) = self.in_time(&mut sent, query).await {
                 return Ok(result.reply);
             }
         }
@@ -46,15 +46,15 @@ impl Context {
     ) -> Result<(Reply, Option<SpaceIdentity>)> {
         let is_list =
             matches!(&batch.then[..], [Operation::Get(get)] if !matches!(get.range, Range::Key(_)));
-        let sent = Instant::now();
+        let mut sent = Instant::now();
         let is_idle = self.front.quorum.silence().as_micros() > (QUERY_IDLE_US / 2).into();
         let loaded = self.grant().await?.loaded;
         let query = || self.front.bundles.query(self, &loaded, &batch, is_serializable);
-        let mut result = self.in_time(sent, query()).await;
+        let mut result = self.in_time(&mut sent, query()).await;
         // A query tells the length of its result, so only one server sends that. The first long
         // reply to an ordered read comes from several (Z3).
         if result.is_none() && is_idle && is_list && Box::pin(self.wake_servers(sent)).await? {
-            result = self.in_time(sent, query()).await;
+            result = self.in_time(&mut sent, query()).await;
         }
         match result {
             Some(result) => Ok((result.reply, result.space)),
@@ -63,7 +63,7 @@ impl Context {
     }
 
     /// Q5: idle servers decline queries until a request is ordered. Returns whether all answer now.
-    async fn wake_servers(&self, sent: Instant) -> Result<bool> {
+    async fn wake_servers(&self, mut sent: Instant) -> Result<bool> {
         let reach = self.front.coordination().reach().await.map_err(failed)?;
         if reach.servers.iter().any(Option::is_some) || sent.elapsed() >= QUERY_TIMEOUT {
             return Ok(false);
@@ -71,7 +71,8 @@ impl Context {
         self.order(SpaceRequest::Show, sent).await?;
         for pause in WAKE_PAUSES {
             sleep(pause).await;
-            if self.in_time(sent, self.front.space.query(&SpaceRequest::Show)).await.is_some() {
+            if self.in_time(&mut sent, self.front.space.query(&SpaceRequest::Show)).await.is_some()
+            {
                 return Ok(true);
             }
         }
@@ -173,9 +174,21 @@ impl Context {
         })
     }
 
-    /// Gives up a query after [`QUERY_TIMEOUT`].
-    async fn in_time<T>(&self, sent: Instant, query: impl Future<Output = Option<T>>) -> Option<T> {
-        self.front.before(sent + QUERY_TIMEOUT, pin!(query)).await?
+    /// Gives up a query after [`QUERY_TIMEOUT`]. Time in a queue that moves does not count and is
+    /// added to `sent`, because ordering the read would add to the load.
+    async fn in_time<T>(
+        &self,
+        sent: &mut Instant,
+        query: impl Future<Output = Option<T>>,
+    ) -> Option<T> {
+        let turns = &self.front.turns;
+        let mut query = pin!(query);
+        loop {
+            match self.front.before(*sent + QUERY_TIMEOUT, query.as_mut()).await {
+                Some(result) => return result.inspect(|_| turns.note_answered_query()),
+                None => *sent = turns.queries_moved_after(*sent)?,
+            }
+        }
     }
 
     /// Waits for [`REQUEST_TIMEOUT`]. After that it waits while the cluster is only slow, and
