@@ -135,6 +135,22 @@ class Feeds(Accounts):
         watcher.progress()
         self.assertEqual([watcher.events[1], watcher.events[2]], [history[1:2], history[3:]])
 
+    def test_a_native_forget_does_not_end_quiet_watches(self):
+        def survives():
+            watchers = self.watch(key=b"key")
+            revisions = [self.put(b"other") for _ in range(5)]
+            difato("forget", revisions[-1], "--space=etcd", "--client=0")
+            self.put(b"key")
+            for watcher in watchers:
+                while not (watcher.events or watcher.ends):
+                    watcher.take()
+                watcher.close()
+            return not any(watcher.ends for watcher in watchers)
+
+        self.start()
+        # A machine that pauses for longer than the command waits can still end one.
+        until(lambda: all(survives() for _ in range(4)))
+
     def test_a_lease_ends_although_its_front_end_is_gone_and_nobody_writes(self):
         self.start()
         watcher = self.watch(key=b"key")[1]

@@ -20,6 +20,8 @@ pub(crate) const BYTES_PER_PLACE: usize = 16 << 10;
 pub(crate) const PLACES_PER_RESERVED: usize = 8;
 /// Bytes of the writes that share one request.
 pub(crate) const BUNDLE_BYTES: usize = 48 << 10;
+/// N6: how old a revision is before it is compacted, so that all front ends have received it.
+pub const COMPACTION_DELAY: Duration = Duration::from_millis(500);
 /// Writes that wait for a bundle. Further ones are sent alone.
 pub(crate) const WAITING_WRITES: usize = 2048;
 /// How often a busy connection asks a cluster without such bundles whether it has them now.

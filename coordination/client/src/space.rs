@@ -5,6 +5,7 @@ use std::sync::Arc;
 use coordination::Guard;
 
 use crate::driver::Driver;
+use crate::limits::COMPACTION_DELAY;
 use crate::space_keys::Pin;
 use crate::transport::{Place, Replied};
 use crate::{
@@ -61,8 +62,10 @@ impl Space {
         expect!(self.ask(request).await?, (_, Answer::Changes(changes)) => changes)
     }
 
-    /// Drops the history before this revision.
+    /// Drops the history before this revision. It first waits for half a second, so that the
+    /// watches of etcd front ends have passed that revision.
     pub async fn forget(&self, revision: Revision) -> Result<()> {
+        tokio::time::sleep(COMPACTION_DELAY).await;
         self.ask(SpaceRequest::Forget(revision)).await.map(drop)
     }
 

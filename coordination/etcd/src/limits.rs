@@ -108,7 +108,7 @@ pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// How often a cluster without the large limits is asked whether it has them now.
 pub(crate) const LIMITS_INTERVAL: Duration = Duration::from_secs(10);
 /// How old a revision is before it is compacted, so that other front ends have received it.
-pub(crate) const COMPACTION_DELAY: Duration = Duration::from_millis(500);
+pub(crate) const COMPACTION_DELAY: Duration = coordination_client::limits::COMPACTION_DELAY;
 /// How exactly that age is known.
 pub(crate) const AGE_STEP: Duration = Duration::from_millis(20);
 /// How long a front end that stops tries to end its own lease.

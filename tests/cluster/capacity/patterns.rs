@@ -108,7 +108,8 @@ impl Writer<'_> {
             let (service, group) = (self.service, self.rng.random_range(0..GROUPS));
             let deleted = service.run(service.space.delete(Range::Under(key![group]))).unwrap();
             if deleted.count > 0 && self.rng.random_bool(0.3) {
-                service.run(service.space.forget(deleted.revision)).unwrap();
+                let forget = coordination_client::SpaceRequest::Forget(deleted.revision);
+                service.run(service.space.request(forget)).unwrap().answer.unwrap();
             }
         }
         has_fitted
