@@ -180,7 +180,7 @@ step_manual() { build; CI_LONG='' .ci/manual; }
 step_random_operator() {
     build
     need strace strace || true # The script says so.
-    if long; then .ci/random-operator 1-40 "$seed-$((seed + 19))"; else .ci/random-operator 1-6; fi
+    if long; then .ci/random-operator 1-40 "$seed-$((seed + 19))"; else .ci/random-operator 17-22; fi
 }
 
 # replicated SQLite

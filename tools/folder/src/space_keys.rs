@@ -99,6 +99,16 @@ impl SpaceKeys {
         all.into_iter().flatten().find(|file| file.id == id && file.key.is_some())
     }
 
+    /// The spaces whose newest key is only a spare, which no client gets. Such a space may have
+    /// switched to it before `difato space encrypt` was interrupted.
+    pub fn unfinished(&self) -> Vec<&str> {
+        let has_next = |space: &str| self.next.get(space).is_some_and(|next| self.is_ahead(next));
+        let newest = self.spares.values().filter(|it| self.is_ahead(it) && !has_next(&it.space));
+        let mut spaces = Vec::from_iter(newest.map(|file| file.space.as_str()));
+        spaces.dedup();
+        spaces
+    }
+
     /// What a client gets: all present and next keys, or these. The other spaces are blocked.
     pub fn for_client(&self, spaces: Option<&[String]>) -> Result<SpaceKeys> {
         let lacks = |space: &&String| {
@@ -129,11 +139,12 @@ impl SpaceKeys {
         self.spares.extend(other.spares);
         for (space, mut file) in other.present {
             let own = self.present.entry(space.clone()).or_insert_with(|| file.clone());
-            if (file.id.counter, file.key.is_some()) > (own.id.counter, own.key.is_some()) {
+            if file.id.counter > own.id.counter {
                 std::mem::swap(own, &mut file);
             }
             self.spares.extend(file.key.is_some().then_some(((space, file.id), file)));
         }
+        // Only the key with the same id fills a file that blocks its space.
         for file in self.present.values_mut() {
             *file = self.spares.remove(&(file.space.clone(), file.id)).unwrap_or(file.clone());
         }
@@ -173,7 +184,7 @@ fn damaged(path: &Path) -> anyhow::Error {
 }
 
 /// A space's present key, unless its file is missing or beyond use.
-fn present_in(paths: &Paths, space: &str) -> Result<Option<KeyFile>> {
+pub(crate) fn present_in(paths: &Paths, space: &str) -> Result<Option<KeyFile>> {
     usable_file(&key_file::path(paths, space), space)
 }
 

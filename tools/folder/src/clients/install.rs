@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use client::directory;
 use client::generation::has_only_clients;
 use coordination::first_settings::ClusterOrigin;
-use protocol::generation::{Plan, SignedPlan};
+use protocol::generation::SignedPlan;
 use shared_registers::cluster::{ClientKeys, Cluster, Paths, load_keys};
 use shared_registers::crypto::ClusterId;
 use zeroize::Zeroizing;
@@ -105,9 +105,14 @@ fn update(folder: &LockedFolder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Res
 
 /// Whether a plan has replaced the cluster of this clients' folder by `cluster`.
 fn is_later_generation(Folder { paths, cluster: own }: &Folder, cluster: &Cluster) -> Result<bool> {
-    let plan = SignedPlan::of(cluster)?.map(|signed| signed.plan);
+    let plan = SignedPlan::of(cluster)?;
     let own_time = SignedPlan::of(own)?.map(|signed| signed.plan.time);
-    let replaces = |plan: Plan| {
+    let replaces = |signed: SignedPlan| {
+        // Later plans do not name the id of a folder from before the set-up.
+        if own_time.is_none() && own.admin_key().is_some_and(|key| signed.is_signed_by(&key)) {
+            return true;
+        }
+        let plan = signed.plan;
         // The plan of a restore names only the generation of its backup.
         let is_newer = first_id(cluster) == first_id(own) && Some(plan.time) > own_time;
         // The set-up may have chosen other first settings.

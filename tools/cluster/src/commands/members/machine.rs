@@ -28,7 +28,16 @@ pub(super) fn export(args: &ExportArgs) -> Result<()> {
     let named = |all: &Vec<String>| {
         Vec::from_iter(all.iter().map(|it| it.trim().to_owned()).filter(|it| !it.is_empty()))
     };
-    let spaces = SpaceKeys::read(&paths)?.for_client(args.spaces.as_ref().map(named).as_deref())?;
+    let keys = SpaceKeys::read(&paths)?;
+    let spaces = keys.for_client(args.spaces.as_ref().map(named).as_deref())?;
+    for space in keys.unfinished() {
+        output::eprint(&format!(
+            "the change of the key of the space {space:?} is unfinished; if this bundle does not \
+             open that space, run `difato space encrypt {space} --dir {} --client 0`, and export \
+             it again",
+            quote_path(&args.dir)
+        ));
+    }
     if Folder::open(&args.dir).is_ok_and(|it| awaits_set_up(&it)) {
         output::eprint(
             "this cluster is not set up yet, and the set-up gives it a new id; export this bundle \
