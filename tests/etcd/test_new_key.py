@@ -5,7 +5,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from itertools import count
 
-from accounts import BAD_TOKEN, Accounts, difato, keys, only_difato, outcome, password
+from accounts import BAD_TOKEN, DENIED, Accounts, difato, keys, only_difato, outcome, password
 from callers import Caller, prefix
 from harness import PATIENCE_S, run, until
 from single import request
@@ -123,6 +123,75 @@ class NewKey(Accounts):
         self.login("root").Put(key=b"k", lease=lease)
         for line in renewals.lines(renewals.unread.qsize() + 2):
             self.assertIn("keepalived", line)
+
+    def test_the_open_calls_of_a_user_go_on(self):
+        self.begin()
+        self.enable()
+        user = self.user("app", READWRITE=b"a/")
+        held = user.Lock(name=b"a/l", lease=self.lease())["key"]
+        lock = self.open(user, "Lock", name=b"a/l", lease=self.lease())
+        self.await_candidates(2)
+        campaign = self.open(user, "Campaign", name=b"a/l", lease=self.lease())
+        self.await_candidates(3)
+        flags = f"--endpoints={self.a.url}", f"--user=app:{password('app')}"
+        etcdctl = self.launch("etcdctl", *flags, f"--dial-timeout={PATIENCE_S}s", "lock", "a/l")
+        self.await_candidates(4)
+        lease = self.lease()
+        renewals = self.open(user, "LeaseKeepAlive", ID=lease)
+        renewals.next()
+        watch = self.open(user, "Watch", create_request={"key": b"a/k"})
+        watch.next()
+        for version in "12":
+            self.replace_key()
+            self.root = self.login("root")
+            self.root.Put(key=b"a/k")
+            self.assertEqual(watch.next()["events"][0]["kv"]["version"], version)
+            renewals.send({"ID": lease})
+            self.assertEqual(renewals.next()["TTL"], "600")
+        self.assertEqual(outcome(user.Put, key=b"a/k"), BAD_TOKEN)
+        self.root.Unlock(key=held)
+        self.root.Unlock(key=lock.next()["key"])
+        self.root.Resign(leader=campaign.next()["leader"])
+        self.assertIn("a/l/", etcdctl.line())
+
+    def await_candidates(self, number):
+        until(lambda: len(keys(self.root.Range(**prefix(b"a/l/")))) == number)
+
+    def test_a_revocation_ends_a_watch_that_has_outlasted_a_key(self):
+        self.begin()
+        self.enable()
+        cases = [
+            ("a", "UserChangePassword", {"password": password("new")}, BAD_TOKEN),
+            ("b", "UserDelete", {}, BAD_TOKEN),
+            ("c", "UserRevokeRole", {"role": "c"}, DENIED),
+        ]
+        watches = {}
+        for name, *_ in cases:
+            user = self.user(name, READ=b"k")
+            watches[name] = self.open(user, "Watch", create_request={"key": b"k"})
+            watches[name].next()
+        self.replace_key()
+        root = self.login("root")
+        root.Put(key=b"k")
+        for name, method, fields, error in cases:
+            self.assertIn("events", watches[name].next())
+            root.call(method, {"name": name, **fields})
+            self.assertEqual(outcome(watches[name].next)[1], error[1])
+
+    def test_an_ended_token_opens_no_stream(self):
+        self.begin()
+        self.enable()
+        for method, fields in [
+            ("Watch", {"create_request": {"key": b"k"}}),
+            ("LeaseKeepAlive", {"ID": self.lease()}),
+            ("Lock", {"name": b"l", "lease": self.lease()}),
+        ]:
+            root = self.login("root")
+            # No call has shown the new key to the front end.
+            difato("space", "encrypt", self.space, "--client=0", "--prepare")
+            self.export()
+            difato("space", "encrypt", self.space, "--client=0")
+            self.assertEqual(outcome(root.call, method, fields)[1], BAD_TOKEN[1])
 
     def test_a_front_end_without_the_key_says_so_until_it_arrives(self):
         self.begin()

@@ -2,9 +2,10 @@
 //! A8).
 
 use std::borrow::Cow;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use coordination_client::limits::MAX_ENVELOPE_BYTES;
 use coordination_client::{Batch, Guard, LeaseChange, Operation, Revision, Space, SpaceRequest};
 
@@ -44,6 +45,9 @@ struct Shown {
     call_began: Time,
     /// A stream cannot change its token, so the age counts only once.
     was_good: AtomicBool,
+    /// The user's salt in a confirmed policy that has accepted the token. While the user has this
+    /// salt, the call outlasts new keys of the space (A5).
+    proven_salt: OnceLock<Bytes>,
 }
 
 impl Caller {
@@ -54,14 +58,18 @@ impl Caller {
         };
         let token = Token::parse(text.strip_prefix(b"Bearer ").unwrap_or(text));
         Caller(token.map_or(Claim::MalformedToken, |token| {
-            let (call_began, was_good) = (tokens::now(), AtomicBool::new(false));
-            Claim::Token(Arc::new(Shown { token, call_began, was_good }))
+            Claim::Token(Arc::new(Shown {
+                token,
+                call_began: tokens::now(),
+                was_good: AtomicBool::new(false),
+                proven_salt: OnceLock::new(),
+            }))
         }))
     }
 
     /// `None` for a certificate whose name no user has.
     fn account<'a>(&self, front: &Front, loaded: &'a Loaded) -> Result<Option<&'a Arc<Account>>> {
-        let Shown { token, call_began, was_good } = match &self.0 {
+        let Shown { token, call_began, was_good, proven_salt } = match &self.0 {
             Claim::Nobody => Err(NO_USER_NAME)?,
             Claim::MalformedToken => Err(INVALID_TOKEN)?,
             Claim::Certificate(name) => return Ok(loaded.accounts.get(&**name)),
@@ -70,7 +78,9 @@ impl Caller {
         let account = loaded.accounts.get(&token.name);
         // The MAC is computed for an unknown name too, so that the time tells nothing.
         let salt = account.map_or(&[][..], |account| &account.stored.salt);
-        require(loaded.token_key.has_issued(token, salt) && account.is_some(), INVALID_TOKEN)?;
+        let is_genuine = loaded.token_key.has_issued(token, salt)
+            || proven_salt.get().is_some_and(|proven| proven[..] == *salt);
+        require(is_genuine && account.is_some(), INVALID_TOKEN)?;
         if was_good.load(Ordering::Relaxed) {
             front.auth.uses.prolong(token, tokens::now());
         } else {
@@ -103,6 +113,19 @@ impl Permit {
     /// One for another need of the same caller.
     pub(crate) fn with_need(&self, need: Need) -> Arc<Permit> {
         Permit::new(self.caller.clone(), need)
+    }
+
+    /// Lets the call go on under later keys of the space (A5). `confirmed` must have been current
+    /// after the call began, or a token that has ended could open a stream.
+    pub(crate) fn outlast_key(&self, confirmed: &Loaded) {
+        if let Claim::Token(shown) = &self.caller.0
+            && shown.proven_salt.get().is_none()
+            && let Some(account) = confirmed.accounts.get(&shown.token.name)
+            && confirmed.token_key.has_issued(&shown.token, &account.stored.salt)
+        {
+            // A copy, so that the call does not keep the buffer of the whole policy.
+            shown.proven_salt.get_or_init(|| Bytes::copy_from_slice(&account.stored.salt));
+        }
     }
 
     /// Judges it by this policy, which may be old.

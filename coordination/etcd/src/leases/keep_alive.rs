@@ -105,7 +105,9 @@ impl Call {
             let mut joined = context.front.renewals.bundling.join(context, ids, is_busy).await?;
             let replies = tokio::select! {
                 biased;
-                replies = self.await_replies(&mut joined, sent) => replies,
+                replies = self.await_replies(&mut joined, sent) => {
+                    replies.inspect(|_| context.permit().outlast_key(&joined.loaded))
+                }
                 replies = self.early_replies(ids), if follows_slow_grants => Ok(replies),
             };
             match replies {

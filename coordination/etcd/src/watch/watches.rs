@@ -107,7 +107,8 @@ impl Watches {
     }
 
     /// Adds a watch whose id is free. Without a `start_revision`, it begins after `current`. It
-    /// lasts for as long as the policy allows `watcher`.
+    /// lasts for as long as the policy allows `watcher`. The request that has read `current` must
+    /// have confirmed the policy.
     pub(crate) fn add(
         &mut self,
         watcher: &Context,
@@ -115,7 +116,8 @@ impl Watches {
         current: Revision,
     ) -> Result<()> {
         let WatchCreateRequest { key, range_end, prev_kv, fragment, progress_notify, .. } = request;
-        watcher.check_known_policy()?;
+        let grant = watcher.check_known_policy()?;
+        watcher.permit().outlast_key(&grant.loaded);
         let _place = self.context.front.hub.places.clone();
         let bytes = WATCH_COST_BYTES + 2 * (key.len() + range_end.len());
         let memory = self.context.front.hub.watches.try_charge(bytes);
