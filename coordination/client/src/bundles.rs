@@ -19,7 +19,7 @@ impl Space {
         if numbers.len() > LEASES_PER_BUNDLE {
             Err(Refusal::TooLarge(Measure::Operations, LEASES_PER_BUNDLE as u64))?;
         }
-        self.with_present_key(Place::Ahead, |key| self.renew_with(key, numbers)).await
+        self.with_present_key(None, |key| self.renew_with(key, numbers)).await
     }
 
     async fn renew_with(&self, key: Pin, numbers: &[LeaseId]) -> Result<Option<Vec<Reply>>> {

@@ -176,7 +176,17 @@ impl Coordination {
     /// Sends a request that names no space.
     async fn send(&self, request: Request, place: Place) -> Result<Reply> {
         request.validate()?;
-        Ok(self.exchange(Payload::of(&request, place)?).await?.reply)
+        Ok(self.call(Payload::of(&request, place)?).await?.reply)
+    }
+
+    /// Like [`Self::exchange`], for a payload that is a whole call of the program.
+    pub(crate) async fn call(&self, payload: Payload) -> Result<Replied> {
+        if !payload.place.is_in_turn() {
+            return self.exchange(payload).await;
+        }
+        let this = self.clone();
+        let call = move || async move { this.0.driver.once_in_line(this.exchange(payload)).await };
+        self.0.driver.in_order(call).await
     }
 
     /// Sends a payload, and returns the reply with all that came with it.

@@ -15,7 +15,6 @@ use coordination::{CopyStage, CopyStep, Guard, ImportStep, LargeRequest, Stamp};
 
 use crate::encrypting::nonces;
 use crate::limits::{CONVERSION_PASSES, CONVERSION_PATIENCE, PAUSE_AFTER_HOLD, REPORTED_UNOPENED};
-use crate::transport::{Payload, Place, Replied};
 use crate::{Error, Import, Key, LevelInfo, Result, Space};
 
 const TOO_BUSY: Error = Error::Usage(
@@ -67,22 +66,13 @@ impl Space {
         if !self.converts_live().await? {
             return space.info().await.map(|_| None);
         }
-        let replied = space.send_large(&LargeRequest::LevelWithCopy(self.name().into())).await?;
+        let replied = space.send_large(LargeRequest::LevelWithCopy(self.name().into())).await?;
         replied.reply.answer?;
         Ok(replied.level)
     }
 
     async fn converts_live(&self) -> Result<bool> {
         Ok(self.coordination.level().await?.is_some_and(|now| now.level >= LIVE_CONVERSION_LEVEL))
-    }
-
-    /// Sends a request once, under this space's key.
-    pub(crate) async fn send_large(&self, request: &LargeRequest) -> Result<Replied> {
-        let mut payload = Payload::large(request, Place::InTurn);
-        if let Some(key) = self.pin()? {
-            payload = payload.within(self.envelope(&key));
-        }
-        self.send(payload).await
     }
 }
 

@@ -10,6 +10,7 @@ use coordination::{Envelope, Guard};
 use zeroize::Zeroizing;
 
 use crate::space_keys::Pin;
+use crate::switching::Kind;
 use crate::transport::{Payload, Place, Replied};
 use crate::{Error, Request, Result, Space, SpaceRequest};
 
@@ -70,12 +71,31 @@ impl Space {
         Ok(Prepared { request: Box::new(request), place })
     }
 
-    pub(crate) async fn exchange(&self, Prepared { request, place }: Prepared) -> Result<Replied> {
-        // A space whose key is lost can still be deleted.
-        if matches!(*request, Request::Space(_, SpaceRequest::Delete)) {
-            return self.send_with(None, &request, place).await;
+    pub(crate) async fn exchange(&self, prepared: Prepared) -> Result<Replied> {
+        if !prepared.place.is_in_turn() {
+            return self.make_attempts(prepared).await;
         }
-        self.with_present_key(place, |key| self.send_with(key, &request, place)).await
+        let space = self.clone();
+        self.driver().in_order(move || async move { space.make_attempts(prepared).await }).await
+    }
+
+    async fn make_attempts(&self, Prepared { mut request, place }: Prepared) -> Result<Replied> {
+        // A space whose key is lost can still be deleted.
+        let keyless =
+            matches!(inner(&mut request), SpaceRequest::Delete).then(|| self.with_key(None));
+        let space = keyless.as_ref().unwrap_or(self);
+        let kind = self.kind_in_line(inner(&mut request), place);
+        space.with_present_key(kind, |key| self.send_with(key, &request, place)).await
+    }
+
+    fn kind_in_line(&self, request: &mut SpaceRequest, place: Place) -> Option<Kind> {
+        if !place.is_in_turn() || matches!(request, SpaceRequest::Keep(_)) {
+            None
+        } else if tests_of_values(request).is_empty() {
+            Some(Kind::Single)
+        } else {
+            Some(Kind::Comparing { space: self.name.clone(), only_reads: request.only_reads() })
+        }
     }
 
     async fn send_with(&self, key: Pin, request: &Request, place: Place) -> Result<Replied> {

@@ -190,7 +190,7 @@ impl Import {
 }
 
 async fn ask(space: Space, request: LargeRequest) -> Result<Option<CopyPage>> {
-    let replied = space.send_large(&request).await?;
+    let replied = space.send_large(request).await?;
     match replied.reply.answer {
         Ok(_) => Ok(replied.copy.map(|page| *page)),
         Err(UNKNOWN) => Err(NO_LARGE_LIMITS),

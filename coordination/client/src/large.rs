@@ -3,6 +3,7 @@
 use coordination::LargeRequest;
 
 use crate::space_keys::Pin;
+use crate::switching::Kind;
 use crate::transport::{Payload, Place, Replied};
 use crate::{
     Answer, Coordination, Error, Key, LeaseId, LimitsInfo, Mistake, Refusal, Result, Space,
@@ -19,8 +20,7 @@ impl Coordination {
     /// Switches the cluster to the large limits, for good. Only client 0 may. All servers must be
     /// ready for it, which only the command `difato settings` checks.
     pub async fn raise_limits(&self) -> Result<()> {
-        match self.exchange(Payload::large(&LargeRequest::Raise, Place::InTurn)).await?.reply.answer
-        {
+        match self.call(Payload::large(&LargeRequest::Raise, Place::InTurn)).await?.reply.answer {
             Err(UNKNOWN) if self.client_id() != 0 => {
                 Err(Refusal::Denied { client: self.client_id(), action: crate::Action::Configure })?
             }
@@ -40,12 +40,28 @@ impl Space {
         &self,
         request: LargeRequest,
     ) -> Result<(Answer, Option<LimitsInfo>)> {
-        let attempt = |key: Pin| {
-            let payload = Payload::large(&request, Place::InTurn);
-            self.send(key.iter().map(|key| self.envelope(key)).fold(payload, Payload::within))
-        };
-        let Replied { reply, limits, .. } = self.with_present_key(Place::InTurn, attempt).await?;
+        let Replied { reply, limits, .. } = self.send_large(request).await?;
         Ok((reply.answer?, limits))
+    }
+
+    /// With a given key, it is sent once, and outside the line: a conversion must pass the writes
+    /// that it holds.
+    pub(crate) async fn send_large(&self, request: LargeRequest) -> Result<Replied> {
+        let space = self.clone();
+        let call = move || async move {
+            let attempt = |key| space.send_large_with(key, &request);
+            space.with_present_key(space.given.is_none().then_some(Kind::Single), attempt).await
+        };
+        self.driver().in_order(call).await
+    }
+
+    pub(crate) async fn send_large_with(
+        &self,
+        key: Pin,
+        request: &LargeRequest,
+    ) -> Result<Replied> {
+        let payload = Payload::large(request, Place::InTurn);
+        self.send(key.iter().map(|key| self.envelope(key)).fold(payload, Payload::within)).await
     }
 
     /// Its limits, or `None` in a cluster without large limits.

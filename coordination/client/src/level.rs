@@ -38,7 +38,7 @@ impl Coordination {
     }
 
     async fn ask_level(&self, request: LargeRequest) -> Result<Option<LevelInfo>> {
-        let replied = self.exchange(Payload::large(&request, Place::InTurn)).await?;
+        let replied = self.call(Payload::large(&request, Place::InTurn)).await?;
         match replied.reply.answer {
             Ok(_) | Err(UNKNOWN) => Ok(replied.level),
             Err(refusal) => Err(refusal.into()),

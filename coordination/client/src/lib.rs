@@ -96,6 +96,7 @@
 // | `plain_spaces` | which spaces may get a plain value |
 // | `conversion`, `policy` | its new key, and its users |
 // | `switching` | calls that meet the replacement of a key |
+// | `open_calls` | calls that their program does not poll |
 // | `lease`, `wait`, `watch`, `lock` | what lasts longer than one request |
 // | `bundles` | many renewals in one request |
 // | `feed` | changes without ordered requests |
@@ -151,6 +152,7 @@ mod lease;
 mod level;
 pub mod limits;
 mod lock;
+mod open_calls;
 mod pages;
 mod plain_spaces;
 mod policy;

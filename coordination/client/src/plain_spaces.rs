@@ -16,16 +16,20 @@ use crate::{
     Test, locked,
 };
 
+#[derive(Default)]
 pub(crate) struct PlainSpaces {
     /// Without a sign of encryption, a client sends its values at once.
     expects_encryption: AtomicBool,
     /// By space: the boot time at which the last request began that found it plain.
     confirmed: Mutex<HashMap<Arc<str>, Duration>>,
+    /// A canary: a confirmation holds for ever.
+    #[cfg(test)]
+    never_expires: bool,
 }
 
 impl PlainSpaces {
     pub(crate) fn new(expects_encryption: bool) -> PlainSpaces {
-        PlainSpaces { expects_encryption: expects_encryption.into(), confirmed: Mutex::default() }
+        PlainSpaces { expects_encryption: expects_encryption.into(), ..PlainSpaces::default() }
     }
 
     /// Takes note that the cluster has an encrypted space.
@@ -34,13 +38,17 @@ impl PlainSpaces {
     }
 
     fn holds_for(&self, space: &str, call_began: Duration) -> bool {
+        #[cfg(test)]
+        let call_began = if self.never_expires { Duration::ZERO } else { call_began };
         locked(&self.confirmed).get(space).is_some_and(|at| call_began < *at + PLAIN_SPACE_TIME)
     }
 
-    fn note(&self, space: &Arc<str>, began: Duration, result: &Result<Replied>) {
+    fn note(&self, space: &Arc<str>, began: Duration, had_value: bool, result: &Result<Replied>) {
         let mut confirmed = locked(&self.confirmed);
         match result.as_ref().map(|replied| &replied.reply.answer) {
-            Ok(Ok(Answer::Batch(_) | Answer::Space(_))) => {
+            Ok(Ok(answer))
+                if had_value || matches!(answer, Answer::Batch(_) | Answer::Space(_)) =>
+            {
                 if confirmed.len() >= KNOWN_PLAIN_SPACES {
                     confirmed.clear();
                 }
@@ -145,8 +153,48 @@ impl Space {
 
     async fn send_and_note(&self, payload: Payload) -> Result<Replied> {
         let began = boot_time();
+        let had_value = payload.has_value;
         let result = self.send_unchecked(payload).await;
-        self.driver().keys.plain.note(&self.name, began, &result);
+        self.driver().keys.plain.note(&self.name, began, had_value, &result);
         result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shared_registers::ids::OrderNumber;
+
+    use super::*;
+    use crate::Reply;
+
+    fn note_done(spaces: &PlainSpaces, had_value: bool) {
+        let reply = Reply { revision: 1, news: 0, next_expiry_us: None, answer: Ok(Answer::Done) };
+        spaces.note(
+            &"s".into(),
+            Duration::ZERO,
+            had_value,
+            &Ok(Replied::new(OrderNumber(1), reply)),
+        );
+    }
+
+    #[test]
+    fn s3_a_confirmation_expires() {
+        let outlasts = |never_expires| {
+            let spaces = PlainSpaces { never_expires, ..PlainSpaces::new(true) };
+            note_done(&spaces, true);
+            assert!(spaces.holds_for("s", PLAIN_SPACE_TIME / 2));
+            spaces.holds_for("s", PLAIN_SPACE_TIME)
+        };
+        assert!(!outlasts(false));
+        assert!(outlasts(true), "the canary survived");
+    }
+
+    #[test]
+    fn s3_imported_values_confirm_a_space_and_a_deletion_ends_that() {
+        let spaces = PlainSpaces::new(true);
+        for had_value in [true, true, false] {
+            note_done(&spaces, had_value);
+            assert_eq!(spaces.holds_for("s", Duration::ZERO), had_value);
+        }
     }
 }

@@ -9,6 +9,7 @@ use shared_registers::crypto::Secret;
 use crate::encrypting::nonces;
 use crate::large::UNKNOWN;
 use crate::space_keys::Pin;
+use crate::switching::Kind;
 use crate::transport::{Payload, Place};
 use crate::{Bytes, Error, Result, Space};
 
@@ -30,7 +31,7 @@ impl Space {
 
     /// Its policy, which is empty if it has none, with the stamp. `None` for a plain space.
     pub async fn policy(&self) -> Result<Option<(Bytes, Stamp)>> {
-        self.with_present_key(Place::Any, |key| self.policy_with(key)).await
+        self.with_present_key(None, |key| self.policy_with(key)).await
     }
 
     async fn policy_with(&self, key: Pin) -> Result<Option<(Bytes, Stamp)>> {
@@ -56,14 +57,22 @@ impl Space {
     ///
     /// [`Error::OldPolicy`] if another client was quicker.
     pub async fn replace_policy(&self, old: Stamp, policy: &[u8]) -> Result<Stamp> {
-        self.with_present_key(Place::InTurn, |key| self.replace_policy_with(key, old, policy)).await
+        let space = self.clone();
+        let policy = policy.to_vec();
+        let call = move || async move {
+            let attempt = |key| space.replace_policy_with(key, old, &policy);
+            space.with_present_key(Some(Kind::Single), attempt).await
+        };
+        self.driver().in_order(call).await
     }
 
     async fn replace_policy_with(&self, key: Pin, old: Stamp, policy: &[u8]) -> Result<Stamp> {
         let space = self.with_key(key).guarded(Guard::new(old, None));
         let stored = space.pin()?.ok_or(NOT_ENCRYPTED)?.seal_policy(policy, &mut nonces()?);
         let stamp = Stamp::of(&stored);
-        space.ask_large(LargeRequest::Policy(self.name().into(), stored)).await.map(|_| stamp)
+        let request = LargeRequest::Policy(self.name().into(), stored);
+        space.send_large_with(space.pin()?, &request).await?.reply.answer?;
+        Ok(stamp)
     }
 
     /// A secret for tokens that all clients with this space's key share. `None` for a plain space.

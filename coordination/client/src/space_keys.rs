@@ -4,6 +4,9 @@
 //! Only this machine's files decide that. What servers say can only make a request fail, or
 //! make the client go on to the next key that it was given (S14).
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::HashMap;
 use std::fs;
 use std::io::ErrorKind;
@@ -41,12 +44,17 @@ pub(crate) struct SpaceKeys {
     /// The next keys that the folder had at the start.
     first_next_keys: HashMap<String, Arc<SpaceKey>>,
     pub(crate) plain: PlainSpaces,
+    #[cfg(test)]
+    canary: Option<tests::Canary>,
 }
 
 impl SpaceKeys {
     /// Reads all files now, because a program may later lose the right to.
     pub(crate) fn load(paths: &Paths, cluster: &Cluster) -> SpaceKeys {
-        let beginning = Beginning::of(paths, cluster);
+        SpaceKeys::load_from(paths, Beginning::of(paths, cluster))
+    }
+
+    fn load_from(paths: &Paths, beginning: Beginning) -> SpaceKeys {
         let mut keys = SpaceKeys {
             paths: Paths::new(paths.dir()),
             beginning,
@@ -54,6 +62,8 @@ impl SpaceKeys {
             switches: AtomicU64::new(0),
             first_next_keys: HashMap::new(),
             plain: PlainSpaces::new(beginning != Beginning::Plain),
+            #[cfg(test)]
+            canary: None,
         };
         key_file::spaces(paths).iter().for_each(|space| drop(keys.read_again(space)));
         for space in key_file::spaces_with_next_key(paths) {
@@ -85,7 +95,11 @@ impl SpaceKeys {
         if id_of(&self.read_again(space)?).is_some_and(|own| own.counter >= named.counter) {
             return Ok(());
         }
-        if let Some(key) = next?.filter(|key| key.id() == named) {
+        let next = next?;
+        #[cfg(test)]
+        let named =
+            id_of(&next).filter(|_| self.canary == Some(tests::Canary::AnyName)).unwrap_or(named);
+        if let Some(key) = next.filter(|key| key.id() == named) {
             self.store_switch(space, named);
             return self.keep_newer(space, Ok(Some(key))).map(drop);
         }
@@ -133,6 +147,8 @@ impl SpaceKeys {
         let pin = match (known.remove(space), new) {
             // The name is invalid.
             (_, Err(refusal @ Error::Refused(_))) => return Err(refusal),
+            #[cfg(test)]
+            (_, new) if self.canary == Some(tests::Canary::GoesBack) => new,
             (Some((old @ Err(_), _)), Ok(None)) => old,
             (Some((old, _)), new) if counter(&old) > counter(&new) => old,
             (Some((old, _)), new) if counter(&old) < counter(&new) => {
@@ -153,11 +169,10 @@ impl SpaceKeys {
 
     /// The present key, or the next one if a client of this folder has switched to it.
     fn read(&self, space: &str) -> Result<Pin> {
-        let next = self.next(space);
-        if matches!(next, Ok(None)) {
-            return self.read_present(space);
-        }
         let used = key_file::used_keys(&self.paths, space).into_iter().max();
+        #[cfg(test)]
+        let used = used.filter(|_| self.canary != Some(tests::Canary::IgnoresMark));
+        let next = self.next(space);
         let present = self.read_present(space)?;
         if used <= id_of(&present) {
             return Ok(present);

@@ -11,9 +11,11 @@ use futures_util::future::poll_immediate;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::line::Line;
+pub(crate) use self::line::Kind;
+use self::line::{Line, Member};
 use crate::driver::Driver;
 use crate::limits::HOLD_PAUSE;
+use crate::open_calls::OpenCalls;
 use crate::space_keys::{Pin, id_of};
 use crate::transport::{Payload, Place};
 use crate::{Error, Refusal, Result, Space};
@@ -21,8 +23,16 @@ use crate::{Error, Refusal, Result, Space};
 #[derive(Default)]
 pub(crate) struct Switching {
     line: Line,
+    pub(crate) open_calls: std::sync::Mutex<OpenCalls>,
     /// Locked during a question, so that many refused calls share one.
     last_answer: Mutex<Option<NamedKey>>,
+}
+
+impl Switching {
+    /// Whether an open call has waited for an earlier one, or was refused.
+    pub(crate) fn has_late_calls(&self) -> bool {
+        self.line.has_late_members()
+    }
 }
 
 /// What the servers have said about the key of a space.
@@ -58,6 +68,26 @@ impl Driver {
             }
         }
         Ok(id_of(&self.keys.get(space)?) != refused)
+    }
+
+    /// Sends a request that no hold and no key refuses, behind the calls that wait in the line.
+    pub(crate) async fn once_in_line<T>(
+        &self,
+        request: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let mut member = self.switching.line.join();
+        while !member.try_leave(self.keys.switches(), Kind::Single) {
+            self.wait_in_line(&member).await?;
+        }
+        let mut request = pin!(request);
+        let at_once = poll_immediate(&mut request).await;
+        drop(member);
+        if let Some(result) = at_once { result } else { request.await }
+    }
+
+    async fn wait_in_line(&self, member: &Member<'_>) -> Result<()> {
+        let deadline = self.transport.deadline;
+        timeout(deadline, member.woken()).await.map_err(|_| Error::Busy(deadline))
     }
 
     /// The answer to a question that is asked after now.
@@ -112,15 +142,15 @@ impl Space {
         }
     }
 
-    /// Makes attempts with the present key, until neither a hold nor a new key refuses one.
+    /// Makes attempts with the present key, until neither a hold nor a new key refuses one. With
+    /// a kind, the call joins the line, and must run within [`Driver::in_order`].
     pub(crate) async fn with_present_key<T, F: Future<Output = Result<T>>>(
         &self,
-        place: Place,
+        kind: Option<Kind>,
         attempt: impl Fn(Pin) -> F,
     ) -> Result<T> {
         let Driver { keys, switching, transport, .. } = &**self.driver();
-        let keeps_order = place.is_in_turn() && self.given.is_none();
-        let mut member = keeps_order.then(|| switching.line.join());
+        let mut member = kind.is_some().then(|| switching.line.join());
         let mut first_refusal = None;
         loop {
             let switches = keys.switches();
@@ -128,12 +158,13 @@ impl Space {
             if keys.switches() != switches {
                 continue;
             }
+            // In a plain space, the service compares the values.
+            let kind = key.as_ref().and(kind.clone()).unwrap_or_default();
             if let Some(member) = &mut member
-                && !member.try_leave(switches)
+                && !member.try_leave(switches, kind)
             {
                 // The rare ways are boxed, so that they do not enlarge the future of every request.
-                let woken = Box::pin(timeout(transport.deadline, member.woken())).await;
-                woken.map_err(|_| Error::Busy(transport.deadline))?;
+                Box::pin(self.driver().wait_in_line(member)).await?;
                 continue;
             }
             let used = id_of(&key);
@@ -145,7 +176,8 @@ impl Space {
             }
             let result = if let Some(result) = at_once { result } else { sent.await };
             let Err(error @ (Error::Held | Error::SpaceKey { .. })) = result else { return result };
-            if first_refusal.get_or_insert_with(Instant::now).elapsed() > transport.deadline {
+            let refused_for = first_refusal.get_or_insert_with(Instant::now).elapsed();
+            if self.given.is_some() || refused_for > transport.deadline {
                 return Err(error);
             }
             if let Some(member) = &mut member {

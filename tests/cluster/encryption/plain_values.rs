@@ -4,7 +4,7 @@ use coordination::{ImportedChange, ImportedVersion, Ticket};
 use coordination_client::{
     Batch, Compare, Error, Put, Refusal, Request, Space, SpaceRequest, Subject, Test, key,
 };
-use futures_util::future::try_join_all;
+use futures_util::future::{poll_immediate, try_join_all};
 use testing::processes::clients::runtime;
 
 use super::{PASSWORD, User, builder, holds, servers_have_seen};
@@ -127,4 +127,42 @@ fn space_create_warns_unless_it_is_told_what_to_make() {
     assert_eq!(both.code, Some(2), "{both}");
     operator.ok("space delete db --client 0");
     operator.fails("space create db --plain --client 0", &["db.key", "--plain"]);
+}
+
+#[test]
+fn calls_that_are_not_polled_hold_up_no_other() {
+    let cluster = builder().start();
+    let operator = User::of(&cluster);
+    operator.ok("space create s --plain --client 0");
+    runtime().block_on(async {
+        let space = operator.connect(1).space_unchecked("s");
+        let mut put = space.put(key!["k"], "v").into_future();
+        let mut level = Box::pin(space.coordination().level());
+        assert!(poll_immediate(&mut put).await.is_none());
+        assert!(poll_immediate(&mut level).await.is_none());
+        assert!(poll_immediate(space.put(key!["k"], "given up").into_future()).await.is_none());
+        assert_eq!(space.get(key!["k"]).await.unwrap().unwrap().value, "v");
+        put.await.unwrap();
+        level.await.unwrap();
+    });
+}
+
+#[test]
+fn a_program_reads_between_the_steps_of_its_import() {
+    let cluster = builder().start();
+    let operator = User::of(&cluster);
+    operator.ok("space create s --plain --bytes 64MiB --per-client 64MiB --client 0");
+    runtime().block_on(async {
+        let service = operator.connect(0);
+        let space = service.space_unchecked("s");
+        let mut import = space.import(200).await.unwrap();
+        for revision in 2..200 {
+            let value = vec![7; 60_000].into();
+            let new = Some(ImportedVersion { value, created: revision, version: 1, lease: None });
+            import.add(ImportedChange { key: key![revision as i64], revision, new }).await.unwrap();
+            service.space_unchecked("default").get(key!["k"]).await.unwrap();
+        }
+        import.finish(200, Vec::new()).await.unwrap();
+        assert_eq!(space.info().await.unwrap().entries, 198);
+    });
 }

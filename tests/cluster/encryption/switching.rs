@@ -9,7 +9,8 @@ use coordination_client::key_file::{self, KeyFile};
 use coordination_client::{
     Batch, Compare, Delete, Error, Put, Range, Refusal, Space, SpaceRequest, Subject, Test, key,
 };
-use futures_util::future::{poll_immediate, try_join_all};
+use futures_util::future::{poll_immediate, try_join, try_join_all};
+use futures_util::stream::{StreamExt, iter};
 use shared_registers::cluster::Paths;
 use testing::processes::clients::runtime;
 use testing::processes::{Cluster, PATIENCE, until};
@@ -124,8 +125,8 @@ async fn keep_busy(space: &Space, has_ended: &Cell<bool>) -> Checked {
     tokio::try_join!(ordered, bundled, compared, locked, waited, watched).map(drop)
 }
 
-#[test]
-fn s15_no_call_of_a_busy_program_fails_or_runs_twice() {
+/// Runs a program while its plain space gets four keys, one after another.
+fn across_switches(program: impl AsyncFnOnce(&Space, &Cell<bool>) -> Checked) {
     let cluster = builder().start();
     let [operator, app] = users(&cluster, "--plain");
     check(&app, async |space| {
@@ -141,9 +142,64 @@ fn s15_no_call_of_a_busy_program_fails_or_runs_twice() {
             has_ended.set(true);
             Ok(())
         };
-        tokio::try_join!(keep_busy(space, &has_ended), operate)?;
+        tokio::try_join!(program(space, &has_ended), operate)?;
         assert_eq!(space.key_id().await?.unwrap().counter, 4);
         Ok(())
+    });
+}
+
+#[test]
+fn s15_no_call_of_a_busy_program_fails_or_runs_twice() {
+    across_switches(keep_busy);
+}
+
+#[test]
+fn s15_calls_that_are_not_polled_hold_up_no_other() {
+    across_switches(async |space, has_ended| {
+        let step = async |round| {
+            let mut stalled = space.put(key!["stalled"], "v").into_future();
+            assert!(poll_immediate(&mut stalled).await.is_none());
+            let mut reads = iter(0..16).map(|n| space.get(key![n]).into_future()).buffered(8);
+            while let Some(read) = reads.next().await {
+                read?;
+                space.put(key!["k"], "v").await?;
+            }
+            stalled.await?;
+            assert_eq!(space.get(key!["stalled"]).await?.unwrap().version, round + 1);
+            Ok(())
+        };
+        repeat(has_ended, step).await
+    });
+}
+
+#[test]
+fn s15_queued_comparisons_keep_their_order_and_no_read_passes_them() {
+    let cluster = builder().start();
+    let [operator, app] = users(&cluster, "--encrypted");
+    check(&app, async |space| {
+        space.put(key!["count"], "0").await?;
+        let count = |from: u64| {
+            let is = Subject::Value(from.to_string().into());
+            let batch = Batch::default().when(Test::new(key!["count"], Compare::Equal, is));
+            space.batch(batch.then(Put::new(key!["count"], (from + 1).to_string())))
+        };
+        let has_ended = Cell::new(false);
+        let program = repeat(&has_ended, async |round| {
+            let end = 10 * (round + 1);
+            let batches = try_join_all((10 * round..end).map(count));
+            let (done, read) = try_join(batches, space.get(key!["count"]).into_future()).await?;
+            assert!(done.iter().all(|it| it.outcome.passed));
+            assert_eq!(read.unwrap().value, end.to_string());
+            Ok(())
+        });
+        let operate = async {
+            for time in [0, HOLD_US / 3, HOLD_US * 2].map(Duration::from_micros) {
+                as_operator(&operator, move |operator| stall_in_hold(operator, time)).await?;
+            }
+            has_ended.set(true);
+            Ok(())
+        };
+        tokio::try_join!(program, operate).map(drop)
     });
 }
 
@@ -239,6 +295,8 @@ fn s14_a_client_that_has_switched_never_goes_back() {
     app.fails("get k --space s", &["another key"]);
     fs::write(key_file::next_path(&Paths::new(&app.dir), "s"), "damaged").unwrap();
     app.fails("get k --space s", &["s.next is damaged"]);
+    fs::remove_file(key_file::next_path(&Paths::new(&app.dir), "s")).unwrap();
+    app.fails("get k --space s", &["outdated", "difato client export"]);
     operator.export_to("app", "--id 3");
     app.fails("get k --space s", &["another key"]);
     assert!(next_key(&app).is_none());
