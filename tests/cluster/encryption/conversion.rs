@@ -1,9 +1,11 @@
 //! `difato space encrypt` (S8, S11, S12).
 
 use std::fs;
+use std::time::Instant;
 
 use cluster_folder::Folder;
 use coordination_client::key_file::{self, KeyFile};
+use coordination_client::limits::PLAIN_SPACE_TIME;
 use coordination_client::{Batch, Entry, Error, Put, Range, key};
 use shared_registers::cluster::Paths;
 use testing::processes::clients::runtime;
@@ -280,4 +282,33 @@ fn ten_thousand_keys_get_a_new_key_under_a_steady_writer() {
     });
     assert_eq!(user.key_id("s").counter, 2);
     assert!(entries(&user).unwrap().into_iter().map(|entry| entry.value).eq(expected));
+}
+
+#[test]
+fn a_key_that_is_withdrawn_just_after_the_switch_fails_the_command() {
+    let (_cluster, user) = filled(builder(), 1);
+    let next = key_file::next_path(&Paths::new(&user.dir), "s");
+    std::thread::scope(|scope| {
+        scope.spawn(|| user.fails(ENCRYPT, &["withdrawn during the switch", "run this again"]));
+        until("the next key is stored", || next.exists());
+        // `client revoke` takes this lock, and removes that file.
+        let _folder = Folder::lock_as_owner(&user.dir).unwrap();
+        until("the space has it", || {
+            let named = async { user.connect(1).space_unchecked("s").key_id().await };
+            runtime().block_on(named).unwrap().is_some()
+        });
+        fs::remove_file(&next).unwrap();
+    });
+    assert_eq!(entries(&user).unwrap().len(), 1);
+    user.ok(ENCRYPT);
+    assert_eq!(user.key_id("s").counter, 2);
+}
+
+#[test]
+fn the_run_after_a_kill_waits_until_no_client_takes_the_space_as_plain() {
+    let (_cluster, user) = filled(builder(), 1);
+    convert(&user, &next_key(&user, 1), || ()).unwrap();
+    let switched = Instant::now();
+    user.ok(ENCRYPT);
+    assert!(switched.elapsed() >= PLAIN_SPACE_TIME);
 }

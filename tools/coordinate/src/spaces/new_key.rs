@@ -31,6 +31,11 @@ const WITHDRAWN: Error = Error::Usage(
     "the space keeps its key, because the next one was withdrawn during the copy; run this again",
 );
 
+const WITHDRAWN_LATE: Error = Error::Usage(
+    "the space has a new key, but that was withdrawn during the switch, so a revoked client may \
+     know it; run this again",
+);
+
 /// The key that the values have now. `None` for a plain space.
 type OldKey = Option<Arc<SpaceKey>>;
 
@@ -52,9 +57,9 @@ impl NewKey {
         check_level(self.space.coordination(), dir).await?;
         let named = self.space.key_id().await?;
         if let Some(switched) = self.left_by_earlier_run(named)? {
-            // A revoked client may know a key that is no longer the next one, so it is replaced.
-            let is_final = self.next()?.is_some_and(|next| next.id == switched.id);
-            Folder::lock_as_owner(dir)?.set_space_key(&switched)?;
+            // That run may have had `--from plain`, whatever the files say.
+            tokio::time::sleep(PLAIN_SPACE_TIME).await;
+            let is_final = self.install(&switched)?;
             if is_final && !only_prepares {
                 let spaces = self.space.coordination().spaces().await?;
                 let entries = spaces.iter().find(|it| it.name == name).map_or(0, |it| it.entries);
@@ -76,16 +81,20 @@ impl NewKey {
             return self.report_prepared(new.id, level.is_some());
         }
         let converted = self.convert(old.clone(), &new).await.map_err(|it| self.explain(it))?;
-        Folder::lock_as_owner(dir)?.set_space_key(&new)?;
         if old.is_none() {
-            // For so long, a client relies on an answer that the space is plain.
+            // For so long, a client relies on an answer that the space is plain. The files change
+            // afterwards, so that the run after a kill waits too.
             tokio::time::sleep(PLAIN_SPACE_TIME).await;
         }
+        let is_final = self.install(&new)?;
         for key in &converted.unopened {
             output::eprint(&format!(
                 "the value of {key} did not open with the old key, and stays unreadable; it is \
                  damaged or forged, so suspect a break-in"
             ));
+        }
+        if !is_final {
+            return Err(WITHDRAWN_LATE.into());
         }
         if was_prepared {
             self.remind();
@@ -93,6 +102,15 @@ impl NewKey {
             tell_of_new_key(dir, &key_file::path(&self.paths, name));
         }
         self.report(new.id, converted.entries as u64)
+    }
+
+    /// Stores the key that the space has got, and returns whether it was still the next one.
+    /// Otherwise a revoked client may know it.
+    fn install(&self, key: &KeyFile) -> Result<bool> {
+        let folder = Folder::lock_as_owner(self.paths.dir())?;
+        let is_next = self.next()?.is_some_and(|next| next.id == key.id);
+        folder.set_space_key(key)?;
+        Ok(is_next)
     }
 
     fn load(&self, path: &Path) -> Result<Option<KeyFile>, Error> {
