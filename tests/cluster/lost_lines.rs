@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use shared_registers::cluster::{Durability, Paths, ServerSettings};
+use shared_registers::crypto::Digest;
 use testing::processes::command::{CommandLine, CommandOutput};
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, Role, path};
@@ -168,17 +169,51 @@ fn a_lost_file_of_the_client_list_revives_no_key() {
 }
 
 #[test]
-fn an_offer_without_its_comment_takes_no_capacity_from_a_new_cluster() {
+fn an_offer_without_its_comment_gives_a_warning_and_a_second_plan_has_the_capacity() {
     let folder = service().f(0).init();
     let server = folder.description().servers[0];
     let addresses = format!("--trusted {} --payload {}", server.trusted, server.payload);
     script(&folder, &format!("difato server prepare --dir h {addresses} >whole; cp whole cut"))
         .done();
     rewrite(&folder.beside().join("cut"));
-    refuses(&folder, "difato cluster plan --dir c cut", "cut lacks its last line");
+    let said = script(&folder, "difato cluster plan --dir c cut");
+    assert!(said.code == Some(0) && said.stderr.contains("lost its last line"), "{said}");
     rewrite(&folder.paths().cluster_toml());
     script(&folder, "difato cluster plan --dir c whole").done();
     rewrite(&folder.dir.join("plan.toml"));
     script(&folder, "difato server switch --dir h c/plan.toml; grep '^# first-s' h/cluster.toml")
         .done();
+}
+
+/// The same backup with the header that release 0.4 writes.
+fn with_old_header(backup: &[u8]) -> Vec<u8> {
+    let (name, mut rest) = backup.split_at(b"difato backup 2\n".len());
+    let mut old = name.to_vec();
+    let mut digest = Digest::of(&[b"2\n"]);
+    while let Some((length, after)) = rest.split_first_chunk() {
+        let (section, after) = after.split_at(u64::from_le_bytes(*length) as usize);
+        let header = section.strip_suffix(br#","knows_lost_lines":true}"#);
+        let section = header.map_or(section.to_vec(), |start| [start, b"}"].concat());
+        digest = Digest::of(&[&digest.0, &section]);
+        old.extend((section.len() as u64).to_le_bytes());
+        old.extend(section);
+        old.extend(digest.0);
+        rest = &after[digest.0.len()..];
+    }
+    old
+}
+
+#[test]
+fn a_backup_restores_in_the_quick_mode_only_if_that_was_certainly_chosen() {
+    let cluster = service().capacity(ODD_CAPACITY).start();
+    let folder = &cluster.folder;
+    script(folder, "echo always_sync_first = false >c/server.toml; difato backup --dir c new")
+        .done();
+    let new = fs::read(folder.beside().join("new")).unwrap();
+    fs::write(folder.beside().join("old"), with_old_header(&new)).unwrap();
+    for (name, syncs_first) in [("new", false), ("old", true)] {
+        script(folder, &format!("difato restore {name} --dir from-{name}")).done();
+        let paths = Paths::new(folder.beside().join(format!("from-{name}")));
+        assert_eq!(ServerSettings::load(&paths).unwrap().always_sync_first, syncs_first, "{name}");
+    }
 }

@@ -1,5 +1,7 @@
 //! The saved keys as people keep them, the ways to get a key back, and the advice about that.
 
+use coordination_client::key_file::KeyFile;
+
 use super::{User, assert_sentence, builder};
 
 #[test]
@@ -83,4 +85,45 @@ fn the_command_that_an_installation_suggests_works_with_its_keys() {
         let said = user.script(&install).done();
         user.script(said.split_once("Try:\n").expect(&said).1).done();
     }
+}
+
+#[test]
+fn a_damaged_key_file_replaces_no_saved_one() {
+    let cluster = builder().start();
+    let user = User::of(&cluster);
+    user.script("difato cluster save-keys saved; cp saved before").done();
+    for size in ["0", "300", "-20"] {
+        let cut = format!("truncate -s {size} c/keys/client-3.key; difato cluster save-keys saved");
+        let said = user.script(&cut);
+        assert_sentence(&said, &["client-3.key is damaged"]);
+        user.script(&format!("cmp saved before; {}", said.stderr.split('`').nth(1).unwrap()))
+            .done();
+        user.ok("put k v --client 3");
+    }
+}
+
+#[test]
+fn the_key_file_of_another_cluster_is_refused_or_can_be_taken_back() {
+    let cluster = builder().start();
+    let user = User::of(&cluster);
+    user.ok("put k stored");
+    let file = user.dir.join("keys/spaces/default.key");
+    let own = KeyFile::parse(&std::fs::read(&file).unwrap()).unwrap();
+    let offer = |counter| {
+        let foreign = KeyFile::generate("default", counter).unwrap();
+        std::fs::write(user.dir.with_file_name("foreign"), foreign.to_text()).unwrap();
+        (user.script("difato cluster restore-keys foreign"), foreign.id.to_string())
+    };
+    user.script("cp c/keys/spaces/default.key right").done();
+    std::fs::write(&file, KeyFile::blocking("default", own.id).to_text()).unwrap();
+    let (said, id) = offer(own.id.counter);
+    assert_sentence(&said, &[&id, &own.id.to_string()]);
+    user.script("difato cluster restore-keys right").done();
+    assert_eq!(user.ok("get k"), "stored");
+
+    let (said, id) = offer(own.id.counter + 1);
+    let said = said.done();
+    assert!(said.contains(&format!("{id} here, in place of {}", own.id)), "{said}");
+    user.script(said.lines().last().unwrap()).done();
+    assert_eq!(user.ok("get k"), "stored");
 }

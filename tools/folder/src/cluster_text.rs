@@ -1,5 +1,7 @@
 //! Changes values in the text of a `cluster.toml`. Its comments and its layout stay as they are.
 
+mod lost_lines;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
@@ -182,6 +184,7 @@ impl ClusterText {
             }
             Ok(())
         })?;
+        self.take_lost_lines(operators)?;
         self.mend(&[&operators.0], &SpaceKeys::default())
     }
 

@@ -89,6 +89,7 @@ impl SwitchLock {
         let paths = staging::begin(&self.paths)?;
         let own = stays.then(|| ClusterText::load(&self.paths)).transpose()?;
         let settings = file.next_settings(own.as_ref())?;
+        settings.check_marks(&self.paths)?;
         add_file(&paths, &paths.cluster_toml(), settings.as_bytes())?;
         if stays {
             Settings::default().or_file(&self.paths)?.keep_wall(&self.paths, me)?;

@@ -21,7 +21,7 @@ use coordination_client::sealing_key;
 use protocol::generation::SignedPlan;
 use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;
-pub use put_back::put_back;
+pub use put_back::{PutBack, put_back};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{ClientKeys, Cluster, Paths, parse_keys};
@@ -40,7 +40,9 @@ use crate::kinds::{Kind, Rule};
 use crate::new_folder::add_file;
 use crate::plan_file::replaces;
 use crate::replace::replace_outside;
+use crate::shell::quote_path;
 use crate::space_keys::{SpaceKeys, is_key_file};
+use crate::state::loaded::is_damaged;
 use crate::state::{cannot_create, parent_of, read_whole};
 use crate::steps::sync_all;
 use crate::{Folder, LockedFolder, clients, folder, kinds, new_folder, server_settings, steps};
@@ -97,6 +99,7 @@ fn is_whole(name: &str, bytes: &[u8]) -> bool {
         ADMIN_KEY => forms::parse::<AdminKeys>(bytes).is_some(),
         "keys/clients.key" => ClientList::parse(bytes).is_some(),
         _ if is_clients => forms::parse::<ClientKeys>(bytes).is_some(),
+        _ if is_damaged(name.trim_start_matches("keys/"), bytes) => false,
         _ => forms::parse::<BTreeMap<String, IgnoredAny>>(bytes)
             .is_some_and(|lines| !lines.is_empty() || name.ends_with(".toml")),
     }
@@ -179,6 +182,12 @@ impl SavedKeys {
         ClusterText::new(&self.config)
     }
 
+    /// Whether the saved `server.toml` has `always_sync_first = true`.
+    pub(crate) fn syncs_first(&self) -> bool {
+        let settings = self.parse::<toml::Table>("server.toml").unwrap_or_default();
+        settings.get("always_sync_first").and_then(toml::Value::as_bool) == Some(true)
+    }
+
     /// The keys of the encrypted spaces.
     pub fn space_keys(&self) -> SpaceKeys {
         SpaceKeys::among(&self.files).expect("they were checked when the file was read")
@@ -221,6 +230,9 @@ impl SavedKeys {
     pub fn complete(&self, folder: &mut LockedFolder) -> Result<()> {
         if folder.cluster.sealing_keys != self.cluster.sealing_keys {
             folder.edit(|text| text.take_trusted_lines(&ClusterText::new(&self.config)?))?;
+        }
+        if ClusterText::load(&folder.paths)?.check_marks(&folder.paths).is_err() {
+            folder.edit(|text| text.take_lost_lines(&self.settings()?))?;
         }
         // Any later version is derived from the signed list.
         if directory::load(&folder.paths)?.version == 0 {
@@ -313,12 +325,26 @@ impl LockedFolder {
         }
         let version = clients::current_list(self)?.0.roster.version;
         let (mut files, form) = self.earlier_files(path, version)?;
+        let mut config = ClusterText::load(paths)?;
+        if let Some(earlier) = files.remove(CONFIG) {
+            config.take_lost_lines(&ClusterText::new(&earlier)?)?;
+        }
         let mut spaces = SpaceKeys::read(paths).context("nothing was saved")?;
         spaces.merge(SpaceKeys::among(&files).unwrap_or_default());
         files.retain(|name, _| !is_key_file(name));
         let names = kinds::find(paths, Rule::Saved)?.into_iter();
         for name in names.filter(|it| !it.starts_with(FOLDER) && paths.dir().join(it).exists()) {
-            files.insert(name.clone(), read_whole(&paths.dir().join(name))?);
+            let bytes = read_whole(&paths.dir().join(&name))?;
+            let was_whole = files.get(&name).is_some_and(|old| is_whole(&name, old));
+            if name.starts_with("keys/") && was_whole && !is_whole(&name, &bytes) {
+                return Err(bad_input(format!(
+                    "nothing was saved, because {at}/{name} is damaged; move it away, and run \
+                     `difato cluster restore-keys --dir {} {}`",
+                    quote_path(paths.dir()),
+                    quote_path(path)
+                )));
+            }
+            files.insert(name, bytes);
         }
         if let Some(text) = server_settings::completed(paths)? {
             files.insert("server.toml".to_owned(), text.into_bytes().into());
@@ -326,7 +352,7 @@ impl LockedFolder {
         let as_bytes =
             |(name, text): (_, Zeroizing<String>)| (name, text.as_bytes().to_vec().into());
         files.extend(spaces.files().into_iter().map(as_bytes));
-        let config = ClusterText::load(paths)?.as_bytes().to_vec();
+        let config = config.as_bytes().to_vec();
         let saved = SavedKeys { path: path.to_owned(), cluster: cluster.clone(), config, files };
         let lacking = match cluster.admin_key() {
             Some(_) => saved.admin_key().is_none().then_some("this cluster's admin key is"),
@@ -377,6 +403,6 @@ impl LockedFolder {
         if old.cluster.plan() != self.cluster.plan() {
             old.files.retain(|name, _| !Kind::of(name).is(Rule::EndsAtSwitch));
         }
-        Ok((old.files, form))
+        Ok((old.all_files(), form))
     }
 }

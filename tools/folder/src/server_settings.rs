@@ -58,7 +58,14 @@ pub(crate) fn write(
     chosen: Option<&str>,
     always_sync_first: bool,
 ) -> io::Result<()> {
-    let text = chosen.map_or_else(|| default_text(always_sync_first), str::to_owned);
+    let mut text = chosen.map_or_else(|| default_text(always_sync_first), str::to_owned);
+    if let Ok(mut file) = text.parse::<DocumentMut>()
+        && always_sync_first
+        && !file.contains_key("always_sync_first")
+    {
+        file["always_sync_first"] = value(true);
+        text = file.to_string();
+    }
     add_file(paths, &paths.server_toml(), text.as_bytes())
 }
 

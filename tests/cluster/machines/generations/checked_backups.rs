@@ -132,7 +132,9 @@ fn g9_a_hosts_backup_restores_with_saved_keys_that_have_older_or_newer_clients()
          difato client rotate 0 --dir c --ssh; difato cluster save-keys --dir c cluster.keys",
     );
     let check = fleet.try_run("difato backup --check monday --keys old.keys");
-    assert_refused(&check, 2, "lacks the newest key of client 2");
+    assert!(check.code == Some(0) && check.stderr.contains("newest key of client 2"), "{check}");
+    let check = "difato backup --dir $M0 later >said; difato backup --check later --keys old.keys";
+    assert_refused(&fleet.try_run(check), 2, "lacks the newest key of client 0");
     fleet.stop("$M0");
     fleet.run("rm -r c $M0; difato restore monday --dir c --keys cluster.keys");
     fleet.run(&format!("{CHANGE} monday"));
@@ -146,4 +148,65 @@ fn g9_a_hosts_backup_restores_with_saved_keys_that_have_older_or_newer_clients()
     assert_refused(&fleet.try_run(&format!("{CHANGE} bare")), 2, "give --older-clients");
     fleet.run(&format!("{CHANGE} bare --older-clients"));
     assert_eq!(fleet.run("difato get --dir c --client 2 k"), "swordfish\n");
+}
+
+#[test]
+fn r10_a_restore_takes_lost_lines_from_the_folder_or_the_saved_keys() {
+    let fleet = Fleet::encrypted();
+    let lose = "sed -i '/^change_cap_ms/d; /^durability/d'";
+    let lost = "lost its `change_cap_ms` line";
+    let assert_whole = |dir: &str| {
+        let text = fleet.run(&format!("cat {dir}/cluster.toml"));
+        assert!(text.contains("\nchange_cap_ms = 600") && text.contains("\ndurability = \"disk\""));
+    };
+    fleet.run(&format!("{lose} $M0/cluster.toml; rm $M0/.had-durability"));
+    assert_refused(&fleet.try_run("difato backup --dir $M0 bare"), 3, lost);
+    for command in ["difato backup --check bare", "difato restore bare --dir weak"] {
+        let said = fleet.try_run(command);
+        assert!(said.code == Some(0) && said.stderr.contains("no `durability` line"), "{said}");
+    }
+    fleet.run("difato restore bare --dir saved --keys cluster.keys");
+    assert_whole("saved");
+    fleet.run("difato backup --dir c --ssh monday; difato restore monday --dir fetched");
+    assert_whole("fetched");
+
+    fleet.run(&format!(
+        "difato cluster restore-keys --dir c cluster.keys --all; {lose} c/cluster.toml"
+    ));
+    assert_eq!(fleet.try_run("difato backup --dir c --ssh tuesday").code, Some(3));
+    fleet.stop("$M0");
+    assert_refused(&fleet.try_run("difato cluster change --dir c --yes --backup bare"), 2, lost);
+    fleet.run(&format!("difato cluster save-keys --dir c cluster.keys; {CHANGE} bare"));
+    assert_whole("$M0");
+    assert_whole("c");
+    assert_eq!(fleet.run("difato get --dir c k"), "swordfish\n");
+}
+
+#[test]
+fn g9_a_restore_that_is_refused_or_not_confirmed_blocks_no_space() {
+    let fleet = Fleet::encrypted();
+    fleet.run(
+        "difato backup --dir c --ssh monday; difato space encrypt --dir c --client 0 default
+         difato backup --dir c --ssh tuesday; difato server prepare --dir $M0 >0.pub; rm -r c",
+    );
+    fleet.stop("$M0");
+    for command in [CHANGE.replace("--yes", ""), PLAN.replace("0.pub", "0.pub 0.pub")] {
+        let said = fleet.try_run(&format!("{command} tuesday </dev/null"));
+        assert_ne!(said.code, Some(0), "{said}");
+    }
+    fleet.run(&format!("{CHANGE} monday"));
+    assert_eq!(fleet.run("difato get --dir c k"), "swordfish\n");
+}
+
+#[test]
+fn g9_a_flawed_backup_gives_way_to_that_of_another_host() {
+    let fleet = Fleet::running();
+    fleet.run("difato backup --dir c --ssh monday");
+    let mut archive = Archive::read(File::open(fleet.site.file("monday")).unwrap()).unwrap();
+    archive.snapshot = Snapshot::of_chunks(3, 1, [b"nonsense".to_vec()]);
+    archive.header.owner = Some("coordination".to_owned());
+    archive.write(File::create(fleet.site.file("broken")).unwrap()).unwrap();
+    fleet.site.hook("case $MACHINE in *0) command='cat broken; exit 3' ;; esac");
+    let said = fleet.try_run("difato backup --dir c --ssh tuesday; difato backup --check tuesday");
+    assert!(said.code == Some(0) && said.stderr.contains("failed the trial"), "{said}");
 }

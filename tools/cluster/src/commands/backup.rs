@@ -4,6 +4,7 @@ pub mod args;
 mod check;
 pub mod restore;
 mod same_keys;
+mod trial;
 
 use std::io;
 use std::io::{ErrorKind, IsTerminal};
@@ -14,18 +15,14 @@ use cluster_folder::state::archive::Archive;
 pub use cluster_folder::state::decoding::use_decoders;
 use cluster_folder::state::{cannot_create, date, exists, parent_of, save};
 use cluster_folder::{Folder, state};
-use guard::sandbox::machine_memory;
 use nix::sys::signal::{SigSet, Signal};
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
 
 use crate::commands::backup::args::BackupArgs;
-use crate::error::{Exit, bad_input};
+use crate::error::bad_input;
 use crate::health::operator_folder;
 use crate::{output, remote};
-
-/// The largest state that a backup loads beside a guest.
-const MAX_LOADED_ON_HOST: u64 = 256 << 20;
 
 /// Runs `difato backup`.
 pub fn run(args: &BackupArgs) -> Result<()> {
@@ -38,11 +35,11 @@ pub fn run(args: &BackupArgs) -> Result<()> {
         return Err(exists(&args.file));
     }
     let parent = parent_of(&args.file)?;
-    let mut archive = collect(dir, args)?;
+    let (mut archive, folder) = collect(dir, args)?;
     operator_folder::remind(dir);
     if piped {
         archive.write(io::stdout().lock()).context("cannot write the backup")?;
-        return try_out(&mut archive, args).map(drop);
+        return trial::run(&mut archive, &folder).map(drop);
     }
     let blocked = finish_despite_signals()?;
     let at = args.file.display();
@@ -51,7 +48,7 @@ pub fn run(args: &BackupArgs) -> Result<()> {
         _ => cannot_create(&args.file, &error),
     })?;
     blocked.thread_unblock().context("cannot unblock signals")?;
-    let is_loaded = try_out(&mut archive, args)?;
+    let is_loaded = trial::run(&mut archive, &folder)?;
     let (order, keys) = (archive.snapshot.delivered().0, archive.header.keys.len());
     output::print(&if args.json {
         json!({
@@ -67,32 +64,7 @@ pub fn run(args: &BackupArgs) -> Result<()> {
     })
 }
 
-/// Returns whether the state was loaded. A backup that fails here stays, because it may be the last
-/// copy of the data, and `--keys` or `--before` may restore it (U10).
-fn try_out(archive: &mut Archive, args: &BackupArgs) -> Result<bool> {
-    let flawed = |why: anyhow::Error| {
-        let text = format!("the backup is written, but cannot be restored as it is: {why:#}");
-        Exit::with(remote::backup::FLAWED, text)
-    };
-    archive.check_files().map_err(flawed)?;
-    let bytes: u64 = archive.snapshot.parts().iter().map(|part| part.entry().size).sum();
-    if bytes <= most_loaded_bytes(args) {
-        return Ok(archive.use_up().map_err(flawed)?.is_loaded);
-    }
-    archive.check_whole().map_err(flawed)?;
-    output::eprint(
-        "the state is whole, but too large to load here on trial; check the backup with --check on \
-         a machine that has the memory",
-    );
-    Ok(false)
-}
-
-/// U15: a host's memory belongs to its guest.
-fn most_loaded_bytes(args: &BackupArgs) -> u64 {
-    if args.ssh { machine_memory() / 4 } else { (machine_memory() / 32).min(MAX_LOADED_ON_HOST) }
-}
-
-fn collect(dir: &Path, args: &BackupArgs) -> Result<Archive> {
+fn collect(dir: &Path, args: &BackupArgs) -> Result<(Archive, Folder)> {
     let paths = Paths::new(dir);
     let cluster = Cluster::load(&paths)?;
     let mut archive = if args.ssh {
@@ -119,7 +91,7 @@ fn collect(dir: &Path, args: &BackupArgs) -> Result<Archive> {
             bad_input(format!("{error:#}; run the command as root, or with --no-keys"))
         })?;
     }
-    Ok(archive)
+    Ok((archive, folder.unlock()))
 }
 
 /// Blocks the signals that it returns, so that no temporary file with keys stays behind.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-use cluster_folder::saved_keys::put_back;
+use cluster_folder::saved_keys::{PutBack, put_back};
 use cluster_folder::space_keys::SpaceKeys;
 use shared_registers::cluster::Paths;
 
@@ -35,7 +35,7 @@ the older is kept for old backups. It needs no running cluster. See docs/operati
 
 /// Runs `difato cluster restore-keys`.
 pub fn run(args: &RestoreKeysArgs) -> Result<()> {
-    let names = put_back(&args.dir, &args.file, args.all)?;
+    let PutBack { names, displaced, .. } = put_back(&args.dir, &args.file, args.all)?;
     let at = args.dir.display();
     let file = args.file.display();
     output::print(&match names.len() {
@@ -43,6 +43,7 @@ pub fn run(args: &RestoreKeysArgs) -> Result<()> {
         1..=MAX_NAMED_FILES => format!("Put {} into {at}.", names.join(", ")),
         count => format!("Put {count} key files into {at}."),
     })?;
+    displaced.iter().try_for_each(|text| output::print(text))?;
     let spaces = SpaceKeys::read(&Paths::new(&args.dir))?;
     for blocked in spaces.present().filter(|it| it.key.is_none()) {
         output::eprint(&format!(

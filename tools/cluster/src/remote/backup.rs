@@ -15,23 +15,41 @@ use crate::remote::{ssh, unit};
 /// The exit code of a backup that is written, but cannot be restored as it is.
 pub(crate) const FLAWED: u8 = 3;
 
-/// The backup of the first host that has every answered request. With `--allow-stale`, and without
-/// such a host, the newest of all.
+struct Fetched {
+    archive: Archive,
+    /// Whether it has failed its host's trial.
+    is_flawed: bool,
+}
+
+impl Fetched {
+    fn rank(&self) -> impl Ord + use<> {
+        (!self.archive.header.may_be_stale, !self.is_flawed, self.archive.snapshot.delivered())
+    }
+}
+
+/// The backup of the first host that has every answered request, and a flawed one only if all such
+/// hosts' are. With `--allow-stale`, and without such a host, the newest of all.
 pub(crate) fn fetch(cluster: &Cluster, timeout: Duration, allow_stale: bool) -> Result<Archive> {
-    let (mut newest, mut failures) = (None::<Archive>, Vec::new());
+    let (mut newest, mut failures) = (None::<Fetched>, Vec::new());
     for server in &cluster.servers {
         match fetch_from(server, cluster, timeout, allow_stale) {
-            Ok(archive) => {
-                let rank = |it: &Archive| (!it.header.may_be_stale, it.snapshot.delivered());
-                newest = newest.into_iter().chain([archive]).max_by_key(rank);
+            Ok(fetched) => {
+                if fetched.is_flawed {
+                    output::eprint(&format!(
+                        "the backup of {} has failed the trial there; a backup on that host names \
+                         the cause",
+                        ssh::name(server)
+                    ));
+                }
+                newest = newest.into_iter().chain([fetched]).max_by_key(Fetched::rank);
             }
             Err(error) => failures.push(format!("{}: {error:#}", ssh::name(server))),
         }
-        if newest.as_ref().is_some_and(|it| !it.header.may_be_stale) {
+        if newest.as_ref().is_some_and(|it| !it.archive.header.may_be_stale && !it.is_flawed) {
             break;
         }
     }
-    let archive =
+    let Fetched { archive, .. } =
         newest.ok_or_else(|| anyhow!("no host gave a backup: {}", failures.join("; ")))?;
     failures.iter().for_each(|failure| output::eprint(&format!("skipped {failure}")));
     Ok(archive)
@@ -42,7 +60,7 @@ fn fetch_from(
     cluster: &Cluster,
     timeout: Duration,
     allow_stale: bool,
-) -> Result<Archive> {
+) -> Result<Fetched> {
     let timeout = humantime::format_duration(timeout).to_string();
     let mut words = vec!["difato", "backup", "--dir", unit::DIR, "--no-keys", "-"];
     words.extend(["--timeout", &timeout]);
@@ -64,5 +82,5 @@ fn fetch_from(
         identity(&archive.config.cluster()?) == identity(cluster),
         "it belongs to another cluster"
     );
-    Ok(archive)
+    Ok(Fetched { archive, is_flawed })
 }

@@ -17,18 +17,30 @@ use super::{SavedKeys, is_whole, short};
 use crate::clients::{KeyFiles, operator_keys};
 use crate::error::bad_input;
 use crate::kinds::{self, Kind, Rule};
-use crate::space_keys::{SpaceKeys, is_key_file};
+use crate::shell::quote_path;
+use crate::space_keys::{SpaceKeys, is_key_file, present_in};
 use crate::state::read_whole;
 use crate::{Folder, KeyScheme, LockedFolder, folder, steps};
 
-/// Gives the folder `dir` what it lacks of `file`, and returns the names of the new files. The
-/// admin key and the keys of servers that run elsewhere come only `with_offline`.
-pub fn put_back(dir: &Path, file: &Path, with_offline: bool) -> Result<Vec<String>> {
+/// What [`put_back`] has changed.
+#[non_exhaustive]
+pub struct PutBack {
+    /// The names of the new files.
+    pub names: Vec<String>,
+    /// Says which key a single file has displaced, and how to undo that.
+    pub displaced: Option<String>,
+}
+
+/// Gives the folder `dir` what it lacks of `file`. The admin key and the keys of servers that run
+/// elsewhere come only `with_offline`.
+pub fn put_back(dir: &Path, file: &Path, with_offline: bool) -> Result<PutBack> {
+    let mut displaced = None;
     let paths = Paths::new(dir);
     let before = key_files(&paths);
     match read_source(file)? {
         Source::Space(key) => {
             let folder = lock(dir)?;
+            displaced = compare(&paths, &key, file)?;
             let keys = SpaceKeys::of([key]);
             keep_damaged(&paths, &keys)?;
             folder.merge_space_keys(keys)?;
@@ -48,7 +60,40 @@ pub fn put_back(dir: &Path, file: &Path, with_offline: bool) -> Result<Vec<Strin
     }
     let mut after = key_files(&paths);
     after.retain(|name, bytes| before.get(name) != Some(bytes));
-    Ok(after.into_keys().collect())
+    Ok(PutBack { names: after.into_keys().collect(), displaced })
+}
+
+/// A key file does not name its cluster. So this refuses a rival of the folder's key, and returns
+/// the way back from a newer one.
+fn compare(paths: &Paths, new: &KeyFile, file: &Path) -> Result<Option<String>> {
+    let space = &new.space;
+    let own = present_in(paths, space)?;
+    let Some(own) = own.filter(|own| own.id != new.id && own.id.counter <= new.id.counter) else {
+        return Ok(None);
+    };
+    let path = quote_path(&key_file::path(paths, space));
+    let spare = quote_path(&key_file::spare_path(paths, space, own.id));
+    if own.id.counter == new.id.counter {
+        let make_room = match own.key {
+            Some(_) => format!("rename {path} to {spare}"),
+            None => format!("remove {path}"),
+        };
+        let why = format!(
+            "has the key {}, but the space {space:?} has {} here; name a file of this cluster, or \
+             first {make_room} if that one is wrong",
+            new.id, own.id
+        );
+        return Err(forms::refused(file, &why));
+    }
+    let way_back = match own.key {
+        Some(_) => format!("go back with:\n  mv {spare} {path}"),
+        None => format!("remove {path}, and run this again with the right file."),
+    };
+    Ok(Some(format!(
+        "The space {space:?} now has the key {} here, in place of {}.\n\
+         If the file was of another cluster, {way_back}",
+        new.id, own.id
+    )))
 }
 
 enum Source {

@@ -77,6 +77,16 @@ pub struct Header {
     pub server_settings: Option<String>,
 }
 
+/// The header as it is stored.
+#[derive(Serialize, Deserialize)]
+struct StoredHeader {
+    #[serde(flatten)]
+    header: Header,
+    /// Release 0.4 leaves it out. Its `always_sync_first` is false even if that line was only lost.
+    #[serde(default)]
+    knows_lost_lines: bool,
+}
+
 /// The contents of a backup.
 pub struct Archive {
     pub format: Format,
@@ -114,7 +124,8 @@ impl Archive {
         let mut to = Sections { stream: BufWriter::new(to), digest: self.format.first_digest() };
         to.stream.write_all(NAME)?;
         to.stream.write_all(&self.format.line())?;
-        to.write(&serde_json::to_vec(&self.header)?)?;
+        let stored = StoredHeader { header: self.header.clone(), knows_lost_lines: true };
+        to.write(&serde_json::to_vec(&stored)?)?;
         to.write(self.config.as_bytes())?;
         self.key_contents.iter().try_for_each(|file| to.write(file))?;
         to.write(self.snapshot.manifest())?;
@@ -141,10 +152,11 @@ impl Archive {
             bail!("its format is unknown to this release; use the release that wrote it");
         };
         from.digest = format.first_digest();
-        let header: Header =
+        let StoredHeader { mut header, knows_lost_lines } =
             serde_json::from_slice(&from.read(MAX_FILE_BYTES)?).map_err(damaged)?;
         let config = ClusterText::new(&from.read(MAX_FILE_BYTES)?)?;
         let cluster = config.cluster()?;
+        header.always_sync_first |= !knows_lost_lines && config.began_syncing_first();
         let keys = header.keys.iter().map(|_| from.read(MAX_FILE_BYTES).map(Zeroizing::new));
         let key_contents = keys.collect::<Result<_>>()?;
         let mut verifier = Verifier::new(&cluster);
@@ -268,6 +280,18 @@ mod tests {
         assert!(Archive::read(&relabelled[..]).is_err());
         bytes.push(0);
         assert!(Archive::read(&bytes[..]).is_err());
+    }
+
+    #[test]
+    fn a_part_that_was_changed_before_it_was_written_is_noticed() {
+        let whole = sample("host-0.key");
+        let start = &whole[..whole.len() - (8 + b"state".len() + 32)];
+        for (part, is_right) in [(b"state", true), (b"stale", false)] {
+            let digest = Digest(*start.last_chunk().unwrap());
+            let mut file = Sections { stream: start.to_vec(), digest };
+            file.write(part).unwrap();
+            assert_eq!(Archive::read(&file.stream[..]).is_ok(), is_right);
+        }
     }
 
     #[test]

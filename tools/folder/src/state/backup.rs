@@ -143,11 +143,16 @@ impl Backup {
 
     /// Release 0.4 saved `cluster.toml` even without its first settings. This takes them from the
     /// saved keys, or from the folder `dir` if that exists. The cluster's id vouches for them.
+    /// Other lost lines come from there too, and the folder's go first.
     pub fn complete(&mut self, saved: Option<&SavedKeys>, dir: Option<&Path>) -> Result<()> {
+        // For the other clusters, the id has decided when the file was read.
+        if !self.settings().began_syncing_first() {
+            self.archive.header.always_sync_first |= saved.is_some_and(SavedKeys::syncs_first);
+        }
         let mut texts = Vec::from_iter(saved.map(SavedKeys::settings).transpose()?);
         let mut keys = saved.map(SavedKeys::space_keys).unwrap_or_default();
         if let Some(paths) = dir.map(Paths::new) {
-            texts.extend(ClusterText::load(&paths).ok());
+            texts.splice(..0, ClusterText::load(&paths).ok());
             keys.merge(SpaceKeys::read(&paths).unwrap_or_default());
         }
         self.complete_from(&Vec::from_iter(&texts), &keys)
@@ -166,6 +171,7 @@ impl Backup {
                 )),
             });
         }
+        texts.iter().try_for_each(|text| config.take_lost_lines(text))?;
         let config = config.clone();
         self.for_hosts = Arc::new(Archive { config, ..self.for_hosts.without_keys() });
         Ok(())

@@ -22,8 +22,10 @@ pub struct ClosedSpaces {
 }
 
 impl ClosedSpaces {
+    /// The result is the same before and after [`LockedFolder::expect_spaces`].
     pub fn find(paths: &Paths, encrypted: &[(String, KeyId)]) -> Result<ClosedSpaces> {
-        let keys = SpaceKeys::read(paths)?;
+        let mut keys = SpaceKeys::read(paths)?;
+        keys.merge(SpaceKeys::blocking(encrypted));
         let mut closed = ClosedSpaces::default();
         for (space, id) in encrypted {
             if keys.find(space, *id).is_none() {

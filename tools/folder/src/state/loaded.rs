@@ -123,7 +123,7 @@ impl Archive {
 }
 
 /// Whether this is a key file with which no server starts.
-fn is_damaged(name: &str, bytes: &[u8]) -> bool {
+pub(crate) fn is_damaged(name: &str, bytes: &[u8]) -> bool {
     let text = || Zeroizing::new(decode(bytes).unwrap_or_default());
     let party = name.strip_suffix(".key").and_then(|stem| stem.split_once('-'));
     match party.filter(|(_, id)| id.parse::<u16>().is_ok()) {

@@ -24,6 +24,7 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
     saved.iter().try_for_each(|saved| saved.check_cluster(&cluster, &args.file))?;
     // The folder may be lost when the backup is needed, so it gives no settings.
     backup.complete(saved.as_ref(), None)?;
+    backup.settings().weaker_defaults().iter().for_each(|warning| output::eprint(warning));
     let StateFacts { is_loaded, encrypted, .. } = backup.use_up()?;
     backup.archive.check_files()?;
     let header = &backup.archive.header;
@@ -84,10 +85,11 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
 /// `closed` are the backup's spaces that the saved keys do not open.
 fn check_keys(saved: &SavedKeys, backup: &Backup, closed: &[&str]) -> Result<()> {
     let at = saved.path.display();
+    let without_key = backup.clients_without_key(saved);
     let lacks = if backup.has_lost_clients(saved) {
         "the newest client list"
-    } else if let Some(id) = backup.clients_without_key(saved).first() {
-        &format!("the newest key of client {id}")
+    } else if without_key.contains(&0) {
+        "the newest key of client 0"
     } else if saved.admin_key().is_none()
         && (backup.settings().cluster()?.admin_key().is_some() || !saved.has_servers_keys())
     {
@@ -95,6 +97,12 @@ fn check_keys(saved: &SavedKeys, backup: &Backup, closed: &[&str]) -> Result<()>
     } else if !closed.is_empty() {
         &format!("the key of {}", name_spaces(closed))
     } else {
+        for id in without_key {
+            output::eprint(&format!(
+                "{at} lacks the newest key of client {id}, which a restore does not need; update \
+                 it with `difato cluster save-keys`"
+            ));
+        }
         return Ok(());
     };
     Err(bad_input(format!(

@@ -46,6 +46,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
         }
     }
     backup.complete(saved.as_ref(), None)?;
+    backup.settings().weaker_defaults().iter().for_each(|warning| output::eprint(warning));
     let archive = &mut backup.archive;
     let time = now();
     check_clock(archive, time).map_err(|why| refused(&why))?;

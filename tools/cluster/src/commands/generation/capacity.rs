@@ -1,8 +1,6 @@
 //! Compares the capacity with the machines of a plan (U11). Their offers go in. The first settings
 //! of a cluster that has never run come out, and warnings.
 
-use std::path::PathBuf;
-
 use anyhow::Result;
 use cluster_folder::admin::Admin;
 use cluster_folder::cluster_text::ClusterText;
@@ -18,20 +16,9 @@ use crate::remote::ssh;
 use crate::session::Operator;
 
 /// An offer without its room is of release 0.3, or a tool has dropped that comment from its file.
-/// Only the operator can tell which, so the cluster must not lose its capacity for it.
-pub(super) fn check_files(admin: &Admin, files: &[PathBuf], offers: &[Offer]) -> Result<()> {
-    let Some((file, _)) = files.iter().zip(offers).find(|(_, offer)| offer.room.is_none()) else {
-        return Ok(());
-    };
-    if ClusterText::load(&admin.paths)?.first_settings()?.is_none() {
-        return Ok(());
-    }
-    Err(bad_input(format!(
-        "{} lacks its last line, a comment on the host's memory; copy the file unchanged, or \
-         upgrade that host if it runs release 0.3",
-        file.display()
-    )))
-}
+/// Only the operator can tell which.
+const OR_REWRITTEN: &str =
+    "if an offer has only lost its last line, a comment, plan again with an unchanged copy";
 
 /// Fits the `settings` of a cluster that has never run to its machines.
 pub(super) fn choose(settings: &mut ClusterText, offers: &[Offer], is_vm: bool) -> Result<()> {
@@ -43,13 +30,14 @@ pub(super) fn choose(settings: &mut ClusterText, offers: &[Offer], is_vm: bool) 
         if !first.automatic || first.keys.is_some() {
             let lacking = if first.automatic { "encryption" } else { "capacity" };
             return Err(bad_input(format!(
-                "a host runs an earlier release, which knows no {lacking}; install this one there"
+                "a host runs an earlier release, which knows no {lacking}; install this one \
+                 there; {OR_REWRITTEN}"
             )));
         }
-        output::eprint(
+        output::eprint(&format!(
             "a host runs an earlier release, so the cluster begins without a capacity; run \
-             `difato server upgrade` after the set-up",
-        );
+             `difato server upgrade` after the set-up; {OR_REWRITTEN}"
+        ));
         return settings.replace_first_settings(None);
     };
     if first.automatic {
@@ -91,7 +79,7 @@ pub(super) fn warn(
         let Some(room) = offer.room.filter(|room| u64::from(room.level) >= level) else {
             return Err(bad_input(format!(
                 "{name} has an earlier release, which cannot load this cluster's state; install \
-                 this one there first"
+                 this one there first; {OR_REWRITTEN}"
             )));
         };
         room.warning(&name, capacity, (&file.new, is_vm)).inspect(|it| output::eprint(it));

@@ -40,7 +40,7 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
         lost_folder::open(&args.dir, saved.as_ref(), backup.as_deref(), args.older_clients)?;
     admin.check_owner()?;
     let servers = args.machines.as_deref().map(|words| servers(&admin, words)).transpose()?;
-    let closed = restoring::block_spaces(&admin, backup.as_ref())?;
+    let closed = restoring::closed_spaces(&admin, backup.as_ref())?;
     closed.lines().for_each(say);
     let file = match unfinished(&admin, servers.as_deref(), args)? {
         Some(file) => file,
@@ -48,6 +48,9 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
             plan(&admin, servers.as_ref().unwrap_or(&admin.cluster.servers), backup.as_ref(), args)?
         }
     };
+    // The hosts refuse a backup that is not that of an unfinished plan.
+    let planned = backup.as_ref().filter(|it| file.plan().origin == Origin::Backup(it.digest()));
+    restoring::block_spaces(&admin, planned)?;
     carry_out(&admin, &file, backup.as_deref(), args).map_err(|error| {
         anyhow!(
             "the change is unfinished: {error:#}; correct that, and run the command again; if a \

@@ -15,7 +15,7 @@ use cluster_folder::state::backup::Backup;
 use cluster_folder::state::loaded::LoadedBackup;
 use cluster_folder::{Folder, clients, server_settings, state};
 use protocol::generation::{Origin, Plan, PlannedServer, SignedPlan, seal};
-use shared_registers::cluster::{Cluster, decode};
+use shared_registers::cluster::{Cluster, decode, marks};
 use shared_registers::crypto::PublicKey;
 use shared_registers::limits::MAX_SERVERS;
 
@@ -40,11 +40,11 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let admin =
         lost_folder::open(&args.dir, saved.as_ref(), backup.as_deref(), args.older_clients)?;
     Folder::become_owner(&args.dir)?;
-    let closed = restoring::block_spaces(&admin, backup.as_ref())?;
+    let closed = restoring::closed_spaces(&admin, backup.as_ref())?;
     sealing::check_replaceable(&admin, backup.is_some())?;
-    capacity::check_files(&admin, &args.offers, &offers)?;
     let file = make(&admin, &offers, backup.as_ref(), args.older_clients)?;
     let description = restored + &closed + &describe(&file, &admin, &offers);
+    restoring::block_spaces(&admin, backup.as_ref())?;
     let path = plan_path(&admin.paths);
     match PlanFile::read(&path) {
         // Hosts may wait with it already.
@@ -98,6 +98,10 @@ pub(super) fn make(
         Some(backup) => (Origin::Backup(backup.digest()), settings_of(admin, backup)?),
         None => (origin(admin, offers, &staying)?, ClusterText::load(&admin.paths)?),
     };
+    settings.check_marks(&admin.paths)?;
+    if backup.is_some() {
+        settings.weaker_defaults().iter().for_each(|warning| output::eprint(warning));
+    }
     let list = clients::signed_list(&admin.paths)?;
     let newest = present_servers(offers).map(|it| it.client_list).max().unwrap_or(0);
     let advice = "has a newer client list than this folder; run `difato client apply` here with \
@@ -126,7 +130,7 @@ pub(super) fn make(
         publics: publics(admin, offers, backup, &list.first_signer)?,
         clients: list.text,
         settings: decode(settings.as_bytes()).map_err(bad_input)?,
-        always_sync_first: server_settings::always_syncs_first(&admin.paths),
+        always_sync_first: syncs_first(admin, backup),
         server_settings,
     };
     let server = |Offer { key, trusted, payload, .. }: &Offer| PlannedServer {
@@ -145,6 +149,13 @@ pub(super) fn make(
     addresses::warnings(&file.new.servers).iter().for_each(|warning| output::eprint(warning));
     capacity::warn(admin, &file, offers, facts)?;
     Ok(file)
+}
+
+/// The folder's line decides. Without one, the backup counts too.
+fn syncs_first(admin: &Admin, backup: Option<&Backup>) -> bool {
+    let has_no_line = marks::lacks_key(&admin.paths.server_toml(), "always_sync_first");
+    server_settings::always_syncs_first(&admin.paths)
+        || (has_no_line && backup.is_some_and(|it| it.archive.header.always_sync_first))
 }
 
 fn present_servers(offers: &[Offer]) -> impl Iterator<Item = &PresentServer> {

@@ -28,13 +28,17 @@ pub(super) fn load(
     LoadedBackup::new(backup)
 }
 
-/// Blocks the backup's spaces that the folder has no key for. Returns lines that name them.
-pub(super) fn block_spaces(admin: &Admin, backup: Option<&LoadedBackup>) -> Result<String> {
+/// Lines that name the backup's spaces that the folder has no key for. Nothing is changed.
+pub(super) fn closed_spaces(admin: &Admin, backup: Option<&LoadedBackup>) -> Result<String> {
     let Some(backup) = backup else { return Ok(String::new()) };
     let dir = admin.paths.dir();
     if first_id(&backup.settings().cluster()?) != first_id(&admin.cluster) {
         return Err(bad_input(format!("the backup is of another cluster than {}", dir.display())));
     }
-    admin.lock()?.expect_spaces(&backup.facts.encrypted)?;
     Ok(ClosedSpaces::find(&admin.paths, &backup.facts.encrypted)?.describe(dir))
+}
+
+/// Blocks those spaces. Call it only when the plan has passed all checks, and is confirmed.
+pub(super) fn block_spaces(admin: &Admin, backup: Option<&LoadedBackup>) -> Result<()> {
+    backup.map_or(Ok(()), |backup| admin.lock()?.expect_spaces(&backup.facts.encrypted))
 }
