@@ -132,6 +132,11 @@ def read(world: World, machine: Machine, client: int, name: str) -> None:
         result.expect(not result.ok and not result.stdout, "a client reads without the right")
         return
     result = insist(world, machine, line, name)
+    is_outdated = isinstance(machine, ClientMachine) and machine.is_outdated
+    if is_outdated and "clients.toml" in result.stderr:
+        # A secret of a new or rotated client has stayed closed, with a warning.
+        machine.must(f"cp {world.operator.folder}/clients.toml {machine.folder}")
+        result = machine.must(line)
     found = {entry["key"]: entry.get("value") for entry in result.objects()}
     expected = space.seen_by(client)
     result.expect(found == expected, f"a space differs from its answered writes\n{expected}")
