@@ -20,7 +20,7 @@ once() {
 
 # Prints each step with the comment above its function.
 list_steps() {
-    awk -F '[(]' '/^step_/ {name = substr($1, 6); gsub("_", "-", name); printf "%-15s%s\n", name, text}
+    awk -F '[(]' '/^step_/ {name = substr($1, 6); gsub("_", "-", name); printf "%-17s%s\n", name, text}
         {text = substr($0, 3)}' .ci/steps.sh
 }
 
@@ -30,7 +30,7 @@ run() {
         say "$(list_steps | sed -n "s/^$step  */$step: /p")"
         began=$SECONDS
         "step_${step//-/_}"
-        printf '%-15s began at %6s, took %6s\n' "$step" "$(minutes "$began")" \
+        printf '%-17s began at %6s, took %6s\n' "$step" "$(minutes "$began")" \
             "$(minutes $((SECONDS - began)))" | tee -a "$durations"
     done
 }
