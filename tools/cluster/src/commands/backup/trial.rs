@@ -77,7 +77,9 @@ mod tests {
 
     #[test]
     fn a_state_that_does_not_fit_is_not_loaded_and_the_files_are_still_checked() {
-        let folder = testing::processes::Folder::made(1, 1, |_| {});
+        let folder = testing::processes::Folder::made(1, 1, |cluster| {
+            cluster.application = coordination::NAME.to_owned();
+        });
         let paths = folder.paths();
         let header = json!({
             "taken_us": 1, "may_be_stale": false, "guests": "process", "owner": "coordination",
