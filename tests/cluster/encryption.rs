@@ -3,6 +3,7 @@
 //! The scenarios of the commands, the library, the coordinator and the chat also run in encrypted
 //! spaces. Those tests are next to the plain ones, and have `encrypted` in their names.
 
+mod advice;
 mod backups;
 mod bundles;
 mod comparisons;

@@ -179,4 +179,4 @@ impl KeyFile {
 /// How a client gets the right file.
 pub(crate) const GET_IT: &str = "get it with `difato client export` on the operator's machine; if \
      that lacks it too, give `difato cluster restore-keys` the saved keys, or the file of a client \
-     that has it";
+     that has it (NAME.next if that client has switched, else NAME.key)";

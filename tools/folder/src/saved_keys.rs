@@ -249,6 +249,11 @@ impl SavedKeys {
         folder.take_clients_of(self)
     }
 
+    /// Makes this the file that the folder's messages name.
+    pub(crate) fn note_in(&self, folder: &LockedFolder) -> Result<()> {
+        folder::write_toml(&folder.paths, &Note::path(&folder.paths), &self.note())
+    }
+
     fn note(&self) -> Note {
         // A pipe has no name that lasts.
         let file = if self.path.is_file() { &self.path } else { Path::new(USUAL_NAME) };
@@ -306,10 +311,13 @@ impl Folder {
 
     /// Whether the clients, the generation or the keys of spaces have changed since the keys were saved.
     pub fn saved_keys_are_outdated(&self) -> bool {
+        Note::load(&self.paths).is_some_and(|saved| self.has_changed_since(&saved))
+    }
+
+    fn has_changed_since(&self, saved: &Note) -> bool {
         let version = directory::load(&self.paths).unwrap_or_default().version;
-        let Some(saved) = Note::load(&self.paths) else { return false };
         let all = &saved.space_keys | &ids(&SpaceKeys::read(&self.paths).unwrap_or_default());
-        saved != Note::new(saved.file.as_ref(), &self.cluster, version, all)
+        *saved != Note::new(saved.file.as_ref(), &self.cluster, version, all)
     }
 }
 
@@ -365,7 +373,7 @@ impl LockedFolder {
             )));
         }
         saved.write(&form)?;
-        folder::write_toml(paths, &Note::path(paths), &saved.note())?;
+        saved.note_in(self)?;
         (self.misplaced_keys().iter().try_for_each(|name| steps::remove(&paths.dir().join(name))))
             .and_then(|()| steps::sync(&paths.keys()))
             .map_err(|error| cannot_replace(&paths.keys(), error))?;

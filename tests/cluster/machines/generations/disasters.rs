@@ -196,6 +196,7 @@ fn a_bundle_from_before_the_set_up_gets_advice_that_helps() {
     let fleet = Fleet::new();
     fleet.init("--machines $M0,$M1,$M2 --encrypted");
     let said = fleet.try_run("difato client export --dir c --id 1 >early");
+    assert!(said.stderr.contains("if this cluster's servers do not run yet"), "{said}");
     assert!(said.stderr.contains("export this bundle again afterwards"), "{said}");
     fleet.run("difato client install early --dir client");
     fleet.change("");

@@ -92,9 +92,12 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     operator_folder::remind(&args.folder.dir);
     let encrypted = key_file::spaces(&folder.paths);
     if !encrypted.is_empty() && !matches!(change, Change::Add(_)) {
+        let dir = quote_path(&args.folder.dir);
+        let encrypt = format!("difato space encrypt NAME --dir {dir} --client 0");
         output::eprint(&format!(
             "if a client's files were stolen, the thief also has the keys of its encrypted spaces; \
-             replace each with `difato space encrypt NAME --client 0` (this folder has {})",
+             for each, run `{encrypt} --prepare`, export its clients again, and run `{encrypt}` \
+             (this folder has {})",
             encrypted.join(", ")
         ));
     }

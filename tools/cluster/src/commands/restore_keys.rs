@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use cluster_folder::saved_keys::{PutBack, put_back};
+use cluster_folder::shell::quote_path;
 use cluster_folder::space_keys::SpaceKeys;
 use shared_registers::cluster::Paths;
 
@@ -44,14 +45,33 @@ pub fn run(args: &RestoreKeysArgs) -> Result<()> {
         count => format!("Put {count} key files into {at}."),
     })?;
     displaced.iter().try_for_each(|text| output::print(text))?;
+    if let Some(advice) = next_key_advice(args, names.is_empty()) {
+        output::print(&advice)?;
+    }
     let spaces = SpaceKeys::read(&Paths::new(&args.dir))?;
     for blocked in spaces.present().filter(|it| it.key.is_none()) {
         output::eprint(&format!(
             "{at} still lacks the key {} of the space {:?}; run this again with newer saved keys, \
-             or with the file of a client that has it",
+             or with the file of a client that has it (NAME.next if that client has switched, else \
+             NAME.key)",
             blocked.id, blocked.space
         ));
     }
     operator_folder::remind(&args.dir);
     Ok(())
+}
+
+/// A client that switches leaves the old key in `NAME.key`.
+fn next_key_advice(args: &RestoreKeysArgs, was_useless: bool) -> Option<String> {
+    args.file.extension().filter(|it| *it == "key")?;
+    let next = args.file.with_extension("next");
+    let cause = "If the space has switched to a prepared key, a client has that";
+    if !next.exists() {
+        return was_useless.then(|| format!("{cause} in keys/spaces/NAME.next; name that file."));
+    }
+    Some(format!(
+        "{cause} in another file:\n  difato cluster restore-keys --dir {} {}",
+        quote_path(&args.dir),
+        quote_path(&next)
+    ))
 }

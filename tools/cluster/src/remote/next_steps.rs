@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use cluster_folder::Folder;
 use cluster_folder::saved_keys::USUAL_NAME;
 use cluster_folder::server_settings::with_wall_vm;
 use cluster_folder::shell::{quote, quote_path};
@@ -60,11 +61,17 @@ pub(crate) fn export_servers(dir: &Path, cluster: &Cluster) -> String {
 }
 
 pub(crate) fn after_set_up(dir: &Path, cluster: &Cluster) -> String {
-    let keys = if cluster.admin_key().is_some() { "admin key" } else { "servers' keys" };
+    let step = if cluster.admin_key().is_none() {
+        "Put the servers' keys away, in the one file that you keep for a disaster"
+    } else if Paths::new(dir).keys().join("admin.key").exists() {
+        "Put the admin key away, in the one file that you keep for a disaster"
+    } else {
+        "Fetch the file with your saved keys, which has the admin key, and update it"
+    };
+    let file = Folder::open(dir).ok().and_then(|folder| folder.saved_keys_path());
     format!(
-        "Put the {keys} away, in the one file that you keep for a disaster:\n  {}\n\
-         Give each client's machine a key of its own:\n  {}",
-        save_keys(dir, Path::new(USUAL_NAME)),
+        "{step}:\n  {}\nGive each client's machine a key of its own:\n  {}",
+        save_keys(dir, &file.unwrap_or(USUAL_NAME.into())),
         export_client(dir, cluster)
     )
 }

@@ -56,6 +56,9 @@ pub fn put_back(dir: &Path, file: &Path, with_offline: bool) -> Result<PutBack> 
             saved.write_lost(&folder, with_offline)?;
             saved.complete(&mut folder)?;
             derive_operator_key(&folder)?;
+            if folder.saved_keys_are_outdated() && !folder.has_changed_since(&saved.note()) {
+                saved.note_in(&folder)?;
+            }
         }
     }
     let mut after = key_files(&paths);

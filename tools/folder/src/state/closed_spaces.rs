@@ -45,7 +45,8 @@ impl ClosedSpaces {
         if !self.without_key.is_empty() {
             text += &format!(
                 "No key here opens {}, so clients are blocked there.\n\
-                 Fetch the newest saved keys, or a client's file from keys/spaces, and give that \
+                 Fetch the newest saved keys, or a client's file from keys/spaces (NAME.next if \
+                 that client has switched, else NAME.key), and give that \
                  to:\n  difato cluster restore-keys --dir {dir} {USUAL_NAME}\n",
                 name_spaces(&self.without_key)
             );

@@ -86,6 +86,7 @@ pub fn create_with_keys(
         if let Some(saved) = saved {
             add_servers_keys(&folder, saved)?;
             saved.complete(&mut folder)?;
+            saved.note_in(&folder)?;
         }
         folder.remove_fixed_keys()
     })

@@ -40,9 +40,12 @@ pub(super) fn lacking(folder: &Folder) -> Result<Vec<&'static str>> {
     let Folder { paths, cluster } = folder;
     let settings = ServerSettings::load(paths)?;
     let wants_tags = settings.record_tags || !has_key(paths, "record_tags");
+    // A server that does not run in this folder makes its tags at its next start.
+    let gets_tags = |id| settings.record_tags && !Folder::host_runs(paths, id);
+    let lacks_tags = |id| !paths.tags(id).exists() && !gets_tags(id);
     let all = [
         ("max_payload_bytes", has_low_payload(cluster)),
-        ("record_tags", wants_tags && folder.servers().any(|id| !paths.tags(id).exists())),
+        ("record_tags", wants_tags && folder.servers().any(lacks_tags)),
         ("wall", settings.isolation.is_none() && can_get_sandbox(folder)),
     ];
     Ok(all.into_iter().filter_map(|(name, lacks)| lacks.then_some(name)).collect())

@@ -40,8 +40,8 @@ pub(super) fn export(args: &ExportArgs) -> Result<()> {
     }
     if Folder::open(&args.dir).is_ok_and(|it| awaits_set_up(&it)) {
         output::eprint(
-            "this cluster is not set up yet, and the set-up gives it a new id; export this bundle \
-             again afterwards",
+            "if this cluster's servers do not run yet, their set-up may give it a new id; in that \
+             case, export this bundle again afterwards",
         );
     }
     let Some(machine) = &args.to else {
