@@ -100,7 +100,7 @@ impl Driver {
         let mut result = pin!(unconstrained(result));
         let result = poll_fn(|context| {
             let is_open = own.upgrade().is_some_and(|call| call.poll_as_caller(context));
-            if is_open && (!self.transport.turns.is_free() || self.switching.has_late_calls()) {
+            if is_open && (self.transport.is_blocked() || self.switching.has_late_calls()) {
                 self.hand_over_calls();
             }
             result.as_mut().poll(context)

@@ -262,6 +262,11 @@ impl Transport {
         self.invoke(payload).await
     }
 
+    /// Whether a request would have to wait for another one, at the gate or for a place in flight.
+    pub(crate) fn is_blocked(&self) -> bool {
+        !self.turns.is_free() || self.places.available_permits() == 0
+    }
+
     /// Whether at least half of the places in flight are taken.
     pub(crate) fn is_crowded(&self) -> bool {
         self.places.available_permits() <= self.all_places / 2

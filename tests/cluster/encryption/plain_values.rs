@@ -148,6 +148,21 @@ fn calls_that_are_not_polled_hold_up_no_other() {
 }
 
 #[test]
+fn calls_that_are_not_polled_give_their_places_in_flight_back() {
+    let cluster = builder().start();
+    let operator = User::of(&cluster);
+    runtime().block_on(async {
+        let space = operator.connect(0).space_unchecked("default");
+        let mut puts = Vec::from_iter((0..300).map(|_| space.put(key!["k"], "v").into_future()));
+        for put in &mut puts {
+            poll_immediate(tokio::task::unconstrained(put)).await.transpose().unwrap();
+        }
+        space.put(key!["k"], "last").await.unwrap();
+        assert_eq!(space.get(key!["k"]).await.unwrap().unwrap().value, "last");
+    });
+}
+
+#[test]
 fn a_program_reads_between_the_steps_of_its_import() {
     let cluster = builder().start();
     let operator = User::of(&cluster);
