@@ -13,6 +13,7 @@ use shared_registers::cluster::{ClientKeys, Cluster, decode};
 use zeroize::Zeroizing;
 
 use super::forms::{CONFIG, Files, parse};
+use crate::KeyScheme;
 use crate::kinds::Kind;
 
 /// The clients' key files among these, with their names and ids.
@@ -27,7 +28,8 @@ pub(super) fn clients(files: &Files) -> impl Iterator<Item = (&String, u32, Clie
 /// have replaced for good.
 pub(super) fn essentials(files: &Files, cluster: &Cluster) -> Result<Files> {
     let mut short = files.clone();
-    for (name, _, mut keys) in clients(files).filter(|_| cluster.keys_expire()) {
+    let keys_expire = KeyScheme::of(cluster) == KeyScheme::Expiring;
+    for (name, _, mut keys) in clients(files).filter(|_| keys_expire) {
         keys.replies.clear();
         if !cluster.plan().is_empty() {
             keys.orders.clear();

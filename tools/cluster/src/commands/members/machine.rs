@@ -10,7 +10,7 @@ use cluster_folder::clients::install::check_keys;
 use cluster_folder::files::cannot_replace;
 use cluster_folder::shell::quote_path;
 use cluster_folder::space_keys::SpaceKeys;
-use cluster_folder::{Folder, clients};
+use cluster_folder::{Folder, KeyScheme, clients};
 use coordination_client::key_file::{self, KeyFile};
 use nix::unistd::{Uid, User};
 use shared_registers::cluster::Paths;
@@ -57,7 +57,7 @@ pub(super) fn export(args: &ExportArgs) -> Result<()> {
 fn awaits_set_up(folder: &Folder) -> bool {
     let mut servers = folder.cluster.servers.iter();
     let is_trial = servers.all(|it| is_local(&it.trusted) && it.trusted.ip() != it.payload.ip());
-    folder.has_never_run() && folder.cluster.keys_expire() && !is_trial
+    folder.has_never_run() && KeyScheme::of(&folder.cluster) == KeyScheme::Expiring && !is_trial
 }
 
 pub(super) fn install(args: &InstallArgs) -> Result<()> {
