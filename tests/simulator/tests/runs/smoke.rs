@@ -278,6 +278,6 @@ fn encrypted_spaces_pass_and_meet_each_rare_event() {
         assert!(report.failures.is_empty(), "--encryption --seed {seed}: {:?}", report.failures);
         events.extend(report.faults.into_keys());
     }
-    // Nine lies, a stale verdict, a grant, and the two things that hold up a conversion.
-    assert_eq!(events.len(), 13, "{events:?}");
+    // Nine lies, a stale verdict, a grant, two things that hold up a conversion, and two of a hold.
+    assert_eq!(events.len(), 15, "{events:?}");
 }
