@@ -56,9 +56,9 @@ commands_under() {
         here && code {print; found = 1} /^```(sh machines|crontab)$/ {code = 1} END {exit !found}' "$top"/docs/*.md
 }
 
-# Runs a command until it succeeds. After 60 s it fails, with the command's last output.
+# Runs a command until it succeeds. After $patience or 60 seconds it fails, with the last output.
 await() {
-    local output deadline=$((SECONDS + 60))
+    local output deadline=$((SECONDS + ${patience:-60}))
     until output=$("$@" 2>&1); do
         [[ $SECONDS -lt $deadline ]] || { printf 'waited in vain for %s:\n%s\n' "$*" "$output" >&2; return 1; }
         sleep 0.2

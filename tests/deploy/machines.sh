@@ -2,10 +2,11 @@
 # Machines with systemd and sshd: containers of systemd-nspawn on the bridge `lan`. Each has an
 # overlay of the Debian in $debian as its disk, and the account `user` with sudo. Only the operator's
 # `user` has the private ssh key.
-# shellcheck disable=SC2154 # lib.sh and the test set $work and $debian
+# shellcheck disable=SC2154 # lib.sh and the test set $work, $debian and $package
 
 declare -A addresses=([server0]=10.0.0.1 [server1]=10.0.0.2 [server2]=10.0.0.3 [app]=10.0.0.4
-    [operator]=10.0.0.5 [server3]=10.0.0.8 [server4]=10.0.0.9)
+    [operator]=10.0.0.5 [server3]=10.0.0.8 [server4]=10.0.0.9
+    [etcd0]=10.0.0.11 [etcd1]=10.0.0.12 [etcd2]=10.0.0.13)
 # The process id of the loop that runs each machine.
 declare -A power=()
 
@@ -92,15 +93,30 @@ is_booted() {
         as_root "$1" /lib/systemd/systemd-networkd-wait-online --timeout 1
 }
 
+boot_of() { as_root "$1" cat /proc/sys/kernel/random/boot_id; }
+has_rebooted() { is_booted "$1" && [[ $(boot_of "$1") != "$2" ]]; }
+reboot_machine() {
+    local boot
+    boot=$(boot_of "$1")
+    as_root "$1" systemctl --no-block reboot || true # The reboot may end this command.
+    await has_rebooted "$1" "$boot"
+}
+
 # Runs the shell commands $1 as the operator, in the home folder. A failure or a time-out ends them.
 operator() {
     as_root operator runuser --user user -- env PATH=/usr/bin timeout 240 \
         bash -c "$(declare -f difato); set -euo pipefail; cd; $1"
 }
 
+# usage: page HEADING [FIRST]   Runs that section's commands as the operator, after those in FIRST.
+page() {
+    local commands
+    commands=$(commands_under "$1") && operator "${2:-:}; $commands"
+}
+
 # In the operator's shell, a command that asks gets a terminal, and the answer yes.
 difato() {
-    if [[ $* == 'cluster change'* && $* != *--yes* ]]; then
+    if [[ $* =~ ^(cluster change|etcd take-over|etcd hand-back) && $* != *--yes* ]]; then
         script -qec "difato ${*@Q}" /dev/null <<<y
     else
         command difato "$@"
@@ -110,12 +126,20 @@ difato() {
 # Copies the file $1 to the operator's home folder, with the name $2.
 give_operator() { as_root operator runuser --user user -- sh -c "cat >~/$2" <"$1"; }
 
+# Boots these machines, and the operator's with the package installed.
+begin() {
+    new_machines operator "$@"
+    give_operator "$package" difato.deb
+    expect 'Setting up difato' operator 'sudo apt install -y ./difato.deb'
+}
+
 show_logs() {
     local name
-    for name in server{0..4} app; do
+    for name in server{0..4} app etcd{0..2} operator; do
         [[ -n ${power[$name]:-} ]] || continue
         echo "--- $name"
         tail -n 5 "$work/$name.log"
-        as_root "$name" journalctl --no-pager --lines 40 --unit 'difato-*' --unit 'old-*' --unit etcd
+        as_root "$name" journalctl --no-pager --lines 40 --unit 'difato-*' --unit 'old-*' --unit etcd \
+            --unit patroni --unit writers
     done >&2 || true
 }
