@@ -61,6 +61,14 @@ fn delay(cluster: &Cluster, role: &str, call: &str, ms: u32) {
     fs::rename(new, file).unwrap();
 }
 
+/// The lines in which the guests log such a vote. Each ends with the term.
+fn votes_against_sequencers(cluster: &Cluster) -> Vec<String> {
+    let logs: String =
+        cluster.ids().map(|id| cluster.folder.log(&format!("{GUEST}-{id}"))).collect();
+    let votes = logs.lines().filter(|line| line.contains("voting to replace sequencer"));
+    votes.map(str::to_owned).collect()
+}
+
 #[test]
 fn slow_syncs_and_syncs_that_hang_name_the_disk() {
     let cluster = start(Builder::new(DIFATO).set("durability", "\"disk\""));
@@ -101,17 +109,20 @@ fn p9_with_slow_syncs_on_all_servers_writes_succeed_a_lock_holds_and_the_terms_s
         delay(&cluster, HOST, call, SLOW_MS);
     }
     let put = || folder.command("put", &["key", "value"]).done();
-    let changes = || {
-        let logs = cluster.ids().map(|id| folder.log(&format!("{GUEST}-{id}")));
-        logs.map(|log| log.matches("voting to replace sequencer").count()).sum::<usize>()
-    };
     put();
-    let settled = changes();
+    let early_votes = votes_against_sequencers(&cluster);
     // Each takes several syncs, so together they outlast the lease.
     for _ in 0..2 {
         put();
     }
-    assert_eq!(changes(), settled, "{}", folder.log("guest-replica-0"));
+    // One server may have left its term alone when the disks became slow. By U1, the others
+    // follow it half a minute later. No other vote may come.
+    for vote in votes_against_sequencers(&cluster) {
+        let term = vote.rsplit(' ').next().unwrap();
+        let follows = vote.contains("some server has left its term")
+            && early_votes.iter().any(|early| early.ends_with(term));
+        assert!(follows || early_votes.contains(&vote), "{vote}");
+    }
     assert!(!holder.has_ended(), "{}", holder.stderr());
     await_verdict(folder, "this cluster orders requests");
     for call in [BACKGROUND, INLINE] {
