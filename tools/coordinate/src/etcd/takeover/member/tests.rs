@@ -1,0 +1,89 @@
+//! `tests/deploy/etcd-units` tests the steps that need systemd.
+
+use super::effective::Effective;
+use super::{front_end, variables};
+use crate::etcd::takeover::types::FrontEnd;
+
+fn read(arguments: &str, variables: &str) -> anyhow::Result<Effective> {
+    let words = |text: &str| Vec::from_iter(text.split_whitespace().map(String::from));
+    let mut settings = Effective::from_words(&words(arguments), &words(variables))?;
+    settings.complete()?;
+    Ok(settings)
+}
+
+#[test]
+fn flags_and_variables_are_read_as_etcd_reads_them() {
+    let flags = "-name a --pre-vote --name=b=c --enable-v2=false --discovery-password secret";
+    let variables = "ETCD_MAX_TXN_OPS=7 ETCD_bcrypt_cost=5 WAL_DIR=/x ETCD_VERSION=3 ETCD_PROXY=";
+    let pairs = read(flags, variables).unwrap().into_pairs();
+    let lines = Vec::from_iter(pairs.iter().map(|(name, value)| format!("{name} {value}")));
+    let expected = [
+        "advertise-client-urls http://localhost:2379",
+        "data-dir b=c.etcd",
+        "enable-v2 false",
+        "listen-client-urls http://localhost:2379",
+        "max-txn-ops 7",
+        "name b=c",
+        "pre-vote true",
+    ];
+    assert_eq!(lines, expected);
+}
+
+#[test]
+fn a_key_in_the_wrong_section_has_no_effect() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let text = "trusted-ca-file: /ignored\r\nwatch-progress-notify-interval: 2000000000\r\n\
+                client-transport-security: {key-file: /a, allowed-cn: [x, y], name: z}\r\n\
+                peer-transport-security: {key-file: /b}\r\n";
+    std::fs::write(&file, text).unwrap();
+    let mut settings = Effective::from_file(file.path()).unwrap();
+    assert_eq!(settings.get("trusted-ca-file"), None);
+    assert_eq!(settings.name(), "default");
+    assert_eq!(settings.get("key-file"), Some("/a"));
+    assert_eq!(settings.get("peer-key-file"), Some("/b"));
+    assert_eq!(settings.get("client-cert-allowed-cn"), Some("x,y"));
+    // Without https://, etcd ignores the settings for TLS, which a front end would refuse.
+    settings.complete().unwrap();
+    assert_eq!(variables::check(&settings).unwrap(), [""; 0]);
+}
+
+#[test]
+fn what_a_front_end_cannot_serve_is_refused() {
+    for (flags, cause) in [
+        ("grpc-proxy start", "not a member"),
+        ("--proxy on", "proxy"),
+        ("--enable-v2", "v2 API"),
+        ("--auth-token jwt,priv-key=k", "JWT"),
+        ("--force-new-cluster", "other members"),
+        ("--from-the-future=1", "unknown flag --from-the-future;"),
+        ("--listen-client-urls https://127.0.0.1:2379 --auto-tls", "--auto-tls"),
+        ("--listen-client-urls http://0.0.0.0:2379", "TLS beyond loopback"),
+        ("--listen-client-urls unix://etcd:0", "Unix sockets"),
+        ("--listen-metrics-urls http://127.0.0.1:81", "below 1024"),
+        (
+            "-listen-client-urls https://127.0.0.1:2379 -cert-file /dev/null -key-file /dev/null",
+            "PEM",
+        ),
+    ] {
+        let why = read(flags, "").and_then(|it| variables::check(&it)).unwrap_err().to_string();
+        assert!(why.contains(cause) && why.contains("moving-from-etcd.md"), "{flags}: {why}");
+    }
+}
+
+#[test]
+fn the_front_end_gets_copies_and_keeps_its_flags() {
+    let settings = read(r#"--listen-client-urls https://127.0.0.1:2379 --key-file /a"\b"#, "");
+    let front_end = FrontEnd { space: "k8s".into(), requires_auth: true };
+    let text = variables::text(&settings.unwrap(), &front_end);
+    assert!(text.contains(r#"TAKEN_OVER_ARGS="--space=k8s --require-auth""#), "{text}");
+    assert!(text.contains(r#"ORIGINAL_KEY_FILE="/a\"\\b""#), "{text}");
+    assert!(text.contains(r#"ETCD_KEY_FILE="/run/difato-etcd-certificates/key.pem""#), "{text}");
+}
+
+#[test]
+fn leftovers_of_an_attempt_by_hand_are_found() {
+    let overriding = front_end::overriding;
+    assert_eq!(overriding(" #ETCD_NAME=a\r\nDAEMON_ARGS=\"--memory-budget 1GiB\"\n"), None);
+    assert_eq!(overriding("\tETCD_KEY_FILE = /a"), Some("ETCD_KEY_FILE"));
+    assert_eq!(overriding("DAEMON_ARGS='--memory-budget=1GiB \\\n --space x'"), Some("--space"));
+}

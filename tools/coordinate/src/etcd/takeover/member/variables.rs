@@ -1,0 +1,118 @@
+//! etcd's settings go in, and the variables of a front end in its place come out. They are checked
+//! by the code that starts a front end.
+
+use std::fs;
+use std::net::ToSocketAddrs;
+
+use anyhow::{Error, Result};
+use coordination_client::ETCD_SPACE;
+use coordination_etcd::{Address, Ports};
+
+use super::certificates::{self, ORIGINAL};
+use super::effective::{Effective, LISTENERS, variable};
+use crate::etcd::flags::{self, Meaning};
+use crate::etcd::settings::Settings;
+use crate::etcd::sources::Sources;
+use crate::etcd::takeover::types::{FrontEnd, unrecognised};
+
+/// Lower ports need a privilege that the front end does not have.
+const FIRST_PLAIN_PORT: u16 = 1024;
+/// The file has been read, and the others become options of the space.
+const NOT_PASSED: [&str; 5] = [
+    "config-file",
+    "auto-compaction-mode",
+    "auto-compaction-retention",
+    "max-request-bytes",
+    "quota-backend-bytes",
+];
+const HEADER: &str = "\
+# The settings of the etcd that `difato etcd take-over` has replaced. Those in etcd.conf override
+# them. The unit difato-etcd-certificates keeps copies of the ORIGINAL files for the front end.
+";
+
+/// The flags that mean something to a front end, with their values.
+fn passed(settings: &Effective) -> Vec<(&'static str, String)> {
+    // In Go, 0.0.0.0 also takes connections over IPv6.
+    let has_both = fs::read("/proc/sys/net/ipv6/bindv6only").is_ok_and(|it| it == b"0\n");
+    let names = flags::all().filter(|flag| flag.meaning != Meaning::Ignored).map(|flag| flag.name);
+    let with_value = |name| match settings.get(name)? {
+        urls if has_both && LISTENERS.contains(&name) => {
+            Some((name, urls.replace("//0.0.0.0:", "//[::]:")))
+        }
+        value => Some((name, value.into())),
+    };
+    names.filter(|name| !NOT_PASSED.contains(name)).filter_map(with_value).collect()
+}
+
+/// The text of an `EnvironmentFile` of systemd.
+pub(super) fn text(settings: &Effective, front_end: &FrontEnd) -> String {
+    let mut words = Vec::new();
+    if front_end.space != ETCD_SPACE {
+        words.push(format!("--space={}", front_end.space));
+    }
+    if front_end.requires_auth {
+        words.push("--require-auth".into());
+    }
+    let mut text = HEADER.to_string() + &line("TAKEN_OVER_ARGS", &words.join(" "));
+    for (name, value) in passed(settings) {
+        if certificates::FLAGS.contains(&name) {
+            text += &line(&variable(ORIGINAL, name), &value);
+            text += &line(&variable("ETCD", name), &certificates::copy_of(name));
+        } else {
+            text += &line(&variable("ETCD", name), &value);
+        }
+    }
+    text
+}
+
+fn line(name: &str, value: &str) -> String {
+    format!("{name}=\"{}\"\n", value.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+/// Refuses settings with which a front end would not start. Returns sentences for the plan.
+pub(super) fn check(settings: &Effective) -> Result<Vec<String>> {
+    for name in LISTENERS {
+        for url in settings.urls(name) {
+            if let Some(why) = obstacle(&url, name == "listen-metrics-urls") {
+                return Err(unrecognised(format!("etcd listens on {url}, but {why}")));
+            }
+        }
+    }
+    let notes = try_out(settings).map_err(|why| {
+        unrecognised(format!("a front end would not start with etcd's settings: {why}"))
+    })?;
+    Ok(notes.iter().map(|note| format!("The front end warns: {note}.")).collect())
+}
+
+fn obstacle(url: &str, is_for_metrics: bool) -> Option<&'static str> {
+    let (scheme, rest) = url.split_once("://")?;
+    if scheme.starts_with("unix") {
+        return Some("a front end has no Unix sockets");
+    }
+    let address = rest.to_socket_addrs().ok()?.next()?;
+    if address.port() < FIRST_PLAIN_PORT {
+        return Some("a front end may not use a port below 1024");
+    }
+    let is_exposed = scheme == "http" && !is_for_metrics && !address.ip().is_loopback();
+    is_exposed.then_some("a front end needs TLS beyond loopback")
+}
+
+/// Loads the files for TLS, and binds each address. It takes free ports, since etcd has its own.
+fn try_out(settings: &Effective) -> Result<Vec<String>> {
+    let passed = passed(settings).into_iter();
+    let variables = passed.map(|(name, value)| (variable("ETCD", name).into(), value.into()));
+    let Settings { mut ports, tls, mut notes, .. } =
+        Settings::new(&Sources::read(&[], variables)?)?;
+    for address in ports.listen.iter_mut().chain(&mut ports.unlisted).chain(&mut ports.monitoring) {
+        *address = with_free_port(address)?;
+    }
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let _entered = runtime.enter();
+    notes.extend_from_slice(Ports::with_settings(&ports, tls.as_ref())?.warnings());
+    Ok(notes)
+}
+
+fn with_free_port(address: &Address) -> Result<Address> {
+    let url = address.to_string();
+    format!("{}0", url.trim_end_matches(|c: char| c.is_ascii_digit())).parse().map_err(Error::msg)
+}
