@@ -10,7 +10,7 @@ use cluster_tools::demo::args::{DemoArgs, LiarArgs};
 use cluster_tools::environment;
 use cluster_tools::init::args::InitArgs;
 use cluster_tools::listen::args::ListenArgs;
-use cluster_tools::members::args::ClientCommand;
+use cluster_tools::members::args::AnyClientCommand;
 use cluster_tools::members::keys::args::KeysCommand;
 use cluster_tools::monitor::args::{DashboardArgs, ExporterArgs};
 use cluster_tools::retire::args::RetireArgs;
@@ -43,9 +43,9 @@ pub(crate) enum Command {
     /// Create a cluster, run one on this machine, or change its keys and servers.
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Add, revoke, rotate or list clients, or take their keys to their machines.
+    /// Set up a client's machine, or add, revoke, rotate or list clients.
     #[command(subcommand)]
-    Client(ClientCommand),
+    Client(AnyClientCommand),
     /// Move a cluster with fixed keys to keys that expire.
     #[command(subcommand)]
     Keys(KeysCommand),
@@ -133,8 +133,12 @@ pub(crate) enum ClusterCommand {
     Change(generation::args::ChangeArgs),
     /// Switch on what this release offers, once all servers are upgraded.
     FinishUpgrade(cluster_tools::finish_upgrade::args::FinishUpgradeArgs),
+    /// Fit the capacity to the machines, unless you chose it.
+    Fit(cluster_tools::fit::FitArgs),
     /// Write the one file to keep for a disaster, and move the admin key into it.
     SaveKeys(cluster_tools::save_keys::SaveKeysArgs),
+    /// Set up the hosts' daily backups over ssh, and make one now.
+    Backups(cluster_tools::daily_backups::BackupsArgs),
     /// Put lost or damaged key files back into the operator's folder.
     RestoreKeys(cluster_tools::restore_keys::RestoreKeysArgs),
     /// Sign a plan for the hosts that `difato server prepare` has described.

@@ -77,7 +77,9 @@ fn run(command: Command) -> Result<()> {
         Command::Cluster(ClusterCommand::RestoreKeys(args)) => {
             cluster_tools::restore_keys::run(&args)
         }
+        Command::Cluster(ClusterCommand::Backups(args)) => cluster_tools::daily_backups::run(&args),
         Command::Cluster(ClusterCommand::FinishUpgrade(args)) => finish_upgrade::run(&args),
+        Command::Cluster(ClusterCommand::Fit(args)) => cluster_tools::fit::run(&args),
         Command::Cluster(ClusterCommand::Plan(args)) => generation::planning::run(&args),
         Command::Cluster(ClusterCommand::Seal(args)) => generation::sealing::run(&args),
         Command::Coordinate(command) => coordinate_tools::run(command),
@@ -100,7 +102,7 @@ fn run(command: Command) -> Result<()> {
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => backup::restore::run(&args),
         Command::Server(command) => server::run(&command),
-        Command::Client(command) => members::run(command),
+        Command::Client(command) => members::run_any(command),
         Command::Keys(command) => members::keys::run(&command),
         Command::Retire(args) => retire::run(&args),
         Command::Demo(args) => demo::run(args),

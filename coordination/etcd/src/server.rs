@@ -52,8 +52,10 @@ use self::paced::Paced;
 use self::places::Places;
 use self::ports::{Listener, Names};
 pub use self::ports::{PortSettings, Ports};
+pub(crate) use self::tls::pinned_client;
 pub use self::tls::{Tls, TlsPolicy, TlsVersion};
 use self::unsent::Unsent;
+use crate::access_log::Kind;
 use crate::context::Context;
 use crate::front::Front;
 use crate::limits::{
@@ -75,6 +77,7 @@ pub struct Server {
 struct Shared {
     front: Arc<Front>,
     names: Names,
+    tls: Option<Arc<Tls>>,
     cores: Cores,
     connections: Arc<Places>,
     calls: Arc<Semaphore>,
@@ -105,6 +108,7 @@ impl Server {
         let config = config.deadline(CLUSTER_DEADLINE).number_leases_from(leases::first_own_id()?);
         let config = config.default_lease(FOLLOWER_LEASE);
         let front = Arc::new(Front::new(&Coordination::with_config(config)?, options, settings));
+        let tls = ports.tls();
         if let Some(name) = ports.member_name {
             front.member_name.get_or_init(|| name);
         }
@@ -113,6 +117,7 @@ impl Server {
         let shared = Arc::new(Shared {
             front: front.clone(),
             names: ports.names,
+            tls,
             cores,
             connections: Places::for_programs(front.budget.connections, monitoring_ports),
             calls: Arc::new(Semaphore::new(front.budget.calls)),
@@ -150,6 +155,15 @@ impl Server {
         self.front.coordination()
     }
 
+    /// The counter of the space's policy, and whether that has authentication on. If the cluster
+    /// does not answer, these are the last that it knows.
+    pub async fn authentication(&self) -> (u64, bool) {
+        if self.front.is_encrypted().unwrap_or(false) && self.front.has_quorum() {
+            let _ = Context::own_work(self.front.clone()).info().await;
+        }
+        self.front.auth.state()
+    }
+
     /// Closes the ports, ends the streams, and answers the requests that have begun. The leases of
     /// its clients stay.
     pub async fn stop(mut self) {
@@ -157,6 +171,7 @@ impl Server {
         self.front.stopping.send_replace(true);
         // Neither a client nor the cluster may keep it from stopping.
         let _ = timeout(REQUEST_TIMEOUT, self.front.stopping.closed()).await;
+        self.front.access_log.end_intervals(Instant::now() + WARNING_INTERVAL);
         let _ = timeout(CLOSE_TIMEOUT, self.coordination().close()).await;
     }
 }
@@ -240,8 +255,13 @@ impl Shared {
                 self.serve(transport, Peer { user, ..peer }).await;
             }
             Err(why) if why.kind() == ErrorKind::InvalidData => {
-                let why = tls::describe_failure(&why);
-                self.warn(&format!("TLS with {} failed: {why}", peer.address));
+                let line =
+                    format!("TLS with {} failed: {}", peer.address, tls::describe_failure(&why));
+                if tls::refuses_certificate(&why) {
+                    self.front.access_log.note(Kind::RefusedCertificate, || line);
+                } else {
+                    self.warn(&line);
+                }
             }
             Err(_) => {}
         }

@@ -62,8 +62,11 @@ fn every_command_with_results_has_json() {
     let without_results = [
         "client export",
         "client install",
+        "client setup",
+        "client update",
         "cluster change",
         "cluster finish-upgrade",
+        "cluster fit",
         "cluster plan",
         "cluster restore-keys",
         "cluster save-keys",

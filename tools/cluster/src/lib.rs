@@ -35,8 +35,11 @@ pub mod units;
 
 pub use cluster_folder::registers;
 pub use commands::{
-    backup, demo, finish_upgrade, generation, init, listen, members, monitor, restore_keys, retire,
-    save_keys, send, server, status, trial_boot, up,
+    backup, daily_backups, demo, finish_upgrade, fit, generation, init, listen, members, monitor,
+    restore_keys, retire, save_keys, send, server, status, trial_boot, up,
 };
+pub use health::readiness::check_ready;
 pub use health::{capacity, large_limits, operator_folder, outages};
 pub use local::{load, supervisor, temp_cluster};
+pub use remote::machines;
+pub use remote::ssh::{converse, exit_code};

@@ -2,7 +2,9 @@
 
 pub(crate) mod backup;
 pub(crate) mod client;
+pub(crate) mod daily_backups;
 pub(crate) mod everywhere;
+pub mod machines;
 pub(crate) mod next_steps;
 pub(crate) mod package;
 pub(crate) mod server;

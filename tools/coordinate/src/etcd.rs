@@ -6,8 +6,9 @@
 //! | [`args`], `command_line`, `yaml` | read the command line and etcd's configuration file |
 //! | `sources` | picks one value from flags, file and variables |
 //! | `settings` | checks the values |
+//! | `users_note` | remembers for a restore that the space had users |
 //! | `wanted_space` | compares them with the space |
-//! | [`import`], `reset_root` | the subcommands |
+//! | [`import`], `reset_root`, `takeover` | the subcommands |
 
 pub mod args;
 mod command_line;
@@ -17,6 +18,8 @@ mod limits;
 mod reset_root;
 mod settings;
 mod sources;
+mod takeover;
+mod users_note;
 mod wanted_space;
 mod yaml;
 
@@ -64,8 +67,11 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     let mut hangup = signal(SignalKind::hangup()).context("cannot listen for signals")?;
     let mut settings = Settings::new(&Sources::read(&args.flags.0, env::vars_os())?)?;
     let dir = args.target.dir()?;
+    cluster_tools::fit::fit_if_due(&dir).await;
     let mut config = Config::load(&dir, args.target.client)?;
-    settings.front.requires_auth = args.require_auth;
+    let requirement = users_note::requirement(&dir)?;
+    settings.front.requires_auth = args.require_auth || requirement.is_some();
+    settings.notes.extend(requirement);
     settings.front.memory_budget = args.memory_budget.unwrap_or_else(|| machine_memory() / 2);
     allow_all_files();
     let ports = open_ports(&mut settings)?;
@@ -109,6 +115,7 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     };
     tokio::select! {
         () = advise => {}
+        () = users_note::follow(&server, &dir) => {}
         () = reload_certificates(tls, &mut hangup) => {}
         () = outages::report_with(async || server.coordination().reach().await.ok(), &dir) => {}
         () = report_liars(server.coordination()) => {}
@@ -136,6 +143,8 @@ async fn run_subcommand(args: &EtcdArgs, command: &Subcommands) -> Result<()> {
         |what: &str, flag| Err(bad_input(format!("{what} takes no --{flag}; leave it out")));
     match (command, flag) {
         (Subcommands::Moving(_), Some(flag)) => refuse("an import", flag),
+        (Subcommands::Machines(_), Some(flag)) => refuse("this command", flag),
+        (Subcommands::Machines(command), None) => takeover::run(&args.target, &args.space, command),
         (Subcommands::ResetRoot, Some(flag)) => refuse("reset-root", flag),
         (Subcommands::Moving(import::EtcdCommand::Import(import)), None) => {
             import::run(&args.target, &args.space, import).await

@@ -43,8 +43,10 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
         show(as_json, space, info).await
     };
     let work = async |service: &Coordination| match &args.command {
-        SpaceCommand::Encrypt { name, from, prepare } => {
-            NewKey::new(service.space_unchecked(name), &dir, as_json).run(*from, *prepare).await
+        SpaceCommand::Encrypt { name, from, prepare, force } => {
+            NewKey::new(service.space_unchecked(name), &dir, as_json)
+                .run(*from, *prepare, *force)
+                .await
         }
         SpaceCommand::Create { name, encrypted, plain, flags } => {
             if *plain {

@@ -3,6 +3,7 @@
 mod changes;
 pub mod install;
 pub mod list;
+pub mod receive;
 
 use std::path::PathBuf;
 

@@ -13,7 +13,9 @@
 //! | [`new_folder`], [`creation`] | a folder that appears whole; that of a new cluster |
 //! | [`cluster_text`], [`server_settings`], [`retired`] | the three files with settings |
 //! | [`kept`] | what outlasts an edit of the settings |
+//! | [`fitting`] | notes for fitting the capacity to new machines |
 //! | [`clients`] | the client list and its keys |
+//! | [`machines`], [`etcd_users`] | the client machines; whether a front end there had users |
 //! | `key_scheme`, `legacy` | which key files a cluster has; fixed keys, and their end |
 //! | [`space_keys`] | the keys of encrypted spaces |
 //! | [`key_claim`] | which process of a machine was the first to use a key |
@@ -22,6 +24,7 @@
 //! | [`admin`], [`plan_file`] | the operator's side of a change of generation |
 //! | [`host`], [`next`], `staging` | a host's side of it |
 //! | [`state`], [`registers`] | the replicated state, and backups of it |
+//! | [`daily`] | a host's daily backups |
 //! | [`files`], [`error`], [`shell`] | reading single files; errors, and the commands in them |
 
 #![forbid(unsafe_code)]
@@ -35,8 +38,11 @@ pub mod cluster_text;
 #[cfg(test)]
 mod crash_tests;
 pub mod creation;
+pub mod daily;
 pub mod error;
+pub mod etcd_users;
 pub mod files;
+pub mod fitting;
 mod folder;
 pub mod host;
 pub mod kept;
@@ -44,6 +50,7 @@ pub mod key_claim;
 mod key_scheme;
 mod kinds;
 mod legacy;
+pub mod machines;
 pub mod new_folder;
 pub mod next;
 pub mod plan_file;

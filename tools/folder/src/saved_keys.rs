@@ -37,6 +37,7 @@ use crate::cluster_text::{ClusterText, first_id};
 use crate::error::bad_input;
 use crate::files::{cannot_replace, read_text};
 use crate::kinds::{Kind, Rule};
+use crate::machines::{self, Machines};
 use crate::new_folder::add_file;
 use crate::plan_file::replaces;
 use crate::replace::replace_outside;
@@ -68,6 +69,8 @@ struct Note {
     /// The ids of the spaces' present keys, and of newer ones.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     space_keys: BTreeSet<String>,
+    /// The digest of the list of client machines.
+    machines: Option<String>,
 }
 
 fn ids(keys: &SpaceKeys) -> BTreeSet<String> {
@@ -75,12 +78,29 @@ fn ids(keys: &SpaceKeys) -> BTreeSet<String> {
     present.chain(keys.ahead().map(|it| format!("next {}", it.id))).collect()
 }
 
+fn machines_among(files: &Files) -> Machines {
+    files.get(machines::FILE).and_then(|bytes| Machines::parse(bytes).ok()).unwrap_or_default()
+}
+
 impl Note {
-    fn new(file: &Path, cluster: &Cluster, client_list: u32, space_keys: BTreeSet<String>) -> Note {
+    fn new(
+        file: &Path,
+        cluster: &Cluster,
+        client_list: u32,
+        space_keys: BTreeSet<String>,
+        machines: &Machines,
+    ) -> Note {
         let file = std::path::absolute(file).unwrap_or_default().to_string_lossy().into_owned();
         let (cluster_id, has_admin_key) =
             (hex::encode(cluster.id().0), cluster.admin_key().is_some());
-        Note { file, cluster_id, has_admin_key, client_list, space_keys }
+        Note {
+            file,
+            cluster_id,
+            has_admin_key,
+            client_list,
+            space_keys,
+            machines: machines.digest(),
+        }
     }
 
     fn path(paths: &Paths) -> PathBuf {
@@ -98,6 +118,7 @@ fn is_whole(name: &str, bytes: &[u8]) -> bool {
     match name {
         ADMIN_KEY => forms::parse::<AdminKeys>(bytes).is_some(),
         "keys/clients.key" => ClientList::parse(bytes).is_some(),
+        machines::FILE => Machines::parse(bytes).is_ok(),
         _ if is_clients => forms::parse::<ClientKeys>(bytes).is_some(),
         _ if is_damaged(name.trim_start_matches("keys/"), bytes) => false,
         _ => forms::parse::<BTreeMap<String, IgnoredAny>>(bytes)
@@ -193,6 +214,10 @@ impl SavedKeys {
         SpaceKeys::among(&self.files).expect("they were checked when the file was read")
     }
 
+    fn machines(&self) -> Machines {
+        machines_among(&self.files)
+    }
+
     /// The version of its client list.
     pub fn client_list(&self) -> u32 {
         self.signed_list().map_or(0, |list| list.roster.version)
@@ -246,7 +271,8 @@ impl SavedKeys {
         files.retain(|(path, _)| !client_0.exists() && !path.exists());
         files.sort_by_key(|(path, _)| *path == client_0);
         files.iter().try_for_each(|(path, bytes)| folder::write(paths, path, bytes))?;
-        folder.take_clients_of(self)
+        folder.take_clients_of(self)?;
+        folder.merge_machines(self.machines())
     }
 
     /// Makes this the file that the folder's messages name.
@@ -257,7 +283,13 @@ impl SavedKeys {
     fn note(&self) -> Note {
         // A pipe has no name that lasts.
         let file = if self.path.is_file() { &self.path } else { Path::new(USUAL_NAME) };
-        Note::new(file, &self.cluster, self.client_list(), ids(&self.space_keys()))
+        Note::new(
+            file,
+            &self.cluster,
+            self.client_list(),
+            ids(&self.space_keys()),
+            &self.machines(),
+        )
     }
 
     fn write(&self, form: &Form) -> Result<()> {
@@ -309,7 +341,8 @@ impl Folder {
         Note::load(&self.paths).map(|note| note.file.into())
     }
 
-    /// Whether the clients, the generation or the keys of spaces have changed since the keys were saved.
+    /// Whether the clients, their machines, the generation or the keys of spaces have changed since
+    /// the keys were saved.
     pub fn saved_keys_are_outdated(&self) -> bool {
         Note::load(&self.paths).is_some_and(|saved| self.has_changed_since(&saved))
     }
@@ -317,7 +350,8 @@ impl Folder {
     fn has_changed_since(&self, saved: &Note) -> bool {
         let version = directory::load(&self.paths).unwrap_or_default().version;
         let all = &saved.space_keys | &ids(&SpaceKeys::read(&self.paths).unwrap_or_default());
-        *saved != Note::new(saved.file.as_ref(), &self.cluster, version, all)
+        let machines = Machines::load(&self.paths).unwrap_or_default();
+        *saved != Note::new(saved.file.as_ref(), &self.cluster, version, all, &machines)
     }
 }
 
@@ -337,6 +371,10 @@ impl LockedFolder {
         if let Some(earlier) = files.remove(CONFIG) {
             config.take_lost_lines(&ClusterText::new(&earlier)?)?;
         }
+        if !paths.dir().join(machines::FILE).exists() {
+            self.merge_machines(machines_among(&files))?;
+        }
+        Machines::load(paths).context("nothing was saved")?;
         let mut spaces = SpaceKeys::read(paths).context("nothing was saved")?;
         spaces.merge(SpaceKeys::among(&files).unwrap_or_default());
         files.retain(|name, _| !is_key_file(name));

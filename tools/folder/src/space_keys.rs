@@ -119,6 +119,11 @@ impl SpaceKeys {
                 "this folder has no key for the space {space:?}; name only encrypted spaces"
             )));
         }
+        Ok(self.for_machine(spaces))
+    }
+
+    /// The same for a listed machine. Its spaces may be plain, or have lost their keys.
+    pub fn for_machine(&self, spaces: Option<&[String]>) -> SpaceKeys {
         let mut keys = SpaceKeys::of(self.present().map(|file| match spaces {
             Some(spaces) if !spaces.contains(&file.space) => {
                 KeyFile::blocking(&file.space, file.id)
@@ -129,7 +134,7 @@ impl SpaceKeys {
         keys.next.retain(|space, file| {
             self.is_ahead(file) && spaces.is_none_or(|it| it.contains(space))
         });
-        Ok(keys)
+        keys
     }
 
     /// Adds other keys. Of two present keys of a space, the older becomes a spare. A next key stays

@@ -18,6 +18,7 @@ use super::passwords::Passwords;
 use super::policy::{Policy, User};
 use super::rights::{Rights, RoleRights};
 use super::tokens::{TokenKey, Uses};
+use crate::access_log::Kind;
 use crate::context::Context;
 use crate::errors::{OLDER_POLICY, Result, TIMED_OUT, failed};
 use crate::limits::RETRY_PAUSE;
@@ -84,6 +85,8 @@ pub(crate) struct Auth {
     last_confirmation: tokio::sync::Mutex<Option<Confirmation>>,
     /// Held during a change, so that the changes of one front end do not make each other repeat.
     pub(super) changing: tokio::sync::Mutex<()>,
+    /// The digest of the policy that this front end has sent last.
+    own_change: Mutex<Option<Hash>>,
     pub(super) uses: Uses,
     pub(super) passwords: Passwords,
     /// Whether the log says that every client can go past the users.
@@ -98,15 +101,27 @@ impl Auth {
             loading: Default::default(),
             last_confirmation: Default::default(),
             changing: Default::default(),
+            own_change: Mutex::default(),
             uses: Uses::new(settings.token_ttl),
             passwords: Passwords::new(settings.bcrypt_cost),
             has_warned_of_rights: AtomicBool::new(false),
         }
     }
 
+    /// Notes a change of this front end, so that the log does not take it for another's.
+    pub(super) fn expect(&self, stored: &[u8]) {
+        *locked(&self.own_change) = Some(blake3::hash(stored));
+    }
+
     /// How often bcrypt has run.
     pub(crate) fn hashes(&self) -> &Counter {
         &self.passwords.hashes
+    }
+
+    /// The counter of the known policy, and whether it has authentication on.
+    pub(crate) fn state(&self) -> (u64, bool) {
+        let loaded = self.current();
+        (loaded.policy.counter, loaded.policy.is_enabled)
     }
 
     pub(crate) fn current(&self) -> Arc<Loaded> {
@@ -141,6 +156,14 @@ impl Context {
         let key = key.map_or_else(TokenKey::default, |key| TokenKey((*key.bytes()).into()));
         let new = Loaded::new(space, stamp, policy, key);
         new.keep_good_passwords(old);
+        let is_own = *locked(&self.front.auth.own_change) == Some(blake3::hash(stored));
+        // The first policy that it loads is no change.
+        if !is_own && (1..new.policy.counter).contains(&old.policy.counter) {
+            self.front.access_log.note(Kind::UserChangeElsewhere, || {
+                let state = if new.policy.is_enabled { "on" } else { "off" };
+                format!("users or roles were changed elsewhere; authentication is {state}")
+            });
+        }
         *locked(&self.front.auth.current) = Arc::new(new);
         self.front.hub.wake_all();
         Ok(())

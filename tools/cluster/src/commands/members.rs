@@ -2,32 +2,36 @@
 //!
 //! A change and client 0's key go in, and a signed list comes out. [`servers`] finds out which list
 //! the servers use, and [`machine`] takes keys to a client's machine. [`keys`] has `difato keys`,
-//! which changes the same files.
+//! which changes the same files. [`setup`] lists a machine, so that changes reach it.
 
 pub mod args;
 pub mod keys;
 mod machine;
 mod report;
 mod servers;
+pub mod setup;
 pub(super) mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::Result;
+use client::directory::former_keys_path;
 use cluster_folder::Folder;
 use cluster_folder::clients::current_list;
 use cluster_folder::clients::list::{ClientList, NewKeys};
 use cluster_folder::shell::quote_path;
 use coordination_client::key_file;
 use protocol::limits::MAX_ROTATIONS;
+use shared_registers::ids::ClientId;
 use shared_registers::limits::MAX_CLIENTS;
 
-use crate::commands::members::args::{ChangeArgs, ClientCommand};
+use crate::commands::members::args::{AnyClientCommand, ChangeArgs, ClientCommand};
 use crate::error::{BadInput, bad_input};
 use crate::health::operator_folder;
 use crate::output;
-use crate::remote::everywhere;
+use crate::remote::everywhere::{self, Applied};
+use crate::remote::machines::{self, Visit};
 
 /// A change of the list.
 enum Change {
@@ -37,6 +41,16 @@ enum Change {
 }
 
 /// Runs `difato client`.
+pub fn run_any(command: AnyClientCommand) -> Result<()> {
+    match command {
+        AnyClientCommand::Setup(args) => setup::run(&args),
+        AnyClientCommand::Update(args) => setup::update(&args),
+        AnyClientCommand::Keys(command) => run(command),
+        AnyClientCommand::Receive(args) => machine::receive(&args),
+    }
+}
+
+/// Runs one of its subcommands that work on keys.
 pub fn run(command: ClientCommand) -> Result<()> {
     match command {
         ClientCommand::Add { count, change } => make(&Change::Add(count), &change),
@@ -89,20 +103,60 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     let followed = servers::await_local_hosts(&folder, new.roster.version);
     let remote = args.ssh.then(|| everywhere::apply(&folder));
     let printed = report::changed(&folder, &new, &ids, remote.as_ref(), args.folder.json);
+    let reached = reach_machines(&folder, remote.as_ref(), &ids);
     operator_folder::remind(&args.folder.dir);
     let encrypted = key_file::spaces(&folder.paths);
     if !encrypted.is_empty() && !matches!(change, Change::Add(_)) {
         let dir = quote_path(&args.folder.dir);
         let encrypt = format!("difato space encrypt NAME --dir {dir} --client 0");
+        let steps = match machines::are_listed(&args.folder.dir) {
+            Ok(true) => format!("run `{encrypt}`"),
+            _ => {
+                format!("run `{encrypt} --prepare`, export its clients again, and run `{encrypt}`")
+            }
+        };
         output::eprint(&format!(
             "if a client's files were stolen, the thief also has the keys of its encrypted spaces; \
-             for each, run `{encrypt} --prepare`, export its clients again, and run `{encrypt}` \
-             (this folder has {})",
+             for each, {steps} (this folder has {})",
             encrypted.join(", ")
         ));
     }
-    remote.map_or(Ok(()), |remote| remote.check(&folder))?;
+    both(reached, remote.map_or(Ok(()), |remote| remote.check(&folder)))?;
     printed.and(followed)
+}
+
+/// Takes the list to the client machines. Those of the `changed` clients come first, because they
+/// cannot work without it. The others need it only for secrets.
+fn reach_machines(
+    folder: &Folder,
+    remote: Option<&Applied>,
+    changed: &BTreeSet<u32>,
+) -> Result<()> {
+    let dir = folder.paths.dir();
+    if !machines::are_listed(dir)? {
+        return Ok(());
+    }
+    // A new key that no server knows would stop a machine that works.
+    if !servers::are_here(folder) && remote.is_none_or(|it| it.servers.is_empty()) {
+        output::eprint(&format!(
+            "the client machines get this change after the servers, from `difato client apply \
+             --dir {} --ssh` or from `{}`",
+            quote_path(dir),
+            machines::update_command(dir)
+        ));
+        return Ok(());
+    }
+    let own = Visit::default().make(dir, |it| changed.contains(&it.client))?;
+    Visit::default().make(dir, |it| !changed.contains(&it.client))?.warn("the new list of clients");
+    own.check("the new key")
+}
+
+/// Fails if either has failed. Of two errors, the first is printed.
+fn both(first: Result<()>, second: Result<()>) -> Result<()> {
+    if let (Err(why), Err(_)) = (&first, &second) {
+        output::eprint(&format!("{why:#}"));
+    }
+    second.and(first)
 }
 
 /// The clients that a change concerns, if the change is possible.
@@ -156,6 +210,10 @@ fn apply(file: Option<&Path>, args: &ChangeArgs) -> Result<()> {
     let folder = folder.unlock();
     servers::await_local_hosts(&folder, list.roster.version)?;
     let remote = args.ssh.then(|| everywhere::apply(&folder));
-    remote.iter().try_for_each(|remote| remote.check(&folder))?;
+    // A machine whose key was ever rotated may lack the new one.
+    let rotated = |id: &u32| former_keys_path(&folder.paths, ClientId(*id)).exists();
+    let rotated = list.roster.members.keys().copied().filter(rotated).collect();
+    let reached = reach_machines(&folder, remote.as_ref(), &rotated);
+    both(reached, remote.iter().try_for_each(|remote| remote.check(&folder)))?;
     report::applied(&folder, &list, remote.as_ref(), args.folder.json)
 }

@@ -7,6 +7,7 @@
 pub mod args;
 mod brief;
 mod guests;
+mod machines;
 mod spaces;
 mod tables;
 mod watch;
@@ -31,6 +32,7 @@ use crate::health::own_server::OwnServer;
 use crate::health::snapshot::Snapshot;
 use crate::health::warnings::Warning;
 use crate::health::{STATUS_TIMEOUT, level, operator_folder, repairs, usage, versions, walls};
+use crate::local::fitting::fit_if_due;
 use crate::remote::unit;
 use crate::session::Operator;
 use crate::{health, output, session};
@@ -105,6 +107,7 @@ impl Check {
         let mut notes = operator_folder::warnings(dir, outdated.as_ref());
         notes.extend(level::ignored_first_settings(dir, &now.reports));
         notes.extend(level::unfinished(dir, &now.reports));
+        notes.extend(health::backups::not_applied(dir, &now.reports));
         if let Some(Outdated::Generation(signed)) = &outdated
             && let Ok(newer) = Operator::of_plan(dir, signed)
         {
@@ -118,6 +121,11 @@ impl Check {
     fn json(&self) -> Vec<Server<'_>> {
         let server = |id: usize| Server::new(&self.answers[id], ServerId(id as u16), &self.now);
         self.asked.clone().map(server).collect()
+    }
+
+    /// A line on the backups of the servers that were asked.
+    fn backups(&self) -> Option<String> {
+        health::backups::describe(&self.now.reports[self.asked.clone()])
     }
 
     /// The warnings, and the verdict as the last line.
@@ -150,6 +158,8 @@ impl Check {
             render_repairs(answers, &self.now),
             spaces::render(&usage::spaces(reports)),
             capacity,
+            self.backups().filter(|_| !is_terminal).unwrap_or_default(),
+            machines::describe(&args.dir).filter(|_| !is_terminal).unwrap_or_default(),
             end,
         ];
         tables.iter().fold(servers, |text, table| append_table(text, table))
@@ -175,6 +185,7 @@ pub fn run(args: StatusArgs) -> Result<()> {
         let _ = Folder::become_owner(&args.dir);
     }
     Folder::keep_settings(&args.dir);
+    session::runtime()?.block_on(fit_if_due(&args.dir));
     if args.watch {
         return watch::run(&args, source);
     }

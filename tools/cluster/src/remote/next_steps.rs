@@ -69,11 +69,19 @@ pub(crate) fn after_set_up(dir: &Path, cluster: &Cluster) -> String {
         "Fetch the file with your saved keys, which has the admin key, and update it"
     };
     let file = Folder::open(dir).ok().and_then(|folder| folder.saved_keys_path());
+    // The clients of a restored cluster keep their ids.
+    let clients = match cluster.first_cluster_id {
+        Some(_) => export_client(dir, cluster),
+        None => set_up_client(dir),
+    };
     format!(
-        "{step}:\n  {}\nGive each client's machine a key of its own:\n  {}",
+        "{step}:\n  {}\nGive each client's machine a key of its own:\n  {clients}",
         save_keys(dir, &file.unwrap_or(USUAL_NAME.into())),
-        export_client(dir, cluster)
     )
+}
+
+fn set_up_client(dir: &Path) -> String {
+    format!("difato client setup --dir {} MACHINE --package difato.deb", quote_path(dir))
 }
 
 pub(crate) fn export_client(dir: &Path, cluster: &Cluster) -> String {

@@ -2,6 +2,7 @@
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
 use anyhow::{Context, Result};
 use cluster_folder::files::open_regular;
@@ -50,6 +51,21 @@ const PROBE_VM: &str = concat!(
     r#"or nested virtualisation in a cloud"; "#,
     r#"qemu-system-x86_64 --version && [ -f "$1/image.txt" ] || exit 3"#,
 );
+/// Follows [`PROBE`]. Exits with [`TOO_OLD`] if the release cannot be a listed client machine's, or
+/// with [`OLD_SERVER`] if a server runs that release.
+const PROBE_CLIENT: &str = concat!(
+    "; difato client receive --help && exit; ",
+    "systemctl is-active --quiet difato-server && exit 5; exit 4",
+);
+const TOO_OLD: i32 = 4;
+const OLD_SERVER: i32 = 5;
+/// Installs the package from stdin in place of any other version, if its program runs here.
+const REPLACE: &str = concat!(
+    r#"d=$(mktemp -d /usr/lib/difato-new.XXXXXX); trap "rm -rf \"\$d\"" EXIT; cat >"$d/p.deb"; "#,
+    r#"check "$d/p.deb" difato; dpkg-deb --extract "$d/p.deb" "$d/new"; "#,
+    r#""$d/new/usr/bin/difato" --version; "#,
+    r#"dpkg --force-confold --install "$d/p.deb" >"$d/log" 2>&1 || fail "$(tail -n 4 "$d/log")""#,
+);
 
 /// Fails unless the file is a Debian package.
 pub(crate) fn check(path: &Path) -> Result<()> {
@@ -79,6 +95,46 @@ pub(crate) fn provide(server: &ServerAddresses, package: Option<&Path>) -> Resul
             .map(|()| true)
             .with_context(|| format!("cannot install the package on {machine}")),
     }
+}
+
+/// The same for a client machine, which also gets it in place of a release that is too old.
+pub(crate) fn provide_on_client(machine: &str, package: Option<&Path>) -> Result<bool> {
+    let script = format!("{PROBE}{PROBE_CLIENT}");
+    let probe =
+        || ssh::converse_as_user(machine, &["sh", "-c", &script], Stdio::null(), ssh::drain);
+    let Err(error) = probe() else { return Ok(false) };
+    let refuse =
+        |why: &str| Err(bad_input(format!("nothing was changed, because {machine} {why}")));
+    let installed = match (ssh::exit_code(&error), package) {
+        (Some(LACKS), Some(file)) => run_with(machine, INSTALL, file),
+        (Some(TOO_OLD), Some(file)) => replace_on_client(machine, file),
+        (Some(LACKS | TOO_OLD), None) => {
+            return refuse("lacks difato of this release; give --package with the file difato.deb");
+        }
+        (Some(OLD_SERVER), _) => {
+            return refuse("runs a server of an earlier release; upgrade the servers first");
+        }
+        _ => return Err(error.context(format!("nothing was changed: cannot prepare {machine}"))),
+    };
+    installed.with_context(|| format!("cannot install the package on {machine}"))?;
+    match probe() {
+        Err(error) if ssh::exit_code(&error) == Some(TOO_OLD) => Err(bad_input(format!(
+            "{machine} still runs an earlier release; name the package of this one, and remove any \
+             other difato from the PATH there"
+        ))),
+        probed => probed.map(|()| true).with_context(|| format!("cannot prepare {machine}")),
+    }
+}
+
+/// Upgrades the package of a client machine. It restarts nothing.
+pub(super) fn replace_on_client(machine: &str, package: &Path) -> Result<()> {
+    run_with(machine, REPLACE, package)
+}
+
+fn run_with(machine: &str, script: &str, package: &Path) -> Result<()> {
+    let script = format!("{FUNCTIONS}{script}");
+    let words = ["sh", "-ec", &script, "sh", "difato", ""];
+    ssh::converse(machine, &words, open_regular(package)?.into(), ssh::drain)
 }
 
 /// The package of the image in the folder of the `package`: with its name, or else the newest.

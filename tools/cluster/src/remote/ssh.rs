@@ -64,7 +64,7 @@ impl fmt::Display for Failed {
 impl std::error::Error for Failed {}
 
 /// The exit code of the command that has failed with this error.
-pub(crate) fn exit_code(error: &anyhow::Error) -> Option<i32> {
+pub fn exit_code(error: &anyhow::Error) -> Option<i32> {
     error.downcast_ref::<Failed>()?.1
 }
 
@@ -89,13 +89,32 @@ pub(super) fn exchange<T>(
     input: Stdio,
     read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
-    let machine = addresses::machine(&server.trusted);
-    call(&machine, (AS_ROOT, CONNECT_SECONDS), words, input, read)
+    converse(&addresses::machine(&server.trusted), words, input, read)
+}
+
+/// Runs a command as root on any machine. It reads `input`, and `read` takes its output.
+pub fn converse<T>(
+    machine: &str,
+    words: &[&str],
+    input: Stdio,
+    read: impl FnOnce(&mut dyn Read) -> Result<T>,
+) -> Result<T> {
+    call(machine, (AS_ROOT, CONNECT_SECONDS), words, input, read)
+}
+
+/// The same as the user who logs in.
+pub(super) fn converse_as_user<T>(
+    machine: &str,
+    words: &[&str],
+    input: Stdio,
+    read: impl FnOnce(&mut dyn Read) -> Result<T>,
+) -> Result<T> {
+    call(machine, ("", CONNECT_SECONDS), words, input, read)
 }
 
 /// Runs a command as the user who logs in. Returns the start of its output.
 pub(super) fn run_as_user(machine: &str, words: &[&str], input: Stdio) -> Result<String> {
-    call(machine, ("", CONNECT_SECONDS), words, input, |output| {
+    converse_as_user(machine, words, input, |output| {
         let mut said = Vec::new();
         output.take(MAX_ERROR_BYTES).read_to_end(&mut said)?;
         drain(output)?;

@@ -45,6 +45,9 @@ pub(crate) enum SpaceCommand {
         /// Only store the next key, so that the clients can get it before the switch.
         #[arg(long)]
         prepare: bool,
+        /// Switch although the next key has missed a client machine, whose programs then fail.
+        #[arg(long, conflicts_with = "prepare")]
+        force: bool,
     },
     /// Change the given options of a space, and keep the others.
     Change {
@@ -83,7 +86,8 @@ fn source(text: &str) -> Result<Source, &'static str> {
 }
 
 const ENCRYPT: &str = "\
-To keep programs running, give --prepare first, save the keys, and export and install each client.
+The machines of `difato client setup` get the next key first, so their programs keep running.
+For any other client, give --prepare first, save the keys, and export and install that client.
 Then run the command without it. Writes pause briefly at the end. Entries keep their revisions,
 owners and leases, and the history goes. Meanwhile the cluster holds the space twice. If the command
 is interrupted, run it again. Old plain values stay on the servers' disks and in backups, for a

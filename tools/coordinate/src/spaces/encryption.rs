@@ -9,11 +9,13 @@ use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::shell::quote_path;
 use cluster_tools::error::bad_input;
+use cluster_tools::machines::{self, Missed};
 use cluster_tools::{operator_folder, output};
 use coordination_client::key_file::{self, KeyFile};
 use coordination_client::limits::ENCRYPTION_LEVEL;
 use coordination_client::{Coordination, Error, Refusal, Space, SpaceOptions, Taken};
 use shared_registers::cluster::Paths;
+use tokio::task::spawn_blocking;
 
 pub(super) async fn check_level(service: &Coordination, dir: &Path) -> Result<()> {
     if service.level().await?.is_some_and(|now| now.level >= ENCRYPTION_LEVEL) {
@@ -56,12 +58,32 @@ pub(super) async fn create(
     folder.set_space_key(&new)?;
     match service.create_space(name, options).await {
         Ok(space) => {
+            let folder = folder.unlock();
             tell_of_new_key(dir, &key_file::path(&folder.paths, name));
+            spread_key(dir, name).await?.warn("the key of the new space");
             Ok(space)
         }
         Err(error) if error.may_have_happened() => Err(error.into()),
         Err(error) => folder.remove_unused_key(&new).and(Err(error.into())),
     }
+}
+
+/// Runs a visit of the client machines, while the connection to the cluster stays alive.
+pub(super) async fn visit(
+    visit: fn(&Path, &str) -> Result<Missed>,
+    dir: &Path,
+    space: &str,
+) -> Result<Missed> {
+    let dir = dir.to_owned();
+    let space = space.to_owned();
+    spawn_blocking(move || visit(&dir, &space)).await?
+}
+
+/// Takes a space's present key to the client machines that use it, and its id to the others.
+pub(super) async fn spread_key(dir: &Path, space: &str) -> Result<Missed> {
+    let missed = visit(machines::bring_key, dir, space).await?;
+    visit(machines::block_space, dir, space).await?.warn("the id of the space's key");
+    Ok(missed)
 }
 
 pub(super) fn tell_of_new_key(dir: &Path, file: &Path) {
@@ -70,6 +92,12 @@ pub(super) fn tell_of_new_key(dir: &Path, file: &Path) {
         true => format!("save it with `{}`", operator_folder::save_keys_command(dir)),
         false => "copy it into the operator's folder, and save the keys there".to_owned(),
     };
+    if machines::are_listed(dir).unwrap_or(false) {
+        return output::eprint(&format!(
+            "no backup has this space's new key; {keep}, and export any client again that this \
+             folder does not list"
+        ));
+    }
     output::eprint(&format!(
         "the only copy of this space's key is {}, and no backup has it; {keep}, and give it to \
          clients with `difato client export --dir {quoted} --id IDS`",

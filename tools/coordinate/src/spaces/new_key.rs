@@ -7,11 +7,11 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use cluster_folder::Folder;
 use cluster_folder::shell::quote_path;
 use cluster_tools::error::bad_input;
-use cluster_tools::output;
+use cluster_tools::{machines, output};
 use coordination_client::admin::Converted;
 use coordination_client::key_file::{self, KeyFile};
 use coordination_client::limits::{MAX_CAPACITY, PLAIN_SPACE_TIME, capacity_for_data, data_limit};
@@ -20,7 +20,7 @@ use serde_json::json;
 use shared_registers::cluster::Paths;
 
 use super::args::Source;
-use super::encryption::{check_level, tell_of_new_key};
+use super::encryption::{check_level, spread_key, tell_of_new_key, visit};
 use crate::print;
 use crate::progress::Progress;
 
@@ -51,7 +51,12 @@ impl NewKey {
         NewKey { space, paths: Paths::new(dir), as_json }
     }
 
-    pub(super) async fn run(&self, mut from: Option<Source>, only_prepares: bool) -> Result<()> {
+    pub(super) async fn run(
+        &self,
+        mut from: Option<Source>,
+        only_prepares: bool,
+        force: bool,
+    ) -> Result<()> {
         let name = self.space.name();
         let dir = self.paths.dir();
         check_level(self.space.coordination(), dir).await?;
@@ -64,7 +69,7 @@ impl NewKey {
                 let spaces = self.space.coordination().spaces().await?;
                 let entries = spaces.iter().find(|it| it.name == name).map_or(0, |it| it.entries);
                 self.remind();
-                return self.report(switched.id, entries);
+                return self.finish(switched.id, entries).await;
             }
             from = Some(Source::Key(switched.id));
         }
@@ -78,8 +83,10 @@ impl NewKey {
         level.map_or(Ok(()), |level| self.check_capacity(level))?;
         let (new, was_prepared) = self.store_next_key(&old)?;
         if only_prepares {
-            return self.report_prepared(new.id, level.is_some());
+            self.report_prepared(new.id, level.is_some())?;
+            return visit(machines::bring_key, dir, name).await?.check("the next key");
         }
+        self.bring_next_key(force).await?;
         let converted = self.convert(old.clone(), &new).await.map_err(|it| self.explain(it))?;
         if old.is_none() {
             // For so long, a client relies on an answer that the space is plain. The files change
@@ -96,12 +103,31 @@ impl NewKey {
         if !is_final {
             return Err(WITHDRAWN_LATE.into());
         }
-        if was_prepared {
+        if was_prepared && !machines::are_listed(dir)? {
             self.remind();
         } else {
             tell_of_new_key(dir, &key_file::path(&self.paths, name));
         }
-        self.report(new.id, converted.entries as u64)
+        self.finish(new.id, converted.entries as u64).await
+    }
+
+    /// The programs of a machine without the next key would fail at the switch.
+    async fn bring_next_key(&self, force: bool) -> Result<()> {
+        let missed = visit(machines::bring_key, self.paths.dir(), self.space.name()).await?;
+        let Some(causes) = missed.causes().filter(|_| !force) else { return Ok(()) };
+        let advice =
+            if missed.awaits_confirmation() { missed.advice() } else { "correct that".to_owned() };
+        bail!(
+            "the space is unchanged, because its next key has missed {causes}; {advice}, and run \
+             this again; --force switches all the same"
+        )
+    }
+
+    /// With the key as their present one, even idle machines never go back to the old one.
+    async fn finish(&self, id: KeyId, entries: u64) -> Result<()> {
+        let missed = spread_key(self.paths.dir(), self.space.name()).await;
+        self.report(id, entries)?;
+        missed?.check("the space has switched, but its new key")
     }
 
     /// Stores the key that the space has got, and returns whether it was still the next one.

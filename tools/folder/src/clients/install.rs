@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use client::directory;
+use client::directory::{self, Directory};
 use client::generation::has_only_clients;
 use coordination::first_settings::ClusterOrigin;
 use protocol::generation::SignedPlan;
@@ -13,10 +13,12 @@ use shared_registers::cluster::{ClientKeys, Cluster, Paths, load_keys};
 use shared_registers::crypto::ClusterId;
 use zeroize::Zeroizing;
 
+use super::receive::set_lost_keys_aside;
 use crate::bundle::Bundle;
 use crate::cluster_text::first_id;
 use crate::error::bad_input;
 use crate::files::cannot_replace;
+use crate::folder::write_toml;
 use crate::replace::move_into_place;
 use crate::space_keys::SpaceKeys;
 use crate::steps::{sync, sync_all};
@@ -35,10 +37,16 @@ pub fn check_keys(paths: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
 
 /// Installs the bundle of these clients in `dir`, which is new or of the same cluster.
 pub fn install(dir: &Path, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Result<()> {
-    match Paths::new(dir).cluster_toml().exists() {
-        true => update(&Folder::lock_as_owner(dir)?, bundle, ids),
-        false => new_folder::create(dir, |paths| unpack(bundle, paths, ids)),
+    if !Paths::new(dir).cluster_toml().exists() {
+        return new_folder::create(dir, |paths| unpack(bundle, paths, ids));
     }
+    if update(&Folder::lock_as_owner(dir)?, bundle, ids, false)? {
+        return Ok(());
+    }
+    Err(bad_input(format!(
+        "these keys are installed already in {}, and nothing was changed",
+        dir.display()
+    )))
 }
 
 fn unpack(bundle: Bundle<'_>, to: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
@@ -48,10 +56,17 @@ fn unpack(bundle: Bundle<'_>, to: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
     sync_all(to.dir(), ids.len()).context("cannot sync the new files to their disk")
 }
 
-/// Adds the bundle's keys to a folder of the same cluster, and replaces the rotated ones.
-fn update(folder: &LockedFolder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Result<()> {
+/// Adds the bundle's keys to a folder of the same cluster, and replaces the rotated ones. Only a
+/// confirmed restore can bring an older client list. Returns whether anything was new.
+pub(super) fn update(
+    folder: &LockedFolder,
+    bundle: Bundle<'_>,
+    ids: &BTreeSet<u32>,
+    is_confirmed_restore: bool,
+) -> Result<bool> {
     let (paths, at) = (&folder.paths, folder.paths.dir().display());
-    let is_later = is_later_generation(folder, &bundle.cluster)?;
+    let restores = is_restored(folder, &bundle.cluster)?;
+    let is_later = is_confirmed_restore || is_later_generation(folder, &bundle.cluster)?;
     if folder.cluster.id() != bundle.cluster.id() && !is_later {
         let admin_key = bundle.cluster.admin_key();
         let is_same = admin_key.is_some() && admin_key == folder.cluster.admin_key();
@@ -71,7 +86,8 @@ fn update(folder: &LockedFolder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Res
     let hidden = new_folder::hidden_in(paths.dir()).map_err(cannot)?;
     let (new, party) = (Paths::new(hidden.path()), bundle.party.clone());
     unpack(bundle, &new, ids)?;
-    if directory::load(&new)?.version < directory::load(paths)?.version {
+    let is_older = directory::load(&new)?.version < directory::load(paths)?.version;
+    if is_older && !is_confirmed_restore {
         let advice = match is_later {
             true => "if a restore has lost the newer ones, move that folder away, and keep it",
             false => "export it again",
@@ -80,17 +96,24 @@ fn update(folder: &LockedFolder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Res
             "the bundle is older than the keys in {at}, which were not changed; {advice}"
         )));
     }
+    let offered = SpaceKeys::read(&new)?;
+    let spaces = folder.newer_space_keys(&offered)?;
+    let next = folder.newer_next_keys(&offered)?;
+    if restores {
+        folder.keep_requiring_users()?;
+    }
+    if is_confirmed_restore {
+        set_lost_keys_aside(folder, &new)?;
+    }
+    if is_older && !directory::path(&new).exists() {
+        write_toml(paths, &directory::path(paths), &Directory::default())?;
+    }
     let read = |path: &Path| fs::read(path).ok().map(Zeroizing::new);
     let mut files = Vec::from_iter(party.files(&new).into_iter().zip(party.files(paths)));
     files.extend(is_later.then(|| (new.cluster_toml(), paths.cluster_toml())));
     files.retain(|(new, old)| new.exists() && read(new) != read(old));
-    let offered = SpaceKeys::read(&new)?;
-    let spaces = folder.newer_space_keys(&offered)?;
-    let next = folder.newer_next_keys(&offered)?;
     if files.is_empty() && spaces.is_empty() && next.is_empty() {
-        return Err(bad_input(format!(
-            "these keys are installed already in {at}, and nothing was changed"
-        )));
+        return Ok(false);
     }
     fs::create_dir_all(paths.keys()).map_err(cannot)?;
     // These come first, so that no new client is ever here without them.
@@ -100,7 +123,21 @@ fn update(folder: &LockedFolder, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Res
         .and_then(|()| sync(&paths.keys()))
         .and_then(|()| sync(paths.dir()))
         .map_err(cannot)?;
-    kept::update(paths)
+    kept::update(paths).map(|()| true)
+}
+
+/// Whether `cluster` comes from a backup of this clients' folder's cluster, and does not continue it.
+pub(super) fn is_restored(folder: &Folder, cluster: &Cluster) -> Result<bool> {
+    let own = &folder.cluster;
+    if own.id() == cluster.id() || first_id(own) != first_id(cluster) {
+        return Ok(false);
+    }
+    match SignedPlan::of(cluster)?.filter(|signed| signed.plan.id() == cluster.id()) {
+        Some(signed) if signed.plan.continues().contains(&own.id()) => Ok(false),
+        Some(_) => is_later_generation(folder, cluster),
+        // `difato restore` makes no plan.
+        None => Ok(cluster.first_cluster_id.is_some() && has_only_clients(&folder.paths)),
+    }
 }
 
 /// Whether a plan has replaced the cluster of this clients' folder by `cluster`.

@@ -20,7 +20,7 @@ use crate::kinds::{self, Kind, Rule};
 use crate::shell::quote_path;
 use crate::space_keys::{SpaceKeys, is_key_file, present_in};
 use crate::state::read_whole;
-use crate::{Folder, KeyScheme, LockedFolder, folder, steps};
+use crate::{Folder, KeyScheme, LockedFolder, folder, machines, steps};
 
 /// What [`put_back`] has changed.
 #[non_exhaustive]
@@ -140,7 +140,7 @@ fn lock(dir: &Path) -> Result<LockedFolder> {
 /// Those that can be read.
 fn key_files(paths: &Paths) -> Files {
     let mut names = kinds::find(paths, Rule::Saved).unwrap_or_default();
-    names.retain(|name| name.ends_with(".key") || is_key_file(name));
+    names.retain(|name| name.ends_with(".key") || is_key_file(name) || name == machines::FILE);
     let read = |name: String| read_whole(&paths.dir().join(&name)).ok().map(|it| (name, it));
     names.into_iter().filter_map(read).collect()
 }

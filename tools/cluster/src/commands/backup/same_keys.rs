@@ -25,7 +25,7 @@ use shared_registers::crypto::ClusterId;
 use super::finish_despite_signals;
 use crate::commands::backup::args::RestoreArgs;
 use crate::error::bad_input;
-use crate::remote::{next_steps, unit};
+use crate::remote::{machines, next_steps, unit};
 use crate::{addresses, output};
 
 pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
@@ -60,9 +60,14 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
         output::eprint(&why.to_string());
     }
     create_with_keys(&args.dir, &cluster, (archive, &encrypted), time, saved.as_ref())?;
+    if addresses::span_machines(&cluster.servers) {
+        cluster_folder::Folder::lock(&args.dir)?.begin_backups()?;
+    }
     let closed = ClosedSpaces::find(&Paths::new(&args.dir), &encrypted)?;
     addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
-    output::print(&summary(args, &cluster, &backup, &encrypted, &closed))
+    output::print(&summary(args, &cluster, &backup, &encrypted, &closed))?;
+    let advice = machines::after_restore(&args.dir).filter(|_| !args.json);
+    advice.map_or(Ok(()), |text| output::print(&text))
 }
 
 /// Sets a new cluster id, and what the flags give.

@@ -41,6 +41,11 @@ pub struct ChangeArgs {
     /// Do not ask before the change.
     #[arg(long)]
     pub(crate) yes: bool,
+    /// With --yes, let the restore reach the client machines. You confirm that the old servers and
+    /// all programs that held locks are stopped, and that the backup's users and passwords may
+    /// return.
+    #[arg(long, requires = "backup")]
+    pub(crate) confirm_restore: bool,
     /// How long each step may take.
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = units::time)]
     pub(crate) timeout: Duration,

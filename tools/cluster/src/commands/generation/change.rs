@@ -3,6 +3,7 @@
 //! `DIR/plan.toml` is the only record of a change. While it is there, a run repeats every step with
 //! that plan, and each step skips what is done.
 
+mod clients;
 mod switching;
 
 use anyhow::{Context, Result, anyhow};
@@ -19,7 +20,7 @@ use shared_registers::cluster::{Paths, ServerAddresses};
 
 use super::args::ChangeArgs;
 use super::offer::Offer;
-use super::{planning, replaced, restoring, sealing};
+use super::{capacity, planning, replaced, restoring, sealing};
 use crate::commands::generation::description::describe;
 use crate::commands::generation::lost_folder;
 use crate::error::bad_input;
@@ -60,11 +61,14 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
     })?;
     let folder = Folder::lock(&args.dir)?;
     lost_folder::update_saved_keys(&folder, saved.as_ref());
-    folder.remove_plan()?;
+    drop(folder);
+    // While the plan is there, the same command goes on after an interruption.
+    let reached = clients::reach(args);
+    Folder::lock(&args.dir)?.remove_plan()?;
     say(&format!("The change is done. {}", sealing::next_steps(&args.dir, &file)));
     closed.lines().for_each(say);
     operator_folder::remind(&args.dir);
-    Ok(())
+    reached
 }
 
 /// What to do if the plan has become impossible.
@@ -116,8 +120,10 @@ fn unfinished(
             replaced::check_stopped(admin, &file)?;
         }
         // It may be an abandoned one, or one of `cluster plan`.
-        if !is_adopted && !args.yes && sealing::check_replaceable(admin, restores).is_ok() {
-            output::print(&describe(&file, admin, &[]))?;
+        let question = clients::question(args)?;
+        let is_open = !is_adopted || !question.is_empty();
+        if is_open && !args.yes && sealing::check_replaceable(admin, restores).is_ok() {
+            output::print(&(describe(&file, admin, &[]) + &question))?;
             confirm()?;
         }
         provide_wall(&file, args)?;
@@ -150,7 +156,7 @@ fn plan(
     } else if backup.is_some() {
         ssh::check_sudo(&replaced::to_disable(admin, &file))?;
     }
-    output::print(&(restored + &describe(&file, admin, &offers)))?;
+    output::print(&(restored + &describe(&file, admin, &offers) + &clients::question(args)?))?;
     if !args.yes {
         confirm()?;
     }
@@ -159,6 +165,7 @@ fn plan(
     if args.backup.is_some() {
         replaced::disable_leaving(admin, &file);
     }
+    capacity::note_room(admin, &file, &offers)?;
     admin.lock()?.write_plan(&file)?;
     Ok(file)
 }
@@ -198,12 +205,17 @@ fn carry_out(
         say("The new generation serves.");
     }
     switched.check().and(started)?;
+    capacity::fit(admin, file)?;
     everywhere::apply_if_changed(&admin.paths, &file.attachment.clients)?;
     sealing::await_servers(&new, file.new.n(), args.timeout)?;
     for server in &file.new.servers {
         remote::server::finish(server).with_context(|| ssh::name(server))?;
     }
     say("All servers serve, and have erased their old keys.");
+    if backup.is_some() {
+        Folder::lock(admin.paths.dir())?.begin_backups()?;
+    }
+    remote::daily_backups::begin(&file.new.servers, &admin.paths);
     match file.plan().origin {
         Origin::Seal { .. } => dismiss(admin, file)?,
         // Their data may be newer than the backup, so the operator decides.

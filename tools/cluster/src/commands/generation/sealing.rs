@@ -15,11 +15,11 @@ use shared_registers::ids::{ClientId, ServerId};
 use tokio::time::sleep;
 
 use super::args::SealArgs;
-use super::lost_folder;
+use super::{capacity, lost_folder};
 use crate::error::bad_input;
 use crate::health::counters::Counters;
 use crate::health::{STATUS_TIMEOUT, StatusReport, is_verified, operator_folder};
-use crate::remote::{next_steps, ssh};
+use crate::remote::{machines, next_steps, ssh};
 use crate::session::Operator;
 use crate::{health, output, session};
 
@@ -51,12 +51,16 @@ pub fn run(args: &SealArgs) -> Result<()> {
     })?;
     Folder::lock(admin.paths.dir())?.adopt(&file)?;
     lost_folder::update_saved_keys(&Folder::lock(&args.dir)?, saved.as_ref());
+    capacity::fit(&admin, &file)?;
     operator_folder::remind(&args.dir);
     output::print(&format!(
         "The new generation serves. {}\nWhen `difato status` shows all servers, run `difato server \
          finish` on each host, and delete plan.* everywhere.",
         next_steps(&args.dir, &file)
-    ))
+    ))?;
+    let restores = matches!(file.plan().origin, Origin::Backup(_));
+    let advice = machines::after_restore(&args.dir).filter(|_| restores);
+    advice.map_or(Ok(()), |text| output::print(&text))
 }
 
 pub(super) fn next_steps(dir: &Path, file: &PlanFile) -> String {
@@ -67,6 +71,11 @@ pub(super) fn next_steps(dir: &Path, file: &PlanFile) -> String {
         Origin::Nothing => {
             format!("Two steps are left.\n{}", next_steps::after_set_up(dir, &file.new))
         }
+        Origin::Backup(_) if machines::are_listed(dir).unwrap_or(false) => format!(
+            "A client that this folder does not list needs the new cluster.toml, with its own id, \
+             and a restart:\n  {}\n{watchers}",
+            next_steps::export_client(dir, &file.new)
+        ),
         Origin::Backup(_) => format!(
             "Give every client the new cluster.toml, with its own id, and restart it:\n  \
              {}\n{watchers}",
@@ -193,6 +202,8 @@ pub(super) fn send_seal(admin: &Admin, file: &PlanFile, patience: Duration) -> R
         let must_boot = file.attachment.server_settings.is_some();
         let longest = if must_boot { BOOT_PATIENCE } else { START_PATIENCE };
         await_new_servers(admin, file, patience.min(longest))?;
+        // History gives way first, so that the new machines can load the state.
+        capacity::fit(admin, file)?;
         admin.lock()?.mark_seal_sent(file)?;
     }
     // In the next generation, the seal would be an ordinary request.

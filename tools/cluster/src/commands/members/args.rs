@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use cluster_folder::machines::parse_name;
 use coordination::Who;
 use shared_registers::limits::MAX_CLIENTS;
 
@@ -45,20 +46,102 @@ pub enum ClientCommand {
         /// Accept a newer list that lacks additions or rotations that were made here.
         #[arg(long)]
         force: bool,
-        /// Also apply the list on every server's machine, over ssh.
+        /// Also take the list to every server and every listed client machine, over ssh.
         #[arg(long, conflicts_with = "force")]
         ssh: bool,
         /// The cluster's folder.
         #[command(flatten)]
         folder: FolderArgs,
     },
-    /// Show all clients and, on a host, which version of the list each host uses.
+    /// Show all clients with their machines and, on a host, which version of the list each host uses.
     List(FolderArgs),
     /// Take a client's files to its machine, or write them to stdout for `difato client install`.
     #[command(after_help = EXPORT)]
     Export(ExportArgs),
     /// Unpack a client's files for this user. Commands such as `difato lock` then find them.
     Install(InstallArgs),
+}
+
+/// All of `difato client`.
+#[derive(Subcommand)]
+#[command(after_help = WHERE)]
+#[non_exhaustive]
+pub enum AnyClientCommand {
+    /// Give a machine the package and a client id over ssh, and keep it up to date from then on.
+    #[command(after_help = SETUP)]
+    Setup(SetupArgs),
+    /// Catch up the machines that a command has missed, and restart their front ends in turn.
+    Update(UpdateArgs),
+    /// The subcommands that work on keys.
+    #[command(flatten)]
+    Keys(ClientCommand),
+    /// What `setup` and `update` run on a machine. It reads a bundle on stdin, and prints JSON.
+    #[command(hide = true)]
+    Receive(ReceiveArgs),
+}
+
+const SETUP: &str = "\
+Restores, new keys and upgrades then reach the machine by themselves. It needs ssh as root, or sudo
+without a password. After a failure, run the command again. See docs/deploy.md.
+
+Example: difato client setup --dir c app --package difato.deb --etcd";
+
+/// `difato client setup`.
+#[derive(Args)]
+pub struct SetupArgs {
+    /// The machine. The user who logs in there gets the keys.
+    #[arg(value_name = "[USER@]MACHINE", value_parser = parse_name)]
+    pub(crate) machine: String,
+    /// The operator's folder.
+    #[arg(long, env = "DIFATO_DIR")]
+    pub(crate) dir: PathBuf,
+    /// Install this package if the machine lacks difato, or has a release that is too old.
+    #[arg(long, value_name = "FILE.deb")]
+    pub(crate) package: Option<PathBuf>,
+    /// Also run a front end for the etcd API there, as the unit difato-etcd.
+    #[arg(long)]
+    pub(crate) etcd: bool,
+    /// Use this client id, as for a machine that has its key already [default: add a client].
+    #[arg(long)]
+    pub(crate) id: Option<u32>,
+    /// Give it the keys of only these encrypted spaces [default: all, and a front end only etcd].
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub(crate) spaces: Option<Vec<String>>,
+}
+
+/// `difato client update`.
+#[derive(Args)]
+pub struct UpdateArgs {
+    /// Machines of `difato client setup` [default: all].
+    #[arg(value_name = "MACHINE", value_delimiter = ',', value_parser = parse_name)]
+    pub(crate) machines: Vec<String>,
+    /// The operator's folder.
+    #[arg(long, env = "DIFATO_DIR")]
+    pub(crate) dir: PathBuf,
+    /// Also upgrade the machines to this package.
+    #[arg(long, value_name = "FILE.deb")]
+    pub(crate) package: Option<PathBuf>,
+    /// Let a restore reach them. You confirm that the old servers and all programs that held locks
+    /// are stopped, and that the backup's users and passwords may return.
+    #[arg(long)]
+    pub(crate) confirm_restore: bool,
+}
+
+/// `difato client receive`.
+#[derive(Args)]
+pub struct ReceiveArgs {
+    /// The client's folder [default: ~/.config/difato].
+    #[arg(long)]
+    pub(crate) dir: Option<PathBuf>,
+    /// Only print what the folder has.
+    #[arg(long)]
+    pub(crate) describe: bool,
+    /// The folder is that of a front end.
+    #[arg(long)]
+    pub(crate) front_end: bool,
+    /// Accept the bundle of a restored cluster.
+    #[arg(long)]
+    pub(crate) confirm_restore: bool,
 }
 
 const WHERE: &str = "\
@@ -116,7 +199,7 @@ pub struct ChangeArgs {
     /// Go on although a server seems to run an older release, has a newer list, or refuses sudo.
     #[arg(long)]
     pub(crate) force: bool,
-    /// Also apply the change on every server's machine, over ssh.
+    /// Also take the change to every server and every listed client machine, over ssh.
     #[arg(long)]
     pub(crate) ssh: bool,
 }

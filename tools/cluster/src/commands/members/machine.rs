@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::Result;
 use cluster_folder::bundle::{Input, Party, Writer};
 use cluster_folder::clients::install::check_keys;
+use cluster_folder::clients::receive::Installed;
 use cluster_folder::files::cannot_replace;
 use cluster_folder::shell::quote_path;
 use cluster_folder::space_keys::SpaceKeys;
@@ -17,19 +18,17 @@ use shared_registers::cluster::Paths;
 use zeroize::Zeroizing;
 
 use crate::addresses::is_local;
-use crate::commands::members::args::{ExportArgs, InstallArgs};
+use crate::commands::members::args::{ExportArgs, InstallArgs, ReceiveArgs};
 use crate::error::bad_input;
 use crate::{environment, output, remote};
 
 pub(super) fn export(args: &ExportArgs) -> Result<()> {
+    crate::session::runtime()?.block_on(crate::local::fitting::fit_if_due(&args.dir));
     let paths = Paths::new(&args.dir);
     check_keys(&paths, &args.id)?;
     let party = Party::Clients(args.id.clone());
-    let named = |all: &Vec<String>| {
-        Vec::from_iter(all.iter().map(|it| it.trim().to_owned()).filter(|it| !it.is_empty()))
-    };
     let keys = SpaceKeys::read(&paths)?;
-    let spaces = keys.for_client(args.spaces.as_ref().map(named).as_deref())?;
+    let spaces = keys.for_client(args.spaces.as_deref().map(space_names).as_deref())?;
     for space in keys.unfinished() {
         output::eprint(&format!(
             "the change of the key of the space {space:?} is unfinished; if this bundle does not \
@@ -53,8 +52,13 @@ pub(super) fn export(args: &ExportArgs) -> Result<()> {
     output::print(&format!("{machine}: {}", remote::client::install(machine, bundle)?.trim_end()))
 }
 
+/// The names in `--spaces`.
+pub(super) fn space_names(words: &[String]) -> Vec<String> {
+    words.iter().map(|it| it.trim().to_owned()).filter(|it| !it.is_empty()).collect()
+}
+
 /// A trial cluster starts as it is. Its hosts and guests have loopback addresses of their own.
-fn awaits_set_up(folder: &Folder) -> bool {
+pub(super) fn awaits_set_up(folder: &Folder) -> bool {
     let mut servers = folder.cluster.servers.iter();
     let is_trial = servers.all(|it| is_local(&it.trusted) && it.trusted.ip() != it.payload.ip());
     folder.has_never_run() && KeyScheme::of(&folder.cluster) == KeyScheme::Expiring && !is_trial
@@ -87,6 +91,27 @@ pub(super) fn install(args: &InstallArgs) -> Result<()> {
     let sudo = sudo(is_usual).unwrap_or_default();
     let at = dir.display();
     output::print(&format!("Installed {keys} in {at}. Try:\n  {sudo}difato {example}"))
+}
+
+pub(super) fn receive(args: &ReceiveArgs) -> Result<()> {
+    let dir = args.dir.clone().or_else(environment::client_dir);
+    let dir = dir.ok_or_else(|| bad_input("this user has no home folder"))?;
+    if args.describe {
+        return output::print(&serde_json::to_string(&Installed::read(&dir)?)?);
+    }
+    let mut input = Input::open(Path::new("-"))?;
+    let bundle = input.begin()?;
+    let Party::Clients(ids) = bundle.party.clone() else {
+        return Err(bundle.party.misdirected());
+    };
+    if let Some(parent) = dir.parent() {
+        fs::create_dir_all(parent).map_err(|error| cannot_replace(parent, error))?;
+    }
+    let received = clients::receive::receive(&dir, bundle, &ids, args.confirm_restore)?;
+    if args.front_end {
+        Folder::lock(&dir)?.begin_noting_users()?;
+    }
+    output::print(&serde_json::to_string(&received)?)
 }
 
 /// A command that the folder's keys suffice for. Only in the space `default` does it write.

@@ -6,6 +6,7 @@ use anyhow::Result;
 use client::directory;
 use client::directory::Directory;
 use cluster_folder::clients::list::ClientList;
+use cluster_folder::machines::Machines;
 use cluster_folder::shell::quote_path;
 use cluster_folder::{Folder, KeyScheme};
 use protocol::roster::slots::Notice;
@@ -30,6 +31,8 @@ struct ClientRow {
     state: &'static str,
     /// Set if the client is active and its key file is in this folder.
     key_file: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    machine: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -47,11 +50,14 @@ impl Report {
         directory: &Directory,
         ids: impl IntoIterator<Item = u32>,
     ) -> Report {
+        // A mistake in that file must not hide a change of keys.
+        let machines = Machines::load(&folder.paths).unwrap_or_default();
         let client = |id| {
             let (active, path) =
                 (!directory.revoked.contains(&id), folder.paths.client_keys(ClientId(id)));
             let key_file = (active && path.exists()).then(|| path.display().to_string());
-            ClientRow { id, state: if active { "active" } else { "revoked" }, key_file }
+            let machine = machines.of_client(id).map(|it| it.name.clone());
+            ClientRow { id, state: if active { "active" } else { "revoked" }, key_file, machine }
         };
         let expected = list.map(|list| Notice::of(&list.roster)).unwrap_or_default();
         let hosts = servers::notices(folder).into_iter();
@@ -73,10 +79,25 @@ impl Report {
         self
     }
 
+    /// The width of the column of the key files. The machines follow it.
+    fn width(&self) -> usize {
+        let files = self.clients.iter().filter_map(|it| it.key_file.as_deref());
+        files.map(|file| file.chars().count()).max().unwrap_or(0)
+    }
+
+    fn head(&self) -> String {
+        let has_machines = self.clients.iter().any(|it| it.machine.is_some());
+        let last = if has_machines { "machine" } else { "" };
+        let width = self.width();
+        format!("client  state    {:<width$}  {last}", "key file").trim_end().to_owned()
+    }
+
     fn client_lines(&self) -> String {
-        let line = |ClientRow { id, state, key_file }: &ClientRow| {
-            let line = format!("{id:<6}  {state:<7}  {}", key_file.as_deref().unwrap_or_default());
-            line.trim_end().to_owned()
+        let width = self.width();
+        let line = |ClientRow { id, state, key_file, machine }: &ClientRow| {
+            let file = key_file.as_deref().unwrap_or_default();
+            let machine = machine.as_deref().unwrap_or_default();
+            format!("{id:<6}  {state:<7}  {file:<width$}  {machine}").trim_end().to_owned()
         };
         Vec::from_iter(self.clients.iter().map(line)).join("\n")
     }
@@ -102,6 +123,7 @@ impl Report {
 
 /// Runs `difato client list`.
 pub(super) fn list(folder: &Folder, json: bool) -> Result<()> {
+    Machines::load(&folder.paths)?;
     let list = folder.list()?;
     let directory = match &list {
         Some(list) => list.directory(&folder.cluster),
@@ -110,7 +132,7 @@ pub(super) fn list(folder: &Folder, json: bool) -> Result<()> {
     let clients = directory.clients.clamp(folder.cluster.clients, MAX_CLIENTS as u32);
     let report = Report::new(folder, list.as_ref(), &directory, 0..clients);
     let (clients, versions) = (report.client_lines(), report.version_lines());
-    report.print(json, format!("client  state    key file\n{clients}\n\n{versions}"))
+    report.print(json, format!("{}\n{clients}\n\n{versions}", report.head()))
 }
 
 /// Prints the result of `difato client apply`.
@@ -162,8 +184,12 @@ pub(super) fn changed(
             true => ", and a rotated client also needs its keys/client-ID.former.key",
             false => "",
         };
+        let clients = match Machines::load(paths) {
+            Ok(machines) if !machines.is_empty() => "that you have exported by hand",
+            _ => "in other folders",
+        };
         output::eprint(&format!(
-            "to use secrets, clients in other folders need a copy of {}{former}",
+            "to use secrets, clients {clients} need a copy of {}{former}",
             directory::path(paths).display()
         ));
     }

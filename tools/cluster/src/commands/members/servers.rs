@@ -14,10 +14,11 @@ use shared_registers::ids::ServerId;
 use shared_registers::layout::read;
 use shared_registers::words::{MappedReadOnly, Words};
 
+use crate::addresses::span_machines;
 use crate::error::bad_input;
 use crate::health::counters::Counters;
-use crate::health::is_verified;
-use crate::session;
+use crate::health::{STATUS_TIMEOUT, is_verified};
+use crate::session::{self, Operator};
 
 /// How long a running host agent may take to use a new list.
 const FOLLOW_WITHIN: Duration = Duration::from_secs(15);
@@ -51,6 +52,19 @@ pub(super) fn notices(folder: &Folder) -> BTreeMap<ServerId, Notice> {
         }
     }
     all
+}
+
+/// Whether all servers run in this folder, and so need no ssh.
+pub(super) fn are_here(folder: &Folder) -> bool {
+    folder.servers().count() == folder.cluster.n() && !span_machines(&folder.cluster.servers)
+}
+
+pub(super) fn any_answers(folder: &Folder) -> Result<bool> {
+    let operator = Operator::load(folder.paths.dir())?;
+    Ok(session::runtime()?
+        .block_on(operator.query_status(STATUS_TIMEOUT))
+        .iter()
+        .any(Result::is_ok))
 }
 
 /// Refuses a change that would fork the list, or that a guest could not follow.

@@ -1,4 +1,5 @@
-//! `difato server upgrade`: a package goes in, and every server runs it, one after the other.
+//! `difato server upgrade`: a package goes in, and every server runs it, one after the other. The
+//! listed client machines follow.
 //!
 //! The command keeps no record of its progress. A second run upgrades all servers again.
 
@@ -10,6 +11,8 @@ use crate::commands::server::args::UpgradeArgs;
 use crate::health::counters::Counters;
 use crate::health::restarts::{await_serving, trouble};
 use crate::health::{STATUS_TIMEOUT, level};
+use crate::remote::client::Start;
+use crate::remote::machines::Visit;
 use crate::remote::upgrade::Upgrade;
 use crate::remote::{package, ssh};
 use crate::session::Operator;
@@ -40,10 +43,20 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
             let _ = output::print(&format!("Its virtual machine has booted {}.", image.display()));
         }
     }
+    let visit = Visit {
+        package: Some(&args.package),
+        skips_files: true,
+        restart: Some(Start::IfRunning),
+        ..Visit::default()
+    };
+    let missed = visit.make(&args.dir, |_| true)?;
+    if let Some(hint) = health::backups::not_applied(&args.dir, &reports) {
+        output::eprint(&hint.to_string());
+    }
     let is_older = |it: &Status| it.shares_keys() == Some(0);
     if level::unfinished(&args.dir, &reports).is_some() || reports.iter().flatten().any(is_older) {
         let finish = level::finish_command(&args.dir);
         let _ = output::print(&format!("Once you will not go back, run:\n  {finish}"));
     }
-    Ok(())
+    missed.check("all servers are upgraded, but the upgrade")
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use shared_registers::ids::ServerId;
 
-use super::Check;
+use super::{Check, machines};
 use crate::commands::status::tables::or_dash;
 use crate::health::attention::Item;
 use crate::health::clean::Clean;
@@ -38,8 +38,8 @@ pub(super) fn render(check: &Check, dir: &Path) -> String {
     }
     if let Some(verdict) = own_verdict {
         let warnings = now.warnings.iter().map(|warning| item(&warning.into()));
-        let parts = [table, wrap("", "", verdict)].into_iter().chain(warnings);
-        return Vec::from_iter(parts.chain(hangs)).join("\n\n");
+        let parts = [table, wrap("", "", verdict)].into_iter().chain(check.backups());
+        return Vec::from_iter(parts.chain(warnings).chain(hangs)).join("\n\n");
     }
     let can = if now.orders.is_ok() { "orders" } else { "cannot order" };
     let verdict = format!("this cluster {can} requests: {}", now.margin());
@@ -47,6 +47,8 @@ pub(super) fn render(check: &Check, dir: &Path) -> String {
     let items = attention::find(now, &lies, dir, &cluster.servers);
     let mut parts = vec![table, wrap("", "", &verdict)];
     parts.extend(Level::of(&now.reports).and_then(Level::describe).map(|it| wrap("", "", &it)));
+    parts.extend(machines::describe(dir).map(|it| wrap("", "  ", &it)));
+    parts.extend(check.backups());
     parts.extend(items.iter().map(item));
     parts.extend(notes.iter().map(|note| item(&note.into())));
     parts.extend(lies.iter().filter(|lie| !lie.is_recent()).map(Lie::to_string));

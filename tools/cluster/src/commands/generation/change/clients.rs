@@ -1,0 +1,41 @@
+//! Takes a new generation to the listed client machines. A restore needs the operator's word first
+//! (G9, A11).
+
+use anyhow::Result;
+use cluster_folder::machines::Machines;
+use shared_registers::cluster::Paths;
+
+use super::say;
+use crate::commands::generation::args::ChangeArgs;
+use crate::remote::client::Start;
+use crate::remote::machines::{self, RESTORE_CONDITIONS, Visit};
+
+/// The lines that the question of a restore gets. They are empty if there is nothing to confirm.
+pub(super) fn question(args: &ChangeArgs) -> Result<String> {
+    let listed = Machines::load(&Paths::new(&args.dir))?;
+    if args.backup.is_none() || args.yes || listed.is_empty() {
+        return Ok(String::new());
+    }
+    Ok(format!(
+        "\nThen these client machines get the restored cluster, and their front ends restart: \
+         {}.\nWith yes, you confirm that {RESTORE_CONDITIONS}.",
+        machines::names(&listed)
+    ))
+}
+
+/// Fails if a machine cannot work, because a confirmed restore has missed it.
+pub(super) fn reach(args: &ChangeArgs) -> Result<()> {
+    if args.backup.is_none() {
+        // Running clients follow by themselves, but the others' addresses may be outdated.
+        Visit::default().make(&args.dir, |_| true)?.warn("the new cluster.toml");
+        return Ok(());
+    }
+    // A script with --yes may be older than the question.
+    if args.yes && !args.confirm_restore {
+        machines::after_restore(&args.dir).iter().for_each(|text| say(text));
+        return Ok(());
+    }
+    let visit =
+        Visit { restart: Some(Start::IfEnabled), restore_is_confirmed: true, ..Visit::default() };
+    visit.make(&args.dir, |_| true)?.check("the servers are restored, but the restore")
+}

@@ -1,0 +1,292 @@
+//! `difato client setup` and `difato client update`: the name of a machine goes in, and the machine
+//! comes out with the package, a client id of its own, and a place in the folder's list.
+//!
+//! Each step skips what is done, so a second run finishes an interrupted one.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context, Result, bail};
+use cluster_folder::clients::current_list;
+use cluster_folder::clients::install::check_keys;
+use cluster_folder::clients::list::NewKeys;
+use cluster_folder::machines::{FrontEnd, Machine, Machines, parse_name};
+use cluster_folder::shell::{quote, quote_path};
+use cluster_folder::space_keys::SpaceKeys;
+use cluster_folder::{Folder, LockedFolder};
+use coordination_client::{Coordination, ETCD_SPACE, Error, Refusal, Who};
+
+use super::args::{SetupArgs, UpdateArgs};
+use super::machine::{awaits_set_up, space_names};
+use super::{Change, both, chosen_ids, servers};
+use crate::error::bad_input;
+use crate::health::operator_folder;
+use crate::remote::client::{self, Start};
+use crate::remote::machines::{Visit, accounts};
+use crate::remote::{everywhere, next_steps, package};
+use crate::{output, session};
+
+/// No machine gets client 0, so this stands for an id that is not chosen yet.
+const NO_ID: u32 = 0;
+
+pub(super) fn run(args: &SetupArgs) -> Result<()> {
+    let folder = open(&args.dir)?;
+    let wanted = wanted_machine(&folder, args)?;
+    let gets_new_id = wanted.client == NO_ID;
+    let machine = enrol(&folder, wanted, args.package.as_deref())?;
+    // The machine can work while one server is down, so that is reported last.
+    let told = if args.id.is_none() { tell_servers(&folder, &machine) } else { Ok(()) };
+    let started = start(&args.dir, &machine, args);
+    if gets_new_id {
+        let others = Visit::default().make(&args.dir, |it| it.client != machine.client)?;
+        others.warn("the new list of clients");
+    }
+    operator_folder::remind(&args.dir);
+    if started.is_err() {
+        return both(told, started);
+    }
+    let front_end = if args.etcd { " Its unit difato-etcd serves the etcd API." } else { "" };
+    output::print(&format!("{} is set up as client {}.{front_end}", machine.name, machine.client))?;
+    told
+}
+
+pub(super) fn update(args: &UpdateArgs) -> Result<()> {
+    args.package.as_deref().map_or(Ok(()), package::check)?;
+    let machines = Machines::load(&Folder::open(&args.dir)?.paths)?;
+    let id = |name: &String| {
+        machines.find(name).map(|it| it.client).ok_or_else(|| unlisted(&args.dir, name))
+    };
+    let ids = args.machines.iter().map(id).collect::<Result<Vec<_>>>()?;
+    if machines.is_empty() {
+        return output::print("This folder lists no client machines.");
+    }
+    let visit = Visit {
+        package: args.package.as_deref(),
+        // An interrupted command may have brought the files, and not the restart.
+        restart: Some(Start::IfEnabled),
+        restore_is_confirmed: args.confirm_restore,
+        ..Visit::default()
+    };
+    visit.make(&args.dir, |it| ids.is_empty() || ids.contains(&it.client))?.check("the update")
+}
+
+/// Installs the package on a machine that lacks difato, or whose release is too old to be listed.
+pub fn provide_package(machine: &str, package: Option<&Path>) -> Result<()> {
+    package.map_or(Ok(()), package::check)?;
+    if package::provide_on_client(machine, package)? {
+        output::eprint(&format!("installed the package on {machine}"));
+    }
+    Ok(())
+}
+
+/// Gives a machine the package, an id, and the keys for a front end of `space`. It starts nothing,
+/// and lists a new front end as [held](FrontEnd::Held). Returns the id.
+pub fn prepare_front_end(
+    dir: &Path,
+    machine: &str,
+    package: Option<&Path>,
+    space: &str,
+) -> Result<u32> {
+    let folder = open(dir)?;
+    let mut wanted = listed_or_new(&folder, &parse_name(machine).map_err(bad_input)?)?;
+    wanted.front_end.get_or_insert(FrontEnd::Held);
+    wanted.front_end_spaces = vec![space.to_owned()];
+    let machine = enrol(&folder, wanted, package)?;
+    tell_servers(&folder, &machine)?;
+    Visit::default().make(dir, |it| it.client == machine.client)?.check("the set-up")?;
+    Ok(machine.client)
+}
+
+/// Notes whether later commands may start the front end of a machine. It changes only the list.
+pub fn mark_serving(dir: &Path, machine: &str, serves: bool) -> Result<()> {
+    let folder = Folder::lock(dir)?;
+    let listed = Machines::load(&folder.paths)?.find(machine).cloned();
+    let Some(mut listed) = listed.filter(|it| it.front_end.is_some()) else {
+        return if serves { Err(unlisted(dir, machine)) } else { Ok(()) };
+    };
+    listed.front_end = Some(if serves { FrontEnd::Serving } else { FrontEnd::Held });
+    folder.list_machine(&listed)
+}
+
+fn unlisted(dir: &Path, name: &str) -> anyhow::Error {
+    let dir = quote_path(dir);
+    bad_input(format!(
+        "{name} is no client machine of this folder, or is revoked; `difato client list --dir \
+         {dir}` shows their names, and `difato client setup --dir {dir} {}` adds this one",
+        quote(name)
+    ))
+}
+
+fn open(dir: &Path) -> Result<Folder> {
+    let folder = Folder::open(dir)?;
+    folder.check_owner()?;
+    if awaits_set_up(&folder) && !servers::any_answers(&folder)? {
+        return Err(bad_input(format!(
+            "nothing was changed, because the servers are not set up yet; first run `{}`",
+            next_steps::start_servers(dir)
+        )));
+    }
+    Ok(folder)
+}
+
+fn listed_or_new(folder: &Folder, name: &str) -> Result<Machine> {
+    let mut new = Machine::default();
+    new.name = name.to_owned();
+    new.client = NO_ID;
+    Ok(Machines::load(&folder.paths)?.find(name).cloned().unwrap_or(new))
+}
+
+/// The flags add to what the list says of the machine.
+fn wanted_machine(folder: &Folder, args: &SetupArgs) -> Result<Machine> {
+    let mut machine = listed_or_new(folder, &args.machine)?;
+    machine.user = true;
+    if let Some(id) = args.id {
+        if id == 0 {
+            return Err(bad_input("client 0 is the operator's, and stays here; leave out --id"));
+        }
+        check_keys(&folder.paths, &[id].into())?;
+        machine.client = id;
+    }
+    if let Some(spaces) = args.spaces.as_deref().map(space_names) {
+        SpaceKeys::read(&folder.paths)?.for_client(Some(&spaces))?;
+        machine.spaces = Some(spaces);
+    }
+    if !args.etcd {
+        return Ok(machine);
+    }
+    if machine.front_end == Some(FrontEnd::Held) {
+        return Err(bad_input(format!(
+            "nothing was changed, because etcd has the place of the front end on {}; take etcd \
+             over, or if it is gone for good, first run `difato client revoke --dir {} --ssh {}`",
+            machine.name,
+            quote_path(&args.dir),
+            machine.client
+        )));
+    }
+    if machine.front_end.is_none() || args.spaces.is_some() {
+        let named = args.spaces.as_deref().map(space_names).filter(|all| !all.is_empty());
+        machine.front_end_spaces = named.unwrap_or(vec![ETCD_SPACE.to_owned()]);
+    }
+    machine.front_end = Some(FrontEnd::Serving);
+    Ok(machine)
+}
+
+/// Checks the machine, gives it an id if it has none, and lists it.
+fn enrol(folder: &Folder, mut machine: Machine, package: Option<&Path>) -> Result<Machine> {
+    check_id(folder, &machine)?;
+    if machine.client == NO_ID && !servers::are_here(folder) {
+        everywhere::check_sudo(folder.paths.dir())?;
+    }
+    provide_package(&machine.name, package)?;
+    check_installed(folder, &machine)?;
+    let folder = Folder::lock(folder.paths.dir())?;
+    // Another command may have listed it meanwhile.
+    check_id(&folder, &machine)?;
+    if machine.client == NO_ID {
+        machine.client = add_client(&folder)?;
+    }
+    folder.list_machine(&machine)?;
+    Ok(machine)
+}
+
+fn check_id(folder: &Folder, wanted: &Machine) -> Result<()> {
+    let machines = Machines::load(&folder.paths)?;
+    let same_name = machines.find(&wanted.name).filter(|it| it.client != wanted.client);
+    let same_id = machines.of_client(wanted.client).filter(|it| it.name != wanted.name);
+    let Some(Machine { name, client, .. }) = same_name.or(same_id) else { return Ok(()) };
+    Err(bad_input(format!(
+        "nothing was changed, because {name} is listed as client {client}, and each machine has \
+         one id of its own; run this again without --id"
+    )))
+}
+
+/// Programs pick any key of their folder, so a new id must not join another. Only the operator can
+/// say that a machine keeps an id: on its own word, it could ask for the key of any client.
+fn check_installed(folder: &Folder, machine: &Machine) -> Result<()> {
+    let name = &machine.name;
+    let machines = Machines::load(&folder.paths)?;
+    for (account, _) in accounts(machine) {
+        let found = client::installed(name, account);
+        let Some(found) = found.with_context(|| format!("cannot set up {name}"))? else { continue };
+        let at = account.folder();
+        if !found.is_of(&folder.cluster) {
+            return Err(bad_input(format!(
+                "{name} was not set up, because its {at} is of another cluster; move that away"
+            )));
+        }
+        let ids = found.active_clients(folder)?;
+        let Some(id) = ids.first().filter(|_| !ids.contains(&machine.client)) else { continue };
+        let advice = match machines.of_client(*id) {
+            Some(other) => format!("call it {} if it is that machine, or ", other.name),
+            None if machines.find(name).is_some() || *id == 0 => String::new(),
+            None => format!("keep that id with `difato client setup` and `--id {id}`, or "),
+        };
+        return Err(bad_input(format!(
+            "{name} was not set up, because its {at} has the key of client {id}; {advice}move \
+             that folder away"
+        )));
+    }
+    Ok(())
+}
+
+/// Any existing id may have been given to a machine by hand, so only a new one is surely unused.
+fn add_client(folder: &LockedFolder) -> Result<u32> {
+    let (old, signer) = current_list(folder)?;
+    let ids = chosen_ids(&Change::Add(1), &old, folder.cluster.clients)?;
+    let id = *ids.first().expect("one was asked for");
+    let changes = BTreeMap::from([(id, Some(NewKeys::random()?))]);
+    let new = old.changed(&changes, &signer);
+    servers::check_ready(folder, &old.roster, &new.roster)?;
+    folder.change_clients((&old, &new), &changes, false)?;
+    Ok(id)
+}
+
+fn tell_servers(folder: &Folder, machine: &Machine) -> Result<()> {
+    let Some(list) = folder.list()?.filter(|_| machine.client >= folder.cluster.clients) else {
+        return Ok(());
+    };
+    if servers::are_here(folder) {
+        return servers::await_local_hosts(folder, list.roster.version);
+    }
+    everywhere::apply(folder).check(folder)
+}
+
+/// Sends the files, and starts the front end if that is asked for.
+fn start(dir: &Path, machine: &Machine, args: &SetupArgs) -> Result<()> {
+    if args.etcd && machine.front_end_spaces.iter().any(|space| space == ETCD_SPACE) {
+        let admitted = session::runtime()?.block_on(admit(dir, machine.client));
+        admitted.context("the set-up is unfinished, so run it again")?;
+    }
+    let visit = Visit { restart: args.etcd.then_some(Start::Enable), ..Visit::default() };
+    let missed = visit.make(dir, |it| it.client == machine.client)?;
+    match missed.causes() {
+        Some(causes) if missed.awaits_confirmation() => {
+            bail!("the set-up has stopped at {causes}; {}, and then this again", missed.advice())
+        }
+        Some(causes) => bail!("the set-up has stopped at {causes}; correct that, and run it again"),
+        None => Ok(()),
+    }
+}
+
+/// Lets a new front end use the space `etcd`, which may be closed to other clients.
+async fn admit(dir: &Path, id: u32) -> Result<()> {
+    let service = Coordination::connect(dir, Some(0))?;
+    let space = service.space_unchecked(ETCD_SPACE);
+    let mut options = match space.info().await {
+        // The unit's settings may name another space.
+        Err(Error::Refused(Refusal::NoSpace(_))) => return Ok(()),
+        info => info?.options,
+    };
+    let mut has_changed = false;
+    for right in [&mut options.read, &mut options.add, &mut options.take] {
+        if let Who::Only(ids) = right {
+            has_changed |= ids.insert(id);
+        }
+    }
+    if has_changed {
+        space.set_options(options).await?;
+        output::eprint(&format!("the space {ETCD_SPACE} now admits client {id}"));
+    }
+    service.close().await;
+    Ok(())
+}

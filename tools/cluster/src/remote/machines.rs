@@ -1,0 +1,230 @@
+//! Brings the listed client machines up to date, one at a time. The operator's folder goes in, and
+//! the machines that were missed come out. Progress goes to stderr.
+//!
+//! No record says what a machine has got. Each visit offers all of its present files, and the
+//! machine itself refuses those of a restore that is not confirmed (G9).
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, anyhow, bail};
+use cluster_folder::Folder;
+use cluster_folder::bundle::{Party, Writer};
+use cluster_folder::clients::install::check_keys;
+use cluster_folder::clients::receive::Received;
+use cluster_folder::machines::{FrontEnd, Machine, Machines};
+use cluster_folder::shell::{quote, quote_path};
+use cluster_folder::space_keys::SpaceKeys;
+use shared_registers::cluster::Paths;
+use zeroize::Zeroizing;
+
+use crate::output;
+use crate::remote::client::{self, Account, Start};
+use crate::remote::package;
+
+/// What the operator confirms before a restore reaches a machine (G9, A11).
+pub(crate) const RESTORE_CONDITIONS: &str = "the old servers and all programs that held locks are \
+    stopped, and the backup's users and passwords may return";
+
+/// What each machine gets. By default that is its files, and a restart only if they need one.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Visit<'a> {
+    pub(crate) package: Option<&'a Path>,
+    /// The package may be of an earlier release, which cannot receive files.
+    pub(crate) skips_files: bool,
+    pub(crate) restart: Option<Start>,
+    pub(crate) restore_is_confirmed: bool,
+}
+
+/// Why a machine was missed.
+enum Miss {
+    Unconfirmed,
+    /// Its front end was restarted, and does not serve.
+    Broken(anyhow::Error),
+    Other(anyhow::Error),
+}
+
+impl From<anyhow::Error> for Miss {
+    fn from(error: anyhow::Error) -> Miss {
+        Miss::Other(error)
+    }
+}
+
+/// The machines that a command has missed.
+#[must_use]
+pub struct Missed {
+    dir: PathBuf,
+    package: Option<PathBuf>,
+    restore_is_confirmed: bool,
+    machines: Vec<(String, Miss)>,
+}
+
+/// Whether the folder has active machines.
+pub fn are_listed(dir: &Path) -> Result<bool> {
+    Ok(!Machines::load(&Paths::new(dir))?.is_empty())
+}
+
+/// Takes the present and the next key of a space to the machines that get them. Missing any other
+/// machine would be no reason to hold the space back.
+pub fn bring_key(dir: &Path, space: &str) -> Result<Missed> {
+    Visit::default().make(dir, |machine| gets_key(machine, space))
+}
+
+/// Tells the machines that do not get the key of a space that it is encrypted (S2).
+pub fn block_space(dir: &Path, space: &str) -> Result<Missed> {
+    Visit::default().make(dir, |machine| !gets_key(machine, space))
+}
+
+fn gets_key(machine: &Machine, space: &str) -> bool {
+    accounts(machine).any(|(_, spaces)| spaces.is_none_or(|all| all.iter().any(|it| it == space)))
+}
+
+/// Who gets keys on a machine, and of which spaces. `None` stands for all.
+pub(crate) fn accounts(machine: &Machine) -> impl Iterator<Item = (Account, Option<&[String]>)> {
+    let spaces = Some(&machine.front_end_spaces[..]);
+    let front_end = machine.front_end.map(|_| (Account::FrontEnd, spaces));
+    front_end.into_iter().chain(machine.user.then_some((Account::User, machine.spaces.as_deref())))
+}
+
+/// The command that catches all machines up.
+pub(crate) fn update_command(dir: &Path) -> String {
+    format!("difato client update --dir {}", quote_path(dir))
+}
+
+/// What to do after a restore that has left the machines alone. `None` if the folder has none.
+pub(crate) fn after_restore(dir: &Path) -> Option<String> {
+    let machines = Machines::load(&Paths::new(dir)).ok().filter(|it| !it.is_empty())?;
+    Some(format!(
+        "The restore has not reached {}. Check that {RESTORE_CONDITIONS}. Then run:\n  \
+         {} --confirm-restore",
+        names(&machines),
+        update_command(dir)
+    ))
+}
+
+pub(crate) fn names(machines: &Machines) -> String {
+    Vec::from_iter(machines.active().map(|it| it.name.as_str())).join(", ")
+}
+
+impl Visit<'_> {
+    /// Goes to each chosen machine, also after a failure. The folder must not be locked.
+    pub(crate) fn make(&self, dir: &Path, is_chosen: impl Fn(&Machine) -> bool) -> Result<Missed> {
+        let mut missed = Vec::new();
+        let mut has_broken_one = false;
+        for machine in Machines::load(&Paths::new(dir))?.active().filter(|it| is_chosen(it)) {
+            // A package that stops one front end must not stop them all.
+            let visited = if has_broken_one && self.package.is_some() {
+                Err(anyhow!("it was left as it is after that failure").into())
+            } else {
+                self.visit(dir, machine)
+            };
+            has_broken_one |= matches!(visited, Err(Miss::Broken(_)));
+            match visited {
+                Ok(remarks) => output::eprint(&format!(
+                    "{} (client {}) is up to date{remarks}",
+                    machine.name, machine.client
+                )),
+                Err(why) => missed.push((machine.name.clone(), why)),
+            }
+        }
+        Ok(Missed {
+            dir: dir.to_owned(),
+            package: self.package.map(Path::to_owned),
+            restore_is_confirmed: self.restore_is_confirmed,
+            machines: missed,
+        })
+    }
+
+    /// Returns the rest of the machine's line.
+    fn visit(&self, dir: &Path, machine: &Machine) -> Result<String, Miss> {
+        if let Some(package) = self.package {
+            package::replace_on_client(&machine.name, package)?;
+        }
+        let mut remarks = String::new();
+        for (account, spaces) in accounts(machine) {
+            let mut received = Received::Current;
+            if !self.skips_files {
+                let bundle = bundle(dir, machine.client, spaces)?;
+                received = client::send(&machine.name, account, bundle, self.restore_is_confirmed)?;
+            }
+            let is_outdated = received == Received::NeedsRestart;
+            remarks += match account {
+                _ if received == Received::Unconfirmed => return Err(Miss::Unconfirmed),
+                Account::FrontEnd => self.restart(machine, is_outdated).map_err(Miss::Broken)?,
+                Account::User if is_outdated => "; restart your own programs that use its key",
+                Account::User => "",
+            };
+        }
+        Ok(remarks)
+    }
+
+    fn restart(&self, machine: &Machine, is_outdated: bool) -> Result<&'static str> {
+        let Some(wanted) = self.restart.or(is_outdated.then_some(Start::IfRunning)) else {
+            return Ok("");
+        };
+        let should_serve = machine.front_end == Some(FrontEnd::Serving);
+        let start = if should_serve { wanted } else { Start::IfRunning };
+        Ok(match client::restart_front_end(&machine.name, start)? {
+            true => ", and its front end has started",
+            false if should_serve => ", but its unit difato-etcd is switched off, and stays so",
+            false => "",
+        })
+    }
+}
+
+/// The lock keeps a revocation from passing between the check and the reading of the keys.
+fn bundle(dir: &Path, client: u32, spaces: Option<&[String]>) -> Result<Zeroizing<Vec<u8>>> {
+    let folder = Folder::lock(dir)?;
+    let ids = [client].into();
+    check_keys(&folder.paths, &ids)?;
+    let keys = SpaceKeys::read(&folder.paths)?.for_machine(spaces);
+    let mut bundle = Zeroizing::new(Vec::new());
+    Writer::start_with(&mut *bundle, &folder.paths, &Party::Clients(ids), &keys)?
+        .finish(|| Ok(()))?;
+    Ok(bundle)
+}
+
+impl Missed {
+    /// Names each machine with its cause. `None` if all were reached.
+    pub fn causes(&self) -> Option<String> {
+        let cause = |(name, miss): &(String, Miss)| match miss {
+            Miss::Unconfirmed => format!("{name} (it has not followed the last restore)"),
+            Miss::Broken(why) | Miss::Other(why) => format!("{name} ({why:#})"),
+        };
+        let all = Vec::from_iter(self.machines.iter().map(cause));
+        (!all.is_empty()).then(|| all.join(", "))
+    }
+
+    /// Whether one of them has refused a restore that is not confirmed.
+    pub fn awaits_confirmation(&self) -> bool {
+        self.machines.iter().any(|(_, miss)| matches!(miss, Miss::Unconfirmed))
+    }
+
+    /// Says how to catch them up.
+    pub fn advice(&self) -> String {
+        let mut command = update_command(&self.dir);
+        for (name, _) in &self.machines {
+            command += &format!(" {}", quote(name));
+        }
+        if let Some(package) = &self.package {
+            command += &format!(" --package {}", quote_path(package));
+        }
+        if self.awaits_confirmation() {
+            return format!("if {RESTORE_CONDITIONS}, run `{command} --confirm-restore`");
+        }
+        let flag = if self.restore_is_confirmed { " --confirm-restore" } else { "" };
+        format!("correct that, and run `{command}{flag}`")
+    }
+
+    /// Fails if a machine was missed. `what` is the change, which is otherwise complete.
+    pub fn check(&self, what: &str) -> Result<()> {
+        let Some(causes) = self.causes() else { return Ok(()) };
+        bail!("{what} has missed {causes}; {}", self.advice())
+    }
+
+    /// The same as a warning, for machines that keep working without the change.
+    pub fn warn(&self, what: &str) {
+        if let Err(error) = self.check(what) {
+            output::eprint(&error.to_string());
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! `machines.toml`: the client machines that the operator's commands keep up to date.
+//!
+//! The machine of a revoked client stays in the file, so that its id keeps a name. It is not
+//! *active*, and gets no ssh, because it may be stolen.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use client::directory;
+use serde::{Deserialize, Serialize};
+use shared_registers::cluster::{Paths, decode};
+use shared_registers::limits::MAX_CLIENTS;
+
+use crate::error::bad_input;
+use crate::state::read_whole;
+use crate::{LockedFolder, folder};
+
+pub(crate) const FILE: &str = "machines.toml";
+/// More than a user's name and a name in the DNS have together.
+const MAX_NAME_BYTES: usize = 512;
+
+/// One client machine.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Machine {
+    /// What ssh gets.
+    pub name: String,
+    pub client: u32,
+    /// Whether the user who logs in there gets the keys.
+    #[serde(default)]
+    pub user: bool,
+    /// The encrypted spaces whose keys that user gets. `None` stands for all.
+    pub spaces: Option<Vec<String>>,
+    pub front_end: Option<FrontEnd>,
+    /// The spaces whose keys the front end gets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub front_end_spaces: Vec<String>,
+}
+
+/// What the unit `difato-etcd` of a machine is meant to do.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum FrontEnd {
+    /// It has its keys, but etcd has its place. No command starts it.
+    Held,
+    Serving,
+}
+
+/// The list, in the order in which commands reach the machines.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Machines {
+    #[serde(default, rename = "machine")]
+    all: Vec<Machine>,
+    #[serde(skip)]
+    revoked: BTreeSet<u32>,
+}
+
+/// Checks the name of one machine, and takes off the spaces around it.
+pub fn parse_name(text: &str) -> Result<String, String> {
+    let name = text.trim();
+    let is_allowed = |c: char| c.is_alphanumeric() || "-_.@:%+/[]\\".contains(c);
+    let fits = (1..=MAX_NAME_BYTES).contains(&name.len()) && !name.starts_with('-');
+    if !fits || !name.chars().all(is_allowed) {
+        return Err("expected one machine, such as app or user@10.0.0.4".to_owned());
+    }
+    Ok(name.to_owned())
+}
+
+fn path(paths: &Paths) -> PathBuf {
+    paths.dir().join(FILE)
+}
+
+impl Machines {
+    /// A folder without the file has no machines.
+    pub fn load(paths: &Paths) -> Result<Machines> {
+        let path = path(paths);
+        if !path.exists() {
+            return Ok(Machines::default());
+        }
+        let machines = Machines::parse(&read_whole(&path)?).map_err(|why| {
+            bad_input(format!(
+                "{} has a mistake: {why}; correct it, or remove it and give the saved keys to \
+                 `difato cluster restore-keys`",
+                path.display()
+            ))
+        })?;
+        directory::check_present(paths)?;
+        Ok(Machines { revoked: directory::load(paths)?.revoked, ..machines })
+    }
+
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Machines, String> {
+        let parsed = toml::from_str::<Machines>(&decode(bytes)?);
+        let mut machines = parsed.map_err(|why| why.message().trim().replace('\n', ", "))?;
+        let mut ids = BTreeSet::new();
+        for Machine { name, client, .. } in &mut machines.all {
+            *name = parse_name(name).map_err(|why| format!("{why}, and not {name:?}"))?;
+            if !(1..MAX_CLIENTS as u32).contains(client) || !ids.insert(*client) {
+                return Err(format!("{name} needs a client id of its own, and not {client}"));
+            }
+        }
+        Ok(machines)
+    }
+
+    /// The machines whose clients are not revoked.
+    pub fn active(&self) -> impl Iterator<Item = &Machine> {
+        self.all.iter().filter(|it| !self.revoked.contains(&it.client))
+    }
+
+    /// Whether no machine is active.
+    pub fn is_empty(&self) -> bool {
+        self.active().next().is_none()
+    }
+
+    /// The active machine with this name.
+    pub fn find(&self, name: &str) -> Option<&Machine> {
+        self.active().find(|it| it.name.eq_ignore_ascii_case(name))
+    }
+
+    /// The machine of this client, even if that is revoked.
+    pub fn of_client(&self, id: u32) -> Option<&Machine> {
+        self.all.iter().find(|it| it.client == id)
+    }
+
+    /// Tells two lists apart. An empty list has none.
+    pub(crate) fn digest(&self) -> Option<String> {
+        let text = toml::to_string(self).ok().filter(|_| !self.all.is_empty())?;
+        Some(blake3::hash(text.as_bytes()).to_string())
+    }
+}
+
+impl LockedFolder {
+    /// Adds a machine, or replaces the one with its client id.
+    pub fn list_machine(&self, machine: &Machine) -> Result<()> {
+        let mut machines = Machines::load(&self.paths)?;
+        match machines.all.iter_mut().find(|it| it.client == machine.client) {
+            Some(listed) => *listed = machine.clone(),
+            None => machines.all.push(machine.clone()),
+        }
+        folder::write_toml(&self.paths, &path(&self.paths), &machines)
+    }
+
+    /// Adds the machines of the saved keys that this folder does not know.
+    pub(crate) fn merge_machines(&self, saved: Machines) -> Result<()> {
+        let mut own = Machines::load(&self.paths)?;
+        let mut new = saved.all;
+        new.retain(|it| own.of_client(it.client).is_none() && own.find(&it.name).is_none());
+        if new.is_empty() {
+            return Ok(());
+        }
+        own.all.extend(new);
+        folder::write_toml(&self.paths, &path(&self.paths), &own)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const APP: &str = "[[machine]]\nname = \"app\"\nclient = 32\n";
+
+    #[test]
+    fn an_editors_habits_do_not_change_the_list() {
+        let digest = |text: &str| Machines::parse(text.as_bytes()).unwrap().digest();
+        assert_eq!(digest(&format!("\u{feff}# mine\n{APP}").replace('\n', "\r\n")), digest(APP));
+        assert_ne!(digest(&APP.replace("app", "db")), digest(APP));
+        assert_eq!(digest(""), None);
+    }
+
+    #[test]
+    fn no_machine_gets_client_0_or_the_id_of_another_or_a_flag_as_its_name() {
+        for text in [APP.replace("32", "0"), APP.repeat(2), APP.replace("app", "-v")] {
+            assert!(Machines::parse(text.as_bytes()).is_err(), "{text}");
+        }
+    }
+}
