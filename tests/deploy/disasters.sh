@@ -80,6 +80,7 @@ restore_on_new_machines() {
     new_machines "${servers[@]}" "$@"
     with_personal_ssh expect 'The change is done' page 'Restore a backup'
     [[ $said == *'difato client export --dir c --id 1 --to MACHINE'* ]]
+    run_printed 'client export'
     needs_nothing 3
     expect hello operator 'ssh app difato get greeting'
 }
@@ -149,7 +150,8 @@ fixed() {
     say "a cluster with fixed keys"
     install_package app 10.0.0.{1..3}
     expect '' operator "$(commands_under 'Three machines' | grep 'cluster init') --fixed-keys"
-    run_printed 'export\|save-keys'
+    run_printed 'server export\|save-keys\|client setup'
+    run_printed save-keys
     needs_nothing 3
     operator 'difato put --dir c greeting hello' >/dev/null
 
@@ -164,8 +166,8 @@ fixed() {
     say "a restore"
     expect '' page 'Back up'
     for name in "${servers[@]}"; do as_root "$name" sh -ec "systemctl stop difato-server; rm -r $server_dir"; done
-    expect '' page 'Restore with the old keys' 'rm -r c; ssh app rm -r .config/difato'
-    run_printed 'export\|save-keys'
+    expect '' page 'Restore with the old keys' 'rm -r c'
+    run_printed 'server export\|save-keys\|client update'
     needs_nothing 3
     expect hello operator 'ssh app difato get greeting'
 }

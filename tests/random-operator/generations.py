@@ -32,7 +32,8 @@ def hand_out_plan(world: World) -> None:
 
 def seal(world: World, plan: Result) -> None:
     sealed = world.complete(world.operator, advice.named(plan, "difato cluster seal"))
-    advice.remember(world, sealed, but=PLAN_STEPS)
+    # Of the two ways for clients that the message offers, this operator takes `client export`.
+    advice.remember(world, sealed, but=(*PLAN_STEPS, "difato client setup"))
     await_serving(world.operator, world.servers)
 
 

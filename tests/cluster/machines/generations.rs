@@ -2,6 +2,8 @@
 
 mod bad_days;
 mod checked_backups;
+mod client_machines;
+mod daily_backups;
 mod decoders;
 mod disasters;
 mod lagging;

@@ -69,10 +69,14 @@ pub(crate) fn after_set_up(dir: &Path, cluster: &Cluster) -> String {
         "Fetch the file with your saved keys, which has the admin key, and update it"
     };
     let file = Folder::open(dir).ok().and_then(|folder| folder.saved_keys_path());
+    let export = export_client(dir, cluster);
     // The clients of a restored cluster keep their ids.
     let clients = match cluster.first_cluster_id {
-        Some(_) => export_client(dir, cluster),
-        None => set_up_client(dir),
+        Some(_) => export,
+        None => {
+            let set_up = set_up_client(dir);
+            format!("{set_up}\nOr, for one that you keep up to date by hand:\n  {export}")
+        }
     };
     format!(
         "{step}:\n  {}\nGive each client's machine a key of its own:\n  {clients}",

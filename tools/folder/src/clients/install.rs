@@ -126,7 +126,7 @@ pub(super) fn update(
     kept::update(paths).map(|()| true)
 }
 
-/// Whether `cluster` comes from a backup of this clients' folder's cluster, and does not continue it.
+/// Whether `cluster` comes from a backup of the cluster of this clients' folder.
 pub(super) fn is_restored(folder: &Folder, cluster: &Cluster) -> Result<bool> {
     let own = &folder.cluster;
     if own.id() == cluster.id() || first_id(own) != first_id(cluster) {

@@ -53,7 +53,7 @@ pub enum ClientCommand {
         #[command(flatten)]
         folder: FolderArgs,
     },
-    /// Show all clients with their machines and, on a host, which version of the list each host uses.
+    /// Show all clients with their machines and, on a host, each host's version of the list.
     List(FolderArgs),
     /// Take a client's files to its machine, or write them to stdout for `difato client install`.
     #[command(after_help = EXPORT)]
