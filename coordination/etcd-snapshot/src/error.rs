@@ -47,6 +47,9 @@ pub enum Error {
          values, compact etcd, and save it again"
     )]
     HugePage(u64),
+    /// It has more keys or leases than a fingerprint takes.
+    #[error("has more than {0} {1}, which are too many to compare; use `difato etcd import`")]
+    TooManyToCompare(usize, &'static str),
     /// Its users and roles exceed this many bytes.
     #[error("has more than {0} bytes of users and roles; delete some, and save it again")]
     TooManyUsers(usize),

@@ -10,6 +10,8 @@
 //! | `users` | those with users and roles |
 //! | `reader`, `writer` | whole files |
 //! | `sizes` | how much room the keys need |
+//! | `fingerprint` | whether two stores have the same contents |
+//! | `wal` | the log beside a member's database |
 //! | `error` | why a file is refused |
 //!
 //! The crates for bbolt map the file with `unsafe` code and panic on damaged pages, and none of
@@ -19,6 +21,7 @@
 
 mod bolt;
 mod error;
+mod fingerprint;
 mod limits;
 mod reader;
 mod schema;
@@ -26,6 +29,7 @@ mod sizes;
 #[cfg(test)]
 mod tests;
 mod users;
+mod wal;
 mod writer;
 
 use std::fs::File;
@@ -35,9 +39,11 @@ use std::os::unix::fs::FileExt;
 use bytes::Bytes;
 
 pub use error::Error;
+pub use fingerprint::{Digest, Fingerprint, KeyHashes};
 pub use reader::{Changes, Snapshot, Summary};
 pub use sizes::Sizes;
 pub use users::{Auth, Permission, Role, User};
+pub use wal::{Logged, next_logged};
 pub use writer::{Output, Writer};
 
 /// A write or a deletion.

@@ -18,6 +18,14 @@ pub(crate) const HASHED_BYTES: usize = 256 << 10;
 pub(crate) const KEYS_PER_PASS: usize = 900_000;
 /// Points in the history at which the size of the keys is measured.
 pub(crate) const MEASURED_POINTS: usize = 4096;
+/// Keys of a fingerprint. Each takes about 100 bytes of memory.
+pub(crate) const MAX_COMPARED_KEYS: usize = 20_000_000;
+/// Its leases.
+pub(crate) const MAX_COMPARED_LEASES: usize = 20_000_000;
+/// The bytes of its users and roles.
+pub(crate) const MAX_COMPARED_USER_BYTES: usize = 16 << 20;
+/// Bytes of a record in etcd's log.
+pub(crate) const MAX_LOG_RECORD_BYTES: u64 = 128 << 20;
 
 /// Bytes of a page that is written.
 pub(crate) const PAGE_BYTES: usize = 4096;

@@ -35,10 +35,16 @@ pub struct Snapshot<S> {
 impl<S: Source> Snapshot<S> {
     /// Checks what is quick to check: the kind of the file, its length and its version.
     pub fn open(source: S) -> Result<Snapshot<S>> {
+        let snapshot = Snapshot::open_database(source)?;
+        snapshot.check_length()?;
+        Ok(snapshot)
+    }
+
+    /// Opens the file `member/snap/db` of a stopped member, which has no hash.
+    pub fn open_database(source: S) -> Result<Snapshot<S>> {
         let summary = Summary { bytes: source.size()?, ..Summary::default() };
         let mut snapshot = Snapshot { database: Database::open(source)?, summary };
         snapshot.summary = snapshot.summarize()?;
-        snapshot.check_length()?;
         Ok(snapshot)
     }
 

@@ -38,7 +38,7 @@ impl<S: Source + Write + Send + 'static> Writer<S> {
         self.auth = auth;
     }
 
-    /// Adds the last writes of some keys, or deletions of the last revision.
+    /// Adds the last writes of some keys, or changes from the compacted revision on.
     pub fn add(&mut self, changes: impl IntoIterator<Item = Change>) -> io::Result<()> {
         let mut all = Vec::new();
         for change in changes {
@@ -52,7 +52,8 @@ impl<S: Source + Write + Send + 'static> Writer<S> {
         self.spool.write_all(&all)
     }
 
-    /// Makes it a snapshot that was compacted at `revision`, from which etcd continues.
+    /// Makes it a snapshot that was compacted at `revision`. etcd continues from that, or from
+    /// the last change if that is later.
     pub fn finish(mut self, revision: u64, leases: &[Lease]) -> io::Result<Output> {
         self.changes.sort_unstable();
         let mut leases: Pairs = leases.iter().map(|lease| lease.encode()).collect();

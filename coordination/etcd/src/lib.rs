@@ -12,7 +12,8 @@
 //! | `kv`, `watch`, `leases`, `elections`, `maintenance` | etcd's services |
 //! | `auth` | users, roles and tokens, and who may do what |
 //! | `snapshot` | the space as a file that etcd restores |
-//! | `health`, `metrics`, `alarms`, `refusals` | what the operator sees |
+//! | `moving` | a client of a real etcd, for a take-over |
+//! | `health`, `metrics`, `alarms`, `refusals`, `access_log` | what the operator sees |
 //! | `deadline`, `ages` | how long a caller waits, and how long a compaction does |
 //! | `budget`, `turns` | the memory that programs may take, and whose work goes first |
 //! | `bundles` | reads that share a query |
@@ -22,6 +23,7 @@
 
 #![forbid(unsafe_code)]
 
+mod access_log;
 mod ages;
 mod alarms;
 mod auth;
@@ -44,6 +46,8 @@ mod maintenance;
 mod messages;
 mod methods;
 mod metrics;
+#[doc(hidden)]
+pub mod moving;
 mod refusals;
 #[cfg(test)]
 mod samples;

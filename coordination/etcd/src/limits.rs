@@ -118,3 +118,10 @@ pub(crate) const WARNING_INTERVAL: Duration = Duration::from_secs(5);
 /// The pauses in which the last server can execute a request that `f + 1` have answered.
 pub(crate) const WAKE_PAUSES: [Duration; 3] =
     [Duration::ZERO, Duration::from_millis(5), Duration::from_millis(40)];
+
+/// How long a member of a real etcd may be silent. Its own requests time out after 7 s.
+pub(crate) const MEMBER_PATIENCE: Duration = Duration::from_secs(15);
+/// Bytes of one message from it.
+pub(crate) const MAX_MEMBER_ANSWER_BYTES: usize = 4 << 20;
+/// Bytes that it may send ahead.
+pub(crate) const MEMBER_WINDOW_BYTES: u32 = 1 << 20;

@@ -129,7 +129,8 @@ async fn leases(context: &Context) -> Result<BTreeMap<LeaseId, u64>> {
     }
 }
 
-fn write(entry: Entry) -> Option<Change> {
+/// The write that made an entry, if etcd's API shows its key.
+pub fn write(entry: Entry) -> Option<Change> {
     let Entry { key, value, created, changed, version, lease, .. } = entry;
     let new = Some(Version { value, created, version, lease });
     Some(Change { key: visible(&key)?, revision: changed, new })

@@ -64,13 +64,25 @@ pub fn imported_policy(auth: Auth, present: &[u8]) -> Result<Vec<u8>, UsersError
     policy.into_stored(&Policy::from_stored(present).map_err(invalid)?).map_err(invalid)
 }
 
+/// The users and roles of a space, as a snapshot has them.
+pub async fn users_of(space: &Space) -> Result<Auth, UsersError> {
+    let Some((stored, _)) = space.policy().await? else { return Ok(Auth::default()) };
+    Ok(Policy::from_stored(&stored).map_err(invalid)?.for_snapshot())
+}
+
 impl Loaded {
     pub(crate) fn for_snapshot(&self) -> Auth {
-        if self.policy == Policy::default() {
+        self.policy.for_snapshot()
+    }
+}
+
+impl Policy {
+    fn for_snapshot(&self) -> Auth {
+        if *self == Policy::default() {
             return Auth::default();
         }
-        let (revision, Policy { is_enabled, users, roles, .. }) =
-            (self.policy.auth_revision(), self.policy.clone());
+        let revision = self.auth_revision();
+        let Policy { is_enabled, users, roles, .. } = self.clone();
         let user = |(name, User { hash, roles, .. })| etcd_snapshot::User { name, hash, roles };
         let role = |(name, Role { permissions })| etcd_snapshot::Role { name, permissions };
         let users = users.into_iter().map(user).collect();

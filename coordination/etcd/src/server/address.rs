@@ -11,10 +11,10 @@ const DEFAULT_PORT: u16 = 2379;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     /// Whether it uses TLS, if the text has said so.
-    pub(super) secure: Option<bool>,
+    pub(crate) secure: Option<bool>,
     /// In lower case, and without brackets.
-    pub(super) host: String,
-    pub(super) port: u16,
+    pub(crate) host: String,
+    pub(crate) port: u16,
 }
 
 impl Address {

@@ -6,11 +6,13 @@
 //! | `certificate` | what one certificate says |
 //! | `clients` | which programs are admitted |
 //! | `failures` | why a handshake has failed, in words |
+//! | `pinned` | the settings of a client of a real etcd |
 
 mod certificate;
 mod clients;
 mod failures;
 mod files;
+mod pinned;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -25,8 +27,10 @@ use tokio_rustls::rustls::{ServerConfig, ServerConnection, SupportedCipherSuite}
 
 use self::certificate::{Certificate, KEY_KINDS};
 use self::clients::{AllowedNames, Authorities, Clients, Revoked};
-pub(super) use self::failures::describe_failure;
+pub(super) use self::failures::{describe_failure, refuses_certificate};
 use self::files::{Content, FromFiles, Watched};
+pub(crate) use self::pinned::pinned_client;
+use crate::metrics::Expiries;
 use crate::{SetupError, TlsFiles, locked};
 
 /// A version of TLS.
@@ -62,6 +66,7 @@ pub struct Tls {
     sources: Mutex<Sources>,
     /// It has its own lock, so that no connection waits for a file.
     acceptor: Mutex<TlsAcceptor>,
+    expiries: Mutex<Expiries>,
 }
 
 /// What the settings are made of. A bad file of one part does not hold up the others.
@@ -95,7 +100,11 @@ impl Tls {
             authorities: trusted.map(|file| Watched::load(&[file], warnings)).transpose()?,
             revoked: revoked.map(|file| Watched::load(&[file], warnings)).transpose()?,
         };
-        Ok(Tls { acceptor: Mutex::new(sources.acceptor()), sources: Mutex::new(sources) })
+        Ok(Tls {
+            acceptor: Mutex::new(sources.acceptor()),
+            expiries: Mutex::new(sources.expiries()),
+            sources: Mutex::new(sources),
+        })
     }
 
     /// Reads the files again, and uses the changed ones for new connections. Returns lines for the
@@ -112,8 +121,14 @@ impl Tls {
         ];
         if changed.contains(&true) {
             *locked(&self.acceptor) = sources.acceptor();
+            *locked(&self.expiries) = sources.expiries();
         }
         log
+    }
+
+    /// Those of the certificates in use, whatever the files hold now.
+    pub(super) fn expiries(&self) -> Expiries {
+        locked(&self.expiries).clone()
     }
 
     pub(super) fn acceptor(&self) -> TlsAcceptor {
@@ -122,6 +137,13 @@ impl Tls {
 }
 
 impl Sources {
+    fn expiries(&self) -> Expiries {
+        let mut all = vec![("cert-file", self.identity.current().end)];
+        let trusted = self.authorities.as_ref().and_then(|it| it.current().end());
+        all.extend(trusted.map(|end| ("trusted-ca-file", end)));
+        all
+    }
+
     fn acceptor(&self) -> TlsAcceptor {
         let suites = &self.provider.cipher_suites;
         let mut versions = vec![&TLS13, &TLS12];
@@ -198,6 +220,8 @@ fn cipher_suites(
 /// The front end's certificates and its key.
 struct Identity {
     pair: Arc<CertifiedKey>,
+    /// When the first certificate of the chain expires.
+    end: u64,
 }
 
 impl FromFiles for Identity {
@@ -220,6 +244,8 @@ impl FromFiles for Identity {
             let Some(warnings) = warnings else { return Err(chain_file.unusable(why)) };
             warnings.push(format!("programs will refuse {}: {why}", chain_file.path.display()));
         }
-        Ok(Identity { pair: Arc::new(CertifiedKey::new(chain, key)) })
+        let issuers = chain[1..].iter().flat_map(|bytes| Certificate::parse(bytes));
+        let end = issuers.map(|issuer| issuer.end()).fold(own.end(), u64::min);
+        Ok(Identity { pair: Arc::new(CertifiedKey::new(chain, key)), end })
     }
 }

@@ -11,9 +11,11 @@ const META: Range<usize> = 16..72;
 /// Changes of a written file.
 const MAX_CHANGES: u8 = 12;
 
-/// The input is a file. It also describes a valid file, and damage to that.
+/// The input is a snapshot, and a log. It also describes a valid file, and damage to that.
 pub(crate) fn run(bytes: &[u8]) {
     let _ = read(bytes.to_vec());
+    let mut log = bytes;
+    while let Ok(Some(_)) = etcd_snapshot::next_logged(&mut log) {}
     let mut input = Unstructured::new(bytes);
     let Ok(changes) = changes(&mut input) else { return };
     let leases = vec![Lease { id: 3, ttl_s: 10 }, Lease { id: -3, ttl_s: 0 }];

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use cluster_folder::shell::quote_path;
 use cluster_tools::error::{Exit, bad_input};
 use cluster_tools::output;
 use cluster_tools::session::Interrupt;
@@ -29,7 +30,9 @@ use crate::args::Target;
 use crate::progress::Progress;
 
 /// The exit code after SIGINT or SIGTERM.
-const INTERRUPTED: u8 = 130;
+pub(super) const INTERRUPTED: u8 = 130;
+/// What messages call a snapshot whose file has no name.
+pub(super) const UNNAMED: &str = "etcd's snapshot";
 /// How long the cluster is asked to drop an import. It also does so by itself, after a minute.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -63,6 +66,8 @@ struct Input {
     snapshot: Snapshot<File>,
     /// To notice a write between the check of the hash and the end.
     opened: (File, fs::Metadata),
+    /// What the commands in messages need in addition, with a space before it.
+    flags: String,
 }
 
 impl Input {
@@ -76,10 +81,13 @@ impl Input {
         if !kind.is_file() {
             return Err(refuse(path, "is a pipe or a device; save the snapshot to a file first"));
         }
-        let file = File::open(path).map_err(unreadable)?;
+        Input::new(path, File::open(path).map_err(unreadable)?)
+    }
+
+    fn new(path: &Path, file: File) -> Result<Input> {
         let opened = (file.try_clone()?, file.metadata()?);
         let snapshot = Snapshot::open(file).map_err(|why| refuse(path, why))?;
-        Ok(Input { path: path.into(), snapshot, opened })
+        Ok(Input { path: path.into(), snapshot, opened, flags: String::new() })
     }
 
     fn refuse(&self, why: impl std::fmt::Display) -> anyhow::Error {
@@ -105,7 +113,8 @@ pub(super) async fn run(target: &Target, space: &str, args: &ImportArgs) -> Resu
     let contents = target.connected(async |service| {
         let space = service.space_unchecked(space);
         let (guarded, policy) = users::prepare(&input, space.clone(), args.ignore_users).await?;
-        let contents = import(&input, &guarded, policy).await?;
+        let mut interrupt = Interrupt::new()?;
+        let contents = import(&input, &guarded, policy, interrupt.wait()).await?;
         // The import has taken effect, whatever becomes of this request.
         let revision = space.info().await.map_or(contents.revision, |info| info.revision);
         Ok(Contents { revision, ..contents })
@@ -134,12 +143,30 @@ pub(super) async fn run(target: &Target, space: &str, args: &ImportArgs) -> Resu
     })
 }
 
+/// Imports a snapshot with its users into a space of the cluster in `dir`, and returns its leases.
+pub(super) async fn fill(
+    file: File,
+    space: &Space,
+    dir: &Path,
+    interrupted: impl Future,
+) -> Result<Vec<Lease>> {
+    let flags = format!(" --dir {}", quote_path(dir));
+    let input = Arc::new(Input { flags, ..Input::new(UNNAMED.as_ref(), file)? });
+    let (guarded, policy) = users::prepare(&input, space.clone(), false).await?;
+    Ok(import(&input, &guarded, policy, interrupted).await?.leases)
+}
+
 fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-async fn import(input: &Arc<Input>, space: &Space, policy: Option<Vec<u8>>) -> Result<Contents> {
-    let (progress, mut interrupt) = (Arc::new(Progress::new()), Interrupt::new()?);
+async fn import(
+    input: &Arc<Input>,
+    space: &Space,
+    policy: Option<Vec<u8>>,
+    interrupted: impl Future,
+) -> Result<Contents> {
+    let progress = Arc::new(Progress::new());
     let mut running = None;
     let prepare = async {
         let room = Room::of_empty(space).await?;
@@ -155,7 +182,7 @@ async fn import(input: &Arc<Input>, space: &Space, policy: Option<Vec<u8>>) -> R
     };
     let prepared = tokio::select! {
         prepared = prepare => prepared,
-        () = interrupt.wait() => {
+        _ = interrupted => {
             Err(Exit::with(INTERRUPTED, "the import was interrupted; nothing has changed".into()))
         }
     };
@@ -219,10 +246,14 @@ async fn send_lost_writes(input: &Input, import: &mut Import) -> Result<()> {
     Ok(())
 }
 
-async fn finish(import: Import, contents: &Contents, space: &Space) -> Result<()> {
+/// The time that an imported lease gets.
+pub(super) fn lease_ms(lease: &Lease, space: &Space) -> u64 {
     let shortest_ms = space.coordination().shortest_lease().as_millis() as u64;
-    let ttl_ms = |lease: &Lease| lease.ttl_s.saturating_mul(1000).max(shortest_ms).min(MAX_TTL_MS);
-    let leases = contents.leases.iter().map(|lease| (lease.id, ttl_ms(lease))).collect();
+    lease.ttl_s.saturating_mul(1000).max(shortest_ms).min(MAX_TTL_MS)
+}
+
+async fn finish(import: Import, contents: &Contents, space: &Space) -> Result<()> {
+    let leases = contents.leases.iter().map(|lease| (lease.id, lease_ms(lease, space))).collect();
     import.finish(contents.revision, leases).await.map_err(|error: Error| {
         if !error.may_have_happened() {
             return checks::explain(error.into(), space);

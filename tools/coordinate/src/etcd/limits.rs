@@ -16,3 +16,15 @@ pub(super) const PROGRESS_INTERVALS: RangeInclusive<Duration> =
 pub(super) const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes that are read of a line with a password.
 pub(super) const MAX_PASSWORD_LINE_BYTES: u64 = 4096;
+/// How long a member of etcd may take from its start until it serves.
+pub(super) const MEMBER_START_PATIENCE: Duration = Duration::from_secs(120);
+/// How often it is asked meanwhile.
+pub(super) const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// While programs cannot reach the space, a lease with less time left than this is renewed.
+pub(super) const KEPT_LEASE_TIME: Duration = Duration::from_secs(120);
+/// The most revisions of history that go back to etcd.
+pub(super) const EXPORTED_REVISIONS: u64 = 100_000;
+/// The bytes of the old versions in that history. They lengthen the pause.
+pub(super) const EXPORTED_HISTORY_BYTES: usize = 16 << 20;
+/// How often the way back begins to read the space, if compactions overtake it.
+pub(super) const EXPORT_ATTEMPTS: usize = 4;

@@ -14,7 +14,8 @@ use super::limits::MAX_PASSWORD_LINE_BYTES;
 use crate::args::Target;
 
 pub(super) async fn run(target: &Target, space: &str) -> Result<()> {
-    let line = Zeroizing::new(if io::stdin().is_terminal() { ask() } else { first_line() }?);
+    let line = if io::stdin().is_terminal() { ask("new password of root: ") } else { first_line() };
+    let line = Zeroizing::new(line?);
     let password = password(&line)?;
     let reset = target.connected(async |service| {
         reset_root(&service.space_unchecked(space), password).await.map_err(explain)
@@ -39,10 +40,9 @@ pub(super) fn explain(error: UsersError) -> anyhow::Error {
 }
 
 /// The terminal does not show it.
-fn ask() -> Result<Vec<u8>> {
+pub(super) fn ask(prompt: &str) -> Result<Vec<u8>> {
     let terminal = Term::stderr();
-    let line =
-        terminal.write_str("new password of root: ").and_then(|()| terminal.read_secure_line());
+    let line = terminal.write_str(prompt).and_then(|()| terminal.read_secure_line());
     Ok(line.context("cannot read from the terminal")?.into())
 }
 
@@ -53,7 +53,7 @@ fn first_line() -> Result<Vec<u8>> {
 }
 
 /// Takes off what editors add to a line.
-fn password(line: &[u8]) -> Result<&str> {
+pub(super) fn password(line: &[u8]) -> Result<&str> {
     let text = str::from_utf8(line).ok().filter(|text| !text.contains('\0'));
     let text = text.ok_or_else(|| bad_input("the password is not in UTF-8; save it as such"))?;
     match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {

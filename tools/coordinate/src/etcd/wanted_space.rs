@@ -9,15 +9,19 @@ use super::sources::{Given, Sources};
 
 #[derive(Default, PartialEq)]
 pub(super) struct WantedSpace {
-    bytes: Option<u64>,
+    pub(super) bytes: Option<u64>,
     entry_bytes: Option<u64>,
     /// With its text for `--auto-compaction`.
-    compaction: Option<(Compaction, String)>,
+    pub(super) compaction: Option<(Compaction, String)>,
 }
 
 impl WantedSpace {
     pub(super) fn new(sources: &Sources) -> WantedSpace {
-        let text = |name| sources.get(name).map(Given::text);
+        WantedSpace::of(|name| sources.get(name).map(Given::text))
+    }
+
+    /// `text` gives the value of a flag.
+    pub(super) fn of(text: impl Fn(&str) -> Option<String>) -> WantedSpace {
         let number = |name| text(name)?.parse::<u64>().ok().filter(|number| *number > 0);
         let by_revision = text("auto-compaction-mode").is_some_and(|mode| mode == "revision");
         let periodic = |text: String| match time(&text).ok()?.as_millis() as u64 {

@@ -102,7 +102,7 @@ pub(super) struct Content {
 }
 
 impl Content {
-    fn read(path: &Path) -> Result<Content, SetupError> {
+    pub(super) fn read(path: &Path) -> Result<Content, SetupError> {
         let file = File::open(path).map_err(|why| unusable(path, why))?;
         let size = file.metadata().ok().filter(|it| it.is_file()).map_or(u64::MAX, |it| it.len());
         let limit = MAX_PEM_BYTES as u64;

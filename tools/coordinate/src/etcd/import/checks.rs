@@ -150,7 +150,8 @@ impl Room {
             None => "difato cluster finish-upgrade".to_owned(),
         };
         Err(input.refuse(format!(
-            "has {leases} leases, and an import takes at most {most}; run `{remedy}`"
+            "has {leases} leases, and an import takes at most {most}; run `{remedy}{}`",
+            input.flags
         )))
     }
 
@@ -167,10 +168,11 @@ impl Room {
         }
         Err(input.refuse(format!(
             "needs {} for its keys and their indexes, and the service has room for {}; raise its \
-             capacity with `difato settings --client 0 --capacity {}MiB`",
+             capacity with `difato settings --client 0 --capacity {}MiB{}`",
             HumanBytes(bytes),
             HumanBytes(room),
             capacity_for_data(data_bytes + bytes + bytes / 8).div_ceil(1 << 20),
+            input.flags,
         )))
     }
 

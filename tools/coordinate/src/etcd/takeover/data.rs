@@ -1,0 +1,84 @@
+//! The data of a take-over and of the way back. All functions block.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `steps`, `last_state` | the work on a member's machine, while it runs and once it has stopped |
+//! | `calls`, `login` | the operator's side of those steps |
+//! | `space` | closes, empties and sizes the space, and keeps its leases |
+//! | `inward` | from etcd into the space, with the rehearsal and the comparison |
+//! | `outward` | from the space into a snapshot |
+//!
+//! A snapshot holds secrets. So its files have no name, and vanish even if the command is killed.
+
+mod calls;
+mod inward;
+mod last_state;
+mod login;
+mod outward;
+mod space;
+mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use anyhow::{Error, Result, anyhow};
+use cluster_tools::error::Exit;
+use etcd_snapshot::Digest;
+
+pub(crate) use self::calls::{await_etcd, freeze, status, thaw};
+pub(crate) use self::inward::{Copied, confirm, copy, rehearse};
+pub(crate) use self::outward::{Prepared, export, measure, prepare_export};
+pub(crate) use self::space::{LeaseKeeper, empty_space, end_writes, fit_space, keep_leases};
+pub(crate) use self::steps::{Step, serve};
+use super::operator::Destination;
+use super::types::Found;
+use crate::etcd::import::INTERRUPTED;
+use crate::etcd::wanted_space::WantedSpace;
+
+/// What a trial of the move has shown.
+#[derive(Default)]
+pub(crate) struct Rehearsal {
+    pub(crate) keys: u64,
+    /// The size of the snapshot.
+    pub(crate) bytes: u64,
+    pub(crate) users: u64,
+    /// The seconds that each lease was granted for.
+    pub(crate) lease_ttls: Vec<u64>,
+    pub(crate) has_patroni: bool,
+    /// How long moving the data keeps programs from writing.
+    pub(crate) pause: Duration,
+    /// Sentences for the plan.
+    pub(crate) notes: Vec<String>,
+    /// The users that etcd had before the alarm.
+    known_users: Digest,
+    wanted: WantedSpace,
+}
+
+/// Patroni writes `/NAMESPACE/SCOPE/initialize` once, and keeps it.
+fn is_of_patroni(key: &[u8]) -> bool {
+    key.ends_with(b"/initialize") && !key.starts_with(b"/registry/")
+}
+
+fn setting(found: &Found, name: &str) -> Option<String> {
+    let (_, value) = found.settings.iter().rfind(|(flag, _)| flag == name)?;
+    Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+}
+
+/// Does the work, unless Ctrl-C comes first.
+fn interruptible<T>(to: &Destination, work: impl Future<Output = Result<T>>) -> Result<T> {
+    to.runtime.block_on(async {
+        tokio::select! {
+            done = work => done,
+            _ = to.interrupted() => Err(Exit::with(INTERRUPTED, "interrupted".into())),
+        }
+    })
+}
+
+fn no_room(why: impl Display) -> Error {
+    anyhow!(
+        "cannot keep the snapshot in {}: {why}; set TMPDIR to a folder with room for twice the data",
+        std::env::temp_dir().display()
+    )
+}

@@ -1,0 +1,69 @@
+//! The variables of `etcdctl` or the terminal go in, and a user of etcd comes out.
+
+use std::env;
+use std::io::{self, IsTerminal};
+use std::sync::{Mutex, PoisonError};
+
+use anyhow::{Error, Result};
+use cluster_tools::error::bad_input;
+use serde::{Deserialize, Serialize};
+use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
+
+use crate::etcd::reset_root::{ask, password};
+
+/// The operator is asked once for all members.
+pub(super) static GIVEN: Mutex<Option<Login>> = Mutex::new(None);
+
+#[derive(Clone, Serialize, Deserialize, Zeroize, ZeroizeOnDrop)]
+pub(crate) struct Login {
+    pub(super) name: String,
+    pub(super) password: String,
+}
+
+impl Login {
+    /// The login, if etcd has wanted one before.
+    pub(super) fn known() -> Option<Login> {
+        GIVEN.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn obtain() -> Result<Login> {
+        let mut given = GIVEN.lock().unwrap_or_else(PoisonError::into_inner);
+        let login = given.take().map_or_else(Login::read, Ok)?;
+        Ok(given.insert(login).clone())
+    }
+
+    /// As in `etcdctl`, the user's variable holds the password only if the other one is unset.
+    fn read() -> Result<Login> {
+        let user = variable("ETCDCTL_USER").unwrap_or_else(|| "root".to_owned().into());
+        let login = |name: &str, line: &[u8]| {
+            Ok(Login { name: name.trim().into(), password: password(line)?.into() })
+        };
+        if let Some(line) = variable("ETCDCTL_PASSWORD") {
+            return login(&user, line.as_bytes());
+        }
+        let (name, line) = user.split_once(':').unwrap_or((&user, ""));
+        if !line.is_empty() {
+            return login(name, line.as_bytes());
+        }
+        if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+            return Err(bad_input(format!(
+                "etcd's authentication is on, and a snapshot needs the password of its user \
+                 {name:?}; put that into the variable ETCDCTL_PASSWORD, or use a terminal"
+            )));
+        }
+        login(name, &Zeroizing::new(ask(&format!("password of etcd's user {name}: "))?))
+    }
+
+    pub(super) fn refusal(&self) -> Error {
+        // A name with a colon may hold a password by mistake.
+        let name = self.name.split(':').next().unwrap_or_default();
+        bad_input(format!(
+            "etcd refuses the user {name:?}, whose password is wrong or who lacks the role root; \
+             put such a user's name into ETCDCTL_USER, and the password into ETCDCTL_PASSWORD"
+        ))
+    }
+}
+
+fn variable(name: &str) -> Option<Zeroizing<String>> {
+    env::var(name).ok().filter(|value| !value.trim().is_empty()).map(Zeroizing::new)
+}

@@ -1,0 +1,300 @@
+//! Moves data between real members of etcd and real servers.
+
+mod bed;
+
+use std::sync::Mutex;
+use std::thread;
+use std::time::Instant;
+
+use coordination_client::{Compaction, Key, Refusal, SpaceOptions, Who, key};
+use etcd_snapshot::{Change, Version, Writer};
+use testing::processes::{Builder, until};
+
+use self::bed::{Difato, Etcd};
+use super::login::{GIVEN, Login};
+use super::*;
+
+#[track_caller]
+fn fails<T>(result: Result<T>, text: &str) {
+    let error = format!("{:#}", result.err().expect("it must fail"));
+    assert!(error.contains(text), "{error}");
+}
+
+fn named(name: &str) -> Key {
+    key![name.as_bytes()]
+}
+
+/// An etcd with so many MiB in values of 8 KiB.
+fn filled(mebibytes: u64) -> Etcd {
+    let change = |revision: u64| {
+        let value = revision.to_le_bytes().repeat(1024).into();
+        let new = Some(Version { value, created: revision, version: 1, lease: None });
+        Change { key: format!("many/{revision}").into(), revision, new }
+    };
+    let mut writer = Writer::new(Vec::new());
+    writer.add((2..2 + 128 * mebibytes).map(change)).unwrap();
+    let mut snapshot = Vec::new();
+    writer.finish(1, &[]).unwrap().write(&mut snapshot).unwrap();
+    Etcd::new(Some(&mut &snapshot[..]))
+}
+
+/// The steps before the pause.
+fn plan(etcd: &Etcd, to: &Destination) -> Rehearsal {
+    let rehearsal = rehearse(&etcd.members, to).unwrap();
+    end_writes(to).unwrap();
+    empty_space(to).unwrap();
+    fit_space(&rehearsal, to).unwrap();
+    rehearsal
+}
+
+fn admit(difato: &Difato) {
+    let SpaceOptions { bytes, per_client, .. } = difato.done(difato.to.space.info()).options;
+    let options = SpaceOptions { bytes, per_client, ..SpaceOptions::open_to(Who::only([1])) };
+    difato.done(difato.to.space.set_options(options));
+}
+
+fn timed<T>(what: &str, work: impl FnOnce() -> Result<T>) -> T {
+    let began = Instant::now();
+    let done = work().unwrap();
+    println!("{what} took {:.2?}", began.elapsed());
+    done
+}
+
+#[test]
+#[ignore = "needs etcd: .ci/run take-over-data"]
+fn the_alarm_ends_writes_and_expiry_on_every_member_until_it_is_disarmed() {
+    let mut etcd = Etcd::new(None);
+    let long = etcd.grant(600);
+    let short = etcd.grant(5);
+    etcd.ask(&format!("put leased v --lease {short:x}")).done();
+    freeze(&etcd.members[..1]).unwrap();
+    let check = |etcd: &Etcd, index| {
+        let revoke = format!("lease revoke {long:x}");
+        for line in ["put k v", "del leased", "compact 2", "lease grant 9", &revoke, "txn"] {
+            let said = etcd.command(index, line).stdin(b"\nput k v\n\n\n").run().stderr;
+            assert!(said.contains("corrupt cluster"), "{line}: {said}");
+        }
+        assert!(etcd.command(index, "get leased").run().done().contains("leased"));
+        etcd.command(index, &format!("lease keep-alive --once {long:x}")).run().done();
+        assert_eq!(etcd.probe(index, "/health"), 503);
+        let probes = ["/livez", "/readyz"].map(|path| etcd.probe(index, path));
+        let status = status(&etcd.members[index]).unwrap();
+        assert!(probes == [200, 503] || (status.version.starts_with("3.4") && probes == [404; 2]));
+        assert!(status.alarms.is_empty() && !status.has_auth && status.peers.len() == 3);
+    };
+    let left = format!("lease timetolive {short:x}");
+    until("the lease is overdue", || etcd.json(&left)["ttl"].as_i64().unwrap() < -1);
+    (0..3).for_each(|index| check(&etcd, index));
+
+    etcd.kill();
+    etcd.start();
+    await_etcd(&etcd.members).unwrap();
+    (0..3).for_each(|index| check(&etcd, index));
+    thaw(&etcd.members).unwrap();
+    assert_eq!(etcd.probe(0, "/health"), 200);
+    etcd.ask("put other v").done();
+    until("the lease ends", || etcd.ask("get leased").done().is_empty());
+    assert_eq!(etcd.ask("get k").done(), "");
+}
+
+/// `TAKE_OVER_MIB=100` with `--nocapture` shows where the pause goes.
+#[test]
+#[ignore = "needs etcd: .ci/run take-over-data"]
+fn every_answered_write_moves_into_the_space_and_back() {
+    let mut etcd = filled(std::env::var("TAKE_OVER_MIB").map_or(4, |it| it.parse().unwrap()));
+    let difato = Difato::new(Builder::encrypted);
+    let to = &difato.to;
+    let lease = etcd.grant(600);
+    etcd.ask(&format!("put /service/a/initialize v --lease {lease:x}")).done();
+    let rehearsal = plan(&etcd, to);
+    assert!(rehearsal.has_patroni && rehearsal.lease_ttls == [600]);
+    println!("expected {:.2?} for {} bytes", rehearsal.pause, rehearsal.bytes);
+    let answered = Mutex::new(Vec::new());
+    thread::scope(|scope| {
+        let write = |index| {
+            let names = (0..1000).map(|count| format!("w/{index}/{count}"));
+            let put = |name: &String| etcd.command(index, &format!("put {name} v")).run().code;
+            for name in names.take_while(|name| put(name) == Some(0)) {
+                answered.lock().unwrap().push(name);
+            }
+        };
+        (0..3).for_each(|index| drop(scope.spawn(move || write(index))));
+        until("programs write", || answered.lock().unwrap().len() > 10);
+        timed("freeze", || freeze(&etcd.members));
+    });
+    let copied = timed("copy", || copy(&etcd.members, to, &rehearsal));
+    fails(confirm(&etcd.members, to, &copied), "etcd still runs");
+    etcd.kill();
+    timed("confirm", || confirm(&etcd.members, to, &copied));
+    drop(copied);
+
+    admit(&difato);
+    let space = difato.as_client(1);
+    let watched = difato.done(space.put(named("watched"), "first")).revision;
+    difato.done(space.delete(named("watched")));
+    let options = difato.done(space.info()).options;
+    let rehearsal = measure(&etcd.members, to).unwrap();
+    assert!(rehearsal.has_patroni && difato.done(space.info()).options == options);
+    let prepared = timed("prepare_export", || prepare_export(to));
+    let write = |index| difato.runtime.spawn(write_until_denied(space.clone(), index));
+    let writers = Vec::from_iter((3..20).map(write));
+    until("programs write", || difato.done(space.info()).revision > watched + 100);
+    let exported = timed("export", || end_writes(to).and_then(|()| export(to, prepared)));
+    let mut answered = answered.into_inner().unwrap();
+    answered.extend(writers.into_iter().flat_map(|writer| difato.done(writer)));
+    answered.sort();
+
+    let mut back = Etcd::new(Some(&mut exported.reader()));
+    let keys = back.ask("get --prefix --keys-only w/").done();
+    assert_eq!(Vec::from_iter(keys.split_whitespace()), answered);
+    back.ask(&format!("lease keep-alive --once {lease:x}")).done();
+    let watch = back.command(0, &format!("watch --rev {watched} watched")).spawn();
+    until("the watch goes on", || watch.stdout().starts_with("PUT\nwatched\nfirst\nDELETE\n"));
+    assert_same(&mut back, &difato);
+}
+
+async fn write_until_denied(space: coordination_client::Space, writer: usize) -> Vec<String> {
+    let mut answered = Vec::new();
+    loop {
+        let name = format!("w/{writer}/{}", answered.len());
+        match space.put(named(&name), "v").await {
+            Ok(_) => answered.push(name),
+            Err(coordination_client::Error::Refused(Refusal::Denied { .. })) => return answered,
+            Err(error) => panic!("{error}"),
+        }
+    }
+}
+
+fn assert_same(etcd: &mut Etcd, difato: &Difato) {
+    freeze(&etcd.members).unwrap();
+    etcd.kill();
+    let state = last_state::read(&etcd.members[0], u64::MAX).unwrap();
+    assert_eq!(state.database, difato.done(inward::read_back(&difato.to.space)).0);
+}
+
+#[test]
+#[ignore = "needs etcd: .ci/run take-over-data"]
+fn what_passes_the_alarm_fails_the_attempt_and_the_next_one_begins_afresh() {
+    let mut etcd = Etcd::new(None);
+    let difato = Difato::new(Builder::encrypted);
+    let to = &difato.to;
+    etcd.ask("put k v").done();
+    let rehearsal = plan(&etcd, to);
+    freeze(&etcd.members).unwrap();
+    etcd.ask("role add early").done();
+    fails(copy(&etcd.members, to, &rehearsal), "change users or roles");
+    thaw(&etcd.members).unwrap();
+    for (line, text) in [("role delete early", "change users"), ("alarm disarm", "alarms were")] {
+        let rehearsal = plan(&etcd, to);
+        freeze(&etcd.members).unwrap();
+        let copied = copy(&etcd.members, to, &rehearsal).unwrap();
+        etcd.ask(line).done();
+        etcd.kill();
+        fails(confirm(&etcd.members, to, &copied), text);
+        etcd.start();
+        thaw(&etcd.members).unwrap();
+    }
+
+    let rehearsal = plan(&etcd, to);
+    let lease = etcd.grant(5);
+    etcd.ask(&format!("put leased v --lease {lease:x}")).done();
+    freeze(&etcd.members).unwrap();
+    let copied = copy(&etcd.members, to, &rehearsal).unwrap();
+    etcd.kill();
+    let other = to.space.coordination().space_unchecked("default");
+    let ttl = Duration::from_millis(difato.done(to.space.lease_info(lease, false)).ttl_ms);
+    difato.done(other.grant_lease(None, ttl));
+    until("a later lease ends", || difato.done(other.leases()).is_empty());
+    confirm(&etcd.members, to, &copied).unwrap();
+    assert_eq!(difato.done(to.space.info()).revision, 3);
+
+    let mut stranger = Etcd::new(None);
+    freeze(&stranger.members).unwrap();
+    stranger.kill();
+    fails(confirm(&stranger.members, to, &copied), "members disagree: the keys on m");
+    drop(copied);
+    until("the lease ends", || difato.done(to.space.get(named("leased"))).is_none());
+}
+
+/// Only this test switches authentication on, because a process has one login.
+#[test]
+#[ignore = "needs etcd: .ci/run take-over-data"]
+fn users_move_with_the_password_or_the_certificate_of_root() {
+    let mut etcd = Etcd::new(None);
+    let difato = Difato::new(Builder::encrypted);
+    let to = &difato.to;
+    let lines = "put a/1 v;user add root:pä:ss;user add app:pw;user add none --no-password;\
+                 role add r;role grant-permission r readwrite --prefix a/;user grant-role app r;\
+                 auth enable";
+    lines.split(';').for_each(|line| _ = etcd.ask(line).done());
+    await_etcd(&etcd.members).unwrap();
+    let mut other = etcd.members[0].clone();
+    let at = |name| etcd.folder.path().join(name);
+    other.access.identities.push((at("root.crt"), at("root.key")));
+    assert!(status(&other).unwrap().has_auth);
+    other.access.server_certificate = Some(at("root.crt"));
+    fails(status(&other), "shows another certificate");
+    let log_in = |name: &str, password: &str| {
+        *GIVEN.lock().unwrap() = Some(Login { name: name.into(), password: password.into() });
+        status(&etcd.members[0])
+    };
+    fails(log_in("root", "wrong"), "etcd refuses the user \"root\"");
+    fails(log_in("app", "pw"), "etcd refuses the user \"app\"");
+    assert!(log_in("root", "pä:ss").unwrap().has_auth);
+
+    let rehearsal = plan(&etcd, to);
+    assert_eq!(rehearsal.users, 3);
+    freeze(&etcd.members).unwrap();
+    let copied = copy(&etcd.members, to, &rehearsal).unwrap();
+    etcd.ask("--user app:pw get a/1").done();
+    etcd.kill();
+    confirm(&etcd.members, to, &copied).unwrap();
+    etcd.start();
+    thaw(&etcd.members).unwrap();
+    etcd.ask("--user app:pw put a/2 v").done();
+
+    // A compaction overtakes the first copy.
+    admit(&difato);
+    let prepared = prepare_export(to).unwrap();
+    let space = difato.as_client(1);
+    let [.., last] = ["x", "y", "z"].map(|value| difato.done(space.put(named("a/1"), value)));
+    difato.done(space.forget(last.revision));
+    end_writes(to).unwrap();
+    let mut back = Etcd::new(Some(&mut export(to, prepared).unwrap().reader()));
+    assert_eq!(back.ask("--user app:pw get a/1").lines(), ["a/1", "z"]);
+    assert!(back.ask("--user app:pw get b").stderr.contains("permission denied"));
+    assert_same(&mut back, &difato);
+}
+
+#[test]
+#[ignore = "needs etcd: .ci/run take-over-data"]
+fn a_rehearsal_refuses_what_does_not_fit_and_leaves_nothing() {
+    let mut etcd = filled(26);
+    let difato = Difato::new(|builder| builder.capacity("32MiB"));
+    let to = &difato.to;
+    let service = to.space.coordination();
+    let before = difato.done(service.spaces());
+    fails(rehearse(&etcd.members, to), "MiB --dir ");
+    etcd.ask("role add r").done();
+    fails(rehearse(&etcd.members, to), "`difato space encrypt etcd --client 0 --dir ");
+    etcd.ask("role delete r").done();
+    // This holds the data once, so each copy must be gone before the next begins.
+    difato.done(service.set_capacity(48 << 20));
+    rehearse(&etcd.members, to).unwrap();
+    assert_eq!(difato.done(service.spaces()), before);
+
+    let settings = [("auto-compaction-retention", "5m"), ("max-request-bytes", "10485760")];
+    etcd.members[0].settings = settings.map(|(name, value)| (name.into(), value.into())).into();
+    let rehearsal = plan(&etcd, to);
+    assert!(rehearsal.notes[0].contains("--max-request-bytes is 10.00 MiB"));
+    freeze(&etcd.members).unwrap();
+    for _ in 0..2 {
+        copy(&etcd.members, to, &rehearsal).unwrap();
+        empty_space(to).unwrap();
+    }
+    let limits = difato.done(to.space.limits()).unwrap().limits;
+    assert_eq!(limits.compaction, Compaction::Periodic { ms: 300_000 });
+    difato.done(to.space.set_options(space::closed(&to.space, 1 << 20)));
+    fit_space(&rehearsal, to).unwrap();
+    assert_eq!(difato.done(to.space.info()).options.share(), 2 << 30);
+}
