@@ -15,7 +15,7 @@ use cluster_tools::members::keys::args::KeysCommand;
 use cluster_tools::monitor::args::{DashboardArgs, ExporterArgs};
 use cluster_tools::retire::args::RetireArgs;
 use cluster_tools::send::args::SendArgs;
-use cluster_tools::server::args::ServerCommand;
+use cluster_tools::server::args::AnyServerCommand;
 use cluster_tools::status::args::StatusArgs;
 use cluster_tools::trial_boot::TrialBootArgs;
 use cluster_tools::up::args::UpArgs;
@@ -88,7 +88,7 @@ pub(crate) enum Command {
     Retire(RetireArgs),
     /// Run, install, upgrade or move a server.
     #[command(subcommand)]
-    Server(ServerCommand),
+    Server(AnyServerCommand),
     /// Save the state of a whole cluster in one file, or check such a file.
     Backup(BackupArgs),
     /// Create a new cluster's folder from a backup, with the old keys.

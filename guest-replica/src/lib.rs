@@ -37,6 +37,7 @@
 //! | `rate` | rate limits |
 //! | `net` | sockets and epoll |
 //! | `crashes` | finds the request that crashes a guest |
+//! | `backup_notice` | what the status says about the host's backups |
 //! | `trace` | timestamps for latency measurements |
 //! | `faulty` | fault injection, only in builds for figures and tests |
 //! | [`program`] | the entry point of the program `guest-replica` |
@@ -59,6 +60,8 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use protocol::application::Application;
 use shared_registers::words::explain_bus_errors;
 
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod backup_notice;
 mod bell;
 mod built_in;
 mod clients;

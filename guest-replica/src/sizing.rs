@@ -12,6 +12,8 @@ use shared_registers::ids::ServerId;
 const UNIT_PERCENT: u64 = 90;
 /// The files that a virtual machine boots with.
 const MACHINE_DISK: u64 = 128 << 20;
+/// The last good backup stays while the next one is made.
+const BACKUPS: u64 = 2;
 /// Higher capacities count as this one, so that nothing overflows.
 const HIGHEST: u64 = 1 << 50;
 
@@ -35,14 +37,29 @@ pub fn guest_needs(capacity: u64, cluster: &Cluster) -> Needs {
     }
 }
 
-/// The least machine on which a guest gets [`guest_needs`] by default.
+fn whole(part: u64, percent: u64) -> u64 {
+    part.div_ceil(percent) * 100
+}
+
+/// The free disk space with which a guest gets [`guest_needs`] by default.
+pub fn room_for_guest(capacity: u64, cluster: &Cluster) -> u64 {
+    whole(guest_needs(capacity, cluster).disk, GUEST_PERCENT)
+}
+
+/// The room for a backup of a state. It also holds replies, and the requests since a checkpoint.
+pub fn backup_bytes(state: u64, cluster: &Cluster) -> u64 {
+    state.min(HIGHEST) + cluster.limits.ring_bytes / 2
+}
+
+/// The least machine on which a guest gets [`guest_needs`] by default, beside two backups.
 pub fn needs(capacity: u64, cluster: &Cluster, is_vm: bool) -> Needs {
-    let whole = |part: u64, percent: u64| part.div_ceil(percent) * 100;
     let (guest, geometry) = (guest_needs(capacity, cluster), cluster.geometry(ServerId(0)));
     let wall = if is_vm { guest.memory.div_ceil(20) + MACHINE_MEMORY } else { 0 };
     let unit = whole(guest.memory, GUEST_PERCENT).max(guest.memory + wall + HOST_MEMORY);
     let files = geometry.read_bytes() + geometry.write_bytes() + u64::from(is_vm) * MACHINE_DISK;
-    Needs { memory: whole(unit, UNIT_PERCENT), disk: whole(guest.disk, GUEST_PERCENT) + files }
+    let backups = BACKUPS * backup_bytes(capacity, cluster);
+    let disk = room_for_guest(capacity, cluster) + files + backups;
+    Needs { memory: whole(unit, UNIT_PERCENT), disk }
 }
 
 /// The largest capacity, in whole MiB, whose [`needs`] a machine meets. It may be 0.
@@ -67,9 +84,9 @@ mod tests {
         };
         // The kernel keeps some of a machine's memory.
         for is_vm in [false, true] {
-            assert!(mib(7600, 20 << 10, is_vm) >= 3584);
+            assert!(mib(7600, 27 << 10, is_vm) >= 3584);
             assert!(mib(1900, 20 << 10, is_vm) >= 512);
-            assert!(mib(1900, 2048, is_vm) >= 256);
+            assert!(mib(1900, 2048, is_vm) >= 200);
             assert_eq!(mib(256, 2048, is_vm), 0);
             assert_eq!(capacity_for(needs(200 << 20, &cluster, is_vm), &cluster, is_vm), 200 << 20);
         }

@@ -216,6 +216,34 @@ tests:
               description: All its calls fail. Its log names the key file, and says how to get it.
       - {alertname: DifatoFrontEndLacksKey, eval_time: 5m, exp_alerts: []}
 
+  - name: a certificate warns 14 days before its end, is critical from the last day, until renewed
+    interval: 1m
+    input_series:
+      - series: 'difato_etcd_certificate_expiry_timestamp_seconds{instance="a", file="cert-file"}'
+        values: 1209720x5 9000000x5
+      - series: 'difato_etcd_certificate_expiry_timestamp_seconds{instance="b", file="trusted-ca-file"}'
+        values: 9000000x1 86400x2 1x2 9000000x3
+    alert_rule_test:
+      - {alertname: DifatoCertificateExpiresSoon, eval_time: 1m, exp_alerts: []}
+      - {alertname: DifatoCertificateExpires, eval_time: 1m, exp_alerts: []}
+      - alertname: DifatoCertificateExpiresSoon
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, file: cert-file}
+            exp_annotations:
+              summary: A certificate of a ends within 14 days.
+              description: Renew it in --cert-file. The front end needs no restart.
+      - alertname: DifatoCertificateExpires
+        eval_time: 3m
+        exp_alerts: &ending
+          - exp_labels: {severity: critical, instance: b, file: trusted-ca-file}
+            exp_annotations:
+              summary: A certificate of b ends within a day, or has ended.
+              description: Renew it in --trusted-ca-file, or new connections will fail.
+      - {alertname: DifatoCertificateExpires, eval_time: 6m, exp_alerts: *ending}
+      - {alertname: DifatoCertificateExpiresSoon, eval_time: 9m, exp_alerts: []}
+      - {alertname: DifatoCertificateExpires, eval_time: 9m, exp_alerts: []}
+
   - name: one wrong answer names its guest within a minute, and for an hour
     interval: 15s
     input_series:
@@ -245,3 +273,22 @@ tests:
         exp_samples:
           - {labels: '{instance="old", server="2"}', value: 1}
           - {labels: '{instance="new", server="0"}', value: 1}
+
+  - name: an old or missing backup and a lasting failure fire, and a new cluster and a retry do not
+    interval: 1m
+    input_series:
+      - {series: 'difato_cluster_backup_age_seconds{instance="daily"}', values: 86400+60x40}
+      - {series: 'difato_cluster_backup_age_seconds{instance="new"}', values: _x20 Inf+0x20}
+      - {series: 'difato_cluster_backup_age_seconds{instance="none"}', values: Inf+0x40}
+      - {series: 'difato_cluster_backup_age_seconds{instance="old"}', values: 93600+60x40}
+      - {series: 'difato_guest_backup_failure{server="0"}', values: 0x25 1x15}
+      - {series: 'difato_guest_backup_failure{server="1"}', values: 3x40}
+    promql_expr_test:
+      - expr: >-
+          count without (alertstate, severity)
+          (ALERTS{alertstate="firing", alertname=~"DifatoBackup.*"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="DifatoBackupIsOld", instance="none"}', value: 1}
+          - {labels: '{alertname="DifatoBackupIsOld", instance="old"}', value: 1}
+          - {labels: '{alertname="DifatoBackupFails", server="1"}', value: 1}

@@ -257,6 +257,36 @@ groups:
           summary: The front end {{ $labels.instance }} lacks the key of its space.
           description: All its calls fail. Its log names the key file, and says how to get it.
 
+      - alert: DifatoCertificateExpiresSoon
+        expr: difato_etcd_certificate_expiry_timestamp_seconds - time() < 14 * 86400 >= 86400
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate of {{ $labels.instance }} ends within 14 days.
+          description: Renew it in --{{ $labels.file }}. The front end needs no restart.
+
+      - alert: DifatoCertificateExpires
+        expr: difato_etcd_certificate_expiry_timestamp_seconds - time() < 86400
+        labels: {severity: critical}
+        annotations:
+          summary: A certificate of {{ $labels.instance }} ends within a day, or has ended.
+          description: Renew it in --{{ $labels.file }}, or new connections will fail.
+
+      - alert: DifatoBackupIsOld
+        expr: difato_cluster_backup_age_seconds > 26 * 3600
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Most servers have no backup of the last 26 hours.
+          description: Run `difato status`. It names the cause, or how to switch the backups on.
+
+      - alert: DifatoBackupFails
+        expr: difato_guest_backup_failure > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Server {{ $labels.server }} cannot make or ship its backup.
+          description: Read `sudo journalctl -t difato-backup` on its machine.
+
       - alert: DifatoStrangerOnTrustedNetwork
         expr: increase(difato_host_refusals_total{reason="links_refused"}[5m]) > 0
         for: 10m

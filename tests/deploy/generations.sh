@@ -105,7 +105,7 @@ has_changed() {
 is_erased() {
     expect_failure disabled as_root "$1" systemctl is-enabled difato-server
     [[ $(unit "$1" ActiveState) == inactive ]]
-    [[ -z $(as_root "$1" find $server_dir/{keys,registers,snapshots} -type f) ]]
+    [[ -z $(as_root "$1" find $server_dir/{keys,registers,snapshots,backups} -type f) ]]
 }
 
 generation_of() { as_root "$1" grep ^cluster_id $server_dir/cluster.toml; }
@@ -132,6 +132,7 @@ changes_under_load() {
     print_pause "3 to 5"
     has_changed server{0..4}
     expect 'rejuvenate = "6h"' as_root server4 cat $server_dir/server.toml
+    has_daily_backups server3 server4
 
     say "five become three, by the command"
     expect 'The change is done' operator "difato cluster change --dir c --yes --machines $machines"

@@ -21,6 +21,7 @@ use super::disks::DiskWatch;
 use super::timing::Timing;
 use super::voters::{Voters, has_left};
 use super::wall::Wall;
+use crate::backup_notice;
 use crate::crashes::{self, Crash};
 use crate::limits::{
     GAUGE_BYTES, LOOK_GAP, SLOW_WRITE_MS, SNAPSHOT_MISSING_AFTER, TRANSFER_LOG_EVERY,
@@ -136,6 +137,7 @@ impl Guest<'_> {
         let observed =
             observed.into_iter().chain(wall.counters(&self.store)).chain(timing.counters());
         let observed = observed.chain(damage::counters(&self.registers.write_header));
+        let observed = observed.chain(backup_notice::counters(&self.registers.write_header));
         let from_guard =
             notice::COUNTERS.into_iter().zip(self.guard_notice().into_iter().flatten());
         let forced_turn = self.guard_notice().map(|_| (notice::FORCED_TURN, self.forced_turn_at()));

@@ -244,6 +244,15 @@ counters! {
         host_agent_hangs: Event, Repair, "0.4",
             "Times that the guard has restarted a host agent that hung",
             "It comes from the guard.";
+        backup_mode: Gauge, Repair, "0.5",
+            "Daily backups: 0 not set up, 1 off, 2 kept on the host, 3 also shipped",
+            "It comes from the host's timer.";
+        backup_at_ms: Gauge, Repair, "0.5",
+            "When the host's newest daily backup of this generation began, or 0";
+        backup_shipped_at_ms: Gauge, Repair, "0.5",
+            "When the newest backup that the host has shipped began, or 0";
+        backup_failure: Gauge, Repair, "0.5",
+            "The last daily backup: 0 fine, 1 not made, 2 no room, 3 not shipped";
         open_claims: Gauge, Repair, "0.5",
             "A bit for each server whose stream holds a false checkpoint claim",
             "U17 calls that an open claim.";

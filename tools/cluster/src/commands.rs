@@ -4,8 +4,10 @@
 //! comments are the text of `--help`.
 
 pub mod backup;
+pub mod daily_backups;
 pub mod demo;
 pub mod finish_upgrade;
+pub mod fit;
 pub mod generation;
 pub mod init;
 pub mod listen;

@@ -11,6 +11,7 @@
 //! acts on it.
 
 pub(crate) mod attention;
+pub(crate) mod backups;
 pub mod capacity;
 pub(crate) mod clean;
 pub(crate) mod counters;

@@ -35,6 +35,12 @@ pub fn cannot_replace(path: &Path, error: io::Error) -> anyhow::Error {
     }
 }
 
+/// The free space of the disk that has this file or folder.
+pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
+    let disk = nix::sys::statvfs::statvfs(path)?;
+    Ok(disk.blocks_available().saturating_mul(disk.fragment_size()))
+}
+
 /// More than an offer or a plan has, with the largest client list.
 pub const MAX_FILE_BYTES: u64 = 80 << 20;
 /// Reads a text file, or stdin for `-`.

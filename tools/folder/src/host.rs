@@ -17,7 +17,7 @@ use crate::error::bad_input;
 use crate::files::cannot_replace;
 use crate::new_folder::add_keys;
 use crate::next::NextFolder;
-use crate::{Folder, LockedFolder, clients, folder, kept, staging, steps};
+use crate::{Folder, LockedFolder, clients, daily, folder, kept, staging, steps};
 
 /// A host keeps the keys of this many offers. It cannot know which of them a seal has chosen.
 const MAX_NEXT_KEYS: usize = 256;
@@ -105,7 +105,8 @@ impl LockedFolder<Paths> {
             steps::remove(&file).with_context(|| format!("cannot remove {}", file.display()))?;
         }
         kept::erase(self).map_err(|error| cannot_replace(self.dir(), error))?;
-        staging::erase_servers(self)
+        staging::erase_servers(self)?;
+        daily::erase(self).context("cannot erase the backups")
     }
 
     /// Erases the generation before the last switch, and what an abandoned plan has left.

@@ -268,7 +268,9 @@ impl SavedKeys {
         let files =
             self.files.iter().filter(|(it, _)| !Kind::of(it).is(Rule::Offline) && !is_key_file(it));
         let mut files = Vec::from_iter(files.map(|(name, bytes)| (paths.dir().join(name), bytes)));
-        files.retain(|(path, _)| !client_0.exists() && !path.exists());
+        // A folder that is made from a backup may have that key, but never these settings.
+        let backups = crate::daily::settings::path(paths);
+        files.retain(|(path, _)| (!client_0.exists() || *path == backups) && !path.exists());
         files.sort_by_key(|(path, _)| *path == client_0);
         files.iter().try_for_each(|(path, bytes)| folder::write(paths, path, bytes))?;
         folder.take_clients_of(self)?;

@@ -70,6 +70,10 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         older_servers: args.older_servers,
     };
     let cluster = new_cluster::create(&dir, &wanted)?;
+    let has_machines = args.machines.is_some() || addresses::span_machines(&cluster.servers);
+    if has_machines && !args.older_servers {
+        Folder::lock(&dir)?.begin_backups()?;
+    }
     if cluster.application == coordination::NAME && wanted.durability == Durability::Process {
         output::eprint(
             "with --durability process, a power failure of more than f servers can grant a lock \
@@ -88,7 +92,7 @@ pub fn run(mut args: InitArgs) -> Result<()> {
     if args.json {
         return output::print(&output::json_line(&to_json(&dir, &cluster, first.as_ref())));
     }
-    let next = match args.machines.is_some() || addresses::span_machines(&cluster.servers) {
+    let next = match has_machines {
         true if args.fixed_keys => format!("\n{}", next_steps::export_servers(&dir, &cluster)),
         true => format!("\n{}", next_steps::set_up(&dir, &Folder::open(&dir)?.cluster)),
         false => format!(

@@ -5,11 +5,13 @@
 //! | `run` | runs one server in the foreground |
 //! | `export`, `install` | take a server's files to its machine, and start it there |
 //! | `upgrade` | installs a package on all machines, one at a time |
+//! | `backup` | makes and ships a host's daily backup |
 //! | `new_address` | `server move` |
 //!
 //! `prepare`, `switch` and `finish` are in [`crate::generation`].
 
 pub mod args;
+mod backup;
 mod export;
 mod install;
 mod new_address;
@@ -20,9 +22,18 @@ use anyhow::Result;
 
 use crate::commands::finish_upgrade;
 use crate::commands::generation::{finish, offer, switch};
-use crate::commands::server::args::ServerCommand;
+use crate::commands::server::args::{AnyServerCommand, ServerCommand};
 
 /// Runs `difato server`.
+pub fn run_any(command: &AnyServerCommand) -> Result<()> {
+    match command {
+        AnyServerCommand::Released(command) => run(command),
+        AnyServerCommand::Backup(args) => backup::run(args),
+        AnyServerCommand::ShipBackup => backup::shipping::serve(),
+    }
+}
+
+/// Runs one of its released subcommands.
 pub fn run(command: &ServerCommand) -> Result<()> {
     match command {
         ServerCommand::Run(args) => run::run(args),

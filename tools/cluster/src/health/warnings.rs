@@ -17,7 +17,7 @@ use crate::health::counters::Counters;
 use crate::health::legacy::fixed_keys;
 use crate::health::level::Level;
 use crate::health::walls::{Resource, ServerWall, WallKind, has_wall_vm};
-use crate::health::{StatusReport, clean, fit, large_limits, level, repairs, usage};
+use crate::health::{StatusReport, backups, clean, fit, large_limits, level, repairs, usage};
 
 /// A space, or a guest's memory or disk, is reported from this percentage on.
 /// `packaging/monitoring/alerts.yml` has the same.
@@ -52,6 +52,7 @@ pub(crate) fn find(
         || reports.iter().enumerate().filter_map(|(id, got)| Some((id, got.as_ref().ok()?)));
     let mut all = Vec::from_iter(answers().filter_map(|(id, status)| slow_disk(id, status)));
     all.extend(clean::warnings(reports));
+    all.extend(answers().filter_map(|(id, status)| backups::warning(id, status)));
     let level = Level::of(reports);
     let capacity = level.and_then(Level::capacity);
     all.extend(capacity.into_iter().flat_map(|capacity| fit::warnings(reports, capacity)));

@@ -10,11 +10,12 @@
 use std::io;
 use std::io::{BufReader, BufWriter, ErrorKind, Read, Write};
 use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
 use client::directory::Directory;
 use protocol::limits::MAX_MANIFEST_BYTES;
-use protocol::snapshot::Snapshot;
+use protocol::snapshot::{Part, Snapshot};
 use serde::{Deserialize, Serialize};
 use shared_registers::crypto::{Digest, PublicKey};
 use zeroize::Zeroizing;
@@ -121,6 +122,15 @@ impl Archive {
     }
 
     pub fn write(&self, to: impl Write) -> io::Result<()> {
+        self.write_with(to, self.snapshot.parts().iter().map(|it| Ok(it.read_at(0, usize::MAX))))
+    }
+
+    /// As [`Self::write`], with the bytes of the snapshot's parts from elsewhere.
+    pub(super) fn write_with(
+        &self,
+        to: impl Write,
+        mut parts: impl Iterator<Item = io::Result<Vec<u8>>>,
+    ) -> io::Result<()> {
         let mut to = Sections { stream: BufWriter::new(to), digest: self.format.first_digest() };
         to.stream.write_all(NAME)?;
         to.stream.write_all(&self.format.line())?;
@@ -129,7 +139,7 @@ impl Archive {
         to.write(self.config.as_bytes())?;
         self.key_contents.iter().try_for_each(|file| to.write(file))?;
         to.write(self.snapshot.manifest())?;
-        self.snapshot.parts().iter().try_for_each(|part| to.write(&part.read_at(0, usize::MAX)))?;
+        parts.try_for_each(|part| to.write(&part?))?;
         to.stream.flush()
     }
 
@@ -140,6 +150,20 @@ impl Archive {
 
     /// As [`Self::read`]. A large state is kept on the disk of `dir`, where it is to be stored.
     pub(super) fn read_for(from: impl Read, dir: Option<&Path>) -> Result<Archive> {
+        Archive::read_with(from, dir, |part| part)
+    }
+
+    /// Verifies a whole backup, with one part in memory at a time.
+    pub(crate) fn check_stream(from: impl Read) -> Result<()> {
+        Archive::read_with(from, None, |part| Part::placeholder(part.entry()).into()).map(drop)
+    }
+
+    /// `kept` says what remains of each verified part.
+    fn read_with(
+        from: impl Read,
+        dir: Option<&Path>,
+        kept: fn(Arc<Part>) -> Arc<Part>,
+    ) -> Result<Archive> {
         let mut from = Sections { stream: BufReader::new(from), digest: Digest::default() };
         let mut name = Vec::new();
         from.stream.by_ref().take(NAME.len() as u64).read_to_end(&mut name)?;
@@ -168,7 +192,7 @@ impl Archive {
         for entry in &outline.entries {
             keeper.count(entry.size);
             let bytes = keeper.keep(from.read(entry.size)?);
-            parts.push(verifier.part(entry, bytes)?.context(DAMAGED)?);
+            parts.push(kept(verifier.part(entry, bytes)?.context(DAMAGED)?));
         }
         let snapshot = outline.with(parts).map_err(damaged)?;
         if from.stream.read(&mut [0])? != 0 || !header.keys.iter().all(|name| is_plain_name(name)) {

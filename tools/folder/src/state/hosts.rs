@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use guard::read_file::Streams;
 use protocol::guest::registers::Next;
 use protocol::snapshot::Content;
@@ -72,6 +72,22 @@ pub(super) fn newest_state(
             )
         })),
     }
+}
+
+/// The state of the folder's only host, with every answered request.
+pub(super) fn answered_state(
+    paths: &Paths,
+    cluster: &Cluster,
+    stores: &mut Stores,
+    patience: Duration,
+) -> Result<Content> {
+    let mut host = local_hosts(paths, cluster)?.swap_remove(0);
+    ensure!(
+        host.runs && host.is_complete() && host.await_peers(cluster, patience),
+        "this host may lack answered requests, because it is stopped, recovering or cut off from \
+         the others"
+    );
+    Ok(capture(&mut host, cluster, stores, patience)?.content)
 }
 
 /// The hosts whose read files are here, the running ones first.

@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use nix::sys::statvfs::statvfs;
 use protocol::application::Bytes;
 use shared_registers::memory::Spool;
 
 use super::limits::{SPOOLED_PARTS, UNSPOOLED_BYTES};
+use crate::files::free_bytes;
 
 /// The default keeps everything in memory.
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub(super) struct Keeper {
 impl Keeper {
     /// Uses the disk of `dir`, if that has room for so many `copies` of a snapshot of `bytes`.
     pub(super) fn new(dir: &Path, bytes: u64, copies: u64) -> Keeper {
-        let free = statvfs(dir).map(|it| it.blocks_available().saturating_mul(it.fragment_size()));
+        let free = free_bytes(dir);
         let is_used = bytes > UNSPOOLED_BYTES && free.is_ok_and(|free| free / copies >= bytes);
         Keeper { spool: is_used.then(|| Spool::new(dir).ok()).flatten(), ..Keeper::default() }
     }

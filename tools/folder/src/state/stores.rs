@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use guest_replica::offline::StoreReader;
-use protocol::snapshot::{Entry, Manifest, Part, Snapshot};
+use protocol::snapshot::{Entry, Kind, Manifest, Part, Snapshot};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::ServerId;
@@ -16,6 +16,7 @@ use shared_registers::record::Checkpoint;
 use super::decoding::{Failure, GuestDisk, Outline, Verifier};
 use super::keeper::Keeper;
 use super::limits::SPOOL_ROOM;
+use super::shelf::Shelf;
 use crate::state::archive::GuestKind;
 
 pub(super) struct Stores {
@@ -26,6 +27,8 @@ pub(super) struct Stores {
     /// Verified parts of the last manifest. A busy guest may delete a large snapshot before it is
     /// read. The next attempt then reads only what has changed.
     parts: BTreeMap<Digest, Arc<Part>>,
+    /// If there is one, it gets the application's parts, and snapshots have placeholders for them.
+    pub(super) shelf: Option<Shelf>,
 }
 
 impl Stores {
@@ -38,6 +41,7 @@ impl Stores {
                 .map(|id| GuestDisk::new(paths.snapshot_disk(id)))
                 .collect(),
             parts: BTreeMap::new(),
+            shelf: None,
         }
     }
 
@@ -49,8 +53,14 @@ impl Stores {
     pub(super) fn load(&mut self, stable: &Checkpoint) -> Result<Option<Snapshot>, Failure> {
         let Some(outline) = self.outline(stable)? else { return Ok(None) };
         let named = BTreeSet::from_iter(outline.entries.iter().map(|entry| entry.digest));
+        let mut keeper = match &mut self.shelf {
+            Some(shelf) => {
+                self.parts.keys().filter(|it| !named.contains(it)).for_each(|it| shelf.free(it));
+                Keeper::default()
+            }
+            None => Keeper::new(&self.dir, outline.bytes(), SPOOL_ROOM),
+        };
         self.parts.retain(|digest, _| named.contains(digest));
-        let mut keeper = Keeper::new(&self.dir, outline.bytes(), SPOOL_ROOM);
         let mut parts = Vec::new();
         for entry in &outline.entries {
             keeper.count(entry.size);
@@ -84,7 +94,13 @@ impl Stores {
         let in_folders = readers(&self.folders).filter_map(|it| it.part(entry));
         let on_disks = self.disks.iter_mut().filter_map(|it| it.part(entry));
         let verify = |bytes| self.verifier.part(entry, keeper.keep(bytes)).transpose();
-        in_folders.chain(on_disks).find_map(verify).transpose()
+        let found = in_folders.chain(on_disks).find_map(verify).transpose()?;
+        if let (Some(part), Some(shelf), Kind::Application) = (&found, &mut self.shelf, entry.kind)
+        {
+            shelf.put(entry.digest, part.head());
+            return Ok(Some(Arc::new(Part::placeholder(*entry))));
+        }
+        Ok(found)
     }
 
     /// A sandboxed guest has a disk too. Beside it is a folder that has no snapshot.

@@ -91,6 +91,9 @@
       register: difato_finish
       changed_when: true
 
+    - name: Make daily backups
+      ansible.builtin.import_tasks: backups.yml
+
     - name: Say what is left to do
       ansible.builtin.debug:
         msg: Give the exporter and the dashboard the new cluster.toml and keys/operator.key.

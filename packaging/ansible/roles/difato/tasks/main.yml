@@ -69,3 +69,10 @@
     name: difato-server
     enabled: true
     state: started
+
+- name: Fit the capacity to the machines
+  ansible.builtin.import_tasks: fit.yml
+  when: inventory_hostname == ansible_play_batch | last and not ansible_check_mode
+
+- name: Make daily backups
+  ansible.builtin.import_tasks: backups.yml

@@ -9,7 +9,7 @@ use client::directory;
 use client::generation::HostSecret;
 use cluster_folder::cluster_text::first_id;
 use cluster_folder::state::planned::StableSnapshots;
-use cluster_folder::{Folder, KeyScheme, clients, host, server_settings};
+use cluster_folder::{Folder, KeyScheme, clients, daily, host, server_settings};
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses, names, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
@@ -96,6 +96,7 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
     if present.is_none() {
         let owner = (args.dir == Path::new(unit::DIR)).then(unit::unit_user).transpose()?;
         host::create_folder(&args.dir, owner.as_ref())?;
+        daily::create_folder(&paths, owner.as_ref())?;
     }
     let room = Room::here(&args.dir, 1);
     host::enter(&args.dir)?;

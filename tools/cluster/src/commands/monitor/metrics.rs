@@ -20,7 +20,7 @@ use crate::health::fit;
 use crate::health::level::Level;
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::ServerWall;
-use crate::health::{is_verified, usage};
+use crate::health::{backups, is_verified, usage};
 
 type Labels = Vec<(&'static str, String)>;
 
@@ -124,6 +124,9 @@ fn add_cluster(to: &mut Scope, of: &Snapshot) {
     to.number("cluster_healthy_servers", of.healthy() as u64, "Servers that are healthy");
     to.number("cluster_term", of.term(), "The term that f+1 servers have reached");
     to.number("cluster_order_number", of.delivered(), "Requests that f+1 servers have delivered");
+    if let Some(age) = backups::age_seconds(&of.reports) {
+        to.float("cluster_backup_age_seconds", age, "f+1 servers have a backup at most this old");
+    }
 }
 
 fn add_spaces(to: &mut Scope, of: &Snapshot) {

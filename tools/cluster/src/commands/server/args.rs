@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{ArgGroup, Args, Subcommand};
 use shared_registers::cluster::names;
 
+use super::backup::DailyBackupArgs;
 use super::run::RunArgs;
 use crate::commands::finish_upgrade::args::CompleteSettingsArgs;
 use crate::commands::generation::args::{FinishArgs, PrepareArgs, SwitchArgs};
@@ -33,6 +34,20 @@ pub enum ServerCommand {
     /// One host's part of `difato cluster finish-upgrade`.
     #[command(hide = true)]
     CompleteSettings(CompleteSettingsArgs),
+}
+
+/// All subcommands of `difato server`. [`ServerCommand`] is released, and gets no further ones.
+#[derive(Subcommand)]
+#[non_exhaustive]
+pub enum AnyServerCommand {
+    /// One of release 0.4.
+    #[command(flatten)]
+    Released(ServerCommand),
+    /// Make this host's daily backup if it is due, and ship it.
+    Backup(DailyBackupArgs),
+    /// Run the command that ships one backup.
+    #[command(hide = true)]
+    ShipBackup,
 }
 
 /// `difato server export`.

@@ -9,7 +9,7 @@ use cluster_folder::bundle::{Input, Party};
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::server_settings::with_wall_vm;
 use cluster_folder::shell::quote_path;
-use cluster_folder::{new_folder, server_bundle};
+use cluster_folder::{daily, new_folder, server_bundle};
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses};
 use shared_registers::ids::ServerId;
 
@@ -19,6 +19,7 @@ use crate::error::bad_input;
 use crate::local::machine;
 use crate::local::room::Room;
 use crate::remote::unit::{DIR, UNIT, start_unit, unit_user};
+use crate::units::mebibytes;
 use crate::{addresses, output};
 
 pub(super) fn run(args: &InstallArgs) -> Result<()> {
@@ -52,6 +53,7 @@ pub(super) fn run(args: &InstallArgs) -> Result<()> {
             "Installed server {id}. Start it with:\n  difato server run --dir {dir}"
         ));
     }
+    daily::create_folder(&Paths::new(dir), owner.as_ref())?;
     start_unit().map_err(|why| {
         anyhow!(
             "server {id} is installed in {DIR}, but did not start: {why}; read `journalctl -u \
@@ -66,6 +68,15 @@ fn check_capacity(paths: &Paths, room: Room) -> Result<()> {
     let text = ClusterText::load(paths)?;
     let Some(first) = text.first_settings()? else { return Ok(()) };
     let of = (&text.cluster()?, matches!(with_wall_vm(paths), Ok(Some(_))));
+    if let Some(lower) = room.lower(first.capacity, of).filter(|_| first.automatic) {
+        // The Ansible role reads the size from this line.
+        output::eprint(&format!(
+            "this machine has {room}; once all servers run, fit the capacity to it with `difato \
+             cluster fit --at-most {}` on the operator's machine",
+            mebibytes(lower)
+        ));
+        return Ok(());
+    }
     room.warning("this machine", first.capacity, of).inspect(|it| output::eprint(it));
     Ok(())
 }

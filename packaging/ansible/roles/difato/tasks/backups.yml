@@ -1,0 +1,21 @@
+---
+# The folder of an upgraded cluster has no such file until the operator asks for backups.
+- name: Set up the daily backups
+  when: (difato_dir ~ '/backups.toml') is file
+  block:
+    - name: Copy the settings of the backups
+      ansible.builtin.copy:
+        src: "{{ difato_dir }}/backups.toml"
+        dest: "{{ difato_server_dir }}/backups.toml"
+        owner: difato-server
+        group: difato-server
+        mode: "0600"
+      diff: false
+      register: difato_backups
+
+    # Packages up to release 0.4 have no such unit.
+    - name: Start a backup if one is due
+      ansible.builtin.command:
+        cmd: systemctl --no-block restart difato-backup.service
+        removes: /usr/lib/systemd/system/difato-backup.service
+      when: difato_backups is changed or difato_finish is defined

@@ -1,0 +1,155 @@
+//! `difato server backup`: one run of a host's timer. It makes a backup if one is due, ships the
+//! newest unless that is done, and tells the status.
+//!
+//! | module | job |
+//! |---|---|
+//! | `making` | the backup, and the room for it |
+//! | `shipping` | hands it to a command of another user |
+
+mod making;
+pub(super) mod shipping;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use clap::Args;
+use cluster_folder::daily::name::BackupName;
+use cluster_folder::daily::notice::{Failure, Mode, Notice};
+use cluster_folder::daily::settings::BackupSettings;
+use cluster_folder::daily::{Backups, Progress, Stored};
+use cluster_folder::files::read_text;
+use cluster_folder::{Folder, daily};
+use shared_registers::ids::ServerId;
+
+use crate::error::bad_input;
+use crate::output;
+use crate::remote::unit;
+
+/// `difato server backup`.
+#[derive(Args)]
+#[command(after_help = "The unit difato-backup runs this every 10 minutes. See docs/backups.md.")]
+pub struct DailyBackupArgs {
+    /// The server's folder, with backups.toml.
+    #[arg(long, default_value = unit::DIR)]
+    dir: PathBuf,
+    /// How long to wait for the other hosts and the guest. A large state gets more time.
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = crate::units::time)]
+    timeout: Duration,
+    /// Only store this file as backups.toml, and make a backup due.
+    #[arg(long, hide = true)]
+    settings: Option<PathBuf>,
+    /// The socket behind which `difato server ship-backup` runs.
+    #[arg(long, hide = true, default_value = shipping::SOCKET)]
+    shipper: PathBuf,
+}
+
+pub(super) fn run(args: &DailyBackupArgs) -> Result<()> {
+    if let Some(file) = &args.settings {
+        let text = read_text(file)?;
+        let folder = Folder::lock_as_owner(&args.dir)?;
+        folder.set_backup_settings(&text)?;
+        return daily::want_backup(&folder.paths);
+    }
+    let folder = Folder::open(&args.dir)?;
+    Folder::become_owner(&args.dir)?;
+    let id = folder.only_server()?;
+    let backups = Backups::lock(&folder.paths).inspect_err(|_| {
+        let notice = Notice { failure: Failure::NotMade as u8, ..Notice::default() };
+        let _ = notice.publish(&folder.paths, id);
+    })?;
+    let mut run = Run { progress: backups.progress(), mode: None, folder, id, backups };
+    let done = run.make_and_ship(args);
+    run.publish();
+    done
+}
+
+struct Run {
+    folder: Folder,
+    id: ServerId,
+    backups: Backups,
+    progress: Progress,
+    mode: Option<Mode>,
+}
+
+impl Run {
+    fn make_and_ship(&mut self, args: &DailyBackupArgs) -> Result<()> {
+        let settings = BackupSettings::load(&self.folder.paths);
+        let settings = settings.inspect_err(|_| self.note(Some(Failure::NotMade)))?;
+        let settings = settings.ok_or_else(|| {
+            bad_input(format!(
+                "{} has no backups.toml; run `difato cluster backups` on the operator's machine",
+                args.dir.display()
+            ))
+        })?;
+        self.mode = Some(settings.mode());
+        if !settings.daily {
+            self.note(None);
+            return Ok(());
+        }
+        // The last run may have been killed, or the guest may have changed the words.
+        self.publish();
+        let made = making::make_if_due(self, args.timeout);
+        let shipped = self.ship(&settings, args);
+        self.note(match &made {
+            Err(error) if daily::is_lack_of_room(error) => Some(Failure::NoRoom),
+            Err(_) => Some(Failure::NotMade),
+            Ok(()) => shipped.is_err().then_some(Failure::NotShipped),
+        });
+        made.context("no backup was made").and(shipped)
+    }
+
+    fn ship(&mut self, settings: &BackupSettings, args: &DailyBackupArgs) -> Result<()> {
+        let is_waiting = |newest: &Stored| {
+            settings.mode() == Mode::Shipped && newest.name.to_string() != self.progress.shipped
+        };
+        let Some(newest) = self.newest().filter(is_waiting) else { return Ok(()) };
+        self.publish();
+        self.expect(Failure::NotShipped);
+        let request = shipping::Request {
+            command: settings.ship.clone(),
+            name: format!("server{}-{}", self.id, newest.name),
+        };
+        shipping::send(&args.shipper, &request, &self.backups.file(&newest))
+            .with_context(|| format!("{} was not shipped", newest.name))?;
+        self.progress.shipped = newest.name.to_string();
+        say(&format!("Shipped {}.", newest.name));
+        Ok(())
+    }
+
+    /// A backup of an earlier generation may have another history, so it does not count.
+    fn newest(&self) -> Option<Stored> {
+        self.backups.list().ok()?.pop().filter(|it| it.name.is_of(&self.folder.cluster))
+    }
+
+    /// If this run is killed from now on, the next one reports this failure.
+    fn expect(&self, failure: Failure) {
+        let progress = Progress { shipped: self.progress.shipped.clone(), failure: failure as u8 };
+        let _ = self.backups.set_progress(&progress);
+    }
+
+    /// The status gets the outcome even if the disk is too full for the record.
+    fn note(&mut self, failure: Option<Failure>) {
+        self.progress.failure = failure.map_or(0, |failure| failure as u8);
+        if let Err(error) = self.backups.set_progress(&self.progress) {
+            output::eprint(&format!("{error:#}"));
+        }
+    }
+
+    fn publish(&self) {
+        let shipped = BackupName::parse(&self.progress.shipped);
+        let notice = Notice {
+            mode: self.mode,
+            newest: self.newest().map(|newest| newest.name.taken),
+            shipped: shipped.filter(|it| it.is_of(&self.folder.cluster)).map(|it| it.taken),
+            failure: self.progress.failure,
+        };
+        // A server without a write file has no status either.
+        let _ = notice.publish(&self.folder.paths, self.id);
+    }
+}
+
+/// A closed stdout must not end a run halfway.
+fn say(line: &str) {
+    let _ = output::print(line);
+}

@@ -1,0 +1,51 @@
+//! Writes the words of [`guest_replica::backup_notice`], and gives their values a meaning.
+
+use std::fs::OpenOptions;
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::time::Duration;
+
+use guest_replica::backup_notice::{COUNTERS, FIRST_WORD};
+use nix::libc::{O_NOFOLLOW, O_NONBLOCK};
+use shared_registers::cluster::Paths;
+use shared_registers::ids::ServerId;
+
+/// The counter `backup_mode`. It is 0 on a host without settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    Off = 1,
+    /// The backups stay on the host.
+    Kept,
+    Shipped,
+}
+
+/// The counter `backup_failure`. It is 0 after a run without one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failure {
+    NotMade = 1,
+    NoRoom,
+    NotShipped,
+}
+
+#[derive(Default)]
+pub struct Notice {
+    pub mode: Option<Mode>,
+    /// When the newest backup of this generation began, since 1970.
+    pub newest: Option<Duration>,
+    /// The same for the newest that was shipped.
+    pub shipped: Option<Duration>,
+    /// The code of a [`Failure`], or 0.
+    pub failure: u8,
+}
+
+impl Notice {
+    pub fn publish(&self, paths: &Paths, id: ServerId) -> io::Result<()> {
+        let ms = |time: Option<Duration>| time.map_or(0, |time| time.as_millis() as u64);
+        let mode = self.mode.map_or(0, |mode| mode as u64);
+        let words: [u64; COUNTERS.len()] =
+            [mode, ms(self.newest), ms(self.shipped), self.failure.into()];
+        let mut how = OpenOptions::new();
+        let file = how.write(true).custom_flags(O_NOFOLLOW | O_NONBLOCK).open(paths.write_file(id));
+        file?.write_all_at(words.map(u64::to_le_bytes).as_flattened(), 8 * FIRST_WORD as u64)
+    }
+}
