@@ -2,7 +2,7 @@
 # A Kubernetes control plane on three machines, made by `kubeadm init` and `kubeadm join`. On each,
 # a kubelet and containerd run etcd and the three other static pods. Their images are built here,
 # from the programs in $K8S_BIN and the etcd in $debian. The folder kubelet/ has the settings.
-# shellcheck disable=SC2154 # lib.sh, machines.sh and the test set the other variables
+# shellcheck disable=SC2154,SC2034 # lib.sh, machines.sh and the test share the variables
 
 nodes=(etcd0 etcd1 etcd2)
 pki=/etc/kubernetes/pki
@@ -32,7 +32,8 @@ END
 build_images() {
     local name
     mkdir "$work/images"
-    build_image "${pause_image#*/}" '["sleep", "infinity"]' "$debian/usr/bin/sleep"
+    build_image "${pause_image#*/}" '["dash", "-c", "trap exit TERM; sleep infinity & wait"]' \
+        "$debian"/usr/bin/{dash,sleep}
     build_image "etcd:$etcd_version" '["etcd"]' "$debian"/usr/bin/etcd*
     for name in kube-{apiserver,controller-manager,scheduler}; do
         build_image "$name:$kubernetes_version" "[\"$name\"]" "$K8S_BIN/$name"

@@ -48,7 +48,8 @@ upgrade_node() {
     mkdir -p "$work/$1/root/root/patches"
     echo 'metadata: {annotations: {upgraded: "yes"}}' >"$work/$1/root/root/patches/$2.yaml"
     expect "\"$2\" upgraded successfully" as_root "$1" kubeadm upgrade "${@:3}" \
-        --patches /root/patches --ignore-preflight-errors SystemVerification,CreateJob
+        --patches /root/patches --ignore-preflight-errors SystemVerification,CreateJob \
+        --ignore-preflight-errors CoreDNSUnsupportedPlugins,CoreDNSMigration
 }
 
 # $1 is the operator's command for the take-over.
