@@ -30,7 +30,7 @@ pub struct EtcdArgs {
     #[arg(global = true)]
     pub(crate) space: String,
     /// Serve no keys while etcd's authentication is off, as it may be after a restore.
-    #[arg(long, display_order = 50)]
+    #[arg(long, overrides_with = "require_auth", display_order = 50)]
     pub(crate) require_auth: bool,
     /// The memory that programs can make it hold [default: half of the machine or the unit].
     #[arg(long, value_name = "SIZE", value_parser = memory_budget, display_order = 51)]
@@ -47,6 +47,8 @@ fn memory_budget(text: &str) -> Result<u64, String> {
 /// The subcommands of `difato etcd`.
 #[derive(Subcommand)]
 pub(crate) enum Subcommands {
+    #[command(flatten)]
+    Machines(super::takeover::args::Command),
     #[command(flatten)]
     Moving(super::import::EtcdCommand),
     /// Give etcd's user root a new password, from the terminal or standard input.

@@ -1,0 +1,112 @@
+# shellcheck shell=bash
+# The part `interruptions` of from-patroni: take-overs and hand-backs that meet signals, reboots,
+# failing machines and other runs. After each, one side serves, and has every answered write.
+# shellcheck disable=SC2154 # from-patroni sets the variables
+
+hand_back='difato etcd hand-back --dir c'
+
+# usage: signal_at LINE SIGNAL COMMAND   As at a terminal, the signal also reaches ssh.
+signal_at() {
+    operator ': >move.log'
+    as_root operator systemd-run --quiet --collect --unit move --uid user --setenv "$login" \
+        --working-directory /home/user sh -c "exec $3 --yes >move.log 2>&1"
+    as_root operator bash -c "grep -q ${1@Q} < <(timeout 200 tail -f /home/user/move.log 2>&1) &&
+        systemctl kill --signal $2 move" || { operator 'cat move.log' && return 1; }
+}
+
+# Waits for the command of signal_at, which must have printed $1.
+move_ends_with() {
+    patience=180 await expect_failure inactive as_root operator systemctl is-active move
+    expect "$1" operator 'cat move.log'
+}
+
+# usage: settled UNIT OTHER
+settled() { while_writing served_by "$@"; }
+
+# The unit $2 of the machine $1 cannot start until `mend` is called.
+break_unit() {
+    printf '[Service]\nExecStartPre=/bin/false\n' |
+        as_root "$1" install -D -m 0644 /dev/stdin "/run/systemd/system/$2.service.d/broken.conf"
+    as_root "$1" systemctl daemon-reload
+}
+
+mend() {
+    as_root "$1" rm "/run/systemd/system/$2.service.d/broken.conf"
+    as_root "$1" systemctl daemon-reload
+}
+
+a_used_space_and_a_no_change_nothing() {
+    expect_failure 'no take-over' operator "$hand_back"
+    expect '' operator 'difato put --dir c --space etcd mine 1'
+    expect_failure 'is not empty' operator "$login $take_over $machines"
+    expect '' operator 'difato delete --dir c --space etcd mine'
+    expect_failure 'nothing was changed' operator \
+        "$login script -qec '$take_over $machines' /dev/null <<<n"
+}
+
+ctrl_c_undoes_a_take_over() {
+    signal_at 'pausing' INT "$take_over $machines"
+    move_ends_with 'interrupted; the take-over was undone'
+    settled etcd difato-etcd
+}
+
+a_new_user_undoes_a_take_over() {
+    signal_at 'copying' STOP "$take_over $machines"
+    expect_failure 'another take-over' operator "$login $take_over $machines"
+    expect created root_etcdctl user add sudden:fourth
+    as_root operator systemctl kill --signal CONT move
+    move_ends_with 'was undone'
+    settled etcd difato-etcd
+    expect sudden root_etcdctl user list
+}
+
+two_machines_let_etcd_serve_again() {
+    signal_at 'stopping etcd' KILL "$take_over $machines"
+    reboot_machine etcd1
+    as_root etcd2 systemctl stop ssh
+    expect_failure 'etcd serves, but steps are left' operator "$login $take_over $machines"
+    endpoint=${endpoints%%,*} await root_etcdctl put served etcd
+    as_root etcd2 systemctl start ssh
+    expect 'etcd serves' operator "$login $hand_back"
+    settled etcd difato-etcd
+}
+
+after_the_switch_a_second_run_only_finishes() {
+    signal_at 'pausing' STOP "$take_over $machines"
+    break_unit etcd2 difato-etcd
+    as_root operator systemctl kill --signal CONT move
+    move_ends_with 'the space has the data'
+    mend etcd2 difato-etcd
+    expect 'the front ends serve' operator "command $take_over $machines"
+    settled difato-etcd etcd
+    expect 'nothing is left to do' operator "command $take_over $machines"
+}
+
+a_closed_terminal_undoes_a_hand_back() {
+    signal_at 'stopping the front ends' HUP "$hand_back"
+    move_ends_with 'the hand-back was undone'
+    settled difato-etcd etcd
+}
+
+# The folder `early` is from before the take-over, like one from old saved keys.
+a_killed_hand_back_is_finished_from_an_old_folder() {
+    signal_at 'restoring' KILL "$hand_back"
+    move_ends_with ''
+    signal_at 'starting etcd' KILL "$hand_back"
+    reboot_machine etcd1
+    expect 'etcd serves' operator "command difato etcd hand-back --dir early --machines $machines"
+    settled etcd difato-etcd
+}
+
+interruptions() {
+    local check
+    operator 'cp -a c early'
+    start_writers 0 "ETCDCTL_ENDPOINTS=$endpoints" ETCDCTL_CACERT=/etc/etcd/ca.crt "$login"
+    for check in a_used_space_and_a_no_change_nothing ctrl_c_undoes_a_take_over \
+        a_new_user_undoes_a_take_over two_machines_let_etcd_serve_again \
+        after_the_switch_a_second_run_only_finishes a_closed_terminal_undoes_a_hand_back \
+        a_killed_hand_back_is_finished_from_an_old_folder; do
+        say "${check//_/ }"
+        "$check"
+    done
+}

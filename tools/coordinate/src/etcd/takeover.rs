@@ -1,0 +1,206 @@
+//! `difato etcd take-over` and `difato etcd hand-back` (O1 to O7).
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `order`, `record` | the order of the steps, and the record that says how far they are |
+//! | `operator`, `space` | what each step does from the operator's machine |
+//! | `checks`, `plan` | the checks across machines, and the text of the plans |
+//! | `link`, `wire`, `agent`, `types` | carry steps to etcd's machines |
+//! | `member`, `kubeadm` | find, stop and start etcd and the front end on one machine |
+//! | `data` | pauses writes, and copies and compares the data |
+
+mod agent;
+pub(super) mod args;
+mod checks;
+mod data;
+mod kubeadm;
+mod link;
+mod member;
+mod operator;
+mod order;
+mod plan;
+mod record;
+mod space;
+mod types;
+mod wire;
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::io::ErrorKind;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::panic::resume_unwind;
+use std::path::Path;
+use std::thread;
+
+use anyhow::{Context, Error, Result, bail};
+use cluster_folder::Folder;
+use cluster_folder::machines::Machines;
+use cluster_tools::error::{Exit, bad_input};
+use cluster_tools::{operator_folder, output};
+use coordination_client::Coordination;
+use serde_json::json;
+use shared_registers::cluster::{Cluster, Paths};
+use tokio::runtime::{Handle, Runtime};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use self::agent::Step;
+use self::args::Command;
+use self::link::Link;
+use self::operator::{Options, RealWorld};
+use self::order::{Direction, Failure};
+use self::record::{Phase, Stored};
+use self::space::Destination;
+use crate::UNREACHED_CLOSE;
+use crate::args::Target;
+
+/// The exit code if it takes another run. It is `EX_TEMPFAIL` of `sysexits.h`.
+const UNFINISHED: u8 = 75;
+
+pub(super) fn run(target: &Target, space: &str, command: &Command) -> Result<()> {
+    // The steps block and use runtimes of their own, so they need a thread without one.
+    let ended = thread::scope(|scope| scope.spawn(|| dispatch(target, space, command)).join());
+    ended.unwrap_or_else(|panic| resume_unwind(panic))
+}
+
+fn dispatch(target: &Target, space: &str, command: &Command) -> Result<()> {
+    let (direction, named, package, yes) = match command {
+        Command::MemberSteps => return agent::run(),
+        Command::CopyCertificates => return member::copy_certificates(),
+        Command::RenewKubeadmCertificates => return kubeadm::renew_certificates(),
+        Command::TakeOver(it) => (Direction::TakeOver, &it.machines, it.package.clone(), it.yes),
+        Command::HandBack(it) => (Direction::HandBack, &it.machines, None, it.yes),
+    };
+    let dir = target.dir()?;
+    let _only_run = exclude_other_runs(&dir)?;
+    if !Folder::is_operators(&Paths::new(&dir)) {
+        let at = dir.display();
+        return Err(bad_input(format!("{at} is not the operator's folder; name that with --dir")));
+    }
+    let machines = match named.is_empty() {
+        true => find_machines(&dir, space)?,
+        false => checks::machines(named)?,
+    };
+    let options = Options { direction, machines, package, yes, json: target.json };
+    let runtime = Runtime::new().context("cannot start the runtime")?;
+    let cluster = connect(runtime.handle(), &dir, space)?;
+    let result = carry_out(&options, &cluster);
+    let service = cluster.space.coordination();
+    let _ = runtime.block_on(async { timeout(UNREACHED_CLOSE, service.close()).await });
+    // A thread may still wait for the answer to the question.
+    runtime.shutdown_background();
+    result
+}
+
+fn cluster_id(dir: &Path) -> Result<Vec<u8>> {
+    super::history_id(&Cluster::load(&Paths::new(dir))?)
+}
+
+/// Runs for different etcd clusters share no machine, but they could share a space.
+fn exclude_other_runs(dir: &Path) -> Result<UnixDatagram> {
+    let cluster = BuildHasherDefault::<DefaultHasher>::default().hash_one(cluster_id(dir)?);
+    let name = SocketAddr::from_abstract_name(format!("difato-take-over-{cluster:x}"))?;
+    match UnixDatagram::bind_addr(&name) {
+        Err(error) if error.kind() == ErrorKind::AddrInUse => {
+            bail!("another take-over or hand-back runs on this machine; let it end first")
+        }
+        bound => bound.context("cannot check for other runs"),
+    }
+}
+
+fn no_take_over(machines: &str) -> Error {
+    bad_input(format!(
+        "no take-over into this space is recorded on {machines}; check --machines and --space, or \
+         see docs/moving-from-etcd.md#go-back for the steps by hand"
+    ))
+}
+
+/// Asks the folder's front ends which machines the take-over had.
+fn find_machines(dir: &Path, space: &str) -> Result<Vec<String>> {
+    let mut found = Err(no_take_over("the folder's client machines"));
+    for machine in Machines::load(&Paths::new(dir))?.active().filter(|it| it.front_end.is_some()) {
+        match Link::open(&machine.name)?.call::<Stored>(Step::Load) {
+            Ok(Stored { record, .. }) if record.space == space => {
+                found = checks::machines(&record.machines());
+                if !record.phase.is_left_to_etcd() {
+                    break;
+                }
+            }
+            Ok(_) => {}
+            Err(why) => found = found.or(Err(why)),
+        }
+    }
+    found
+}
+
+/// From here on, Ctrl-C and a closed terminal start a roll-back, and do not end the process.
+fn connect(runtime: &Handle, dir: &Path, space: &str) -> Result<Destination> {
+    let _entered = runtime.enter();
+    let space = Coordination::connect(dir, Some(0))?.space_unchecked(space);
+    let interrupt = watch::Sender::new(false);
+    for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
+        let mut signals = signal(kind).context("cannot listen for signals")?;
+        let interrupt = interrupt.clone();
+        runtime.spawn(async move {
+            while signals.recv().await.is_some() {
+                interrupt.send_replace(true);
+                output::eprint("interrupted; wait until etcd or the front ends serve");
+            }
+        });
+    }
+    Ok(Destination { runtime: runtime.clone(), space, dir: dir.into(), interrupt })
+}
+
+fn carry_out(options: &Options, cluster: &Destination) -> Result<()> {
+    let mut world = RealWorld::new(options, cluster);
+    let result = order::run(&mut world, options.direction);
+    result.map_err(|failure| explain(failure, options.direction, world.serves()))?;
+    if world.has_stored() {
+        operator_folder::remind(&cluster.dir);
+    }
+    let (serving, who) = match options.direction {
+        Direction::TakeOver => ("difato", "the front ends serve"),
+        Direction::HandBack => ("etcd", "etcd serves"),
+    };
+    if options.json {
+        let summary = json!({
+            "serving": serving, "machines": options.machines, "space": cluster.space.name(),
+            "pause_ms": world.pause().map(|pause| pause.as_millis() as u64),
+        });
+        return output::print(&summary.to_string());
+    }
+    let machines = options.machines.join(", ");
+    output::print(&match (world.pause().map(|it| it.as_secs_f64()), world.has_stored()) {
+        (Some(pause), _) => format!("{who} on {machines}; writes paused for {pause:.1} s"),
+        (None, true) => format!("{who} on {machines}"),
+        (None, false) => format!("nothing is left to do: by the record, {who} on {machines}"),
+    })
+}
+
+/// Adds who serves now, and what to do.
+fn explain(failure: Failure, direction: Direction, serves: bool) -> Error {
+    let (phase, why) = match (failure, direction) {
+        (Failure::Refused(why), _) => return why,
+        (Failure::Undone(why), Direction::TakeOver) => {
+            return Exit::with(1, format!("{why:#}; the take-over was undone, and etcd serves"));
+        }
+        (Failure::Undone(why), Direction::HandBack) => {
+            let text = format!("{why:#}; the hand-back was undone, and the front ends serve");
+            return Exit::with(1, text);
+        }
+        (Failure::Unsettled(phase, why), _) => (phase, why),
+    };
+    let is_in_space = |phase| matches!(phase, Phase::Switched | Phase::Serving | Phase::Returning);
+    let state = match (phase.map(is_in_space), serves) {
+        (None, _) => "writes may still be paused",
+        (Some(true), true) => "the front ends serve, but steps are left",
+        (Some(true), false) => "the space has the data, but not all front ends may serve",
+        (Some(false), true) => "etcd serves, but steps are left",
+        (Some(false), false) => "etcd has the data, but may not take writes yet",
+    };
+    Exit::with(
+        UNFINISHED,
+        format!("{why:#}; {state}; remove the cause, and run this command again"),
+    )
+}

@@ -1,0 +1,417 @@
+//! What each action of the [order](super::order) does to the real machines and the cluster.
+
+use std::collections::BTreeSet;
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Context, Result, bail, ensure};
+use cluster_folder::machines::Machines;
+use cluster_folder::shell::quote;
+use cluster_tools::error::bad_input;
+use cluster_tools::members::setup;
+use cluster_tools::output;
+use shared_registers::cluster::Paths;
+
+use super::agent::{MAX_SILENCE, Step};
+use super::link::{Link, in_parallel, on_each};
+use super::order::{Action, Direction, World};
+use super::record::{Phase, Record, Rights, Stored};
+pub(crate) use super::space::Destination;
+use super::space::is_closed;
+use super::types::{Found, FrontEnd, NewEtcd, Starter, Status};
+use super::{checks, cluster_id, data, kubeadm, plan};
+
+/// How long a run waits for a machine's lock. An earlier run may not have been missed there yet.
+const LOCK_PATIENCE: Duration = MAX_SILENCE.saturating_add(Duration::from_secs(10));
+/// The exit codes of a machine that lacks `difato`: of sudo, of an older release, and of the shell.
+const LACKS_COMMAND: [i32; 3] = [1, 2, 127];
+
+/// A member of etcd, with the connection to its machine.
+#[derive(Clone)]
+pub(crate) struct Member {
+    pub(crate) link: Link,
+    pub(crate) found: Found,
+}
+
+/// What the operator has asked for.
+pub(super) struct Options {
+    pub(super) direction: Direction,
+    pub(super) machines: Vec<String>,
+    pub(super) package: Option<PathBuf>,
+    pub(super) yes: bool,
+    pub(super) json: bool,
+}
+
+/// What one action leaves for later ones.
+#[derive(Default)]
+struct Progress {
+    /// Whether the record is about this cluster.
+    is_ours: bool,
+    rehearsal: Option<data::Rehearsal>,
+    copied: Option<data::Copied>,
+    prepared: Option<data::Prepared>,
+    paused_at: Option<Instant>,
+    pause: Option<Duration>,
+    /// Whether the side that has the data takes writes again.
+    serves: bool,
+    has_stored: bool,
+}
+
+pub(super) struct RealWorld<'a> {
+    options: &'a Options,
+    cluster: &'a Destination,
+    /// One for each machine of the options.
+    links: Vec<Link>,
+    progress: Progress,
+}
+
+impl World for RealWorld<'_> {
+    fn connect(&mut self) -> Vec<Result<Stored>> {
+        self.cluster.interrupt.send_replace(false);
+        self.progress.serves = false;
+        let machines = &self.options.machines;
+        let results = match self.links.is_empty() {
+            // ssh may ask for a password, so the first logins take turns.
+            true => machines.iter().map(|machine| self.lock_or_install(machine)).collect(),
+            false => in_parallel(&self.links, |link| match link.call(Step::Load) {
+                Ok(stored) => Ok((link.clone(), stored)),
+                Err(_) => lock(link.machine()),
+            }),
+        };
+        let links = machines.iter().zip(&results).map(|(machine, result)| match result {
+            Ok((link, _)) => link.clone(),
+            Err(why) => Link::failed(machine, why),
+        });
+        self.links = links.collect();
+        results.into_iter().map(|result| Ok(result?.1)).collect()
+    }
+
+    fn recognise(&mut self, record: &Record) -> Result<()> {
+        if record.members.is_empty() && self.options.direction == Direction::HandBack {
+            return Err(super::no_take_over("these machines"));
+        }
+        // A restore changes the id, also in the folders of the front ends.
+        let id = cluster_id(&self.cluster.dir)?;
+        let follows = |link: &Link| link.call::<Vec<u8>>(Step::ClusterId).is_ok_and(|it| it == id);
+        self.progress.is_ours = record.cluster == id || self.links.iter().any(follows);
+        if record.phase.is_left_to_etcd() {
+            return Ok(());
+        }
+        let machines = record.machines();
+        let is_same = BTreeSet::from_iter(&machines) == BTreeSet::from_iter(&self.options.machines);
+        if !is_same || record.space != self.cluster.space.name() {
+            return Err(bad_input(format!(
+                "this etcd's take-over was run with `--machines {} --space {}`; give the same",
+                quote(machines.join(",")),
+                quote(&record.space)
+            )));
+        }
+        match (record.phase, self.progress.is_ours) {
+            (Phase::Taking, true) => self.cluster.check_not_opened(),
+            (Phase::Taking | Phase::Returned, _) | (_, true) => Ok(()),
+            _ => Err(bad_input(
+                "another cluster has taken over this etcd, or a restore has not reached its \
+                 machines; name that cluster's folder with --dir, or finish the restore",
+            )),
+        }
+    }
+
+    fn store(&mut self, stored: &Stored) -> Vec<Result<()>> {
+        self.progress.has_stored = true;
+        in_parallel(&self.links, |link| link.call(Step::Store(stored.clone())))
+    }
+
+    fn act(&mut self, action: Action, record: &mut Record) -> Result<()> {
+        if let Some(line) = announcement(action) {
+            let since = self.progress.paused_at.map(|start| start.elapsed().as_secs_f64());
+            self.say(&since.map_or(line.into(), |since| format!("{line} (after {since:.1} s)")));
+        }
+        let result = self.carry_out(action, record);
+        // Ctrl-C also ends ssh, so it explains whatever has failed.
+        self.cluster.check_interrupt().and(result)
+    }
+}
+
+fn lock(machine: &str) -> Result<(Link, Stored)> {
+    let link = Link::open(machine)?;
+    if let Err(why) = link.call::<()>(Step::Lock(Duration::from_secs(1))) {
+        if !link.is_open() {
+            return Err(why);
+        }
+        output::eprint(&format!("waiting for another run to end on {machine}"));
+        link.call::<()>(Step::Lock(LOCK_PATIENCE))?;
+    }
+    let stored = link.call(Step::Load)?;
+    Ok((link, stored))
+}
+
+fn announcement(action: Action) -> Option<&'static str> {
+    Some(match action {
+        Action::PrepareFrontEnds => "preparing the front ends",
+        Action::Freeze => "pausing etcd's writes",
+        Action::Copy => "copying and comparing the data",
+        Action::StopEtcd => "stopping etcd",
+        Action::StartFrontEnds => "starting the front ends",
+        Action::ResumeEtcd => "undoing the unfinished take-over",
+        Action::PrepareWayBack => "copying the space while writes go on",
+        Action::StopFrontEnds => "stopping the front ends",
+        Action::Restore => "restoring into fresh folders",
+        Action::StartRestored => "starting etcd",
+        _ => return None,
+    })
+}
+
+/// Runs a step on all machines at the same time.
+fn on_all(members: &[Member], step: impl Fn(Found) -> Step + Sync) -> Result<()> {
+    on_each(members, |it| it.link.call::<()>(step(it.found.clone()))).map(drop)
+}
+
+/// Runs a step on each machine with a static pod. They take turns, because they share one API.
+fn on_pods(members: &[Member], step: fn(kubeadm::Pod) -> Step) -> Result<()> {
+    members.iter().try_for_each(|member| match &member.found.starter {
+        Starter::StaticPod(pod) => member.link.call(step(pod.clone())),
+        Starter::Unit(_) => Ok(()),
+    })
+}
+
+impl<'a> RealWorld<'a> {
+    pub(super) fn new(options: &'a Options, cluster: &'a Destination) -> Self {
+        RealWorld { options, cluster, links: Vec::new(), progress: Progress::default() }
+    }
+
+    /// For how long writes have paused, if this run has seen both ends.
+    pub(super) fn pause(&self) -> Option<Duration> {
+        self.progress.pause
+    }
+
+    pub(super) fn serves(&self) -> bool {
+        self.progress.serves
+    }
+
+    pub(super) fn has_stored(&self) -> bool {
+        self.progress.has_stored
+    }
+
+    /// A closed terminal must not end a run.
+    fn say(&self, line: &str) {
+        let line = line.replace(char::is_control, " ");
+        if self.options.json || output::print(&line).is_err() {
+            output::eprint(&line);
+        }
+    }
+
+    fn lock_or_install(&self, machine: &str) -> Result<(Link, Stored)> {
+        self.cluster.check_interrupt()?;
+        let lacks =
+            |why| cluster_tools::exit_code(why).is_some_and(|it| LACKS_COMMAND.contains(&it));
+        let locked = lock(machine);
+        if self.options.direction == Direction::TakeOver && locked.as_ref().is_err_and(lacks) {
+            setup::provide_package(machine, self.options.package.as_deref())?;
+            return lock(machine);
+        }
+        locked
+    }
+
+    fn members(&self, record: &Record) -> Vec<Member> {
+        let member = |link: &Link| {
+            let (_, found) = record.members.iter().find(|(name, _)| name == link.machine())?;
+            Some(Member { link: link.clone(), found: found.clone() })
+        };
+        self.links.iter().filter_map(member).collect()
+    }
+
+    fn carry_out(&mut self, action: Action, record: &mut Record) -> Result<()> {
+        let cluster = self.cluster;
+        let members = &self.members(record);
+        let new = NewEtcd { token: record.token.clone(), peers: record.peers.clone() };
+        let progress = &mut self.progress;
+        let rehearsal = || progress.rehearsal.as_ref().expect("the plan comes first");
+        match action {
+            Action::Plan(Direction::TakeOver) => self.plan_take_over(record)?,
+            Action::Plan(Direction::HandBack) => self.plan_hand_back(members, record)?,
+            Action::ReserveSpace => {
+                cluster.reserve(record)?;
+                data::fit_space(rehearsal(), cluster)?;
+            }
+            Action::PrepareFrontEnds => self.prepare_front_ends(members, record)?,
+            Action::Freeze => {
+                progress.paused_at = Some(Instant::now());
+                data::freeze(members)?;
+            }
+            Action::Copy => progress.copied = Some(data::copy(members, cluster, rehearsal())?),
+            Action::StopEtcd => {
+                // The alarm does not keep a member from being added.
+                self.check_members(members)?;
+                on_all(members, Step::StopEtcd)?;
+            }
+            Action::Confirm => {
+                data::confirm(members, cluster, progress.copied.as_ref().expect("it was made"))?;
+            }
+            Action::OpenSpace => {
+                cluster.admit(record.rights.clone().context("the record names no clients")?)?;
+            }
+            Action::StartFrontEnds => self.start_front_ends(members, record)?,
+            Action::ResumeEtcd => {
+                progress.copied = None;
+                on_all(members, Step::ResumeEtcd)?;
+            }
+            Action::Thaw => {
+                let reached =
+                    Vec::from_iter(members.iter().filter(|it| it.link.is_open()).cloned());
+                ensure!(!reached.is_empty(), "no machine answers");
+                data::thaw(&reached)?;
+                progress.serves = true;
+            }
+            Action::DiscardCopy | Action::ForgetFrontEnds if !progress.is_ours => {}
+            Action::DiscardCopy => cluster.discard_copy()?,
+            Action::PrepareWayBack => {
+                on_pods(members, Step::PreparePod)?;
+                progress.prepared = Some(data::prepare_export(cluster)?);
+            }
+            Action::StopFrontEnds => {
+                progress.paused_at = Some(Instant::now());
+                on_all(members, Step::StopFrontEnd)?;
+            }
+            Action::CloseSpace => data::end_writes(cluster)?,
+            Action::Restore => self.restore(members, &new)?,
+            Action::DiscardRestored => {
+                on_all(members, |it| Step::DiscardRestored(it, new.clone()))?
+            }
+            Action::StartRestored => {
+                on_all(members, |found| Step::StartRestored(found, new.clone()))?;
+                data::await_etcd(members)?;
+                self.end_pause();
+                on_pods(members, Step::FinishHandBack)?;
+            }
+            Action::ForgetFrontEnds => self.mark_serving(false)?,
+        }
+        Ok(())
+    }
+
+    fn check_members(&self, members: &[Member]) -> Result<Status> {
+        let mut all = on_each(members, data::status)?;
+        checks::members(&self.options.machines, &all)?;
+        all.pop().context("etcd has no member")
+    }
+
+    fn inspect(&self) -> Result<Vec<(String, Found)>> {
+        on_each(&self.links, |link| Ok((link.machine().to_owned(), link.call(Step::Inspect)?)))
+    }
+
+    fn plan_take_over(&mut self, record: &mut Record) -> Result<()> {
+        let cluster = self.cluster;
+        let has_copy = record.phase == Phase::HandedBack && self.progress.is_ours;
+        *record = Record {
+            cluster: cluster_id(&cluster.dir)?,
+            space: cluster.space.name().to_owned(),
+            members: self.inspect()?,
+            returned_space: record.returned_space.filter(|_| has_copy),
+            ..Record::default()
+        };
+        let members = self.members(record);
+        let status = self.check_members(&members)?;
+        record.peers = status.peers;
+        record.has_auth = status.has_auth;
+        let troubles = cluster.runtime.block_on(cluster_tools::check_ready(&cluster.dir))?;
+        let outdated = cluster.check_free(record)?.map_or(0, |info| info.entries);
+        self.say(&format!("rehearsing with a snapshot of etcd {}", status.version));
+        let mut rehearsal = data::rehearse(&members, cluster)?;
+        rehearsal.notes.extend(troubles);
+        self.ask(&plan::take_over(record, &rehearsal, outdated)?)?;
+        self.progress.rehearsal = Some(rehearsal);
+        let mut pairs = self.inspect()?.into_iter().zip(&record.members);
+        let is_same = pairs.all(|((_, now), (_, before))| now.settings == before.settings);
+        ensure!(
+            is_same && self.check_members(&members)?.has_auth == record.has_auth,
+            "etcd's settings have changed since the plan was made; run the command again"
+        );
+        Ok(())
+    }
+
+    fn plan_hand_back(&mut self, members: &[Member], record: &mut Record) -> Result<()> {
+        let cluster = self.cluster;
+        let bytes = cluster.info()?.used_bytes;
+        on_all(members, |found| Step::CheckWayBack(found, bytes))?;
+        self.ask(&plan::hand_back(record, &data::measure(members, cluster)?))?;
+        let info = cluster.info()?;
+        record.returned_space = Some(info.id);
+        // The operator may have admitted further clients, which a roll-back must not shut out.
+        if !is_closed(&info) {
+            record.rights = Some(Rights::of(info.options));
+        }
+        let now = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
+        record.token = now.replace([':', '.'], "-");
+        Ok(())
+    }
+
+    fn ask(&self, plan: &[String]) -> Result<()> {
+        plan.iter().for_each(|line| self.say(line));
+        if self.options.yes {
+            return Ok(());
+        }
+        if !io::stdin().is_terminal() {
+            return Err(bad_input("nothing was changed; give --yes to carry out this plan"));
+        }
+        self.say("Carry out this plan? [y/N]");
+        let line = self.cluster.runtime.spawn_blocking(|| io::stdin().lines().next()?.ok());
+        let answer = self.cluster.runtime.block_on(async {
+            tokio::select! {
+                line = line => line.ok().flatten().unwrap_or_default(),
+                () = self.cluster.interrupted() => String::new(),
+            }
+        });
+        if !["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
+            bail!("nothing was changed");
+        }
+        Ok(())
+    }
+
+    fn prepare_front_ends(&self, members: &[Member], record: &mut Record) -> Result<()> {
+        let package = self.options.package.as_deref();
+        let clients = self.options.machines.iter().map(|machine| {
+            self.cluster.check_interrupt()?;
+            setup::prepare_front_end(&self.cluster.dir, machine, package, &record.space)
+        });
+        record.rights = Some(Rights::only(clients.collect::<Result<_>>()?));
+        let front_end = FrontEnd { space: record.space.clone(), requires_auth: record.has_auth };
+        on_all(members, |found| Step::Prepare(found, front_end.clone()))
+    }
+
+    fn start_front_ends(&mut self, members: &[Member], record: &Record) -> Result<()> {
+        self.progress.prepared = None;
+        self.progress.copied = None;
+        let keeper = data::keep_leases(self.cluster);
+        on_all(members, Step::StartFrontEnd)?;
+        drop(keeper);
+        self.end_pause();
+        self.mark_serving(true)?;
+        match record.phase {
+            Phase::Switched => on_pods(members, Step::FinishTakeOver),
+            _ => Ok(()),
+        }
+    }
+
+    fn restore(&mut self, members: &[Member], new: &NewEtcd) -> Result<()> {
+        let file = data::export(self.cluster, self.progress.prepared.take().expect("it was made"))?;
+        let restore = |member: &Member| {
+            let step = Step::Restore(member.found.clone(), new.clone());
+            member.link.exchange::<()>(step, &mut file.reader(), &mut io::sink())
+        };
+        on_each(members, restore).map(drop)
+    }
+
+    fn end_pause(&mut self) {
+        self.progress.serves = true;
+        if let Some(start) = self.progress.paused_at.take() {
+            self.progress.pause = Some(start.elapsed());
+        }
+    }
+
+    fn mark_serving(&self, serves: bool) -> Result<()> {
+        // A folder from older saved keys lacks these machines, and must still finish a run.
+        let listed = Machines::load(&Paths::new(&self.cluster.dir))?;
+        let mut machines = self.options.machines.iter().filter(|it| listed.find(it).is_some());
+        machines.try_for_each(|machine| setup::mark_serving(&self.cluster.dir, machine, serves))
+    }
+}
