@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
 use self::quorum::Quorum;
+use crate::access_log::AccessLog;
 use crate::ages::Ages;
 use crate::alarms::{Alarms, service_room};
 use crate::auth::Auth;
@@ -71,6 +72,7 @@ pub(crate) struct Front {
     pub(crate) alarms: Alarms,
     pub(crate) metrics: Metrics,
     pub(crate) refusals: Refusals,
+    pub(crate) access_log: AccessLog,
     pub(crate) member_id: u64,
     /// The name in the member list, if the operator has chosen one.
     pub(crate) member_name: OnceLock<String>,
@@ -116,6 +118,7 @@ impl Front {
             alarms: Alarms::default(),
             metrics: Metrics::new(),
             refusals: Refusals::new(&options),
+            access_log: AccessLog::new(options.warn),
             last_usage: Mutex::default(),
             usage_turn: Semaphore::new(1),
             stopping: watch::Sender::new(false),
@@ -168,6 +171,7 @@ impl Front {
         loop {
             sleep(PROBE_INTERVAL / 2).await;
             self.refusals.end_intervals(Instant::now());
+            self.access_log.end_intervals(Instant::now());
             if self.quorum.silence() < PROBE_INTERVAL {
                 continue;
             }

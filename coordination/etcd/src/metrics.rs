@@ -23,6 +23,9 @@ use crate::front::{Front, Usage};
 use crate::locked;
 use crate::maintenance::{CLUSTER_VERSION, SERVER_VERSION};
 
+/// The flag of each file with certificates, and their earliest end in seconds since 1970.
+pub(crate) type Expiries = Vec<(&'static str, u64)>;
+
 /// The results of one check of `/livez` or `/readyz`.
 #[derive(Default)]
 struct Check {
@@ -66,11 +69,11 @@ impl Metrics {
 }
 
 /// The body of `/metrics`. It waits only briefly for the cluster.
-pub(crate) async fn render(front: &Arc<Front>) -> String {
+pub(crate) async fn render(front: &Arc<Front>, expiries: Expiries) -> String {
     let usage = front.recent_usage().await;
     // A connection that is closed has no counts.
     let ignored = front.coordination().ignored().await.unwrap_or_default();
-    let scrape = Scrape { usage, ignored, front: front.clone() };
+    let scrape = Scrape { usage, ignored, expiries, front: front.clone() };
     let (mut registry, mut text) = (Registry::default(), String::new());
     registry.register_collector(Box::new(scrape));
     prometheus_text::encode(&mut text, &registry).expect("writing to a string cannot fail");
@@ -80,6 +83,7 @@ pub(crate) async fn render(front: &Arc<Front>) -> String {
 struct Scrape {
     front: Arc<Front>,
     usage: Option<Usage>,
+    expiries: Expiries,
     /// By server.
     ignored: Vec<Ignored>,
 }
@@ -95,6 +99,7 @@ impl Collector for Scrape {
         let (page, front) = (&mut Page(encoder), &*self.front);
         write_server(page, front)?;
         write_key(page, front)?;
+        write_access(page, front, &self.expiries)?;
         self.usage.iter().try_for_each(|usage| write_space(page, usage))?;
         write_work(page, front)?;
         write_budget(page, &front.budget)?;
@@ -164,6 +169,24 @@ fn write_key(page: &mut Page, front: &Front) -> fmt::Result {
     let next = front.next_key().map_or(0, |id| id.counter.into());
     page.gauge("difato_etcd_lacks_key", lacks_key, "1 if it lacks the key of its space")?;
     page.gauge("difato_etcd_next_key", next, "The counter of the next key that it has, or 0")
+}
+
+fn write_access(page: &mut Page, front: &Front, expiries: &Expiries) -> fmt::Result {
+    page.family(
+        ("difato_etcd_certificate_expiry_timestamp_seconds", Gauge),
+        "The earliest end of the certificates in use from this file",
+        expiries.iter().map(|(file, end)| (vec![("file", *file)], *end as f64)),
+    )?;
+    page.family(
+        ("difato_etcd_access_events_total", MetricType::Counter),
+        "Failed logins, denials and changes of users",
+        front.access_log.totals().map(|(kind, it)| (vec![("kind", kind)], it.all as f64)),
+    )?;
+    page.family(
+        ("difato_etcd_access_events_unlogged_total", MetricType::Counter),
+        "Those that the log has left out",
+        front.access_log.totals().map(|(kind, it)| (vec![("kind", kind)], it.left_out as f64)),
+    )
 }
 
 fn write_space(page: &mut Page, usage: &Usage) -> fmt::Result {

@@ -187,8 +187,9 @@ impl Refusals {
     }
 }
 
-/// A key is any bytes, and must not forge a line or fill the log.
-fn quoted(key: &[u8]) -> String {
+/// A key or a name is any bytes, and must not forge a line or fill the log.
+pub(crate) fn quoted(key: impl AsRef<[u8]>) -> String {
+    let key = key.as_ref();
     let shown = &key[..key.len().min(LOGGED_KEY_BYTES)];
     format!("\"{}\"{}", shown.escape_ascii(), if shown.len() < key.len() { "..." } else { "" })
 }

@@ -38,7 +38,7 @@ use tonic::Status;
 
 pub(crate) use self::hub::Hub;
 pub(crate) use self::watches::Watches;
-use self::watches::denial_reason;
+use self::watches::deny;
 use crate::auth::needs;
 use crate::context::Context;
 use crate::errors::{COMPACTED, Messages, Result, STOPPED, at_most, require};
@@ -208,7 +208,7 @@ impl Stream {
         request.range_end = Bytes::copy_from_slice(&request.range_end);
         // The request for `info` has confirmed the policy.
         let watcher = self.context.with_need(needs::watch(&request));
-        let denied = |why: Status| Status::new(why.code(), denial_reason(&why));
+        let denied = |why: Status| Status::new(why.code(), deny(&watcher, &why));
         watcher.check_known_policy().map_err(denied)?;
         if !Keys::new(&request.key, &request.range_end).contains(&request.key) {
             return Err(Status::unknown("mvcc: watcher range is empty"));

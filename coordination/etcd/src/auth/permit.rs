@@ -2,6 +2,8 @@
 //! A8).
 
 use std::borrow::Cow;
+use std::fmt;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -12,6 +14,7 @@ use coordination_client::{Batch, Guard, LeaseChange, Operation, Revision, Space,
 use super::loaded::{Account, Loaded};
 use super::needs::{Need, Use};
 use super::tokens::{self, Time, Token};
+use crate::access_log::Denial;
 use crate::context::Context;
 use crate::errors::{
     AUTHENTICATION_REQUIRED, DENIED, INVALID_TOKEN, NO_USER_NAME, Result, TOO_MANY_RANGES,
@@ -19,6 +22,7 @@ use crate::errors::{
 };
 use crate::front::Front;
 use crate::keys::Keys;
+use crate::refusals::quoted;
 
 /// The bytes of an envelope without its ranges, at most.
 const ENVELOPE_HEAD_BYTES: usize = 64;
@@ -27,7 +31,10 @@ const RANGE_HEAD_BYTES: usize = 8;
 
 /// Who a caller claims to be.
 #[derive(Clone, Default)]
-pub(crate) struct Caller(Claim);
+pub(crate) struct Caller {
+    claim: Claim,
+    address: Option<SocketAddr>,
+}
 
 #[derive(Clone, Default)]
 enum Claim {
@@ -54,22 +61,37 @@ impl Caller {
     /// A bad token never falls back to the certificate.
     pub(crate) fn new(token: Option<&[u8]>, common_name: Option<&Arc<str>>) -> Caller {
         let Some(text) = token else {
-            return Caller(common_name.cloned().map_or(Claim::Nobody, Claim::Certificate));
+            let claim = common_name.cloned().map_or(Claim::Nobody, Claim::Certificate);
+            return Caller { claim, address: None };
         };
         let token = Token::parse(text.strip_prefix(b"Bearer ").unwrap_or(text));
-        Caller(token.map_or(Claim::MalformedToken, |token| {
+        let claim = token.map_or(Claim::MalformedToken, |token| {
             Claim::Token(Arc::new(Shown {
                 token,
                 call_began: tokens::now(),
                 was_good: AtomicBool::new(false),
                 proven_salt: OnceLock::new(),
             }))
-        }))
+        });
+        Caller { claim, address: None }
+    }
+
+    pub(crate) fn at(self, address: SocketAddr) -> Caller {
+        Caller { address: Some(address), ..self }
+    }
+
+    /// The name that it has proved. Anybody can write a name into a token.
+    pub(crate) fn name(&self) -> Option<&str> {
+        match &self.claim {
+            Claim::Certificate(name) => Some(name),
+            Claim::Token(it) if it.was_good.load(Ordering::Relaxed) => Some(&it.token.name),
+            _ => None,
+        }
     }
 
     /// `None` for a certificate whose name no user has.
     fn account<'a>(&self, front: &Front, loaded: &'a Loaded) -> Result<Option<&'a Arc<Account>>> {
-        let Shown { token, call_began, was_good, proven_salt } = match &self.0 {
+        let Shown { token, call_began, was_good, proven_salt } = match &self.claim {
             Claim::Nobody => Err(NO_USER_NAME)?,
             Claim::MalformedToken => Err(INVALID_TOKEN)?,
             Claim::Certificate(name) => return Ok(loaded.accounts.get(&**name)),
@@ -88,6 +110,17 @@ impl Caller {
             was_good.store(true, Ordering::Relaxed);
         }
         Ok(account)
+    }
+}
+
+/// As the log names it.
+impl fmt::Display for Caller {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.name() {
+            Some(name) => write!(f, "user {}", quoted(name))?,
+            None => f.write_str("a caller")?,
+        }
+        self.address.iter().try_for_each(|address| write!(f, " at {address}"))
     }
 }
 
@@ -110,6 +143,10 @@ impl Permit {
         Arc::new(Permit { caller, need, was_checked: AtomicBool::new(false) })
     }
 
+    pub(crate) fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
     /// One for another need of the same caller.
     pub(crate) fn with_need(&self, need: Need) -> Arc<Permit> {
         Permit::new(self.caller.clone(), need)
@@ -118,7 +155,7 @@ impl Permit {
     /// Lets the call go on under later keys of the space (A5). `confirmed` must have been current
     /// after the call began, or a token that has ended could open a stream.
     pub(crate) fn outlast_key(&self, confirmed: &Loaded) {
-        if let Claim::Token(shown) = &self.caller.0
+        if let Claim::Token(shown) = &self.caller.claim
             && shown.proven_salt.get().is_none()
             && let Some(account) = confirmed.accounts.get(&shown.token.name)
             && confirmed.token_key.has_issued(&shown.token, &account.stored.salt)
@@ -130,19 +167,34 @@ impl Permit {
 
     /// Judges it by this policy, which may be old.
     pub(crate) fn check(&self, front: &Front, loaded: Arc<Loaded>) -> Result<Grant> {
-        let limited = match &self.need {
+        match self.limited_account(front, &loaded) {
+            Ok(limited) => {
+                self.was_checked.store(true, Ordering::Relaxed);
+                Ok(Grant { loaded, limited })
+            }
+            Err(error) => Err(Denial { key: self.forbidden_key(&loaded) }.causes(error)),
+        }
+    }
+
+    fn forbidden_key(&self, loaded: &Loaded) -> Option<Bytes> {
+        let Need::Keys(uses) = &self.need else { return None };
+        let account = loaded.accounts.get(self.caller.name()?)?;
+        uses.iter().find(|it| !account.may(it)).map(|it| it.key.clone())
+    }
+
+    /// The user of an allowed call, unless it may use all keys.
+    fn limited_account(&self, front: &Front, loaded: &Loaded) -> Result<Option<Arc<Account>>> {
+        Ok(match &self.need {
             Need::Nothing => None,
             need if loaded.policy.is_enabled => {
-                let account = self.caller.account(front, &loaded)?;
+                let account = self.caller.account(front, loaded)?;
                 let is_about_keys = matches!(need, Need::User | Need::Keys(_));
                 let account = account.ok_or(if is_about_keys { DENIED } else { USER_NOT_FOUND })?;
                 require(account.is_root || account.has(need), DENIED)?;
                 (!account.is_root).then(|| account.clone())
             }
             _ => require(!front.settings.requires_auth, AUTHENTICATION_REQUIRED).map(|()| None)?,
-        };
-        self.was_checked.store(true, Ordering::Relaxed);
-        Ok(Grant { loaded, limited })
+        })
     }
 }
 
@@ -181,14 +233,17 @@ impl Context {
 }
 
 impl Account {
+    fn may(&self, it: &Use) -> bool {
+        self.rights.allow(it.access, Keys::new(&it.key, &it.range_end))
+    }
+
     fn has(&self, need: &Need) -> bool {
-        let allowed = |it: &Use| self.rights.allow(it.access, Keys::new(&it.key, &it.range_end));
         match need {
             Need::Nothing | Need::User => true,
             Need::Root => false,
             Need::Named(name) => self.name == *name,
             Need::Role(role) => self.stored.has_role(role),
-            Need::Keys(uses) => uses.iter().all(allowed),
+            Need::Keys(uses) => uses.iter().all(|it| self.may(it)),
         }
     }
 }

@@ -13,6 +13,7 @@ use super::loaded::Loaded;
 use super::passwords::check_cost;
 use super::policy::Policy;
 use super::{ROOT, tokens};
+use crate::access_log::Kind;
 use crate::context::Context;
 use crate::errors::{
     NO_AUTHENTICATION, NO_PASSWORD, NO_PERMISSION, ROLE_NOT_FOUND, Result, USER_NOT_FOUND,
@@ -20,6 +21,7 @@ use crate::errors::{
 };
 use crate::locked;
 use crate::messages::*;
+use crate::refusals::quoted;
 
 /// What a change of users gets in a plain space.
 pub(super) fn needs_encryption(space: &str) -> Status {
@@ -35,9 +37,39 @@ fn check_encrypted(context: &Context) -> Result<()> {
     }
 }
 
-/// Applies a change to the present policy, again if another front end was quicker.
+/// Logs a change when it is dropped, because a caller that hangs up does not undo its request.
+struct SentChange<'a> {
+    context: &'a Context,
+    what: &'a str,
+    /// `None` while the cluster has not answered.
+    is_made: Option<bool>,
+}
+
+impl Drop for SentChange<'_> {
+    fn drop(&mut self) {
+        let has = match self.is_made {
+            Some(true) => "has",
+            Some(false) => return,
+            None => "may have",
+        };
+        let line = || format!("{} {has} {}", self.context.permit().caller(), self.what);
+        self.context.front.access_log.note(Kind::UserChange, line);
+    }
+}
+
+/// The keys of a permission, for the log.
+fn keys_in_words(key: &[u8], range_end: &[u8]) -> String {
+    match range_end {
+        [] => format!("the key {}", quoted(key)),
+        _ => format!("the keys from {} to {}", quoted(key), quoted(range_end)),
+    }
+}
+
+/// Applies a change to the present policy, again if another front end was quicker. In the log,
+/// `what` follows the caller and "has".
 async fn change(
     context: &Context,
+    what: &str,
     edit: impl Fn(&mut Policy) -> Result<()>,
 ) -> Result<HeaderResponse> {
     check_encrypted(context)?;
@@ -55,7 +87,16 @@ async fn change(
         }
         let stored = policy.into_stored(&loaded.policy)?;
         let replace = pin!(context.unchecked_space().replace_policy(loaded.stamp, &stored));
-        match context.await_answer(sent, replace).await {
+        context.front.auth.expect(&stored);
+        let mut logged = SentChange { context, what, is_made: None };
+        let answer = context.await_answer(sent, replace).await;
+        logged.is_made = match answer {
+            Ok(_) => Some(true),
+            Err(Error::OldPolicy | Error::Refused(_)) => Some(false),
+            Err(_) => None,
+        };
+        drop(logged);
+        match answer {
             Err(Error::OldPolicy) => {}
             Err(error) => return Err(failed(error)),
             Ok(_) => {
@@ -82,6 +123,22 @@ pub(crate) async fn authenticate(
     context: &Context,
     request: Login,
 ) -> Result<AuthenticateResponse> {
+    log_in(context, &request).await.inspect_err(|error| {
+        if NO_PASSWORD.is(error) {
+            note_failed_login(context, &request.name, "the user has no password");
+        } else if WRONG_PASSWORD.is(error) {
+            note_failed_login(context, &request.name, "the name or the password is wrong");
+        }
+    })
+}
+
+fn note_failed_login(context: &Context, name: &str, why: &str) {
+    let line =
+        || format!("failed login as {} by {}: {why}", quoted(name), context.permit().caller());
+    context.front.access_log.note(Kind::FailedLogin, line);
+}
+
+async fn log_in(context: &Context, request: &Login) -> Result<AuthenticateResponse> {
     require(context.front.is_encrypted().map_err(failed)?, NO_AUTHENTICATION)?;
     let mut checked = None;
     // The password may change while a check waits, so the policy is confirmed again after it.
@@ -89,7 +146,7 @@ pub(crate) async fn authenticate(
         let (loaded, revision) = context.confirm().await?;
         require(loaded.policy.is_enabled, NO_AUTHENTICATION)?;
         let Some(account) = loaded.accounts.get(&request.name) else {
-            check_password(context, &loaded, &request, Bytes::new(), || ()).await?;
+            check_password(context, &loaded, request, Bytes::new(), || ()).await?;
             return Err(WRONG_PASSWORD.into());
         };
         let salt = &account.stored.salt;
@@ -102,7 +159,7 @@ pub(crate) async fn authenticate(
         }
         let account = account.clone();
         let remember = move || *locked(&account.good_password) = mac;
-        check_password(context, &loaded, &request, hash, remember).await?;
+        check_password(context, &loaded, request, hash, remember).await?;
         checked = mac;
     }
 }
@@ -127,12 +184,12 @@ pub(crate) async fn status(context: &Context, _: Empty) -> Result<AuthStatusResp
 }
 
 pub(crate) async fn enable(context: &Context, _: Empty) -> Result<HeaderResponse> {
-    change(context, Policy::enable).await
+    change(context, "switched authentication on", Policy::enable).await
 }
 
 pub(crate) async fn disable(context: &Context, _: Empty) -> Result<HeaderResponse> {
     if context.front.is_encrypted().map_err(failed)? {
-        return change(context, Policy::disable).await;
+        return change(context, "switched authentication off", Policy::disable).await;
     }
     Ok(context.front.done(context.confirm().await?.1))
 }
@@ -142,7 +199,8 @@ pub(crate) async fn add_user(context: &Context, request: UserAddRequest) -> Resu
         Some(UserOptions { no_password: true }) => None,
         _ => Some(new_hash(context, &request.password, &request.hashed_password).await?),
     };
-    change(context, |policy| policy.add_user(&request.name, hash.clone())).await
+    let what = format!("added the user {}", quoted(&request.name));
+    change(context, &what, |policy| policy.add_user(&request.name, hash.clone())).await
 }
 
 pub(crate) async fn get_user(context: &Context, request: Name) -> Result<RolesResponse> {
@@ -158,7 +216,8 @@ pub(crate) async fn list_users(context: &Context, _: Empty) -> Result<UsersRespo
 }
 
 pub(crate) async fn delete_user(context: &Context, request: Name) -> Result<HeaderResponse> {
-    change(context, |policy| policy.delete_user(&request.name)).await
+    let what = format!("deleted the user {}", quoted(&request.name));
+    change(context, &what, |policy| policy.delete_user(&request.name)).await
 }
 
 /// As in etcd, no password fits after a change to the empty one.
@@ -170,25 +229,29 @@ pub(crate) async fn change_password(
         ("", "") => Bytes::new(),
         (password, hashed) => new_hash(context, password, hashed).await?,
     };
-    change(context, |policy| policy.change_password(&request.name, hash.clone())).await
+    let what = format!("changed the password of {}", quoted(&request.name));
+    change(context, &what, |policy| policy.change_password(&request.name, hash.clone())).await
 }
 
 pub(crate) async fn grant_role(
     context: &Context,
     request: GrantRoleRequest,
 ) -> Result<HeaderResponse> {
-    change(context, |policy| policy.grant_role(&request.user, &request.role)).await
+    let what = format!("granted the role {} to {}", quoted(&request.role), quoted(&request.user));
+    change(context, &what, |policy| policy.grant_role(&request.user, &request.role)).await
 }
 
 pub(crate) async fn revoke_role(
     context: &Context,
     it: RevokeRoleRequest,
 ) -> Result<HeaderResponse> {
-    change(context, |policy| policy.revoke_role(&it.name, &it.role)).await
+    let what = format!("revoked the role {} from {}", quoted(&it.role), quoted(&it.name));
+    change(context, &what, |policy| policy.revoke_role(&it.name, &it.role)).await
 }
 
 pub(crate) async fn add_role(context: &Context, request: Name) -> Result<HeaderResponse> {
-    change(context, |policy| policy.add_role(&request.name)).await
+    let what = format!("added the role {}", quoted(&request.name));
+    change(context, &what, |policy| policy.add_role(&request.name)).await
 }
 
 pub(crate) async fn get_role(context: &Context, request: RoleName) -> Result<PermissionsResponse> {
@@ -216,14 +279,19 @@ pub(crate) async fn list_roles(context: &Context, _: Empty) -> Result<RolesRespo
 }
 
 pub(crate) async fn delete_role(context: &Context, request: RoleName) -> Result<HeaderResponse> {
-    change(context, |policy| policy.delete_role(&request.role)).await
+    let what = format!("deleted the role {}", quoted(&request.role));
+    change(context, &what, |policy| policy.delete_role(&request.role)).await
 }
 
 pub(crate) async fn grant_permission(
     context: &Context,
     it: GrantRequest,
 ) -> Result<HeaderResponse> {
-    change(context, |policy| {
+    let asked = it.perm.clone().unwrap_or_default();
+    let right = ["read", "write", "readwrite"].get(asked.perm_type as usize).unwrap_or(&"no right");
+    let keys = keys_in_words(&asked.key, &asked.range_end);
+    let what = format!("granted {right} on {keys} to the role {}", quoted(&it.name));
+    change(context, &what, |policy| {
         let Permission { perm_type: kind, key, range_end } =
             it.perm.clone().ok_or(NO_PERMISSION)?;
         policy.grant_permission(&it.name, etcd_snapshot::Permission { kind, key, range_end })
@@ -235,5 +303,8 @@ pub(crate) async fn revoke_permission(
     context: &Context,
     it: RevokeRequest,
 ) -> Result<HeaderResponse> {
-    change(context, |policy| policy.revoke_permission(&it.role, &it.key, &it.range_end)).await
+    let keys = keys_in_words(&it.key, &it.range_end);
+    let what = format!("revoked {keys} from the role {}", quoted(&it.role));
+    change(context, &what, |policy| policy.revoke_permission(&it.role, &it.key, &it.range_end))
+        .await
 }

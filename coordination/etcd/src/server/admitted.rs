@@ -1,4 +1,4 @@
-//! Runs a call, counts it, and logs it if a limit refuses it.
+//! Runs a call, counts it, and logs it if a limit or the policy refuses it.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, ready};
@@ -8,6 +8,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tonic::{Code, Status};
 
 use super::intake::Received;
+use crate::auth::Caller;
 use crate::encoding::{Encoded, Format};
 use crate::errors::{Messages, Result};
 use crate::front::Front;
@@ -52,6 +53,11 @@ impl Record {
         self.front.log_refusal(error, method, || key::find(self.format, method, request?));
     }
 
+    fn fail_for(&self, caller: &Caller, error: &Status) {
+        self.fail(error);
+        self.front.access_log.note_denial(error, self.tally.counts.name, caller);
+    }
+
     fn count_answer(&self, answer: &Encoded) {
         self.tally.counts.sent.count(match answer {
             Encoded::Whole(bytes) => bytes.len() - self.format.prefix_bytes(),
@@ -73,6 +79,7 @@ pub(super) struct Admitted {
 impl Admitted {
     pub(super) async fn run(self, requests: Messages<Bytes>) -> Result<Answers> {
         let Admitted { call, method, record, .. } = self;
+        let caller = call.caller.clone();
         let reader = record.clone();
         let requests = requests.inspect_ok(move |request| {
             reader.tally.counts.received.count(request.len());
@@ -83,7 +90,7 @@ impl Admitted {
             }
         });
         let answers = call.run(method, requests.boxed()).await;
-        let mut answers = match answers.inspect_err(|error| record.fail(error))? {
+        let mut answers = match answers.inspect_err(|error| record.fail_for(&caller, error))? {
             Answers::Stream(answers) => answers,
             Answers::One(answer) => {
                 record.count_answer(&answer);
@@ -95,7 +102,7 @@ impl Admitted {
             let next = ready!(answers.poll_next_unpin(context));
             match &next {
                 Some(Ok(answer)) => record.count_answer(answer),
-                Some(Err(error)) => record.fail(error),
+                Some(Err(error)) => record.fail_for(&caller, error),
                 None => record.tally.end(Code::Ok),
             }
             Poll::Ready(next)

@@ -36,6 +36,8 @@ impl Shared {
             return gateway::after(body, gateway::plain(StatusCode::NOT_FOUND, why)).await;
         }
         if let Err(error) = self.refuse_web_pages(&head, is_secure) {
+            let caller = Caller::default().at(peer.address);
+            self.front.access_log.note_denial(&error, "a request", &caller);
             return gateway::after(body, gateway::failure(&error)).await;
         }
         let content = head.headers.get(CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
@@ -80,8 +82,9 @@ impl Shared {
         let status = |passed| if passed { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
         match head.uri.path() {
             "/metrics" => {
-                let mut page =
-                    gateway::whole(StatusCode::OK, metrics::render(&self.front).await.into());
+                let expiries = self.tls.as_ref().map(|tls| tls.expiries()).unwrap_or_default();
+                let body = metrics::render(&self.front, expiries).await;
+                let mut page = gateway::whole(StatusCode::OK, body.into());
                 let text = HeaderValue::from_static(prometheus_text::CONTENT_TYPE);
                 page.headers_mut().insert(CONTENT_TYPE, text);
                 page
@@ -141,6 +144,7 @@ impl Shared {
         let is_grpc = format == Format::Protobuf;
         // As in etcd, a certificate names the user only in gRPC.
         let caller = Caller::new(token.or(authorization), peer.user.as_ref().filter(|_| is_grpc));
+        let caller = caller.at(peer.address);
         let deadline = Deadline::new(timeout, needs_quorum);
         let deadline = if is_grpc { deadline.in_grpc() } else { deadline };
         let lines = peer.lines.clone();

@@ -166,7 +166,7 @@ impl Watches {
         };
         let denied = Vec::from_iter(self.all.iter().filter_map(denial));
         for (id, why) in denied {
-            self.cancel(id, &denial_reason(&why));
+            self.cancel(id, &deny(&self.context, &why));
         }
     }
 
@@ -369,7 +369,9 @@ impl Watches {
 }
 
 /// Go's text of the error, which clients compare.
-pub(super) fn denial_reason(why: &Status) -> String {
+/// The denial is logged too.
+pub(super) fn deny(context: &Context, why: &Status) -> String {
+    context.front.access_log.note_denial(why, "Watch", context.permit().caller());
     format!("rpc error: code = {:?} desc = {}", why.code(), why.message())
 }
 

@@ -44,10 +44,15 @@ impl Certificate {
         names.last().map(|name| name.value.value())
     }
 
+    /// When it expires, in seconds since 1970.
+    pub(super) fn end(&self) -> u64 {
+        self.fields().validity().not_after.to_unix_duration().as_secs()
+    }
+
     /// Says when it has expired, if it has.
     pub(super) fn expiry(&self, now: UnixTime) -> Option<String> {
         let end = self.fields().validity().not_after;
-        (end.to_unix_duration().as_secs() < now.as_secs()).then(|| format!("it expired at {end}"))
+        (self.end() < now.as_secs()).then(|| format!("it expired at {end}"))
     }
 
     pub(super) fn has_begun(&self, now: UnixTime) -> bool {

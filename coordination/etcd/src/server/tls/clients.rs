@@ -42,6 +42,13 @@ struct Trusted {
     anchor: TrustAnchor<'static>,
 }
 
+impl Authorities {
+    /// When the first of them expires.
+    pub(super) fn end(&self) -> Option<u64> {
+        self.all.iter().map(|trusted| trusted.certificate.end()).min()
+    }
+}
+
 impl FromFiles for Authorities {
     const NAME: &str = "authorities";
 

@@ -17,6 +17,12 @@ pub(super) fn refusal(why: impl Into<String>) -> Error {
     CertificateError::Other(OtherError(Arc::new(Refusal(why.into())))).into()
 }
 
+/// Whether the program's certificate is missing or bad.
+pub(in crate::server) fn refuses_certificate(error: &io::Error) -> bool {
+    let error = error.get_ref().and_then(|inner| inner.downcast_ref());
+    matches!(error, Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented))
+}
+
 pub(in crate::server) fn describe_failure(error: &io::Error) -> String {
     let text = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(Error::InvalidCertificate(why)) => {
