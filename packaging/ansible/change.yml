@@ -46,6 +46,6 @@
       ansible.builtin.file:
         path: "{{ difato_dir }}/{{ item }}"
         state: absent
-      loop: [plan.sealed, plan.hosts, plan.toml]
+      loop: [plan.sealed, plan.hosts, plan.room, plan.toml]
       delegate_to: localhost
       become: false

@@ -27,6 +27,10 @@ services:
   server2:
     <<: *server
     command: [server, run, --id, "2"]
+  # Fits the capacity to a third of this machine, and exits.
+  fit:
+    <<: *container
+    command: [cluster, fit]
   # For `docker compose run`. The profile keeps `up` from starting it.
   difato:
     <<: *container

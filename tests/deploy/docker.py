@@ -122,7 +122,8 @@ def compose(arguments: list[str]) -> int:
                     subprocess.Popen(["sh", "-c", script, "-", *command], stdout=log, stderr=log)
         case ["down", "--volumes"]:
             for name in started:
-                run(*CRUN, "kill", name, "TERM")
+                if "exit code" not in (ENGINE / f"{name}.log").read_text():
+                    run(*CRUN, "kill", name, "TERM")
             deadline = time.monotonic() + 70
             while any("exit code" not in (ENGINE / f"{n}.log").read_text() for n in started):
                 assert time.monotonic() < deadline, "a container ignores SIGTERM"

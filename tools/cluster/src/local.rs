@@ -1,6 +1,7 @@
 //! A cluster on this machine: its processes, a temporary one, and measured loads.
 
 pub(crate) mod first_commands;
+pub(crate) mod fitting;
 pub(crate) mod guest;
 pub mod load;
 pub(crate) mod machine;

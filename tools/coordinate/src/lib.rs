@@ -100,6 +100,7 @@ impl Target {
     /// Connects, does the work, names lying servers, and ends the leases of the connection.
     async fn connected<T>(&self, work: impl AsyncFnOnce(&Coordination) -> Result<T>) -> Result<T> {
         let dir = self.dir()?;
+        cluster_tools::fit::fit_if_due(&dir).await;
         let service = Coordination::connect(&dir, self.client)?;
         if !cluster_folder::kept::copy_path(&Paths::new(&dir)).exists() {
             cluster_folder::Folder::keep_settings(&dir);

@@ -24,6 +24,8 @@ use crate::{LockedFolder, folder, state, steps};
 const SEALED: &str = "sealed";
 /// The extension of the file in which the Ansible role notes the hosts of its plan.
 const HOSTS: &str = "hosts";
+/// The extension of the file that says what the plan's new machines hold.
+pub(crate) const ROOM: &str = "room";
 
 /// The plan's digest covers it.
 #[derive(Clone, Serialize, Deserialize)]
@@ -113,7 +115,7 @@ impl PlanFile {
         ClusterOrigin::of(self.new.id()).first_settings(&self.attachment.settings).ok()?
     }
 
-    fn hex_id(&self) -> String {
+    pub(crate) fn hex_id(&self) -> String {
         hex::encode(self.new.id().0)
     }
 
@@ -178,7 +180,7 @@ impl LockedFolder {
     pub fn remove_plan(&self) -> Result<()> {
         let path = plan_path(&self.paths);
         let remove = |extension| steps::remove(&path.with_extension(extension));
-        ["backup", SEALED, HOSTS, "toml"]
+        ["backup", SEALED, HOSTS, ROOM, "toml"]
             .into_iter()
             .try_for_each(remove)
             .context("cannot remove plan.toml")

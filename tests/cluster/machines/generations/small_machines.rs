@@ -1,8 +1,14 @@
-//! The first capacity on small machines (U11).
+//! The capacity on small machines (U11).
 
+use std::collections::BTreeSet;
+
+use coordination_client::{Coordination, key};
 use serde_json::Value;
+use testing::processes::command::{Running, children_of};
+use testing::processes::until;
 
 use super::Fleet;
+use crate::up::interrupt;
 
 /// Lets `sed` edit the last line of the offer of a machine whose name ends with this digit.
 fn edit_offer(fleet: &Fleet, digit: u8, edit: &str) {
@@ -17,7 +23,7 @@ fn settings(fleet: &Fleet) -> Value {
 }
 
 #[test]
-fn the_set_up_fits_the_smallest_machine_and_a_later_change_warns() {
+fn the_set_up_and_a_move_fit_the_smallest_machine() {
     let fleet = Fleet::new();
     fleet.init("--machines $M0,$M1,$M2");
     fleet.run("difato client export --dir c --id 1 --to app");
@@ -30,7 +36,108 @@ fn the_set_up_fits_the_smallest_machine_and_a_later_change_warns() {
     edit_offer(&fleet, 3, "s/:.*/: 600 2048/");
     let said = fleet.try_run("difato cluster change --dir c --yes --machines $M0,$M1,$M3");
     assert!(said.code == Some(0) && said.stderr.contains("3) has 600MiB of memory"), "{said}");
-    assert_eq!(settings(&fleet)["capacity_bytes"], mib << 20);
+    assert_eq!(capacity_mib(&fleet), 96);
+
+    fleet.run("difato settings --dir c --client 0 --capacity 200MiB");
+    edit_offer(&fleet, 4, "s/:.*/: 600 2048/");
+    let said = fleet.try_run("difato cluster change --dir c --yes --machines $M0,$M1,$M4");
+    assert!(said.code == Some(0) && said.stderr.contains("200MiB needs"), "{said}");
+    assert_eq!(capacity_mib(&fleet), 200);
+}
+
+fn capacity_mib(fleet: &Fleet) -> u64 {
+    settings(fleet)["capacity_bytes"].as_u64().unwrap().div_ceil(1 << 20)
+}
+
+#[test]
+fn a_restore_fits_a_fitted_capacity_again_without_the_old_folder() {
+    let fleet = Fleet::running();
+    fleet.run(
+        "difato cluster save-keys --dir c saved; difato cluster fit --dir c --at-most 512MiB
+         difato backup --dir c --ssh --no-keys monday",
+    );
+    assert_eq!(capacity_mib(&fleet), 512);
+    fleet.stop("$M0 $M1 $M2");
+    fleet.run("rm -r c $M2");
+    edit_offer(&fleet, 3, "s/:.*/: 600 2048/");
+    fleet.change("--keys saved --backup monday --machines $M2,$M3,$M4");
+    assert_eq!(capacity_mib(&fleet), 96);
+    assert_eq!(fleet.run("difato get --dir c greeting").trim(), "hello");
+}
+
+/// The guests of `c` get so much memory from now on.
+fn limit_memory(fleet: &Fleet, size: &str) {
+    let text = format!("wall = \"sandbox\"\nmemory = \"{size}\"\n");
+    std::fs::write(fleet.site.file("c/server.toml"), text).unwrap();
+}
+
+#[test]
+fn bundles_by_hand_are_fitted_but_not_on_the_word_of_one_guest() {
+    for (small, is_lowered) in [(1, false), (2, true)] {
+        let fleet = Fleet::new();
+        fleet.init("--machines $M0,$M1,$M2");
+        for id in 0..3 {
+            limit_memory(&fleet, if id < small { "400MiB" } else { "2GiB" });
+            fleet.run(&format!(
+                "difato server export --dir c --id {id} | difato server install - --dir $M{id}
+                 touch $M{id}.enabled"
+            ));
+        }
+        until("a command has fitted it", || {
+            fleet.site.is_healthy("c") && !fleet.site.file("c/.unfitted").exists()
+        });
+        assert_eq!(capacity_mib(&fleet) <= 96, is_lowered);
+    }
+}
+
+fn start_trial(fleet: &Fleet, memory: &str) -> Running {
+    limit_memory(fleet, memory);
+    let up = fleet.site.script("exec difato cluster up c").spawn();
+    until("all serve", || up.stdout().contains("up and serving"));
+    up
+}
+
+/// Overwrites ten keys of 100 KB with 500 MB in all. Returns whether every guest has lasted.
+fn survives_overwrites(fleet: &Fleet, up: &Running) -> bool {
+    let guests = || BTreeSet::from_iter(children_of(up.pid()).into_iter().map(|(pid, _)| pid));
+    let before = guests();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
+        let service = Coordination::connect(fleet.site.file("c"), Some(1)).unwrap();
+        let space = service.space_unchecked("etcd");
+        for number in 0..5000 {
+            let key = key![format!("k{}", number % 10).as_bytes()];
+            let put = space.put(key, vec![7_u8; 100_000]).await;
+            if (put.is_err() || number % 100 == 99) && guests() != before {
+                return false;
+            }
+            put.unwrap();
+        }
+        true
+    })
+}
+
+const INIT_TRIAL: &str = "difato cluster init c --application coordination --durability process";
+
+#[test]
+fn a_trial_follows_its_machine_and_survives_overwrites_of_ten_keys() {
+    let fleet = Fleet::new();
+    fleet.run(INIT_TRIAL);
+    for (memory, mib) in [("640MiB", 256), ("400MiB", 96), ("640MiB", 256)] {
+        let up = start_trial(&fleet, memory);
+        assert_eq!(capacity_mib(&fleet), mib, "{}", up.stderr());
+        assert!(mib > 96 || survives_overwrites(&fleet, &up), "{}", up.stderr());
+        interrupt(up);
+    }
+}
+
+#[test]
+fn the_same_overwrites_crash_guests_under_a_chosen_capacity_that_is_too_large() {
+    let fleet = Fleet::new();
+    fleet.run(&format!("{INIT_TRIAL} --capacity 2GiB"));
+    let up = start_trial(&fleet, "400MiB");
+    assert!(fleet.run("difato cluster fit --dir c").contains("2048MiB, because an operator"));
+    assert!(!survives_overwrites(&fleet, &up));
 }
 
 #[test]

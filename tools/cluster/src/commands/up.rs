@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use client::StatusError;
+use cluster_folder::fitting::Held;
 use cluster_folder::retired;
 use guest_replica::log;
 use serde_json::json;
@@ -22,10 +23,10 @@ use self::events::Events;
 use self::start::Start;
 use crate::commands::up::args::UpArgs;
 use crate::health::{StatusReport, lost};
-use crate::local::guest;
 pub use crate::local::serving::until_serving;
 use crate::local::serving::{POLL_INTERVAL, STATUS_TIMEOUT, State, state_of};
 use crate::local::supervisor::Supervisor;
+use crate::local::{fitting, guest};
 use crate::session::{Interrupt, Operator};
 use crate::{output, session};
 
@@ -80,6 +81,7 @@ async fn watch(
     let boot = if supervisor.has_machines() { MACHINES_BOOT } else { Duration::ZERO };
     let mut reported = Reported { last: None, since: Instant::now() + boot };
     let mut ask_at = Instant::now();
+    let mut is_fitted = false;
     loop {
         for death in supervisor.deaths() {
             match death.bad_input() {
@@ -107,6 +109,9 @@ async fn watch(
             if !has_served {
                 start.check_deadline(&state, supervisor)?;
             }
+            if !is_fitted && matches!(state, State::Healthy | State::Degraded(_)) {
+                is_fitted = fit(paths, operator, &reports).await;
+            }
             match reported.observe(Instant::now(), state) {
                 Some(State::Healthy) => {
                     events.serving(supervisor.processes().len(), cluster.n());
@@ -131,6 +136,21 @@ async fn watch(
             ask_at = Instant::now() + if serves { STATUS_INTERVAL } else { Duration::ZERO };
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The machine may have changed since the last run. Returns whether no further attempt is needed.
+async fn fit(paths: &Paths, operator: &Operator, reports: &[StatusReport]) -> bool {
+    match fitting::fit_to(paths.dir(), &operator.cluster, reports, Held::ANY).await {
+        Ok(fitted) => {
+            fitted.change.inspect(|change| output::eprint_nonblocking(change));
+            // The capacity rises only on the word of all guests.
+            fitted.is_final && reports.iter().all(Result::is_ok)
+        }
+        Err(why) => {
+            output::eprint_nonblocking(&format!("{why:#}"));
+            true
+        }
     }
 }
 

@@ -53,10 +53,13 @@ pub async fn make_room(
     let data = now.data_bytes.saturating_add(free).saturating_add(free / 4);
     let with_history = (data.saturating_add(history.unwrap_or(0)) / 7).saturating_mul(8);
     let wanted = capacity_for_data(data).max(with_history).min(MAX_CAPACITY);
-    if wanted <= now.capacity {
+    // An automatic capacity is one byte short.
+    if wanted <= now.capacity.saturating_add(1) {
         return;
     }
     let (wanted, reports) = (wanted.next_multiple_of(fit::STEP), reports(dir).await);
+    let is_automatic = fit::is_automatic(now.capacity, fit::first_settings(dir).as_ref());
+    let wanted = if is_automatic { fit::as_automatic(wanted) } else { wanted };
     let [old, new] = [now.capacity, wanted].map(mebibytes);
     let held = Vec::from_iter(reports.iter().map(|it| fit::held_by(it.as_ref().ok()?)));
     let why = match held.iter().position(|held| *held < Some(wanted)) {

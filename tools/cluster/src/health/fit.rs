@@ -3,10 +3,14 @@
 //! Only `f + 1` guests can refuse a capacity. So `f` liars neither block one that all correct
 //! guests can hold, nor permit one that none of them can.
 
+use std::path::Path;
+
+use cluster_folder::cluster_text::ClusterText;
+use coordination::first_settings::FirstSettings;
 use coordination::limits::{MAX_CAPACITY, MIN_CAPACITY};
 use guest_replica::sizing::{Needs, guest_needs};
 use protocol::messages::Status;
-use shared_registers::cluster::Cluster;
+use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::crypto::ClusterId;
 
 use crate::health::StatusReport;
@@ -20,6 +24,23 @@ pub(crate) const STEP: u64 = 16 << 20;
 /// Rounds down to a valid capacity.
 pub(crate) fn rounded(bytes: u64) -> u64 {
     (bytes / STEP * STEP).clamp(MIN_CAPACITY, MAX_CAPACITY)
+}
+
+/// Makes whole MiB into a capacity that says that no operator has chosen it: it is one byte less.
+/// So that fact is part of the state, and outlasts a restore and the loss of the folder.
+pub(crate) fn as_automatic(capacity: u64) -> u64 {
+    capacity.max(MIN_CAPACITY + (1 << 20)) - 1
+}
+
+/// Whether a command has chosen this capacity, and so may choose another.
+pub(crate) fn is_automatic(capacity: u64, first: Option<&FirstSettings>) -> bool {
+    capacity.trailing_ones() >= 20
+        || first.is_some_and(|it| it.automatic && it.capacity == capacity)
+}
+
+/// The first settings of the cluster in `dir`, if they are known.
+pub(crate) fn first_settings(dir: &Path) -> Option<FirstSettings> {
+    ClusterText::load(&Paths::new(dir)).ok()?.first_settings().ok()?
 }
 
 /// The command that sets a capacity.
@@ -37,12 +58,16 @@ pub(crate) fn or_lower(holds: u64, capacity: u64) -> String {
     }
 }
 
-/// What a guest has too little of for this capacity, and what helps, as the end of a sentence.
-fn lacks(status: &Status, capacity: u64) -> Option<String> {
+fn needs(status: &Status, capacity: u64) -> Needs {
     // Of a cluster's settings, only the ring counts.
     let mut cluster = Cluster::new(ClusterId([0; 32]), 0, 1, coordination::NAME, Vec::new());
     cluster.limits.ring_bytes = status.rings.first().map_or(0, |ring| ring.1.min(MAX_CAPACITY));
-    let Needs { memory, disk } = guest_needs(capacity, &cluster);
+    guest_needs(capacity, &cluster)
+}
+
+/// What a guest has too little of for this capacity, and what helps, as the end of a sentence.
+fn lacks(status: &Status, capacity: u64) -> Option<String> {
+    let Needs { memory, disk } = needs(status, capacity);
     // A guest asks for a larger disk when it needs one (W5), and then gets its guard's offer.
     let disk_limit = status.disk_limit_bytes().filter(|limit| *limit > 0);
     let offer = status.disk_offer_bytes().unwrap_or(0);
@@ -61,9 +86,18 @@ fn lacks(status: &Status, capacity: u64) -> Option<String> {
 /// The largest capacity that a guest can hold, in whole MiB, if it reports its memory.
 pub(crate) fn held_by(status: &Status) -> Option<u64> {
     status.memory_capacity_bytes().filter(|bytes| *bytes > 0)?;
-    let add =
-        |held: u64, bit: u32| held | u64::from(lacks(status, held | 1 << bit).is_none()) << bit;
-    Some((20..=MAX_CAPACITY.ilog2()).rev().fold(0, add))
+    Some(largest(|capacity| lacks(status, capacity).is_none()))
+}
+
+/// The same, whatever its disk.
+pub(crate) fn held_in_memory(status: &Status) -> Option<u64> {
+    let memory = status.memory_capacity_bytes().filter(|bytes| *bytes > 0)?;
+    Some(largest(|capacity| needs(status, capacity).memory <= memory))
+}
+
+fn largest(fits: impl Fn(u64) -> bool) -> u64 {
+    let add = |held: u64, bit: u32| held | u64::from(fits(held | 1 << bit)) << bit;
+    (20..=MAX_CAPACITY.ilog2()).rev().fold(0, add)
 }
 
 /// A warning for each guest that cannot hold the capacity.

@@ -1,14 +1,17 @@
 //! The memory and the free disk space of a machine, and the capacity that fits them (U11).
 
 use std::fmt;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use cluster_folder::fitting::Held;
 use coordination::level::{ENCRYPTION_LEVEL, LEVEL};
-use coordination::limits::DEFAULT_CAPACITY;
+use coordination::limits::{DEFAULT_CAPACITY, MIN_CAPACITY};
 use guard::sandbox::machine_memory;
 use guest_replica::sizing::{self, Needs};
 use nix::sys::statvfs::statvfs;
-use shared_registers::cluster::Cluster;
+use shared_registers::cluster::{Cluster, Paths};
+use shared_registers::ids::ServerId;
 
 use crate::health::fit;
 use crate::remote::unit;
@@ -40,6 +43,20 @@ impl Room {
         Room { memory, disk, level: LEVEL }
     }
 
+    /// The room of each server, if all run in this folder. Their own files count as free.
+    pub(crate) fn of_trial(paths: &Paths, cluster: &Cluster) -> Option<Room> {
+        let mut blocks = 0;
+        for id in ServerId::all(cluster.n()) {
+            blocks += paths.read_file(id).metadata().ok()?.blocks();
+            let parts = paths.snapshots(id).read_dir().into_iter().flatten().flatten();
+            let files =
+                parts.map(|it| it.path()).chain([paths.write_file(id), paths.snapshot_disk(id)]);
+            blocks += files.flat_map(|file| file.metadata()).map(|it| it.blocks()).sum::<u64>();
+        }
+        let room = Room::here(paths.dir(), cluster.n());
+        Some(Room { disk: room.disk.saturating_add(blocks * 512 / cluster.n() as u64), ..room })
+    }
+
     /// The line that [`Room::find_in`] reads.
     pub(crate) fn to_comment(self) -> String {
         format!("{PREFIX} {} {} {}", self.memory >> 20, self.disk >> 20, self.level)
@@ -59,9 +76,22 @@ impl Room {
         sizing::capacity_for(Needs { memory: self.memory, disk: self.disk }, cluster, is_vm)
     }
 
+    pub(crate) fn held(self, cluster: &Cluster, is_vm: bool) -> Held {
+        Held {
+            by_memory: Room { disk: u64::MAX, ..self }.holds(cluster, is_vm),
+            by_memory_and_disk: self.holds(cluster, is_vm),
+        }
+    }
+
     /// The default capacity, or less if that does not fit.
     pub(crate) fn choose(self, cluster: &Cluster, is_vm: bool) -> u64 {
         fit::rounded(self.holds(cluster, is_vm)).min(DEFAULT_CAPACITY)
+    }
+
+    /// The lower capacity that fits, if this one does not.
+    pub(crate) fn lower(self, capacity: u64, (cluster, is_vm): (&Cluster, bool)) -> Option<u64> {
+        let holds = self.holds(cluster, is_vm);
+        (MIN_CAPACITY..capacity).contains(&holds).then(|| fit::rounded(holds))
     }
 
     /// The warning if `who`, which has this room, is too small for the capacity.

@@ -126,7 +126,7 @@ impl Plan {
         let held = Vec::from_iter(reports.iter().flatten().filter_map(fit::held_by));
         let spaces = usage::spaces(reports);
         let largest = spaces.iter().map(|(_, it)| it.space.limit).max().unwrap_or(0);
-        let chosen = || choose(now, largest, &held, reports.len() / 2);
+        let chosen = || fit::as_automatic(choose(now, largest, &held, reports.len() / 2));
         let capacity = now.capacity().or(given).unwrap_or_else(chosen);
         self.warnings.extend(now.check(capacity).map_err(bad_input)?);
         // Even a capacity that is too large is safer than none.

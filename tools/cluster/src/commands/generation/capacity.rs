@@ -1,19 +1,23 @@
 //! Compares the capacity with the machines of a plan (U11). Their offers go in. The first settings
-//! of a cluster that has never run come out, and warnings.
+//! of a cluster that has never run come out, or a lower capacity for one that has, and warnings.
 
 use anyhow::Result;
 use cluster_folder::admin::Admin;
 use cluster_folder::cluster_text::ClusterText;
+use cluster_folder::fitting::{Held, held_by_plan};
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::state::loaded::StateFacts;
 
 use super::offer::Offer;
 use super::sealing;
 use crate::error::bad_input;
+use crate::health::fit;
 use crate::health::level::Level;
-use crate::output;
+use crate::local::fitting::fit_now;
 use crate::remote::ssh;
 use crate::session::Operator;
+use crate::units::mebibytes;
+use crate::{output, session};
 
 /// An offer without its room is of release 0.3, or a tool has dropped that comment from its file.
 /// Only the operator can tell which.
@@ -82,7 +86,30 @@ pub(super) fn warn(
                  this one there first; {OR_REWRITTEN}"
             )));
         };
+        if let Some(lower) = room.lower(capacity, (&file.new, is_vm))
+            && fit::is_automatic(capacity, file.first_settings().as_ref())
+        {
+            let [old, new] = [capacity, lower].map(mebibytes);
+            output::eprint(&format!(
+                "{name} has {room}, so the capacity of {old} may fall to {new}, and old history \
+                 may go; if the data needs more, enlarge the machine first"
+            ));
+            continue;
+        }
         room.warning(&name, capacity, (&file.new, is_vm)).inspect(|it| output::eprint(it));
     }
     Ok(())
+}
+
+/// Notes what the plan's new machines hold, because the later steps have no offers.
+pub(super) fn note_room(admin: &Admin, file: &PlanFile, offers: &[Offer]) -> Result<()> {
+    let is_vm = file.attachment.server_settings.is_some();
+    let new = file.new.servers.iter().zip(offers).filter(|(server, _)| !file.stays(server));
+    let each = new.filter_map(|(_, offer)| Some(offer.room?.held(&file.new, is_vm)));
+    each.reduce(Held::min).map_or(Ok(()), |held| admin.lock()?.write_plan_room(file, held))
+}
+
+/// Fits the capacity of the folder's generation to the plan's machines.
+pub(super) fn fit(admin: &Admin, file: &PlanFile) -> Result<()> {
+    session::runtime()?.block_on(fit_now(admin.paths.dir(), held_by_plan(&admin.paths, file)))
 }

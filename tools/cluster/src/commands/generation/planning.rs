@@ -55,6 +55,7 @@ pub fn run(args: &PlanArgs) -> Result<()> {
         }
         _ => admin.lock()?.write_plan(&file)?,
     }
+    capacity::note_room(&admin, &PlanFile::read(&path)?, &offers)?;
     let before = args.before.map(|number| format!(" --before {number}")).unwrap_or_default();
     let keys = saved.map(|it| format!(" --keys {}", quote_path(&it.path))).unwrap_or_default();
     let mut files = path.display().to_string();

@@ -20,10 +20,12 @@ use zeroize::Zeroizing;
 use crate::addresses::is_local;
 use crate::commands::members::args::{ExportArgs, InstallArgs, ReceiveArgs};
 use crate::error::bad_input;
+use crate::local::fitting::fit_if_due;
+use crate::session::runtime;
 use crate::{environment, output, remote};
 
 pub(super) fn export(args: &ExportArgs) -> Result<()> {
-    crate::session::runtime()?.block_on(crate::local::fitting::fit_if_due(&args.dir));
+    runtime()?.block_on(fit_if_due(&args.dir));
     let paths = Paths::new(&args.dir);
     check_keys(&paths, &args.id)?;
     let party = Party::Clients(args.id.clone());

@@ -14,15 +14,16 @@ use cluster_folder::machines::{FrontEnd, Machine, Machines, parse_name};
 use cluster_folder::shell::{quote, quote_path};
 use cluster_folder::space_keys::SpaceKeys;
 use cluster_folder::{Folder, LockedFolder};
-use coordination_client::{Coordination, ETCD_SPACE, Error, Refusal, Who};
+use coordination_client::ETCD_SPACE;
 
 use super::args::{SetupArgs, UpdateArgs};
 use super::machine::{awaits_set_up, space_names};
 use super::{Change, both, chosen_ids, servers};
 use crate::error::bad_input;
 use crate::health::operator_folder;
+use crate::local::fitting::fit_if_due;
 use crate::remote::client::{self, Start};
-use crate::remote::machines::{Visit, accounts};
+use crate::remote::machines::{Visit, accounts, admission};
 use crate::remote::{everywhere, next_steps, package};
 use crate::{output, session};
 
@@ -32,6 +33,9 @@ const NO_ID: u32 = 0;
 pub(super) fn run(args: &SetupArgs) -> Result<()> {
     let folder = open(&args.dir)?;
     let wanted = wanted_machine(&folder, args)?;
+    if args.etcd && admission::is_needed(&wanted) {
+        admission::check(&args.dir)?;
+    }
     let gets_new_id = wanted.client == NO_ID;
     let machine = enrol(&folder, wanted, args.package.as_deref())?;
     // The machine can work while one server is down, so that is reported last.
@@ -118,6 +122,7 @@ fn unlisted(dir: &Path, name: &str) -> anyhow::Error {
 }
 
 fn open(dir: &Path) -> Result<Folder> {
+    session::runtime()?.block_on(fit_if_due(dir));
     let folder = Folder::open(dir)?;
     folder.check_owner()?;
     if awaits_set_up(&folder) && !servers::any_answers(&folder)? {
@@ -253,8 +258,8 @@ fn tell_servers(folder: &Folder, machine: &Machine) -> Result<()> {
 
 /// Sends the files, and starts the front end if that is asked for.
 fn start(dir: &Path, machine: &Machine, args: &SetupArgs) -> Result<()> {
-    if args.etcd && machine.front_end_spaces.iter().any(|space| space == ETCD_SPACE) {
-        let admitted = session::runtime()?.block_on(admit(dir, machine.client));
+    if args.etcd && admission::is_needed(machine) {
+        let admitted = admission::admit(dir, machine.client);
         admitted.context("the set-up is unfinished, so run it again")?;
     }
     let visit = Visit { restart: args.etcd.then_some(Start::Enable), ..Visit::default() };
@@ -266,27 +271,4 @@ fn start(dir: &Path, machine: &Machine, args: &SetupArgs) -> Result<()> {
         Some(causes) => bail!("the set-up has stopped at {causes}; correct that, and run it again"),
         None => Ok(()),
     }
-}
-
-/// Lets a new front end use the space `etcd`, which may be closed to other clients.
-async fn admit(dir: &Path, id: u32) -> Result<()> {
-    let service = Coordination::connect(dir, Some(0))?;
-    let space = service.space_unchecked(ETCD_SPACE);
-    let mut options = match space.info().await {
-        // The unit's settings may name another space.
-        Err(Error::Refused(Refusal::NoSpace(_))) => return Ok(()),
-        info => info?.options,
-    };
-    let mut has_changed = false;
-    for right in [&mut options.read, &mut options.add, &mut options.take] {
-        if let Who::Only(ids) = right {
-            has_changed |= ids.insert(id);
-        }
-    }
-    if has_changed {
-        space.set_options(options).await?;
-        output::eprint(&format!("the space {ETCD_SPACE} now admits client {id}"));
-    }
-    service.close().await;
-    Ok(())
 }
