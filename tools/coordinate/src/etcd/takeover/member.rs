@@ -16,8 +16,8 @@ mod certificates;
 mod effective;
 mod folders;
 mod front_end;
-mod process;
-mod system;
+pub(super) mod process;
+pub(super) mod system;
 #[cfg(test)]
 mod tests;
 mod tool;

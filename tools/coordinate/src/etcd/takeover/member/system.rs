@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail};
 use tempfile::NamedTempFile;
 
 /// Where programs are looked for, whatever `sudo` has made of the variable.
-pub(super) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The administrator's folder for units.
 pub(super) const UNITS_DIR: &str = "/etc/systemd/system";
 /// How long a program may run. systemd gives a unit 90 s to start.
@@ -23,7 +23,7 @@ const TIMED_OUT: i32 = 124;
 const MAX_ERROR_LINES: usize = 3;
 
 /// A command for [`run`]. It inherits no variables, because etcd's tools read them as flags.
-pub(super) fn command(program: impl AsRef<OsStr>) -> Command {
+pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("timeout");
     command.arg("--kill-after=5").arg(MAX_SECONDS.to_string()).arg(program);
     command.env_clear().env("PATH", PATH).current_dir("/").stdin(Stdio::null());
@@ -31,7 +31,7 @@ pub(super) fn command(program: impl AsRef<OsStr>) -> Command {
 }
 
 /// Returns what the command prints.
-pub(super) fn run(command: &mut Command) -> Result<String> {
+pub(crate) fn run(command: &mut Command) -> Result<String> {
     let words = Vec::from_iter(command.get_args().skip(2).map(OsStr::to_string_lossy)).join(" ");
     let output = command.output().with_context(|| format!("cannot run `{words}`"))?;
     if output.status.code() == Some(TIMED_OUT) {
@@ -46,13 +46,13 @@ pub(super) fn run(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into())
 }
 
-pub(super) fn systemctl(words: &[&str]) -> Result<String> {
+pub(crate) fn systemctl(words: &[&str]) -> Result<String> {
     // The links of an init script mean nothing beside a unit, and each change costs two reloads.
     run(command("systemctl").args(words).env("SYSTEMCTL_SKIP_SYSV", "1"))
 }
 
 /// Enables or disables a unit durably, without a reload.
-pub(super) fn set_enabled(unit: &str, enabled: bool) -> Result<()> {
+pub(crate) fn set_enabled(unit: &str, enabled: bool) -> Result<()> {
     systemctl(&[if enabled { "enable" } else { "disable" }, "--no-reload", "--", unit])?;
     for entry in fs::read_dir(UNITS_DIR)? {
         let path = entry?.path();
@@ -92,7 +92,7 @@ pub(super) fn parent(path: &Path) -> &Path {
 }
 
 /// Replaces a file in one step, and makes its folder if that is missing.
-pub(super) fn write(path: &Path, mut content: impl Read, mode: u32) -> Result<()> {
+pub(crate) fn write(path: &Path, mut content: impl Read, mode: u32) -> Result<()> {
     let folder = parent(path);
     let mut replace = || -> Result<()> {
         if !folder.exists() {
@@ -110,7 +110,7 @@ pub(super) fn write(path: &Path, mut content: impl Read, mode: u32) -> Result<()
 }
 
 /// Removes a file or a whole folder, if it is there. Follows no link.
-pub(super) fn remove(path: &Path) -> Result<()> {
+pub(crate) fn remove(path: &Path) -> Result<()> {
     let removed = match path.symlink_metadata() {
         Err(why) if why.kind() == ErrorKind::NotFound => return Ok(()),
         Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
@@ -120,7 +120,7 @@ pub(super) fn remove(path: &Path) -> Result<()> {
     sync(parent(path))
 }
 
-pub(super) fn rename(from: &Path, to: &Path) -> Result<()> {
+pub(crate) fn rename(from: &Path, to: &Path) -> Result<()> {
     fs::rename(from, to)
         .with_context(|| format!("cannot rename {} to {}", from.display(), to.display()))?;
     sync(parent(to))?;
