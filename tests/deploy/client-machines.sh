@@ -96,7 +96,10 @@ add_users() {
 
 a_restore_reaches_machines() {
     say "all servers and the folder are lost, and one command restores a shipped backup"
-    expect '' operator 'difato backup --dir c --ssh no-users.backup'
+    # For a later test, this backup has no users, and does not admit the second front end.
+    # shellcheck disable=SC2016 # the operator's shell expands it
+    expect '' operator 'admit="difato space change etcd --dir c --client 0 --users"
+        $admit 0,32; difato backup --dir c --ssh no-users.backup; $admit 0,32-33'
     add_users app
     get_shipped_backup monday.backup
     expect OK etcdctl_on app put fruit pear
@@ -134,6 +137,18 @@ a_restore_needs_its_own_confirmation() {
     front_ends_serve apple
 }
 
+a_backup_is_older_than_the_spaces_key() {
+    local name encrypt='difato space encrypt etcd --dir c --client 0'
+    say "a backup from before the space's new key"
+    expect 'under key 3-' operator "$encrypt"
+    for name in "${servers[@]}"; do as_root "$name" systemctl --quiet disable --now difato-server; done
+    expect_failure 'the restore has missed app' operator \
+        'difato cluster change --dir c --keys cluster.keys --backup monday.backup --yes --confirm-restore'
+    said=${said#*The change is done}
+    run_printed 'space encrypt etcd\|client update'
+    front_ends_serve apple
+}
+
 machines_are_left_alone() {
     say "a disabled front end stays off, and a revoked machine gets no ssh"
     as_root web systemctl --quiet disable --now difato-etcd
@@ -155,5 +170,6 @@ machines() {
     an_upgrade_reaches_machines
     a_restore_reaches_machines
     a_restore_needs_its_own_confirmation
+    a_backup_is_older_than_the_spaces_key
     machines_are_left_alone
 }

@@ -8,6 +8,8 @@ impl Fleet {
     /// An encrypted cluster whose saved keys list the machine `a` as client 4.
     fn with_machine() -> Fleet {
         let fleet = Fleet::new();
+        // These machines have no user for a front end, so this answers in its place.
+        fleet.site.hook(r#"case $command in *runuser*) echo '"needs_restart"'; exit; esac"#);
         fleet.init("--machines $M0,$M1,$M2 --encrypted");
         fleet.ends_with("difato client setup --dir c a", 2, "not set up yet");
         fleet.change("");
@@ -33,11 +35,13 @@ impl Fleet {
 fn a_machine_has_one_id_of_its_own_and_the_saved_keys_keep_the_list() {
     let fleet = Fleet::with_machine();
     fleet.run("difato client export --dir c --id 1 --to old; touch gone.down");
+    fleet.run("difato space change etcd --dir c --client 0 --users none");
     for (words, code, cause) in [
         ("b --id 0", 2, "the operator's"),
         ("b --id 4", 2, "a is listed as client 4"),
         ("a --id 2", 2, "a is listed as client 4"),
         ("b --spaces typo", 2, "no key for the space"),
+        ("b --etcd", 2, "nobody may write"),
         ("b,d", 2, "expected one machine"),
         ("old", 2, "--id 1"),
         ("gone", 1, "no route"),
@@ -101,4 +105,14 @@ fn g9_machines_follow_a_restore_from_saved_keys_that_a_new_machine_has_outdated(
         assert_eq!(fleet.run(&format!("ssh {name} difato get k")), "v\n");
         fleet.run(&format!("{setup}; ls {name}.home/.config/difato/keys/*.lost"));
     }
+}
+
+#[test]
+fn no_command_starts_a_front_end_that_is_held_for_etcd() {
+    let fleet = Fleet::with_machine();
+    fleet.run("echo 'front_end = \"held\"' >>c/machines.toml");
+    fleet.ends_with("difato client setup --dir c a --etcd", 2, "etcd has the place");
+    // The stand-in for systemctl calls every unit enabled.
+    fleet.run("difato client update --dir c --confirm-restore");
+    assert!(!fleet.site.read("systemctl.log").contains("difato-etcd"));
 }

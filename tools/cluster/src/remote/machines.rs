@@ -4,6 +4,8 @@
 //! No record says what a machine has got. Each visit offers all of its present files, and the
 //! machine itself refuses those of a restore that is not confirmed (G9).
 
+pub(crate) mod admission;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, anyhow, bail};
@@ -19,11 +21,14 @@ use zeroize::Zeroizing;
 
 use crate::output;
 use crate::remote::client::{self, Account, Start};
-use crate::remote::package;
+use crate::remote::{package, ssh};
 
 /// What the operator confirms before a restore reaches a machine (G9, A11).
 pub(crate) const RESTORE_CONDITIONS: &str = "the old servers and all programs that held locks are \
     stopped, and the backup's users and passwords may return";
+
+/// The exit code of ssh if it has no connection.
+const SSH_FAILED: i32 = 255;
 
 /// What each machine gets. By default that is its files, and a restart only if they need one.
 #[derive(Clone, Copy, Default)]
@@ -139,28 +144,50 @@ impl Visit<'_> {
         if let Some(package) = self.package {
             package::replace_on_client(&machine.name, package)?;
         }
-        let mut remarks = String::new();
-        for (account, spaces) in accounts(machine) {
-            let mut received = Received::Current;
-            if !self.skips_files {
-                let bundle = bundle(dir, machine.client, spaces)?;
-                received = client::send(&machine.name, account, bundle, self.restore_is_confirmed)?;
+        // Trouble with one account's folder must not keep the other from working.
+        let updated = accounts(machine).map(|(account, spaces)| {
+            let is_outdated = !self.skips_files && self.send(dir, machine, account, spaces)?;
+            match account {
+                Account::FrontEnd => self.restart(dir, machine, is_outdated).map_err(Miss::Broken),
+                Account::User if is_outdated => Ok("; restart your own programs that use its key"),
+                Account::User => Ok(""),
             }
-            let is_outdated = received == Received::NeedsRestart;
-            remarks += match account {
-                _ if received == Received::Unconfirmed => return Err(Miss::Unconfirmed),
-                Account::FrontEnd => self.restart(machine, is_outdated).map_err(Miss::Broken)?,
-                Account::User if is_outdated => "; restart your own programs that use its key",
-                Account::User => "",
-            };
+        });
+        let mut results = Vec::new();
+        for result in updated {
+            let is_unreachable =
+                matches!(&result, Err(Miss::Other(why)) if ssh::exit_code(why) == Some(SSH_FAILED));
+            results.push(result);
+            if is_unreachable {
+                break;
+            }
         }
-        Ok(remarks)
+        results.into_iter().collect()
     }
 
-    fn restart(&self, machine: &Machine, is_outdated: bool) -> Result<&'static str> {
+    /// Returns whether the account's programs need a restart.
+    fn send(
+        &self,
+        dir: &Path,
+        machine: &Machine,
+        account: Account,
+        spaces: Option<&[String]>,
+    ) -> Result<bool, Miss> {
+        let bundle = bundle(dir, machine.client, spaces)?;
+        match client::send(&machine.name, account, bundle, self.restore_is_confirmed)? {
+            Received::Unconfirmed => Err(Miss::Unconfirmed),
+            received => Ok(received == Received::NeedsRestart),
+        }
+    }
+
+    fn restart(&self, dir: &Path, machine: &Machine, is_outdated: bool) -> Result<&'static str> {
         let Some(wanted) = self.restart.or(is_outdated.then_some(Start::IfRunning)) else {
             return Ok("");
         };
+        // The backup may be older than the front end's rights.
+        if self.restore_is_confirmed && admission::is_needed(machine) {
+            admission::admit(dir, machine.client)?;
+        }
         let should_serve = machine.front_end == Some(FrontEnd::Serving);
         let start = if should_serve { wanted } else { Start::IfRunning };
         Ok(match client::restart_front_end(&machine.name, start)? {
