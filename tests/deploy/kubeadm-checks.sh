@@ -54,6 +54,7 @@ upgrade_node() {
 
 # $1 is the operator's command for the take-over.
 kubeadm_refusals() {
+    local node
     say "a copy of etcd's manifest is refused"
     original_manifests=$(manifest_digests)
     # The kubelet does not see this copy, because it might restart etcd for it.
@@ -62,6 +63,13 @@ kubeadm_refusals() {
     expect_failure "also start etcd from $etcd_manifest.bak" operator "$1"
     as_root etcd2 rm "$etcd_manifest.bak"
     as_root etcd2 systemctl start kubelet
+
+    say "a failure after the pods have stopped brings them back"
+    # A mount point cannot be renamed.
+    as_root etcd1 mount --bind /var/lib/etcd/member{,}
+    while_writing expect_failure 'cannot rename /var/lib/etcd/member' operator "$1"
+    as_root etcd1 umount --lazy /var/lib/etcd/member
+    for node in "${nodes[@]}"; do await kubectl_at "$node" get --raw /readyz; done
     [[ $(manifest_digests) == "$original_manifests" ]]
     expect '  local:' kubeadm_configuration
 }

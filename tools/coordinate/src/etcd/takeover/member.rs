@@ -10,12 +10,14 @@
 //! | `front_end` | sets up, starts and stops the unit `difato-etcd` |
 //! | `certificates` | keeps copies of the files for TLS that the front end can read |
 //! | `tool`, `folders` | restore a snapshot beside the old data |
+//! | `initial_check` | keeps starting members from waiting for each other |
 //! | `system` | runs programs, and changes files durably |
 
 mod certificates;
 mod effective;
 mod folders;
 mod front_end;
+mod initial_check;
 pub(super) mod process;
 pub(super) mod system;
 #[cfg(test)]
@@ -34,6 +36,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::certificates::copy_certificates;
 use self::effective::Effective;
 use self::folders::Folders;
+pub(crate) use self::initial_check::starts_in_turn;
 use self::process::Process;
 use self::tool::Tool;
 use super::kubeadm;
@@ -109,7 +112,9 @@ pub(crate) fn resume_etcd(found: &Found) -> Result<()> {
         Starter::Unit(name) => unit::start(name, &found.installed)?,
         Starter::StaticPod(pod) => pod.resume()?,
     }
-    front_end::remove()
+    front_end::remove()?;
+    initial_check::await_end(found);
+    Ok(())
 }
 
 /// Returns when the front end serves, and is enabled.
@@ -157,5 +162,7 @@ pub(crate) fn start_restored(found: &Found, new: &NewEtcd) -> Result<()> {
         Starter::StaticPod(pod) => pod.start_on(&folders.fresh_member(), &new.token)?,
     }
     folders.discard()?;
-    front_end::remove()
+    front_end::remove()?;
+    initial_check::await_end(found);
+    Ok(())
 }

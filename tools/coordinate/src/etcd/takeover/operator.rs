@@ -15,6 +15,7 @@ use shared_registers::cluster::Paths;
 
 use super::agent::{MAX_SILENCE, Step};
 use super::link::{Link, in_parallel, on_each};
+use super::member::starts_in_turn;
 use super::order::{Action, Direction, World};
 use super::record::{Phase, Record, Rights, Stored};
 pub(crate) use super::space::Destination;
@@ -167,6 +168,15 @@ fn on_all(members: &[Member], step: impl Fn(Found) -> Step + Sync) -> Result<()>
     on_each(members, |it| it.link.call::<()>(step(it.found.clone()))).map(drop)
 }
 
+/// Runs a step that starts etcd. A machine that fails does not keep the others from starting.
+fn start_etcd(members: &[Member], step: impl Fn(Found) -> Step + Sync) -> Result<()> {
+    if !members.iter().any(|it| starts_in_turn(&it.found)) {
+        return on_all(members, step);
+    }
+    let results = Vec::from_iter(members.iter().map(|it| it.link.call(step(it.found.clone()))));
+    results.into_iter().collect::<Result<Vec<()>>>().map(drop)
+}
+
 /// Runs a step on each machine with a static pod. They take turns, because they share one API.
 fn on_pods(members: &[Member], step: fn(kubeadm::Pod) -> Step) -> Result<()> {
     members.iter().try_for_each(|member| match &member.found.starter {
@@ -254,7 +264,7 @@ impl<'a> RealWorld<'a> {
             Action::StartFrontEnds => self.start_front_ends(members, record)?,
             Action::ResumeEtcd => {
                 progress.copied = None;
-                on_all(members, Step::ResumeEtcd)?;
+                start_etcd(members, Step::ResumeEtcd)?;
             }
             Action::Thaw => {
                 let reached =
@@ -279,7 +289,7 @@ impl<'a> RealWorld<'a> {
                 on_all(members, |it| Step::DiscardRestored(it, new.clone()))?
             }
             Action::StartRestored => {
-                on_all(members, |found| Step::StartRestored(found, new.clone()))?;
+                start_etcd(members, |found| Step::StartRestored(found, new.clone()))?;
                 data::await_etcd(members)?;
                 self.end_pause();
                 on_pods(members, Step::FinishHandBack)?;

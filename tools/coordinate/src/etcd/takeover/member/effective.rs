@@ -152,7 +152,7 @@ impl Effective {
         self.0.get(name).map(String::as_str)
     }
 
-    fn is_on(&self, name: &str) -> bool {
+    pub(super) fn is_on(&self, name: &str) -> bool {
         let value = self.get(name).unwrap_or_default().to_ascii_lowercase();
         matches!(&value[..], "1" | "t" | "true" | "y" | "yes" | "on")
     }
