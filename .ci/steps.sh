@@ -7,7 +7,7 @@ seed=$((16#$(git rev-parse --short=8 HEAD 2>/dev/null || echo 1)))
 export DIFATO_FAULTY=$target/debug/examples/faulty-guest
 etcd_suites=(etcdctl python node tls settings failover moving large monitoring
     details differential users rights revocation policy leases catching_up admission
-    bundles feeds)
+    bundles feeds access_log)
 # Scripts for users take the image in target/vm-image, so only a release's programs go there.
 if long; then image=$PWD/target/vm-image; else image=$target/test-image; fi
 
@@ -168,6 +168,19 @@ step_etcd() {
     fi
     build
     .ci/etcd "${suites[@]}"
+}
+
+# the data of a take-over, with members of etcd 3.5 and of this machine's own etcd
+step_take_over_data() {
+    .ci/etcd --build moving tls
+    local programs
+    for programs in "$target/newer-etcd/usr/bin" /usr/bin; do
+        if [[ -x $programs/etcd ]]; then
+            ETCD_PROGRAMS=$programs ignored_tests take-over-data
+        else
+            .ci/not-checked "the data of a take-over (there is no $programs/etcd)"
+        fi
+    done
 }
 
 # a Kubernetes control plane

@@ -59,7 +59,7 @@ fn a_restore_fits_a_fitted_capacity_again_without_the_old_folder() {
     assert_eq!(capacity_mib(&fleet), 512);
     fleet.stop("$M0 $M1 $M2");
     fleet.run("rm -r c $M2");
-    edit_offer(&fleet, 3, "s/:.*/: 600 2048/");
+    edit_offer(&fleet, 3, "s/: [0-9]*/: 600/");
     fleet.change("--keys saved --backup monday --machines $M2,$M3,$M4");
     assert_eq!(capacity_mib(&fleet), 96);
     assert_eq!(fleet.run("difato get --dir c greeting").trim(), "hello");
@@ -120,6 +120,7 @@ fn survives_overwrites(fleet: &Fleet, up: &Running) -> bool {
 const INIT_TRIAL: &str = "difato cluster init c --application coordination --durability process";
 
 #[test]
+#[ignore = "takes 20 s or more: .ci/run slow"]
 fn a_trial_follows_its_machine_and_survives_overwrites_of_ten_keys() {
     let fleet = Fleet::new();
     fleet.run(INIT_TRIAL);
@@ -132,6 +133,7 @@ fn a_trial_follows_its_machine_and_survives_overwrites_of_ten_keys() {
 }
 
 #[test]
+#[ignore = "takes 20 s or more: .ci/run slow"]
 fn the_same_overwrites_crash_guests_under_a_chosen_capacity_that_is_too_large() {
     let fleet = Fleet::new();
     fleet.run(&format!("{INIT_TRIAL} --capacity 2GiB"));

@@ -14,8 +14,11 @@
       register: difato_backups
 
     # Packages up to release 0.4 have no such unit.
-    - name: Start a backup if one is due
+    - name: Start a backup if one is due # noqa: command-instead-of-module
       ansible.builtin.command:
         cmd: systemctl --no-block restart difato-backup.service
         removes: /usr/lib/systemd/system/difato-backup.service
-      when: difato_backups is changed or difato_finish is defined
+      # A lower capacity may leave room for a backup that had none.
+      when: >-
+        difato_backups is changed or difato_finish is defined
+        or hostvars[ansible_play_batch | last].difato_fit | default({}) is changed
