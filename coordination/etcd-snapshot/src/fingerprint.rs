@@ -28,8 +28,10 @@ pub struct Fingerprint {
     pub keys: Digest,
     /// The leases, with the times that they were granted for.
     pub leases: Digest,
-    /// The users, their passwords and roles, and whether authentication is on.
+    /// The users, their roles, and whether authentication is on.
     pub users: Digest,
+    /// The same with the hashes of the passwords. In etcd 3.4, each member has its own of those.
+    pub passwords: Digest,
 }
 
 impl Fingerprint {
@@ -40,6 +42,7 @@ impl Fingerprint {
             ("revisions", self.revision != other.revision),
             ("leases", self.leases != other.leases),
             ("users", self.users != other.users),
+            ("passwords", self.passwords != other.passwords),
         ];
         parts.into_iter().find_map(|(name, differs)| differs.then_some(name))
     }
@@ -62,6 +65,12 @@ impl Digest {
 
     /// The digest of users and roles in any order. It leaves out how often they have changed.
     pub fn of_users(mut auth: Auth) -> Digest {
+        auth.users.iter_mut().flat_map(|user| &mut user.hash).for_each(|hash| hash.clear());
+        Digest::of_passwords(auth)
+    }
+
+    /// The same with the hashes of the passwords.
+    pub fn of_passwords(mut auth: Auth) -> Digest {
         auth.revision = 0;
         for user in &mut auth.users {
             user.roles.sort();
@@ -124,11 +133,13 @@ impl<S: Source> Snapshot<S> {
         while let Some(change) = changes.next_change()? {
             keys.add(&change)?;
         }
+        let auth = self.auth(MAX_COMPARED_USER_BYTES)?;
         Ok(Fingerprint {
             revision: changes.revision(),
             keys: keys.digest(),
             leases: Digest::of_leases(self.leases(MAX_COMPARED_LEASES)?),
-            users: Digest::of_users(self.auth(MAX_COMPARED_USER_BYTES)?),
+            users: Digest::of_users(auth.clone()),
+            passwords: Digest::of_passwords(auth),
         })
     }
 }

@@ -30,7 +30,7 @@ use etcd_snapshot::Digest;
 pub(crate) use self::calls::{await_etcd, freeze, status, thaw};
 pub(crate) use self::inward::{Copied, confirm, copy, rehearse};
 pub(crate) use self::outward::{Prepared, export, measure, prepare_export};
-pub(crate) use self::space::{LeaseKeeper, empty_space, end_writes, fit_space, keep_leases};
+pub(crate) use self::space::{empty_space, end_writes, fit_space, keep_leases};
 pub(crate) use self::steps::{Step, serve};
 use super::operator::Destination;
 use super::types::Found;

@@ -59,7 +59,7 @@ pub(crate) fn rehearse(members: &[impl Machine], to: &Destination) -> Result<Reh
             has_patroni: copied.has_patroni,
             pause: began.elapsed() + copied.hashing,
             notes: notes(source.found()),
-            known_users: copied.fingerprint.users,
+            known_users: copied.fingerprint.passwords,
             wanted: WantedSpace::of(|name| setting(source.found(), name)),
         })
     });
@@ -108,7 +108,7 @@ pub(crate) fn copy(
 ) -> Result<Copied> {
     let source = members.first().context("no machine is named")?;
     let copied = transfer(source, to, &to.space, Call::Snapshot { is_last: true })?;
-    if copied.fingerprint.users != rehearsal.known_users {
+    if copied.fingerprint.passwords != rehearsal.known_users {
         return Err(changed_users());
     }
     Ok(copied)
@@ -186,8 +186,10 @@ pub(super) async fn read_back(space: &Space) -> Result<(Fingerprint, bool)> {
         }
     }
     let leases = Digest::of_leases(read_leases(space).await?);
-    let users = Digest::of_users(users_of(space).await?);
-    Ok((Fingerprint { revision, keys: keys.digest(), leases, users }, has_patroni))
+    let auth = users_of(space).await?;
+    let users = Digest::of_users(auth.clone());
+    let passwords = Digest::of_passwords(auth);
+    Ok((Fingerprint { revision, keys: keys.digest(), leases, users, passwords }, has_patroni))
 }
 
 pub(super) async fn read_leases(space: &Space) -> Result<Vec<Lease>> {
@@ -209,6 +211,8 @@ fn confirm_member(member: &impl Machine, copied: &Copied) -> Result<()> {
     let step = Step::LastState { found: member.found().clone().into(), after: copied.index };
     let answer = member.run(step, &mut io::empty(), &mut io::sink())?;
     let LastState { database, late } = serde_json::from_value(answer)?;
+    // Members may have hashed one password with different salts. A new password shows in the log.
+    let database = Fingerprint { passwords: copied.fingerprint.passwords, ..database };
     match (late, copied.fingerprint.difference(&database)) {
         (None, None) => Ok(()),
         (Some(Late::Users), _) => Err(changed_users()),

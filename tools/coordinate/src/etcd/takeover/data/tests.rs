@@ -179,16 +179,19 @@ fn what_passes_the_alarm_fails_the_attempt_and_the_next_one_begins_afresh() {
     let difato = Difato::new(Builder::encrypted);
     let to = &difato.to;
     etcd.ask("put k v").done();
+    etcd.ask("user add u:old").done();
     let rehearsal = plan(&etcd, to);
     freeze(&etcd.members).unwrap();
     etcd.ask("role add early").done();
     fails(copy(&etcd.members, to, &rehearsal), "change users or roles");
     thaw(&etcd.members).unwrap();
-    for (line, text) in [("role delete early", "change users"), ("alarm disarm", "alarms were")] {
+    let late =
+        [("user passwd u --interactive=false", "change users"), ("alarm disarm", "alarms were")];
+    for (line, text) in late {
         let rehearsal = plan(&etcd, to);
         freeze(&etcd.members).unwrap();
         let copied = copy(&etcd.members, to, &rehearsal).unwrap();
-        etcd.ask(line).done();
+        etcd.command(2, line).stdin(b"new\n").run().done();
         etcd.kill();
         fails(confirm(&etcd.members, to, &copied), text);
         etcd.start();

@@ -1,4 +1,5 @@
-//! Three members of the `etcd` on the path, with TLS, and a cluster of three servers.
+//! Three members of etcd with TLS, and a cluster of three servers. etcd is taken from the folder
+//! `ETCD_PROGRAMS`, or else from the path.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -46,7 +47,8 @@ fn in_folder(folder: &Path, line: &str) -> Command {
     let mut words = line.split_whitespace();
     let mut command = Command::new(words.next().unwrap());
     command.args(words).current_dir(folder).env_clear();
-    command.env("PATH", std::env::var_os("PATH").unwrap());
+    let folders = ["ETCD_PROGRAMS", "PATH"].into_iter().flat_map(std::env::var);
+    command.env("PATH", Vec::from_iter(folders).join(":"));
     command
 }
 
