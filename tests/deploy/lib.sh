@@ -9,7 +9,7 @@ die() { echo "$0: $*" >&2; exit 1; }
 
 # Runs the script again, with these arguments, in its own mount, network and process namespaces.
 # There $work is a tmpfs, /sys/fs/cgroup is a new cgroup, and the only network is the bridge `lan`.
-# Nothing of that remains when the script ends.
+# Nothing of that remains when the script ends, at the latest after $time_limit or 1800 seconds.
 isolate() {
     if [[ $$ -eq 1 && -n ${DEPLOY_WORK:-} ]]; then
         work=$DEPLOY_WORK
@@ -32,7 +32,7 @@ isolate() {
     trap 'await find "$cgroup" -depth -type d -delete; rmdir "$DEPLOY_WORK"' EXIT
     (
         echo 0 >"$cgroup/cgroup.procs"
-        exec setpriv --pdeathsig KILL timeout --foreground --signal KILL 1800 \
+        exec setpriv --pdeathsig KILL timeout --foreground --signal KILL "${time_limit:-1800}" \
             setpriv --pdeathsig KILL unshare --mount --net --cgroup --pid --kill-child --mount-proc "$0" "$@"
     ) </dev/null || exit
     exit
