@@ -20,9 +20,6 @@ move_ends_with() {
     expect "$1" operator 'cat move.log'
 }
 
-# usage: settled UNIT OTHER
-settled() { while_writing served_by "$@"; }
-
 # The unit $2 of the machine $1 cannot start until `mend` is called.
 break_unit() {
     printf '[Service]\nExecStartPre=/bin/false\n' |
@@ -47,7 +44,7 @@ a_used_space_and_a_no_change_nothing() {
 ctrl_c_undoes_a_take_over() {
     signal_at 'pausing' INT "$take_over $machines"
     move_ends_with 'interrupted; the take-over was undone'
-    settled etcd difato-etcd
+    served_by etcd difato-etcd
 }
 
 a_new_user_undoes_a_take_over() {
@@ -56,7 +53,7 @@ a_new_user_undoes_a_take_over() {
     expect created root_etcdctl user add sudden:fourth
     as_root operator systemctl kill --signal CONT move
     move_ends_with 'was undone'
-    settled etcd difato-etcd
+    served_by etcd difato-etcd
     expect sudden root_etcdctl user list
 }
 
@@ -68,7 +65,7 @@ two_machines_let_etcd_serve_again() {
     endpoint=${endpoints%%,*} await root_etcdctl put served etcd
     as_root etcd2 systemctl start ssh
     expect 'etcd serves' operator "$login $hand_back"
-    settled etcd difato-etcd
+    served_by etcd difato-etcd
 }
 
 after_the_switch_a_second_run_only_finishes() {
@@ -78,14 +75,14 @@ after_the_switch_a_second_run_only_finishes() {
     move_ends_with 'the space has the data'
     mend etcd2 difato-etcd
     expect 'the front ends serve' operator "command $take_over $machines"
-    settled difato-etcd etcd
+    served_by difato-etcd etcd
     expect 'nothing is left to do' operator "command $take_over $machines"
 }
 
 a_closed_terminal_undoes_a_hand_back() {
     signal_at 'stopping the front ends' HUP "$hand_back"
     move_ends_with 'the hand-back was undone'
-    settled difato-etcd etcd
+    served_by difato-etcd etcd
 }
 
 # The folder `early` is from before the take-over, like one from old saved keys.
@@ -95,7 +92,23 @@ a_killed_hand_back_is_finished_from_an_old_folder() {
     signal_at 'starting etcd' KILL "$hand_back"
     reboot_machine etcd1
     expect 'etcd serves' operator "command difato etcd hand-back --dir early --machines $machines"
-    settled etcd difato-etcd
+    served_by etcd difato-etcd
+}
+
+a_silent_run_loses_its_locks() {
+    signal_at 'pausing' STOP "$take_over $machines"
+    as_root etcd2 flock --wait 120 /var/lib/difato-take-over true
+    as_root operator systemctl kill --signal CONT move
+    move_ends_with 'was undone'
+    served_by etcd difato-etcd
+}
+
+# The answer takes longer than a machine waits for a silent run.
+a_slow_answer_is_no_silence() {
+    expect 'writes paused for' operator ": >plan.log
+        { until grep -q y/N plan.log; do sleep 1; done; sleep 35; echo y; } |
+            $login script -qefc '$take_over $machines' plan.log"
+    served_by difato-etcd etcd
 }
 
 interruptions() {
@@ -105,8 +118,9 @@ interruptions() {
     for check in a_used_space_and_a_no_change_nothing ctrl_c_undoes_a_take_over \
         a_new_user_undoes_a_take_over two_machines_let_etcd_serve_again \
         after_the_switch_a_second_run_only_finishes a_closed_terminal_undoes_a_hand_back \
-        a_killed_hand_back_is_finished_from_an_old_folder; do
+        a_killed_hand_back_is_finished_from_an_old_folder a_silent_run_loses_its_locks \
+        a_slow_answer_is_no_silence; do
         say "${check//_/ }"
-        "$check"
+        while_writing "$check"
     done
 }

@@ -30,7 +30,7 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::certificates::copy_certificates;
@@ -129,8 +129,13 @@ pub(crate) fn stop_front_end(_: &Found) -> Result<()> {
 
 /// Checks that a snapshot of this size can be restored and served. Changes nothing.
 pub(crate) fn check_way_back(found: &Found, bytes: u64) -> Result<()> {
-    if let Starter::Unit(name) = &found.starter {
-        unit::check_can_start(name)?;
+    match &found.starter {
+        Starter::Unit(name) => unit::check_can_start(name)?,
+        Starter::StaticPod(_) => ensure!(
+            !found.data_dir.join("member").is_dir(),
+            "somebody has put etcd's data back into {}; see docs/moving-from-etcd.md#go-back",
+            found.data_dir.display()
+        ),
     }
     Tool::for_stopped(found)?;
     Effective::recorded(found).check_files_exist()?;

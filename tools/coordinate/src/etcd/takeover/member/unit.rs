@@ -106,7 +106,7 @@ pub(super) fn check_can_start(name: &str) -> Result<()> {
     let unit = Properties::of(name)?;
     let what = match unit.get("LoadState") {
         "loaded" if unit.is_stopped() => return Ok(()),
-        "loaded" => format!("{name} runs on its old data; stop it"),
+        "loaded" => format!("{name} runs already; stop it, unless you have gone back by hand"),
         "masked" => format!("{name} is masked; install etcd again, or unmask the unit"),
         _ => format!("{name} is missing or damaged; install etcd again, with its old settings"),
     };
