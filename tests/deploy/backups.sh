@@ -80,7 +80,7 @@ an_upgrade_only_tells_of_backups() {
     local name
     operator 'rm c/backups.toml'
     for name in "${servers[@]}"; do
-        as_root "$name" sh -ec "rm $backups_dir.toml; systemctl stop difato-backup; rm -r $backups_dir
+        as_root "$name" sh -ec "rm $backups_dir.toml; systemctl --quiet stop difato-backup; rm -r $backups_dir
             dd if=/dev/zero of=\$(echo /var/lib/difato-server/registers/*/write) bs=8 seek=32 count=4 conv=notrunc status=none"
     done
     expect 'this cluster makes no daily backups' page Upgrade

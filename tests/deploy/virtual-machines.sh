@@ -74,6 +74,7 @@ vm() {
     give_image
     expect 'Installed QEMU and the image on 10.0.0.3' operator "${commands[1]}"
     all_in_machines
+    has_daily_backups "${servers[@]}"
     operator 'difato put --dir c greeting hello' >/dev/null
 
     say "the benchmark, from a client's machine"

@@ -47,8 +47,9 @@ fn a_daily_backup_has_the_newest_write_and_no_spoiled_snapshot_replaces_it() {
     let fleet = started();
     // Only a snapshot has the first of these, and only the records have the greeting.
     fleet.run(
-        "for i in $(seq 100); do
-             printf %0900000d $i | difato put --dir c large/$((i < 5 ? i : 5)) -
+        "difato space change default --dir c --client 0 --max-entry-bytes 1MiB
+         for i in $(seq 100); do
+             printf %0900000d $i | difato put --dir c large/$((i < 5 ? i : 5))
          done
          difato put --dir c greeting today; difato cluster save-keys --dir c cluster.keys",
     );

@@ -1,5 +1,5 @@
-//! `difato cluster backups`: the settings of the daily backups go in. Each host gets them, and tries
-//! them out with a backup.
+//! `difato cluster backups`: the settings of the daily backups go in. Each host gets them, and
+//! tries them out with a backup.
 
 use std::path::PathBuf;
 

@@ -1,7 +1,7 @@
-//! Makes a host's backup if one is due, and deletes old ones. The server's need for disk comes first.
+//! Makes a host's backup if one is due, and deletes old ones. The server's need comes first.
 //!
-//! That need has two measures. The size of the stable snapshot is verified, and backups give way to
-//! it at once. The capacity is only the guest's word, and they give way to it slowly.
+//! Its need for disk has two measures. The size of the stable snapshot is verified, and backups
+//! give way to it at once. The capacity is only the guest's word, and they give way to it slowly.
 
 use std::io::{self, ErrorKind};
 use std::time::{Duration, UNIX_EPOCH};

@@ -1,7 +1,7 @@
 //! Hands a backup to the operator's command, which runs as another user.
 //!
-//! systemd starts `difato server ship-backup` for each connection to [`SOCKET`]. It gets the command
-//! and one descriptor that can only read the backup. It answers with a failure or with none.
+//! systemd starts `difato server ship-backup` for each connection to [`SOCKET`]. It gets the
+//! command and one descriptor that can only read the backup. It answers with any failure.
 
 use std::fs::File;
 use std::io::{self, IoSlice, IoSliceMut, Read, Seek};
