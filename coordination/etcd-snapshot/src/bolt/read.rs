@@ -88,7 +88,8 @@ impl<S: Source> Database<S> {
         if size > MAX_LEAF_BYTES {
             return Err(Error::HugePage(size));
         }
-        bytes.resize(size as usize, 0);
+        // `resize` writes single bytes unless it is fully optimised.
+        bytes.append(&mut vec![0; (size - page_bytes) as usize]);
         self.source.fill((page + 1) * page_bytes, &mut bytes[page_bytes as usize..])?;
         Node::new(bytes.into())
     }

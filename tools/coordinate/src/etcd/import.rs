@@ -24,6 +24,7 @@ use serde_json::json;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+pub(super) use self::checks::untested_release;
 use self::checks::{Contents, Room};
 use crate::UNAVAILABLE;
 use crate::args::Target;

@@ -36,10 +36,13 @@ pub(super) struct Contents {
     pub(super) deletes_at_compaction: bool,
 }
 
-pub(super) fn warn_of_release(input: &Input) {
-    let Summary { etcd_version, .. } = input.snapshot.summary();
+pub(crate) fn untested_release(summary: &Summary) -> Option<&str> {
     let is_tested = |version: &str| version.starts_with("3.4.") || version.starts_with("3.5.");
-    if let Some(version) = etcd_version.as_ref().filter(|version| !is_tested(version)) {
+    summary.etcd_version.as_deref().filter(|version| !is_tested(version))
+}
+
+pub(super) fn warn_of_release(input: &Input) {
+    if let Some(version) = untested_release(input.snapshot.summary()) {
         output::eprint(&format!(
             "{} is from etcd {version}, and only 3.4 and 3.5 are tested; compare the keys \
              afterwards",

@@ -29,7 +29,9 @@ use etcd_snapshot::Digest;
 
 pub(crate) use self::calls::{await_etcd, freeze, status, thaw};
 pub(crate) use self::inward::{Copied, confirm, copy, rehearse};
-pub(crate) use self::outward::{Prepared, export, measure, prepare_export};
+pub(crate) use self::outward::{
+    Exported, Prepared, check_quota, confirm_export, export, measure, prepare_export,
+};
 pub(crate) use self::space::{empty_space, end_writes, fit_space, keep_leases};
 pub(crate) use self::steps::{Step, serve};
 use super::operator::Destination;

@@ -13,7 +13,7 @@ use cluster_tools::error::bad_input;
 use coordination_client::limits::{LARGE_ENTRY_BYTES, MAX_SPACE_BYTES};
 use coordination_client::{Range, Space, SpaceLimits};
 use coordination_etcd::moving::{change_of, leases_of, users_of};
-use etcd_snapshot::{Digest, Fingerprint, KeyHashes, Lease, Snapshot};
+use etcd_snapshot::{Digest, Fingerprint, KeyHashes, Lease, Snapshot, Summary};
 use indicatif::HumanBytes;
 
 use super::calls::{Machine, call};
@@ -35,7 +35,7 @@ pub(crate) struct Copied {
     fingerprint: Fingerprint,
     /// The snapshot has etcd's log up to here.
     index: u64,
-    bytes: u64,
+    summary: Summary,
     leases: Vec<Lease>,
     has_patroni: bool,
     /// How long the fingerprint took. That of a stopped member takes as long.
@@ -53,12 +53,12 @@ pub(crate) fn rehearse(members: &[impl Machine], to: &Destination) -> Result<Reh
         let copied = transfer(source, to, &space, Call::Snapshot { is_last: false })?;
         Ok(Rehearsal {
             keys: copied.fingerprint.keys.count,
-            bytes: copied.bytes,
+            bytes: copied.summary.bytes,
             users: copied.fingerprint.users.count,
             lease_ttls: copied.leases.iter().map(|lease| lease.ttl_s).collect(),
             has_patroni: copied.has_patroni,
             pause: began.elapsed() + copied.hashing,
-            notes: notes(source.found()),
+            notes: notes(source.found(), &copied.summary),
             known_users: copied.fingerprint.passwords,
             wanted: WantedSpace::of(|name| setting(source.found(), name)),
         })
@@ -88,8 +88,8 @@ async fn create_trial_space(to: &Destination) -> Result<Space> {
     Ok(space)
 }
 
-/// Names the settings of etcd that exceed what any space allows.
-fn notes(found: &Found) -> Vec<String> {
+/// Names the settings of etcd that exceed what any space allows, and an untested release.
+fn notes(found: &Found, summary: &Summary) -> Vec<String> {
     let note = |(flag, most): (&str, u64)| {
         let given = setting(found, flag)?.parse().ok().filter(|given| *given > most)?;
         let [given, most] = [given, most].map(HumanBytes);
@@ -97,7 +97,10 @@ fn notes(found: &Found) -> Vec<String> {
     };
     let limits =
         [("max-request-bytes", LARGE_ENTRY_BYTES), ("quota-backend-bytes", MAX_SPACE_BYTES)];
-    limits.into_iter().filter_map(note).collect()
+    let release = import::untested_release(summary).map(|version| {
+        format!("This is etcd {version}, and the whole move is tested only with 3.4 and 3.5.")
+    });
+    limits.into_iter().filter_map(note).chain(release).collect()
 }
 
 /// Copies a frozen etcd into the space, which must be closed and empty.
@@ -170,7 +173,7 @@ fn transfer(source: &impl Machine, to: &Destination, space: &Space, what: Call) 
     if let Some(what) = expected.difference(&held) {
         bail!("after the import, the {what} of space {} differ from those of etcd", space.name());
     }
-    Ok(Copied { fingerprint, index, bytes: summary.bytes, leases, has_patroni, hashing, _keeper })
+    Ok(Copied { fingerprint, index, summary, leases, has_patroni, hashing, _keeper })
 }
 
 /// Also returns whether Patroni has keys there.

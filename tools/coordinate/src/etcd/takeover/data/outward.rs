@@ -10,6 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::time::Instant;
 
 use anyhow::{Result, bail};
+use cluster_tools::error::bad_input;
 use coordination_client::limits::ETCD_SPACE_BYTES;
 use coordination_client::{
     Entry, Error, Event, LeaseId, Position, Range, Refusal, Revision, Space, SpaceOptions, Who,
@@ -20,27 +21,31 @@ use indicatif::HumanBytes;
 
 use super::calls::Machine;
 use super::inward::read_leases;
-use super::space::LeaseKeeper;
+use super::space::{LeaseKeeper, end_writes};
 use super::steps::Step;
 use super::{Rehearsal, interruptible, is_of_patroni, no_room, setting};
 use crate::etcd::limits::{EXPORT_ATTEMPTS, EXPORTED_HISTORY_BYTES, EXPORTED_REVISIONS};
 use crate::etcd::takeover::link::on_each;
 use crate::etcd::takeover::operator::Destination;
-use crate::etcd::wanted_space::WantedSpace;
+use crate::etcd::takeover::types::{STATE_DIR, Starter};
 
-/// A copy that lacks only the latest changes. The leases are renewed until it is used or dropped.
+/// A copy that lacks only the latest changes. The leases are renewed until it is dropped.
 pub(crate) struct Prepared {
     draft: Draft,
-    _keeper: LeaseKeeper,
+    keeper: LeaseKeeper,
 }
 
-/// A snapshot in a file without a name.
-pub(crate) struct Exported(File);
+/// A snapshot in a file without a name. The leases are renewed until it is confirmed or dropped.
+pub(crate) struct Exported {
+    file: File,
+    revision: Revision,
+    _keeper: Option<LeaseKeeper>,
+}
 
 impl Exported {
     /// Reads it from the start. Several readers can work at the same time.
     pub(crate) fn reader(&self) -> impl Read {
-        Reader { file: &self.0, offset: 0 }
+        Reader { file: &self.file, offset: 0 }
     }
 }
 
@@ -55,7 +60,7 @@ impl Read for Reader<'_> {
     }
 }
 
-/// Tries the way back up to the disks of the members, while programs write.
+/// Tries the way back up to the start of etcd, while programs write.
 pub(crate) fn measure(members: &[impl Machine], to: &Destination) -> Result<Rehearsal> {
     let space = &to.space;
     let options = to.runtime.block_on(admit_operator(space))?;
@@ -77,27 +82,40 @@ pub(crate) fn measure(members: &[impl Machine], to: &Destination) -> Result<Rehe
     restored?;
     let began = Instant::now();
     on_each(members, |member| {
-        let step = Step::Store(member.found().data_dir.clone());
+        let step = Step::TryRestore(member.found().clone().into());
         member.run(step, &mut exported.reader(), &mut io::sink())
     })?;
-    // etcd's restore copies and checks the file once more.
-    rehearsal.pause += 2 * began.elapsed();
-    rehearsal.bytes = exported.0.metadata()?.len();
-    rehearsal.notes.extend(members.iter().filter_map(|it| quota_note(it, rehearsal.bytes)));
+    rehearsal.pause += began.elapsed();
+    rehearsal.bytes = exported.file.metadata()?.len();
     Ok(rehearsal)
 }
 
-fn quota_note(member: &impl Machine, bytes: u64) -> Option<String> {
-    let wanted = WantedSpace::of(|name| setting(member.found(), name));
-    let quota = wanted.bytes.unwrap_or(ETCD_SPACE_BYTES);
-    (bytes >= quota).then(|| {
-        format!(
-            "etcd on {} had a quota of {}. It will refuse writes unless you first raise its \
-             --quota-backend-bytes.",
+/// Fails if a member would soon refuse writes with the quota that it had at the take-over.
+pub(crate) fn check_quota(members: &[impl Machine], rehearsal: &Rehearsal) -> Result<()> {
+    for member in members {
+        let given = setting(member.found(), "quota-backend-bytes");
+        let quota = match given.and_then(|text| text.parse::<i64>().ok()) {
+            None | Some(0) => ETCD_SPACE_BYTES,
+            // A negative number switches the quota off.
+            Some(bytes) => bytes.try_into().unwrap_or(u64::MAX),
+        };
+        if rehearsal.bytes + rehearsal.bytes / 8 <= quota {
+            continue;
+        }
+        let place = match &member.found().starter {
+            Starter::Unit(name) => format!("the settings of {name}"),
+            Starter::StaticPod(_) => format!("{STATE_DIR}/etcd.yaml"),
+        };
+        return Err(bad_input(format!(
+            "etcd on {} had a quota of {}, which leaves no room for writes beside {} of data; on \
+             each machine, put --quota-backend-bytes={} into {place}, and then give --quota-raised",
             member.name(),
-            HumanBytes(quota)
-        )
-    })
+            HumanBytes(quota),
+            HumanBytes(rehearsal.bytes),
+            2 * rehearsal.bytes
+        )));
+    }
+    Ok(())
 }
 
 /// Lets the operator's client read, and renew all leases. Returns the earlier options.
@@ -117,19 +135,27 @@ async fn admit_operator(space: &Space) -> Result<SpaceOptions> {
 pub(crate) fn prepare_export(to: &Destination) -> Result<Prepared> {
     to.runtime.block_on(admit_operator(&to.space))?;
     let draft = interruptible(to, Draft::begin(&to.space))?;
-    Ok(Prepared { draft, _keeper: LeaseKeeper::start(to, to.space.clone()) })
+    Ok(Prepared { draft, keeper: LeaseKeeper::start(to, to.space.clone()) })
 }
 
-/// The snapshot of the space, which must be closed.
+/// The snapshot of the space, which must be closed. Renewing its leases needs the right `add`, so
+/// the operator's client has that until [`confirm_export`].
 pub(crate) fn export(to: &Destination, prepared: Prepared) -> Result<Exported> {
-    interruptible(to, async {
-        let exported = complete(&to.space, prepared.draft).await?;
-        let SpaceOptions { add, take, .. } = to.space.info().await?.options;
-        if add != Who::NOBODY || take != Who::NOBODY {
-            bail!("space {} was opened for writes during the hand-back", to.space.name());
-        }
-        Ok(exported)
-    })
+    to.runtime.block_on(admit_operator(&to.space))?;
+    let exported = interruptible(to, complete(&to.space, prepared.draft))?;
+    Ok(Exported { _keeper: Some(prepared.keeper), ..exported })
+}
+
+/// Closes the space to the operator's client too, and fails if it has changed since the snapshot.
+pub(crate) fn confirm_export(to: &Destination, exported: &Exported) -> Result<()> {
+    end_writes(to)?;
+    if to.runtime.block_on(to.space.info())?.revision != exported.revision {
+        bail!(
+            "space {} has changed after its snapshot; stop any program that uses client 0",
+            to.space.name()
+        );
+    }
+    Ok(())
 }
 
 /// A compaction, or a new key of the space, has dropped what the copy still needed.
@@ -202,7 +228,7 @@ impl Draft {
     }
 
     async fn finish(mut self, space: &Space) -> Result<Exported> {
-        // Leases still run out in a closed space. None may outlive its keys, or the reverse.
+        // Leases can run out in a closed space. None may outlive its keys, or the reverse.
         let listed_at = space.info().await?.revision;
         let mut leases = read_leases(space).await?;
         self.catch_up(space).await?;
@@ -216,7 +242,7 @@ impl Draft {
         let file = tempfile::tempfile().map_err(no_room)?;
         let output = self.writer.finish(compacted, &leases).map_err(no_room)?;
         output.write(&mut BufWriter::new(&file)).map_err(no_room)?;
-        Ok(Exported(file))
+        Ok(Exported { file, revision: self.revision, _keeper: None })
     }
 }
 

@@ -1,6 +1,6 @@
 //! Runs on a member's machine. A step goes in, and what the member answers comes out.
 
-use std::io::{self, Read, Write};
+use std::io::{Read, Write};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
@@ -13,7 +13,8 @@ use tokio::time::sleep;
 use super::last_state;
 use super::login::Login;
 use crate::etcd::limits::{MEMBER_POLL_INTERVAL, MEMBER_START_PATIENCE};
-use crate::etcd::takeover::types::{Access, Found, Peer, Status, unrecognised};
+use crate::etcd::takeover::member;
+use crate::etcd::takeover::types::{Access, Found, NewEtcd, Peer, Status, unrecognised};
 
 /// It has no `Debug`, because it can hold a password.
 #[derive(Serialize, Deserialize)]
@@ -22,8 +23,8 @@ pub(crate) enum Step {
     Call { access: Access, login: Option<Login>, call: Call },
     /// Reads a stopped member's files, and its log after this index. The answer is a `LastState`.
     LastState { found: Box<Found>, after: u64 },
-    /// Writes the input to the disk of this folder and drops it, to show how long that takes.
-    Store(std::path::PathBuf),
+    /// Restores the input as the way back does, and removes the result.
+    TryRestore(Box<Found>),
 }
 
 /// What a running member is asked for.
@@ -53,13 +54,18 @@ pub(crate) fn serve(step: Step, input: &mut dyn Read, output: &mut dyn Write) ->
             json!(session::runtime()?.block_on(run(&access, login.as_ref(), call, output))?)
         }
         Step::LastState { found, after } => json!(last_state::read(&found, after)?),
-        Step::Store(folder) => {
-            let stored = tempfile::tempfile_in(&folder)
-                .and_then(|mut file| io::copy(input, &mut file).and_then(|_| file.sync_all()));
-            stored.with_context(|| format!("cannot store a snapshot in {}", folder.display()))?;
-            Value::Null
-        }
+        Step::TryRestore(found) => try_restore(&found, input).map(Value::from)?,
     })
+}
+
+/// No member starts on this data, so its peers do not matter. The next trial has the same folder,
+/// and so removes what a killed one has left.
+fn try_restore(found: &Found, snapshot: &mut dyn Read) -> Result<()> {
+    let peer_urls = vec!["http://127.0.0.1:2380".into()];
+    let alone = Peer { id: 0, name: found.name.clone(), peer_urls, is_learner: false };
+    let trial = NewEtcd { token: "rehearsal".into(), peers: vec![alone] };
+    let restored = member::restore(found, &trial, snapshot).context("a trial restore has failed");
+    restored.and(member::discard_restored(found, &trial))
 }
 
 async fn run(

@@ -53,6 +53,15 @@ fn admit(difato: &Difato) {
     difato.done(difato.to.space.set_options(options));
 }
 
+/// Waits for as long as the lease would last without renewals.
+fn outlast(difato: &Difato, lease: i64) {
+    let space = &difato.to.space;
+    let other = space.coordination().space_unchecked("default");
+    let ttl = Duration::from_millis(difato.done(space.lease_info(lease, false)).ttl_ms);
+    difato.done(other.grant_lease(None, ttl));
+    until("a later lease ends", || difato.done(other.leases()).is_empty());
+}
+
 fn timed<T>(what: &str, work: impl FnOnce() -> Result<T>) -> T {
     let began = Instant::now();
     let done = work().unwrap();
@@ -135,6 +144,10 @@ fn every_answered_write_moves_into_the_space_and_back() {
     let options = difato.done(space.info()).options;
     let rehearsal = measure(&etcd.members, to).unwrap();
     assert!(rehearsal.has_patroni && difato.done(space.info()).options == options);
+    assert_eq!(etcd.members[0].data_dir.read_dir().unwrap().count(), 1);
+    check_quota(&etcd.members, &rehearsal).unwrap();
+    etcd.members[1].settings.push(("quota-backend-bytes".into(), rehearsal.bytes.to_string()));
+    fails(check_quota(&etcd.members, &rehearsal), "etcd on m1 had a quota");
     let prepared = timed("prepare_export", || prepare_export(to));
     let write = |index| difato.runtime.spawn(write_until_denied(space.clone(), index));
     let writers = Vec::from_iter((3..20).map(write));
@@ -145,6 +158,7 @@ fn every_answered_write_moves_into_the_space_and_back() {
     answered.sort();
 
     let mut back = Etcd::new(Some(&mut exported.reader()));
+    confirm_export(to, &exported).unwrap();
     let keys = back.ask("get --prefix --keys-only w/").done();
     assert_eq!(Vec::from_iter(keys.split_whitespace()), answered);
     back.ask(&format!("lease keep-alive --once {lease:x}")).done();
@@ -204,10 +218,7 @@ fn what_passes_the_alarm_fails_the_attempt_and_the_next_one_begins_afresh() {
     freeze(&etcd.members).unwrap();
     let copied = copy(&etcd.members, to, &rehearsal).unwrap();
     etcd.kill();
-    let other = to.space.coordination().space_unchecked("default");
-    let ttl = Duration::from_millis(difato.done(to.space.lease_info(lease, false)).ttl_ms);
-    difato.done(other.grant_lease(None, ttl));
-    until("a later lease ends", || difato.done(other.leases()).is_empty());
+    outlast(&difato, lease);
     confirm(&etcd.members, to, &copied).unwrap();
     assert_eq!(difato.done(to.space.info()).revision, 3);
 
@@ -300,4 +311,23 @@ fn a_rehearsal_refuses_what_does_not_fit_and_leaves_nothing() {
     difato.done(to.space.set_options(space::closed(&to.space, 1 << 20)));
     fit_space(&rehearsal, to).unwrap();
     assert_eq!(difato.done(to.space.info()).options.share(), 2 << 30);
+}
+
+#[test]
+#[ignore = "needs the program: .ci/run take-over-data"]
+fn the_way_back_keeps_the_leases_of_front_ends_and_notices_a_write_of_client_0() {
+    let difato = Difato::new(Builder::encrypted);
+    let to = &difato.to;
+    admit(&difato);
+    let space = difato.as_client(1);
+    let prepared = prepare_export(to).unwrap();
+    let lease = difato.done(space.grant_lease(None, Duration::from_secs(5))).number;
+    difato.done(space.put(named("leader"), "v").lease(lease));
+    end_writes(to).unwrap();
+    let exported = export(to, prepared).unwrap();
+    outlast(&difato, lease);
+    assert!(difato.done(to.space.get(named("leader"))).is_some());
+    difato.done(to.space.put(named("late"), "v"));
+    fails(confirm_export(to, &exported), "has changed after its snapshot");
+    assert!(difato.runtime.block_on(write_until_denied(to.space.clone(), 0)).is_empty());
 }

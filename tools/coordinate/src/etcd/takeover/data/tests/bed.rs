@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use anyhow::Result;
 use coordination_client::{Coordination, ETCD_SPACE, Space};
 use nix::sys::signal::Signal;
+use nix::unistd::{getgid, getuid};
 use serde_json::{Value, from_value, json};
 use tempfile::TempDir;
 use testing::processes::command::{CommandLine, CommandOutput, Process};
@@ -18,6 +19,7 @@ use tokio::runtime::Runtime;
 
 use crate::etcd::takeover::data::calls::Machine;
 use crate::etcd::takeover::data::{Step, await_etcd, serve};
+use crate::etcd::takeover::member::Installed;
 use crate::etcd::takeover::operator::Destination;
 use crate::etcd::takeover::types::{Access, Found, Starter};
 
@@ -50,6 +52,14 @@ fn in_folder(folder: &Path, line: &str) -> Command {
     let folders = ["ETCD_PROGRAMS", "PATH"].into_iter().flat_map(std::env::var);
     command.env("PATH", Vec::from_iter(folders).join(":"));
     command
+}
+
+fn installed(folder: &Path) -> Installed {
+    let mut installed = json!(Installed::default());
+    let program = CommandLine::from(in_folder(folder, "sh -c")).args(["command -v etcd"]).run();
+    installed["program"] = program.done().trim().into();
+    installed["owner"] = json!([getuid().as_raw(), getgid().as_raw()]);
+    from_value(installed).unwrap()
 }
 
 pub(super) struct Etcd {
@@ -89,7 +99,7 @@ impl Etcd {
             },
             settings: Vec::new(),
             warnings: Vec::new(),
-            installed: Default::default(),
+            installed: installed(folder.path()),
         };
         let members = (0..3).map(member).collect();
         let [peers, metrics] = [[(); 3]; 2].map(|all| all.map(|()| address()));
