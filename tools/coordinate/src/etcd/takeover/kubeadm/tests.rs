@@ -86,7 +86,8 @@ fn the_shared_endpoint_is_not_the_address_of_one_machine() {
 
 #[test]
 fn only_the_section_changes_and_it_returns_in_the_current_version() {
-    let before = "apiVersion: kubeadm.k8s.io/v1beta3\netcd:\n  local:\n    dataDir: '/a: #b'\n\n    \
+    let before = "apiVersion: kubeadm.k8s.io/v1beta3\netcd:\n  local:\n    \
+                  dataDir: '/a: #b'\n\n    \
                   extraArgs:\n      snapshot-count: \"5\"\nnetworking: # ours\n  dnsDomain: x\n";
     let section = |text: &str| document::parse(text).unwrap()["etcd"]["local"].clone();
     let local = section(before);
