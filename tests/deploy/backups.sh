@@ -107,9 +107,10 @@ backups() {
     the_shipper_has_no_root_and_no_keys
     a_failed_shipping_is_told
     operator 'difato put --dir c greeting hello' >/dev/null
+    expect '' page 'Save the keys'
     get_shipped_backup shipped.backup
     expect 'newest shipped one' operator 'difato status --dir c'
-    [[ $said != *'could not'* ]]
+    [[ $said != *'could not'* && $said == *'the saved keys are outdated'* ]]
     expect '' page 'Save the keys'
     expect 'all that a restore needs' page 'Restore a daily backup'
 

@@ -34,6 +34,7 @@ use crate::admin::AdminKeys;
 use crate::clients::KeyFiles;
 use crate::clients::list::ClientList;
 use crate::cluster_text::{ClusterText, first_id};
+use crate::daily::settings::{self, BackupSettings};
 use crate::error::bad_input;
 use crate::files::{cannot_replace, read_text};
 use crate::kinds::{Kind, Rule};
@@ -71,6 +72,8 @@ struct Note {
     space_keys: BTreeSet<String>,
     /// The digest of the list of client machines.
     machines: Option<String>,
+    /// The digest of the settings of the backups, unless they are the default.
+    backups: Option<String>,
 }
 
 fn ids(keys: &SpaceKeys) -> BTreeSet<String> {
@@ -89,6 +92,7 @@ impl Note {
         client_list: u32,
         space_keys: BTreeSet<String>,
         machines: &Machines,
+        backups: Option<String>,
     ) -> Note {
         let file = std::path::absolute(file).unwrap_or_default().to_string_lossy().into_owned();
         let (cluster_id, has_admin_key) =
@@ -100,6 +104,7 @@ impl Note {
             client_list,
             space_keys,
             machines: machines.digest(),
+            backups,
         }
     }
 
@@ -269,7 +274,7 @@ impl SavedKeys {
             self.files.iter().filter(|(it, _)| !Kind::of(it).is(Rule::Offline) && !is_key_file(it));
         let mut files = Vec::from_iter(files.map(|(name, bytes)| (paths.dir().join(name), bytes)));
         // A folder that is made from a backup may have that key, but never these settings.
-        let backups = crate::daily::settings::path(paths);
+        let backups = settings::path(paths);
         files.retain(|(path, _)| (!client_0.exists() || *path == backups) && !path.exists());
         files.sort_by_key(|(path, _)| *path == client_0);
         files.iter().try_for_each(|(path, bytes)| folder::write(paths, path, bytes))?;
@@ -291,6 +296,7 @@ impl SavedKeys {
             self.client_list(),
             ids(&self.space_keys()),
             &self.machines(),
+            self.parse(settings::NAME).and_then(|it: BackupSettings| it.digest()),
         )
     }
 
@@ -353,7 +359,9 @@ impl Folder {
         let version = directory::load(&self.paths).unwrap_or_default().version;
         let all = &saved.space_keys | &ids(&SpaceKeys::read(&self.paths).unwrap_or_default());
         let machines = Machines::load(&self.paths).unwrap_or_default();
-        *saved != Note::new(saved.file.as_ref(), &self.cluster, version, all, &machines)
+        let backups = BackupSettings::load(&self.paths).ok().flatten();
+        let backups = backups.map_or(saved.backups.clone(), |it| it.digest());
+        *saved != Note::new(saved.file.as_ref(), &self.cluster, version, all, &machines, backups)
     }
 }
 

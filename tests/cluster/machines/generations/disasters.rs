@@ -286,7 +286,7 @@ fn a_login_that_talks_changes_no_result_and_a_sudo_that_asks_changes_nothing() {
         assert_refused(&fleet.try_run(&format!("difato {command} --dir c")), 2, "wants a password");
     }
     assert_eq!(fleet.run(sums), before);
-    assert!(!fleet.site.read("systemctl.log").contains("restart"));
+    assert!(!fleet.site.read("systemctl.log").contains("restart difato-server"));
     assert_eq!(fleet.try_run("difato client revoke 1 --dir c --ssh --force").code, Some(1));
     fleet.run("cmp {c,$M0}/keys/clients.key");
 }

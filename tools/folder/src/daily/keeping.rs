@@ -22,8 +22,9 @@ const KEPT: usize = 8;
 const MARGIN: u64 = 32 << 20;
 /// A clock may be set back by this much without a new backup.
 const CLOCK_STEP: Duration = Duration::from_secs(60);
-/// Only the guest tells the capacity. So its word costs at most so many backups for each new one.
-const GIVEN_FOR_CAPACITY: usize = 2;
+/// Backups get one of so many parts of the room that they share with the guest. On a machine that
+/// meets the sizing, the rest holds the full capacity.
+const SHARE: u64 = 4;
 
 /// A restore refuses a backup from the future, so such a backup does not count.
 pub fn is_due(all: &[Stored], cluster: &Cluster, now: Duration) -> bool {
@@ -31,9 +32,9 @@ pub fn is_due(all: &[Stored], cluster: &Cluster, now: Duration) -> bool {
     !all.last().is_some_and(|newest| newest.name.is_of(cluster) && is_fresh(newest.name.taken))
 }
 
-/// The backups that go once the last of `all` has been made and checked. The server would lack
-/// `short` bytes at its full capacity.
-pub fn surplus(all: &[Stored], short: u64) -> Vec<Stored> {
+/// The backups that go once the last of `all` has been made and checked. Together they take
+/// `excess` bytes too many.
+pub fn surplus(all: &[Stored], excess: u64) -> Vec<Stored> {
     let mut kept = all.to_vec();
     let mut gone = Vec::new();
     // Further backups within a day replace each other, and so leave the week alone.
@@ -43,8 +44,7 @@ pub fn surplus(all: &[Stored], short: u64) -> Vec<Stored> {
     {
         gone.push(kept.remove(all.len() - 2));
     }
-    let is_short = |gone: &[Stored]| gone.len() < GIVEN_FOR_CAPACITY && total(gone) < short;
-    while kept.len() > KEPT || kept.len() > 1 && is_short(&gone) {
+    while kept.len() > KEPT || kept.len() > 1 && total(&gone) < excess {
         gone.push(kept.remove(0));
     }
     gone
@@ -74,6 +74,12 @@ impl Disk {
         let files = fs::read_dir(paths.snapshots(id)).into_iter().flatten().flatten();
         let guest = taken(&guests_disk) + files.map(|file| taken(&file.path())).sum::<u64>();
         Ok(Disk { free, guest: is_shared.then_some(guest) })
+    }
+
+    /// By how many bytes the `stored` backups and the `next` one would exceed their share.
+    pub fn beyond_share(&self, stored: u64, next: u64) -> u64 {
+        let share = self.guest.map_or(u64::MAX, |guest| (self.free + guest + stored) / SHARE);
+        (stored + next).saturating_sub(share)
     }
 
     /// What must stay free if the guest needs so many bytes in all.
@@ -107,13 +113,13 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_of_the_clock_costs_one_backup_and_a_false_capacity_two() {
+    fn a_jump_of_the_clock_costs_one_backup_and_the_newest_always_stays() {
         let week = || (1..=8).map(|day| 24 * day);
         for hour in [0, 216, 1_000_000] {
             assert_eq!(gone(&at_hours(week().chain([hour])), 0), [0]);
         }
         assert_eq!(gone(&at_hours(week()), 10), [0]);
-        assert_eq!(gone(&at_hours(week()), u64::MAX), [0, 1]);
+        assert_eq!(gone(&at_hours(week()), 11), [0, 1]);
         assert_eq!(gone(&at_hours([0, 24]), u64::MAX), [0]);
     }
 
@@ -129,5 +135,7 @@ mod tests {
     fn a_guest_that_fills_the_disk_pushes_no_backup_out() {
         let short = |guest| Disk { free: 1000 - guest, guest: Some(guest) }.short(900, 150);
         assert_eq!([0, 500, 1000].map(short), [50; 3]);
+        let excess = |guest| Disk { free: 900 - guest, guest: Some(guest) }.beyond_share(300, 100);
+        assert_eq!([0, 500, 900].map(excess), [100; 3]);
     }
 }

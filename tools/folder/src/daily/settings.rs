@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{Paths, parse_keys};
+use shared_registers::crypto::Digest;
 
 use super::notice::Mode;
 use crate::error::bad_input;
@@ -56,6 +57,12 @@ impl BackupSettings {
 
     pub fn to_text(&self) -> Result<String> {
         Ok(format!("{COMMENT}{}", toml::to_string(self)?))
+    }
+
+    /// `None` for the default, which a restore gets by itself.
+    pub(crate) fn digest(&self) -> Option<String> {
+        let digest = Digest::of(&[&[u8::from(self.daily)], self.ship.as_bytes()]);
+        (*self != BackupSettings::default()).then(|| digest.to_string())
     }
 
     pub fn mode(&self) -> Mode {

@@ -21,4 +21,5 @@
       # A lower capacity may leave room for a backup that had none.
       when: >-
         difato_backups is changed or difato_finish is defined
+        or difato_install | default({}) is changed
         or hostvars[ansible_play_batch | last].difato_fit | default({}) is changed

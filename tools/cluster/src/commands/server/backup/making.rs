@@ -1,23 +1,19 @@
 //! Makes a host's backup if one is due, and deletes old ones. The server's need comes first.
 //!
-//! Its need for disk has two measures. The size of the stable snapshot is verified, and backups
-//! give way to it at once. The capacity is only the guest's word, and they give way to it slowly.
+//! That need follows from the size of the stable snapshot, which is verified. The guest has no say.
 
 use std::io::{self, ErrorKind};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
+use cluster_folder::Folder;
 use cluster_folder::daily::Stored;
 use cluster_folder::daily::keeping::{self, Disk};
 use cluster_folder::daily::notice::Failure;
 use cluster_folder::state::planned::StableSnapshots;
-use cluster_folder::{Folder, clients};
 use guest_replica::sizing;
 
 use super::{Run, say};
-use crate::health::STATUS_TIMEOUT;
-use crate::health::level::Level;
-use crate::session;
 use crate::units::mebibytes;
 
 /// The time for a backup grows by a second for so many bytes.
@@ -34,27 +30,24 @@ pub(super) fn make_if_due(run: &Run, timeout: Duration) -> Result<()> {
         return Ok(());
     }
     run.expect(Failure::NotMade);
-    let needs_when_full = capacity(run).map_or(0, |it| sizing::room_for_guest(it, cluster));
-    let needs_when_full = needs_when_full.max(needs_now);
     let size = sizing::backup_bytes(state, cluster);
     let spare = all.split_last().map_or(0, |(_, older)| keeping::total(older));
-    let short = disk(run)?.short(needs_when_full, size);
+    let short = disk(run)?.short(needs_now, size);
     if short > spare {
         return Err(lacks_room(short - spare).into());
     }
-    give_way(run, disk(run)?.short(needs_now, size))?;
+    give_way(run, short)?;
     let patience = timeout.saturating_add(Duration::from_secs(state / SLOWEST_BYTES_PER_SECOND));
     let new = run.backups.make(&run.folder, disk(run)?.reserved(needs_now), patience)?;
     say(&format!("Made and checked {} ({} bytes).", run.backups.file(&new).display(), new.bytes));
-    // The next backup needs its room too.
-    let short = disk(run)?.short(needs_when_full, size);
-    keeping::surplus(&run.backups.list()?, short).iter().try_for_each(|old| remove(run, old))
+    let all = run.backups.list()?;
+    let excess = disk(run)?.beyond_share(keeping::total(&all), new.bytes);
+    keeping::surplus(&all, excess).iter().try_for_each(|old| remove(run, old))
 }
 
 fn lacks_room(bytes: u64) -> io::Error {
     let why = format!(
-        "the disk lacks {} for it, beside what the server needs; free some space, or lower the \
-         capacity",
+        "the disk lacks {} for it, beside what the server needs; free some space",
         mebibytes(bytes)
     );
     io::Error::new(ErrorKind::StorageFull, why)
@@ -88,12 +81,4 @@ fn give_way(run: &Run, mut short: u64) -> Result<()> {
 
 fn remove(run: &Run, stored: &Stored) -> Result<()> {
     run.backups.remove(stored).inspect(|()| say(&format!("Deleted {}.", stored.name)))
-}
-
-/// The capacity, if the guest answers and the application has one.
-fn capacity(run: &Run) -> Option<u64> {
-    let keys = clients::operator_keys_of_host(&run.folder.paths, run.id).ok()?;
-    let cluster = run.folder.cluster.clone().with_expiring_keys();
-    let query = client::query_server(&cluster, &keys, run.id, STATUS_TIMEOUT);
-    Level::reported_by(&session::runtime().ok()?.block_on(query).ok()?)?.capacity()
 }
