@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The part `machines` of three-machines: the operator's folder lists two machines with front ends,
 # and new keys, an upgrade and restores reach them.
-# shellcheck disable=SC2154 # lib.sh, machines.sh and three-machines set the variables
+# shellcheck disable=SC2154,SC2034 # lib.sh, machines.sh and three-machines set the variables
 
 addresses[web]=10.0.0.6
 front_ends=(app web)
