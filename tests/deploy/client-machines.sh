@@ -38,7 +38,7 @@ set_up_machines() {
     expect_failure 'lacks its key' as_root app difato get --dir /var/lib/difato-etcd greeting
 
     expect '' operator 'difato space change etcd --dir c --client 0 --users 0,32'
-    expect 'now admits client 33' operator 'difato client setup --dir c 10.0.0.6 --package difato.deb --etcd'
+    expect 'now admits client 33' operator 'difato client setup --dir c 10.0.0.6 --package difato.deb --etcd --spaces default'
     run_printed save-keys
     reboot_machine web
     front_ends_serve apple
@@ -106,12 +106,28 @@ a_restore_reaches_machines() {
     # No program has called this front end since it has users.
     await as_root web grep enabled_at /var/lib/difato-etcd/etcd-users.toml
     as_root web systemctl stop difato-etcd
+    # Now it is like one that was down all the time, and must learn of the users from app.
+    as_root web sed -i /enabled_at/d /var/lib/difato-etcd/etcd-users.toml
     operator 'rm -r c'
     new_machines "${servers[@]}"
     expect 'With yes, you confirm that the old servers' page 'Restore a backup'
+    expect 'require_auth = true' as_root web cat /var/lib/difato-etcd/etcd-users.toml
     front_ends_serve apple
     expect hello operator 'ssh app difato get greeting'
     needs_nothing 3
+}
+
+an_earlier_release_is_refused() {
+    say "no package takes --require-auth away"
+    mkdir -p "$work/earlier/usr/bin"
+    dpkg-deb --control "$package" "$work/earlier/DEBIAN"
+    rm "$work/earlier/DEBIAN/conffiles"
+    # shellcheck disable=SC2016 # this program knows only --version
+    printf '#!/bin/sh\n[ "$1" = --version ]\n' | install /dev/stdin "$work/earlier/usr/bin/difato"
+    dpkg-deb --root-owner-group --build "$work/earlier" "$work/earlier.deb" >/dev/null
+    give_operator "$work/earlier.deb" earlier.deb
+    expect_failure 'it keeps its package' operator 'difato client update --dir c --package earlier.deb'
+    front_ends_serve apple
 }
 
 a_restore_needs_its_own_confirmation() {
@@ -169,6 +185,7 @@ machines() {
     new_keys_reach_machines
     an_upgrade_reaches_machines
     a_restore_reaches_machines
+    an_earlier_release_is_refused
     a_restore_needs_its_own_confirmation
     a_backup_is_older_than_the_spaces_key
     machines_are_left_alone

@@ -115,7 +115,7 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     };
     tokio::select! {
         () = advise => {}
-        () = users_note::follow(&server, &dir) => {}
+        () = users_note::follow(&server, &dir, space) => {}
         () = reload_certificates(tls, &mut hangup) => {}
         () = outages::report_with(async || server.coordination().reach().await.ok(), &dir) => {}
         () = report_liars(server.coordination()) => {}

@@ -21,6 +21,8 @@ pub struct EtcdUsers {
     pub require_auth: bool,
     /// The counter of the last policy, if that had authentication on.
     enabled_at: Option<u64>,
+    /// The space that it has last served.
+    space: Option<String>,
 }
 
 impl EtcdUsers {
@@ -42,6 +44,11 @@ impl EtcdUsers {
         })
     }
 
+    /// Its space, if it requires authentication, or will after a restore that is under way.
+    pub fn guarded_space(&self, restores: bool) -> Option<String> {
+        self.space.clone().filter(|_| self.require_auth || (restores && self.enabled_at.is_some()))
+    }
+
     /// Servers that show an older policy cannot make it forget the users.
     fn observe(&mut self, counter: u64, is_enabled: bool) {
         if self.enabled_at.is_none_or(|known| known < counter) {
@@ -55,14 +62,21 @@ impl EtcdUsers {
 }
 
 impl LockedFolder {
-    /// Makes this folder's front end note its users from its next start on.
-    pub fn begin_noting_users(&self) -> Result<()> {
-        self.change_users(|_| {})
+    /// Makes this folder's front end note its users from its next start on. It requires
+    /// authentication if it may serve one of the spaces that other front ends have `guarded`.
+    pub fn begin_noting_users(&self, guarded: &[String]) -> Result<()> {
+        self.change_users(|users| {
+            let may_serve = |space| users.space.as_ref().is_none_or(|own| own == space);
+            users.require_auth |= guarded.iter().any(may_serve);
+        })
     }
 
     /// Notes the policy that the front end has found.
-    pub fn note_users(&self, counter: u64, is_enabled: bool) -> Result<()> {
-        self.change_users(|users| users.observe(counter, is_enabled))
+    pub fn note_users(&self, space: String, counter: u64, is_enabled: bool) -> Result<()> {
+        self.change_users(|users| {
+            users.space = Some(space);
+            users.observe(counter, is_enabled);
+        })
     }
 
     /// Call this before the folder gets the `cluster.toml` of a restored cluster.

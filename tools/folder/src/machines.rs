@@ -34,7 +34,7 @@ pub struct Machine {
     /// The encrypted spaces whose keys that user gets. `None` stands for all.
     pub spaces: Option<Vec<String>>,
     pub front_end: Option<FrontEnd>,
-    /// The spaces whose keys the front end gets.
+    /// The spaces whose keys the front end gets. It was set up for the first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub front_end_spaces: Vec<String>,
 }

@@ -81,18 +81,21 @@ pub(crate) fn install(machine: &str, bundle: Zeroizing<Vec<u8>>) -> Result<Strin
 
 /// What the account's folder has.
 pub(crate) fn installed(machine: &str, account: Account) -> Result<Option<Installed>> {
-    receive(machine, account, Some("--describe"), Stdio::null())
+    receive(machine, account, &["--describe".to_owned()], Stdio::null())
 }
 
-/// Offers a bundle to a listed machine.
+/// Offers a bundle to a listed machine. A front end of a `guarded` space gets `--require-auth`.
 pub(super) fn send(
     machine: &str,
     account: Account,
     bundle: Zeroizing<Vec<u8>>,
     restore_is_confirmed: bool,
+    guarded: &[String],
 ) -> Result<Received> {
     let input = ssh::feed(move |mut pipe| pipe.write_all(&bundle))?;
-    receive(machine, account, restore_is_confirmed.then_some("--confirm-restore"), input)
+    let mut flags = Vec::from_iter(guarded.iter().map(|space| format!("--guarded={space}")));
+    flags.extend(restore_is_confirmed.then(|| "--confirm-restore".to_owned()));
+    receive(machine, account, &flags, input)
 }
 
 /// Returns whether the front end runs.
@@ -109,11 +112,11 @@ pub(super) fn restart_front_end(machine: &str, start: Start) -> Result<bool> {
 fn receive<T: DeserializeOwned>(
     machine: &str,
     account: Account,
-    flag: Option<&str>,
+    flags: &[String],
     input: Stdio,
 ) -> Result<T> {
     let mut words = vec!["timeout", STEP_SECONDS, "difato", "client", "receive"];
-    words.extend(flag);
+    words.extend(flags.iter().map(String::as_str));
     let answer = match account {
         Account::User => ssh::converse_as_user(machine, &words, input, read_answer),
         Account::FrontEnd => {

@@ -115,12 +115,16 @@ impl Visit<'_> {
     pub(crate) fn make(&self, dir: &Path, is_chosen: impl Fn(&Machine) -> bool) -> Result<Missed> {
         let mut missed = Vec::new();
         let mut has_broken_one = false;
-        for machine in Machines::load(&Paths::new(dir))?.active().filter(|it| is_chosen(it)) {
-            // A package that stops one front end must not stop them all.
-            let visited = if has_broken_one && self.package.is_some() {
+        let machines = Machines::load(&Paths::new(dir))?;
+        let guarded = self.guarded_spaces(&machines);
+        for machine in machines.active().filter(|it| is_chosen(it)) {
+            // What stops one front end must not stop them all. After a restore, none serves anyway.
+            let is_risky =
+                self.package.is_some() || (self.restart.is_some() && !self.restore_is_confirmed);
+            let visited = if has_broken_one && is_risky {
                 Err(anyhow!("it was left as it is after that failure").into())
             } else {
-                self.visit(dir, machine)
+                self.visit(dir, machine, &guarded)
             };
             has_broken_one |= matches!(visited, Err(Miss::Broken(_)));
             match visited {
@@ -139,14 +143,29 @@ impl Visit<'_> {
         })
     }
 
+    /// A11: a front end that is new, or was down, learns from the others that its space had users.
+    fn guarded_spaces(&self, machines: &Machines) -> Vec<String> {
+        if !self.restore_is_confirmed && !matches!(self.restart, Some(Start::Enable)) {
+            return Vec::new();
+        }
+        let ask = |machine: &Machine| {
+            let users = client::installed(&machine.name, Account::FrontEnd).ok()??.users?;
+            let space = users.guarded_space(self.restore_is_confirmed)?;
+            machine.front_end_spaces.contains(&space).then_some(space)
+        };
+        let serving = machines.active().filter(|it| it.front_end == Some(FrontEnd::Serving));
+        serving.filter_map(ask).collect()
+    }
+
     /// Returns the rest of the machine's line.
-    fn visit(&self, dir: &Path, machine: &Machine) -> Result<String, Miss> {
+    fn visit(&self, dir: &Path, machine: &Machine, guarded: &[String]) -> Result<String, Miss> {
         if let Some(package) = self.package {
             package::replace_on_client(&machine.name, package)?;
         }
         // Trouble with one account's folder must not keep the other from working.
         let updated = accounts(machine).map(|(account, spaces)| {
-            let is_outdated = !self.skips_files && self.send(dir, machine, account, spaces)?;
+            let is_outdated =
+                !self.skips_files && self.send(dir, machine, account, spaces, guarded)?;
             match account {
                 Account::FrontEnd => self.restart(dir, machine, is_outdated).map_err(Miss::Broken),
                 Account::User if is_outdated => Ok("; restart your own programs that use its key"),
@@ -172,9 +191,10 @@ impl Visit<'_> {
         machine: &Machine,
         account: Account,
         spaces: Option<&[String]>,
+        guarded: &[String],
     ) -> Result<bool, Miss> {
         let bundle = bundle(dir, machine.client, spaces)?;
-        match client::send(&machine.name, account, bundle, self.restore_is_confirmed)? {
+        match client::send(&machine.name, account, bundle, self.restore_is_confirmed, guarded)? {
             Received::Unconfirmed => Err(Miss::Unconfirmed),
             received => Ok(received == Received::NeedsRestart),
         }
@@ -185,8 +205,8 @@ impl Visit<'_> {
             return Ok("");
         };
         // The backup may be older than the front end's rights.
-        if self.restore_is_confirmed && admission::is_needed(machine) {
-            admission::admit(dir, machine.client)?;
+        if self.restore_is_confirmed {
+            admission::admit(dir, machine)?;
         }
         let should_serve = machine.front_end == Some(FrontEnd::Serving);
         let start = if should_serve { wanted } else { Start::IfRunning };

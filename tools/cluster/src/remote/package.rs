@@ -59,12 +59,20 @@ const PROBE_CLIENT: &str = concat!(
 );
 const TOO_OLD: i32 = 4;
 const OLD_SERVER: i32 = 5;
-/// Installs the package from stdin in place of any other version, if its program runs here.
+/// Installs the package from stdin in place of any other version, if its program runs here. A
+/// release without `client receive` would start some front ends without their TLS or their users.
+/// Like `get`, it waits for other updates.
 const REPLACE: &str = concat!(
     r#"d=$(mktemp -d /usr/lib/difato-new.XXXXXX); trap "rm -rf \"\$d\"" EXIT; cat >"$d/p.deb"; "#,
     r#"check "$d/p.deb" difato; dpkg-deb --extract "$d/p.deb" "$d/new"; "#,
     r#""$d/new/usr/bin/difato" --version; "#,
-    r#"dpkg --force-confold --install "$d/p.deb" >"$d/log" 2>&1 || fail "$(tail -n 4 "$d/log")""#,
+    r#"if [ -e /etc/difato/etcd-taken-over.conf ] || "#,
+    r#"grep -qs "^require_auth *= *true" /var/lib/difato-etcd/etcd-users.toml; then "#,
+    r#""$d/new/usr/bin/difato" client receive --help >/dev/null 2>&1 || "#,
+    r#"fail "it keeps its package, since that release ignores settings of its front end"; fi; "#,
+    r#"n=0; until LC_ALL=C dpkg --force-confold --install "$d/p.deb" >"$d/log" 2>&1; do "#,
+    r#"n=$((n + 1)); [ $n -lt 60 ] && grep -q "locked by another" "$d/log" || "#,
+    r#"fail "$(tail -n 4 "$d/log")"; sleep 5; done"#,
 );
 
 /// Fails unless the file is a Debian package.

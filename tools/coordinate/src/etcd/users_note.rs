@@ -30,7 +30,7 @@ pub(super) fn requirement(dir: &Path) -> Result<Option<String>> {
 }
 
 /// Notes each new policy, if the folder has the file. Never returns.
-pub(super) async fn follow(server: &Server, dir: &Path) {
+pub(super) async fn follow(server: &Server, dir: &Path, space: &str) {
     if !EtcdUsers::path(&Paths::new(dir)).exists() {
         return pending().await;
     }
@@ -39,7 +39,7 @@ pub(super) async fn follow(server: &Server, dir: &Path) {
     loop {
         let policy = server.authentication().await;
         if noted != Some(policy) {
-            match note(dir, policy).await {
+            match note(dir, space.to_owned(), policy).await {
                 Ok(()) => noted = Some(policy),
                 Err(_) if has_warned => {}
                 Err(why) => {
@@ -54,7 +54,7 @@ pub(super) async fn follow(server: &Server, dir: &Path) {
     }
 }
 
-async fn note(dir: &Path, (counter, is_enabled): (u64, bool)) -> Result<()> {
+async fn note(dir: &Path, space: String, (counter, is_enabled): (u64, bool)) -> Result<()> {
     let dir = dir.to_owned();
-    spawn_blocking(move || Folder::lock(&dir)?.note_users(counter, is_enabled)).await?
+    spawn_blocking(move || Folder::lock(&dir)?.note_users(space, counter, is_enabled)).await?
 }

@@ -15,6 +15,7 @@ use shared_registers::ids::ClientId;
 use super::install::{self, is_restored};
 use crate::bundle::Bundle;
 use crate::cluster_text::first_id;
+use crate::etcd_users::EtcdUsers;
 use crate::files::cannot_replace;
 use crate::kinds::{self, Kind, Rule};
 use crate::{Folder, LockedFolder, steps};
@@ -39,6 +40,7 @@ pub struct Installed {
     admin_key: Option<PublicKey>,
     /// The public sealing key of each key file.
     clients: BTreeMap<u32, PublicKey>,
+    pub users: Option<EtcdUsers>,
 }
 
 impl Installed {
@@ -50,6 +52,7 @@ impl Installed {
         let Folder { paths, cluster } = Folder::open(dir)?;
         let clients = public_keys(&paths)?;
         Ok(Some(Installed {
+            users: EtcdUsers::load(&paths)?,
             first_id: first_id(&cluster),
             admin_key: cluster.admin_key(),
             clients,

@@ -53,6 +53,7 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
     let planned = backup.as_ref().filter(|it| file.plan().origin == Origin::Backup(it.digest()));
     restoring::block_spaces(&admin, planned)?;
     carry_out(&admin, &file, backup.as_deref(), args).map_err(|error| {
+        clients::name_waiting(args, &file);
         anyhow!(
             "the change is unfinished: {error:#}; correct that, and run the command again; if a \
              host has lost its files for good, {}",

@@ -104,7 +104,7 @@ pub struct SetupArgs {
     /// Use this client id, as for a machine that has its key already [default: add a client].
     #[arg(long)]
     pub(crate) id: Option<u32>,
-    /// Give it the keys of only these encrypted spaces [default: all, and a front end only etcd].
+    /// Give it the keys of only these encrypted spaces [default: all]. A front end gets etcd too.
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub(crate) spaces: Option<Vec<String>>,
 }
@@ -139,6 +139,9 @@ pub struct ReceiveArgs {
     /// The folder is that of a front end.
     #[arg(long)]
     pub(crate) front_end: bool,
+    /// Other front ends of this space require authentication.
+    #[arg(long, value_name = "SPACE")]
+    pub(crate) guarded: Vec<String>,
     /// Accept the bundle of a restored cluster.
     #[arg(long)]
     pub(crate) confirm_restore: bool,

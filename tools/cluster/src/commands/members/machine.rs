@@ -111,7 +111,7 @@ pub(super) fn receive(args: &ReceiveArgs) -> Result<()> {
     }
     let received = clients::receive::receive(&dir, bundle, &ids, args.confirm_restore)?;
     if args.front_end {
-        Folder::lock(&dir)?.begin_noting_users()?;
+        Folder::lock(&dir)?.begin_noting_users(&args.guarded)?;
     }
     output::print(&serde_json::to_string(&received)?)
 }

@@ -33,8 +33,8 @@ const NO_ID: u32 = 0;
 pub(super) fn run(args: &SetupArgs) -> Result<()> {
     let folder = open(&args.dir)?;
     let wanted = wanted_machine(&folder, args)?;
-    if args.etcd && admission::is_needed(&wanted) {
-        admission::check(&args.dir)?;
+    if args.etcd {
+        admission::check(&args.dir, &wanted)?;
     }
     let gets_new_id = wanted.client == NO_ID;
     let machine = enrol(&folder, wanted, args.package.as_deref())?;
@@ -144,7 +144,8 @@ fn listed_or_new(folder: &Folder, name: &str) -> Result<Machine> {
 /// The flags add to what the list says of the machine.
 fn wanted_machine(folder: &Folder, args: &SetupArgs) -> Result<Machine> {
     let mut machine = listed_or_new(folder, &args.machine)?;
-    machine.user = true;
+    // After a take-over, only the front end has the keys.
+    machine.user |= !args.etcd || machine.client == NO_ID;
     if let Some(id) = args.id {
         if id == 0 {
             return Err(bad_input("client 0 is the operator's, and stays here; leave out --id"));
@@ -168,10 +169,12 @@ fn wanted_machine(folder: &Folder, args: &SetupArgs) -> Result<Machine> {
             machine.client
         )));
     }
-    if machine.front_end.is_none() || args.spaces.is_some() {
-        let named = args.spaces.as_deref().map(space_names).filter(|all| !all.is_empty());
-        machine.front_end_spaces = named.unwrap_or(vec![ETCD_SPACE.to_owned()]);
+    if machine.front_end.is_none() {
+        machine.front_end_spaces = vec![ETCD_SPACE.to_owned()];
     }
+    let mut named = args.spaces.as_deref().map(space_names).unwrap_or_default();
+    named.retain(|space| !machine.front_end_spaces.contains(space));
+    machine.front_end_spaces.extend(named);
     machine.front_end = Some(FrontEnd::Serving);
     Ok(machine)
 }
@@ -258,8 +261,8 @@ fn tell_servers(folder: &Folder, machine: &Machine) -> Result<()> {
 
 /// Sends the files, and starts the front end if that is asked for.
 fn start(dir: &Path, machine: &Machine, args: &SetupArgs) -> Result<()> {
-    if args.etcd && admission::is_needed(machine) {
-        let admitted = admission::admit(dir, machine.client);
+    if args.etcd {
+        let admitted = admission::admit(dir, machine);
         admitted.context("the set-up is unfinished, so run it again")?;
     }
     let visit = Visit { restart: args.etcd.then_some(Start::Enable), ..Visit::default() };

@@ -1,30 +1,29 @@
-//! Lets the front end of a listed machine use the space `etcd`, which may be closed to others.
+//! Lets the front end of a listed machine use its space, which may be closed to others.
 
 use std::path::Path;
 
 use anyhow::{Result, bail};
 use cluster_folder::machines::{FrontEnd, Machine};
 use cluster_folder::shell::quote_path;
-use coordination_client::{Coordination, ETCD_SPACE, Error, Refusal, Space, SpaceOptions, Who};
+use coordination_client::{Coordination, Error, Refusal, Space, SpaceOptions, Who};
 
 use crate::error::bad_input;
 use crate::{output, session};
 
-/// Whether the machine is meant to serve that space.
-pub(crate) fn is_needed(machine: &Machine) -> bool {
-    machine.front_end == Some(FrontEnd::Serving)
-        && machine.front_end_spaces.iter().any(|space| space == ETCD_SPACE)
-}
-
 /// Fails if no front end may be admitted.
-pub(crate) fn check(dir: &Path) -> Result<()> {
-    with_space(dir, async |space| options(space, dir).await.map(drop))
+pub(crate) fn check(dir: &Path, machine: &Machine) -> Result<()> {
+    with_space(dir, machine, async |space| options(space, dir).await.map(drop))
 }
 
-/// Gives the client the rights that it lacks.
-pub(crate) fn admit(dir: &Path, id: u32) -> Result<()> {
-    with_space(dir, async |space| {
+/// Gives the client its rights, unless the operator has chosen some for it.
+pub(crate) fn admit(dir: &Path, machine: &Machine) -> Result<()> {
+    let id = machine.client;
+    with_space(dir, machine, async |space| {
         let Some(mut options) = options(space, dir).await? else { return Ok(()) };
+        let names_it = |right: &Who| matches!(right, Who::Only(ids) if ids.contains(&id));
+        if [&options.read, &options.add, &options.take].into_iter().any(names_it) {
+            return Ok(());
+        }
         let mut has_changed = false;
         for right in [&mut options.read, &mut options.add, &mut options.take] {
             if let Who::Only(ids) = right {
@@ -33,16 +32,23 @@ pub(crate) fn admit(dir: &Path, id: u32) -> Result<()> {
         }
         if has_changed {
             space.set_options(options).await?;
-            output::eprint(&format!("the space {ETCD_SPACE} now admits client {id}"));
+            output::eprint(&format!("the space {} now admits client {id}", space.name()));
         }
         Ok(())
     })
 }
 
-fn with_space(dir: &Path, work: impl AsyncFnOnce(&Space) -> Result<()>) -> Result<()> {
+/// Does nothing unless the machine is meant to serve.
+fn with_space(
+    dir: &Path,
+    machine: &Machine,
+    work: impl AsyncFnOnce(&Space) -> Result<()>,
+) -> Result<()> {
+    let serves = machine.front_end == Some(FrontEnd::Serving);
+    let Some(name) = machine.front_end_spaces.first().filter(|_| serves) else { return Ok(()) };
     session::runtime()?.block_on(async {
         let service = Coordination::connect(dir, Some(0))?;
-        let result = work(&service.space_unchecked(ETCD_SPACE)).await;
+        let result = work(&service.space_unchecked(name)).await;
         service.close().await;
         result
     })
@@ -50,20 +56,21 @@ fn with_space(dir: &Path, work: impl AsyncFnOnce(&Space) -> Result<()>) -> Resul
 
 /// `None` if there is no such space. The unit's settings may name another.
 async fn options(space: &Space, dir: &Path) -> Result<Option<SpaceOptions>> {
+    let name = space.name();
     let options = match space.info().await {
         Err(Error::Refused(Refusal::NoSpace(_))) => return Ok(None),
         Err(Error::SpaceKey { .. }) => bail!(
-            "this folder's key does not open the space {ETCD_SPACE}; see \"After a restore\" in \
+            "this folder's key does not open the space {name}; see \"After a restore\" in \
              docs/encryption.md"
         ),
         info => info?.options,
     };
     // etcd and a front end must never both take writes.
-    if options.add == Who::NOBODY && options.take == Who::NOBODY {
+    if [Who::NOBODY, Who::only([0])].contains(&options.add) && options.take == Who::NOBODY {
         return Err(bad_input(format!(
-            "nobody may write to the space {ETCD_SPACE}, as during a take-over or after the way \
+            "nobody may write to the space {name}, as during a take-over or after the way \
              back; if no etcd serves its data, first open it with `difato space change \
-             {ETCD_SPACE} --dir {} --client 0 --users 0`",
+             {name} --dir {} --client 0 --users 0`",
             quote_path(dir)
         )));
     }

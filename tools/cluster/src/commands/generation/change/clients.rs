@@ -2,7 +2,9 @@
 //! (G9, A11).
 
 use anyhow::Result;
+use cluster_folder::Folder;
 use cluster_folder::machines::Machines;
+use cluster_folder::plan_file::PlanFile;
 use shared_registers::cluster::Paths;
 
 use super::say;
@@ -17,7 +19,7 @@ pub(super) fn question(args: &ChangeArgs) -> Result<String> {
         return Ok(String::new());
     }
     Ok(format!(
-        "\nThen these client machines get the restored cluster, and their front ends restart: \
+        "\nThen these client machines get the restored cluster, and their front ends serve it: \
          {}.\nWith yes, you confirm that {RESTORE_CONDITIONS}.",
         machines::names(&listed)
     ))
@@ -38,4 +40,12 @@ pub(super) fn reach(args: &ChangeArgs) -> Result<()> {
     let visit =
         Visit { restart: Some(Start::IfEnabled), restore_is_confirmed: true, ..Visit::default() };
     visit.make(&args.dir, |_| true)?.check("the servers are restored, but the restore")
+}
+
+/// A restore that has failed on one server may serve all the same.
+pub(super) fn name_waiting(args: &ChangeArgs, file: &PlanFile) {
+    let serves = Folder::open(&args.dir).is_ok_and(|it| it.cluster.id() == file.new.id());
+    if args.backup.is_some() && serves {
+        machines::after_restore(&args.dir).iter().for_each(|text| say(text));
+    }
 }
