@@ -72,7 +72,8 @@ after_the_switch_a_second_run_only_finishes() {
     signal_at 'pausing' STOP "$take_over $machines"
     break_unit etcd2 difato-etcd
     as_root operator systemctl kill --signal CONT move
-    move_ends_with 'the space has the data'
+    move_ends_with 'the switch is recorded'
+    expect serving operator 'cat c/machines.toml'
     mend etcd2 difato-etcd
     expect 'the front ends serve' operator "command $take_over $machines"
     served_by difato-etcd etcd
@@ -111,6 +112,14 @@ a_slow_answer_is_no_silence() {
     served_by difato-etcd etcd
 }
 
+a_space_that_was_made_anew_is_not_opened() {
+    signal_at 'copying the space' KILL "$hand_back"
+    expect '' operator 'difato space delete etcd --dir c --client 0
+        difato space create etcd --dir c --client 0 --users none'
+    expect_failure "has lost etcd's data" operator "$take_over $machines"
+    expect_failure "has lost etcd's data" operator "$hand_back"
+}
+
 interruptions() {
     local check
     operator 'cp -a c early'
@@ -123,4 +132,5 @@ interruptions() {
         say "${check//_/ }"
         while_writing "$check"
     done
+    a_space_that_was_made_anew_is_not_opened
 }

@@ -32,10 +32,10 @@ use std::panic::resume_unwind;
 use std::path::Path;
 use std::thread;
 
-use anyhow::{Context, Error, Result, bail};
+use anyhow::{Context, Error, Result, anyhow, bail};
 use cluster_folder::Folder;
 use cluster_folder::machines::Machines;
-use cluster_tools::error::{Exit, bad_input};
+use cluster_tools::error::{BadInput, Exit, bad_input};
 use cluster_tools::{operator_folder, output};
 use coordination_client::Coordination;
 use serde_json::json;
@@ -82,7 +82,8 @@ fn dispatch(target: &Target, space: &str, command: &Command) -> Result<()> {
         true => find_machines(&dir, space)?,
         false => checks::machines(named)?,
     };
-    let options = Options { direction, machines, package, yes, json: target.json };
+    let quota_raised = matches!(command, Command::HandBack(it) if it.quota_raised);
+    let options = Options { direction, quota_raised, machines, package, yes, json: target.json };
     let runtime = Runtime::new().context("cannot start the runtime")?;
     let cluster = connect(runtime.handle(), &dir, space)?;
     let result = carry_out(&options, &cluster);
@@ -182,6 +183,10 @@ fn carry_out(options: &Options, cluster: &Destination) -> Result<()> {
 fn explain(failure: Failure, direction: Direction, serves: bool) -> Error {
     let (phase, why) = match (failure, direction) {
         (Failure::Refused(why), _) => return why,
+        (Failure::Unread(why), _) if why.is::<BadInput>() => return why,
+        (Failure::Unread(why), _) => {
+            return anyhow!("{why:#}; if an earlier run was cut off, writes may still be paused");
+        }
         (Failure::Undone(why), Direction::TakeOver) => {
             return Exit::with(1, format!("{why:#}; the take-over was undone, and etcd serves"));
         }
@@ -195,7 +200,7 @@ fn explain(failure: Failure, direction: Direction, serves: bool) -> Error {
     let state = match (phase.map(is_in_space), serves) {
         (None, _) => "writes may still be paused",
         (Some(true), true) => "the front ends serve, but steps are left",
-        (Some(true), false) => "the space has the data, but not all front ends may serve",
+        (Some(true), false) => "the switch is recorded, but not all front ends may serve",
         (Some(false), true) => "etcd serves, but steps are left",
         (Some(false), false) => "etcd has the data, but may not take writes yet",
     };

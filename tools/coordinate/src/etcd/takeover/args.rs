@@ -51,6 +51,9 @@ pub(crate) struct HandBackArgs {
     /// The machines that were taken over [default: found through the folder's client machines].
     #[arg(long, value_name = "A,B,C", num_args = 1..)]
     pub(super) machines: Vec<String>,
+    /// Confirm that you have raised etcd's quota, which was too low for the data.
+    #[arg(long)]
+    pub(super) quota_raised: bool,
     /// Carry out the plan without asking.
     #[arg(long)]
     pub(super) yes: bool,

@@ -30,7 +30,7 @@ use serde_json::Value;
 use self::configuration::Sections;
 use self::manifest::Manifest;
 use self::programs::{kubectl, processes_named, retry, run};
-pub(crate) use self::renewal::renew_certificates;
+pub(crate) use self::renewal::{end_of, renew_certificates};
 use super::member::process::is_same_file;
 use super::member::system;
 use super::types::{STATE_DIR, unrecognised};
@@ -54,7 +54,7 @@ pub(crate) struct Pod {
     etcd_seconds: Option<u64>,
     /// For how long the API server's liveness probe bears a silent etcd.
     api_server_seconds: Option<u64>,
-    has_mirror: bool,
+    pub(crate) has_mirror: bool,
     sections: Option<Sections>,
 }
 

@@ -11,6 +11,7 @@
 //! | `certificates` | keeps copies of the files for TLS that the front end can read |
 //! | `tool`, `folders` | restore a snapshot beside the old data |
 //! | `initial_check` | keeps starting members from waiting for each other |
+//! | `placement` | checks that the unit starts etcd on that data |
 //! | `system` | runs programs, and changes files durably |
 
 mod certificates;
@@ -18,6 +19,7 @@ mod effective;
 mod folders;
 mod front_end;
 mod initial_check;
+mod placement;
 pub(super) mod process;
 pub(super) mod system;
 #[cfg(test)]
@@ -53,6 +55,8 @@ pub(crate) struct Installed {
     was_enabled: bool,
     /// The services that start after etcd, and so after the front end.
     later_units: Vec<String>,
+    /// What the unit's settings say about etcd's folders and addresses.
+    placement: Vec<String>,
 }
 
 /// Describes the running member, or refuses it. Changes nothing.
@@ -74,7 +78,10 @@ pub(crate) fn inspect() -> Result<Found> {
         }
         None => Starter::Unit(unit::recognise(&process, &mut installed, &mut warnings)?),
     };
-    Tool::for_running(&process, &starter)?;
+    if let Starter::Unit(name) = &starter {
+        installed.placement = placement::of(name, &settings)?;
+    }
+    Tool::for_running(&process, &starter, installed.owner)?;
     folders::check_layout(&settings)?;
     warnings.extend(variables::check(&settings)?);
     front_end::check_unused()?;
@@ -93,7 +100,7 @@ pub(crate) fn inspect() -> Result<Found> {
 /// Does all that can be done while etcd serves. The front end stays stopped and disabled.
 pub(crate) fn prepare(found: &Found, front_end: &FrontEnd) -> Result<()> {
     if let Starter::StaticPod(_) = found.starter {
-        Tool::for_running(&Process::find()?, &found.starter)?.keep()?;
+        Tool::for_running(&Process::find()?, &found.starter, found.installed.owner)?.keep()?;
     }
     front_end::set_up(found, front_end)
 }
@@ -130,7 +137,10 @@ pub(crate) fn stop_front_end(_: &Found) -> Result<()> {
 /// Checks that a snapshot of this size can be restored and served. Changes nothing.
 pub(crate) fn check_way_back(found: &Found, bytes: u64) -> Result<()> {
     match &found.starter {
-        Starter::Unit(name) => unit::check_can_start(name)?,
+        Starter::Unit(name) => {
+            unit::check_can_start(name)?;
+            placement::check_unchanged(name, found)?;
+        }
         Starter::StaticPod(_) => ensure!(
             !found.data_dir.join("member").is_dir(),
             "somebody has put etcd's data back into {}; see docs/moving-from-etcd.md#go-back",
@@ -139,6 +149,7 @@ pub(crate) fn check_way_back(found: &Found, bytes: u64) -> Result<()> {
     }
     Tool::for_stopped(found)?;
     Effective::recorded(found).check_files_exist()?;
+    certificates::check_not_expired(&Effective::recorded(found))?;
     folders::check_room(&found.data_dir, bytes)
 }
 
@@ -163,6 +174,7 @@ pub(crate) fn start_restored(found: &Found, new: &NewEtcd) -> Result<()> {
         Starter::Unit(name) => {
             folders.move_into_place()?;
             unit::start(name, &found.installed)?;
+            placement::check_started(name, found)?;
         }
         Starter::StaticPod(pod) => pod.start_on(&folders.fresh_member(), &new.token)?,
     }

@@ -41,6 +41,7 @@ pub(super) struct Options {
     pub(super) machines: Vec<String>,
     pub(super) package: Option<PathBuf>,
     pub(super) yes: bool,
+    pub(super) quota_raised: bool,
     pub(super) json: bool,
 }
 
@@ -52,6 +53,7 @@ struct Progress {
     rehearsal: Option<data::Rehearsal>,
     copied: Option<data::Copied>,
     prepared: Option<data::Prepared>,
+    exported: Option<data::Exported>,
     paused_at: Option<Instant>,
     pause: Option<Duration>,
     /// Whether the side that has the data takes writes again.
@@ -179,10 +181,16 @@ fn start_etcd(members: &[Member], step: impl Fn(Found) -> Step + Sync) -> Result
 
 /// Runs a step on each machine with a static pod. They take turns, because they share one API.
 fn on_pods(members: &[Member], step: fn(kubeadm::Pod) -> Step) -> Result<()> {
-    members.iter().try_for_each(|member| match &member.found.starter {
+    let results = members.iter().map(|member| match &member.found.starter {
         Starter::StaticPod(pod) => member.link.call(step(pod.clone())),
         Starter::Unit(_) => Ok(()),
-    })
+    });
+    Vec::from_iter(results).into_iter().collect()
+}
+
+/// The members whose machines answer.
+fn reached(members: &[Member]) -> Vec<Member> {
+    members.iter().filter(|member| member.link.is_open()).cloned().collect()
 }
 
 impl<'a> RealWorld<'a> {
@@ -257,18 +265,19 @@ impl<'a> RealWorld<'a> {
             }
             Action::Confirm => {
                 data::confirm(members, cluster, progress.copied.as_ref().expect("it was made"))?;
+                record.copy = cluster.info().map(|info| (info.id, info.entries))?;
             }
             Action::OpenSpace => {
+                cluster.check_has_copy(record)?;
                 cluster.admit(record.rights.clone().context("the record names no clients")?)?;
             }
-            Action::StartFrontEnds => self.start_front_ends(members, record)?,
+            Action::StartFrontEnds => self.start_front_ends(members)?,
             Action::ResumeEtcd => {
                 progress.copied = None;
                 start_etcd(members, Step::ResumeEtcd)?;
             }
             Action::Thaw => {
-                let reached =
-                    Vec::from_iter(members.iter().filter(|it| it.link.is_open()).cloned());
+                let reached = reached(members);
                 ensure!(!reached.is_empty(), "no machine answers");
                 data::thaw(&reached)?;
                 progress.serves = true;
@@ -288,12 +297,7 @@ impl<'a> RealWorld<'a> {
             Action::DiscardRestored => {
                 on_all(members, |it| Step::DiscardRestored(it, new.clone()))?
             }
-            Action::StartRestored => {
-                start_etcd(members, |found| Step::StartRestored(found, new.clone()))?;
-                data::await_etcd(members)?;
-                self.end_pause();
-                on_pods(members, Step::FinishHandBack)?;
-            }
+            Action::StartRestored => self.start_restored(members, &new)?,
             Action::ForgetFrontEnds => self.mark_serving(false)?,
         }
         Ok(())
@@ -341,10 +345,27 @@ impl<'a> RealWorld<'a> {
 
     fn plan_hand_back(&mut self, members: &[Member], record: &mut Record) -> Result<()> {
         let cluster = self.cluster;
+        if record.phase != Phase::Serving {
+            cluster.check_has_copy(record)?;
+        }
         let bytes = cluster.info()?.used_bytes;
         on_all(members, |found| Step::CheckWayBack(found, bytes))?;
-        self.ask(&plan::hand_back(record, &data::measure(members, cluster)?))?;
+        let mut rehearsal = data::measure(members, cluster)?;
+        if !self.options.quota_raised {
+            data::check_quota(members, &rehearsal)?;
+        }
+        let listed = Machines::load(&Paths::new(&cluster.dir))?;
+        let own = self.options.machines.iter().filter_map(|name| listed.find(name));
+        let own = Vec::from_iter(own.map(|machine| machine.client));
+        for other in listed.active().filter(|it| !own.contains(&it.client)) {
+            if other.front_end.is_some() && other.front_end_spaces.contains(&record.space) {
+                let name = &other.name;
+                rehearsal.notes.push(format!("The front end on {name} will no longer serve."));
+            }
+        }
+        self.ask(&plan::hand_back(record, &rehearsal))?;
         let info = cluster.info()?;
+        record.copy = (info.id, info.entries);
         record.returned_space = Some(info.id);
         // The operator may have admitted further clients, which a roll-back must not shut out.
         if !is_closed(&info) {
@@ -388,27 +409,39 @@ impl<'a> RealWorld<'a> {
         on_all(members, |found| Step::Prepare(found, front_end.clone()))
     }
 
-    fn start_front_ends(&mut self, members: &[Member], record: &Record) -> Result<()> {
+    /// A machine that fails must not keep the others from their last steps.
+    fn start_front_ends(&mut self, members: &[Member]) -> Result<()> {
         self.progress.prepared = None;
+        self.progress.exported = None;
         self.progress.copied = None;
         let keeper = data::keep_leases(self.cluster);
-        on_all(members, Step::StartFrontEnd)?;
+        let started = on_all(members, Step::StartFrontEnd).inspect(|()| self.end_pause());
         drop(keeper);
-        self.end_pause();
-        self.mark_serving(true)?;
-        match record.phase {
-            Phase::Switched => on_pods(members, Step::FinishTakeOver),
-            _ => Ok(()),
+        started.and(self.mark_serving(true)).and(on_pods(members, Step::FinishTakeOver))
+    }
+
+    fn start_restored(&mut self, members: &[Member], new: &NewEtcd) -> Result<()> {
+        self.progress.exported = None;
+        let started = start_etcd(members, |found| Step::StartRestored(found, new.clone()));
+        let reached = reached(members);
+        // A machine that answers can be repaired. Only a lost one is passed over.
+        if started.is_err() && (reached.len() == members.len() || reached.is_empty()) {
+            return started;
         }
+        data::await_etcd(&reached)?;
+        self.end_pause();
+        started.and(on_pods(members, Step::FinishHandBack))
     }
 
     fn restore(&mut self, members: &[Member], new: &NewEtcd) -> Result<()> {
         let file = data::export(self.cluster, self.progress.prepared.take().expect("it was made"))?;
+        let file = &*self.progress.exported.insert(file);
         let restore = |member: &Member| {
             let step = Step::Restore(member.found.clone(), new.clone());
             member.link.exchange::<()>(step, &mut file.reader(), &mut io::sink())
         };
-        on_each(members, restore).map(drop)
+        on_each(members, restore)?;
+        data::confirm_export(self.cluster, file)
     }
 
     fn end_pause(&mut self) {

@@ -59,6 +59,8 @@ pub(super) trait World {
 /// How a run has failed.
 #[derive(Debug)]
 pub(super) enum Failure {
+    /// The record could not be read, or is about another move.
+    Unread(Error),
     /// This run has not disturbed whoever serves.
     Refused(Error),
     /// Whoever served before serves again.
@@ -69,10 +71,11 @@ pub(super) enum Failure {
 
 /// Moves the service, or finishes a move.
 pub(super) fn run(world: &mut impl World, direction: Direction) -> Result<(), Failure> {
-    let mut run = Run::begin(world).map_err(Failure::Refused)?;
+    let mut run = Run::begin(world).map_err(Failure::Unread)?;
     if let Err(why) = run.settle() {
         // A front end that cannot start must not bar the way back.
-        if direction == Direction::TakeOver || run.phase() != Phase::Switched {
+        let is_in_space = matches!(run.phase(), Phase::Switched | Phase::Returning);
+        if direction == Direction::TakeOver || !is_in_space {
             return Err(Failure::Unsettled(Some(run.phase()), why));
         }
     }

@@ -56,6 +56,11 @@ pub(super) fn hand_back(record: &Record, data: &Rehearsal) -> Vec<String> {
     lines.extend(members(record));
     lines.push(format!("Each gets {} in a fresh folder, and keeps its old one.", contents(data)));
     lines.push(format!("The space {} keeps a copy, which only client 0 may read.", record.space));
+    for (machine, found) in &record.members {
+        if matches!(&found.starter, Starter::StaticPod(pod) if !pod.has_mirror) {
+            lines.push(format!("warning: first check that {machine} still has etcd's image"));
+        }
+    }
     lines.extend(data.notes.iter().map(|note| format!("note: {note}")));
     lines.extend(about_pause(pause, &data.lease_ttls, data.has_patroni));
     lines

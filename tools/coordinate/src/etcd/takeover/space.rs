@@ -54,18 +54,43 @@ impl Destination {
         }
     }
 
-    /// Fails if the space has keys, unless they are the copy that the way back has left.
+    /// Fails if the space is in use, unless it has the copy that the way back has left.
     pub(super) fn check_free(&self, record: &Record) -> Result<Option<SpaceInfo>> {
         let Some(info) = self.info_if_any()? else { return Ok(None) };
-        if info.entries == 0 || (record.returned_space == Some(info.id) && is_closed(&info)) {
+        let is_left_over = record.returned_space == Some(info.id) && is_closed(&info);
+        if is_left_over || (info.entries == 0 && !self.has_users_or_leases()?) {
             return Ok(Some(info));
         }
         Err(bad_input(format!(
-            "the space {} is not empty; name another with --space, or delete it and its keys with \
-             {}",
+            "the space {} is not empty: it has keys, users or leases; name another with --space, \
+             or delete all that with {}",
             info.name,
             self.delete_command()
         )))
+    }
+
+    fn has_users_or_leases(&self) -> Result<bool> {
+        let ask = async { tokio::try_join!(self.space.policy(), self.space.leases()) };
+        let (policy, leases) = match self.runtime.block_on(ask) {
+            // `reserve` asks again, when client 0 may read.
+            Err(Error::Refused(Refusal::Denied { .. })) => return Ok(false),
+            answers => answers?,
+        };
+        Ok(!leases.is_empty() || policy.is_some_and(|(policy, _)| !policy.is_empty()))
+    }
+
+    /// Fails if the space was made anew, or restored from a time before it got etcd's data.
+    pub(super) fn check_has_copy(&self, record: &Record) -> Result<()> {
+        let (id, keys) = record.copy;
+        let must_have_keys = keys > 0 && record.cluster != super::cluster_id(&self.dir)?;
+        let has_copy = |info: SpaceInfo| info.id == id && (info.entries > 0 || !must_have_keys);
+        ensure!(
+            self.info_if_any()?.is_some_and(has_copy),
+            "the space {} has lost etcd's data; restore a backup that has it, or see \
+             docs/moving-from-etcd.md#if-something-is-lost-for-good",
+            record.space
+        );
+        Ok(())
     }
 
     fn delete_command(&self) -> String {

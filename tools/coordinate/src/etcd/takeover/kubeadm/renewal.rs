@@ -89,7 +89,7 @@ fn local_configuration(api_server: &Manifest) -> Result<NamedTempFile> {
 }
 
 /// When the file's first certificate ends, since 1970.
-fn end_of(path: &Path) -> Result<Duration> {
+pub(crate) fn end_of(path: &Path) -> Result<Duration> {
     let text = read_text(path)?;
     let body = text.split("-----").skip_while(|part| *part != "BEGIN CERTIFICATE").nth(1);
     let body: String = body.unwrap_or_default().split_whitespace().collect();

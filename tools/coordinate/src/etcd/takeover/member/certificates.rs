@@ -8,6 +8,7 @@ use std::env;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::thread::sleep;
+use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 use cluster_folder::files::open_regular;
@@ -15,9 +16,10 @@ use cluster_tools::error::bad_input;
 use cluster_tools::output::eprint_nonblocking;
 use zeroize::Zeroizing;
 
-use super::effective::variable;
+use super::effective::{Effective, variable};
 use super::system;
 use crate::etcd::limits::RELOAD_INTERVAL;
+use crate::etcd::takeover::kubeadm::end_of;
 
 /// The flags whose files are copied.
 pub(super) const FLAGS: [&str; 4] = ["cert-file", "key-file", "trusted-ca-file", "client-crl-file"];
@@ -43,6 +45,7 @@ pub(crate) fn copy_certificates() -> Result<()> {
         return Err(bad_input("there is nothing to copy; `difato etcd take-over` sets this up"));
     }
     for (original, copy) in &files {
+        check_out_of_reach(original)?;
         // The copies outlast a restart.
         update(original, copy).or_else(|why| if copy.exists() { Ok(()) } else { Err(why) })?;
     }
@@ -57,6 +60,30 @@ pub(crate) fn copy_certificates() -> Result<()> {
         }
         reported = lines;
     }
+}
+
+/// With a link in its own folder, the front end could have any file of the machine copied.
+fn check_out_of_reach(original: &Path) -> Result<()> {
+    let mut folders = original.ancestors().map(|it| it.canonicalize().unwrap_or(it.into()));
+    if folders.any(|it| it.starts_with("/var/lib/difato-etcd")) {
+        let at = original.display();
+        return Err(bad_input(format!("{at} is in the front end's own folder; move it to /etc")));
+    }
+    Ok(())
+}
+
+/// Nothing has used etcd's certificates for its peers since the take-over.
+pub(super) fn check_not_expired(settings: &Effective) -> Result<()> {
+    for flag in ["cert-file", "peer-cert-file", "peer-client-cert-file"] {
+        let Some(path) = settings.path(flag) else { continue };
+        if end_of(&path)? < SystemTime::UNIX_EPOCH.elapsed()? {
+            let at = path.display();
+            return Err(bad_input(format!(
+                "{at}, which is etcd's --{flag}, has expired; renew it"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Compares the contents, which shows every kind of renewal. The front end judges them.
@@ -75,4 +102,15 @@ fn read(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
     let mut bytes = Zeroizing::new(Vec::with_capacity(size as usize + 1));
     file.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?;
     Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_file_of_the_front_end_is_followed() {
+        assert!(check_out_of_reach(Path::new("/var/lib/difato-etcd/tls/key")).is_err());
+        check_out_of_reach(Path::new("/var/lib/difato-etcd-tls/key")).unwrap();
+    }
 }

@@ -4,20 +4,24 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown, lchown};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use cluster_tools::error::bad_input;
+use nix::fcntl::OFlag;
 use nix::sys::statvfs::{FsFlags, statvfs};
+use nix::unistd::geteuid;
 
 use super::effective::Effective;
-use super::system::{self, parent, run};
+use super::system::{self, Account, command_as, parent, run};
 use super::tool::Tool;
 use crate::etcd::takeover::types::{Found, NewEtcd, unrecognised};
 
 /// etcd reserves two files of 64 MB for its log.
 const LOG_BYTES: u64 = 128 << 20;
+const SNAPSHOT: &str = "snapshot.db";
 
 /// The folder of etcd's log, unless it is the usual one within `member`.
 fn separate_log(settings: &Effective) -> Option<PathBuf> {
@@ -65,14 +69,14 @@ pub(super) fn check_room(data_dir: &Path, snapshot_bytes: u64) -> Result<()> {
 pub(super) struct Folders<'a> {
     found: &'a Found,
     new: &'a NewEtcd,
-    /// Root's folder in the data directory, with the snapshot and the fresh data.
+    /// The folder in the data directory, with the snapshot and the fresh data.
     work: PathBuf,
     log: Option<SeparateLog>,
 }
 
 struct SeparateLog {
     live: PathBuf,
-    /// Root's folder beside it, with the fresh one.
+    /// The folder beside it, with the fresh one.
     work: PathBuf,
 }
 
@@ -102,26 +106,22 @@ impl<'a> Folders<'a> {
 
     pub(super) fn restore(&self, tool: &Tool, snapshot: &mut dyn Read) -> Result<()> {
         self.discard()?;
-        for folder in self.work_folders() {
-            let made = DirBuilder::new().mode(0o700).create(folder);
-            made.with_context(|| format!("cannot make {}", folder.display()))?;
-        }
-        let file = self.work.join("snapshot.db");
+        let work = WorkFolder::create(&self.work)?;
+        let log = self.log.as_ref().map(|log| WorkFolder::create(&log.work)).transpose()?;
+        let owner = self.found.installed.owner;
+        let file = work.pinned.join(SNAPSHOT);
         let copied = File::create_new(&file).and_then(|mut to| io::copy(snapshot, &mut to));
-        copied.with_context(|| format!("cannot write {}", file.display()))?;
-        let mut restore = tool.restore(&file);
-        restore.args(self.membership()?).arg("--data-dir").arg(parent(&self.fresh_member()));
-        if let Some(log) = &self.log {
-            restore.arg("--wal-dir").arg(log.work.join("wal"));
+        copied.with_context(|| format!("cannot write to {}", self.work.display()))?;
+        lchown(&file, Some(owner.0), Some(owner.1))?;
+        let place = work.open_to(tool.account)?;
+        let mut restore = tool.restore(&place.join(SNAPSHOT));
+        restore.args(self.membership()?).arg("--data-dir").arg(place.join("data"));
+        if let Some(log) = &log {
+            restore.arg("--wal-dir").arg(log.open_to(tool.account)?.join("wal"));
         }
         run(&mut restore)?;
         system::remove(&file)?;
-        for folder in self.work_folders() {
-            hand_over(folder, self.found.installed.owner)
-                .with_context(|| format!("cannot give {} to etcd's user", folder.display()))?;
-            system::sync(parent(folder))?;
-        }
-        Ok(())
+        log.iter().chain([&work]).try_for_each(|folder| folder.finish(tool.account, owner))
     }
 
     /// The flags that make this machine one member of the new cluster.
@@ -167,6 +167,46 @@ impl<'a> Folders<'a> {
     }
 }
 
+/// A new folder whose parent may belong to etcd's user, who could put a link in its place.
+struct WorkFolder<'a> {
+    path: &'a Path,
+    open: File,
+    /// The path for root. It leads to the open folder, whatever becomes of its name.
+    pinned: PathBuf,
+}
+
+impl WorkFolder<'_> {
+    fn create(path: &Path) -> Result<WorkFolder<'_>> {
+        let cannot = || format!("cannot make {}", path.display());
+        DirBuilder::new().mode(0o700).create(path).with_context(cannot)?;
+        let flags = (OFlag::O_NOFOLLOW | OFlag::O_DIRECTORY).bits();
+        let open =
+            File::options().read(true).custom_flags(flags).open(path).with_context(cannot)?;
+        let pinned = PathBuf::from(format!("/proc/{}/fd/{}", std::process::id(), open.as_raw_fd()));
+        let is_own = open.metadata()?.uid() == geteuid().as_raw();
+        ensure!(is_own && pinned.read_dir()?.next().is_none(), "{} was replaced", path.display());
+        Ok(WorkFolder { path, open, pinned })
+    }
+
+    /// Lets a program of this account, or else of root, write here. Returns the path for it.
+    fn open_to(&self, account: Option<Account>) -> Result<&Path> {
+        let Some((user, group)) = account else { return Ok(&self.pinned) };
+        fchown(&self.open, Some(user), Some(group))?;
+        Ok(self.path)
+    }
+
+    /// Syncs what that program has written. Root's files go to the `owner`.
+    fn finish(&self, account: Option<Account>, owner: Account) -> Result<()> {
+        if account.is_some() {
+            run(command_as("find", account).arg(self.path).args(["-exec", "sync", "{}", "+"]))?;
+        } else {
+            hand_over(&self.pinned, owner)
+                .with_context(|| format!("cannot give {} to etcd's user", self.path.display()))?;
+        }
+        system::sync(parent(self.path))
+    }
+}
+
 fn with_ending(path: &Path, ending: &str) -> PathBuf {
     format!("{}.{ending}", path.display()).into()
 }
@@ -182,4 +222,20 @@ fn hand_over(folder: &Path, (user, group): (u32, u32)) -> Result<()> {
         }
     }
     system::sync(folder)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn root_follows_no_link_that_replaces_its_folder() {
+        let dir = tempfile::tempdir().unwrap();
+        let [path, moved] = ["work", "moved"].map(|name| dir.path().join(name));
+        let work = WorkFolder::create(&path).unwrap();
+        fs::rename(&path, &moved).unwrap();
+        std::os::unix::fs::symlink(dir.path(), &path).unwrap();
+        run(system::command("touch").arg(work.open_to(None).unwrap().join("file"))).unwrap();
+        assert!(moved.join("file").exists() && !path.join("file").exists());
+    }
 }

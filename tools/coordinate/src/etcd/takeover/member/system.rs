@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -27,6 +28,17 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new("timeout");
     command.arg("--kill-after=5").arg(MAX_SECONDS.to_string()).arg(program);
     command.env_clear().env("PATH", PATH).current_dir("/").stdin(Stdio::null());
+    command
+}
+
+/// A user and a group.
+pub(super) type Account = (u32, u32);
+
+pub(super) fn command_as(program: impl AsRef<OsStr>, account: Option<Account>) -> Command {
+    let mut command = command(program);
+    if let Some((user, group)) = account {
+        command.uid(user).gid(group);
+    }
     command
 }
 

@@ -78,6 +78,9 @@ fn obstacle(process: &Process, name: &str, unit: &Properties) -> Option<String> 
     {
         return Some(format!("{name} has {setting}=yes"));
     }
+    if !unit.get("IPAddressDeny").is_empty() {
+        return Some(format!("{name} has IPAddressDeny=, which would not guard a front end"));
+    }
     if let Some(folder) = unit.get("RuntimeDirectory").split_whitespace().find(|it| has_files(it)) {
         return Some(format!("stopping {name} would delete the files in /run/{folder}"));
     }

@@ -1,0 +1,105 @@
+//! Makes sure that a unit starts etcd on the restored data. With another data directory, etcd
+//! would begin an empty store, and take writes.
+
+use std::fs;
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail, ensure};
+use cluster_tools::error::bad_input;
+
+use super::effective::Effective;
+use super::process::{Process, is_same_file};
+use super::system::systemctl;
+use super::unit;
+use crate::etcd::takeover::types::Found;
+
+/// The settings that say where etcd has its data, and where it is reached.
+const SETTINGS: [&str; 7] = [
+    "name",
+    "data-dir",
+    "wal-dir",
+    "config-file",
+    "workingdirectory",
+    "listen-client-urls",
+    "listen-peer-urls",
+];
+/// How long etcd may take from the start of its unit until it opens its database.
+const START_PATIENCE: Duration = Duration::from_secs(90);
+const START_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Each mention of those settings in the unit, its files of variables, and etcd's own file.
+pub(super) fn of(unit: &str, settings: &Effective) -> Result<Vec<String>> {
+    let mut all = mentions(&systemctl(&["cat", "--", unit])?);
+    let listed = systemctl(&["show", "--value", "--property=EnvironmentFiles", "--", unit])?;
+    let files = listed.lines().filter_map(|line| Some(line.rsplit_once(" (")?.0));
+    for file in files.chain(settings.get("config-file")) {
+        all.extend(mentions(&String::from_utf8_lossy(&fs::read(file).unwrap_or_default())));
+    }
+    all.sort();
+    all.dedup();
+    Ok(all)
+}
+
+fn mentions(text: &str) -> Vec<String> {
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with(['#', ';']));
+    let words = lines.flat_map(|line| line.split([' ', '\t', '=', '"', '\'', '\\']));
+    let words = Vec::from_iter(words.filter(|word| !matches!(*word, "" | ":")));
+    let mention = |pair: &[&str]| {
+        let name = pair[0].trim_start_matches("ETCD_").trim_matches(['-', ':']);
+        let name = name.to_ascii_lowercase().replace('_', "-");
+        SETTINGS.contains(&name.as_str()).then(|| format!("{name}={}", pair[1]))
+    };
+    words.windows(2).filter_map(mention).collect()
+}
+
+pub(super) fn check_unchanged(unit: &str, found: &Found) -> Result<()> {
+    let before = &found.installed.placement;
+    let now = of(unit, &Effective::recorded(found))?;
+    let lost = before.iter().filter(|it| !now.contains(it)).map(|it| format!("had {it}"));
+    let new = now.iter().filter(|it| !before.contains(it)).map(|it| format!("now have {it}"));
+    let changes = Vec::from_iter(lost.chain(new)).join(", and ");
+    if changes.is_empty() {
+        return Ok(());
+    }
+    Err(bad_input(format!("the settings of {unit} {changes}; set them as at the take-over")))
+}
+
+/// A script can hide a change from [`check_unchanged`]. This stops an etcd that opens other data.
+pub(super) fn check_started(name: &str, found: &Found) -> Result<()> {
+    let start = Instant::now();
+    let database = Path::new("member/snap/db");
+    loop {
+        let files = Process::find().ok().and_then(|etcd| fs::read_dir(etcd.entry("fd")).ok());
+        let mut files = files.into_iter().flatten().flatten().map(|entry| entry.path());
+        let open = files.find(|file| file.read_link().is_ok_and(|it| it.ends_with(database)));
+        match open {
+            Some(file) if is_same_file(&file, &found.data_dir.join(database)) => return Ok(()),
+            Some(file) if file.exists() => {
+                unit::stop(name, &found.installed)?;
+                let at = found.data_dir.display();
+                bail!("{name} was stopped, because its data directory is no longer {at}");
+            }
+            _ => sleep(START_INTERVAL),
+        }
+        ensure!(start.elapsed() < START_PATIENCE, "etcd does not start; see the log of {name}");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_setting_is_found_in_each_form_and_others_may_change() {
+        for text in [
+            "ExecStart=etcd --data-dir \\\n  /a --quota-backend-bytes=1",
+            "#ETCD_DATA_DIR=/b\r\nETCD_DATA_DIR=\"/a\"\r\n",
+            "Environment=ETCD_DATA_DIR=/a",
+            "\"data-dir\": '/a'",
+        ] {
+            assert_eq!(mentions(text), ["data-dir=/a"], "{text}");
+        }
+    }
+}
