@@ -13,7 +13,7 @@ const UNIT_PERCENT: u64 = 90;
 /// The files that a virtual machine boots with.
 const MACHINE_DISK: u64 = 128 << 20;
 /// The last good backup stays while the next one is made.
-const BACKUPS: u64 = 2;
+pub const BACKUPS: u64 = 2;
 /// Higher capacities count as this one, so that nothing overflows.
 const HIGHEST: u64 = 1 << 50;
 

@@ -239,7 +239,7 @@ tests:
           - exp_labels: {severity: critical, instance: b, file: trusted-ca-file}
             exp_annotations:
               summary: A certificate of b ends within a day, or has ended.
-              description: Renew it in --trusted-ca-file, or new connections will fail.
+              description: Renew it in --trusted-ca-file, or remove it if nothing uses it.
       - {alertname: DifatoCertificateExpires, eval_time: 6m, exp_alerts: *ending}
       - {alertname: DifatoCertificateExpiresSoon, eval_time: 9m, exp_alerts: []}
       - {alertname: DifatoCertificateExpires, eval_time: 9m, exp_alerts: []}

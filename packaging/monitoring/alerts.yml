@@ -269,7 +269,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A certificate of {{ $labels.instance }} ends within a day, or has ended.
-          description: Renew it in --{{ $labels.file }}, or new connections will fail.
+          description: Renew it in --{{ $labels.file }}, or remove it if nothing uses it.
 
       - alert: DifatoBackupIsOld
         expr: difato_cluster_backup_age_seconds > 26 * 3600

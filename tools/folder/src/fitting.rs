@@ -55,15 +55,22 @@ pub fn is_due(paths: &Paths) -> bool {
     marker(paths).exists()
 }
 
+/// The lowest size that a host has named since the last fit.
+pub fn held_by_hosts(paths: &Paths) -> Held {
+    let text = read_text(&marker(paths)).unwrap_or_default();
+    text.trim().parse().map_or(Held::ANY, Held::at_most)
+}
+
 /// In a folder that is read-only, the next command compares again.
 pub fn mark_done(paths: &Paths) {
     let _ = steps::remove(&marker(paths));
 }
 
 impl LockedFolder {
-    /// See [`is_due`].
-    pub fn mark_unfitted(&self) -> Result<()> {
-        folder::write(&self.paths, &marker(&self.paths), &[])
+    /// See [`is_due`] and [`held_by_hosts`].
+    pub fn mark_unfitted(&self, at_most: Option<u64>) -> Result<()> {
+        let lowest = held_by_hosts(&self.paths).by_memory.min(at_most.unwrap_or(u64::MAX));
+        folder::write(&self.paths, &marker(&self.paths), lowest.to_string().as_bytes())
     }
 
     /// See [`held_by_plan`].

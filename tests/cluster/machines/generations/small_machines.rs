@@ -176,3 +176,24 @@ fn a_trial_fits_a_small_disk_and_an_install_prints_the_line_to_type() {
     fleet.run(&format!("{} --dir c", warning.split('`').nth(1).unwrap()));
     assert!(settings(&fleet)["capacity_bytes"].as_u64().unwrap() < 512 << 20);
 }
+
+#[test]
+fn the_size_of_a_small_host_is_kept_until_the_servers_run() {
+    let fleet = Fleet::new();
+    fleet.init("--machines $M0,$M1,$M2");
+    let early = fleet.try_run("difato cluster fit --dir c --at-most 128MiB --timeout 0.1");
+    assert_eq!(early.code, Some(1), "{early}");
+    fleet.install(3);
+    assert_eq!(capacity_mib(&fleet), 128);
+}
+
+#[test]
+fn the_operator_can_choose_the_first_capacity() {
+    let fleet = Fleet::new();
+    fleet.init("--machines $M0,$M1,$M2");
+    edit_offer(&fleet, 1, "s/: [0-9]*/: 600/");
+    fleet.change("");
+    assert_eq!(settings(&fleet)["capacity_bytes"], 96 << 20);
+    fleet.run("difato settings --dir c --client 0 --capacity 96MiB");
+    assert!(fleet.run("difato cluster fit --dir c --at-most 64MiB").contains("stays at 96MiB"));
+}

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use clap::Args;
+use cluster_folder::Folder;
 use cluster_folder::fitting::Held;
 use cluster_folder::shell::quote_path;
 use tokio::time::sleep;
@@ -34,6 +35,10 @@ pub struct FitArgs {
 pub fn run(args: &FitArgs) -> Result<()> {
     let operator = Operator::load_or_derive(&args.dir)?;
     let hosts = args.at_most.map_or(Held::ANY, Held::at_most);
+    if args.at_most.is_some() {
+        // If the servers do not run yet, a later command applies it. The folder may be read-only.
+        let _ = Folder::lock(&args.dir)?.mark_unfitted(args.at_most);
+    }
     let began = Instant::now();
     session::runtime()?.block_on(async {
         loop {

@@ -37,7 +37,7 @@ pub async fn set(service: &Coordination, dir: &Path, capacity: u64) -> Result<()
         };
         notes.map_err(bad_input)?.iter().for_each(|note| output::eprint(note));
     }
-    service.set_capacity(capacity).await?;
+    service.set_capacity(fit::as_chosen(capacity, fit::first_settings(dir).as_ref())).await?;
     Ok(())
 }
 

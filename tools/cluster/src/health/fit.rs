@@ -8,7 +8,8 @@ use std::path::Path;
 use cluster_folder::cluster_text::ClusterText;
 use coordination::first_settings::FirstSettings;
 use coordination::limits::{MAX_CAPACITY, MIN_CAPACITY};
-use guest_replica::sizing::{Needs, guest_needs};
+use guard::limits::GUEST_PERCENT;
+use guest_replica::sizing::{BACKUPS, Needs, backup_bytes, guest_needs};
 use protocol::messages::Status;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::crypto::ClusterId;
@@ -38,6 +39,15 @@ pub(crate) fn is_automatic(capacity: u64, first: Option<&FirstSettings>) -> bool
         || first.is_some_and(|it| it.automatic && it.capacity == capacity)
 }
 
+/// The operator's choice, moved by two bytes if it would pass for automatic.
+pub(crate) fn as_chosen(capacity: u64, first: Option<&FirstSettings>) -> u64 {
+    match is_automatic(capacity, first) {
+        true if capacity > MIN_CAPACITY => capacity - 2,
+        true => capacity + 2,
+        false => capacity,
+    }
+}
+
 /// The first settings of the cluster in `dir`, if they are known.
 pub(crate) fn first_settings(dir: &Path) -> Option<FirstSettings> {
     ClusterText::load(&Paths::new(dir)).ok()?.first_settings().ok()?
@@ -58,11 +68,15 @@ pub(crate) fn or_lower(holds: u64, capacity: u64) -> String {
     }
 }
 
-fn needs(status: &Status, capacity: u64) -> Needs {
+fn cluster_of(status: &Status) -> Cluster {
     // Of a cluster's settings, only the ring counts.
     let mut cluster = Cluster::new(ClusterId([0; 32]), 0, 1, coordination::NAME, Vec::new());
     cluster.limits.ring_bytes = status.rings.first().map_or(0, |ring| ring.1.min(MAX_CAPACITY));
-    guest_needs(capacity, &cluster)
+    cluster
+}
+
+fn needs(status: &Status, capacity: u64) -> Needs {
+    guest_needs(capacity, &cluster_of(status))
 }
 
 /// What a guest has too little of for this capacity, and what helps, as the end of a sentence.
@@ -87,6 +101,16 @@ fn lacks(status: &Status, capacity: u64) -> Option<String> {
 pub(crate) fn held_by(status: &Status) -> Option<u64> {
     status.memory_capacity_bytes().filter(|bytes| *bytes > 0)?;
     Some(largest(|capacity| lacks(status, capacity).is_none()))
+}
+
+/// The same, if its host keeps room for backups. A guard offers a share of the free space.
+pub(crate) fn held_beside_backups(status: &Status) -> Option<u64> {
+    let offer = status.disk_offer_bytes().filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
+    let fits = |capacity| {
+        let backups = BACKUPS * backup_bytes(capacity, &cluster_of(status));
+        needs(status, capacity).disk + backups / 100 * GUEST_PERCENT <= offer
+    };
+    Some(held_by(status)?.min(largest(fits)))
 }
 
 /// The same, whatever its disk.

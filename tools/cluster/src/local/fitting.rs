@@ -50,6 +50,8 @@ struct Machines<'a> {
     first: Option<FirstSettings>,
     /// Only a trial's capacity rises again, because only there the room of all hosts is known.
     is_trial: bool,
+    /// The guests' disks count only at a set-up. Later, backups and other files come and go.
+    are_new: bool,
 }
 
 impl Machines<'_> {
@@ -60,7 +62,11 @@ impl Machines<'_> {
         };
         self.hosts.min(Held {
             by_memory: of_guests(fit::held_in_memory),
-            by_memory_and_disk: of_guests(fit::held_by),
+            by_memory_and_disk: of_guests(if self.are_new {
+                fit::held_beside_backups
+            } else {
+                fit::held_in_memory
+            }),
         })
     }
 
@@ -101,6 +107,10 @@ impl Machines<'_> {
             now = service.level().await?.unwrap_or(now);
         }
         let why = match capacity <= self.held().by_memory {
+            true if capacity < old.capacity && !self.is_trial => &format!(
+                "to fit the machines; on larger ones, {} raises it again",
+                fit::command(&mebibytes(old.capacity))
+            ),
             true => "to fit the machines",
             false => "the least for its data; the machines are still too small, so enlarge them",
         };
@@ -129,7 +139,8 @@ pub(crate) async fn fit_to(
     let trial = Room::of_trial(&paths, cluster).map(|room| room.held(cluster, is_vm));
     let machines = Machines {
         reports,
-        hosts: hosts.min(trial.unwrap_or(Held::ANY)),
+        hosts: hosts.min(trial.unwrap_or(Held::ANY)).min(fitting::held_by_hosts(&paths)),
+        are_new: fitting::is_due(&paths),
         first: fit::first_settings(dir),
         is_trial: trial.is_some(),
     };
@@ -202,7 +213,7 @@ mod tests {
         let first = Some(FirstSettings::new(FIRST, true));
         let now =
             Level { level: 3, capacity_bytes: capacity, footprint_bytes: data, data_bytes: data };
-        let new = Machines { reports, hosts, first, is_trial: true }.choose(now)?;
+        let new = Machines { reports, hosts, first, is_trial: true, are_new: true }.choose(now)?;
         assert!(fit::is_automatic(new, None) && now.check(new).is_ok());
         Some(new.div_ceil(MIB))
     }
@@ -228,6 +239,25 @@ mod tests {
         assert_eq!(choose(&large, small, 1024 * MIB, 0), None);
         assert_eq!(choose(&large, Held::ANY, 1024 * MIB, 0), None);
         assert_eq!(choose(&large, Held::ANY, 1024 * MIB - 1, 0), Some(2048));
+    }
+
+    #[test]
+    fn u11_the_disks_of_guests_count_only_at_a_set_up_and_with_room_for_backups() {
+        let sizes = [
+            ("memory_capacity_bytes", 8192),
+            ("disk_limit_bytes", 4096),
+            ("disk_offer_bytes", 4096),
+        ];
+        let reports = [(); 3].map(|()| Ok(reporting(&sizes.map(|(name, mib)| (name, mib * MIB)))));
+        assert_eq!(choose(&reports, Held::ANY, FIRST, 0), Some(720));
+        let later = Machines {
+            reports: &reports,
+            hosts: Held::ANY,
+            first: None,
+            is_trial: false,
+            are_new: false,
+        };
+        assert!(later.held().by_memory_and_disk > FIRST);
     }
 
     #[test]

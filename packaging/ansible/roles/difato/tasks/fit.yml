@@ -1,17 +1,11 @@
 ---
-# A new machine that is too small has said what it holds. A run for only some servers may leave a
-# new cluster waiting for the others, which is no failure.
+# A run for only some servers may leave a new cluster waiting for the others, which is no failure.
 - name: Fit the capacity, unless the operator chose one
   vars:
     difato_has_all: "{{ groups['difato'] | default([]) is subset(ansible_play_batch) }}"
-    difato_held: >-
-      {{ ansible_play_hosts | map('extract', hostvars)
-         | map(attribute='difato_install.stderr', default='') | join(' ')
-         | regex_findall('--at-most ([0-9]+)MiB') | map('int') | list }}
   ansible.builtin.command:
     argv: >-
       {{ ['difato', 'cluster', 'fit', '--dir', difato_dir]
-         + (['--at-most', (difato_held | min) ~ 'MiB'] if difato_held else [])
          + ['--timeout', (difato_wait_seconds if difato_has_all | bool else 10) ~ 's'] }}
   delegate_to: localhost
   become: false

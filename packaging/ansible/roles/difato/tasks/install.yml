@@ -37,3 +37,14 @@
   ansible.builtin.debug:
     msg: "{{ difato_install.stderr_lines }}"
   when: difato_install.stderr | default('') | length > 0
+
+# The command fails while the cluster has not started, but the folder keeps the size until then.
+- name: Note what a small machine holds
+  ansible.builtin.command:
+    argv: [difato, cluster, fit, --dir, "{{ difato_dir }}", --at-most, "{{ item }}", --timeout, 1s]
+  loop: "{{ difato_install.stderr | default('') | regex_findall('--at-most ([0-9]+MiB)') }}"
+  delegate_to: localhost
+  become: false
+  throttle: 1
+  changed_when: true
+  failed_when: false

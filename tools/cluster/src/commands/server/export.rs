@@ -12,9 +12,12 @@ pub(super) fn run(args: &ExportArgs) -> Result<()> {
     let folder = Folder::lock(&args.dir)?;
     let (id, _) = folder.cluster.server(args.id)?;
     let is_first = folder.export_server(id, output::for_bundle("sudo difato server install")?)?;
-    if folder.cluster.application == coordination::NAME && Folder::is_operators(&folder.paths) {
+    if is_first
+        && folder.cluster.application == coordination::NAME
+        && Folder::is_operators(&folder.paths)
+    {
         // The folder may be read-only, and the bundle is good all the same.
-        let _ = folder.mark_unfitted();
+        let _ = folder.mark_unfitted(None);
     }
     output::eprint(&note(&folder.cluster, id, is_first));
     Ok(())

@@ -71,7 +71,7 @@ fn check_capacity(paths: &Paths, room: Room) -> Result<()> {
     if let Some(lower) = room.lower(first.capacity, of).filter(|_| first.automatic) {
         // The Ansible role reads the size from this line.
         output::eprint(&format!(
-            "this machine has {room}; once all servers run, fit the capacity to it with `difato \
+            "this machine has {room}; fit the capacity to it with `difato \
              cluster fit --at-most {}` on the operator's machine",
             mebibytes(lower)
         ));
