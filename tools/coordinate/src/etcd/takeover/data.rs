@@ -2,7 +2,7 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `steps`, `last_state` | the work on a member's machine, while it runs and once it has stopped |
+//! | `steps`, `last_state` | the work on a member's machine, while it runs and afterwards |
 //! | `calls`, `login` | the operator's side of those steps |
 //! | `space` | closes, empties and sizes the space, and keeps its leases |
 //! | `inward` | from etcd into the space, with the rehearsal and the comparison |
@@ -80,7 +80,7 @@ fn interruptible<T>(to: &Destination, work: impl Future<Output = Result<T>>) -> 
 
 fn no_room(why: impl Display) -> Error {
     anyhow!(
-        "cannot keep the snapshot in {}: {why}; set TMPDIR to a folder with room for twice the data",
+        "cannot keep the snapshot in {}: {why}; set TMPDIR to one with room for twice the data",
         std::env::temp_dir().display()
     )
 }
