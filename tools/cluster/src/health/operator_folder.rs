@@ -98,13 +98,18 @@ pub(crate) fn name_keys(names: &[String]) -> Option<&'static str> {
 
 fn outdated_file(folder: &Folder) -> Option<Warning> {
     folder.saved_keys_are_outdated().then(|| Warning {
-        what: "the saved keys are outdated, because clients, servers or the keys of spaces have changed".to_owned(),
-        advice: format!("fetch that file, and update it with `{}`", save_keys_command(folder.paths.dir())),
+        what: "the saved keys are outdated, because clients, servers, the keys of spaces or \
+               backups.toml have changed"
+            .to_owned(),
+        advice: format!(
+            "fetch that file, and update it with `{}`",
+            save_keys_command(folder.paths.dir())
+        ),
     })
 }
 
 /// Says on stderr if the saved keys of the folder in `dir` are outdated.
-pub(crate) fn remind(dir: &Path) {
+pub fn remind(dir: &Path) {
     if let Some(warning) = Folder::open(dir).ok().as_ref().and_then(outdated_file) {
         output::eprint(&warning.to_string());
     }
