@@ -111,6 +111,7 @@ a_restore_reaches_machines() {
     operator 'rm -r c'
     new_machines "${servers[@]}"
     expect 'With yes, you confirm that the old servers' page 'Restore a backup'
+    [[ $said == *'ships no backups until it has credentials'* ]]
     expect 'require_auth = true' as_root web cat /var/lib/difato-etcd/etcd-users.toml
     front_ends_serve apple
     expect hello operator 'ssh app difato get greeting'
@@ -158,10 +159,9 @@ a_backup_is_older_than_the_spaces_key() {
     say "a backup from before the space's new key"
     expect 'under key 3-' operator "$encrypt"
     for name in "${servers[@]}"; do as_root "$name" systemctl --quiet disable --now difato-server; done
-    expect_failure 'the restore has missed app' operator \
+    expect 'under key 4-' operator \
         'difato cluster change --dir c --keys cluster.keys --backup monday.backup --yes --confirm-restore'
-    said=${said#*The change is done}
-    run_printed 'space encrypt etcd\|client update'
+    [[ $said != *--from* && $said != *outdated* ]]
     front_ends_serve apple
 }
 

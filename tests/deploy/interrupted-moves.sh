@@ -37,7 +37,7 @@ a_used_space_and_a_no_change_nothing() {
     expect '' operator 'difato put --dir c --space etcd mine 1'
     expect_failure 'is not empty' operator "$login $take_over $machines"
     expect '' operator 'difato delete --dir c --space etcd mine'
-    expect_failure 'nothing was changed' operator \
+    expect_failure 'nothing was moved' operator \
         "$login script -qec '$take_over $machines' /dev/null <<<n"
 }
 

@@ -224,7 +224,8 @@ impl Shared {
             }
             let peer = Peer {
                 is_secure: tls.is_some(),
-                address,
+                // A listener on `[::]` sees a caller with IPv4 as `::ffff:10.0.0.5`.
+                address: SocketAddr::new(address.ip().to_canonical(), address.port()),
                 monitoring_only,
                 is_spare: place.is_spare,
                 lines: Lines::default(),

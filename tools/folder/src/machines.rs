@@ -47,6 +47,9 @@ pub enum FrontEnd {
     /// It has its keys, but etcd has its place. No command starts it.
     Held,
     Serving,
+    /// A take-over or the way back has taken its rights. It gets no files, no restart and no
+    /// rights, until the operator sets it up again.
+    Excluded,
 }
 
 /// The list, in the order in which commands reach the machines.

@@ -30,6 +30,12 @@ const RESTART: &str = concat!(
     r#"--identifier difato _UID="$(id -u $u)") || :; "#,
     r#"echo "the unit $u does not start: ${said:-see its journal}" >&2; exit 1"#,
 );
+/// Prints, as JSON, the addresses that the running front end has logged.
+const ADDRESSES: &str = concat!(
+    r#"id=$(systemctl show --value --property InvocationID difato-etcd); journalctl --sync; "#,
+    r#"journalctl --quiet --output cat _SYSTEMD_INVOCATION_ID="$id" | "#,
+    r#"sed -n 's/^serving the etcd API .* as client [0-9]* on \(.*\)/"\1"/p' | head -n 1"#,
+);
 /// A machine that hangs must not hold up the others for longer.
 const STEP_SECONDS: &str = "60";
 /// The exit code of `timeout`.
@@ -106,6 +112,13 @@ pub(super) fn restart_front_end(machine: &str, start: Start) -> Result<bool> {
         Start::Enable => "enable",
     };
     ssh::converse(machine, &["sh", "-ec", RESTART, "sh", start], Stdio::null(), read_answer)
+}
+
+/// Where the front end listens, if its journal tells.
+pub(crate) fn front_end_addresses(machine: &str) -> Option<String> {
+    let words = ["timeout", STEP_SECONDS, "sh", "-ec", ADDRESSES];
+    let addresses: String = ssh::converse(machine, &words, Stdio::null(), read_answer).ok()?;
+    Some(addresses.replace(char::is_control, " "))
 }
 
 /// Runs `difato client receive` there.

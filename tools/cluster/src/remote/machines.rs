@@ -38,6 +38,8 @@ pub(crate) struct Visit<'a> {
     pub(crate) skips_files: bool,
     pub(crate) restart: Option<Start>,
     pub(crate) restore_is_confirmed: bool,
+    /// It prints no progress, because another visit follows.
+    pub(crate) is_quiet: bool,
 }
 
 /// Why a machine was missed.
@@ -74,6 +76,11 @@ pub fn bring_key(dir: &Path, space: &str) -> Result<Missed> {
     Visit::default().make(dir, |machine| gets_key(machine, space))
 }
 
+/// The same without progress, before a switch.
+pub fn bring_key_quietly(dir: &Path, space: &str) -> Result<Missed> {
+    Visit { is_quiet: true, ..Visit::default() }.make(dir, |machine| gets_key(machine, space))
+}
+
 /// Tells the machines that do not get the key of a space that it is encrypted (S2).
 pub fn block_space(dir: &Path, space: &str) -> Result<Missed> {
     Visit::default().make(dir, |machine| !gets_key(machine, space))
@@ -86,7 +93,8 @@ fn gets_key(machine: &Machine, space: &str) -> bool {
 /// Who gets keys on a machine, and of which spaces. `None` stands for all.
 pub(crate) fn accounts(machine: &Machine) -> impl Iterator<Item = (Account, Option<&[String]>)> {
     let spaces = Some(&machine.front_end_spaces[..]);
-    let front_end = machine.front_end.map(|_| (Account::FrontEnd, spaces));
+    let front_end = machine.front_end.filter(|it| *it != FrontEnd::Excluded);
+    let front_end = front_end.map(|_| (Account::FrontEnd, spaces));
     front_end.into_iter().chain(machine.user.then_some((Account::User, machine.spaces.as_deref())))
 }
 
@@ -128,6 +136,7 @@ impl Visit<'_> {
             };
             has_broken_one |= matches!(visited, Err(Miss::Broken(_)));
             match visited {
+                Ok(_) if self.is_quiet => {}
                 Ok(remarks) => output::eprint(&format!(
                     "{} (client {}) is up to date{remarks}",
                     machine.name, machine.client
@@ -181,6 +190,9 @@ impl Visit<'_> {
                 break;
             }
         }
+        if machine.front_end == Some(FrontEnd::Excluded) {
+            results.push(Ok("; its front end is shut out of its space, and was left alone"));
+        }
         results.into_iter().collect()
     }
 
@@ -233,11 +245,16 @@ fn bundle(dir: &Path, client: u32, spaces: Option<&[String]>) -> Result<Zeroizin
 impl Missed {
     /// Names each machine with its cause. `None` if all were reached.
     pub fn causes(&self) -> Option<String> {
-        let cause = |(name, miss): &(String, Miss)| match miss {
-            Miss::Unconfirmed => format!("{name} (it has not followed the last restore)"),
-            Miss::Broken(why) | Miss::Other(why) => format!("{name} ({why:#})"),
+        let cause = |(_, miss): &(String, Miss)| match miss {
+            Miss::Unconfirmed => "it has not followed the last restore".to_owned(),
+            Miss::Broken(why) | Miss::Other(why) => format!("{why:#}"),
         };
-        let all = Vec::from_iter(self.machines.iter().map(cause));
+        let groups = self.machines.chunk_by(|one, next| cause(one) == cause(next));
+        let all = Vec::from_iter(groups.map(|group| {
+            let names = Vec::from_iter(group.iter().map(|(name, _)| name.as_str())).join(", ");
+            let each = if group.len() > 1 { "for each, " } else { "" };
+            format!("{names} ({each}{})", cause(&group[0]))
+        }));
         (!all.is_empty()).then(|| all.join(", "))
     }
 

@@ -145,6 +145,11 @@ fn connect(runtime: &Handle, dir: &Path, space: &str) -> Result<Destination> {
         let interrupt = interrupt.clone();
         runtime.spawn(async move {
             while signals.recv().await.is_some() {
+                // Without the password, no roll-back could call etcd either.
+                if data::leave_prompt() {
+                    output::eprint("interrupted; if writes are paused, run this command again");
+                    std::process::exit(super::import::INTERRUPTED.into());
+                }
                 interrupt.send_replace(true);
                 output::eprint("interrupted; wait until etcd or the front ends serve");
             }

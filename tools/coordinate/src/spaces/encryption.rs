@@ -95,7 +95,7 @@ pub(super) fn tell_of_new_key(dir: &Path, file: &Path) {
     if machines::are_listed(dir).unwrap_or(false) {
         return output::eprint(&format!(
             "no backup has this space's new key; {keep}, and export any client again that this \
-             folder does not list"
+             folder does not list; once the space has this key, make a fresh backup"
         ));
     }
     output::eprint(&format!(

@@ -68,8 +68,7 @@ impl NewKey {
             if is_final && !only_prepares {
                 let spaces = self.space.coordination().spaces().await?;
                 let entries = spaces.iter().find(|it| it.name == name).map_or(0, |it| it.entries);
-                self.remind();
-                return self.finish(switched.id, entries).await;
+                return self.finish(switched.id, entries, true).await;
             }
             from = Some(Source::Key(switched.id));
         }
@@ -103,17 +102,13 @@ impl NewKey {
         if !is_final {
             return Err(WITHDRAWN_LATE.into());
         }
-        if was_prepared && !machines::are_listed(dir)? {
-            self.remind();
-        } else {
-            tell_of_new_key(dir, &key_file::path(&self.paths, name));
-        }
-        self.finish(new.id, converted.entries as u64).await
+        self.finish(new.id, converted.entries as u64, was_prepared).await
     }
 
     /// The programs of a machine without the next key would fail at the switch.
     async fn bring_next_key(&self, force: bool) -> Result<()> {
-        let missed = visit(machines::bring_key, self.paths.dir(), self.space.name()).await?;
+        let missed =
+            visit(machines::bring_key_quietly, self.paths.dir(), self.space.name()).await?;
         let Some(causes) = missed.causes().filter(|_| !force) else { return Ok(()) };
         let advice =
             if missed.awaits_confirmation() { missed.advice() } else { "correct that".to_owned() };
@@ -124,8 +119,14 @@ impl NewKey {
     }
 
     /// With the key as their present one, even idle machines never go back to the old one.
-    async fn finish(&self, id: KeyId, entries: u64) -> Result<()> {
-        let missed = spread_key(self.paths.dir(), self.space.name()).await;
+    async fn finish(&self, id: KeyId, entries: u64, was_prepared: bool) -> Result<()> {
+        let dir = self.paths.dir();
+        let missed = spread_key(dir, self.space.name()).await;
+        if was_prepared && !machines::are_listed(dir).unwrap_or(false) {
+            self.remind();
+        } else {
+            tell_of_new_key(dir, &key_file::path(&self.paths, self.space.name()));
+        }
         self.report(id, entries)?;
         missed?.check("the space has switched, but its new key")
     }

@@ -18,7 +18,7 @@ pub struct ClosedSpaces {
     /// The folder lacks the key that these have in the backup.
     pub without_key: Vec<String>,
     /// The folder has that key only as a spare, and no client goes back to it (S9).
-    with_earlier_key: Vec<(String, KeyId)>,
+    pub with_earlier_key: Vec<(String, KeyId)>,
 }
 
 impl ClosedSpaces {

@@ -90,9 +90,12 @@ pub(super) fn warn(
             && fit::is_automatic(capacity, file.first_settings().as_ref())
         {
             let [old, new] = [capacity, lower].map(mebibytes);
+            let held = room.held(&file.new, is_vm);
+            let short =
+                if held.by_memory_and_disk < held.by_memory { "disk space" } else { "memory" };
             output::eprint(&format!(
                 "{name} has {room}, so the capacity of {old} may fall to {new}, and old history \
-                 may go; if the data needs more, enlarge the machine first"
+                 may go; if the data needs more, first give the machine more {short}"
             ));
             continue;
         }

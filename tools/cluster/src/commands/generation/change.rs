@@ -4,11 +4,13 @@
 //! that plan, and each step skips what is done.
 
 mod clients;
+mod earlier_keys;
 mod switching;
 
 use anyhow::{Context, Result, anyhow};
 use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path};
+use cluster_folder::daily::settings::BackupSettings;
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::saved_keys::SavedKeys;
 use cluster_folder::shell::quote_path;
@@ -41,8 +43,15 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
         lost_folder::open(&args.dir, saved.as_ref(), backup.as_deref(), args.older_clients)?;
     admin.check_owner()?;
     let servers = args.machines.as_deref().map(|words| servers(&admin, words)).transpose()?;
-    let closed = restoring::closed_spaces(&admin, backup.as_ref())?;
-    closed.lines().for_each(say);
+    let mut closed = restoring::closed_spaces(&admin, backup.as_ref())?;
+    let mut to_encrypt = Vec::new();
+    if clients::follow_restore(args)? {
+        to_encrypt.append(&mut closed.with_earlier_key);
+    }
+    for (space, _) in &to_encrypt {
+        say(&format!("The space {space} has an earlier key in the backup, and gets a new one."));
+    }
+    closed.describe(&args.dir).lines().for_each(say);
     let file = match unfinished(&admin, servers.as_deref(), args)? {
         Some(file) => file,
         None => {
@@ -60,6 +69,10 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
             way_out(args, saved.as_ref())
         )
     })?;
+    if planned.is_some() {
+        to_encrypt = earlier_keys::replace(&args.dir, to_encrypt);
+    }
+    closed.with_earlier_key.extend(to_encrypt);
     let folder = Folder::lock(&args.dir)?;
     lost_folder::update_saved_keys(&folder, saved.as_ref());
     drop(folder);
@@ -67,9 +80,23 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
     let reached = clients::reach(args);
     Folder::lock(&args.dir)?.remove_plan()?;
     say(&format!("The change is done. {}", sealing::next_steps(&args.dir, &file)));
-    closed.lines().for_each(say);
+    closed.describe(&args.dir).lines().for_each(say);
+    remind_of_shipping(&admin.paths, &file);
     operator_folder::remind(&args.dir);
     reached
+}
+
+/// Neither a backup nor the saved keys have the credentials of the command that ships.
+fn remind_of_shipping(paths: &Paths, file: &PlanFile) {
+    let settings = BackupSettings::load(paths).ok().flatten();
+    let ships = settings.is_some_and(|it| it.daily && !it.ship.is_empty());
+    if ships && file.new.servers.iter().any(|server| !file.stays(server)) {
+        say(&format!(
+            "A new machine ships no backups until it has credentials in /var/lib/difato-ship.\n\
+             Add them as in docs/backups.md, and check them with `{}`.",
+            remote::daily_backups::command(paths.dir())
+        ));
+    }
 }
 
 /// What to do if the plan has become impossible.
@@ -212,7 +239,10 @@ fn carry_out(
     for server in &file.new.servers {
         remote::server::finish(server).with_context(|| ssh::name(server))?;
     }
-    say("All servers serve, and have erased their old keys.");
+    say(match file.plan().origin {
+        Origin::Nothing => "All servers serve.",
+        _ => "All servers serve, and have erased their old keys.",
+    });
     if backup.is_some() {
         Folder::lock(admin.paths.dir())?.begin_backups()?;
     }

@@ -40,7 +40,7 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let admin =
         lost_folder::open(&args.dir, saved.as_ref(), backup.as_deref(), args.older_clients)?;
     Folder::become_owner(&args.dir)?;
-    let closed = restoring::closed_spaces(&admin, backup.as_ref())?;
+    let closed = restoring::closed_spaces(&admin, backup.as_ref())?.describe(admin.paths.dir());
     sealing::check_replaceable(&admin, backup.is_some())?;
     let file = make(&admin, &offers, backup.as_ref(), args.older_clients)?;
     let description = restored + &closed + &describe(&file, &admin, &offers);

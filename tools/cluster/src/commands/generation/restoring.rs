@@ -28,14 +28,14 @@ pub(super) fn load(
     LoadedBackup::new(backup)
 }
 
-/// Lines that name the backup's spaces that the folder has no key for. Nothing is changed.
-pub(super) fn closed_spaces(admin: &Admin, backup: Option<&LoadedBackup>) -> Result<String> {
-    let Some(backup) = backup else { return Ok(String::new()) };
+/// The backup's spaces that the folder has no key for. Nothing is changed.
+pub(super) fn closed_spaces(admin: &Admin, backup: Option<&LoadedBackup>) -> Result<ClosedSpaces> {
+    let Some(backup) = backup else { return Ok(ClosedSpaces::default()) };
     let dir = admin.paths.dir();
     if first_id(&backup.settings().cluster()?) != first_id(&admin.cluster) {
         return Err(bad_input(format!("the backup is of another cluster than {}", dir.display())));
     }
-    Ok(ClosedSpaces::find(&admin.paths, &backup.facts.encrypted)?.describe(dir))
+    ClosedSpaces::find(&admin.paths, &backup.facts.encrypted)
 }
 
 /// Blocks those spaces. Call it only when the plan has passed all checks, and is confirmed.

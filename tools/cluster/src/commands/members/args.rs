@@ -227,6 +227,9 @@ impl ChosenArgs {
 fn ids(text: &str) -> Result<BTreeSet<u32>, String> {
     match who(text) {
         Ok(Who::Only(ids)) if !ids.is_empty() => Ok(ids),
-        _ => Err(format!("expected client ids below {MAX_CLIENTS}, such as 7 or 1,4-6")),
+        _ => Err(format!(
+            "expected client ids below {MAX_CLIENTS}, such as 7 or 1,4-6; `difato client list` \
+             shows the id of each machine"
+        )),
     }
 }

@@ -49,7 +49,11 @@ pub(super) fn run(args: &SetupArgs) -> Result<()> {
     if started.is_err() {
         return both(told, started);
     }
-    let front_end = if args.etcd { " Its unit difato-etcd serves the etcd API." } else { "" };
+    let front_end = match args.etcd.then(|| client::front_end_addresses(&machine.name)) {
+        Some(Some(at)) => format!(" Its unit difato-etcd serves the etcd API on {at}."),
+        Some(None) => " Its unit difato-etcd serves the etcd API.".to_owned(),
+        None => String::new(),
+    };
     output::print(&format!("{} is set up as client {}.{front_end}", machine.name, machine.client))?;
     told
 }
@@ -93,7 +97,9 @@ pub fn prepare_front_end(
 ) -> Result<u32> {
     let folder = open(dir)?;
     let mut wanted = listed_or_new(&folder, &parse_name(machine).map_err(bad_input)?)?;
-    wanted.front_end.get_or_insert(FrontEnd::Held);
+    if wanted.front_end != Some(FrontEnd::Serving) {
+        wanted.front_end = Some(FrontEnd::Held);
+    }
     wanted.front_end_spaces = vec![space.to_owned()];
     let machine = enrol(&folder, wanted, package)?;
     tell_servers(&folder, &machine)?;

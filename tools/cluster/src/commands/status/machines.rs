@@ -16,6 +16,7 @@ pub(super) fn describe(dir: &Path) -> Option<String> {
     };
     let name = |Machine { name, client, front_end, .. }: &Machine| match front_end {
         Some(FrontEnd::Serving) => format!("{name} (client {client}, front end)"),
+        Some(FrontEnd::Excluded) => format!("{name} (client {client}, front end shut out)"),
         _ => format!("{name} (client {client})"),
     };
     let shown = Vec::from_iter(machines.active().take(SHOWN).map(name)).join(", ");

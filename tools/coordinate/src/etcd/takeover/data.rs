@@ -29,6 +29,7 @@ use etcd_snapshot::Digest;
 
 pub(crate) use self::calls::{await_etcd, freeze, status, thaw};
 pub(crate) use self::inward::{Copied, confirm, copy, rehearse};
+pub(crate) use self::login::leave_prompt;
 pub(crate) use self::outward::{
     Exported, Prepared, check_quota, confirm_export, export, measure, prepare_export,
 };

@@ -6,8 +6,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail, ensure};
-use cluster_folder::machines::Machines;
-use cluster_folder::shell::quote;
+use cluster_folder::Folder;
+use cluster_folder::machines::{self, Machine, Machines};
+use cluster_folder::shell::{quote, quote_path};
 use cluster_tools::error::bad_input;
 use cluster_tools::members::setup;
 use cluster_tools::output;
@@ -249,8 +250,10 @@ impl<'a> RealWorld<'a> {
             Action::Plan(Direction::TakeOver) => self.plan_take_over(record)?,
             Action::Plan(Direction::HandBack) => self.plan_hand_back(members, record)?,
             Action::ReserveSpace => {
-                cluster.reserve(record)?;
-                data::fit_space(rehearsal(), cluster)?;
+                let reserved = cluster.reserve(record);
+                if let Err(why) = reserved.and_then(|()| data::fit_space(rehearsal(), cluster)) {
+                    return cluster.release(record).and(Err(why));
+                }
             }
             Action::PrepareFrontEnds => self.prepare_front_ends(members, record)?,
             Action::Freeze => {
@@ -271,7 +274,9 @@ impl<'a> RealWorld<'a> {
                 cluster.check_has_copy(record)?;
                 cluster.admit(record.rights.clone().context("the record names no clients")?)?;
             }
-            Action::StartFrontEnds => self.start_front_ends(members)?,
+            Action::StartFrontEnds => {
+                self.start_front_ends(members).and(self.exclude_others(record))?
+            }
             Action::ResumeEtcd => {
                 progress.copied = None;
                 start_etcd(members, Step::ResumeEtcd)?;
@@ -283,7 +288,13 @@ impl<'a> RealWorld<'a> {
                 progress.serves = true;
             }
             Action::DiscardCopy | Action::ForgetFrontEnds if !progress.is_ours => {}
-            Action::DiscardCopy => cluster.discard_copy()?,
+            Action::DiscardCopy => {
+                cluster.discard_copy()?;
+                // A run that has to finish the undoing would refuse a space that is in use.
+                if progress.serves && reached(members).len() == members.len() {
+                    cluster.release(record)?;
+                }
+            }
             Action::PrepareWayBack => {
                 on_pods(members, Step::PreparePod)?;
                 progress.prepared = Some(data::prepare_export(cluster)?);
@@ -298,7 +309,7 @@ impl<'a> RealWorld<'a> {
                 on_all(members, |it| Step::DiscardRestored(it, new.clone()))?
             }
             Action::StartRestored => self.start_restored(members, &new)?,
-            Action::ForgetFrontEnds => self.mark_serving(false)?,
+            Action::ForgetFrontEnds => self.mark_serving(false).and(self.exclude_others(record))?,
         }
         Ok(())
     }
@@ -332,6 +343,14 @@ impl<'a> RealWorld<'a> {
         self.say(&format!("rehearsing with a snapshot of etcd {}", status.version));
         let mut rehearsal = data::rehearse(&members, cluster)?;
         rehearsal.notes.extend(troubles);
+        for Machine { name, .. } in self.other_front_ends(record)? {
+            rehearsal.notes.push(format!(
+                "The front end on {name} will no longer serve this space. To admit it afterwards, \
+                 run `difato client setup --dir {} {} --etcd`.",
+                quote_path(&cluster.dir),
+                quote(&name)
+            ));
+        }
         self.ask(&plan::take_over(record, &rehearsal, outdated)?)?;
         self.progress.rehearsal = Some(rehearsal);
         let mut pairs = self.inspect()?.into_iter().zip(&record.members);
@@ -354,14 +373,8 @@ impl<'a> RealWorld<'a> {
         if !self.options.quota_raised {
             data::check_quota(members, &rehearsal)?;
         }
-        let listed = Machines::load(&Paths::new(&cluster.dir))?;
-        let own = self.options.machines.iter().filter_map(|name| listed.find(name));
-        let own = Vec::from_iter(own.map(|machine| machine.client));
-        for other in listed.active().filter(|it| !own.contains(&it.client)) {
-            if other.front_end.is_some() && other.front_end_spaces.contains(&record.space) {
-                let name = &other.name;
-                rehearsal.notes.push(format!("The front end on {name} will no longer serve."));
-            }
+        for Machine { name, .. } in self.other_front_ends(record)? {
+            rehearsal.notes.push(format!("The front end on {name} will no longer serve."));
         }
         self.ask(&plan::hand_back(record, &rehearsal))?;
         let info = cluster.info()?;
@@ -382,7 +395,7 @@ impl<'a> RealWorld<'a> {
             return Ok(());
         }
         if !io::stdin().is_terminal() {
-            return Err(bad_input("nothing was changed; give --yes to carry out this plan"));
+            return Err(bad_input("nothing was moved; give --yes to carry out this plan"));
         }
         self.say("Carry out this plan? [y/N]");
         let line = self.cluster.runtime.spawn_blocking(|| io::stdin().lines().next()?.ok());
@@ -393,7 +406,7 @@ impl<'a> RealWorld<'a> {
             }
         });
         if !["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
-            bail!("nothing was changed");
+            bail!("nothing was moved");
         }
         Ok(())
     }
@@ -449,6 +462,33 @@ impl<'a> RealWorld<'a> {
         if let Some(start) = self.progress.paused_at.take() {
             self.progress.pause = Some(start.elapsed());
         }
+    }
+
+    /// The listed front ends of the space that are not on etcd's machines.
+    fn other_front_ends(&self, record: &Record) -> Result<Vec<Machine>> {
+        let listed = Machines::load(&Paths::new(&self.cluster.dir))?;
+        let others = listed.active().filter(|it| {
+            it.front_end == Some(machines::FrontEnd::Serving)
+                && it.front_end_spaces.contains(&record.space)
+                && !self.options.machines.iter().any(|own| own.eq_ignore_ascii_case(&it.name))
+        });
+        Ok(others.cloned().collect())
+    }
+
+    /// Notes who has lost the space in a move, so that no restore or upgrade starts them.
+    fn exclude_others(&self, record: &Record) -> Result<()> {
+        if !matches!(record.phase, Phase::Switched | Phase::Returned) {
+            return Ok(());
+        }
+        let folder = Folder::lock(&self.cluster.dir)?;
+        for mut other in self.other_front_ends(record)? {
+            // One with the keys of several spaces may serve another of them.
+            if other.front_end_spaces.len() == 1 {
+                other.front_end = Some(machines::FrontEnd::Excluded);
+                folder.list_machine(&other)?;
+            }
+        }
+        Ok(())
     }
 
     fn mark_serving(&self, serves: bool) -> Result<()> {

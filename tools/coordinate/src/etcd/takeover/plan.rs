@@ -88,7 +88,8 @@ pub(super) fn counted(count: u64, noun: &str) -> String {
 
 fn about_pause(pause: Duration, lease_ttls: &[u64], has_patroni: bool) -> Vec<String> {
     let seconds = pause.as_secs_f64().ceil() as u64;
-    let mut lines = vec![format!("Writes are expected to pause for about {seconds} s.")];
+    let mut lines =
+        vec![format!("Writes are expected to pause for about {seconds} s, or longer under load.")];
     // etcd's clients renew a lease when a third of its time has passed.
     let short = lease_ttls.iter().filter(|ttl| **ttl - **ttl / 3 <= seconds);
     if let Some(shortest) = short.clone().min() {
@@ -117,7 +118,10 @@ mod tests {
     #[test]
     fn the_plan_warns_of_short_leases_and_above_5_s_of_patroni() {
         let text = |ms, ttls: &[u64]| about_pause(Duration::from_millis(ms), ttls, true).concat();
-        assert_eq!(text(5000, &[30]), "Writes are expected to pause for about 5 s.");
+        assert_eq!(
+            text(5000, &[30]),
+            "Writes are expected to pause for about 5 s, or longer under load."
+        );
         assert!(text(5001, &[]).contains("patronictl pause"));
         assert!(text(4000, &[6, 2, 30, u64::MAX]).contains("2 leases, the shortest of 2 s"));
     }

@@ -82,6 +82,8 @@ pub(super) struct Record {
     pub(super) has_auth: bool,
     /// Who uses the space while the front ends serve.
     pub(super) rights: Option<Rights>,
+    /// Who used it before the take-over, and does so again if that is undone.
+    pub(super) earlier_rights: Option<Rights>,
     /// The id of the space that has the data, and its number of keys when it was last seen.
     pub(super) copy: (u64, u64),
     /// The token of the latest way back.

@@ -99,14 +99,19 @@ impl Destination {
     }
 
     /// Closes and empties the space, unless somebody has begun to use it since the plan.
-    pub(super) fn reserve(&self, record: &Record) -> Result<()> {
-        let before = self.check_free(record)?;
+    pub(super) fn reserve(&self, record: &mut Record) -> Result<()> {
+        record.earlier_rights = self.check_free(record)?.map(|info| Rights::of(info.options));
         data::end_writes(self)?;
-        if let Err(why) = self.check_free(record) {
-            before.map_or(Ok(()), |info| self.admit(Rights::of(info.options)))?;
-            return Err(why);
-        }
+        self.check_free(record)?;
         data::empty_space(self)
+    }
+
+    /// Gives back the rights that [`reserve`](Self::reserve) has taken, unless others were set.
+    pub(super) fn release(&self, record: &Record) -> Result<()> {
+        match &record.earlier_rights {
+            Some(rights) if is_closed(&self.info()?) => self.admit(rights.clone()),
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn admit(&self, rights: Rights) -> Result<()> {

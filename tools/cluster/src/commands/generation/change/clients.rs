@@ -3,7 +3,7 @@
 
 use anyhow::Result;
 use cluster_folder::Folder;
-use cluster_folder::machines::Machines;
+use cluster_folder::machines::{FrontEnd, Machines};
 use cluster_folder::plan_file::PlanFile;
 use shared_registers::cluster::Paths;
 
@@ -18,11 +18,26 @@ pub(super) fn question(args: &ChangeArgs) -> Result<String> {
     if args.backup.is_none() || args.yes || listed.is_empty() {
         return Ok(String::new());
     }
+    let serving = listed.active().filter(|it| it.front_end == Some(FrontEnd::Serving));
+    let serving = Vec::from_iter(serving.map(|it| it.name.as_str())).join(", ");
+    let front_ends = match serving.is_empty() {
+        true => String::new(),
+        false => format!(
+            "\nThese front ends serve it, and are admitted even if the backup shuts them out: \
+             {serving}."
+        ),
+    };
     Ok(format!(
-        "\nThen these client machines get the restored cluster, and their front ends serve it: \
-         {}.\nWith yes, you confirm that {RESTORE_CONDITIONS}.",
+        "\nThen these client machines get the restored cluster: {}.{front_ends}\n\
+         With yes, you confirm that {RESTORE_CONDITIONS}.",
         machines::names(&listed)
     ))
+}
+
+/// Whether this run takes a restore to listed machines, once its plan is accepted.
+pub(super) fn follow_restore(args: &ChangeArgs) -> Result<bool> {
+    let is_confirmed = !args.yes || args.confirm_restore;
+    Ok(args.backup.is_some() && is_confirmed && machines::are_listed(&args.dir)?)
 }
 
 /// Fails if a machine cannot work, because a confirmed restore has missed it.

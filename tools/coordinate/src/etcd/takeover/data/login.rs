@@ -6,6 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Error, Result};
 use cluster_tools::error::bad_input;
+use nix::sys::termios::{SetArg, Termios, tcgetattr, tcsetattr};
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
@@ -13,6 +14,18 @@ use crate::etcd::reset_root::{ask, password};
 
 /// The operator is asked once for all members.
 pub(super) static GIVEN: Mutex<Option<Login>> = Mutex::new(None);
+
+/// The terminal's earlier settings, while the prompt waits.
+static BEFORE_PROMPT: Mutex<Option<Termios>> = Mutex::new(None);
+
+/// Lets the terminal show its input again. Returns whether the prompt was waiting.
+pub(crate) fn leave_prompt() -> bool {
+    let before = BEFORE_PROMPT.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let Some(before) = before else { return false };
+    // The terminal may be closed.
+    let _ = tcsetattr(io::stdin(), SetArg::TCSANOW, &before);
+    true
+}
 
 #[derive(Clone, Serialize, Deserialize, Zeroize, ZeroizeOnDrop)]
 pub(crate) struct Login {
@@ -51,7 +64,10 @@ impl Login {
                  {name:?}; put that into the variable ETCDCTL_PASSWORD, or use a terminal"
             )));
         }
-        login(name, &Zeroizing::new(ask(&format!("password of etcd's user {name}: "))?))
+        *BEFORE_PROMPT.lock().unwrap_or_else(PoisonError::into_inner) = tcgetattr(io::stdin()).ok();
+        let line = ask(&format!("password of etcd's user {name}: "));
+        leave_prompt();
+        login(name, &Zeroizing::new(line?))
     }
 
     pub(super) fn refusal(&self) -> Error {

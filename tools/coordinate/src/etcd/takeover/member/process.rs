@@ -29,7 +29,7 @@ impl Process {
             return Err(unrecognised(format!("several etcds run here, as the processes {ids}")));
         }
         here.pop().ok_or_else(|| match elsewhere.is_empty() {
-            true => unrecognised("no program with the name etcd runs here"),
+            true => unrecognised("no program with the name etcd runs here, so check --machines"),
             false => unrecognised("etcd runs in a container that has its own network"),
         })
     }
