@@ -3,13 +3,6 @@
 # saved keys, a dead machine, a check, and a restore when everything else is lost.
 # shellcheck disable=SC2154,SC2034 # lib.sh, machines.sh and three-machines share the variables
 
-# Runs the commands in $said that have the words $1, as they are printed: in backticks or on a line.
-run_printed() {
-    local commands said=$said
-    commands=$(tr '`\r' '\n' <<<"$said" | grep -E '^ *(difato|ssh) ' | grep -e "$1")
-    expect '' operator "${commands//MACHINE/app}"
-}
-
 # Runs a command while logins print greetings, and the operator's ssh is set up for a person.
 with_personal_ssh() {
     local name

@@ -133,6 +133,13 @@ begin() {
     expect 'Setting up difato' operator 'sudo apt install -y ./difato.deb'
 }
 
+# Runs the commands in $said that have the words $1, as they are printed: in backticks or on a line.
+run_printed() {
+    local commands said=$said
+    commands=$(tr '`\r' '\n' <<<"$said" | grep -E '^ *(difato|ssh) ' | grep -e "$1")
+    expect '' operator "${commands//MACHINE/app}"
+}
+
 show_logs() {
     local name
     for name in server{0..4} app etcd{0..2} operator; do
