@@ -39,6 +39,7 @@ pub(crate) async fn all_have_switched(
 /// Fails unless the cluster in `dir` orders requests. Returns a clause for each server that is out.
 pub async fn check_ready(dir: &Path) -> Result<Vec<String>> {
     let (reports, orders) = check(&Operator::load(dir)?, STATUS_TIMEOUT).await;
-    orders.map_err(|why| anyhow!("nothing was changed, because the cluster is not ready: {why}"))?;
+    orders
+        .map_err(|why| anyhow!("nothing was changed, because the cluster is not ready: {why}"))?;
     Ok(not_serving(&reports).into_iter().map(|problem| problem.why).collect())
 }
