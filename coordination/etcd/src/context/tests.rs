@@ -40,6 +40,7 @@ fn only_the_listed_places_skip_the_check_of_a_caller() {
         "elections.rs",      // The deletion of a candidate that has given up.
         "front.rs",          // The usage, for monitoring.
         "server.rs",         // The start, the probe, and the wait for the large limits.
+        "server.rs",         // Whether it has users, for the note in its folder.
         "server/routing.rs", // The health checks.
         "watch/hub.rs",      // The follower.
         "watch/scans.rs",    // The scans that watches share.
