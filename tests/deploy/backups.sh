@@ -32,7 +32,8 @@ the_server_cannot_reach_its_backups() {
 }
 
 the_shipper_has_no_root_and_no_keys() {
-    expect '' ship_with 'cat >copy; exec >seen 2>&1; id -nG; grep -E "^(CapBnd|NoNewPrivs)" /proc/self/status
+    expect '' ship_with \
+        'cat >copy; exec >seen 2>&1; id -nG; grep -E "^(CapBnd|NoNewPrivs)" /proc/self/status
         ls /var/lib/difato-server/keys || true; echo spoiled >&0 || echo read-only'
     expect "keys': Permission denied" as_root server0 cat /var/lib/difato-ship/seen
     [[ $said == $'difato-ship\nCapBnd:\t0000000000000000\nNoNewPrivs:\t1\n'*read-only ]]
@@ -48,7 +49,9 @@ a_failed_shipping_is_told() {
             systemctl daemon-reload"
     done
     expect_failure 'has run out of time' ship_with 'sleep infinity'
-    for name in "${servers[@]}"; do as_root "$name" sh -ec "rm -r $drop_in; systemctl daemon-reload"; done
+    for name in "${servers[@]}"; do
+        as_root "$name" sh -ec "rm -r $drop_in; systemctl daemon-reload"
+    done
 }
 
 # Only the timer starts a backup here.
@@ -56,7 +59,8 @@ a_machine_that_was_off_catches_up() {
     as_root server2 sh -ec "systemctl stop difato-server difato-backup; rm $backups_dir/*.backup"
     reboot_machine server2
     await has_backup server2
-    await expect waiting as_root server2 systemctl show --value --property SubState difato-backup.timer
+    await expect waiting as_root server2 systemctl show --value --property SubState \
+        difato-backup.timer
 }
 
 # The backups get a small disk of their own, and the newest one is damaged.

@@ -8,7 +8,8 @@ front_ends=(app web)
 # The flags with which etcdctl logs in.
 login=()
 
-etcdctl_on() { as_root "$1" etcdctl --dial-timeout 30s --command-timeout 30s "${login[@]}" "${@:2}"; }
+etcdctl_on() { as_root "$1" etcdctl --dial-timeout 30s --command-timeout 30s \
+    "${login[@]}" "${@:2}"; }
 front_end_on() { as_root "$1" systemctl show --value --property "$2" difato-etcd; }
 front_end_pids() { front_end_on app MainPID && front_end_on web MainPID; }
 
@@ -30,7 +31,8 @@ without_app() {
 set_up_machines() {
     say "one command for each machine"
     expect_failure 'app lacks difato' operator 'difato client setup --dir c app'
-    with_personal_ssh expect 'app is set up as client 32' operator "$(commands_under "A client's machine" | head -n 1)"
+    with_personal_ssh expect 'app is set up as client 32' operator \
+        "$(commands_under "A client's machine" | head -n 1)"
     [[ $(front_end_on app ActiveState) == inactive ]]
     expect 'I hold the lock' page "A client's machine"
     expect 'as client 32' page 'The etcd API'
@@ -38,11 +40,13 @@ set_up_machines() {
     expect_failure 'lacks its key' as_root app difato get --dir /var/lib/difato-etcd greeting
 
     expect '' operator 'difato space change etcd --dir c --client 0 --users 0,32'
-    expect 'now admits client 33' operator 'difato client setup --dir c 10.0.0.6 --package difato.deb --etcd --spaces default'
+    expect 'now admits client 33' operator \
+        'difato client setup --dir c 10.0.0.6 --package difato.deb --etcd --spaces default'
     run_printed save-keys
     reboot_machine web
     front_ends_serve apple
-    expect 'app (client 32, front end), 10.0.0.6 (client 33, front end)' operator 'difato status --dir c'
+    expect 'app (client 32, front end), 10.0.0.6 (client 33, front end)' operator \
+        'difato status --dir c'
     expect app operator 'difato client list --dir c | grep ^32'
     expect 'its front end has started' page 'Catch a machine up'
 }
@@ -53,16 +57,19 @@ new_keys_reach_machines() {
     before=$(front_end_pids)
     expect 'under key 2-' page 'Encrypt a space, or replace its key'
     expect '' operator 'ssh app difato put greeting hello'
-    without_app expect_failure 'the space is unchanged, because its next key has missed app' operator "$encrypt"
+    without_app expect_failure 'the space is unchanged, because its next key has missed app' \
+        operator "$encrypt"
     front_ends_serve apple
     expect 'under key 2-' operator "$encrypt"
     front_ends_serve apple
-    expect 'app (client 32) is up to date' operator 'difato cluster change --dir c --keys cluster.keys --yes'
+    expect 'app (client 32) is up to date' operator \
+        'difato cluster change --dir c --keys cluster.keys --yes'
     front_ends_serve apple
     [[ $(front_end_pids) == "$before" ]]
 
     say "a rotation names the machine that it has missed"
-    without_app expect_failure 'the new key has missed app' operator 'difato client rotate --dir c --ssh 32-33'
+    without_app expect_failure 'the new key has missed app' operator \
+        'difato client rotate --dir c --ssh 32-33'
     run_printed 'client update\|save-keys'
     front_ends_serve apple
     expect hello operator 'ssh app difato get greeting'
@@ -80,9 +87,11 @@ an_upgrade_reaches_machines() {
     run_printed 'client update'
     for name in "${front_ends[@]}"; do
         expect +later as_root "$name" dpkg-query --show difato
-        [[ $(as_root "$name" readlink "/proc/$(front_end_on "$name" MainPID)/exe") == /usr/bin/difato ]]
+        [[ $(as_root "$name" readlink "/proc/$(front_end_on "$name" MainPID)/exe") == \
+            /usr/bin/difato ]]
     done
-    [[ $(front_end_on web ActiveExitTimestampMonotonic) -gt $(front_end_on app ActiveEnterTimestampMonotonic) ]]
+    [[ $(front_end_on web ActiveExitTimestampMonotonic) -gt \
+        $(front_end_on app ActiveEnterTimestampMonotonic) ]]
     front_ends_serve apple
 }
 
@@ -102,6 +111,7 @@ a_restore_reaches_machines() {
         $admit 0,32; difato backup --dir c --ssh no-users.backup; $admit 0,32-33'
     add_users app
     get_shipped_backup monday.backup
+    expect '' page 'Save the keys'
     expect OK etcdctl_on app put fruit pear
     # No program has called this front end since it has users.
     await as_root web grep enabled_at /var/lib/difato-etcd/etcd-users.toml
@@ -127,7 +137,8 @@ an_earlier_release_is_refused() {
     printf '#!/bin/sh\n[ "$1" = --version ]\n' | install /dev/stdin "$work/earlier/usr/bin/difato"
     dpkg-deb --root-owner-group --build "$work/earlier" "$work/earlier.deb" >/dev/null
     give_operator "$work/earlier.deb" earlier.deb
-    expect_failure 'it keeps its package' operator 'difato client update --dir c --package earlier.deb'
+    expect_failure 'it keeps its package' operator \
+        'difato client update --dir c --package earlier.deb'
     front_ends_serve apple
 }
 
@@ -135,10 +146,13 @@ a_restore_needs_its_own_confirmation() {
     local name before
     say "--yes alone takes a restore to no machine, and no later command does"
     before=$(front_end_pids; as_root app cat /var/lib/difato-etcd/cluster.toml)
-    for name in "${servers[@]}"; do as_root "$name" systemctl --quiet disable --now difato-server; done
+    for name in "${servers[@]}"; do
+        as_root "$name" systemctl --quiet disable --now difato-server
+    done
     expect 'The restore has not reached app, 10.0.0.6' operator \
         'difato cluster change --dir c --keys cluster.keys --backup no-users.backup --yes'
-    expect_failure 'has not followed the last restore' operator 'difato client rotate --dir c --ssh 32'
+    expect_failure 'has not followed the last restore' operator \
+        'difato client rotate --dir c --ssh 32'
     [[ $(front_end_pids; as_root app cat /var/lib/difato-etcd/cluster.toml) == "$before" ]]
 
     say "front ends that had users serve no keys from a backup without users"
@@ -158,7 +172,9 @@ a_backup_is_older_than_the_spaces_key() {
     local name encrypt='difato space encrypt etcd --dir c --client 0'
     say "a backup from before the space's new key"
     expect 'under key 3-' operator "$encrypt"
-    for name in "${servers[@]}"; do as_root "$name" systemctl --quiet disable --now difato-server; done
+    for name in "${servers[@]}"; do
+        as_root "$name" systemctl --quiet disable --now difato-server
+    done
     expect 'under key 4-' operator \
         'difato cluster change --dir c --keys cluster.keys --backup monday.backup --yes --confirm-restore'
     [[ $said != *--from* && $said != *outdated* ]]
@@ -170,7 +186,8 @@ machines_are_left_alone() {
     as_root web systemctl --quiet disable --now difato-etcd
     expect 'switched off, and stays so' operator 'difato client update --dir c 10.0.0.6'
     [[ $(front_end_on web ActiveState) == inactive ]]
-    without_app expect revoked operator 'difato client revoke --dir c --ssh 32; difato client update --dir c'
+    without_app expect revoked operator \
+        'difato client revoke --dir c --ssh 32; difato client update --dir c'
     [[ $said != *missed* ]]
     expect_failure '' operator 'ssh app difato get greeting'
     expect 'as client 34' page 'The etcd API'

@@ -7,7 +7,8 @@ etcd_key=/var/lib/difato-etcd/keys/spaces/etcd.key
 # Leaves the entry `name-in-the-open` behind, written through a front end on server0.
 a_front_end_beside_a_server() {
     say "a front end on a server's machine"
-    expect '' operator "$(commands_under 'Set up a front end by hand' | sed 's/ssh app/ssh 10.0.0.1/')"
+    expect '' operator \
+        "$(commands_under 'Set up a front end by hand' | sed 's/ssh app/ssh 10.0.0.1/')"
     expect OK as_root server0 etcdctl --command-timeout 30s put name-in-the-open value-to-hide
     expect 'key = ' as_root server0 runuser --user difato-etcd -- cat $etcd_key
     expect_failure 'Permission denied' as_root server0 runuser --user difato-server -- cat $etcd_key
