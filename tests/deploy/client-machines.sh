@@ -8,8 +8,9 @@ front_ends=(app web)
 # The flags with which etcdctl logs in.
 login=()
 
-etcdctl_on() { as_root "$1" etcdctl --dial-timeout 30s --command-timeout 30s \
-    "${login[@]}" "${@:2}"; }
+etcdctl_on() {
+    as_root "$1" etcdctl --dial-timeout 30s --command-timeout 30s "${login[@]}" "${@:2}"
+}
 front_end_on() { as_root "$1" systemctl show --value --property "$2" difato-etcd; }
 front_end_pids() { front_end_on app MainPID && front_end_on web MainPID; }
 

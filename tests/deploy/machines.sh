@@ -146,8 +146,7 @@ show_logs() {
         [[ -n ${power[$name]:-} ]] || continue
         echo "--- $name"
         tail -n 5 "$work/$name.log"
-        as_root "$name" journalctl --no-pager --lines 40 --unit 'difato-*' --unit \
-            'old-*' --unit etcd \
-            --unit patroni --unit writers
+        as_root "$name" journalctl --no-pager --lines 40 --unit 'difato-*' --unit 'old-*' \
+            --unit etcd --unit patroni --unit writers
     done >&2 || true
 }
