@@ -93,13 +93,14 @@ is_booted() {
         as_root "$1" /lib/systemd/systemd-networkd-wait-online --timeout 1
 }
 
-boot_of() { as_root "$1" cat /proc/sys/kernel/random/boot_id; }
-has_rebooted() { is_booted "$1" && [[ $(boot_of "$1") != "$2" ]]; }
+# No command may enter the machine while it shuts down. systemd stops all processes for a moment,
+# and nsenter then stops itself for good. So a signal asks for the reboot.
 reboot_machine() {
-    local boot
-    boot=$(boot_of "$1")
-    as_root "$1" systemctl --no-block reboot || true # The reboot may end this command.
-    await has_rebooted "$1" "$boot"
+    local init
+    init=$(init_of "$1")
+    kill -s RTMIN+5 "$init"
+    await test ! -e "/proc/$init"
+    await is_booted "$1"
 }
 
 # Runs the shell commands $1 as the operator, in the home folder. A failure or a time-out ends them.
