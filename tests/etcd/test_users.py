@@ -175,6 +175,17 @@ class Tokens(Accounts):
         self.root.at(self.b).Put(key=b"a")
 
     @only_difato
+    def test_patroni_gets_status_200_for_a_renewal_that_needs_a_login(self):
+        self.start()
+        body = json.dumps({"ID": self.lease()})
+        for login, usual in ({"authorization": "ofEtcd.17"}, 401), ({}, 400):
+            for agent, expected in ("Patroni/3.0.2 Python/3.11.2", 200), ("curl/8", usual):
+                headers = {"User-Agent": agent, **login}
+                url = self.b.url
+                status, text, _ = request(url, "/v3/lease/keepalive", body=body, **headers)
+                self.assertEqual((status, list(json.loads(text))), (expected, ["error"]))
+
+    @only_difato
     def test_use_prolongs_a_token_at_that_front_end_and_streams_outlive_it(self):
         ttl = 3
         self.start()

@@ -45,6 +45,8 @@ pub(crate) struct Call {
     pub(crate) urls: Vec<String>,
     pub(crate) place: Arc<OwnedSemaphorePermit>,
     pub(crate) lines: Lines,
+    /// A stream of one renewal. After most errors in it, Patroni 3 demotes its primary at once.
+    pub(crate) is_patroni_renewal: bool,
 }
 
 pub(crate) enum Answers {
@@ -88,7 +90,11 @@ impl Call {
 
     /// Ends a stream after its first error, or with an error when the front end interrupts it.
     fn stream(&self, answers: Messages<Encoded>) -> Answers {
-        let interrupted = Box::pin(self.front.clone().interrupted(self.deadline.needs_quorum));
+        let interrupted: BoxFuture<'static, Status> = match self.is_patroni_renewal {
+            // A front end that stops still answers it, as it answers a put.
+            true => Box::pin(std::future::pending()),
+            false => Box::pin(self.front.clone().interrupted(self.deadline.needs_quorum)),
+        };
         let mut open = Some((answers, interrupted, self.place.clone()));
         Answers::Stream(Box::pin(stream::poll_fn(move |context| {
             let Some((answers, interrupted, _)) = &mut open else { return Poll::Ready(None) };

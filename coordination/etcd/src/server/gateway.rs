@@ -17,13 +17,14 @@ use tonic::{Code, Status};
 
 use super::admitted::Admitted;
 use crate::encoding::Encoded;
-use crate::errors::{Messages, Result, TOO_LARGE};
+use crate::errors::{INVALID_TOKEN, Messages, NO_USER_NAME, Result, TOO_LARGE};
 use crate::limits::{MAX_JSON_BYTES, REQUEST_TIMEOUT};
 use crate::methods::Answers;
 use crate::refusals::Limit;
 
 pub(super) async fn answer(admitted: Admitted, body: Body) -> Response<Body> {
     let record = admitted.record.clone();
+    let is_patroni_renewal = admitted.call.is_patroni_renewal;
     let requests = requests(body, move |start| record.keep_request(start));
     let mut answers = match admitted.run(requests).await {
         Ok(Answers::Stream(answers)) => answers,
@@ -31,10 +32,18 @@ pub(super) async fn answer(admitted: Admitted, body: Body) -> Response<Body> {
         Ok(Answers::One(Encoded::Long(_, pieces))) => return chunked(StatusCode::OK, pieces),
         Err(error) => return failure(&error),
     };
-    // With status 200, Patroni would take a renewal that timed out for a lease that has ended.
     let first = answers.next().await;
-    let status = if let Some(Err(error)) = &first { http_status(error) } else { StatusCode::OK };
+    // With status 200, Patroni takes an error for the end of its lease, and asks for a new one.
+    // That is wrong after a time-out. But nothing else makes Patroni 3 log in again here (A5).
+    let status = match &first {
+        Some(Err(error)) if !(is_patroni_renewal && needs_login(error)) => http_status(error),
+        _ => StatusCode::OK,
+    };
     chunked(status, stream::iter(first).chain(answers).flat_map(line).boxed())
+}
+
+fn needs_login(error: &Status) -> bool {
+    INVALID_TOKEN.is(error) || NO_USER_NAME.is(error)
 }
 
 /// Cuts a body into objects. If one is too large to read, `refused` gets its beginning.

@@ -1,7 +1,7 @@
 //! An HTTP request goes in. It is refused, or goes to its method as gRPC or as JSON.
 
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, CONTENT_TYPE, HOST, HeaderValue, ORIGIN};
+use hyper::header::{ALLOW, CONTENT_TYPE, HOST, HeaderValue, ORIGIN, USER_AGENT};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{Request, Response, StatusCode, Version};
@@ -148,7 +148,10 @@ impl Shared {
         let deadline = Deadline::new(timeout, needs_quorum);
         let deadline = if is_grpc { deadline.in_grpc() } else { deadline };
         let lines = peer.lines.clone();
-        let call = Call { front: self.front.clone(), caller, format, deadline, urls, place, lines };
+        let agent = head.headers.get(USER_AGENT).map_or(&[][..], HeaderValue::as_bytes);
+        let is_patroni_renewal = path == "lease/keepalive" && agent.starts_with(b"Patroni/");
+        let front = self.front.clone();
+        let call = Call { front, caller, format, deadline, urls, place, lines, is_patroni_renewal };
         Ok(Admitted { call, method, record, is_urgent, is_write: WRITES.contains(&path) })
     }
 
