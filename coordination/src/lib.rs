@@ -1,7 +1,7 @@
 //! The coordination service: spaces of entries, leases, waiting batches and watches.
 //!
 //! A [`Request`] goes in, and a [`Reply`] comes out. Nothing here does I/O or reads a clock.
-//! Programs use the crate `coordination-client`; `docs/coordination.md` is the manual.
+//! Programs use the crate `coordination-client`; `docs/reference/coordination.md` is the manual.
 //!
 //! | module | purpose |
 //! |---|---|

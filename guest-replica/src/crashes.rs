@@ -82,7 +82,7 @@ pub(crate) fn take_note(header: &impl WordsMut) -> Option<Crash> {
             tracing::error!(
                 "this server's guests keep ending in {last}; trying it again. If most servers log \
                  this number, see \"A request crashes every guest\" in the manual's \
-                 troubleshooting.md"
+                 docs/tasks/troubleshooting.md"
             );
         } else {
             tracing::info!("the previous guest ended during {last}, which need not be the cause");

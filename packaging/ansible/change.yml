@@ -1,6 +1,6 @@
 ---
 # Gives the servers of the group difato new keys, and makes them the whole cluster. The data stays.
-# Each run is another change, unless the last one is unfinished. See docs/new-keys.md.
+# Each run is another change, unless the last one is unfinished. See docs/tasks/new-keys.md.
 - name: Change the keys and the servers of a DifATo cluster
   hosts: difato
   become: true

@@ -1,4 +1,5 @@
-# A trial cluster of three servers on one machine; see docs/deploy.md. The guests are sandboxed, but
+# A trial cluster of three servers on one machine; see docs/tasks/deploy.md.
+# The guests are sandboxed, but
 # one volume holds the keys of all parties.
 name: difato
 

@@ -1,4 +1,4 @@
-# Alerting rules for `difato exporter` and `difato etcd`. See docs/monitoring.md.
+# Alerting rules for `difato exporter` and `difato etcd`. See docs/tasks/monitoring.md.
 #
 # A compromised guest can report anything. So "critical" rules use only what f+1 servers say, and a
 # single guest can cause only warnings.

@@ -3,7 +3,7 @@
     with difato.connect() as cluster, cluster.space().lock("nightly") as lock:
         print(lock.token)
 
-`difato.aio` has the same for asyncio. The manual is `docs/python.md` in the repository.
+`difato.aio` has the same for asyncio. The manual is `docs/reference/python.md` in the repository.
 """
 
 from . import aio

@@ -1,4 +1,4 @@
-"""The examples of docs/python.md run, and the installed package's types describe them."""
+"""The examples of docs/reference/python.md run, and the installed package's types describe them."""
 
 import re
 import subprocess
@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from support import ROOT
 
-MANUAL = (ROOT / "docs/python.md").read_text(encoding="utf-8")
+MANUAL = (ROOT / "docs/reference/python.md").read_text(encoding="utf-8")
 EXAMPLES = "\n".join(re.findall(r"```python\n(.*?)```", MANUAL, re.DOTALL))
 MODES = """
 from typing_extensions import assert_type

@@ -57,7 +57,7 @@ Retired servers are not counted. A server is active if all of this is true:
   - Its host is connected.
 
 The guests of an idle cluster write a record every half turn. COMMAND gets this time in the variable
-DIFATO_TICK_MS, and must pass it on to the guest. See docs/virtual-machines.md.
+DIFATO_TICK_MS, and must pass it on to the guest. See docs/tasks/virtual-machines.md.
 
 A guest is replaced at once if f+1 servers report that it made an invalid proposal as sequencer.
 A guest that exits is restarted.";

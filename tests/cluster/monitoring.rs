@@ -20,7 +20,7 @@ use crate::{DIFATO, difato, test_program};
 const NAMING_METRICS: [&str; 3] = [
     include_str!("../../packaging/monitoring/alerts.yml"),
     include_str!("../../packaging/monitoring/grafana.json"),
-    include_str!("../../docs/monitoring.md"),
+    include_str!("../../docs/tasks/monitoring.md"),
 ];
 
 fn start(folder: &Folder, args: &[&str]) -> Running {

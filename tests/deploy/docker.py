@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Stands in for the commands of Docker that docs/deploy.md uses, with crun.
+"""Stands in for the commands of Docker that docs/tasks/deploy.md uses, with crun.
 
 skopeo and umoci read the image, and docker-compose reads the Compose file. Each container gets a
 network namespace on the bridge `lan`. Images, volumes and logs go to the folder ENGINE_DIR.

@@ -53,7 +53,8 @@ fake_kvm() {
 # Prints the blocks of kind `sh machines` or `crontab` that follow the heading $1 in the manual.
 commands_under() {
     awk -v heading="$1" '/^#+ / && !code {sub(/^#+ /, ""); here = $0 == heading} /^```$/ {code = 0}
-        here && code {print; found = 1} /^```(sh machines|crontab)$/ {code = 1} END {exit !found}' "$top"/docs/*.md
+        here && code {print; found = 1} /^```(sh machines|crontab)$/ {code = 1} END {exit !found}' \
+        "$top"/docs/{tasks,reference}/*.md
 }
 
 # Runs a command until it succeeds. After $patience or 60 seconds it fails, with the last output.

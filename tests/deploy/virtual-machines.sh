@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# docs/virtual-machines.md in three-machines. On these machines /dev/kvm is a plain file, and the
+# docs/tasks/virtual-machines.md in three-machines. There /dev/kvm is a plain file, and the
 # emulator stands in for KVM.
 # shellcheck disable=SC2154,SC2034 # lib.sh, machines.sh and three-machines share the variables
 

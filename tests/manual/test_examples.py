@@ -108,7 +108,7 @@ def add_tests(page):
     def test_checkout(self):
         self.check("".join(script_of(block, []) for block in slow), in_checkout=True)
 
-    name = page.stem.lower().replace("-", "_")
+    name = re.sub(r"\W", "_", str(page.relative_to(ROOT).with_suffix("")).lower())
     if quick:
         setattr(Examples, f"test_{name}", test)
     if slow:

@@ -32,9 +32,9 @@ class Pages(unittest.TestCase):
             self.assert_leads_somewhere(ROOT / source, ROOT, link)
 
     def test_every_page_is_in_its_index(self):
-        for folder in [ROOT / "docs", ROOT / "docs/internals"]:
-            others = {page.name for page in folder.glob("*.md")} - {"README.md"}
-            self.assertEqual(others - set(links(folder / "README.md")), set())
+        indexes = "docs/README.md", "docs/internals/README.md", "docs/internals/protocol.md"
+        listed = {(ROOT / index).parent / link for index in indexes for link in links(ROOT / index)}
+        self.assertEqual(set(ROOT.glob("docs/*/**/*.md")) - listed, set())
 
     def test_no_example_escapes_its_test(self):
         for page in [README, *MANUAL]:

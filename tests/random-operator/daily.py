@@ -140,7 +140,7 @@ def export_client(world: World) -> None:
 
 
 def change_clients(world: World, change: str) -> None:
-    """Changes the list, and takes it to the hosts, as docs/client-keys.md says."""
+    """Changes the list, and takes it to the hosts, as docs/tasks/client-keys.md says."""
     operator = world.operator
     client_list = operator.folder / "keys/clients.key"
     line = f"difato client {change}"

@@ -1,4 +1,4 @@
-"""The steps that start servers: the set-up, restarts, and new keys as in docs/new-keys.md."""
+"""The steps that start servers: the set-up, restarts, and new keys as in docs/tasks/new-keys.md."""
 
 from __future__ import annotations
 

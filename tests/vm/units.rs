@@ -1,5 +1,5 @@
 //! Tests the units in `vm/systemd` on a host that is upgraded with the commands under "Upgrade" in
-//! `docs/upgrading.md`. The commands are read from that page.
+//! `docs/tasks/upgrading.md`. The commands are read from that page.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -26,7 +26,7 @@ fn commands() -> Vec<String> {
 /// host starts with an earlier release, whose only host program is `difato`.
 fn upgraded(image: &Path) -> TempDir {
     let host = tempfile::tempdir().unwrap();
-    let docs = fs::read_to_string(sources().join("docs/upgrading.md")).unwrap();
+    let docs = fs::read_to_string(sources().join("docs/tasks/upgrading.md")).unwrap();
     let (_, steps) = docs.split_once("```text\ncd /usr/lib/difato").expect("the upgrade commands");
     let (steps, _) = steps.split_once("```").unwrap();
     let steps = steps.replace("/etc/", "$host/etc/").replace("systemctl daemon-reload", "true");

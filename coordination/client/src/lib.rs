@@ -82,7 +82,7 @@
 //!
 //! Many [`calls`] take options before `.await`, as in `space.lock("a").timeout(time).await`.
 //! Do not block the runtime, because its tasks renew your locks and leases.
-//! `docs/coordination-library.md` in the repository has an example of each use.
+//! `docs/reference/coordination-library.md` in the repository has an example of each use.
 
 // | module | purpose |
 // |---|---|
@@ -262,7 +262,7 @@ pub mod raw {
 }
 
 #[cfg(doctest)]
-#[doc = include_str!("../../../docs/coordination-library.md")]
+#[doc = include_str!("../../../docs/reference/coordination-library.md")]
 struct Manual;
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -1,7 +1,7 @@
 //! Decides which replica of a database writes, and which replicas copy.
 //!
 //! One [`Coordinator`] runs beside each replica. It does no I/O and reads no clock.
-//! `difato coordinator` drives it, and `docs/databases.md` states its promises.
+//! `difato coordinator` drives it, and `docs/tasks/databases.md` states its promises.
 //!
 //! | module | purpose |
 //! |---|---|

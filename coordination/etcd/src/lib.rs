@@ -1,4 +1,5 @@
-//! The etcd v3 API in front of one space of the coordination service; `docs/etcd.md` is the manual.
+//! The etcd v3 API in front of one space of the coordination service.
+//! `docs/reference/etcd.md` is the manual.
 //!
 //! gRPC and JSON requests go in, and become requests and queries of one client. The front end
 //! stores nothing, so a program can go on at another one.

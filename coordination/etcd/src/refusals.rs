@@ -85,7 +85,7 @@ impl Limit {
                 } else if most < MAX_ENTRY_BYTES {
                     "raise it with `difato settings --client 0 --max-entry-bytes SIZE`".into()
                 } else {
-                    "to raise it, switch to the large limits (docs/upgrading.md)".into()
+                    "to raise it, switch to the large limits (docs/tasks/upgrading.md)".into()
                 };
                 format!("the value and its key exceed the limit of {most} bytes; {how}")
             }

@@ -15,7 +15,7 @@ def parse_flags() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         description="Fails PostgreSQL over twice through DifATo, and checks the commits.",
         epilog="DIFATO and DIFATO_FAULTY name programs to use instead of building them. "
-        "POSTGRES_BIN names the folder of PostgreSQL's programs. See docs/postgres.md.",
+        "POSTGRES_BIN names the folder of PostgreSQL's programs. See docs/tasks/postgres.md.",
     )
     parser.add_argument("--short", action="store_true", help="write less, and skip the switchover")
     parser.add_argument("--plain", action="store_true", help="do not encrypt Patroni's space")

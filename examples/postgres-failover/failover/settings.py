@@ -1,4 +1,4 @@
-"""Patroni's configuration. docs/postgres.md has the version for real machines."""
+"""Patroni's configuration. docs/tasks/postgres.md has the version for real machines."""
 
 from dataclasses import dataclass
 from pathlib import Path

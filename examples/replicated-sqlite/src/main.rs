@@ -1,7 +1,7 @@
 //! A replicated SQLite database. `difato coordinator` runs each replica and gives it its role.
 //!
 //! [`replica`] follows the coordinator, [`store`] turns commits into bytes and back, [`wire`]
-//! carries them, and [`shell`] with [`script`] is the client. See `docs/databases.md`.
+//! carries them, and [`shell`] with [`script`] is the client. See `docs/tasks/databases.md`.
 
 #![forbid(unsafe_code)]
 

@@ -36,7 +36,7 @@ counters! {
             "Previews over 8 KiB, left out of their news";
         clients_on_probation: Gauge, Ordering, "0.1",
             "Clients that this server asks to sign",
-            "See [signatures](../configuration.md#signatures).";
+            "See [signatures](../reference/configuration.md#signatures).";
         shares_keys: StatusGauge, Ordering, "0.3",
             "1 if processes can share a key";
         lanes_open: StatusGauge, Ordering, "0.3",
@@ -89,7 +89,7 @@ counters! {
             "Requests received directly from clients";
         rests: Event, Clients, "0.1",
             "Times that a connection waited because of a rate limit",
-            "See [rate limits](../configuration.md#rate-limits).";
+            "See [rate limits](../reference/configuration.md#rate-limits).";
         forwards_received: Event, Forwarding, "0.1",
             "Requests received from other guests";
         forwards_unheard: Refusal(12), Forwarding, "0.1",
@@ -133,7 +133,7 @@ counters! {
             "Bytes sent to listeners";
         news_sent: Event, Clients, "0.2",
             "News frames sent to clients",
-            "See [news](../clients.md#leases-news-and-private-requests).";
+            "See [news](../tasks/clients.md#leases-news-and-private-requests).";
         news_dropped: Event, Clients, "0.2",
             "News frames for a connection that was full",
             "The server tries again.";
@@ -170,11 +170,11 @@ counters! {
     by_name {
         client_list: Gauge, Ordering, "0.2",
             "The version of the client list that this guest uses",
-            "See [client keys](../client-keys.md).";
+            "See [client keys](../tasks/client-keys.md).";
         admin_key: StatusGauge, Ordering, "0.3",
             "A fingerprint of the admin key that this guest has, or 0";
         sealed_for: StatusGauge, Ordering, "0.3",
-            "A fingerprint of the next [generation's](../new-keys.md) id, or 0 before the seal";
+            "A fingerprint of the next [generation's](../tasks/new-keys.md) id, or 0 before the seal";
         stalled_ms: Gauge, Ordering, "0.2",
             "How long a deliverable request has waited with nothing delivered";
         not_voting: StatusGauge, Resources, "0.3",
@@ -239,7 +239,7 @@ counters! {
             "When the guard will stop waiting for other servers, or 0",
             "It is set after a missed turn (U18). It comes from the guard.";
         replaced_for: StatusGauge, Repair, "0.4",
-            "The code of the last replacement's [reason](../status.md#verdict-and-exit-code)",
+            "The code of the last replacement's [reason](../reference/status.md#verdict-and-exit-code)",
             "It comes from the guard.";
         host_agent_hangs: Event, Repair, "0.4",
             "Times that the guard has restarted a host agent that hung",
@@ -355,7 +355,7 @@ counters! {
             "Bit mask of the other hosts that are connected";
         host_recovers: Flag, Host, "0.1",
             "1 while the host recovers",
-            "See [recovery](../operations.md#self-repair).";
+            "See [recovery](../tasks/operations.md#self-repair).";
         host_waits_for: StatusGauge, Host, "0.1",
             "Bit mask of the hosts that the recovery waits for";
         host_has_reclaimed: StatusGauge, Host, "0.5",

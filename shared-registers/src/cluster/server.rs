@@ -11,7 +11,7 @@ use super::marks::lacks_key;
 use super::{Cluster, ConfigError, Paths, describe, text};
 
 const HINT: &str =
-    " (see docs/configuration.md; the settings of a whole cluster are in cluster.toml)";
+    " (see docs/reference/configuration.md; the settings of a whole cluster are in cluster.toml)";
 
 /// `server.toml`. Without the file, or without a key, the setting is off, unless
 /// [`ServerSettings::load`] keeps it.

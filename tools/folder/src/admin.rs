@@ -67,7 +67,7 @@ impl Admin {
         let Some(public) = cluster.admin_key() else {
             return Err(bad_input(format!(
                 "this cluster has no admin key yet; run `difato keys prepare --dir {at}`, and see \
-                 docs/upgrading.md"
+                 docs/tasks/upgrading.md"
             )));
         };
         saved.map_or(Ok(()), |saved| saved.check_cluster(&cluster, dir))?;

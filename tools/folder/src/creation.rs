@@ -38,7 +38,7 @@ use crate::{Folder, KeyScheme, new_folder, server_settings};
 /// The comment at the top of a new `cluster.toml`.
 const EXPLANATION: &str = "\
 # A DifATo cluster. Every process reads this file when it starts. It holds no secrets.
-# After a change, restart all processes. See docs/configuration.md.
+# After a change, restart all processes. See docs/reference/configuration.md.
 #
 # Do not change `cluster_id`, `f`, `clients`, `admin_key`, `plan` or the number of [[server]]
 # tables: they must match the key files. For other servers, run `difato cluster change`.
@@ -91,7 +91,7 @@ const EXPLANATION: &str = "\
 
 /// What follows [`EXPLANATION`] in a cluster of the coordination service.
 const COORDINATION_EXPLANATION: &str = "\
-# This cluster runs the coordination service. See docs/coordination.md.
+# This cluster runs the coordination service. See docs/reference/coordination.md.
 # lease_clock         Hosts measure the time by which leases end. It must stay `true`.
 # sealing_keys        The public keys for which clients encrypt secrets, by client id.
 # change_cap_ms       The shortest lease is 8 x f x this value, rounded up to seconds.

@@ -13,7 +13,7 @@ use crate::{LockedFolder, folder, kept};
 
 const NEW: &str = "\
 # Settings of the DifATo server on this machine. Copy this file to each host. Hosts may differ.
-# After a change, restart the server. See docs/configuration.md.
+# After a change, restart the server. See docs/reference/configuration.md.
 
 # What keeps the guest from its host: \"sandbox\", \"vm\" (QEMU and KVM), or \"none\".
 wall = \"sandbox\"

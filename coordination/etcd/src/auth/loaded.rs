@@ -211,7 +211,7 @@ impl Context {
             (self.front.options.warn)(&format!(
                 "the space {name} has users, but is open to all clients of the cluster, and those \
                  with its key need no password; admit only the front ends, as \"Users\" in \
-                 docs/etcd.md shows"
+                 docs/reference/etcd.md shows"
             ));
         }
     }

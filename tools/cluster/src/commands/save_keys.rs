@@ -32,7 +32,7 @@ pub struct SaveKeysArgs {
 const DETAILS: &str = "\
 The file has the settings and all keys of the folder, and is not encrypted. The admin key, and the
 keys of servers that run elsewhere, then leave the folder. `difato cluster change --keys FILE` needs
-it to change the servers, and to restore a backup. See docs/operations.md.";
+it to change the servers, and to restore a backup. See docs/tasks/operations.md.";
 
 /// Runs `difato cluster save-keys`.
 pub fn run(args: &SaveKeysArgs) -> Result<()> {

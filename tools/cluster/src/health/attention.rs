@@ -115,7 +115,7 @@ fn silent_servers(now: &Snapshot) -> usize {
 fn too_many_to_replace(now: &Snapshot, dir: &Path) -> Option<Item> {
     let what = "too many servers are down to replace their machines safely";
     let advice = "if their disks are lost, save what the others have, and see \"Restore a backup\" \
-                  in the manual's operations.md";
+                  in docs/tasks/operations.md";
     let save = format!("difato backup --dir {} --ssh --allow-stale last.backup", quote_path(dir));
     let item = Item { commands: vec![save], ..Item::without_commands(what, advice) };
     (silent_servers(now) > now.f()).then_some(item)
@@ -127,7 +127,7 @@ fn remedy(now: &Snapshot, problem: &Problem, machine: &Machine) -> Item {
         Cause::Silent if machine.runner == Runner::Unit && silent_servers(now) <= now.f() => (
             "a guest that ends or hangs is replaced within a minute; if this lasts, read its log, \
              and start it again; if it runs, check the firewall; if the machine is gone, see \
-             \"Change the servers\" in the manual's new-keys.md",
+             \"Change the servers\" in docs/tasks/new-keys.md",
             &[Log, Restart],
         ),
         Cause::Silent | Cause::HostStopped => (

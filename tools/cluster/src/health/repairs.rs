@@ -178,7 +178,7 @@ pub(crate) fn crash_warnings(crashes: &[Option<Crash>]) -> Vec<Warning> {
         Warning {
             what: format!("the guests of {} keep ending in {crash}", servers(&ids)),
             advice: format!(
-                "{remedy} see \"A request crashes every guest\" in the manual's troubleshooting.md"
+                "{remedy} see \"A request crashes every guest\" in docs/tasks/troubleshooting.md"
             ),
         }
     };

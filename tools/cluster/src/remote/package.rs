@@ -27,7 +27,7 @@ const IMAGE: &str = "difato-guest-image";
 pub(super) const FUNCTIONS: &str = concat!(
     r#"fail() { echo "$1" >&2; exit 1; }; "#,
     r#"check() { command -v dpkg-deb >/dev/null || "#,
-    r#"fail "this machine takes no Debian packages; see docs/platforms.md"; "#,
+    r#"fail "this machine takes no Debian packages; see docs/reference/platforms.md"; "#,
     r#"dpkg-deb --contents "$1" >/dev/null; "#,
     r#"[ "$(dpkg-deb --field "$1" Package)" = "$2" ] || fail "the package is not $2"; "#,
     r#"is=$(dpkg-deb --field "$1" Architecture) own=$(dpkg --print-architecture); "#,

@@ -78,6 +78,7 @@ The replica writes `BOOTED ID`, and then reads these lines:
   FAILED ID          the writer goes on without ID
 
 The lines use the standard input and output of COMMAND, or those of the coordinator if there is no
-COMMAND, or --socket. When the connection closes, the replica must stop. See docs/databases.md.
+COMMAND, or --socket. When the connection closes, the replica must stop.
+See docs/tasks/databases.md.
 
 The exit code is that of a COMMAND that exits, 75 if the lease was lost, and 2 for bad input.";

@@ -12,10 +12,10 @@ use crate::args::Target;
 const ACCESS: &str = "\
 Until `etcdctl auth enable`, whoever can connect has this client's rights in the space. Beyond
 loopback, TLS is required. The front end stores nothing: run several, which may share a key. See
-docs/etcd.md.
+docs/reference/etcd.md.
 
 It takes all flags and ETCD_ variables of etcd 3.4 to 3.6, and names those that have no meaning
-here. See docs/etcd-settings.md.";
+here. See docs/reference/etcd-settings.md.";
 
 /// `difato etcd`.
 #[derive(Args)]

@@ -59,7 +59,7 @@ fn argument(flag: Flag) -> Arg {
     };
     match SHOWN.iter().enumerate().find(|(_, (name, ..))| *name == flag.name) {
         Some((order, &(_, value, help))) => arg.value_name(value).help(help).display_order(order),
-        None => arg.hide(true).help("A flag of etcd; see docs/etcd-settings.md"),
+        None => arg.hide(true).help("A flag of etcd; see docs/reference/etcd-settings.md"),
     }
 }
 

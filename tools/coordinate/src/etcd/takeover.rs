@@ -113,7 +113,7 @@ fn exclude_other_runs(dir: &Path) -> Result<UnixDatagram> {
 fn no_take_over(machines: &str) -> Error {
     bad_input(format!(
         "no take-over into this space is recorded on {machines}; check --machines and --space, or \
-         see docs/moving-from-etcd.md#go-back for the steps by hand"
+         see docs/tasks/moving-from-etcd.md#go-back for the steps by hand"
     ))
 }
 

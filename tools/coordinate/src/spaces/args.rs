@@ -91,7 +91,7 @@ For any other client, give --prepare first, save the keys, and export and instal
 Then run the command without it. Writes pause briefly at the end. Entries keep their revisions,
 owners and leases, and the history goes. Meanwhile the cluster holds the space twice. If the command
 is interrupted, run it again. Old plain values stay on the servers' disks and in backups, for a
-while also in new ones. See docs/encryption.md.";
+while also in new ones. See docs/tasks/encryption.md.";
 
 const NEW_RIGHTS: &str = "\
 Without --users, --read, --add and --take, all clients may use the space. With one of them, each

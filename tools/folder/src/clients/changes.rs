@@ -86,7 +86,7 @@ impl Folder {
     }
 
     fn conflict(&self, conflict: Conflict, new: u32, old: u32) -> anyhow::Error {
-        let forked = "clients were changed in two folders; see docs/client-keys.md";
+        let forked = "clients were changed in two folders; see docs/tasks/client-keys.md";
         let why = match conflict {
             Conflict::NotNewer if new == old => format!("they differ, because {forked}"),
             Conflict::NotNewer => {

@@ -14,7 +14,8 @@ use crate::files::read_text;
 use crate::{LockedFolder, folder};
 
 pub(crate) const NAME: &str = "backups.toml";
-const COMMENT: &str = "# After a change, run `difato cluster backups`. See docs/backups.md.\n";
+const COMMENT: &str =
+    "# After a change, run `difato cluster backups`. See docs/tasks/backups.md.\n";
 /// The longest command that ships a backup.
 pub const MAX_COMMAND_BYTES: usize = 8 << 10;
 

@@ -30,7 +30,7 @@ pub struct FinishUpgradeArgs {
 
 const DETAILS: &str = "\
 The command prints its plan, and asks. The cluster keeps serving. Afterwards, no server can go back
-to an earlier release. A second run does only what is left. See docs/upgrading.md.";
+to an earlier release. A second run does only what is left. See docs/tasks/upgrading.md.";
 
 /// `difato server complete-settings`.
 #[derive(Args)]

@@ -197,7 +197,7 @@ fn by_hand(server: &ServerAddresses, status: &Status, why: &anyhow::Error) -> St
          restart it:\n  ssh {machine} sudo difato server complete-settings --dir DIR"
     );
     if status.wall() == Some(0) {
-        text += "\nIt has no wall. See \"Switch the wall on\" in docs/upgrading.md.";
+        text += "\nIt has no wall. See \"Switch the wall on\" in docs/tasks/upgrading.md.";
     }
     text
 }

@@ -55,7 +55,7 @@ const CHANGE: &str = "\
 After `cluster init`, this sets the cluster up. Every server gets new keys, which its host makes.
 The data stays, and running clients follow. More than half of the present servers must stay, except
 with --backup. Each machine needs ssh as root, or sudo without a password. After a failure, run the
-command again. See docs/new-keys.md.";
+command again. See docs/tasks/new-keys.md.";
 
 /// `--keys`.
 #[derive(Args)]
@@ -155,4 +155,4 @@ pub struct FinishArgs {
 
 const STEPS: &str = "\
 This is one step of `difato cluster change`, for hosts without ssh. The steps are `server prepare`,
-`cluster plan`, `server switch`, `cluster seal` and `server finish`. See docs/new-keys.md.";
+`cluster plan`, `server switch`, `cluster seal` and `server finish`. See docs/tasks/new-keys.md.";

@@ -93,7 +93,7 @@ fn remind_of_shipping(paths: &Paths, file: &PlanFile) {
     if ships && file.new.servers.iter().any(|server| !file.stays(server)) {
         say(&format!(
             "A new machine ships no backups until it has credentials in /var/lib/difato-ship.\n\
-             Add them as in docs/backups.md, and check them with `{}`.",
+             Add them as in docs/tasks/backups.md, and check them with `{}`.",
             remote::daily_backups::command(paths.dir())
         ));
     }
@@ -104,7 +104,7 @@ fn way_out(args: &ChangeArgs, saved: Option<&SavedKeys>) -> String {
     let check = |admin: Admin| sealing::check_replaceable(&admin, args.backup.is_some());
     match Admin::open(&args.dir, saved).and_then(check) {
         Ok(()) => format!("first delete {}", quote_path(&plan_path(&Paths::new(&args.dir)))),
-        Err(_) => "see \"If a step fails\" in the manual's new-keys.md".to_owned(),
+        Err(_) => "see \"If a step fails\" in docs/tasks/new-keys.md".to_owned(),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::remote::ssh;
 use crate::units::mebibytes;
 
 /// The pause on an idle machine and on a busy one: seconds in any case, and for each 100 MiB. Every
-/// guest restarts, and loads the whole state. See docs/performance.md.
+/// guest restarts, and loads the whole state. See docs/reference/performance.md.
 const PAUSES: [(f64, f64); 2] = [(0.5, 0.4), (2.0, 1.5)];
 /// The seconds for each 100 MiB that a new server fetches, at 1 Gbit/s.
 const FETCH: f64 = 0.85;

@@ -82,7 +82,7 @@ pub enum WallName {
     /// A locked process. One bug in the kernel defeats it.
     #[default]
     Sandbox,
-    /// A virtual machine under QEMU and KVM (see docs/virtual-machines.md).
+    /// A virtual machine under QEMU and KVM (see docs/tasks/virtual-machines.md).
     Vm,
 }
 

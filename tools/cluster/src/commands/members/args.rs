@@ -82,7 +82,7 @@ pub enum AnyClientCommand {
 
 const SETUP: &str = "\
 Restores, new keys and upgrades then reach the machine by themselves. It needs ssh as root, or sudo
-without a password. After a failure, run the command again. See docs/deploy.md.
+without a password. After a failure, run the command again. See docs/tasks/deploy.md.
 
 Example: difato client setup --dir c app --package difato.deb --etcd";
 
@@ -150,7 +150,7 @@ pub struct ReceiveArgs {
 const WHERE: &str = "\
 Make changes in one folder that has cluster.toml and keys/client-0.key. Servers that use this folder
 follow without a restart. For servers on other machines, give --ssh, or run `difato client apply`
-there with a copy of keys/clients.key. See docs/client-keys.md.";
+there with a copy of keys/clients.key. See docs/tasks/client-keys.md.";
 
 const EXPORT: &str = "\
 Example: difato client export --dir c --id 1 --to app";

@@ -28,7 +28,9 @@ use crate::remote::unit;
 
 /// `difato server backup`.
 #[derive(Args)]
-#[command(after_help = "The unit difato-backup runs this every 10 minutes. See docs/backups.md.")]
+#[command(
+    after_help = "The unit difato-backup runs this every 10 minutes. See docs/tasks/backups.md."
+)]
 pub struct DailyBackupArgs {
     /// The server's folder, with backups.toml.
     #[arg(long, default_value = unit::DIR)]

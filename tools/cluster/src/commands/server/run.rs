@@ -29,7 +29,7 @@ pub struct RunArgs {
     /// Run the guest without a wall. It can then read the host's keys.
     #[arg(long)]
     no_sandbox: bool,
-    /// Run your own application as the guest (see docs/clients.md).
+    /// Run your own application as the guest (see docs/tasks/clients.md).
     #[arg(long, value_name = "PROGRAM")]
     guest: Option<PathBuf>,
     /// The guest's memory, such as 4GiB [default: 3/4 of the machine's].

@@ -48,7 +48,7 @@ last line the verdict with every problem. With --json, those lines go to stderr.
 The code is 2 if the cluster has newer keys than the folder. A server's folder shows only that
 server, and the code says whether it is healthy.
 
---json prints one object per server, with these keys (see docs/status.md):
+--json prints one object per server, with these keys (see docs/reference/status.md):
   id           the server id
   up           whether the guest answers and its host agent is running
   wall         kind (sandbox, vm, emulator, none or unknown), and source: guard if a guard in this

@@ -12,7 +12,7 @@ pub struct UpArgs {
     /// The cluster's folder.
     #[arg(env = environment::DIR)]
     pub(crate) dir: PathBuf,
-    /// Run your own application: start `PROGRAM DIR ID` as each guest (see docs/clients.md).
+    /// Run your own application: start `PROGRAM DIR ID` as each guest (see docs/tasks/clients.md).
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) guest: Option<PathBuf>,
     /// Print one JSON object per event: serving, degraded, unavailable, exited or stopped.

@@ -61,7 +61,7 @@ async fn options(space: &Space, dir: &Path) -> Result<Option<SpaceOptions>> {
         Err(Error::Refused(Refusal::NoSpace(_))) => return Ok(None),
         Err(Error::SpaceKey { .. }) => bail!(
             "this folder's key does not open the space {name}; see \"After a restore\" in \
-             docs/encryption.md"
+             docs/tasks/encryption.md"
         ),
         info => info?.options,
     };

@@ -143,7 +143,7 @@ pub(crate) fn check_way_back(found: &Found, bytes: u64) -> Result<()> {
         }
         Starter::StaticPod(_) => ensure!(
             !found.data_dir.join("member").is_dir(),
-            "somebody has put etcd's data back into {}; see docs/moving-from-etcd.md#go-back",
+            "somebody has put etcd's data back into {}; see docs/tasks/moving-from-etcd.md#go-back",
             found.data_dir.display()
         ),
     }

@@ -87,7 +87,7 @@ impl Destination {
         ensure!(
             self.info_if_any()?.is_some_and(has_copy),
             "the space {} has lost etcd's data; restore a backup that has it, or see \
-             docs/moving-from-etcd.md#if-something-is-lost-for-good",
+             docs/tasks/moving-from-etcd.md#if-something-is-lost-for-good",
             record.space
         );
         Ok(())

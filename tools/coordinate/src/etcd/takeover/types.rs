@@ -11,7 +11,7 @@ pub(crate) const STATE_DIR: &str = "/var/lib/difato-take-over";
 
 /// The error for a set-up that the take-over does not recognise.
 pub(crate) fn unrecognised(what: impl Display) -> anyhow::Error {
-    bad_input(format!("{what}; docs/moving-from-etcd.md#move-by-hand has the steps by hand"))
+    bad_input(format!("{what}; docs/tasks/moving-from-etcd.md#move-by-hand has the steps by hand"))
 }
 
 /// What starts a member of etcd.

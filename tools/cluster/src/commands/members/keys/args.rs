@@ -31,7 +31,7 @@ New clusters need none of this. For one with fixed keys, while it serves:
   3. Rebuild your programs. Run what step 2 has printed in their folders, and restart them.
   4. Wait until `difato status` names no client with fixed keys.
   5. Run `difato keys expire --ssh` there, or `difato keys expire` on each host.
-Programs that were not rebuilt work until step 5. See docs/upgrading.md.";
+Programs that were not rebuilt work until step 5. See docs/tasks/upgrading.md.";
 
 /// `difato keys prepare`.
 #[derive(Args)]
