@@ -167,8 +167,8 @@ fn write_server(page: &mut Page, front: &Front) -> fmt::Result {
 fn write_key(page: &mut Page, front: &Front) -> fmt::Result {
     let lacks_key = front.key_problem().is_some().into();
     let next = front.next_key().map_or(0, |id| id.counter.into());
-    page.gauge("difato_etcd_lacks_key", lacks_key, "1 if it lacks the key of its space")?;
-    page.gauge("difato_etcd_next_key", next, "The counter of the next key that it has, or 0")
+    page.gauge("difato_etcd_lacks_key", lacks_key, "1 if the front end lacks its space key")?;
+    page.gauge("difato_etcd_next_key", next, "The counter of the prepared space key, or 0")
 }
 
 fn write_access(page: &mut Page, front: &Front, expiries: &Expiries) -> fmt::Result {
@@ -184,20 +184,24 @@ fn write_access(page: &mut Page, front: &Front, expiries: &Expiries) -> fmt::Res
     )?;
     page.family(
         ("difato_etcd_access_events_unlogged_total", MetricType::Counter),
-        "Those that the log has left out",
+        "Access events that the log has left out",
         front.access_log.totals().map(|(kind, it)| (vec![("kind", kind)], it.left_out as f64)),
     )
 }
 
 fn write_space(page: &mut Page, usage: &Usage) -> fmt::Result {
     let (info, size) = (&usage.info, usage.db_size());
-    page.gauge("etcd_server_quota_backend_bytes", usage.quota(), "What the space holds")?;
-    page.gauge("etcd_mvcc_db_total_size_in_bytes", info.used_bytes, "What its entries take")?;
-    page.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", info.used_bytes, "The same")?;
+    page.gauge("etcd_server_quota_backend_bytes", usage.quota(), "The most that entries may take")?;
+    page.gauge("etcd_mvcc_db_total_size_in_bytes", info.used_bytes, "Entries without history")?;
+    page.gauge(
+        "etcd_mvcc_db_total_size_in_use_in_bytes",
+        info.used_bytes,
+        "Entries without history",
+    )?;
     page.gauge("difato_etcd_db_size_bytes", size, "The entries with their history, as in Status")?;
     page.gauge("etcd_debugging_mvcc_keys_total", info.entries, "The entries of the space")?;
     page.gauge("etcd_debugging_mvcc_current_revision", info.revision, "The space's revision")?;
-    page.gauge("etcd_debugging_mvcc_compact_revision", info.oldest, "Where its history begins")
+    page.gauge("etcd_debugging_mvcc_compact_revision", info.oldest, "The oldest kept revision")
 }
 
 fn write_work(page: &mut Page, front: &Front) -> fmt::Result {
@@ -210,7 +214,11 @@ fn write_work(page: &mut Page, front: &Front) -> fmt::Result {
     page.gauge("etcd_debugging_mvcc_watch_stream_total", watches.streams, "Streams of watches")?;
     page.gauge("etcd_debugging_mvcc_watcher_total", watches.all, "Watches")?;
     page.gauge("etcd_debugging_mvcc_slow_watcher_total", watches.behind, "Watches that catch up")?;
-    page.counter("difato_etcd_history_reads_total", &front.hub.history_reads, "Pages for watches")?;
+    page.counter(
+        "difato_etcd_history_reads_total",
+        &front.hub.history_reads,
+        "Pages of history read for watches",
+    )?;
     page.counter("difato_etcd_password_hashes_total", front.auth.hashes(), "Runs of bcrypt")?;
     let refusals = front.refusals.totals().into_iter();
     page.family(
@@ -232,9 +240,17 @@ fn write_budget(page: &mut Page, budget: &Budget) -> fmt::Result {
     let samples = |bytes: fn(&Share) -> usize| {
         all.map(|(name, share)| (vec![("share", name)], bytes(share) as f64))
     };
-    page.gauge("difato_etcd_memory_budget_bytes", budget.bytes, "What programs may take")?;
-    page.family(("difato_etcd_budget_bytes", Gauge), "A share of memory", samples(Share::limit))?;
-    page.family(("difato_etcd_budget_used_bytes", Gauge), "What it holds", samples(Share::used))
+    page.gauge("difato_etcd_memory_budget_bytes", budget.bytes, "The memory that calls may take")?;
+    page.family(
+        ("difato_etcd_budget_bytes", Gauge),
+        "The size of a share of the memory budget",
+        samples(Share::limit),
+    )?;
+    page.family(
+        ("difato_etcd_budget_used_bytes", Gauge),
+        "The used part of a share of the memory budget",
+        samples(Share::used),
+    )
 }
 
 /// U20. A server without a wrong answer has a series too, so that its first one is an increase.

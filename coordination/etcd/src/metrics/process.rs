@@ -11,7 +11,7 @@ use super::Page;
 
 pub(super) fn write(page: &mut Page, started: SystemTime) -> fmt::Result {
     if let Ok(since) = started.duration_since(UNIX_EPOCH) {
-        page.single(("process_start_time_seconds", Gauge), since.as_secs_f64(), "Its start")?;
+        page.single(("process_start_time_seconds", Gauge), since.as_secs_f64(), "The start time")?;
     }
     if let Ok(used) = getrusage(UsageWho::RUSAGE_SELF) {
         let seconds = (used.user_time() + used.system_time()).num_microseconds() as f64 / 1e6;

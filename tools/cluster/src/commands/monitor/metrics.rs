@@ -132,21 +132,21 @@ fn add_cluster(to: &mut Scope, of: &Snapshot) {
 fn add_spaces(to: &mut Scope, of: &Snapshot) {
     if let Some(fill) = usage::service(&of.reports) {
         to.number("service_used_bytes", fill.used, "All that the coordination service stores");
-        to.number("service_limit_bytes", fill.limit, "The most that it can store");
+        to.number("service_limit_bytes", fill.limit, "The most that the service can store");
     }
     if let Some(level) = Level::of(&of.reports) {
         to.number("service_level", level.level, "The level of the coordination service");
-        to.number("service_footprint_bytes", level.footprint_bytes, "Its size with the history");
+        to.number("service_footprint_bytes", level.footprint_bytes, "Stored bytes with history");
         if let Some(capacity) = level.capacity() {
             let small = fit::warnings(&of.reports, capacity).len() as u64;
-            to.number("service_capacity_bytes", capacity, "The bound of that size");
+            to.number("service_capacity_bytes", capacity, "The limit of data and history together");
             to.number("cluster_small_servers", small, "Servers that cannot hold the capacity");
         }
     }
     for (name, Usage { space, share, drops_oldest }) in usage::spaces(&of.reports) {
         let mut to = to.with("space", name);
         to.number("space_used_bytes", space.used, "What the entries of a space take");
-        to.number("space_limit_bytes", space.limit, "The most that they may take");
+        to.number("space_limit_bytes", space.limit, "The most that a space's entries may take");
         to.number("space_share_used_bytes", share.used, "The most that one client's entries take");
         to.number("space_share_limit_bytes", share.limit, "The most that one client may store");
         to.flag("space_drops_oldest", drops_oldest, "1 if the space makes room by itself");
@@ -157,7 +157,7 @@ fn add_server(to: &mut Scope, of: &Snapshot, id: ServerId) {
     to.flag("guest_up", of.reports[id.index()].is_ok(), "1 if the guest answers");
     to.flag("server_healthy", of.problem(id).is_none(), "1 if the server takes part in ordering");
     to.flag("server_retired", of.retired[id.index()], "1 if the server was retired");
-    to.flag("server_is_sequencer", of.sequencer() == Some(id), "1 if it leads the cluster's term");
+    to.flag("server_is_sequencer", of.sequencer() == Some(id), "1 if the server is the sequencer");
     let ServerWall { kind, source } = of.walls[id.index()];
     let help = "The server's wall. With the source guest, it is only a claim";
     let (kind, source): (&str, &str) = (kind.into(), source.into());
@@ -170,11 +170,12 @@ fn add_repairs(to: &mut Scope, of: &Snapshot, id: ServerId) {
     let Some(guest) = of.replacement(id) else { return };
     to.flag("guest_replacement_overdue", guest.overdue, "1 if the guest has outlived its turn");
     for peer in ServerId::all(of.reports.len()).filter(|peer| *peer != id) {
-        let (blocks, help) = (guest.blocked_by.contains(&peer.0), "1 if it waits for this peer");
+        let blocks = guest.blocked_by.contains(&peer.0);
+        let help = "1 if the guest's replacement waits for this peer";
         to.with("peer", peer).flag("guest_replacement_blocked", blocks, help);
     }
     if let Some(cause) = guest.replaced_for {
-        to.with("cause", cause.name).flag("guest_replaced", true, "Why the last guest went");
+        to.with("cause", cause.name).flag("guest_replaced", true, "Why the guest was replaced");
     }
 }
 
@@ -224,7 +225,7 @@ fn add_counters(to: &mut Scope, status: &Status) {
             Kind::Event => to.float(&(metric + "_total"), value, counter.meaning),
             Kind::Gauge | Kind::Flag => to.float(&metric, value, counter.meaning),
             Kind::Record(kind) => {
-                let help = "Records added to its stream";
+                let help = "Records added to the server's stream";
                 to.with("kind", kind).float("host_records_total", value, help);
             }
             Kind::Refusal(_) | Kind::Drop(_) | Kind::StatusGauge | Kind::StatusFlag => {}
