@@ -6,7 +6,7 @@ use std::{env, fs};
 use super::{DECLARED, Declaration, Kind, Section};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/internals/counters.md");
-const TABLE_HEAD: &str = "| counter | since | meaning |\n|---|---|---|";
+const TABLE_HEAD: &str = "| counter | meaning |\n|---|---|";
 
 fn heading(section: Section) -> &'static str {
     match section {
@@ -23,7 +23,7 @@ fn heading(section: Section) -> &'static str {
 }
 
 fn row(counter: &Declaration) -> String {
-    let Declaration { name, since, meaning, details, .. } = counter;
+    let Declaration { name, meaning, details, .. } = counter;
     let mark = match counter.kind {
         Kind::Record(_) | Kind::Event => "",
         Kind::Refusal(_) => "*refusal*: ",
@@ -31,7 +31,7 @@ fn row(counter: &Declaration) -> String {
         Kind::Gauge | Kind::Flag | Kind::StatusGauge | Kind::StatusFlag => "*now*: ",
     };
     let text = format!("{mark}{meaning}. {details}");
-    format!("\n| `{name}` | {since} | {} |", text.trim_end())
+    format!("\n| `{name}` | {} |", text.trim_end())
 }
 
 /// Replaces each table of counters with the rows that belong under its heading.

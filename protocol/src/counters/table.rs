@@ -201,7 +201,7 @@ counters! {
             "The memory that the guest uses, or 0 without a limit",
             "This is its address space, less register files.";
         memory_limit_bytes: Gauge, Resources, "0.3",
-            "The most memory that it may use, or 0 without a limit";
+            "The limit of the guest's memory, or 0";
         memory_capacity_bytes: StatusGauge, Resources, "0.3",
             "The guest's limit in the sandbox, and otherwise the machine's memory";
         max_payload_bytes: StatusGauge, Resources, "0.3",
@@ -211,7 +211,7 @@ counters! {
         disk_bytes: Gauge, Resources, "0.3",
             "The used part of the guest's snapshot disk, or 0 without a limit";
         disk_limit_bytes: Gauge, Resources, "0.3",
-            "The most of it that it may use, or 0 without a limit";
+            "The limit of the guest's snapshot disk, or 0";
         disk_offer_bytes: Gauge, Resources, "0.5",
             "The limit that the free space would allow now, or 0",
             "A new guest would get it (U15). It is 0 if `disk` is set.";
@@ -223,7 +223,7 @@ counters! {
             "Requests that were timed from their arrival to their reply",
             "The guest times one at a time.";
         requests_timed_us: Event, Resources, "0.3",
-            "The sum of those times";
+            "Total time from arrival to reply of the timed requests";
         durability_unset: Flag, Resources, "0.3",
             "1 if the coordination service runs without a durability line";
         rejuvenate_ms: Gauge, Repair, "0.4",
@@ -289,7 +289,7 @@ counters! {
         polls_answered: Event, Clients, "0.5",
             "Pages of changes that were sent to watching front ends without ordering";
         polls_declined: Event, Clients, "0.5",
-            "Requests for such a page that were declined";
+            "Declined requests for a page of changes";
         queries_vouched: Event, Clients, "0.5",
             "Reads that were answered with a voucher of the host",
             "Clients ask for one when they cannot use the answers of all servers.";
