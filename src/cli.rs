@@ -62,7 +62,7 @@ pub(crate) enum Command {
     /// The command, as the watchdog runs it.
     #[command(hide = true)]
     Watched(WatchedArgs),
-    /// Run the trusted process of one server.
+    /// Run the host agent, the trusted process of one server.
     HostAgent(RoleArgs),
     /// Run the guest process of one server.
     GuestReplica(GuestArgs),
@@ -131,19 +131,19 @@ pub(crate) enum ClusterCommand {
     Up(UpArgs),
     /// Set up, replace, add or remove servers, or restore a backup, over ssh and with new keys.
     Change(generation::args::ChangeArgs),
-    /// Switch on what this release offers, once all servers are upgraded.
+    /// Switch on this release's new features, once all servers are upgraded.
     FinishUpgrade(cluster_tools::finish_upgrade::args::FinishUpgradeArgs),
-    /// Fit the capacity to the machines, unless you chose it.
+    /// Fit the capacity to the machines' memory and disks, unless you have set it yourself.
     Fit(cluster_tools::fit::FitArgs),
-    /// Write the one file to keep for a disaster, and move the admin key into it.
+    /// Save the keys that a restore needs in one file, and move the admin key into that file.
     SaveKeys(cluster_tools::save_keys::SaveKeysArgs),
     /// Set up the hosts' daily backups over ssh, and make one now.
     Backups(cluster_tools::daily_backups::BackupsArgs),
     /// Put lost or damaged key files back into the operator's folder.
     RestoreKeys(cluster_tools::restore_keys::RestoreKeysArgs),
-    /// Sign a plan for the hosts that `difato server prepare` has described.
+    /// Plan a change of servers without ssh, from each host's output of `difato server prepare`.
     Plan(generation::args::PlanArgs),
-    /// End the present generation, so that the plan's servers take over.
+    /// Make the present servers stop ordering for good, so that the planned ones take over.
     Seal(generation::args::SealArgs),
 }
 

@@ -83,7 +83,7 @@ class Operator(BrowserTest):
         self.start(*run, "0")
         self.start(*run, "1")
         self.open(cluster)
-        self.wait_for_text("#problems", "its guard waits for server 2")
+        self.wait_for_text("#problems", " guard waits for server 2")
         self.wait_for_text(".replaced", "(overdue)")
         self.screenshot("operator-overdue")
         self.start(*run, "2")

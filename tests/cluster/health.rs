@@ -76,14 +76,14 @@ fn status_says_whether_the_cluster_can_order() {
         cluster.kill(Role::Guest, id);
         fs::remove_dir_all(cluster.folder.paths().registers(ServerId(id))).unwrap();
     }
-    let nobody =
-        ["0 of 3 servers are active, but 2 are needed", "server 0", "server 1", "server 2"];
+    let nobody = ["0 of 3 servers are active, but 2 are needed", "servers 0, 1, 2 do not answer"];
     assert_orders_nothing(&cluster.folder, &nobody);
     for role in [Role::Host, Role::Guest] {
         (1..=2).for_each(|id| cluster.start(role, id));
     }
     until("two servers answer", || cluster.query_status().iter().flatten().count() == 2);
-    let waits = ["the host of server 1 is recovering and waiting for host", "does not answer"];
+    let waits =
+        ["the hosts of servers 1, 2 are recovering and waiting for other hosts", "does not answer"];
     assert_orders_nothing(&cluster.folder, &waits);
 }
 
@@ -180,7 +180,7 @@ fn servers_that_cannot_reach_each_other_are_no_cluster_that_works() {
         }
     }
     until("all servers answer", || folder.query_status().iter().all(Result::is_ok));
-    let words = ["are connected with each other", "server 0 reaches no other"];
+    let words = ["are connected with each other", "servers 0, 1, 2 reach no other"];
     assert_orders_nothing(&folder, &words);
 }
 
@@ -218,7 +218,7 @@ fn a_host_agent_that_stands_still_is_not_at_work() {
     let running = up(&folder);
     // Guests still answer while their host agents are suspended.
     signal(running.pid(), "host-agent", &["1", "2"], Signal::SIGSTOP);
-    let words = ["the host agent of server 1 is stalled", "the host agent of server 2 is stalled"];
+    let words = ["the host agents of servers 1, 2 are stalled"];
     // Each guest notices by itself, one sooner than the other.
     until("status says so", || {
         let said = status(&folder, &[]);

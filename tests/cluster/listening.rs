@@ -98,7 +98,7 @@ fn a_listener_says_when_servers_answer_and_order_nothing() {
     until("it is connected", || !listener.stdout().is_empty());
     cluster.ids().for_each(|id| cluster.kill(Role::Host, id));
     until("it says so", || listener.stderr().contains("this cluster cannot order requests: "));
-    assert!(listener.stderr().contains("the host agent of server 0 is not running"));
+    assert!(listener.stderr().contains("the host agents of servers 0, 1, 2 are not running"));
     cluster.ids().for_each(|id| cluster.start(Role::Host, id));
     until("it says so", || listener.stderr().contains("this cluster orders requests again"));
     send(&cluster, 2..=2);

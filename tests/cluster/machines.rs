@@ -168,7 +168,9 @@ impl Site {
         let problems =
             said.stdout.lines().filter_map(|line| line.split_once("servers are healthy: "));
         let mut problems = problems.flat_map(|(_, all)| all.split("; ")).filter(|it| {
-            ["server ", "the host", "the disk"].iter().any(|start| it.starts_with(start))
+            ["server ", "servers ", "the host", "the disk"]
+                .iter()
+                .any(|start| it.starts_with(start))
         });
         said.code == Some(0) && problems.all(|it| it.contains("has left its term without"))
     }

@@ -80,11 +80,12 @@ fn slow_syncs_and_syncs_that_hang_name_the_disk() {
         let file = folder.paths().dir().join(format!("registers/{id}/read"));
         let line = format!("the disk is slow: a sync of {} took ", file.display());
         await_log(folder, &format!("{HOST}-{id}"), &line);
-        let said = await_verdict(folder, &format!("the disk of server {id} is slow"));
-        assert!(said.stdout.contains("is slow: a sync of its host has taken "), "{said}");
         exporter.await_metric(&format!("difato_host_sync_seconds{{server=\"{id}\"}}"), |s| s > 1.0);
     }
-    Web::start(folder, "dashboard").await_answer("/state.json", 200, "disk of server 0 is slow");
+    let slow = "the disks of servers 0, 1, 2 are slow";
+    let said = await_verdict(folder, slow);
+    assert!(said.stdout.contains("are slow: a sync of the host has taken "), "{said}");
+    Web::start(folder, "dashboard").await_answer("/state.json", 200, slow);
 
     delay_all(HANG_MS);
     // A host that waits for its sync gives no tickets, so this status is unverified.
@@ -92,7 +93,8 @@ fn slow_syncs_and_syncs_that_hang_name_the_disk() {
         cluster.query_status()[0].as_ref().is_ok_and(|it| counter(it, "host_sync_hangs") == 1)
     });
     let said = await_verdict(folder, "cannot order requests");
-    assert!(said.code == Some(1) && said.stdout.contains("the disk of server 0"), "{said}");
+    let names = ["the disk of server 0", "the disks of servers 0, "];
+    assert!(said.code == Some(1) && names.iter().any(|it| said.stdout.contains(it)), "{said}");
     delay_all(0);
     await_verdict(folder, "this cluster orders requests");
 }
@@ -219,7 +221,7 @@ fn a_sync_that_stops_the_host_agent_is_named_by_its_guest() {
     cluster.folder.command("retire", &["--id", "2"]).done();
     let line = "the disk is slow: a sync of host agent 0 has not ended after";
     await_log(&cluster.folder, "guest-replica-0", line);
-    await_verdict(&cluster.folder, "the disk of server 0 is slow");
+    await_verdict(&cluster.folder, "the disks of servers 0, 1 are slow");
     delay(&cluster, HOST, INLINE, 0);
     await_log(&cluster.folder, "host-agent-0", "registers/0/read took ");
 }
@@ -233,9 +235,9 @@ fn a_snapshot_that_waits_for_the_disk_is_named() {
     Caller::new(&cluster.folder, 0).invoke_many((0..80).map(|_| vec![0; 8_000]));
     let line = format!("the disk is slow: a write to {}/snapshots/1", cluster.folder.dir.display());
     await_log(&cluster.folder, "guest-replica-1", &line);
-    let said = await_verdict(&cluster.folder, "the disk of server 1 does not respond");
+    let said = await_verdict(&cluster.folder, "the disks of servers 0, 1, 2 do not respond");
     assert!(
-        said.code == Some(0) && said.stdout.contains("its guest's snapshots has taken"),
+        said.code == Some(0) && said.stdout.contains("the guest's snapshots has taken"),
         "{said}"
     );
     let exporter = Web::start(&cluster.folder, "exporter");

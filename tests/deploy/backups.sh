@@ -43,7 +43,7 @@ the_shipper_has_no_root_and_no_keys() {
 a_failed_shipping_is_told() {
     local name drop_in=/run/systemd/system/difato-backup-ship@.service.d
     expect_failure 'Permission denied (publickey' ship_with 'ssh -o BatchMode=yes user@10.0.0.5'
-    status_says 'server 1 could not ship its backup'
+    status_says 'servers 0, 1, 2 could not ship their backups'
     for name in "${servers[@]}"; do
         as_root "$name" sh -ec "mkdir $drop_in; printf '[Service]\nRuntimeMaxSec=1\n' >$drop_in/short.conf
             systemctl daemon-reload"

@@ -184,9 +184,9 @@ class Settings(Single):
             ("none of --cipher-suites", [*secure, "--cipher-suites=TLS_RSA_WITH_RC4_128_SHA"], {}),
             ("expected TLS1.2 or TLS1.3", [*secure, "--tls-min-version=TLS1.1"], {}),
             ("is above", [*secure, "--tls-min-version=TLS1.3", "--tls-max-version=TLS1.2"], {}),
-            ("no certificate is made here", ["-auto-tls"], {}),
-            ("there are no JWT here", ["--auth-token=jwt,priv-key=secret"], {}),
-            ("no proxy", [], {"ETCD_PROXY": "readonly"}),
+            ("does not generate certificates", ["-auto-tls"], {}),
+            ("JWT is not supported", ["--auth-token=jwt,priv-key=secret"], {}),
+            ("not a proxy", [], {"ETCD_PROXY": "readonly"}),
             ("TLS is required", [], {"ETCD_LISTEN_CLIENT_HTTP_URLS": "http://0.0.0.0:0"}),
             ("did you mean '--trusted-ca-file'", ["--trusted-ca-fil=a"], {}),
         ]:

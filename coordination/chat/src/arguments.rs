@@ -48,13 +48,13 @@ impl Arguments {
 pub(crate) enum Command {
     /// Set up the chat, as client 0. Repeating it does no harm.
     Init {
-        /// The people and their client ids, such as rui=3.
+        /// The people and their client ids, such as oncall=3.
         #[arg(value_name = "NAME=CLIENT", value_parser = person)]
         people: Vec<(String, u32)>,
     },
     /// Let more people write, and read the whole log.
     Invite {
-        /// The people and their client ids, such as tom=5.
+        /// The people and their client ids, such as intern=5.
         #[arg(value_name = "NAME=CLIENT", value_parser = person, required = true)]
         people: Vec<(String, u32)>,
     },
@@ -104,7 +104,7 @@ pub(crate) enum ClusterCommand {
 }
 
 fn person(typed: &str) -> Result<(String, u32)> {
-    let form = "give a name and a client id, such as rui=3";
+    let form = "give a name and a client id, such as oncall=3";
     let (name, client) = typed.split_once('=').context(form)?;
     Ok((text::name(name)?, client.trim().parse::<u32>().context(form)?))
 }

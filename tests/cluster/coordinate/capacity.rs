@@ -32,12 +32,12 @@ fn the_capacity_follows_the_operator_and_the_spaces_within_the_guests_limits() {
     let (running, shell) = (up(&folder), shell(&folder));
     let mib = || shell.json("settings")["capacity_bytes"].as_u64().unwrap() >> 20;
     let says = |line: &str, words| assert_ended(&shell.command(line).run(), 0, words);
-    await_status(&shell, "server 2 is too small for a capacity of 1024MiB");
+    await_status(&shell, "servers 0, 1, 2 are too small for a capacity of 1024MiB");
     put_mebibytes(&shell, (0..26).chain(0..12));
     shell.fails("settings --capacity 40MiB", 2, "client 0");
     shell.fails("settings --client 0 --capacity 32MiB", 2, "of data need a capacity");
     says("settings --client 0 --capacity 40MiB", "history will go");
-    shell.fails("settings --client 0 --capacity 1GiB", 2, "has 1024MiB of memory");
+    shell.fails("settings --client 0 --capacity 1GiB", 2, "of memory, but has 1024MiB");
     await_status(&shell, "new locks; delete entries, or run `difato settings");
     assert!(!shell.ok("status").contains("too small"));
     until("server 0 shows it", || {

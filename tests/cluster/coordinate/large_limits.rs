@@ -95,7 +95,7 @@ fn sizes_that_the_guests_cannot_hold(folder: &Folder) {
     if folder.description().keys_expire() {
         fails(create(&admin, 0), "guest 0 has 2048 MiB");
     }
-    assert_ended(&create(&user, 1), 0, "it is not checked");
+    assert_ended(&create(&user, 1), 0, "cannot check whether");
 }
 
 #[test]

@@ -47,14 +47,14 @@ fn an_overdue_replacement_is_shown_with_what_blocks_it_until_it_is_made() {
     await_verdict(&folder, "this cluster orders requests");
     // Each third turn is forced, and interrupts these reports (U18).
     until_ok("the status names the server that is away", || {
-        let piped = await_verdict(&folder, "the replacement of guest 0 is overdue");
+        let piped = await_verdict(&folder, "the replacement of guests 0, 1 is overdue");
         let is_named =
-            piped.code == Some(0) && piped.stdout.contains("its guard waits for server 2");
+            piped.code == Some(0) && piped.stdout.contains("each guard waits for server 2");
         is_named.then_some(()).ok_or(piped.stdout)
     });
     until_ok("a terminal shows it too", || {
         let brief = on_terminal(&folder, "");
-        let wanted = ["2 of 3 servers are healthy", "* the replacement of guest 0"];
+        let wanted = ["2 of 3 servers are healthy", "* the replacement of guests 0, 1"];
         wanted.iter().all(|words| brief.contains(words)).then_some(()).ok_or(brief)
     });
     let exporter = Web::start(&folder, "exporter");

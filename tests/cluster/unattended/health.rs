@@ -68,8 +68,13 @@ impl Health {
         for Machine { id, .. } in machines.iter().filter(|it| it.is_on()) {
             // Warnings follow the problems in that line.
             let names_it = |problem: &str| {
-                let subjects = ["", "the host agent of ", "the host of ", "the disk of "];
-                subjects.iter().any(|it| problem.starts_with(&format!("{it}server {id} ")))
+                let Some((subject, rest)) = problem.split_once("server") else { return false };
+                let is_problem = subject.is_empty()
+                    || subject.starts_with("the host")
+                    || subject.starts_with("the disk");
+                let words = rest.split(' ').skip(1);
+                let mut ids = words.map_while(|it| it.trim_end_matches(',').parse::<usize>().ok());
+                is_problem && ids.any(|named| named == *id)
             };
             let status = &all[*id];
             let votes = status["up"] == true && status["counters"]["term_left"] == 0;

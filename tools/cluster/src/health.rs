@@ -15,6 +15,7 @@ pub(crate) mod backups;
 pub mod capacity;
 pub(crate) mod clean;
 pub(crate) mod counters;
+pub(crate) mod finding;
 pub(crate) mod fit;
 pub(crate) mod full_disk;
 pub mod large_limits;
@@ -48,6 +49,7 @@ use shared_registers::layout::waits_in_words;
 use tokio::time::sleep;
 
 use crate::health::counters::Counters;
+use crate::health::finding::{Finding, inflect};
 use crate::health::slow_hosts::{is_host_stalled, is_only_slow};
 use crate::health::warnings::Warning;
 use crate::session::Operator;
@@ -66,9 +68,9 @@ const STALLED_MS: u64 = 2_000;
 const STALLED_LAGS: u64 = 4;
 /// A sync of this length may stall ordering, since a request can wait for several in a row.
 const SUSPECT_SYNC_MS: u64 = 100;
-/// Describes a host agent that exists but shows its guest nothing new.
+/// A template for a host agent that exists but shows its guest nothing new.
 pub(crate) const HOST_STALLED: &str =
-    "is stalled (the process is suspended, or its disk is not responding)";
+    "<is|are> stalled (the process is suspended, or its disk is not responding)";
 /// How long to wait before servers are asked again.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -91,8 +93,7 @@ impl fmt::Display for Trouble {
 pub(crate) struct Problem {
     pub(crate) server: ServerId,
     pub(crate) cause: Cause,
-    /// A clause that names the server.
-    pub(crate) why: String,
+    pub(crate) why: Finding,
 }
 
 /// What is wrong with a server.
@@ -159,8 +160,8 @@ impl Verdicts {
 }
 
 /// Why a sealed cluster orders nothing, and what to do.
-const SEALED: &str = "it is sealed, and its hosts have not switched; repeat the whole command of \
-                      the change, or run `difato server switch plan.toml` on each host";
+const SEALED: &str = "it is sealed, because a change of its servers or keys is unfinished; repeat \
+    the command of that change, or run `difato server switch plan.toml` on each host";
 
 /// Whether the cluster can order now. `reports` is indexed by server id.
 pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Trouble> {
@@ -175,7 +176,8 @@ pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Troubl
         .filter_map(|(id, report)| Some((id, report.as_ref().ok()?)))
         .collect();
     if active.len() < needed {
-        let (count, away) = (active.len(), away.join("; "));
+        let count = active.len();
+        let away = finding::line(&away);
         let why = format!("{count} of {n} servers are active, but {needed} are needed: {away}");
         return Err(Trouble { why, transient: false });
     }
@@ -190,7 +192,7 @@ pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Troubl
     let heard: Vec<_> = active.iter().filter(|(id, _)| followers(*id) >= needed).collect();
     if heard.is_empty() {
         let reached = active.iter().map(|(id, status)| describe_links(*id, status, n));
-        let reached = reached.collect::<Vec<_>>().join("; ");
+        let reached = finding::line(&Vec::from_iter(reached));
         let why = format!("too few servers' hosts are connected with each other: {reached}");
         return Err(Trouble { why, transient: true });
     }
@@ -231,14 +233,19 @@ pub(crate) fn verdict(
     problems: &[Problem],
     warnings: &[Warning],
 ) -> String {
-    let missed: Vec<&str> = problems.iter().map(|problem| problem.why.as_str()).collect();
+    let missed = describe(problems);
     let (verdict, joint) = match orders {
         Ok(()) if missed.is_empty() => ("this cluster orders requests".to_owned(), ", but "),
-        Ok(()) => (degraded_message(&missed.join("; ")), "; "),
+        Ok(()) => (degraded_message(&missed), "; "),
         Err(trouble) => (format!("this cluster cannot order requests: {trouble}"), "; "),
     };
     let warnings: Vec<&str> = warnings.iter().map(|warning| warning.what.as_str()).collect();
     if warnings.is_empty() { verdict } else { verdict + joint + &warnings.join("; ") }
+}
+
+/// One line that names each kind of problem once. It is empty if there is none.
+pub(crate) fn describe(problems: &[Problem]) -> String {
+    finding::line(problems.iter().map(|problem| &problem.why))
 }
 
 /// The servers that are not healthy: those [`not_serving`], and those that do not vote. Gives
@@ -257,24 +264,26 @@ pub(crate) fn problems(
     }
     for Problem { server, cause, why } in missed.iter_mut().filter(|it| is_retired(it.server)) {
         *cause = Cause::Retired;
-        *why =
-            format!("server {server} was retired (to bring it back, see `difato retire --help`)");
+        *why = Finding::new(
+            *server,
+            "<servers> <was|were> retired (to bring <it|one> back, see `difato retire --help`)",
+        );
     }
     missed
 }
 
 /// Why an active server does not vote, if it says so itself or `f + 1` servers do.
-fn why_not_voting(id: ServerId, reports: &[StatusReport]) -> Option<String> {
+fn why_not_voting(id: ServerId, reports: &[StatusReport]) -> Option<Finding> {
     let misses = |status: &&Status| status.not_voting().is_some_and(|all| has(all, id));
     let own = status_of(reports, id);
     if !misses(&own) && reports.iter().flatten().filter(misses).count() <= reports.len() / 2 {
         return None;
     }
     let why = match own.term_left() {
-        true => "it has left its term without the others, and comes back with the next term",
-        false => "see its guest's log",
+        true => "<it|each> has left its term without the others, and comes back with the next term",
+        false => "see <its guest's log|their guests' logs>",
     };
-    Some(format!("server {id} does not vote ({why})"))
+    Some(Finding::new(id, format!("<servers> <does|do> not vote ({why})")))
 }
 
 /// The message for a cluster that works without the servers in `missed`.
@@ -295,11 +304,12 @@ pub(crate) fn not_serving(reports: &[StatusReport]) -> Vec<Problem> {
             let cut_off =
                 others.clone().next().is_some() && !others.any(|other| reaches(status, other));
             if cut_off {
-                let why = "is connected with no other host (see its log)";
-                Some((Cause::CutOff, format!("the host agent of server {id} {why}")))
+                let why = "<is|are> connected with no other host (see <its log|their logs>)";
+                Some((Cause::CutOff, of_host_agent(id, why)))
             } else if status.snapshots_fail() {
-                let why = format!("server {id} cannot store snapshots (see its guest's log)");
-                Some((Cause::NoSnapshots, why))
+                let why =
+                    "<servers> cannot store snapshots (see <its guest's log|their guests' logs>)";
+                Some((Cause::NoSnapshots, Finding::new(id, why)))
             } else if status.host_sync_hangs() || status.snapshot_write_hangs() {
                 Some(disk_hangs(id))
             } else {
@@ -322,47 +332,69 @@ pub(crate) fn is_verified(status: &Status) -> bool {
 
 /// Why a host agent is away, if it is, as the end of a sentence about it.
 pub(crate) fn host_trouble(status: &Status) -> Option<String> {
-    let trouble = if !status.host_up {
-        "is not running"
+    Some(inflect(host_trouble_template(status)?, &[status.id]) + unverified_mark(status))
+}
+
+fn host_trouble_template(status: &Status) -> Option<&'static str> {
+    if !status.host_up {
+        Some("<is|are> not running")
     } else if is_host_stalled(status) {
-        HOST_STALLED
+        Some(HOST_STALLED)
     } else if !is_verified(status) && is_only_slow(status) {
-        "waits for its slow disk"
+        Some("<waits for its slow disk|wait for their slow disks>")
     } else {
-        return None;
-    };
-    Some(format!("{trouble}{}", if is_verified(status) { "" } else { " (unverified)" }))
+        None
+    }
+}
+
+fn unverified_mark(status: &Status) -> &'static str {
+    if is_verified(status) { "" } else { " (unverified)" }
+}
+
+/// The servers that have answered, each with its status.
+pub(crate) fn answers(reports: &[StatusReport]) -> impl Iterator<Item = (ServerId, &Status)> {
+    ServerId::all(reports.len()).zip(reports).filter_map(|(id, it)| Some((id, it.as_ref().ok()?)))
 }
 
 /// Why a server takes no part in ordering, if it does not.
-fn why_inactive(id: ServerId, reports: &[StatusReport]) -> Option<(Cause, String)> {
+fn why_inactive(id: ServerId, reports: &[StatusReport]) -> Option<(Cause, Finding)> {
     let status = match &reports[id.index()] {
         Ok(status) => status,
         Err(error) => {
             let is_key = matches!(error, StatusError::WrongKey | StatusError::NoKey);
             let cause = if is_key { Cause::WrongKey } else { Cause::Silent };
-            return Some((cause, format!("server {id} does not answer: {error}")));
+            let why = Finding::new(id, "<servers> <does|do> not answer: <figure>").figure(error);
+            return Some((cause, why));
         }
     };
-    if let Some(trouble) = host_trouble(status) {
+    if let Some(trouble) = host_trouble_template(status) {
         let cause = if status.host_up { Cause::HostStalled } else { Cause::HostStopped };
-        Some((cause, format!("the host agent of server {id} {trouble}")))
+        let why = of_host_agent(id, &format!("{trouble}<figure>"));
+        Some((cause, why.figure(unverified_mark(status))))
     } else if status.host_sync_hangs() && status.answers_wait_for_disk() {
         Some(disk_hangs(id))
     } else if status.host_recovers() {
         let whom = awaited(status, reports);
-        let why = format!("the host of server {id} is recovering and waiting for {whom}");
-        Some((Cause::Recovering, why))
+        let why =
+            format!("the <host|hosts> of <servers> <is|are> recovering and waiting for {whom}");
+        Some((Cause::Recovering, Finding::new(id, why)))
     } else if status.catching_up.is_some() {
-        Some((Cause::CatchingUp, format!("server {id} is catching up")))
+        Some((Cause::CatchingUp, Finding::new(id, "<servers> <is|are> catching up")))
     } else {
         let name = counters::lacking(status)?;
-        Some((Cause::Incomplete, format!("the status of server {id} lacks `{name}`")))
+        Some((
+            Cause::Incomplete,
+            Finding::new(id, format!("the status of <servers> lacks `{name}`")),
+        ))
     }
 }
 
-fn disk_hangs(id: ServerId) -> (Cause, String) {
-    (Cause::DiskHangs, format!("the disk of server {id} does not respond"))
+fn of_host_agent(id: ServerId, trouble: &str) -> Finding {
+    Finding::new(id, format!("the host <agent|agents> of <servers> {trouble}"))
+}
+
+fn disk_hangs(id: ServerId) -> (Cause, Finding) {
+    (Cause::DiskHangs, Finding::new(id, "the <disk|disks> of <servers> <does|do> not respond"))
 }
 
 /// Whether a bit mask of servers includes this one.
@@ -377,7 +409,15 @@ fn awaited(status: &Status, reports: &[StatusReport]) -> String {
     let runs = |status: &Status| status.host_up && !is_host_stalled(status);
     let away = |report: &StatusReport| u64::from(!report.as_ref().is_ok_and(runs));
     let away = reports.iter().rev().fold(0, |all, report| all << 1 | away(report));
-    waits_in_words(hosts) + &start_or_retire(hosts & away)
+    let absent = Vec::from_iter(ServerId::all(reports.len()).filter(|id| has(hosts & away, *id)));
+    let advice = match absent.len() {
+        0 | 1 => start_or_retire(hosts & away),
+        _ => inflect(
+            " (start hosts <ids>; only if one is gone for good, see `difato retire --help`)",
+            &absent,
+        ),
+    };
+    format!("<{}|other hosts>{advice}", waits_in_words(hosts))
 }
 
 /// Whether a server reports that its host is connected to the host of `other`.
@@ -385,12 +425,12 @@ pub(crate) fn reaches(status: &Status, other: ServerId) -> bool {
     status.host_connected_to().is_none_or(|hosts| has(hosts, other))
 }
 
-fn describe_links(id: ServerId, status: &Status, n: usize) -> String {
+fn describe_links(id: ServerId, status: &Status, n: usize) -> Finding {
     let others = ServerId::all(n).filter(|other| *other != id && reaches(status, *other));
     let others: Vec<String> = others.map(|other| other.to_string()).collect();
     match &others[..] {
-        [] => format!("server {id} reaches no other host"),
-        others => format!("server {id} reaches {}", others.join(", ")),
+        [] => Finding::new(id, "<servers> <reaches|reach> no other host"),
+        others => Finding::new(id, format!("<servers> <reaches|reach> {}", others.join(", "))),
     }
 }
 
@@ -410,8 +450,9 @@ fn check_common_term(needed: usize, active: &[(ServerId, &Status)]) -> Result<()
     if together || !waiting {
         return Ok(());
     }
-    let terms = active.iter().map(|(id, status)| format!("server {id} in term {}", status.term));
-    let terms = terms.collect::<Vec<_>>().join(", ");
+    let terms =
+        active.iter().map(|(id, it)| Finding::new(*id, format!("<servers> in term {}", it.term)));
+    let terms = finding::clauses(&Vec::from_iter(terms)).join(", ");
     let why = format!("its servers do not agree on the sequencer: {terms}");
     Err(Trouble { why, transient: true })
 }
@@ -462,7 +503,7 @@ mod tests {
         assert_eq!(can_order(1, &[dead(), Ok(server(1)), Ok(server(2))]), Ok(()));
         let trouble = can_order(1, &[dead(), Ok(server(1)), dead()]).unwrap_err().to_string();
         assert!(trouble.starts_with("1 of 3 servers are active, but 2 are needed: "), "{trouble}");
-        assert!(trouble.contains("server 0") && trouble.contains("; server 2"), "{trouble}");
+        assert!(trouble.ends_with(": servers 0, 2 do not answer: no answer in time"), "{trouble}");
     }
 
     #[test]
@@ -479,7 +520,7 @@ mod tests {
             set(status, "host_waits_for", 0b111 & !(1 << id));
         }
         let words =
-            ["0 of 3 servers", "the host of server 1 is recovering and waiting for hosts 0, 2"];
+            ["0 of 3 servers", "hosts of servers 0, 1, 2 are recovering and waiting for other"];
         assert_says(reports, false, &words);
     }
 
@@ -489,7 +530,7 @@ mod tests {
         set(&mut liar, "host_recovers", 1);
         set(&mut liar, "host_waits_for", !1);
         let reports = [Ok(liar), Ok(server(1)), Err(StatusError::TimedOut)];
-        let (_, why) = why_inactive(ServerId(0), &reports).unwrap();
+        let why = why_inactive(ServerId(0), &reports).unwrap().1.to_string();
         assert!(why.contains("hosts 1, 2 (") && why.contains("retire --dir DIR --id 2`"), "{why}");
         assert_eq!(why.matches("retire").count(), 1, "{why}");
     }
@@ -512,7 +553,7 @@ mod tests {
         assert_eq!(judge(reports.clone()), Ok(()));
         assert_eq!(not_serving(&reports.clone().map(Ok)).len(), 3);
         reports.iter_mut().for_each(|status| set(status, "answers_wait_for_disk", 1));
-        assert_says(reports, false, &["the disk of server 2 does not respond"]);
+        assert_says(reports, false, &["the disks of servers 0, 1, 2 do not respond"]);
     }
 
     #[test]
@@ -521,7 +562,7 @@ mod tests {
         set(&mut reports[1], "host_still_ms", 3_210);
         assert_eq!(judge(reports.clone()), Ok(()));
         set(&mut reports[2], "host_still_ms", 1_001);
-        assert_says(reports, false, &["the host agent of server 1 is stalled", "server 2"]);
+        assert_says(reports, false, &["the host agents of servers 1, 2 are stalled"]);
     }
 
     #[test]
@@ -533,7 +574,7 @@ mod tests {
         }
         assert_eq!(judge(reports.clone()), Ok(()));
         reports.iter_mut().for_each(|status| set(status, "host_still_ms", 6_000));
-        assert_says(reports, false, &["the host agent of server 1 is stalled"]);
+        assert_says(reports, false, &["the host agents of servers 0, 1, 2 are stalled"]);
     }
 
     #[test]
@@ -569,7 +610,10 @@ mod tests {
         let mut reports = all();
         let named = |reports: &[Status; 3]| {
             let reports: Vec<StatusReport> = reports.iter().cloned().map(Ok).collect();
-            not_serving(&reports).into_iter().map(|it| (it.server.0, it.why)).collect::<Vec<_>>()
+            not_serving(&reports)
+                .into_iter()
+                .map(|it| (it.server.0, it.why.to_string()))
+                .collect::<Vec<_>>()
         };
         assert_eq!(named(&reports), []);
         set(&mut reports[1], "host_connected_to", 0);

@@ -9,13 +9,13 @@ use crate::output;
 
 pub(crate) fn confirm() -> Result<()> {
     if !io::stdin().is_terminal() {
-        return Err(bad_input("nothing was changed; give --yes to carry out this plan"));
+        return Err(bad_input("the cluster was not changed; give --yes to carry out this plan"));
     }
     output::print("Carry out this plan? It cannot be undone. [y/N]")?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).context("cannot read the answer")?;
     if !["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
-        bail!("nothing was changed");
+        bail!("the cluster was not changed");
     }
     Ok(())
 }

@@ -57,7 +57,8 @@ pub struct Target {
     /// The cluster's folder.
     #[arg(long, global = true, display_order = 100, env = environment::DIR)]
     pub(crate) dir: Option<PathBuf>,
-    /// The client id [default: the smallest above 0 with a key file here, a free one first].
+    /// The client id [default: the lowest id above 0 with a key file here, preferably an unused
+    /// one].
     #[arg(long, value_name = "C", global = true, display_order = 101, env = environment::CLIENT)]
     pub(crate) client: Option<u32>,
     /// Print one JSON object per line.

@@ -38,7 +38,7 @@ impl EtcdKey {
     pub(super) fn warn(&self, space: &str) {
         if space == ETCD_SPACE {
             output::eprint(&format!(
-                "etcd's clients do not see this key; for theirs, write {self}"
+                "etcd's clients do not see this key; for a key that they see, write {self}"
             ));
         }
     }

@@ -126,7 +126,7 @@ pub fn check_first_publics(folder: &Folder, publics: &[PublicKey]) -> Result<()>
         if own.is_ok_and(|own| own != *public) {
             return Err(bad_input(format!(
                 "a host or the backup has another public key for client {id} than {}; if that file \
-                 is right, distrust them",
+                 is right, the host or the backup may have been tampered with",
                 path.display()
             )));
         }

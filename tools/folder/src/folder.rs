@@ -131,7 +131,9 @@ impl Folder {
     pub fn check_owner(&self) -> Result<()> {
         if Uid::effective().is_root() && self.paths.dir().metadata()?.uid() != 0 {
             let at = self.paths.dir().display();
-            return Err(bad_input(format!("{at} is not root's; run this command as its owner")));
+            return Err(bad_input(format!(
+                "{at} does not belong to root; run this command as its owner"
+            )));
         }
         Ok(())
     }

@@ -416,8 +416,8 @@ impl LockedFolder {
         };
         if let Some(keys) = lacking {
             return Err(bad_input(format!(
-                "nothing was saved, because {keys} neither in {at}/keys nor in {file}; put back \
-                 what you saved last"
+                "nothing was saved, because {keys} neither in {at}/keys nor in {file}; put the \
+                 newest saved keys at that path, and run this again"
             )));
         }
         saved.write(&form)?;
@@ -434,7 +434,7 @@ impl LockedFolder {
         match path.metadata() {
             Ok(found) if !found.is_file() => {
                 return Err(bad_input(format!(
-                    "{file} is no ordinary file; name one, such as {USUAL_NAME}"
+                    "{file} is not a regular file; name one, such as {USUAL_NAME}"
                 )));
             }
             Ok(found) if found.len() > 0 => {}

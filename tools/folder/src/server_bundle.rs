@@ -94,7 +94,7 @@ fn check_generation(paths: &Paths, cluster: &Cluster, id: ServerId) -> Result<()
     }
     if admin::plan_path(paths).exists() {
         return Err(bad_input(format!(
-            "{} ends this generation; finish that change with `difato cluster change`",
+            "{} plans a change of the servers; finish that change with `difato cluster change`",
             admin::plan_path(paths).display()
         )));
     }

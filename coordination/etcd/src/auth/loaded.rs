@@ -210,8 +210,8 @@ impl Context {
         {
             (self.front.options.warn)(&format!(
                 "the space {name} has users, but is open to all clients of the cluster, and those \
-                 with its key need no password; admit only the front ends, as \"Users\" in \
-                 docs/reference/etcd.md shows"
+                 with its key need no password; admit only the front ends, as \
+                 docs/tasks/etcd-users.md shows"
             ));
         }
     }

@@ -32,7 +32,7 @@ fn a_change_that_is_killed_after_each_step_is_finished_by_the_next_run() {
     assert_refused(
         &fleet.try_run("difato server export --dir c --id 0"),
         2,
-        "ends this generation",
+        "plans a change of the servers",
     );
     put("planned");
     interrupted(&fleet, r#"*switch*) bin/ssh "$@" 2>&- | { grep -q Ready && die; }; exit ;;"#);
@@ -81,7 +81,7 @@ fn all_files_of_a_replaced_host_are_worthless() {
     fleet.stop("$M2");
     fleet.run("cp -a $M2 stolen; touch $M2.down; rm c/keys/{host,guest}-*");
     let unreachable = fleet.try_run("difato cluster change --dir c --yes");
-    assert_refused(&unreachable, 1, "nothing was changed: cannot prepare");
+    assert_refused(&unreachable, 1, "the cluster was not changed: cannot prepare");
     let few = fleet.try_run("difato cluster change --dir c --yes --machines $M0,$M3,$M4");
     assert_refused(&few, 2, "at least 2 of the 3 present servers must stay");
     let said = fleet.change("--machines $M0,$M1,$M3");

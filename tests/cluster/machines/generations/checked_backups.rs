@@ -208,5 +208,5 @@ fn g9_a_flawed_backup_gives_way_to_that_of_another_host() {
     archive.write(File::create(fleet.site.file("broken")).unwrap()).unwrap();
     fleet.site.hook("case $MACHINE in *0) command='cat broken; exit 3' ;; esac");
     let said = fleet.try_run("difato backup --dir c --ssh tuesday; difato backup --check tuesday");
-    assert!(said.code == Some(0) && said.stderr.contains("failed the trial"), "{said}");
+    assert!(said.code == Some(0) && said.stderr.contains("does not load there"), "{said}");
 }

@@ -111,7 +111,7 @@ fn g9_machines_follow_a_restore_from_saved_keys_that_a_new_machine_has_outdated(
 fn no_command_starts_a_front_end_that_is_held_for_etcd() {
     let fleet = Fleet::with_machine();
     fleet.run("echo 'front_end = \"held\"' >>c/machines.toml");
-    fleet.ends_with("difato client setup --dir c a --etcd", 2, "etcd has the place");
+    fleet.ends_with("difato client setup --dir c a --etcd", 2, "etcd has replaced");
     // The stand-in for systemctl calls every unit enabled.
     fleet.run("difato client update --dir c --confirm-restore");
     assert!(!fleet.site.read("systemctl.log").contains("difato-etcd"));

@@ -97,7 +97,7 @@ fn daily_backups_reach_back_a_week_and_their_age_is_honest() {
 
     // A host that is alone cannot know what has been answered.
     fleet.run("difato cluster backups --dir c --on");
-    assert!(status(&fleet).contains("server 0 does not follow backups.toml"));
+    assert!(status(&fleet).contains("servers 0, 1, 2 do not follow backups.toml"));
     fleet.stop("$M1 $M2");
     assert_refused(&fleet.try_run(&format!("{ON_FIRST} --timeout 2s")), 1, "cut off");
     assert_eq!(numbers(&fleet).len(), 8);

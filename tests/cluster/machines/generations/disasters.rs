@@ -222,7 +222,7 @@ fn a_wrong_file_is_refused_and_never_costs_the_admin_key() {
         ("cluster save-keys --dir c cut", "cut off"),
         ("cluster save-keys --dir c new", "admin key is neither"),
         ("cluster save-keys --dir c c/keys/saved", "would be lost with c"),
-        ("cluster save-keys --dir c /dev/null", "no ordinary file"),
+        ("cluster save-keys --dir c /dev/null", "not a regular file"),
         ("cluster change --dir c --yes", "give --keys"),
         ("cluster change --dir lost --backup monday", "give --keys"),
         ("cluster change --dir c --keys other", "another cluster"),

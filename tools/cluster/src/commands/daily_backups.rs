@@ -34,8 +34,9 @@ pub struct BackupsArgs {
 
 const HELP: &str = "\
 The settings are in DIR/backups.toml. This takes them to each host over ssh, and waits until that
-host has made and shipped a backup. The command runs there as the user difato-ship, and finds a name
-for its copy in $DIFATO_BACKUP_NAME. Keep passwords out of it. See docs/tasks/backups.md.";
+host has made and shipped a backup. The command of --ship runs there as the user difato-ship, and
+finds a name for its copy in $DIFATO_BACKUP_NAME. Keep passwords out of it. See
+docs/tasks/backups.md.";
 
 /// Runs `difato cluster backups`.
 pub fn run(args: &BackupsArgs) -> Result<()> {

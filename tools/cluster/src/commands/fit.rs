@@ -23,7 +23,7 @@ pub struct FitArgs {
     /// The operator's folder.
     #[arg(long, env = environment::DIR)]
     dir: PathBuf,
-    /// What the smallest machine holds, as `difato server install` has printed it.
+    /// The capacity that fits the smallest machine, as printed by `difato server install`.
     #[arg(long, value_name = "SIZE", value_parser = units::capacity)]
     at_most: Option<u64>,
     /// How long to wait for the servers.
@@ -68,6 +68,6 @@ fn unchanged(args: &FitArgs, reports: &[StatusReport]) -> String {
     let is_automatic = fit::is_automatic(capacity, fit::first_settings(&args.dir).as_ref());
     let why = if is_automatic { "" } else { ", because an operator chose it" };
     let mut lines = vec![format!("the capacity stays at {}{why}", units::mebibytes(capacity))];
-    lines.extend(fit::warnings(reports, capacity).iter().map(ToString::to_string));
+    lines.extend(fit::warning(reports, capacity));
     lines.join("\n")
 }

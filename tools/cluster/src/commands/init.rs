@@ -138,8 +138,8 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
     );
     if KeyScheme::of(cluster).has_admin_key() {
         text += &format!(
-            "  {at}/keys/admin.key  signs each change of servers; unless this is a trial, \
-             put it away\n"
+            "  {at}/keys/admin.key  signs each change of servers; unless this is a trial, keep it \
+             offline\n"
         );
     }
     for server in &cluster.servers {

@@ -166,7 +166,7 @@ fn chosen_ids(change: &Change, list: &ClientList, initial: u32) -> Result<BTreeS
         Change::Add(count) if (clients + count) as usize > MAX_CLIENTS => {
             return Err(bad_input(format!(
                 "cannot add {count} to {clients} client ids: the limit is {MAX_CLIENTS}, including \
-                 revoked ones; hand on an unused id with `difato client rotate`"
+                 revoked ones; reuse an idle id by giving it new keys with `difato client rotate`"
             )));
         }
         Change::Add(count) => return Ok((clients..clients + count).collect()),

@@ -32,7 +32,7 @@ pub struct RestoreKeysArgs {
 
 const DETAILS: &str = "\
 It adds missing key files, and replaces damaged ones. Of two keys of a space, the newer is used, and
-the older is kept for old backups. It needs no running cluster. See docs/tasks/operations.md.";
+the older is kept for old backups. It needs no running cluster. See docs/tasks/saving-keys.md.";
 
 /// Runs `difato cluster restore-keys`.
 pub fn run(args: &RestoreKeysArgs) -> Result<()> {

@@ -32,7 +32,7 @@ pub struct SaveKeysArgs {
 const DETAILS: &str = "\
 The file has the settings and all keys of the folder, and is not encrypted. The admin key, and the
 keys of servers that run elsewhere, then leave the folder. `difato cluster change --keys FILE` needs
-it to change the servers, and to restore a backup. See docs/tasks/operations.md.";
+it to change the servers, and to restore a backup. See docs/tasks/saving-keys.md.";
 
 /// Runs `difato cluster save-keys`.
 pub fn run(args: &SaveKeysArgs) -> Result<()> {
@@ -56,14 +56,17 @@ pub fn run(args: &SaveKeysArgs) -> Result<()> {
     let done = format!(
         "Saved the keys of {at} in {file}.{moved}\n\
          Keep two copies in safe places, apart from this machine and from the backups.\n\
-         You need it to change the servers and to restore a backup. Whoever has it owns \
-         the cluster."
+         You need it to change the servers and to restore a backup. Whoever has it controls the \
+         cluster."
     );
     if !args.print {
         return output::print(&done);
     }
     let text = saved.to_text()?;
-    output::eprint(&format!("{done}\nThe text can do the same. It has {} characters.", text.len()));
+    output::eprint(&format!(
+        "{done}\nThe printed text works in place of the file. It has {} characters.",
+        text.len()
+    ));
     output::print(&text)
 }
 

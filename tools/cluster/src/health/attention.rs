@@ -10,11 +10,12 @@ use shared_registers::cluster::{Paths, ServerAddresses};
 use shared_registers::ids::ServerId;
 
 use crate::addresses;
+use crate::health::finding::{self, Finding, group_by, inflect};
 use crate::health::liars::Lie;
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::{SET_WALL, Source, WallKind, has_wall_vm, without_wall};
 use crate::health::warnings::Warning;
-use crate::health::{Cause, Problem, SEALED};
+use crate::health::{Cause, SEALED};
 use crate::remote::next_steps;
 
 /// One thing that needs the operator.
@@ -31,6 +32,24 @@ pub(crate) struct Item {
 impl Item {
     fn without_commands(what: &str, advice: &str) -> Item {
         Item { what: what.to_owned(), advice: advice.to_owned(), commands: Vec::new() }
+    }
+
+    /// An item with the commands for each of these machines. `advice` is a template.
+    fn on_machines(what: &str, advice: &str, machines: &[Machine], steps: &[Step]) -> Item {
+        let mut commands = Vec::new();
+        for machine in machines {
+            for command in steps.iter().filter_map(|step| machine.command(*step)) {
+                if !commands.contains(&command) {
+                    commands.push(command);
+                }
+            }
+        }
+        let mut advice = advice.to_owned();
+        if !commands.is_empty() && machines.iter().any(|it| it.runner == Runner::VirtualMachine) {
+            advice += "; type this as root on <its host|the host that it concerns>";
+        }
+        let ids = Vec::from_iter(machines.iter().map(|machine| machine.id));
+        Item { what: what.to_owned(), advice: inflect(&advice, &ids), commands }
     }
 }
 
@@ -54,9 +73,12 @@ pub(crate) fn find(
     let mut all =
         Vec::from_iter(nothing_runs_here(now, dir, servers).or_else(|| not_set_up(now, dir)));
     if all.is_empty() {
-        all.extend(
-            now.problems.iter().map(|problem| remedy(now, problem, &machine(problem.server))),
-        );
+        for alike in group_by(&now.problems, |problem| (problem.cause, problem.why.kind())) {
+            let machines = Vec::from_iter(alike.iter().map(|problem| machine(problem.server)));
+            let what = finding::line(alike.iter().map(|problem| &problem.why));
+            let (advice, steps) = remedy(now, alike[0].cause, machines[0].runner);
+            all.push(Item::on_machines(&what, advice, &machines, steps));
+        }
         all.extend(
             too_many_to_replace(now, dir).filter(|_| !addresses::is_local(&servers[0].trusted)),
         );
@@ -68,14 +90,20 @@ pub(crate) fn find(
     {
         let advice = "if this lasts, read the logs, and restart the servers one at a time";
         let leader = machine(now.sequencer().unwrap_or_default());
-        all.push(leader.item(&trouble.to_string(), advice, [Step::Log]));
+        all.push(Item::on_machines(&trouble.to_string(), advice, &[leader], &[Step::Log]));
     }
-    for lie in lies.iter().filter(|lie| lie.is_recent()) {
-        let advice = "assume a break-in: read its log, and find out how the attacker got in; \
-                      unless the guest was replaced since, restart it while the others are healthy";
-        let is_safe = now.problems.iter().all(|problem| problem.server == lie.server);
-        let steps = [Step::Log].into_iter().chain(is_safe.then_some(Step::Restart));
-        all.push(machine(lie.server).item(&lie.to_string(), advice, steps));
+    let recent = lies.iter().filter(|lie| lie.is_recent()).map(Lie::finding);
+    for alike in group_by(recent, Finding::kind) {
+        let advice = "assume a break-in: read <its log|their logs>, and find out how the attacker \
+                      got in; unless the guest was replaced since, restart <it|one at a time> \
+                      while the others are healthy";
+        let machines = Vec::from_iter(alike.iter().map(|lie| machine(lie.server)));
+        let others_are_healthy = now.problems.iter().all(|it| it.server == alike[0].server);
+        let steps: &[Step] = match alike.len() == 1 && others_are_healthy {
+            true => &[Step::Log, Step::Restart],
+            false => &[Step::Log],
+        };
+        all.push(Item::on_machines(&finding::line(&alike), advice, &machines, steps));
     }
     let advice = "compare the data with what your clients know; durability `disk` prevents this";
     all.extend(now.loss().map(|what| Item::without_commands(&what, advice)));
@@ -115,54 +143,56 @@ fn silent_servers(now: &Snapshot) -> usize {
 fn too_many_to_replace(now: &Snapshot, dir: &Path) -> Option<Item> {
     let what = "too many servers are down to replace their machines safely";
     let advice = "if their disks are lost, save what the others have, and see \"Restore a backup\" \
-                  in docs/tasks/operations.md";
+                  in docs/tasks/restore.md";
     let save = format!("difato backup --dir {} --ssh --allow-stale last.backup", quote_path(dir));
     let item = Item { commands: vec![save], ..Item::without_commands(what, advice) };
     (silent_servers(now) > now.f()).then_some(item)
 }
 
-fn remedy(now: &Snapshot, problem: &Problem, machine: &Machine) -> Item {
+/// A template of the advice, and the steps for each machine.
+fn remedy(now: &Snapshot, cause: Cause, runner: Runner) -> (&'static str, &'static [Step]) {
     use Step::{Log, Restart, Run};
-    let (advice, steps): (_, &[Step]) = match problem.cause {
-        Cause::Silent if machine.runner == Runner::Unit && silent_servers(now) <= now.f() => (
-            "a guest that ends or hangs is replaced within a minute; if this lasts, read its log, \
-             and start it again; if it runs, check the firewall; if the machine is gone, see \
-             \"Change the servers\" in docs/tasks/new-keys.md",
+    match cause {
+        Cause::Silent if runner == Runner::Unit && silent_servers(now) <= now.f() => (
+            "a guest that ends or hangs is replaced within a minute; if this lasts, read \
+             <the|each> server's log, and restart it; if it runs, check the firewall; if the \
+             machine is gone, see \"Change the servers\" in docs/tasks/new-keys.md",
             &[Log, Restart],
         ),
         Cause::Silent | Cause::HostStopped => (
             "a running server restarts its processes by itself; if this lasts over a minute, read \
-             its log, and start it again",
+             <its|each server's> log, and start it again",
             &[Log, Restart],
         ),
-        Cause::Crashes => ("its guests keep crashing; its log shows how", &[Log]),
+        Cause::Crashes => ("<its|their> guests keep crashing; the log shows how", &[Log]),
         Cause::WrongKey => ("use this cluster's current cluster.toml and keys/operator.key", &[]),
-        Cause::HostStalled if machine.runner != Runner::VirtualMachine => (
-            "its server restarts a host agent that hangs for 30 s; if this lasts, look for disk \
+        Cause::HostStalled if runner != Runner::VirtualMachine => (
+            "a server restarts a host agent that hangs for 30 s; if this lasts, look for disk \
              errors",
             &[Run("dmesg -l err"), Log],
         ),
         Cause::HostStalled | Cause::DiskHangs => {
             ("look for disk errors, and for a suspended process", &[Run("dmesg -l err"), Log])
         }
-        Cause::Recovering => ("it goes on by itself once all other hosts run", &[]),
+        Cause::Recovering => ("the recovery goes on by itself once all other hosts run", &[]),
         Cause::CatchingUp => ("wait; `difato status --verbose` shows the progress", &[]),
-        Cause::Incomplete => {
-            ("no correct guest leaves that out; read its log, and restart it", &[Log, Restart])
-        }
+        Cause::Incomplete => (
+            "a correct guest always reports that counter; read <the|each> server's log, and \
+             restart it",
+            &[Log, Restart],
+        ),
         Cause::CutOff => ("check the network and the firewall between the hosts", &[Log]),
         Cause::NoSnapshots => {
-            ("free disk space, or raise `disk` in its server.toml", &[Run("df -h"), Log])
+            ("free disk space, or raise `disk` in <its|their> server.toml", &[Run("df -h"), Log])
         }
-        Cause::NotVoting if now.orders.is_err() => ("it waits for the others", &[]),
+        Cause::NotVoting if now.orders.is_err() => ("<it waits|they wait> for the others", &[]),
         Cause::NotVoting => (
-            "it comes back by itself, normally within 40 s; if this lasts over 10 minutes, read \
-             its log",
+            "<it|each> comes back by itself, normally within 40 s; if this lasts over 10 minutes, \
+             read its log",
             &[Log],
         ),
         Cause::Retired => ("", &[]),
-    };
-    machine.item(&problem.why, advice, steps.iter().copied())
+    }
 }
 
 /// Something to do on a server's machine.
@@ -216,15 +246,6 @@ impl Machine {
         }
     }
 
-    fn item(&self, what: &str, advice: &str, steps: impl IntoIterator<Item = Step>) -> Item {
-        let commands = Vec::from_iter(steps.into_iter().filter_map(|step| self.command(step)));
-        let place = match self.runner {
-            Runner::VirtualMachine if !commands.is_empty() => "; type this as root on its host",
-            _ => "",
-        };
-        Item { commands, ..Item::without_commands(what, &format!("{advice}{place}")) }
-    }
-
     fn command(&self, step: Step) -> Option<String> {
         let Machine { id, runner, host, dir } = self;
         let command = match (step, runner) {
@@ -252,15 +273,29 @@ mod tests {
     use crate::health::walls::tests::reporting;
     use crate::health::{StatusReport, can_order};
 
-    fn commands(network: &str, reports: [StatusReport; 3]) -> Vec<String> {
+    fn items(network: &str, reports: [StatusReport; 3]) -> Vec<Item> {
         let servers = [0, 1, 2].map(|id| {
             let address = format!("{network}.{}:7000", id + 1).parse().unwrap();
             ServerAddresses { id, trusted: address, payload: address }
         });
         let orders = can_order(1, &reports);
         let now = Snapshot::new(reports.to_vec(), orders, vec![false; 3], &[], false);
-        let items = find(&now, &[], Path::new("my c"), &servers);
-        items.into_iter().flat_map(|item| item.commands).collect()
+        find(&now, &[], Path::new("my c"), &servers)
+    }
+
+    fn commands(network: &str, reports: [StatusReport; 3]) -> Vec<String> {
+        items(network, reports).into_iter().flat_map(|item| item.commands).collect()
+    }
+
+    #[test]
+    fn three_full_disks_make_one_item_with_each_command_once() {
+        let full = || Ok(reporting(&[("snapshots_fail", 1), ("accepts_fixed_keys", 0)]));
+        let all = items("10.0.0", [full(), full(), full()]);
+        let [item] = &all[..] else { panic!("{all:?}") };
+        assert_eq!(item.what, "servers 0, 1, 2 cannot store snapshots (see their guests' logs)");
+        assert_eq!(item.advice, "free disk space, or raise `disk` in their server.toml");
+        assert_eq!(item.commands[4], "ssh 10.0.0.3 sudo df -h");
+        assert_eq!(commands("127.0.1", [full(), full(), full()]), ["df -h"]);
     }
 
     #[test]

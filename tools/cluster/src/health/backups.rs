@@ -9,10 +9,12 @@ use cluster_folder::Folder;
 use cluster_folder::daily::notice::{Failure, Mode};
 use cluster_folder::daily::settings::BackupSettings;
 use protocol::messages::Status;
+use shared_registers::ids::ServerId;
 
 use crate::addresses;
 use crate::health::StatusReport;
 use crate::health::counters::Counters;
+use crate::health::finding::{Finding, inflect};
 use crate::health::usage::reached;
 use crate::health::warnings::Warning;
 use crate::remote::daily_backups::command;
@@ -70,26 +72,31 @@ pub(crate) fn describe(reports: &[StatusReport]) -> Option<String> {
 }
 
 /// What a server says is wrong with its own backups.
-pub(crate) fn warning(id: usize, status: &Status) -> Option<Warning> {
-    let log = "`sudo journalctl -t difato-backup` on its machine says more";
-    let retry = format!("it tries again every 10 minutes; {log}");
+pub(crate) fn finding(id: ServerId, status: &Status) -> Option<Finding> {
+    let log = "`sudo journalctl -t difato-backup` on <its|each> machine says more";
+    let retry = format!("<it tries|they try> again every 10 minutes; {log}");
     let has = |failure| status.backup_failure() == Some(failure as u64);
     let (what, advice) = if has(Failure::NoRoom) {
-        ("has no room for a backup".to_owned(), format!("free space on its disk; {log}"))
+        (
+            "<has|have> no room for a backup".to_owned(),
+            format!("free space on <its disk|their disks>; {log}"),
+        )
     } else if has(Failure::NotShipped) {
-        ("could not ship its backup".to_owned(), retry)
+        ("could not ship <its backup|their backups>".to_owned(), retry)
     } else if has(Failure::NotMade) {
         ("could not make a backup".to_owned(), retry)
     } else {
         let at_ms = status.backup_at_ms().filter(|ms| *ms > 0 && is_on(status))?;
         let what = match age_of(Some(at_ms)) {
             Some(age) if age <= OVERDUE => return None,
-            Some(age) => format!("has made no backup for {}", roughly(age)),
-            None => "has a backup from the future".to_owned(),
+            Some(age) => format!("<has|have> made no backup for <{}|over a day>", roughly(age)),
+            None => "<has|have> a backup from the future".to_owned(),
         };
-        (what, "check its clock and yours, and `systemctl status difato-backup.timer` there".into())
+        let advice = "run `systemctl status difato-backup.timer` on <its|each> machine, and \
+                      compare its clock with yours";
+        (what, advice.to_owned())
     };
-    Some(Warning { what: format!("server {id} {what}"), advice })
+    Some(Finding::new(id, format!("<servers> {what}")).advice(advice))
 }
 
 /// Tells the operator of a cluster on machines how to switch the backups on, or to finish that.
@@ -122,8 +129,10 @@ pub(crate) fn not_applied(dir: &Path, reports: &[StatusReport]) -> Option<Warnin
         Some(0) => settings.daily && status.uptime_ms() > Some(FIRST_RUN_MS),
         Some(_) => !has_mode(status, settings.mode()),
     };
-    let id = reports.iter().position(|report| report.as_ref().is_ok_and(differs))?;
-    Some(Warning { what: format!("server {id} does not follow backups.toml"), advice: run })
+    let ids =
+        Vec::from_iter(super::answers(reports).filter(|(_, it)| differs(it)).map(|(id, _)| id));
+    let what = inflect("<servers> <does|do> not follow backups.toml", &ids);
+    (!ids.is_empty()).then_some(Warning { what, advice: run })
 }
 
 #[cfg(test)]

@@ -100,7 +100,7 @@ pub async fn check(dir: &Path, bytes: u64, history: Option<u64>) -> Result<()> {
     Ok(())
 }
 
-const UNCHECKED: &str = "it is not checked whether the guests can hold this size";
+const UNCHECKED: &str = "cannot check whether the guests can hold this size";
 
 /// A warning, if there is one, or the refusal.
 fn judge(
@@ -119,7 +119,8 @@ fn judge(
     });
     let (small, enough): (Vec<_>, Vec<_>) = said.partition(|(_, has)| *has < needed);
     if small.is_empty() {
-        return Ok((enough.len() <= f).then(|| format!("{UNCHECKED}: too few of them say")));
+        return Ok((enough.len() <= f)
+            .then(|| format!("{UNCHECKED}: too few of them report their memory")));
     }
     let each = small.iter().map(|(id, has)| format!("guest {id} has {} MiB", has >> 20));
     let what = format!(

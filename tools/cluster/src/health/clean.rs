@@ -9,8 +9,8 @@ use protocol::leftovers::Leftovers;
 use shared_registers::ids::ServerId;
 
 use crate::health::counters::Counters;
+use crate::health::finding::Finding;
 use crate::health::snapshot::Snapshot;
-use crate::health::warnings::Warning;
 use crate::health::{StatusReport, is_verified};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,14 +58,15 @@ fn leftovers(id: ServerId, reports: &[StatusReport]) -> Leftovers {
 }
 
 /// One for each server whose stream holds an open claim.
-pub(crate) fn warnings(reports: &[StatusReport]) -> impl Iterator<Item = Warning> {
+pub(crate) fn findings(reports: &[StatusReport]) -> impl Iterator<Item = Finding> {
     let is_open = |id: &ServerId| leftovers(*id, reports) == Leftovers::OpenClaim;
-    ServerId::all(reports.len()).filter(is_open).map(|id| Warning {
-        what: format!("a guest of server {id} has claimed a false checkpoint"),
-        advice: "it may have been broken into, and the server counts as faulty; unless that guest \
-                 has been replaced since, restart the server; a new guest ends the claim by itself, \
-                 which can take 10 minutes"
-            .to_owned(),
+    ServerId::all(reports.len()).filter(is_open).map(|id| {
+        let what = "<a guest|guests> of <servers> <has|have> claimed a false checkpoint";
+        Finding::new(id, what).advice(
+            "suspect a break-in; restart <the server|each server in turn>, unless its guest has \
+             been replaced since; the server counts as faulty until its new guest has ended the \
+             claim, which can take 10 minutes",
+        )
     })
 }
 
@@ -79,7 +80,7 @@ mod tests {
         let usual = [("open_claims", 0), ("taken_over", 1), ("accepts_fixed_keys", 0)];
         let counters = [&[counter, ("active_ms", 90_000)][..], &usual].concat();
         let now = of([&counters; 3].map(Vec::as_slice));
-        (Clean::of(ServerId(0), &now).to_string(), warnings(&now.reports).count())
+        (Clean::of(ServerId(0), &now).to_string(), findings(&now.reports).count())
     }
 
     #[test]

@@ -16,6 +16,7 @@ use shared_registers::crypto::ClusterId;
 
 use crate::health::StatusReport;
 use crate::health::counters::Counters;
+use crate::health::finding::{self, Finding};
 use crate::health::warnings::Warning;
 use crate::units::mebibytes;
 
@@ -62,7 +63,8 @@ pub(crate) fn command(size: &str) -> String {
 pub(crate) fn or_lower(holds: u64, capacity: u64) -> String {
     match rounded(holds) {
         lower if lower < capacity => {
-            format!(", or run {} on the operator's machine", command(&mebibytes(lower)))
+            let command = command(&mebibytes(lower));
+            format!("; or lower the capacity with {command} on the operator's machine")
         }
         _ => String::new(),
     }
@@ -79,21 +81,29 @@ fn needs(status: &Status, capacity: u64) -> Needs {
     guest_needs(capacity, &cluster_of(status))
 }
 
-/// What a guest has too little of for this capacity, and what helps, as the end of a sentence.
-fn lacks(status: &Status, capacity: u64) -> Option<String> {
+/// What a guest has too little of.
+struct Shortage {
+    /// `memory` or `disk`, which is also the setting in `server.toml`.
+    name: &'static str,
+    has: u64,
+    needs: u64,
+    remedy: &'static str,
+}
+
+fn lacks(status: &Status, capacity: u64) -> Option<Shortage> {
     let Needs { memory, disk } = needs(status, capacity);
     // A guest asks for a larger disk when it needs one (W5), and then gets its guard's offer.
     let disk_limit = status.disk_limit_bytes().filter(|limit| *limit > 0);
     let offer = status.disk_offer_bytes().unwrap_or(0);
-    let enlarge = "enlarge its machine or that limit in server.toml, and restart it";
-    let free = format!("free space on its disk, or {enlarge}");
+    let enlarge = "add memory to <its|each> machine";
+    let free = "free or add disk space on <its|each> machine";
     let limits = [
         ("memory", status.memory_capacity_bytes(), memory, enlarge),
-        ("disk", disk_limit.map(|limit| limit.max(offer)), disk, &free),
+        ("disk", disk_limit.map(|limit| limit.max(offer)), disk, free),
     ];
-    limits.into_iter().find_map(|(name, has, needs, advice)| {
+    limits.into_iter().find_map(|(name, has, needs, remedy)| {
         let has = has.filter(|has| (1..needs).contains(has))?;
-        Some(format!("has {} of {name}, but needs {}; {advice}", mebibytes(has), mebibytes(needs)))
+        Some(Shortage { name, has, needs, remedy })
     })
 }
 
@@ -124,28 +134,38 @@ fn largest(fits: impl Fn(u64) -> bool) -> u64 {
     (20..=MAX_CAPACITY.ilog2()).rev().fold(0, add)
 }
 
-/// A warning for each guest that cannot hold the capacity.
-pub(crate) fn warnings(reports: &[StatusReport], capacity: u64) -> Vec<Warning> {
-    let of = |(id, report): (usize, &StatusReport)| {
-        let status = report.as_ref().ok()?;
-        Some(Warning {
-            what: format!("server {id} is too small for a capacity of {}", mebibytes(capacity)),
-            advice: format!(
-                "its guest {}{}",
-                lacks(status, capacity)?,
-                or_lower(held_by(status)?, capacity)
-            ),
-        })
-    };
-    reports.iter().enumerate().filter_map(of).collect()
+/// A finding for each guest that cannot hold the capacity. All advise the same lower capacity.
+pub(crate) fn too_small(reports: &[StatusReport], capacity: u64) -> Vec<Finding> {
+    let small = super::answers(reports)
+        .filter_map(|(id, status)| Some((id, lacks(status, capacity)?, held_by(status)?)));
+    let small = Vec::from_iter(small);
+    let least = small.iter().map(|(.., held)| *held).min().unwrap_or(capacity);
+    let lower = or_lower(least, capacity);
+    let what = format!("<servers> <is|are> too small for a capacity of {}", mebibytes(capacity));
+    let mut all = Vec::new();
+    for (id, Shortage { name, has, needs, remedy }, _) in small {
+        let found = Finding::new(id, &what).advice(format!(
+            "<its|each> guest needs <figure> of {name}, but has <figure>; {remedy}, raise `{name}` \
+             if server.toml sets it, and restart the <server|servers one at a time>{lower}"
+        ));
+        all.push(found.figure(mebibytes(needs)).figure(mebibytes(has)));
+    }
+    all
+}
+
+/// One warning about all guests that cannot hold the capacity.
+pub(crate) fn warning(reports: &[StatusReport], capacity: u64) -> Option<String> {
+    finding::warnings(&too_small(reports, capacity)).first().map(Warning::to_string)
 }
 
 /// The warnings about a new capacity, or its refusal.
 pub(crate) fn judge(reports: &[StatusReport], capacity: u64) -> Result<Vec<String>, String> {
-    let small = Vec::from_iter(warnings(reports, capacity).iter().map(Warning::to_string));
+    let small = warning(reports, capacity);
     let f = reports.len() / 2;
-    if small.len() > f {
-        return Err(format!("nothing was changed, because {}", small[0]));
+    if let Some(why) = &small
+        && too_small(reports, capacity).len() > f
+    {
+        return Err(format!("nothing was changed, because {why}"));
     }
     let unchecked = (reports.iter().flatten().filter_map(held_by).count() <= f)
         .then(|| "too few servers say whether they can hold this capacity".to_owned());
@@ -158,13 +178,29 @@ mod tests {
     use crate::health::walls::tests::reporting;
 
     #[test]
+    fn three_small_servers_get_one_warning_with_a_capacity_that_fits_all() {
+        let guests =
+            [1024, 900, 1024].map(|mib| reporting(&[("memory_capacity_bytes", mib << 20)]));
+        let needed = mebibytes(needs(&guests[0], 1 << 30).memory);
+        let lower = mebibytes(rounded(held_by(&guests[1]).unwrap()));
+        let expected = format!(
+            "servers 0, 1, 2 are too small for a capacity of 1024MiB: each guest needs {needed} of \
+             memory, but has 1024MiB on servers 0, 2 and 900MiB on server 1; add memory to each \
+             machine, raise `memory` if server.toml sets it, and restart the servers one at a \
+             time; or lower the capacity with `difato settings --client 0 --capacity {lower}` on \
+             the operator's machine"
+        );
+        assert_eq!(warning(&guests.map(Ok), 1 << 30), Some(expected));
+    }
+
+    #[test]
     fn one_liar_neither_blocks_nor_permits_a_capacity() {
         let guest = |memory| reporting(&[("memory_capacity_bytes", memory)]);
         let held = held_by(&guest(2 << 30)).unwrap();
         for lie in [0, 1, u64::MAX] {
             let reports = [2 << 30, lie, 2 << 30].map(|memory| Ok(guest(memory)));
             assert_eq!(judge(&reports, held).unwrap().len(), usize::from(lie == 1));
-            assert!(judge(&reports, held + STEP).unwrap_err().contains("has 2048MiB of memory"));
+            assert!(judge(&reports, held + STEP).unwrap_err().contains("memory, but has 2048MiB"));
         }
     }
 }

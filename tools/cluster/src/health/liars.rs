@@ -3,13 +3,13 @@
 //! accuse another.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::{Duration, Instant};
 
 use client::Ignored;
 use guest_replica::INVALID_PROPOSAL;
 use shared_registers::ids::ServerId;
 
+use crate::health::finding::{self, Finding};
 use crate::health::snapshot::Snapshot;
 use crate::health::usage::reached;
 use crate::units::roughly;
@@ -40,22 +40,23 @@ impl Lie {
     pub(crate) fn is_recent(&self) -> bool {
         self.ago.is_some_and(|ago| ago < RECENT)
     }
-}
 
-/// A clause that names the server.
-impl fmt::Display for Lie {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    pub(crate) fn finding(&self) -> Finding {
         let what = match self.kind {
             Kind::InvalidProposal => "made an invalid proposal",
             Kind::FalseAnswer => "gave this page's client a false answer",
-            Kind::Noise => "handed its host noise",
+            Kind::Noise => "handed <its host|their hosts> noise",
         };
-        write!(f, "the guest of server {} {what}", self.server)?;
-        match self.ago {
-            Some(ago) => write!(f, " {} ago", roughly(ago)),
-            None => f.write_str(" at some time"),
-        }
+        let when =
+            self.ago.map_or("at some time".to_owned(), |ago| format!("{} ago", roughly(ago)));
+        let what = format!("the <guest|guests> of <servers> {what} <figure>");
+        Finding::new(self.server, what).figure(when)
     }
+}
+
+/// One clause for each kind of lie.
+pub(crate) fn describe<'a>(lies: impl IntoIterator<Item = &'a Lie>) -> Vec<String> {
+    finding::clauses(&Vec::from_iter(lies.into_iter().map(Lie::finding)))
 }
 
 /// All lies that the reports show. A witness forgets an invalid proposal when it is replaced. A
@@ -129,8 +130,7 @@ mod tests {
         let accuses = |ms| [("invalid_proposal_ms:1", ms)];
         assert!(find(&of([&accuses(0), &[], &[]])).is_empty());
         let lies = find(&of([&accuses(u64::MAX), &[], &accuses(120_000)]));
-        let [lie] = &lies[..] else { panic!("{lies:?}") };
-        assert_eq!(lie.to_string(), "the guest of server 1 made an invalid proposal 2 min ago");
+        assert_eq!(describe(&lies), ["the guest of server 1 made an invalid proposal 2 min ago"]);
     }
 
     #[test]

@@ -78,7 +78,7 @@ fn misplaced_keys(folder: &Folder) -> Option<Warning> {
         folder.servers().next().is_some() && !addresses::span_machines(&folder.cluster.servers);
     let keys = name_keys(&folder.misplaced_keys()).filter(|_| !is_trial)?;
     Some(Warning {
-        what: format!("this folder holds {keys}, which a break-in here would give away"),
+        what: format!("this folder holds {keys}, which an intruder on this machine could steal"),
         advice: format!(
             "run `{}`, and keep that file elsewhere",
             save_keys_command(folder.paths.dir())

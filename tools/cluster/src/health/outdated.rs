@@ -52,7 +52,8 @@ impl Outdated {
     pub(crate) fn warning(&self) -> Warning {
         let what = match self {
             Outdated::Generation(signed) => format!(
-                "the cluster runs a newer generation than this folder's, by the signed plan of {}",
+                "the cluster runs a newer generation than this folder's: its servers or keys were \
+                 changed by the signed plan of {}",
                 date(signed.plan.time.0)
             ),
             Outdated::OperatorKey => {

@@ -43,7 +43,7 @@ impl OwnServer {
         problems.retain(|problem| problem.server == id);
         let why = problems.first().map(|problem| match full_disk::behind(&problems, paths) {
             Some(full) => format!("{}, and {full}", problem.why),
-            None => problem.why.clone(),
+            None => problem.why.to_string(),
         });
         let why = why.or_else(|| self.why_alone(report.as_ref().ok()?));
         let orders = why.map_or(Ok(()), |why| Err(Trouble { why, transient: false }));
@@ -69,7 +69,7 @@ impl OwnServer {
     /// One sentence on the result of [`OwnServer::check`].
     pub(crate) fn verdict(&self, now: &Snapshot) -> String {
         let status = now.reports[self.id.index()].as_ref();
-        let links = status.map(|it| describe_links(self.id, it, now.reports.len()));
+        let links = status.map(|it| describe_links(self.id, it, now.reports.len()).to_string());
         let own = match &now.orders {
             Ok(()) => format!("this server is healthy: {}", links.unwrap_or_default()),
             Err(why) => format!("this server is not healthy: {why}"),

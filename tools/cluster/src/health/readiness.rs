@@ -10,7 +10,7 @@ use protocol::messages::Status;
 use shared_registers::cluster::{Paths, Retired};
 
 use crate::error::bad_input;
-use crate::health::{STATUS_TIMEOUT, check, is_verified, not_serving};
+use crate::health::{STATUS_TIMEOUT, check, finding, is_verified, not_serving};
 use crate::session::Operator;
 
 /// Asks all servers, and returns whether all have switched already. `has_switched` says that of one
@@ -36,10 +36,10 @@ pub(crate) async fn all_have_switched(
     Ok(all)
 }
 
-/// Fails unless the cluster in `dir` orders requests. Returns a clause for each server that is out.
+/// Fails unless the cluster in `dir` orders requests. Returns clauses on the servers that are out.
 pub async fn check_ready(dir: &Path) -> Result<Vec<String>> {
     let (reports, orders) = check(&Operator::load(dir)?, STATUS_TIMEOUT).await;
     orders
         .map_err(|why| anyhow!("nothing was changed, because the cluster is not ready: {why}"))?;
-    Ok(not_serving(&reports).into_iter().map(|problem| problem.why).collect())
+    Ok(finding::clauses(not_serving(&reports).iter().map(|problem| &problem.why)))
 }

@@ -15,6 +15,7 @@ use shared_registers::cluster::Paths;
 use shared_registers::ids::{ClientId, OrderNumber, ServerId};
 
 use crate::health::counters::Counters;
+use crate::health::finding::Finding;
 use crate::health::replacement_cause::ReplacementCause;
 use crate::health::warnings::Warning;
 use crate::units::roughly;
@@ -71,34 +72,37 @@ impl Replacement {
         self.replaced_for.map(|cause| cause.name.replace('_', " "))
     }
 
-    /// What follows if the servers stay away (U18). Earlier releases do not tell.
-    fn outlook(&self, now: SystemTime) -> Option<String> {
+    /// The time until the guard stops waiting (U18). Earlier releases do not tell.
+    fn time_left(&self, now: SystemTime) -> Option<String> {
         let at = Duration::from_millis(self.forced_at_ms?);
-        let left = roughly(at.saturating_sub(now.duration_since(UNIX_EPOCH).ok()?));
-        Some(if self.turns_missed > SKIPPED_TURNS {
-            format!(
-                "; it could not force the last turn, because no other guest wrote records, and \
-                 tries again in {left}"
-            )
-        } else {
-            format!("; in {left} it forces the turn, which pauses the cluster and can cost locks")
-        })
+        Some(roughly(at.saturating_sub(now.duration_since(UNIX_EPOCH).ok()?)))
     }
 
-    fn warning(&self, id: ServerId, now: SystemTime) -> Option<Warning> {
-        let remedy = match &self.blocked_by[..] {
-            _ if !self.overdue => return None,
-            [] if self.turns_missed > 0 => "nothing blocks its next turn".to_owned(),
-            [] => "its guard takes no turns; read that server's log, and restart it".to_owned(),
-            away => {
-                let outlook = self.outlook(now).unwrap_or_default();
-                format!("its guard waits for {} to come back{outlook}", servers(away))
+    fn finding(&self, id: ServerId, now: SystemTime) -> Option<Finding> {
+        let left = self.time_left(now);
+        let outlook = match left {
+            None => "",
+            Some(_) if self.turns_missed > SKIPPED_TURNS => {
+                "; it could not force the last turn, because no other guest wrote records, and \
+                 tries again in <figure>"
+            }
+            Some(_) => {
+                "; in <figure> it forces the turn, which pauses the cluster and can cost locks"
             }
         };
-        Some(Warning {
-            what: format!("the replacement of guest {id} is overdue"),
-            advice: format!("it has run for {}, and a break-in would last; {remedy}", self.age()),
-        })
+        let remedy = match &self.blocked_by[..] {
+            _ if !self.overdue => return None,
+            [] if self.turns_missed > 0 => "nothing blocks <its|their> next turn",
+            [] => "<its|the> guard takes no turns; read <that|each> server's log, and restart it",
+            away => &format!("<its|each> guard waits for {} to come back{outlook}", servers(away)),
+        };
+        let what = "the replacement of <guest|guests> <ids> is overdue";
+        let advice = format!(
+            "<it has|they have> run for <figure>, and an intruder would stay until the \
+             replacement; {remedy}"
+        );
+        let found = Finding::new(id, what).advice(advice).figure(self.age());
+        Some(found.figure(left.unwrap_or_default()))
     }
 }
 
@@ -134,19 +138,21 @@ impl Mended {
         self.register_files.saturating_add(self.snapshot_files)
     }
 
-    fn warning(&self, id: ServerId, now: SystemTime) -> Option<Warning> {
+    fn finding(&self, id: ServerId, now: SystemTime) -> Option<Finding> {
         let (now, at) = (now.duration_since(UNIX_EPOCH).ok()?, Duration::from_millis(self.at_ms));
         // A time far ahead must not make the warning stay.
-        (now.abs_diff(at) < MENDED_SHOWN_FOR).then(|| Warning {
-            what: format!("server {id} has mended damaged files"),
-            advice: format!(
-                "so far {} of snapshots and {} of registers, the last {} ago; unless it lost \
-                 power then, its disk may be dying: check `dmesg` and `smartctl -a` there",
-                self.snapshot_files,
-                self.register_files,
-                roughly(now.saturating_sub(at))
-            ),
-        })
+        if now.abs_diff(at) >= MENDED_SHOWN_FOR {
+            return None;
+        }
+        let found = Finding::new(id, "<servers> <has|have> mended damaged files").advice(
+            "so far <figure>, the last <figure>; unless the power failed then, \
+             <its disk|their disks> may be dying: check `dmesg` and `smartctl -a` there",
+        );
+        let files = format!(
+            "{} of snapshots and {} of registers",
+            self.snapshot_files, self.register_files
+        );
+        Some(found.figure(files).figure(format!("{} ago", roughly(now.saturating_sub(at)))))
     }
 }
 
@@ -185,30 +191,33 @@ pub(crate) fn crash_warnings(crashes: &[Option<Crash>]) -> Vec<Warning> {
     by_request.into_iter().map(warning).collect()
 }
 
-fn survived_crash(id: ServerId, status: &Status) -> Option<Warning> {
+fn survived_crash(id: ServerId, status: &Status) -> Option<Finding> {
     let crash = reported_crash(status).filter(|crash| crash.order <= status.delivered)?;
-    (Duration::from_millis(status.uptime_ms()?) < CRASH_SHOWN_FOR).then(|| Warning {
-        what: format!("earlier guests of server {id} ended in {crash}"),
-        advice: "the present one has got past it; the log shows how they ended".to_owned(),
-    })
+    let found = Finding::new(id, format!("earlier guests of <servers> ended in {crash}")).advice(
+        "the present <guest has|guests have> got past that request; the log shows the crashes",
+    );
+    (Duration::from_millis(status.uptime_ms()?) < CRASH_SHOWN_FOR).then_some(found)
 }
 
 /// A line about a host agent that its guard has had to restart. It needs no action.
-pub(crate) fn past_hangs(id: ServerId, status: &Status) -> Option<String> {
+pub(crate) fn past_hangs(id: ServerId, status: &Status) -> Option<Finding> {
     let count = status.host_agent_hangs().filter(|count| *count > 0)?;
-    Some(format!("server {id} has restarted a hanging host agent {count} time(s) since its start"))
+    let what =
+        "<servers> <has|have> restarted a hanging host agent <figure> since <its|their> start";
+    Some(Finding::new(id, what).figure(format!("{count} time(s)")))
 }
 
-/// The warnings about server `id` of `n`.
-pub(crate) fn warnings(id: ServerId, n: usize, status: &Status, now: SystemTime) -> Vec<Warning> {
-    let overdue = Replacement::reported_by(id, n, status).and_then(|it| it.warning(id, now));
-    let mended = Mended::reported_by(status).and_then(|it| it.warning(id, now));
+/// The findings about server `id` of `n`.
+pub(crate) fn findings(id: ServerId, n: usize, status: &Status, now: SystemTime) -> Vec<Finding> {
+    let overdue = Replacement::reported_by(id, n, status).and_then(|it| it.finding(id, now));
+    let mended = Mended::reported_by(status).and_then(|it| it.finding(id, now));
     [overdue, mended, survived_crash(id, status)].into_iter().flatten().collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::health::finding::warnings;
     use crate::health::walls::tests::reporting;
 
     const DAY_MS: u64 = 86_400_000;
@@ -217,7 +226,7 @@ mod tests {
     fn said(counters: &[(&str, u64)]) -> String {
         let now = UNIX_EPOCH + Duration::from_millis(10 * DAY_MS);
         let status = Status { delivered: OrderNumber(9), ..reporting(counters) };
-        warnings(ServerId(0), 3, &status, now).iter().map(Warning::to_string).collect()
+        warnings(&findings(ServerId(0), 3, &status, now)).iter().map(Warning::to_string).collect()
     }
 
     #[test]
@@ -263,8 +272,9 @@ mod tests {
     #[test]
     fn a_host_agent_that_hung_leaves_a_line() {
         let line = |count| past_hangs(ServerId(2), &reporting(&[("host_agent_hangs", count)]));
-        assert_eq!(line(0), None);
-        assert!(line(3).unwrap().starts_with("server 2 has restarted a hanging host agent 3 "));
+        assert!(line(0).is_none());
+        let said = line(3).unwrap().to_string();
+        assert!(said.starts_with("server 2 has restarted a hanging host agent 3 "));
     }
 
     #[test]

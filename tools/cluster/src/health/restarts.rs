@@ -15,8 +15,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Why no server may be stopped now.
 pub(crate) fn trouble(f: usize, reports: &[StatusReport]) -> Option<String> {
-    let away = health::not_serving(reports).into_iter().next().map(|problem| problem.why);
-    away.or_else(|| health::can_order(f, reports).err().map(|why| why.to_string()))
+    let away = health::not_serving(reports);
+    if !away.is_empty() {
+        return Some(health::describe(&away));
+    }
+    health::can_order(f, reports).err().map(|why| why.to_string())
 }
 
 /// Waits until all servers serve, and server `id` has delivered as much as before its restart.

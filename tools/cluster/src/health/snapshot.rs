@@ -9,6 +9,7 @@ use shared_registers::ids::{ServerId, Term};
 
 use crate::health;
 use crate::health::counters::by_name;
+use crate::health::finding::inflect;
 use crate::health::outdated::Outdated;
 use crate::health::repairs::Replacement;
 use crate::health::walls::ServerWall;
@@ -137,9 +138,21 @@ impl Snapshot {
             (Err(_), _) if healthy < needed => format!("{count}, but {needed} are needed"),
             (Err(_), _) if self.is_sealed() => format!("{count}, but a change is unfinished"),
             (Err(_), _) => count,
+            (Ok(()), _) if healthy < needed => self.margin_at_risk(),
             (Ok(()), 0) => format!("{count}; no more may fail"),
             (Ok(()), spare) => format!("{count}; {spare} may fail"),
         }
+    }
+
+    /// The margin of a cluster that relies on unhealthy servers, such as those with full disks.
+    fn margin_at_risk(&self) -> String {
+        let n = self.reports.len();
+        let is_active = |id: &ServerId| health::why_inactive(*id, &self.reports).is_none();
+        let active = ServerId::all(n).filter(is_active).count();
+        let unhealthy = Vec::from_iter(self.problems.iter().map(|problem| problem.server));
+        let risk = inflect("the cluster may stop unless you repair <servers>", &unhealthy);
+        let spare = if active > self.f() + 1 { "" } else { "; no more may fail" };
+        format!("{active} of {n} servers are active, but {risk}{spare}")
     }
 
     /// A warning if a recent power failure may have lost answered requests.

@@ -14,10 +14,12 @@ use shared_registers::ids::ServerId;
 use shared_registers::limits::SLOW_SYNC_MS;
 
 use crate::health::counters::Counters;
+use crate::health::finding::{self, Finding};
 use crate::health::legacy::fixed_keys;
 use crate::health::level::Level;
 use crate::health::walls::{Resource, ServerWall, WallKind, has_wall_vm};
 use crate::health::{StatusReport, backups, clean, fit, large_limits, level, repairs, usage};
+use crate::units::mebibytes;
 
 /// A space, or a guest's memory or disk, is reported from this percentage on.
 /// `packaging/monitoring/alerts.yml` has the same.
@@ -48,47 +50,43 @@ pub(crate) fn find(
     walls: &[ServerWall],
     durability_unset: bool,
 ) -> Vec<Warning> {
-    let answers =
-        || reports.iter().enumerate().filter_map(|(id, got)| Some((id, got.as_ref().ok()?)));
-    let mut all = Vec::from_iter(answers().filter_map(|(id, status)| slow_disk(id, status)));
-    all.extend(clean::warnings(reports));
-    all.extend(answers().filter_map(|(id, status)| backups::warning(id, status)));
+    let answers = || super::answers(reports);
+    let mut found = Vec::from_iter(answers().filter_map(|(id, status)| slow_disk(id, status)));
+    found.extend(clean::findings(reports));
+    found.extend(answers().filter_map(|(id, status)| backups::finding(id, status)));
     let level = Level::of(reports);
     let capacity = level.and_then(Level::capacity);
-    all.extend(capacity.into_iter().flat_map(|capacity| fit::warnings(reports, capacity)));
+    found.extend(capacity.into_iter().flat_map(|capacity| fit::too_small(reports, capacity)));
     for (id, status) in answers() {
         if level::known_by(status).zip(level).is_some_and(|(known, it)| known < it.level) {
-            let what = format!("server {id} runs a release that is too old for this cluster");
-            all.push(Warning { what, advice: "it counts as faulty; upgrade it".to_owned() });
+            let old =
+                Finding::new(id, "<servers> <runs|run> a release that is too old for this cluster");
+            found.push(old.advice("<it counts|they count> as faulty; upgrade <it|them>"));
         }
-        let has_script = walls[id].kind == WallKind::VirtualMachine && !has_wall_vm(status);
+        let has_script = walls[id.index()].kind == WallKind::VirtualMachine && !has_wall_vm(status);
         // A full guest that fits its capacity may come close to its limits.
         let from = if capacity.is_some() { BEYOND_CAPACITY } else { NEARLY_FULL };
         let resources = Resource::reported_by(status).into_iter();
         let resources = resources.filter(|it| it.percent() >= Some(from));
-        all.extend(resources.filter_map(|resource| near_limit(id, resource, has_script)));
-        all.extend(repairs::warnings(
-            ServerId(id as u16),
-            reports.len(),
-            status,
-            SystemTime::now(),
-        ));
+        found.extend(resources.filter_map(|resource| near_limit(id, resource, has_script)));
+        found.extend(repairs::findings(id, reports.len(), status, SystemTime::now()));
     }
+    if usage::has_large_limits(reports) {
+        found.extend(answers().filter_map(|(id, status)| low_payload_limit(id, status)));
+    }
+    let mut all = finding::warnings(&found);
     let spaces = usage::spaces(reports);
     all.extend(spaces.iter().filter_map(|(name, usage)| full(name, usage)).take(SPACES_NAMED));
     if let Some(fill) = usage::service(reports).filter(|fill| fill.percent() >= NEARLY_FULL) {
         let what = format!("the coordination service is {}% full", fill.percent());
         let advice = match level.and_then(Level::data) == Some(fill) {
             true => format!(
-                "a full one refuses writes and new locks; delete entries, or run {}",
+                "when full, it refuses writes and new locks; delete entries, or run {}",
                 fit::command("SIZE")
             ),
             false => "its limit is fixed; delete entries or spaces".to_owned(),
         };
         all.push(Warning { what, advice });
-    }
-    if usage::has_large_limits(reports) {
-        all.extend(answers().filter_map(|(id, status)| low_payload_limit(id, status)));
     }
     all.extend(accepts_fixed_keys(reports));
     all.extend((reports.len() == 1).then(alone));
@@ -111,15 +109,13 @@ pub(crate) fn alone() -> Warning {
     }
 }
 
-fn low_payload_limit(id: usize, status: &Status) -> Option<Warning> {
+fn low_payload_limit(id: ServerId, status: &Status) -> Option<Finding> {
     let (process, _) = large_limits::too_low(status).filter(|_| status.host_up)?;
-    Some(Warning {
-        what: format!("the {process} of server {id} cannot take the largest entries"),
-        advice: format!(
-            "the cluster has the large limits; set max_payload_bytes = {LARGE_MESSAGE_BYTES} in \
-             that server's cluster.toml, and restart it with this release"
-        ),
-    })
+    let what = format!("the {process}<|s> of <servers> cannot take the largest entries");
+    Some(Finding::new(id, what).advice(format!(
+        "set max_payload_bytes = {LARGE_MESSAGE_BYTES} in <that|each> server's cluster.toml, and \
+         restart <it|one at a time> with this release"
+    )))
 }
 
 fn accepts_fixed_keys(reports: &[StatusReport]) -> Option<Warning> {
@@ -135,33 +131,38 @@ fn accepts_fixed_keys(reports: &[StatusReport]) -> Option<Warning> {
     })
 }
 
-fn slow_disk(id: usize, status: &Status) -> Option<Warning> {
+fn slow_disk(id: ServerId, status: &Status) -> Option<Finding> {
     let operations = [
-        (status.host_sync_ms(), SLOW_SYNC_MS, "a sync of its host"),
-        (status.snapshot_write_ms(), SLOW_WRITE_MS, "a write of its guest's snapshots"),
+        (status.host_sync_ms(), SLOW_SYNC_MS, "a sync of <its|the> host"),
+        (status.snapshot_write_ms(), SLOW_WRITE_MS, "a write of <its|the> guest's snapshots"),
     ];
-    let slow = operations.into_iter().filter_map(|(ms, slow, what)| {
-        let ms = ms.filter(|ms| *ms >= slow)?;
-        Some(format!("{what} has taken {ms} ms"))
-    });
-    let slow = Vec::from_iter(slow);
-    (!slow.is_empty()).then(|| Warning {
-        what: format!("the disk of server {id} is slow"),
-        advice: format!("{}; check the disk, and what else writes to it", slow.join(", and ")),
-    })
+    let mut found = Finding::new(id, "the <disk|disks> of <servers> <is|are> slow");
+    let mut slow = Vec::new();
+    for (ms, limit, operation) in operations {
+        if let Some(ms) = ms.filter(|ms| *ms >= limit) {
+            slow.push(format!("{operation} has taken <figure>"));
+            found = found.figure(format!("{ms} ms"));
+        }
+    }
+    let remedy = "check <the|each> disk, and what else writes to it";
+    (!slow.is_empty()).then(|| found.advice(format!("{}; {remedy}", slow.join(", and "))))
 }
 
-fn near_limit(id: usize, resource: Resource, has_script: bool) -> Option<Warning> {
+fn near_limit(id: ServerId, resource: Resource, has_script: bool) -> Option<Finding> {
     let percent = resource.percent()?;
-    let (name, used, limit) = (resource.name, resource.used?, resource.limit?);
+    let name = resource.name;
     let remedy = match has_script {
-        true => format!("give its virtual machine more {name}"),
-        false => format!("raise `{name}` in its server.toml, and restart the server"),
+        true => format!("give <its|each> virtual machine more {name}"),
+        false => format!(
+            "raise `{name}` in <its|their> server.toml, and restart the \
+             <server|servers one at a time>"
+        ),
     };
-    Some(Warning {
-        what: format!("the guest of server {id} uses {percent}% of its {name} limit"),
-        advice: format!("it reports {used} of {limit} bytes; {remedy}"),
-    })
+    let what = format!(
+        "the <guest|guests> of <servers> <uses {percent}% of its|are close to their> {name} limit"
+    );
+    let found = Finding::new(id, what).advice(format!("<it uses|they use> <figure>; {remedy}"));
+    Some(found.figure(format!("{percent}% of {}", mebibytes(resource.limit?))))
 }
 
 fn full(name: &str, usage: &Usage) -> Option<Warning> {

@@ -112,7 +112,9 @@ impl Machines<'_> {
                 fit::command(&mebibytes(old.capacity))
             ),
             true => "to fit the machines",
-            false => "the least for its data; the machines are still too small, so enlarge them",
+            false => {
+                "the least that holds the data; the machines are still too small, so enlarge them"
+            }
         };
         let [from, to] = [old.capacity, capacity].map(mebibytes);
         Ok(Some(format!("changed the capacity from {from} to {to}, {why}")))

@@ -56,8 +56,8 @@ pub(crate) fn state_of(supervisor: &Supervisor, f: usize, reports: &[StatusRepor
     // Dead processes were already reported.
     let runs = |id| supervisor.runs(Role::GuestReplica, id) && supervisor.runs(Role::HostAgent, id);
     let missed = health::not_serving(reports).into_iter().filter(|problem| runs(problem.server));
-    let missed: Vec<String> = missed.map(|problem| problem.why).collect();
-    if missed.is_empty() { State::Healthy } else { State::Degraded(missed.join("; ")) }
+    let missed = Vec::from_iter(missed);
+    if missed.is_empty() { State::Healthy } else { State::Degraded(health::describe(&missed)) }
 }
 
 /// Waits until all servers are serving. Fails if a process dies or the time limit passes.

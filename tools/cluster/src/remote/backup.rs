@@ -36,8 +36,8 @@ pub(crate) fn fetch(cluster: &Cluster, timeout: Duration, allow_stale: bool) -> 
             Ok(fetched) => {
                 if fetched.is_flawed {
                     output::eprint(&format!(
-                        "the backup of {} has failed the trial there; a backup on that host names \
-                         the cause",
+                        "the backup of {} does not load there; run `difato backup` on that host to \
+                         see the cause",
                         ssh::name(server)
                     ));
                 }

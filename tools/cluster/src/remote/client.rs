@@ -151,5 +151,7 @@ fn read_answer<T: DeserializeOwned>(output: &mut dyn Read) -> Result<T> {
     let mut bytes = Vec::new();
     output.take(MAX_ANSWER_BYTES).read_to_end(&mut bytes)?;
     // The parser's error would repeat what the machine has sent.
-    serde_json::from_slice(&bytes).ok().context("its answer is not that of difato")
+    serde_json::from_slice(&bytes)
+        .ok()
+        .context("its answer is not that of difato; check that its login scripts print nothing")
 }

@@ -41,7 +41,7 @@ pub(crate) fn begin(servers: &[ServerAddresses], paths: &Paths) {
     for server in servers.iter().filter(|_| settings::path(paths).exists()) {
         if let Err(why) = store_and(START, server, paths) {
             output::eprint(&format!(
-                "{} has not got backups.toml: {why:#}; correct that, and run `{}`",
+                "could not copy backups.toml to {}: {why:#}; correct that, and run `{}`",
                 ssh::name(server),
                 command(paths.dir())
             ));

@@ -25,7 +25,7 @@ use crate::remote::{package, ssh};
 
 /// What the operator confirms before a restore reaches a machine (G9, A11).
 pub(crate) const RESTORE_CONDITIONS: &str = "the old servers and all programs that held locks are \
-    stopped, and the backup's users and passwords may return";
+    stopped, and the backup's users and passwords may become valid again";
 
 /// The exit code of ssh if it has no connection.
 const SSH_FAILED: i32 = 255;
@@ -130,7 +130,7 @@ impl Visit<'_> {
             let is_risky =
                 self.package.is_some() || (self.restart.is_some() && !self.restore_is_confirmed);
             let visited = if has_broken_one && is_risky {
-                Err(anyhow!("it was left as it is after that failure").into())
+                Err(anyhow!("it was skipped because of the earlier failure").into())
             } else {
                 self.visit(dir, machine, &guarded)
             };

@@ -75,7 +75,7 @@ pub(crate) fn after_set_up(dir: &Path, cluster: &Cluster) -> String {
         Some(_) => export,
         None => {
             let set_up = set_up_client(dir);
-            format!("{set_up}\nOr, for one that you keep up to date by hand:\n  {export}")
+            format!("{set_up}\nOr, for a machine that you keep up to date by hand:\n  {export}")
         }
     };
     format!(

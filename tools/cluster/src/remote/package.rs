@@ -93,10 +93,10 @@ pub(crate) fn provide(server: &ServerAddresses, package: Option<&Path>) -> Resul
     match (ssh::run_plain(server, &["sh", "-c", PROBE]), package) {
         (Ok(()), _) => Ok(false),
         (Err(error), _) if ssh::exit_code(&error) != Some(LACKS) => {
-            Err(error.context(format!("nothing was changed: cannot prepare {machine}")))
+            Err(error.context(format!("the cluster was not changed: cannot prepare {machine}")))
         }
         (Err(_), None) => Err(bad_input(format!(
-            "nothing was changed, because {machine} lacks difato; give --package with the \
+            "the cluster was not changed, because {machine} lacks difato; give --package with the \
              file difato.deb"
         ))),
         (Err(_), Some(package)) => install(server, package, "difato", "")
@@ -112,7 +112,7 @@ pub(crate) fn provide_on_client(machine: &str, package: Option<&Path>) -> Result
         || ssh::converse_as_user(machine, &["sh", "-c", &script], Stdio::null(), ssh::drain);
     let Err(error) = probe() else { return Ok(false) };
     let refuse =
-        |why: &str| Err(bad_input(format!("nothing was changed, because {machine} {why}")));
+        |why: &str| Err(bad_input(format!("the cluster was not changed, because {machine} {why}")));
     let installed = match (ssh::exit_code(&error), package) {
         (Some(LACKS), Some(file)) => run_with(machine, INSTALL, file),
         (Some(TOO_OLD), Some(file)) => replace_on_client(machine, file),
@@ -122,7 +122,11 @@ pub(crate) fn provide_on_client(machine: &str, package: Option<&Path>) -> Result
         (Some(OLD_SERVER), _) => {
             return refuse("runs a server of an earlier release; upgrade the servers first");
         }
-        _ => return Err(error.context(format!("nothing was changed: cannot prepare {machine}"))),
+        _ => {
+            return Err(
+                error.context(format!("the cluster was not changed: cannot prepare {machine}"))
+            );
+        }
     };
     installed.with_context(|| format!("cannot install the package on {machine}"))?;
     match probe() {

@@ -128,7 +128,7 @@ pub(crate) fn check_sudo(servers: &[ServerAddresses]) -> Result<()> {
         let words = ["difato", "--version"];
         let probe = call(&machine, (AS_ROOT, PROBE_SECONDS), &words, Stdio::null(), drain);
         if let Some(why) = probe.err().filter(|error| error.is::<BadInput>()) {
-            return Err(bad_input(format!("nothing was changed, because {why}")));
+            return Err(bad_input(format!("the cluster was not changed, because {why}")));
         }
     }
     Ok(())

@@ -90,9 +90,9 @@ impl<'a> Upgrade<'a> {
         })?;
         let words = ["sh", "-ec", &script, "sh", UNIT, DIR, &length, INSTALLED_IMAGE];
         match ssh::exchange(self.server, &words, input, ssh::drain) {
-            Err(error) if ssh::exit_code(&error) == Some(TRIAL_FAILED) => {
-                Err(error.context("it keeps its packages and still serves, since its trial failed"))
-            }
+            Err(error) if ssh::exit_code(&error) == Some(TRIAL_FAILED) => Err(error.context(
+                "it keeps its packages and still serves, because the test boot of a guest failed",
+            )),
             result => result,
         }
     }

@@ -33,7 +33,7 @@ pub struct CoordinatorArgs {
     /// Kill nothing. A replica that hangs, or whose coordinator hangs, can then be a second writer.
     #[arg(long, conflicts_with_all = ["command", "pid"])]
     pub(crate) no_watchdog: bool,
-    /// The time of the lease: how long a machine that died blocks writes [default: 10s].
+    /// The lease's time to live: how long a machine that died blocks writes [default: 10s].
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) ttl: Option<Duration>,
     /// Before MAKEWRITER, run `PROGRAM OLD` with the previous writer's id until it succeeds.
@@ -48,7 +48,8 @@ pub struct CoordinatorArgs {
     /// The cluster's folder.
     #[arg(long, env = environment::DIR)]
     pub(crate) dir: PathBuf,
-    /// The client id [default: the smallest above 0 with a key file here, a free one first].
+    /// The client id [default: the lowest id above 0 with a key file here, preferably an unused
+    /// one].
     #[arg(long, value_name = "C", env = environment::CLIENT)]
     pub(crate) client: Option<u32>,
     /// The space.

@@ -32,7 +32,8 @@ pub struct EtcdArgs {
     /// Serve no keys while etcd's authentication is off, as it may be after a restore.
     #[arg(long, overrides_with = "require_auth", display_order = 50)]
     pub(crate) require_auth: bool,
-    /// The memory that programs can make it hold [default: half of the machine or the unit].
+    /// The most memory that the front end uses for its callers [default: half of the machine's
+    /// memory, or of the systemd unit's limit].
     #[arg(long, value_name = "SIZE", value_parser = memory_budget, display_order = 51)]
     pub(crate) memory_budget: Option<u64>,
     #[command(flatten)]

@@ -56,7 +56,7 @@ pub enum EtcdCommand {
 pub struct ImportArgs {
     /// What `etcdctl snapshot save` has written.
     file: PathBuf,
-    /// Leave out the snapshot's users and roles. A plain space cannot have them.
+    /// Leave out the snapshot's users and roles. Only an encrypted space can store them.
     #[arg(long)]
     ignore_users: bool,
 }

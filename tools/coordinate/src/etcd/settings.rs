@@ -53,19 +53,22 @@ fn refuse_what_is_missing(sources: &Sources) -> Result<()> {
     if let Some(given) = sources.get("auto-tls").filter(|_| sources.get("cert-file").is_none())
         && given.boolean()?
     {
-        return refuse(given, "no certificate is made here; give --cert-file and --key-file");
+        return refuse(
+            given,
+            "a front end does not generate certificates; give --cert-file and --key-file",
+        );
     }
     let trusted = sources.get("trusted-ca-file").map(Given::path);
     if let Some(given) = sources.get("ca-file").filter(|given| Some(given.path()) != trusted) {
         return refuse(given, "etcd 3.4 has dropped this setting; give --trusted-ca-file instead");
     }
     if let Some(given) = sources.get("auth-token").filter(|it| it.text() != "simple") {
-        let why =
-            "there are no JWT here, and each token is good at all front ends; remove the setting";
+        let why = "JWT is not supported, and the usual tokens are valid at all front ends; \
+                   remove the setting";
         return refuse(given, why);
     }
     if let Some(given) = sources.get("proxy").filter(|it| it.text() != "off") {
-        return refuse(given, "a front end is no proxy, and allows writes; remove the setting");
+        return refuse(given, "a front end is not a proxy, and allows writes; remove the setting");
     }
     Ok(())
 }

@@ -132,7 +132,9 @@ impl Reader<'_> {
     fn list(&mut self, depth: usize) -> Result<Node, String> {
         let mut items = Vec::new();
         while let Some(item) = self.node(depth)? {
-            let Node::Text(item) = item else { Err("a list holds a mapping; etcd has none such")? };
+            let Node::Text(item) = item else {
+                Err("a list holds a mapping, which no setting of etcd allows")?
+            };
             items.push(item);
         }
         Ok(Node::Text(items.join(",")))
@@ -146,7 +148,7 @@ impl Reader<'_> {
                 (Node::Text(key), Some(value)) if key.len() <= MAX_CONFIG_KEY_BYTES => {
                     own.push((key.to_ascii_lowercase(), value));
                 }
-                _ => Err("one of its keys is no name")?,
+                _ => Err("one of its keys is not a name")?,
             }
         }
         merged.retain(|(key, _)| own.iter().all(|(other, _)| other != key));

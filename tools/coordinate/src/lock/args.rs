@@ -26,7 +26,7 @@ pub struct LockArgs {
     pub(crate) place: InSpace,
     #[command(flatten)]
     pub(crate) patience: Patience,
-    /// The time of the lease: how long a holder that died blocks others [default: 10s].
+    /// The lease's time to live: how long a holder that died blocks others [default: 10s].
     #[arg(long, value_name = "TIME", value_parser = time)]
     pub(crate) ttl: Option<Duration>,
     /// Let up to N commands hold the lock together, as a semaphore.

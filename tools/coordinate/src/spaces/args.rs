@@ -27,7 +27,7 @@ pub(crate) enum SpaceCommand {
         /// Encrypt its values on the clients, with a new key in DIR/keys/spaces.
         #[arg(long)]
         encrypted: bool,
-        /// Leave its values readable for the servers, without the warning of an encrypted cluster.
+        /// Leave its values readable for the servers, and do not warn about that.
         #[arg(long, conflicts_with = "encrypted")]
         plain: bool,
         #[command(flatten)]
@@ -45,7 +45,7 @@ pub(crate) enum SpaceCommand {
         /// Only store the next key, so that the clients can get it before the switch.
         #[arg(long)]
         prepare: bool,
-        /// Switch although the next key has missed a client machine, whose programs then fail.
+        /// Switch although the new key has not reached a client machine. Its programs then fail.
         #[arg(long, conflicts_with = "prepare")]
         force: bool,
     },
@@ -89,9 +89,9 @@ const ENCRYPT: &str = "\
 The machines of `difato client setup` get the next key first, so their programs keep running.
 For any other client, give --prepare first, save the keys, and export and install that client.
 Then run the command without it. Writes pause briefly at the end. Entries keep their revisions,
-owners and leases, and the history goes. Meanwhile the cluster holds the space twice. If the command
-is interrupted, run it again. Old plain values stay on the servers' disks and in backups, for a
-while also in new ones. See docs/tasks/encryption.md.";
+owners and leases, but the history is dropped. Meanwhile the cluster holds the space twice. If the
+command is interrupted, run it again. Old unencrypted values stay on the servers' disks and in
+backups. For a while, new backups contain them too. See docs/tasks/encryption.md.";
 
 const NEW_RIGHTS: &str = "\
 Without --users, --read, --add and --take, all clients may use the space. With one of them, each
@@ -115,16 +115,16 @@ pub(crate) struct OptionFlags {
     /// Who may change these options and delete the space. Client 0 always may.
     #[arg(long, value_name = "CLIENTS", value_parser = who)]
     pub(crate) administer: Option<Who>,
-    /// Let only its owner and administrators change or delete an entry.
+    /// Let only an entry's owner, and clients with the right `administer`, change or delete it.
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = BoolishValueParser::new())]
     pub(crate) owner_only: Option<bool>,
-    /// What the space holds, up to 8GiB. The cluster's capacity grows with it, if the servers can
-    /// hold that. A new space holds 64MiB.
+    /// The size limit of the space, up to 8GiB. The cluster's capacity grows with it, if the
+    /// servers can hold that. A new space holds 64MiB.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub(crate) bytes: Option<u64>,
-    /// What one client may store. Until it is set, it is an eighth of --bytes. A share of the
-    /// whole space grows with --bytes.
+    /// How much one client may store. Until you set it, it is an eighth of --bytes. If it covers
+    /// the whole space, it grows with --bytes.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub(crate) per_client: Option<u64>,
     /// When the space or a share is full, drop the oldest entries that have no lease.
@@ -142,7 +142,8 @@ pub(crate) struct LimitFlags {
     /// settings`.
     #[arg(long, value_name = "SIZE", value_parser = size_or_default)]
     pub(crate) max_entry_bytes: Option<SizeOrDefault>,
-    /// What the history may take before its oldest changes go, or `default` for as much as --bytes.
+    /// The size of the history beyond which the oldest changes are dropped. `default` is the value
+    /// of --bytes.
     #[arg(long, value_name = "SIZE", value_parser = size_or_default)]
     pub(crate) history: Option<SizeOrDefault>,
     /// Keep only the history of this time, such as 5m or 1h, or of this number of revisions. A new
@@ -187,7 +188,8 @@ pub struct SettingsArgs {
     /// The largest value with its key, from 1KiB to 512KiB, in spaces without a limit of their own.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub(crate) max_entry_bytes: Option<u64>,
-    /// How much the whole service holds. Data may take 3/4 of it, and history gives way to data.
+    /// How much the whole service holds. Data may take 3/4 of it. Old history is dropped to make
+    /// room for data.
     #[arg(long, value_name = "SIZE", value_parser = capacity)]
     pub(crate) capacity: Option<u64>,
     /// Switch a cluster of an earlier release to the large limits, for good. This needs

@@ -114,7 +114,7 @@ impl NewKey {
             if missed.awaits_confirmation() { missed.advice() } else { "correct that".to_owned() };
         bail!(
             "the space is unchanged, because its next key has missed {causes}; {advice}, and run \
-             this again; --force switches all the same"
+             this again; --force switches anyway"
         )
     }
 
@@ -290,7 +290,10 @@ impl NewKey {
         let name = self.space.name();
         tell_of_new_key(self.paths.dir(), &key_file::next_path(&self.paths, name));
         if !is_live {
-            output::eprint(&format!("programs can run on only after {}", self.upgrade()));
+            output::eprint(&format!(
+                "running programs can follow a change of the key only after {}",
+                self.upgrade()
+            ));
         }
         let text = format!(
             "prepared key {id} for space {name}; once the clients have it, run this again without \

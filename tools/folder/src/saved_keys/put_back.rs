@@ -113,7 +113,10 @@ fn read_source(file: &Path) -> Result<Source> {
         Ok(opened) => Ok(Source::Saved(SavedKeys::checked(file, opened)?.into())),
         Err(why) => match KeyFile::parse(&bytes) {
             Some(key) if key.key.is_some() => Ok(Source::Space(key)),
-            Some(_) => Err(forms::refused(file, "has no key; take that of a client of the space")),
+            Some(_) => Err(forms::refused(
+                file,
+                "has no key; use the key file of a client that can read the space",
+            )),
             None => Err(forms::refused(file, &why)),
         },
     }

@@ -25,7 +25,7 @@ pub struct BackupArgs {
     /// Also check that this file of `difato cluster save-keys` is enough to restore it.
     #[arg(long, value_name = "FILE", requires = "check")]
     pub(crate) keys: Option<PathBuf>,
-    /// Check the backup without its requests from this order number on.
+    /// Check only the backup's requests before this order number.
     #[arg(long, value_name = "NUMBER", value_parser = crate::units::order_number)]
     #[arg(allow_negative_numbers = true, requires = "check")]
     pub(crate) before: Option<OrderNumber>,
@@ -50,7 +50,7 @@ pub struct BackupArgs {
 const BACKUP: &str = "\
 The cluster may be running or stopped. The backup holds every request that was answered before the
 command began, cluster.toml, and the key files in DIR/keys. It lacks the keys of encrypted spaces,
-so their values stay closed. All else in it is not encrypted.
+so their values stay unreadable. Everything else in the backup is unencrypted.
 Exit code 3 means that the backup is written, but cannot be restored as it is.";
 
 /// `difato restore`.
@@ -69,7 +69,8 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "FILE",
           conflicts_with_all = ["trusted", "payload", "ring_bytes", "guests", "json"])]
     pub(crate) plan: Option<PathBuf>,
-    /// Drop the backup's requests from this order number on, as when that one crashes every guest.
+    /// Restore only the requests before this order number, and drop the rest. Use this if a request
+    /// crashes every guest.
     #[arg(long, value_name = "NUMBER", value_parser = crate::units::order_number)]
     #[arg(allow_negative_numbers = true)]
     pub(crate) before: Option<OrderNumber>,

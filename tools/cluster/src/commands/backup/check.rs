@@ -64,7 +64,7 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
     text += &match &at_hand {
         _ if encrypted.is_empty() => String::new(),
         None => format!(
-            "\nIt has no key for {}. Give --keys to check that the saved keys have.",
+            "\nIt has no key for {}. Give --keys to look in the saved keys.",
             name_spaces(&encrypted)
         ),
         Some((_, at)) if closed.is_empty() => {

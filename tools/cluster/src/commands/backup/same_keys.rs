@@ -38,7 +38,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
         if backup.has_lost_clients(saved) {
             return Err(refused(
                 "it has a newer client list than the saved keys; give newer ones, or restore with \
-                 new keys and --older-clients, as in docs/tasks/operations.md",
+                 new keys and --older-clients, as in docs/tasks/restore.md",
             ));
         }
         for id in backup.clients_without_key(saved) {

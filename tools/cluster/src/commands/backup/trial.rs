@@ -43,8 +43,8 @@ fn try_out(archive: &mut Archive, paths: &Paths, fits: bool) -> Result<bool> {
     }
     archive.check_whole()?;
     output::eprint(
-        "the state is whole, but too large to load here on trial; check the backup with --check on \
-         a machine that has the memory",
+        "the state is whole, but too large to load here as a test; check the backup with --check \
+         on a machine that has the memory",
     );
     Ok(false)
 }

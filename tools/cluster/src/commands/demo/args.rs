@@ -15,7 +15,7 @@ pub struct DemoArgs {
     #[arg(long, value_name = "F", default_value_t = 1,
           value_parser = clap::value_parser!(u16).range(1..=MAX_F))]
     pub(crate) f: u16,
-    /// What keeps each guest from its host. Without KVM, `vm` falls back to the emulator.
+    /// How each guest is isolated from its host. Without KVM, `vm` falls back to the emulator.
     #[arg(long, value_enum, default_value_t, conflicts_with = "web")]
     pub(crate) wall: WallName,
     /// What is measured.

@@ -130,7 +130,7 @@ impl Plan {
         let capacity = now.capacity().or(given).unwrap_or_else(chosen);
         self.warnings.extend(now.check(capacity).map_err(bad_input)?);
         // Even a capacity that is too large is safer than none.
-        self.warnings.extend(fit::warnings(reports, capacity).iter().map(ToString::to_string));
+        self.warnings.extend(fit::warning(reports, capacity));
         self.capacity = Some(capacity);
         Ok(())
     }

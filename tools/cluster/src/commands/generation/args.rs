@@ -16,7 +16,7 @@ use crate::units;
 #[derive(Args)]
 #[command(after_help = CHANGE)]
 pub struct ChangeArgs {
-    /// The operator's folder. If it is lost, --keys makes it anew.
+    /// The operator's folder. If it is lost, it is rebuilt from the file of --keys.
     #[arg(long, env = "DIFATO_DIR")]
     pub(crate) dir: PathBuf,
     #[command(flatten)]
@@ -31,19 +31,21 @@ pub struct ChangeArgs {
     /// Replace the cluster's state by this backup. Stop the cluster first.
     #[arg(long, value_name = "FILE")]
     pub(crate) backup: Option<PathBuf>,
-    /// Drop the backup's requests from this order number on, as when that one crashes every guest.
+    /// Restore only the requests before this order number, and drop the rest. Use this if a request
+    /// crashes every guest.
     #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
     #[arg(allow_negative_numbers = true)]
     pub(crate) before: Option<OrderNumber>,
-    /// Go on although the backup knows of later changes of clients. Those changes are lost.
+    /// Restore although the backup has a newer client list than the folder or the saved keys. The
+    /// later additions, revocations and rotations of clients are lost.
     #[arg(long, requires = "backup")]
     pub(crate) older_clients: bool,
     /// Do not ask before the change.
     #[arg(long)]
     pub(crate) yes: bool,
-    /// With --yes, let the restore reach the client machines. You confirm that the old servers and
-    /// all programs that held locks are stopped, and that the backup's users and passwords may
-    /// return.
+    /// With --yes, also move the client machines to the restored cluster. You confirm that the old
+    /// servers and all programs that held locks are stopped, and that the etcd users and passwords
+    /// in the backup may become valid again.
     #[arg(long, requires = "backup")]
     pub(crate) confirm_restore: bool,
     /// How long each step may take.
@@ -86,11 +88,13 @@ pub struct PlanArgs {
     /// Plan to restore this backup, with `difato restore --plan` on each host.
     #[arg(long, value_name = "FILE")]
     pub(crate) backup: Option<PathBuf>,
-    /// Drop the backup's requests from this order number on, as when that one crashes every guest.
+    /// Restore only the requests before this order number, and drop the rest. Use this if a request
+    /// crashes every guest.
     #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
     #[arg(allow_negative_numbers = true)]
     pub(crate) before: Option<OrderNumber>,
-    /// Go on although the backup knows of later changes of clients. Those changes are lost.
+    /// Restore although the backup has a newer client list than the folder or the saved keys. The
+    /// later additions, revocations and rotations of clients are lost.
     #[arg(long, requires = "backup")]
     pub(crate) older_clients: bool,
 }
@@ -136,7 +140,7 @@ pub struct SwitchArgs {
     /// Get the state from the other servers. Give it only after one of them has switched.
     #[arg(long)]
     pub(crate) empty: bool,
-    /// How long to wait for the seal.
+    /// How long to wait for `difato cluster seal`.
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = units::time)]
     pub(crate) timeout: Duration,
 }

@@ -7,13 +7,17 @@ use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::fitting::{Held, held_by_plan};
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::state::loaded::StateFacts;
+use shared_registers::cluster::ServerAddresses;
+use shared_registers::ids::ServerId;
 
 use super::offer::Offer;
 use super::sealing;
 use crate::error::bad_input;
+use crate::health::finding::inflect;
 use crate::health::fit;
 use crate::health::level::Level;
 use crate::local::fitting::fit_now;
+use crate::local::room::Room;
 use crate::remote::ssh;
 use crate::session::Operator;
 use crate::units::mebibytes;
@@ -21,8 +25,8 @@ use crate::{output, session};
 
 /// An offer without its room is of release 0.3, or a tool has dropped that comment from its file.
 /// Only the operator can tell which.
-const OR_REWRITTEN: &str =
-    "if an offer has only lost its last line, a comment, plan again with an unchanged copy";
+const OR_REWRITTEN: &str = "if the output of `difato server prepare` has only lost its last \
+    line, a comment, plan again with an unchanged copy";
 
 /// Fits the `settings` of a cluster that has never run to its machines.
 pub(super) fn choose(settings: &mut ClusterText, offers: &[Offer], is_vm: bool) -> Result<()> {
@@ -34,7 +38,7 @@ pub(super) fn choose(settings: &mut ClusterText, offers: &[Offer], is_vm: bool) 
         if !first.automatic || first.keys.is_some() {
             let lacking = if first.automatic { "encryption" } else { "capacity" };
             return Err(bad_input(format!(
-                "a host runs an earlier release, which knows no {lacking}; install this one \
+                "a host runs an earlier release, which knows no {lacking}; install this release \
                  there; {OR_REWRITTEN}"
             )));
         }
@@ -58,7 +62,7 @@ pub(super) fn choose(settings: &mut ClusterText, offers: &[Offer], is_vm: bool) 
     settings.replace_first_settings(Some(&first))
 }
 
-/// Warns of each new machine that is too small for the cluster, and refuses one that is too old.
+/// Warns of the new machines that are too small for the cluster, and refuses one that is too old.
 pub(super) fn warn(
     admin: &Admin,
     file: &PlanFile,
@@ -78,30 +82,48 @@ pub(super) fn warn(
         None => file.first_settings().map(|first| first.capacity),
     };
     let Some(capacity) = capacity else { return Ok(()) };
+    let mut small = Vec::new();
     for (server, offer) in new {
         let (name, is_vm) = (ssh::name(server), file.attachment.server_settings.is_some());
         let Some(room) = offer.room.filter(|room| u64::from(room.level) >= level) else {
             return Err(bad_input(format!(
                 "{name} has an earlier release, which cannot load this cluster's state; install \
-                 this one there first; {OR_REWRITTEN}"
+                 this release there first; {OR_REWRITTEN}"
             )));
         };
-        if let Some(lower) = room.lower(capacity, (&file.new, is_vm))
-            && fit::is_automatic(capacity, file.first_settings().as_ref())
-        {
-            let [old, new] = [capacity, lower].map(mebibytes);
-            let held = room.held(&file.new, is_vm);
-            let short =
-                if held.by_memory_and_disk < held.by_memory { "disk space" } else { "memory" };
-            output::eprint(&format!(
-                "{name} has {room}, so the capacity of {old} may fall to {new}, and old history \
-                 may go; if the data needs more, first give the machine more {short}"
-            ));
-            continue;
+        if room.held(&file.new, is_vm).by_memory_and_disk < capacity {
+            small.push((server, room));
         }
-        room.warning(&name, capacity, (&file.new, is_vm)).inspect(|it| output::eprint(it));
     }
+    describe_small(file, &small, capacity).inspect(|it| output::eprint(it));
     Ok(())
+}
+
+/// One warning for all `small` machines. The smallest decides what happens to the capacity.
+fn describe_small(
+    file: &PlanFile,
+    small: &[(&ServerAddresses, Room)],
+    capacity: u64,
+) -> Option<String> {
+    let is_vm = file.attachment.server_settings.is_some();
+    let (server, room) =
+        small.iter().min_by_key(|(_, room)| room.held(&file.new, is_vm).by_memory_and_disk)?;
+    let mut who = ssh::name(server);
+    if small.len() > 1 {
+        let ids = Vec::from_iter(small.iter().map(|(server, _)| ServerId(server.id)));
+        who = format!("{} are too small: the smallest, {who},", inflect("<servers>", &ids));
+    }
+    let is_automatic = fit::is_automatic(capacity, file.first_settings().as_ref());
+    let Some(lower) = room.lower(capacity, (&file.new, is_vm)).filter(|_| is_automatic) else {
+        return room.warning(&who, capacity, (&file.new, is_vm));
+    };
+    let [old, new] = [capacity, lower].map(mebibytes);
+    let held = room.held(&file.new, is_vm);
+    let short = if held.by_memory_and_disk < held.by_memory { "disk space" } else { "memory" };
+    Some(format!(
+        "{who} has {room}, so the capacity of {old} may fall to {new}, and old history may be \
+         dropped; if the data needs more, first add {short}"
+    ))
 }
 
 /// Notes what the plan's new machines hold, because the later steps have no offers.

@@ -175,7 +175,7 @@ fn plan(
             say(&format!("Installed the package on {}.", addresses::machine(&server.trusted)));
         }
     }
-    let unchanged = |error: anyhow::Error| error.context("nothing was changed");
+    let unchanged = |error: anyhow::Error| error.context("the cluster was not changed");
     let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>().map_err(unchanged)?;
     let restored = backup.map(|it| it.describe()).unwrap_or_default();
     let file = planning::make(admin, &offers, backup, args.older_clients)?;

@@ -31,7 +31,7 @@ pub(crate) fn run(args: &FinishArgs) -> Result<()> {
         check_serving(&paths)?
     }
     folder.erase_ended()?;
-    output::print(&format!("Nothing of an old generation is left in {}.", args.dir.display()))
+    output::print(&format!("No old keys or old data are left in {}.", args.dir.display()))
 }
 
 /// The backup of the switch goes too, so the new generation must have the state.

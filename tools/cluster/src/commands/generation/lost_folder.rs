@@ -28,9 +28,7 @@ pub(super) fn update_saved_keys(folder: &LockedFolder, saved: Option<&SavedKeys>
     let at = path.display();
     match folder.save_keys(path) {
         // A closed stdout must not end the change halfway.
-        Ok(_) => {
-            _ = output::print(&format!("Updated {at}. Put it in the place of its older copies."))
-        }
+        Ok(_) => _ = output::print(&format!("Updated {at}. Replace your older copies with it.")),
         Err(why) => output::eprint(&format!("{at} was not updated: {why:#}")),
     }
 }
@@ -85,7 +83,7 @@ fn drop_lost_clients(folder: &LockedFolder, backup: &Backup, older_clients: bool
     }
     Err(bad_input(
         "the backup has a newer client list than the saved keys; if there are no newer ones, give \
-         --older-clients, and then revoke and rotate again what you had since",
+         --older-clients, and then repeat all later revocations and rotations of clients",
     ))
 }
 

@@ -112,8 +112,8 @@ pub(super) fn make(
     }
     if backup.is_some_and(|it| it.archive.client_list() > list.version) && !older_clients {
         return Err(bad_input(format!(
-            "the backup {advice}; if that is lost, give --older-clients, and then revoke and \
-             rotate again what you had since"
+            "the backup {advice}; if that is lost, give --older-clients, and then repeat all later \
+             revocations and rotations of clients"
         )));
     }
     let stays = |offer: &Offer| staying.iter().any(|(it, _)| it.key == offer.key);

@@ -45,7 +45,7 @@ pub(super) fn check_stopped(admin: &Admin, file: &PlanFile) -> Result<()> {
 fn still_runs(cluster: &Cluster) -> anyhow::Error {
     let machines = cluster.servers.iter().map(|it| addresses::machine(&it.trusted));
     bad_input(format!(
-        "nothing was changed, because the cluster still runs; first run `systemctl disable --now \
+        "nothing was restored, because the cluster still runs; first run `systemctl disable --now \
          {UNIT}` on {}",
         Vec::from_iter(machines).join(", ")
     ))
@@ -61,7 +61,8 @@ pub(super) fn disable_leaving(admin: &Admin, file: &PlanFile) {
     for server in to_disable(admin, file) {
         if let Err(why) = remote::server::disable(&server) {
             output::eprint(&format!(
-                "the old server on {} must never start again, and is not disabled: {why:#}",
+                "the old server on {} must never start again, and is not disabled: {why:#}; \
+                 disable the unit {UNIT} there",
                 addresses::machine(&server.trusted)
             ));
         }

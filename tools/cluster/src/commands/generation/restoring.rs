@@ -33,7 +33,10 @@ pub(super) fn closed_spaces(admin: &Admin, backup: Option<&LoadedBackup>) -> Res
     let Some(backup) = backup else { return Ok(ClosedSpaces::default()) };
     let dir = admin.paths.dir();
     if first_id(&backup.settings().cluster()?) != first_id(&admin.cluster) {
-        return Err(bad_input(format!("the backup is of another cluster than {}", dir.display())));
+        return Err(bad_input(format!(
+            "the backup is of another cluster than {}; check --backup and --dir",
+            dir.display()
+        )));
     }
     ClosedSpaces::find(&admin.paths, &backup.facts.encrypted)
 }

@@ -231,7 +231,10 @@ pub(super) fn await_servers(new: &Operator, needed: usize, patience: Duration) -
                 return Ok(());
             }
             if began.elapsed() > patience {
-                let why = away.into_iter().next().map_or("none has the state".into(), |it| it.why);
+                let why = match away.is_empty() {
+                    true => "no server has the data".to_owned(),
+                    false => health::describe(&away),
+                };
                 bail!(
                     "in the new generation after {}, {why}",
                     humantime::format_duration(patience)

@@ -114,7 +114,8 @@ fn switch(dir: &Path, file: &PlanFile, source: Source, patience: Duration) -> Re
     });
     // The new generation starts meanwhile, and needs the processor more.
     let _ = rustix::process::nice(19);
-    lock.save_sealed().context("the switch is done, but its backup is not saved")
+    lock.save_sealed()
+        .context("the switch is done, but the backup of the state before it is not saved")
 }
 
 /// G7: fails if no other server can have taken the state along. A guest has no say in this.
@@ -130,8 +131,8 @@ fn check_another_has_switched(paths: &Paths, file: &PlanFile) -> Result<()> {
     let mut others = staying.map(|server| ServerId(server.id)).filter(|id| *id != me);
     if others.all(|other| planned::is_linked((paths, &old, me), other)) {
         return Err(bad_input(
-            "nothing was changed, because no other server has taken the state along; leave out \
-             --empty, and seal the cluster",
+            "this server was not changed, because no other server has taken the state along; \
+             leave out --empty, and seal the cluster",
         ));
     }
     Ok(())
@@ -152,7 +153,7 @@ fn say_ready() {
 
 fn not_sealed(why: &str) -> anyhow::Error {
     let advice = "run this again, or give --empty if another host has said `Switched`";
-    Exit::with(NOT_SEALED, format!("nothing was changed, because {why}; {advice}"))
+    Exit::with(NOT_SEALED, format!("this server was not changed, because {why}; {advice}"))
 }
 
 /// A guest that ends its decoder achieves no more than one that withholds the sealed state.
@@ -199,7 +200,8 @@ impl<'a> Next<'a> {
         file: &'a PlanFile,
         present: Option<(Cluster, ServerId)>,
     ) -> Result<Next<'a>> {
-        let refuse = |why: &str| Err(bad_input(format!("nothing was changed, because {why}")));
+        let refuse =
+            |why: &str| Err(bad_input(format!("this server was not changed, because {why}")));
         if let Some((cluster, _)) = &present {
             if first_id(cluster) != first_id(&file.old) {
                 return refuse("the plan is for another cluster");
@@ -215,8 +217,8 @@ impl<'a> Next<'a> {
         let mut offered = host::next_keys(paths)?.into_iter().map(HostSecret);
         let Some((secret, id)) = offered.find_map(with_id) else {
             return refuse(
-                "the plan is old or not for this host: it has no unused key of `difato server \
-                 prepare` here",
+                "the plan is old or not for this host: it lacks the key that `difato server \
+                 prepare` last made here",
             );
         };
         if !file.needs_seal() && Folder::any_server_runs(paths) {
@@ -243,7 +245,8 @@ impl<'a> Next<'a> {
             }
             // G7: this one starts without files, and recovers.
             (Source::Seal, None) if self.file.needs_seal() => {
-                readiness::check(&next.paths, self.file, self.me).context("nothing was changed")?
+                readiness::check(&next.paths, self.file, self.me)
+                    .context("this server was not changed")?
             }
             (Source::Seal | Source::Recovery, _) => {}
         }
@@ -275,12 +278,14 @@ impl<'a> Next<'a> {
                 }
                 Some((_, Err(why))) => {
                     let advice = "copy the operator's plan.toml here again";
-                    return Err(bad_input(format!("nothing was changed, because {why}; {advice}")));
+                    return Err(bad_input(format!(
+                        "this server was not changed, because {why}; {advice}"
+                    )));
                 }
                 None => thread::sleep(LOOK_EVERY),
             }
             if is_ready && lock.must_yield()? {
-                bail!("nothing was changed, because another switch has begun");
+                bail!("this server was not changed, because another switch has begun");
             }
             // After the seal, the new servers would wait for this one.
             if !is_ready && !Folder::any_server_runs(self.paths) {
@@ -288,7 +293,7 @@ impl<'a> Next<'a> {
             }
             if !is_ready && (snapshot.is_some() || !stable.is_behind()) {
                 readiness::check(next, self.file, self.me).map_err(|why| {
-                    Exit::with(NOT_SEALED, format!("nothing was changed: {why:#}"))
+                    Exit::with(NOT_SEALED, format!("this server was not changed: {why:#}"))
                 })?;
                 folder.reserve().with_context(cannot)?;
                 is_ready = true;

@@ -54,7 +54,7 @@ pub struct InitArgs {
     /// clients.
     #[arg(long)]
     pub(crate) fixed_keys: bool,
-    /// What keeps each guest from its host.
+    /// How each guest is isolated from its host.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) wall: WallName,
     /// How much the coordination service holds, with its history. `difato settings` changes it
@@ -79,7 +79,7 @@ pub struct InitArgs {
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 #[non_exhaustive]
 pub enum WallName {
-    /// A locked process. One bug in the kernel defeats it.
+    /// A process that may make only a few system calls. One bug in the kernel can defeat this wall.
     #[default]
     Sandbox,
     /// A virtual machine under QEMU and KVM (see docs/tasks/virtual-machines.md).

@@ -34,11 +34,12 @@ pub enum ClientCommand {
         /// The clients.
         #[command(flatten)]
         chosen: ChosenArgs,
-        /// Go on without a client's present key file. It can then no longer open its secrets.
+        /// Go on without a client's present key file. That client can then no longer decrypt the
+        /// values that `difato put --secret` has encrypted for it.
         #[arg(long)]
         lose_secrets: bool,
     },
-    /// Take over changes that were made in another folder, or send this folder's with --ssh.
+    /// Apply changes of clients from another folder, or send this folder's changes with --ssh.
     Apply {
         /// A copy of that folder's keys/clients.key, or - for stdin [default: this folder's own,
         /// which completes an interrupted command].
@@ -70,7 +71,7 @@ pub enum AnyClientCommand {
     /// Give a machine the package and a client id over ssh, and keep it up to date from then on.
     #[command(after_help = SETUP)]
     Setup(SetupArgs),
-    /// Catch up the machines that a command has missed, and restart their front ends in turn.
+    /// Update the client machines that missed a change, and restart their front ends in turn.
     Update(UpdateArgs),
     /// The subcommands that work on keys.
     #[command(flatten)]
@@ -95,7 +96,7 @@ pub struct SetupArgs {
     /// The operator's folder.
     #[arg(long, env = "DIFATO_DIR")]
     pub(crate) dir: PathBuf,
-    /// Install this package if the machine lacks difato, or has a release that is too old.
+    /// Install this package if difato is missing on the machine, or must be upgraded.
     #[arg(long, value_name = "FILE.deb")]
     pub(crate) package: Option<PathBuf>,
     /// Also run a front end for the etcd API there, as the unit difato-etcd.
@@ -104,7 +105,8 @@ pub struct SetupArgs {
     /// Use this client id, as for a machine that has its key already [default: add a client].
     #[arg(long)]
     pub(crate) id: Option<u32>,
-    /// Give it the keys of only these encrypted spaces [default: all]. A front end gets etcd too.
+    /// Give the machine the keys of only these encrypted spaces. With --etcd, it also gets the key
+    /// of the space `etcd` [default: all].
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub(crate) spaces: Option<Vec<String>>,
 }
@@ -121,8 +123,9 @@ pub struct UpdateArgs {
     /// Also upgrade the machines to this package.
     #[arg(long, value_name = "FILE.deb")]
     pub(crate) package: Option<PathBuf>,
-    /// Let a restore reach them. You confirm that the old servers and all programs that held locks
-    /// are stopped, and that the backup's users and passwords may return.
+    /// Move the machines to a restored cluster. You confirm that the old servers and all programs
+    /// that held locks are stopped, and that the etcd users and passwords in the backup may become
+    /// valid again.
     #[arg(long)]
     pub(crate) confirm_restore: bool,
 }
@@ -164,8 +167,8 @@ pub struct ExportArgs {
     /// The client's id, or several such as 1,4-6.
     #[arg(long, value_name = "IDS", value_parser = ids)]
     pub(crate) id: BTreeSet<u32>,
-    /// Give it the keys of only these encrypted spaces, or with '' of none. It then cannot use the
-    /// other encrypted ones [default: all].
+    /// Export the keys of only these encrypted spaces, or of none with ''. The client cannot use
+    /// the other encrypted spaces [default: all].
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub(crate) spaces: Option<Vec<String>>,
     /// Install the files on this machine over ssh, for the user who logs in there.

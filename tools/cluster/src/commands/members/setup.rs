@@ -168,8 +168,9 @@ fn wanted_machine(folder: &Folder, args: &SetupArgs) -> Result<Machine> {
     }
     if machine.front_end == Some(FrontEnd::Held) {
         return Err(bad_input(format!(
-            "nothing was changed, because etcd has the place of the front end on {}; take etcd \
-             over, or if it is gone for good, first run `difato client revoke --dir {} --ssh {}`",
+            "nothing was changed, because etcd has replaced the front end on {}; run `difato etcd \
+             take-over`, or if it is gone for good, first run `difato client revoke --dir {} --ssh \
+             {}`",
             machine.name,
             quote_path(&args.dir),
             machine.client

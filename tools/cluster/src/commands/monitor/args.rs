@@ -24,7 +24,7 @@ const PATHS: &str = "\
 Everyone who reaches the port can read these paths (see docs/tasks/monitoring.md):
   /metrics  the status of all servers, for Prometheus
   /healthz  200 while the exporter runs
-  /readyz   200 if the cluster can order requests, or runs a newer generation than the folder's;
+  /readyz   200 if the cluster can order requests, or has newer keys than the folder;
             otherwise 503 and the reason";
 
 /// `difato dashboard`.

@@ -138,7 +138,7 @@ fn add_spaces(to: &mut Scope, of: &Snapshot) {
         to.number("service_level", level.level, "The level of the coordination service");
         to.number("service_footprint_bytes", level.footprint_bytes, "Stored bytes with history");
         if let Some(capacity) = level.capacity() {
-            let small = fit::warnings(&of.reports, capacity).len() as u64;
+            let small = fit::too_small(&of.reports, capacity).len() as u64;
             to.number("service_capacity_bytes", capacity, "The limit of data and history together");
             to.number("cluster_small_servers", small, "Servers that cannot hold the capacity");
         }

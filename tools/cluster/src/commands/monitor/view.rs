@@ -16,8 +16,9 @@ use super::counters;
 use super::limits::{CHART_POINTS, EVENTS, RATE_POINTS};
 use crate::health::attention::Item;
 use crate::health::counters::{Counters, by_name};
+use crate::health::finding::{self, Finding};
 use crate::health::level::Level;
-use crate::health::liars::Lie;
+use crate::health::liars::{self, Lie};
 use crate::health::reaches;
 use crate::health::slow_hosts::is_host_stalled;
 use crate::health::snapshot::Snapshot;
@@ -161,7 +162,8 @@ impl View {
     }
 
     pub(super) fn set_findings(&mut self, attention: Vec<Item>, lies: &[Lie]) {
-        (self.attention, self.lies) = (attention, lies.iter().map(Lie::to_string).collect());
+        self.attention = attention;
+        self.lies = liars::describe(lies);
     }
 
     pub(super) fn set_addresses(&mut self, cluster: &Cluster) {
@@ -189,7 +191,7 @@ impl View {
         (self.term, self.sequencer) = (now.term(), now.sequencer().map(|id| id.0));
         let servers = now.servers().map(|(id, status)| Server {
             answers: status.is_some(),
-            problem: now.problem(id).map(|problem| problem.why.clone()),
+            problem: now.problem(id).map(|problem| problem.why.to_string()),
             state: now.state(id),
             guest_age: now.replacement(id).map(|it| it.age()),
             replaced_for: now
@@ -234,15 +236,18 @@ impl View {
         if let Some(outdated) = &now.outdated {
             return Vec::from_iter((!self.outdated).then(|| outdated.what.clone()));
         }
-        let mut lines = Vec::new();
+        let mut found = Vec::new();
         for (id, _) in now.servers() {
             let was_well = self.servers.get(id.index()).is_none_or(|was| was.problem.is_none());
             match now.problem(id) {
-                Some(problem) if was_well => lines.push(problem.why.clone()),
-                None if !was_well => lines.push(format!("server {id} is healthy again")),
+                Some(problem) if was_well => found.push(problem.why.clone()),
+                None if !was_well => {
+                    found.push(Finding::new(id, "<servers> <is|are> healthy again"))
+                }
                 _ => {}
             }
         }
+        let mut lines = finding::clauses(&found);
         if let Some((term, id)) = now.term().zip(now.sequencer())
             && self.term != Some(term)
         {

@@ -25,11 +25,11 @@ pub enum ServerCommand {
     Upgrade(UpgradeArgs),
     /// Give a server a new address, while the others keep ordering.
     Move(MoveArgs),
-    /// Make this host's key for the next generation, and print its public half.
+    /// Make this host's new key for a change without ssh, and print the input of `cluster plan`.
     Prepare(PrepareArgs),
-    /// Wait for the seal, and go on as a server of the plan's generation.
+    /// Wait for `difato cluster seal`, and then switch this server to the planned keys and peers.
     Switch(SwitchArgs),
-    /// Erase the keys and the data of the generation that has ended.
+    /// Erase this server's old keys and old copy of the data after a change without ssh.
     Finish(FinishArgs),
     /// One host's part of `difato cluster finish-upgrade`.
     #[command(hide = true)]
@@ -43,7 +43,7 @@ pub enum AnyServerCommand {
     /// One of release 0.4.
     #[command(flatten)]
     Released(ServerCommand),
-    /// Make this host's daily backup if it is due, and ship it.
+    /// Make this host's daily backup if it is due, and ship it (copy it off the machine).
     Backup(DailyBackupArgs),
     /// Run the command that ships one backup.
     #[command(hide = true)]

@@ -47,7 +47,7 @@ pub struct RunArgs {
 }
 
 const DETAILS: &str = "\
-DIR/server.toml names the wall, and may set `memory`, `disk` and `rejuvenate`. The flags win.
+DIR/server.toml names the wall, and may set `memory`, `disk` and `rejuvenate`. Flags override it.
 A process that exits is restarted. A guest is also replaced when it is convicted of an invalid
 proposal, or oversteps its limits. The log goes to standard error.";
 

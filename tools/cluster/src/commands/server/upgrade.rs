@@ -56,7 +56,9 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
     let is_older = |it: &Status| it.shares_keys() == Some(0);
     if level::unfinished(&args.dir, &reports).is_some() || reports.iter().flatten().any(is_older) {
         let finish = level::finish_command(&args.dir);
-        let _ = output::print(&format!("Once you will not go back, run:\n  {finish}"));
+        let _ = output::print(&format!(
+            "Once you are sure that you will not downgrade, run:\n  {finish}"
+        ));
     }
     missed.check("all servers are upgraded, but the upgrade")
 }

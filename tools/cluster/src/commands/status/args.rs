@@ -20,7 +20,7 @@ pub struct StatusArgs {
     /// Print a JSON array instead of tables.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Print all tables and counters at a terminal too, as into a pipe.
+    /// Print all tables and counters. This is the default if the output is not a terminal.
     #[arg(long, short)]
     pub(crate) verbose: bool,
     /// Repeat until Ctrl-C, without the table of counters. With --json, print one array per line.
@@ -45,8 +45,8 @@ const STATUS_KEYS: &str = "\
 The exit code is 0 if the cluster can order requests now, and 1 if not. A terminal gets a row for
 each server, this verdict, and what to do. A pipe gets all tables, then the warnings, and in the
 last line the verdict with every problem. With --json, those lines go to stderr.
-The code is 2 if the cluster has newer keys than the folder. A server's folder shows only that
-server, and the code says whether it is healthy.
+The exit code is 2 if the cluster has newer keys than the folder. In a server's folder, the command
+shows only that server, and the exit code says whether it is healthy.
 
 --json prints one object per server, with these keys (see docs/reference/status.md):
   id           the server id

@@ -9,8 +9,7 @@ use crate::commands::status::tables::or_dash;
 use crate::health::attention::Item;
 use crate::health::clean::Clean;
 use crate::health::level::Level;
-use crate::health::liars::Lie;
-use crate::health::{attention, liars, repairs, versions};
+use crate::health::{attention, finding, liars, repairs, versions};
 use crate::table::left_aligned;
 
 /// Sentences are wrapped to fit a terminal of 80 columns. Commands stay whole.
@@ -32,6 +31,7 @@ pub(super) fn render(check: &Check, dir: &Path) -> String {
         rows.push(vec![id.to_string(), address, state, wall, replaced, reason, clean, behind]);
     }
     let hangs = now.servers().filter_map(|(id, status)| repairs::past_hangs(id, status?));
+    let hangs = finding::clauses(&Vec::from_iter(hangs));
     let mut table = left_aligned(&rows);
     if let Some(versions) = versions::describe(&now.reports) {
         table = format!("{table}\n\n{}", wrap("", "", &versions));
@@ -51,7 +51,7 @@ pub(super) fn render(check: &Check, dir: &Path) -> String {
     parts.extend(check.backups());
     parts.extend(items.iter().map(item));
     parts.extend(notes.iter().map(|note| item(&note.into())));
-    parts.extend(lies.iter().filter(|lie| !lie.is_recent()).map(Lie::to_string));
+    parts.extend(liars::describe(lies.iter().filter(|lie| !lie.is_recent())));
     parts.extend(hangs);
     parts.join("\n\n")
 }

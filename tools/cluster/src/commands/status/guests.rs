@@ -5,8 +5,8 @@ use crate::health::StatusReport;
 use crate::health::walls::{Resource, SET_WALL, ServerWall, Source, WallKind, without_wall};
 use crate::table::left_aligned;
 
-const CLAIMED: &str =
-    "\n(claimed: only the guest says so; `systemctl status difato-server` on its machine tells)";
+const CLAIMED: &str = "\n(claimed: only the guest says so; check with \
+    `systemctl status difato-server` on its machine)";
 
 /// Both lists are by server id.
 pub(super) fn render(walls: &[ServerWall], reports: &[StatusReport]) -> String {

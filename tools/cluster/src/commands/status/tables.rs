@@ -14,6 +14,7 @@ use super::spaces;
 use crate::health;
 use crate::health::clean::Clean;
 use crate::health::counters::Counters;
+use crate::health::finding::{self, Finding};
 use crate::health::level::Level;
 use crate::health::repairs::{Mended, Replacement};
 use crate::health::snapshot::Snapshot;
@@ -248,7 +249,7 @@ pub(super) fn render(answers: &[Answer]) -> String {
 pub(super) fn render_servers(answers: &[Answer]) -> String {
     let head = ["server", "up", "term", "sequencer", "committed", "delivered", "behind", "chain"];
     let mut lines = vec![head.map(str::to_owned).to_vec()];
-    let mut notes = String::new();
+    let mut notes = Vec::new();
     for answer in answers {
         match answer {
             Answer::Up(up) => {
@@ -258,35 +259,38 @@ pub(super) fn render_servers(answers: &[Answer]) -> String {
                 line.extend(numbers.map(|number| number.to_string()));
                 line.push(up.chain.clone());
                 lines.push(line);
-                notes += &up.catching_up.as_ref().map_or_else(String::new, |at| at.note(up.id));
+                notes.extend(up.catching_up.as_ref().map(|at| note(up.id, &at.describe())));
             }
             Answer::Down { id, why, .. } => {
-                notes += &format!("\nserver {id}: {why}");
+                notes.push(note(*id, "<figure>").figure(why));
                 lines.push(vec![id.to_string(), "no".to_owned()]);
             }
         }
     }
-    let text = columns(&lines) + &notes + &render_host_notes(up(answers));
+    notes.extend(host_notes(up(answers)));
+    let text = [vec![columns(&lines)], finding::clauses(&notes)].concat().join("\n");
     append_table(text, &render_memory(up(answers)))
 }
 
+/// A line below the table of servers.
+fn note(id: u16, template: &str) -> Finding {
+    Finding::new(ServerId(id), format!("<servers>: {template}"))
+}
+
 impl Progress {
-    fn note(&self, id: u16) -> String {
+    fn describe(&self) -> String {
         match self.stage {
-            "reading" => format!("\nserver {id}: reading its registers; not active yet"),
-            "looking" => {
-                format!("\nserver {id}: needed records are reclaimed; looking for a snapshot")
-            }
+            "reading" => "reading <its|their> registers; not active yet".to_owned(),
+            "looking" => "needed records are reclaimed; looking for a snapshot".to_owned(),
             _ if self.all_parts == 0 => {
-                format!("\nserver {id}: no server has offered the snapshot that it needs yet")
+                "no server has offered the snapshot that <it needs|they need> yet".to_owned()
             }
             _ => {
                 let from = self.from.map_or_else(String::new, |s| format!(" from server {s}"));
                 let Progress { parts, all_parts, .. } = self;
                 let (here, all) = (mib(self.bytes), mib(self.all_bytes));
                 format!(
-                    "\nserver {id}: fetching a snapshot{from}: {here} of {all} MiB, {parts} of \
-                     {all_parts} parts"
+                    "fetching a snapshot{from}: {here} of {all} MiB, {parts} of {all_parts} parts"
                 )
             }
         }
@@ -350,19 +354,21 @@ pub(super) fn render_repairs(answers: &[Answer], now: &Snapshot) -> String {
 }
 
 /// A note for each host that does not accept its guest's writes, with the reason.
-fn render_host_notes<'a>(up: impl Iterator<Item = &'a Up>) -> String {
-    let mut text = String::new();
+fn host_notes<'a>(up: impl Iterator<Item = &'a Up>) -> Vec<Finding> {
+    let mut notes = Vec::new();
     for Up { id, host_is_stalled, host_waits_for, .. } in up {
         if *host_is_stalled {
-            text += &format!("\nserver {id}: its host agent {}", health::HOST_STALLED);
+            let stalled = format!("<its host agent|their host agents> {}", health::HOST_STALLED);
+            notes.push(note(*id, &stalled));
         }
         let Some(whom) = host_waits_for.map(waits_in_words) else { continue };
-        text += &format!(
-            "\nserver {id}: its host is recovering and waiting for {whom}; meanwhile it serves \
-             the records that it has"
+        let recovering = format!(
+            "<its|each> host is recovering and waiting for {whom}; meanwhile it serves the records \
+             that it has"
         );
+        notes.push(note(*id, &recovering));
     }
-    text
+    notes
 }
 
 /// A line for each counter, a column for each server that answered.

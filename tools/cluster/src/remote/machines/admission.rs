@@ -68,9 +68,9 @@ async fn options(space: &Space, dir: &Path) -> Result<Option<SpaceOptions>> {
     // etcd and a front end must never both take writes.
     if [Who::NOBODY, Who::only([0])].contains(&options.add) && options.take == Who::NOBODY {
         return Err(bad_input(format!(
-            "nobody may write to the space {name}, as during a take-over or after the way \
-             back; if no etcd serves its data, first open it with `difato space change \
-             {name} --dir {} --client 0 --users 0`",
+            "nobody may write to the space {name}, as during a take-over or after a hand-back; if \
+             no etcd serves its data, first open it with `difato space change {name} --dir {} \
+             --client 0 --users 0`",
             quote_path(dir)
         )));
     }

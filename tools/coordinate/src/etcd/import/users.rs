@@ -34,7 +34,9 @@ pub(super) async fn prepare(
     };
     let auth = input.snapshot.auth(MAX_POLICY_BYTES).map_err(|why| input.refuse(why))?;
     let policy = imported_policy(auth, &present).map_err(|error| match error {
-        UsersError::Invalid(why) => input.refuse(format!("has users that cannot be taken: {why}")),
+        UsersError::Invalid(why) => {
+            input.refuse(format!("has users that cannot be imported: {why}"))
+        }
         other => explain(other),
     })?;
     Ok((space.guarded(Guard::new(stamp, None)), Some(policy)))

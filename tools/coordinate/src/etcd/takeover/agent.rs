@@ -124,7 +124,7 @@ fn take_lock(dir: &Path, patience: Duration) -> Result<Flock<File>> {
             Err((_, Errno::EAGAIN)) if start.elapsed() < patience => thread::sleep(LOCK_INTERVAL),
             Err((_, Errno::EAGAIN)) => bail!(
                 "another take-over or hand-back is at work here, or --machines has two names for \
-                 this machine; a run that was cut off lets go when its last step has ended"
+                 this machine; an interrupted run releases the machine when its last step has ended"
             ),
             Err((_, error)) => return Err(error).with_context(cannot),
         }

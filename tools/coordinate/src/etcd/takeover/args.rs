@@ -7,11 +7,11 @@ use clap::{Args, Subcommand};
 const TAKE_OVER: &str = "\
 Run it in the operator's folder. It reaches the machines with ssh and sudo, checks etcd, shows its
 plan with the expected pause, and asks. Programs need not be stopped, and etcd's data is never
-deleted. If it is cut off, run it again. See docs/tasks/moving-from-etcd.md.";
+deleted. If it is interrupted, run it again. See docs/tasks/moving-from-etcd.md.";
 
 const HAND_BACK: &str = "\
 It ends all writes to the space, restores it into a fresh folder for each member, and starts etcd.
-If it is cut off, run it again. See docs/tasks/moving-from-etcd.md.";
+If it is interrupted, run it again. See docs/tasks/moving-from-etcd.md.";
 
 /// The subcommands of `difato etcd` that work on etcd's machines.
 #[derive(Subcommand)]

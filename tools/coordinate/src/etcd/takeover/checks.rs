@@ -69,7 +69,10 @@ pub(super) fn members(machines: &[String], all: &[Status]) -> Result<()> {
             )));
         }
         if BTreeSet::from_iter(status.peers.iter().map(|peer| &peer.name)).len() != all.len() {
-            return Err(unrecognised("two members have the same name, so there is no way back"));
+            return Err(unrecognised(
+                "two members have the same name, so `difato etcd hand-back` could not restore \
+                 them; give each its own name",
+            ));
         }
         if let Some(alarm) = status.alarms.first() {
             return Err(bad_input(format!(

@@ -81,7 +81,8 @@ fn interruptible<T>(to: &Destination, work: impl Future<Output = Result<T>>) -> 
 
 fn no_room(why: impl Display) -> Error {
     anyhow!(
-        "cannot keep the snapshot in {}: {why}; set TMPDIR to one with room for twice the data",
+        "cannot keep the snapshot in {}: {why}; set TMPDIR to a folder with room for twice the \
+         data",
         std::env::temp_dir().display()
     )
 }

@@ -70,7 +70,9 @@ fn pod_uid(pid: u32) -> Result<Option<String>> {
 fn manifest_of(pid: u32) -> Result<Manifest> {
     let path = Path::new(MANIFEST);
     if !path.is_file() || path.is_symlink() {
-        return Err(unrecognised(format!("etcd runs in a pod, but {MANIFEST} is no plain file")));
+        return Err(unrecognised(format!(
+            "etcd runs in a pod, but {MANIFEST} is not a regular file"
+        )));
     }
     if let Some(copy) = manifest::stray_copy(path)? {
         return Err(bad_input(format!(

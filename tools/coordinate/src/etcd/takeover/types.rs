@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use cluster_tools::error::bad_input;
 use serde::{Deserialize, Serialize};
 
-/// Root's folder on each of etcd's machines, for the record and for what the way back needs.
+/// Root's folder on each of etcd's machines, for the record and for what a hand-back needs.
 pub(crate) const STATE_DIR: &str = "/var/lib/difato-take-over";
 
 /// The error for a set-up that the take-over does not recognise.

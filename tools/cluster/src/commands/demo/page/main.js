@@ -13,7 +13,9 @@ function showVerdict({ ready, trouble, healthy, needed, servers, warnings }) {
   const count = `${healthy} of ${servers.length} servers ${healthy === 1 ? "is" : "are"} healthy`;
   if (ready) {
     const tone = healthy === servers.length && warnings.length === 0 ? "good" : "warn";
-    setVerdict(tone, "The cluster orders requests", `${count}, and ${needed} are enough.`);
+    const atRisk = "Most servers need repair, so it may stop soon.";
+    const detail = healthy < needed ? atRisk : `${count}, and ${needed} are enough.`;
+    setVerdict(tone, "The cluster orders requests", detail);
   } else {
     const few = `${count}, but ${needed} must agree. It waits rather than risk a wrong order.`;
     const why = healthy < needed ? few : sentence(trouble);

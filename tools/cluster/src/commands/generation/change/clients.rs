@@ -23,8 +23,8 @@ pub(super) fn question(args: &ChangeArgs) -> Result<String> {
     let front_ends = match serving.is_empty() {
         true => String::new(),
         false => format!(
-            "\nThese front ends serve it, and are admitted even if the backup shuts them out: \
-             {serving}."
+            "\nThese front ends will serve the restored data, and get access to their space even \
+             if they had none in the backup: {serving}."
         ),
     };
     Ok(format!(

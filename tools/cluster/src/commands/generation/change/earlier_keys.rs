@@ -22,7 +22,7 @@ pub(super) fn replace(dir: &Path, mut spaces: Vec<(String, KeyId)>) -> Vec<(Stri
     let _ = visit.make(dir, |_| true);
     spaces.retain(|(space, id)| {
         let Err(why) = encrypt(dir, space, *id) else { return false };
-        output::eprint(&format!("the space {space} has got no new key: {why:#}"));
+        output::eprint(&format!("could not give the space {space} a new key: {why:#}"));
         true
     });
     spaces

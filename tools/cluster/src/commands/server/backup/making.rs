@@ -47,7 +47,7 @@ pub(super) fn make_if_due(run: &Run, timeout: Duration) -> Result<()> {
 
 fn lacks_room(bytes: u64) -> io::Error {
     let why = format!(
-        "the disk lacks {} for it, beside what the server needs; free some space",
+        "the disk lacks {} for the backup, in addition to what the server needs; free some space",
         mebibytes(bytes)
     );
     io::Error::new(ErrorKind::StorageFull, why)

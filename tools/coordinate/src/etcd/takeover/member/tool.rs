@@ -63,7 +63,7 @@ impl Tool {
         };
         paths.find(fits).map(|path| Tool { path, account }).ok_or_else(|| {
             bad_input(format!(
-                "the way back needs {} of etcd 3.{wanted}, which is missing; install its package \
+                "a hand-back needs {} of etcd 3.{wanted}, which is missing; install its package \
                  (etcd-client in Debian), or copy it to /usr/local/bin",
                 names[0]
             ))
@@ -81,7 +81,7 @@ impl Tool {
     fn kept() -> Result<Tool> {
         let path = kept_path();
         release(&path, "version", None).map_err(|why| {
-            bad_input(format!("the way back needs etcd's etcdutl at {}: {why:#}", path.display()))
+            bad_input(format!("a hand-back needs etcd's etcdutl at {}: {why:#}", path.display()))
         })?;
         Ok(Tool { path, account: None })
     }
