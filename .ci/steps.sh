@@ -57,7 +57,7 @@ step_shell() {
         return
     fi
     shellcheck -x .ci/* .cargo/with-threads packaging/{add-notices,build-*,maintainer-script,test/*} \
-        tests/deploy/{containers,etcd-units,from-*,three-machines,unit-under-kvm,*.sh} \
+        tests/deploy/{containers,etcd-units,from-*,guide,three-machines,unit-under-kvm,*.sh} \
         tests/arm64/* tests/vm/{distributions,download} \
         tests/vm/{build-intruder,cluster-tests,nested-kvm,on-debian-kernel,try-units*,wall,wall-under-kvm} \
         vm/{build-image,cluster,demo,network,run-guest,*.sh}

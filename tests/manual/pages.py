@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 ROOT = Path(__file__).resolve().parents[2]
 README = ROOT / "README.md"
+INDEX = ROOT / "docs/README.md"
 MANUAL = sorted(set(ROOT.glob("docs/**/*.md")) - set(ROOT.glob("docs/internals/**/*.md")))
 FENCE = re.compile(r"^( *)```(.*)\n((?s:.*?))^\1```$", re.MULTILINE)
 
@@ -45,3 +46,7 @@ def anchors(page: Path) -> set[str]:
 def links(page: Path) -> list[str]:
     """The targets of a page's links and pictures, except those on the web."""
     return [link for link in re.findall(r"\]\(([^)\s]+)\)", prose(page)) if "://" not in link]
+
+
+# The guide's pages, in the order of the index.
+GUIDE = [INDEX.parent / link for link in links(INDEX) if link.startswith("guide/")]

@@ -1,14 +1,28 @@
-"""The links and the code blocks of the README and the manual."""
+"""The links, code blocks and tables of the README and the manual, and the bounds of the guide."""
 
 import re
 import subprocess
 import unittest
 
-from pages import MANUAL, README, ROOT, all_pages, anchors, blocks, links, prose
+from pages import GUIDE, MANUAL, README, ROOT, all_pages, anchors, blocks, links, prose
 
 # test_examples.py runs the first three kinds. tests/deploy runs most of the next two.
 SHELL = {"sh", "console", "sh checkout", "sh machines", "crontab"}
 OTHER = {"text", "rust", "rust,no_run", "python", "yaml", "toml"}
+
+# A figure such as "0.3 s" is no release, and neither is a part of an address.
+OLD_RELEASE = re.compile(
+    r"(?<![\d.])0\.[1-4]\.0(?!\.?\d)|e720b25|937869b|b4d88ef"
+    r"|\b(?:releases?|versions?|DifATo|since|before|until|from|of|in)\s+0\.[1-4]"
+    r"(?!\.?\d|\s*(?:[mµ]?s|seconds|[KMG]i?B|times)\b|\s*%)",
+    re.IGNORECASE,
+)
+ITALICS = re.compile(r"(?<![*\w])\*(\w[\w ]*)\*")
+
+
+def displayed(markdown):
+    """The text without link targets and without the marks for code and emphasis."""
+    return re.sub(r"[`*]", "", re.sub(r"\[([^]]*)\]\([^)]*\)", r"\1", markdown))
 
 
 class Pages(unittest.TestCase):
@@ -45,3 +59,42 @@ class Pages(unittest.TestCase):
                     unquoted = re.sub(r"'.*'", "", block.text)
                     hides = block.kind.startswith("sh") and "&&" in unquoted
                     self.assertFalse(hides, "`set -e` ignores a failure before &&")
+
+    def test_table_rows_are_short(self):
+        for page in [README, *MANUAL]:
+            rows = re.findall(r"^ *(\|.*)", displayed(prose(page)), re.MULTILINE)
+            with self.subTest(page=page.name):
+                self.assertEqual([row for row in rows if len(row) > 140], [])
+
+    def test_only_the_upgrading_page_names_old_releases(self):
+        for page in {README, *MANUAL} - {ROOT / "docs/tasks/upgrading.md"}:
+            with self.subTest(page=page.name):
+                self.assertEqual(OLD_RELEASE.findall(page.read_text(encoding="utf-8")), [])
+
+
+class Guide(unittest.TestCase):
+    """The guide sets a term in italics where it explains it."""
+
+    def setUp(self):
+        without_code = re.sub(r"`[^`]*`|\]\([^)]*\)", "", " ".join(map(prose, GUIDE)))
+        self.text = " ".join(without_code.lower().split())
+        self.terms = {found[1]: found.start(1) for found in ITALICS.finditer(self.text)}
+
+    def first_use(self, term):
+        found = re.search(rf"\b{re.escape(term)}s?\b", self.text)
+        return found and found.start()
+
+    def test_it_is_short(self):
+        self.assertCountEqual(GUIDE, ROOT.glob("docs/guide/*.md"))
+        self.assertLessEqual(len(GUIDE), 6)
+        words = sum(len(page.read_text(encoding="utf-8").split()) for page in GUIDE)
+        self.assertLessEqual(words, 5000)
+        self.assertLessEqual(len(self.terms), 15)
+
+    def test_each_term_is_explained_at_its_first_use(self):
+        self.assertEqual({term: self.first_use(term) for term in self.terms}, self.terms)
+
+    def test_it_uses_no_other_term_of_the_glossary(self):
+        ours, _ = prose(ROOT / "docs/reference/glossary.md").split("## Words that etcd also uses")
+        glossary = re.findall(r"^\* \*\*(.+?)\*\*", ours.lower(), re.MULTILINE)
+        self.assertEqual(set(filter(self.first_use, glossary)), set(self.terms))
