@@ -32,7 +32,10 @@ fn the_demo_shows_it_all_and_leaves_nothing_behind() {
         "Two clients read the last requests back",
         "everything is stopped and removed",
     ];
-    for words in shown {
+    let readme = include_str!("../../README.md");
+    let excerpt = readme.split("```text\n").find(|block| block.starts_with("2. ")).unwrap();
+    let quoted = excerpt.lines().take_while(|line| *line != "```");
+    for words in quoted.flat_map(|line| line.split("...")).chain(shown) {
         assert!(said.stdout.contains(words), "no `{words}`: {said}");
     }
     assert!(said.lines().iter().all(|line| line.len() <= 100), "{said}");
