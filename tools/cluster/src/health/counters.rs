@@ -62,7 +62,8 @@ pub(crate) mod tests {
             not_serving(&[Ok(status)]).pop().map(|problem| problem.why)
         };
         for name in NEEDED.concat() {
-            assert_eq!(without(&[name]).unwrap(), format!("the status of server 0 lacks `{name}`"));
+            let said = without(&[name]).unwrap().to_string();
+            assert_eq!(said, format!("the status of server 0 lacks `{name}`"));
         }
         assert!(without(&NEEDED.concat()).is_some());
         assert!((1..=3).all(|releases| without(&NEEDED[releases..].concat()).is_none()));
