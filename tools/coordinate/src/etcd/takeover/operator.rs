@@ -418,7 +418,11 @@ impl<'a> RealWorld<'a> {
             setup::prepare_front_end(&self.cluster.dir, machine, package, &record.space)
         });
         record.rights = Some(Rights::only(clients.collect::<Result<_>>()?));
-        let front_end = FrontEnd { space: record.space.clone(), requires_auth: record.has_auth };
+        let front_end = FrontEnd {
+            space: record.space.clone(),
+            requires_auth: record.has_auth,
+            client_urls: members.iter().flat_map(|it| it.found.client_urls.clone()).collect(),
+        };
         on_all(members, |found| Step::Prepare(found, front_end.clone()))
     }
 

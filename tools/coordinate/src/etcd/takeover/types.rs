@@ -79,6 +79,8 @@ pub(crate) struct Status {
 pub(crate) struct FrontEnd {
     pub(crate) space: String,
     pub(crate) requires_auth: bool,
+    /// What all members advertise.
+    pub(crate) client_urls: Vec<String>,
 }
 
 /// The etcd cluster that the way back makes.

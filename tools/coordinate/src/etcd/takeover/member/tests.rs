@@ -73,7 +73,7 @@ fn what_a_front_end_cannot_serve_is_refused() {
 #[test]
 fn the_front_end_gets_copies_and_keeps_its_flags() {
     let settings = read(r#"--listen-client-urls https://127.0.0.1:2379 --key-file /a"\b"#, "");
-    let front_end = FrontEnd { space: "k8s".into(), requires_auth: true };
+    let front_end = FrontEnd { space: "k8s".into(), requires_auth: true, client_urls: Vec::new() };
     let text = variables::text(&settings.unwrap(), &front_end);
     assert!(text.contains(r#"TAKEN_OVER_ARGS="--space=k8s --require-auth""#), "{text}");
     assert!(text.contains(r#"ORIGINAL_KEY_FILE="/a\"\\b""#), "{text}");

@@ -58,11 +58,23 @@ pub(super) fn text(settings: &Effective, front_end: &FrontEnd) -> String {
         if certificates::FLAGS.contains(&name) {
             text += &line(&variable(ORIGINAL, name), &value);
             text += &line(&variable("ETCD", name), &certificates::copy_of(name));
+        } else if name == "advertise-client-urls" {
+            text += &line(&variable("ETCD", name), &advertised(settings.urls(name), front_end));
         } else {
             text += &line(&variable("ETCD", name), &value);
         }
     }
     text
+}
+
+/// Adds the other members' URLs, because Patroni and others take their endpoints from this list.
+fn advertised(mut urls: Vec<String>, front_end: &FrontEnd) -> String {
+    for url in &front_end.client_urls {
+        if !urls.contains(url) {
+            urls.push(url.clone());
+        }
+    }
+    urls.join(",")
 }
 
 fn line(name: &str, value: &str) -> String {
