@@ -126,6 +126,7 @@ fn key_files_that_are_missing_open_to_others_or_damaged_are_named() {
         fs::remove_file(&file).unwrap();
         verdict.expect(&command(), &[name, "cannot read"]);
     }
+    verdict.expect(&status(), &["operator.key", "difato cluster restore-keys"]);
     verdict.assert_ok();
 }
 

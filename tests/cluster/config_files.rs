@@ -253,7 +253,7 @@ fn init_takes_names_and_says_what_is_none() {
         difato(["cluster", "init", path(&dir), "--trusted", trusted, "--application", "KV"]).run()
     };
     let said = init("good", "alpha.example:7000,[fd00::2]:7000,10.0.0.3:7000").done();
-    assert!(said.contains("host agent on alpha.example:7000 (trusted)"), "{said}");
+    assert!(said.contains("host on alpha.example:7000, guest on"), "{said}");
     let text = fs::read_to_string(folder.beside().join("good/cluster.toml")).unwrap();
     assert!(text.contains("trusted = \"alpha.example:7000\""), "{text}");
     for (name, wrong) in [("port", "alpha,beta:1,gamma:1"), ("typed", "10.0.1:7000,beta:1,gamma:1")]

@@ -26,8 +26,12 @@ fn init_takes_machines_as_people_type_them() {
         assert_eq!(made["application"], "coordination");
     }
     let said = init("c --machines a,b,c,d,fd00::5 --application kv --fixed-keys").done();
-    for words in ["(f = 2)", "application kv", "7000  only from the other", "4 | ssh fd00::5 sudo"]
-    {
+    for words in [
+        "of which 2 may fail",
+        "application kv",
+        "7000  only from the other",
+        "4 | ssh fd00::5 sudo",
+    ] {
         assert!(said.contains(words), "{said}");
     }
     for (words, why) in [

@@ -12,6 +12,8 @@ use client::{Client, ClientConfig, Ignored, StatusError, name_liars};
 use cluster_folder::KeyScheme;
 use cluster_folder::clients::operator_keys;
 use cluster_folder::cluster_text::ClusterText;
+use cluster_folder::saved_keys::USUAL_NAME;
+use cluster_folder::shell::quote_path;
 use protocol::generation::SignedPlan;
 use protocol::messages::Status;
 use protocol::trace::Points;
@@ -147,6 +149,11 @@ impl Operator {
         let cluster = Cluster::load(&paths)?;
         let key = paths.operator_keys();
         let keys = load_keys(&key).map_err(|error| match key.try_exists() {
+            Ok(false) if paths.client_keys(ClientId(0)).exists() => ConfigError(format!(
+                "{error}; get it back from the saved keys with `difato cluster restore-keys --dir \
+                 {} {USUAL_NAME}`",
+                quote_path(dir)
+            )),
             Ok(false) => ConfigError(format!("{error}; run this on the operator's machine")),
             _ => error,
         })?;

@@ -180,7 +180,9 @@ fn a_restore_replaces_the_present_generation_and_not_that_of_its_backup() {
 
     fleet.stop("$M0 $M1");
     fleet.run("rm sudo.log");
-    assert_eq!(fleet.change("--backup monday").matches("keeps its data").count(), 2);
+    let said = fleet.change("--backup monday");
+    let kept = fleet.run("echo their data stays in /var/lib/difato-server: $M1, $M3.");
+    assert!(said.contains(&kept), "{said}");
     fleet.run("[ ! -e $M3.enabled ]; ! grep -x $M2 sudo.log");
     fleet.run("difato client export --dir c --id 1 | difato client install - --dir app");
     assert_eq!(fleet.run("difato get --dir app greeting"), "hello\n");

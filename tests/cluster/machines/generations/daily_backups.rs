@@ -55,7 +55,7 @@ fn a_daily_backup_has_the_newest_write_and_no_spoiled_snapshot_replaces_it() {
     );
     fleet.run(ON_ALL);
     assert!(status(&fleet).contains(" old; none is shipped"));
-    assert!(fleet.run("difato backup --check $M0/backups/0*").contains(" 0 key files"));
+    assert!(fleet.run("difato backup --check $M0/backups/0*").contains("contains no keys"));
 
     redate(&fleet, 0, "-2 days");
     fleet.run("find $M0/snapshots -type f -size +100k | xargs shred -n 1 -s 100M");
@@ -131,7 +131,9 @@ fn a_daily_backup_is_shipped_until_that_works_and_is_erased_with_its_server() {
         ("kill -9 $PPID", "was stopped"),
     ] {
         assert_refused(&ship(&fleet, &socket, command), 1, why);
-        assert!(status(&fleet).contains("server 0 could not ship its backup"));
+        let said = status(&fleet);
+        assert!(said.contains("server 0 could not ship its backup"), "{said}");
+        assert!(said.contains("credentials in /var/lib/difato-ship"), "{said}");
     }
     ship(&fleet, &socket, r#"cat >"$DIFATO_BACKUP_NAME""#).done();
     fleet.run("cmp server0-000001-*.backup $M0/backups/0*");

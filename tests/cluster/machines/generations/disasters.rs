@@ -56,6 +56,9 @@ fn outdated_saved_keys_and_a_backup_restore_everything_and_no_host_gets_a_client
     let changed = fleet
         .try_run("difato client rotate 0,1 --dir c --ssh; difato client revoke 2 --dir c --ssh");
     assert!(changed.stderr.contains("the saved keys are outdated"), "{changed}");
+    assert!(changed.stderr.contains("update them with"), "{changed}");
+    let away = fleet.run("mv cluster.keys away; difato status --dir c; mv away cluster.keys");
+    assert!(away.contains("fetch that file"), "{away}");
     fleet.run(printed(&fleet.run("difato status --dir c"), "save-keys"));
     let said = fleet.run(CHANGE);
     assert!(said.contains("Requests will pause for about 1 to "), "{said}");
@@ -63,6 +66,9 @@ fn outdated_saved_keys_and_a_backup_restore_everything_and_no_host_gets_a_client
     fleet.run("difato backup --dir c --ssh monday; difato backup --dir c --ssh --no-keys bare");
     assert!(fleet.run("difato backup --check monday --keys old.keys").contains("its state loads"));
     fleet.run("difato backup --check - --keys cluster.keys <bare");
+    let open = fleet.try_run("chmod 644 old.keys; difato backup --check monday --keys old.keys");
+    assert_eq!(open.code, Some(0), "{open}");
+    fleet.run(printed(&open.stderr, "chmod 600"));
     let check = fleet.try_run("difato backup --check bare --keys old.keys");
     assert_refused(&check, 2, "lacks the newest client list");
 
@@ -74,6 +80,8 @@ fn outdated_saved_keys_and_a_backup_restore_everything_and_no_host_gets_a_client
     fleet.site.hook(r#"command="tee -a sent | $command""#);
     let said = fleet.run(&format!("rm -r c $M0 $M1 $M2; {restore}"));
     assert!(said.contains("This restores the backup of 20"), "{said}");
+    let announced = fleet.run("echo disable these old servers over ssh: $M0, $M1.");
+    assert!(said.contains(&announced), "{said}");
     fleet.site.hook("");
     fleet.run("grep -q 'difato backup 2' sent; ! grep -q signing sent");
     fleet.run(&printed(&said, "--to").replace("MACHINE", "app"));

@@ -36,6 +36,8 @@ fn the_set_up_and_a_move_fit_the_smallest_machine() {
     edit_offer(&fleet, 3, "s/:.*/: 600 2048/");
     let said = fleet.try_run("difato cluster change --dir c --yes --machines $M0,$M1,$M3");
     assert!(said.code == Some(0) && said.stderr.contains("3) has 600MiB of memory"), "{said}");
+    let advice = "no entries, but may drop old history; to keep the capacity, each server needs";
+    assert!(said.stderr.contains(advice), "{said}");
     assert_eq!(capacity_mib(&fleet), 96);
 
     fleet.run("difato settings --dir c --client 0 --capacity 200MiB");
@@ -43,6 +45,20 @@ fn the_set_up_and_a_move_fit_the_smallest_machine() {
     let said = fleet.try_run("difato cluster change --dir c --yes --machines $M0,$M1,$M4");
     assert!(said.code == Some(0) && said.stderr.contains("200MiB needs"), "{said}");
     assert_eq!(capacity_mib(&fleet), 200);
+}
+
+#[test]
+fn a_slightly_smaller_disk_changes_nothing_and_gets_no_warning() {
+    let fleet = Fleet::new();
+    fleet.init("--machines $M0,$M1,$M2");
+    edit_offer(&fleet, 1, "s/:.*/: 8192 3072/");
+    fleet.change("");
+    let before = capacity_mib(&fleet);
+
+    edit_offer(&fleet, 3, "s/:.*/: 8192 2930/");
+    let said = fleet.try_run("difato cluster change --dir c --yes --machines $M0,$M1,$M3");
+    assert!(said.code == Some(0) && !said.stderr.contains("of memory and"), "{said}");
+    assert_eq!(capacity_mib(&fleet), before);
 }
 
 fn capacity_mib(fleet: &Fleet) -> u64 {

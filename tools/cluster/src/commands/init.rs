@@ -129,12 +129,16 @@ fn to_json(dir: &Path, cluster: &Cluster, first: Option<&FirstSettings>) -> Valu
 fn summary(dir: &Path, cluster: &Cluster) -> String {
     let (at, n, clients) = (dir.display(), cluster.n(), cluster.clients);
     let s = if n == 1 { "" } else { "s" };
+    let application = match cluster.application == coordination::NAME {
+        true => String::new(),
+        false => format!(" for the application {}", cluster.application),
+    };
     let mut text = format!(
-        "Made a cluster of {n} server{s} (f = {}) for {clients} clients, application {}:\n\
+        "Made a cluster{application} with {n} server{s}, of which {} may fail:\n\
          \x20 {at}/cluster.toml  addresses, time-outs and limits, explained there\n\
          \x20 {at}/server.toml   what each server may set for itself\n\
-         \x20 {at}/keys/         a file for each host, guest and client, and the operator's\n",
-        cluster.f, cluster.application
+         \x20 {at}/keys/         the keys, with those of {clients} clients; you can add more\n",
+        cluster.f
     );
     if KeyScheme::of(cluster).has_admin_key() {
         text += &format!(
@@ -144,7 +148,7 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
     }
     for server in &cluster.servers {
         text += &format!(
-            "  server {}: host agent on {} (trusted), guest replica on {} (payload)\n",
+            "  server {}: host on {}, guest on {}\n",
             server.id,
             names::to_text(&server.trusted),
             names::to_text(&server.payload)

@@ -82,7 +82,10 @@ pub(crate) fn finding(id: ServerId, status: &Status) -> Option<Finding> {
             format!("free space on <its disk|their disks>; {log}"),
         )
     } else if has(Failure::NotShipped) {
-        ("could not ship <its backup|their backups>".to_owned(), retry)
+        (
+            "could not ship <its backup|their backups>".to_owned(),
+            format!("a new machine first needs credentials in /var/lib/difato-ship; {retry}"),
+        )
     } else if has(Failure::NotMade) {
         ("could not make a backup".to_owned(), retry)
     } else {

@@ -1,12 +1,15 @@
 //! What the operator's folder needs, whatever the cluster's health. [`Warning`]s come out.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::admin::plan_path;
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::plan_file::PlanFile;
-use cluster_folder::saved_keys::USUAL_NAME;
+use cluster_folder::saved_keys::{SavedKeys, USUAL_NAME};
+use cluster_folder::shell::quote_path;
 use coordination_client::key_file::{self, KeyFile};
 use nix::unistd::{AccessFlags, access};
 use shared_registers::cluster::marks;
@@ -97,14 +100,13 @@ pub(crate) fn name_keys(names: &[String]) -> Option<&'static str> {
 }
 
 fn outdated_file(folder: &Folder) -> Option<Warning> {
+    let is_here = folder.saved_keys_path().is_some_and(|file| file.exists());
+    let update = if is_here { "update them" } else { "fetch that file, and update it" };
     folder.saved_keys_are_outdated().then(|| Warning {
         what: "the saved keys are outdated, because clients, servers, the keys of spaces or \
                backups.toml have changed"
             .to_owned(),
-        advice: format!(
-            "fetch that file, and update it with `{}`",
-            save_keys_command(folder.paths.dir())
-        ),
+        advice: format!("{update} with `{}`", save_keys_command(folder.paths.dir())),
     })
 }
 
@@ -113,6 +115,17 @@ pub fn remind(dir: &Path) {
     if let Some(warning) = Folder::open(dir).ok().as_ref().and_then(outdated_file) {
         output::eprint(&warning.to_string());
     }
+}
+
+/// Reads the file of `--keys`. One that is open to everyone only gets a warning, because a refusal
+/// would hold up a restore.
+pub(crate) fn read_saved_keys(path: &Path) -> Result<SavedKeys> {
+    let saved = SavedKeys::read(path)?;
+    if path.metadata().is_ok_and(|file| file.is_file() && file.mode() & 0o004 != 0) {
+        let at = quote_path(path);
+        output::eprint(&format!("the saved keys can be read by others; run `chmod 600 {at}`"));
+    }
+    Ok(saved)
 }
 
 /// The command that saves the keys of the folder in `dir`.

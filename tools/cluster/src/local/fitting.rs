@@ -34,6 +34,11 @@ const TOLERATED_PART: u64 = 8;
 const SHRINK_PATIENCE: Duration = Duration::from_secs(30);
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
 
+/// Whether an automatic capacity stays as it is on machines that hold so much.
+pub(crate) fn is_tolerated(capacity: u64, held: Held) -> bool {
+    held.by_memory >= capacity && held.by_memory_and_disk >= capacity - capacity / TOLERATED_PART
+}
+
 /// The result of one attempt.
 #[derive(Default)]
 pub(crate) struct Fitted {
@@ -79,7 +84,7 @@ impl Machines<'_> {
         let tolerated = capacity / TOLERATED_PART;
         // A disk that cannot even hold the data is full, and no capacity mends that.
         let held = if by_both < least { by_memory } else { by_both };
-        if by_memory < capacity || held < capacity - tolerated {
+        if !is_tolerated(capacity, Held { by_memory, by_memory_and_disk: held }) {
             return Some(fit::as_automatic(fit::rounded(held).max(least)))
                 .filter(|it| *it < capacity);
         }

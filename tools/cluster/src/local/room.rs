@@ -57,6 +57,11 @@ impl Room {
         Some(Room { disk: room.disk.saturating_add(blocks * 512 / cluster.n() as u64), ..room })
     }
 
+    pub(crate) fn needed_for(capacity: u64, cluster: &Cluster, is_vm: bool) -> Room {
+        let Needs { memory, disk } = sizing::needs(capacity, cluster, is_vm);
+        Room { memory, disk, level: LEVEL }
+    }
+
     /// The line that [`Room::find_in`] reads.
     pub(crate) fn to_comment(self) -> String {
         format!("{PREFIX} {} {} {}", self.memory >> 20, self.disk >> 20, self.level)
@@ -102,11 +107,10 @@ impl Room {
         (cluster, is_vm): (&Cluster, bool),
     ) -> Option<String> {
         let holds = Some(self.holds(cluster, is_vm)).filter(|holds| *holds < capacity)?;
-        let Needs { memory, disk } = sizing::needs(capacity, cluster, is_vm);
         Some(format!(
             "{who} has {self}, but a capacity of {} needs {}; enlarge the machine{}",
             mebibytes(capacity),
-            Room { memory, disk, ..self },
+            Room::needed_for(capacity, cluster, is_vm),
             fit::or_lower(holds, capacity)
         ))
     }

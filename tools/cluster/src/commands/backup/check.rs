@@ -14,10 +14,11 @@ use shared_registers::cluster::Paths;
 
 use crate::commands::backup::args::BackupArgs;
 use crate::error::bad_input;
+use crate::health::operator_folder::read_saved_keys;
 use crate::output;
 
 pub(super) fn run(args: &BackupArgs) -> Result<()> {
-    let saved = args.keys.as_deref().map(SavedKeys::read).transpose()?;
+    let saved = args.keys.as_deref().map(read_saved_keys).transpose()?;
     let mut backup = Backup::read(&args.file, args.before)?;
     let cluster = backup.settings().cluster()?;
     backup.check_clock(state::now())?;
@@ -56,8 +57,12 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
     let state = if is_loaded { ", and its state loads" } else { "" };
     let mut text = format!(
         "The backup of {taken} is whole{state}.\n\
-         It has all requests up to number {order}, and {keys} key files."
+         It has all requests up to number {order}."
     );
+    text += &match keys {
+        0 => " It contains no keys, which is normal for a daily backup.".to_owned(),
+        _ => format!(" It also contains {keys} key files."),
+    };
     if header.may_be_stale {
         text += "\nIt was made with --allow-stale, and may lack answered requests.";
     }

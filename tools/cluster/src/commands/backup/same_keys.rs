@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use anyhow::{Result, anyhow};
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::new_folder;
-use cluster_folder::saved_keys::{SavedKeys, USUAL_NAME};
+use cluster_folder::saved_keys::USUAL_NAME;
 use cluster_folder::shell::quote_path;
 use cluster_folder::state::archive::{DAMAGED, GuestKind};
 use cluster_folder::state::backup::Backup;
@@ -25,13 +25,14 @@ use shared_registers::crypto::ClusterId;
 use super::finish_despite_signals;
 use crate::commands::backup::args::RestoreArgs;
 use crate::error::bad_input;
+use crate::health::operator_folder::read_saved_keys;
 use crate::remote::{machines, next_steps, unit};
 use crate::{addresses, output};
 
 pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
     new_folder::check_unused(&args.dir)?;
     let refused = |why: &str| bad_input(format!("cannot restore {}: {why}", args.file.display()));
-    let saved = args.keys.as_deref().map(SavedKeys::read).transpose()?;
+    let saved = args.keys.as_deref().map(read_saved_keys).transpose()?;
     let mut backup = Backup::read_for(&args.dir, &args.file, args.before)?;
     if let Some(saved) = &saved {
         saved.check_cluster(&backup.settings().cluster()?, &args.file)?;

@@ -17,7 +17,7 @@ pub struct FinishUpgradeArgs {
     /// The capacity of a coordination service that has none yet [default: what fits the servers].
     #[arg(long, value_name = "SIZE", value_parser = units::capacity)]
     pub(super) capacity: Option<u64>,
-    /// Also end fixed keys. That locks out programs that were compiled with release 0.2 or earlier.
+    /// Also end fixed keys. That locks out older programs (see docs/tasks/upgrading.md).
     #[arg(long)]
     pub(super) expire_keys: bool,
     /// Carry out the plan without asking.

@@ -9,6 +9,7 @@ use cluster_folder::saved_keys::SavedKeys;
 use shared_registers::cluster::names;
 use shared_registers::ids::OrderNumber;
 
+use crate::health::operator_folder::read_saved_keys;
 use crate::remote::unit;
 use crate::units;
 
@@ -69,7 +70,7 @@ pub(crate) struct KeysArg {
 
 impl KeysArg {
     pub(super) fn read(&self) -> anyhow::Result<Option<SavedKeys>> {
-        self.keys.as_deref().map(SavedKeys::read).transpose()
+        self.keys.as_deref().map(read_saved_keys).transpose()
     }
 }
 

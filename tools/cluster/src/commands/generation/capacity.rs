@@ -16,7 +16,7 @@ use crate::error::bad_input;
 use crate::health::finding::inflect;
 use crate::health::fit;
 use crate::health::level::Level;
-use crate::local::fitting::fit_now;
+use crate::local::fitting::{fit_now, is_tolerated};
 use crate::local::room::Room;
 use crate::remote::ssh;
 use crate::session::Operator;
@@ -117,12 +117,16 @@ fn describe_small(
     let Some(lower) = room.lower(capacity, (&file.new, is_vm)).filter(|_| is_automatic) else {
         return room.warning(&who, capacity, (&file.new, is_vm));
     };
+    if small.iter().all(|(_, room)| is_tolerated(capacity, room.held(&file.new, is_vm))) {
+        return None;
+    }
     let [old, new] = [capacity, lower].map(mebibytes);
-    let held = room.held(&file.new, is_vm);
-    let short = if held.by_memory_and_disk < held.by_memory { "disk space" } else { "memory" };
+    // A restore drops the history anyway.
+    let history = if file.needs_seal() { ", but may drop old history" } else { "" };
     Some(format!(
-        "{who} has {room}, so the capacity of {old} may fall to {new}, and old history may be \
-         dropped; if the data needs more, first add {short}"
+        "{who} has {room}, so the capacity of {old} may fall to {new}; that deletes no \
+         entries{history}; to keep the capacity, each server needs {}",
+        Room::needed_for(capacity, &file.new, is_vm)
     ))
 }
 

@@ -93,7 +93,9 @@ fn remind_of_shipping(paths: &Paths, file: &PlanFile) {
     if ships && file.new.servers.iter().any(|server| !file.stays(server)) {
         say(&format!(
             "A new machine ships no backups until it has credentials in /var/lib/difato-ship.\n\
-             Add them as in docs/tasks/backups.md, and check them with `{}`.",
+             The ship command is still set, so add only the credentials, as in \
+             docs/guide/disaster.md.\n\
+             Then check them with `{}`.",
             remote::daily_backups::command(paths.dir())
         ));
     }
@@ -151,7 +153,8 @@ fn unfinished(
         let question = clients::question(args)?;
         let is_open = !is_adopted || !question.is_empty();
         if is_open && !args.yes && sealing::check_replaceable(admin, restores).is_ok() {
-            output::print(&(describe(&file, admin, &[]) + &question))?;
+            let steps = describe(&file, admin, &[]) + &replaced::announce(admin, &file);
+            output::print(&(steps + &question))?;
             confirm()?;
         }
         provide_wall(&file, args)?;
@@ -184,7 +187,8 @@ fn plan(
     } else if backup.is_some() {
         ssh::check_sudo(&replaced::to_disable(admin, &file))?;
     }
-    output::print(&(restored + &describe(&file, admin, &offers) + &clients::question(args)?))?;
+    let steps = describe(&file, admin, &offers) + &replaced::announce(admin, &file);
+    output::print(&(restored + &steps + &clients::question(args)?))?;
     if !args.yes {
         confirm()?;
     }
@@ -230,7 +234,7 @@ fn carry_out(
     let started = sealing::await_servers(&new, file.new.f + 1, switched.patience(args.timeout));
     if started.is_ok() {
         Folder::lock(admin.paths.dir())?.adopt(file)?;
-        say("The new generation serves.");
+        say("The cluster serves with its new host keys.");
     }
     switched.check().and(started)?;
     capacity::fit(admin, file)?;
@@ -251,9 +255,11 @@ fn carry_out(
         Origin::Seal { .. } => dismiss(admin, file)?,
         // Their data may be newer than the backup, so the operator decides.
         Origin::Backup(_) => {
-            for server in file.leaving(&admin.cluster) {
-                let machine = addresses::machine(&server.trusted);
-                say(&format!("The old server on {machine} keeps its data until you delete {DIR}."));
+            let leaving = replaced::names(&file.leaving(&admin.cluster));
+            if !leaving.is_empty() {
+                say(&format!(
+                    "If these old servers still exist, their data stays in {DIR}: {leaving}."
+                ));
             }
         }
         Origin::Nothing => {}

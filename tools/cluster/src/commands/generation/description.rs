@@ -58,7 +58,7 @@ pub(super) fn describe(file: &PlanFile, admin: &Admin, offers: &[Offer]) -> Stri
         Origin::Nothing => ("The cluster has never run, and starts empty.", "is new"),
     };
     let servers = if n == 1 { "server" } else { "servers" };
-    let mut text = format!("Plan: {n} {servers} (f = {f}) with new keys. {data}");
+    let mut text = format!("Plan: {n} {servers} with new host keys. {data}");
     for server in &file.new.servers {
         let fate = if file.stays(server) { "stays" } else { others };
         text += &format!("\n  {} {fate}", ssh::name(server));

@@ -5,6 +5,7 @@
 use anyhow::Result;
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::plan_file::PlanFile;
+use protocol::generation::Origin;
 use shared_registers::cluster::{Cluster, ServerAddresses};
 
 use super::sealing;
@@ -43,11 +44,10 @@ pub(super) fn check_stopped(admin: &Admin, file: &PlanFile) -> Result<()> {
 }
 
 fn still_runs(cluster: &Cluster) -> anyhow::Error {
-    let machines = cluster.servers.iter().map(|it| addresses::machine(&it.trusted));
     bad_input(format!(
         "nothing was restored, because the cluster still runs; first run `systemctl disable --now \
          {UNIT}` on {}",
-        Vec::from_iter(machines).join(", ")
+        names(&cluster.servers)
     ))
 }
 
@@ -57,14 +57,32 @@ pub(super) fn to_disable(admin: &Admin, file: &PlanFile) -> Vec<ServerAddresses>
     able.flat_map(|cluster| file.leaving(&cluster)).collect()
 }
 
+/// The line of the plan that announces [`disable_leaving`], or nothing.
+pub(super) fn announce(admin: &Admin, file: &PlanFile) -> String {
+    let servers = to_disable(admin, file);
+    if servers.is_empty() || !matches!(file.plan().origin, Origin::Backup(_)) {
+        return String::new();
+    }
+    format!("\nThe restore tries to disable these old servers over ssh: {}.", names(&servers))
+}
+
 pub(super) fn disable_leaving(admin: &Admin, file: &PlanFile) {
+    let mut missed = String::new();
     for server in to_disable(admin, file) {
         if let Err(why) = remote::server::disable(&server) {
-            output::eprint(&format!(
-                "the old server on {} must never start again, and is not disabled: {why:#}; \
-                 disable the unit {UNIT} there",
-                addresses::machine(&server.trusted)
-            ));
+            missed += &format!("\n  {}: {why:#}", addresses::machine(&server.trusted));
         }
     }
+    if !missed.is_empty() {
+        output::eprint(&format!(
+            "the restore continues without disabling these old servers:{missed}\n\
+             That is fine for a machine that is gone for good. On any other, disable the unit \
+             {UNIT}, because an old server must never start again."
+        ));
+    }
+}
+
+/// The machines of these servers, for a message.
+pub(super) fn names(servers: &[ServerAddresses]) -> String {
+    Vec::from_iter(servers.iter().map(|it| addresses::machine(&it.trusted))).join(", ")
 }

@@ -54,8 +54,8 @@ pub fn run(args: &SealArgs) -> Result<()> {
     capacity::fit(&admin, &file)?;
     operator_folder::remind(&args.dir);
     output::print(&format!(
-        "The new generation serves. {}\nWhen `difato status` shows all servers, run `difato server \
-         finish` on each host, and delete plan.* everywhere.",
+        "The cluster serves with its new host keys. {}\nWhen `difato status` shows all servers, \
+         run `difato server finish` on each host, and delete plan.* everywhere.",
         next_steps(&args.dir, &file)
     ))?;
     let restores = matches!(file.plan().origin, Origin::Backup(_));
@@ -69,11 +69,15 @@ pub(super) fn next_steps(dir: &Path, file: &PlanFile) -> String {
     match file.plan().origin {
         Origin::Seal { .. } => format!("Running clients follow.\n{watchers}"),
         Origin::Nothing => {
-            format!("Two steps are left.\n{}", next_steps::after_set_up(dir, &file.new))
+            format!(
+                "Next, save the keys and connect the clients.\n{}",
+                next_steps::after_set_up(dir, &file.new)
+            )
         }
         Origin::Backup(_) if machines::are_listed(dir).unwrap_or(false) => format!(
-            "A client that this folder does not list needs the new cluster.toml, with its own id, \
-             and a restart:\n  {}\n{watchers}",
+            "Machines from `client setup` or a take-over need no export.\n\
+             If a machine got its key by hand, its programs cannot connect until you export that \
+             client's id again, and restart them. For example:\n  {}\n{watchers}",
             next_steps::export_client(dir, &file.new)
         ),
         Origin::Backup(_) => format!(

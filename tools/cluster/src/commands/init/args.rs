@@ -49,9 +49,8 @@ pub struct InitArgs {
     #[arg(long, value_name = "US", default_value_t = 0,
           value_parser = clap::value_parser!(u64).range(0..=MAX_SPIN_US))]
     pub(crate) spin_us: u64,
-    /// Give the guests keys that never expire, for programs that were compiled with release
-    /// 0.2 or earlier. Whoever copies the keys of F+1 guests, at any time, can then deceive
-    /// clients.
+    /// Give the guests keys that never expire, for older programs (see docs/tasks/upgrading.md).
+    /// Whoever copies the keys of F+1 guests, at any time, can then deceive clients.
     #[arg(long)]
     pub(crate) fixed_keys: bool,
     /// How each guest is isolated from its host.
@@ -66,8 +65,8 @@ pub struct InitArgs {
     /// coordination].
     #[arg(long)]
     pub(crate) encrypted: bool,
-    /// Begin at level 0, without a capacity, for servers of release 0.3. With --capacity or
-    /// --encrypted, begin at level 2, for servers of 0.4. Clients never need this.
+    /// Leave the newest features off, so that older servers can run the cluster (see
+    /// docs/tasks/upgrading.md). Older clients never need this.
     #[arg(long)]
     pub(crate) older_servers: bool,
     /// Describe the new cluster as a JSON object.

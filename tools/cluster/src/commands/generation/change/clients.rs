@@ -23,8 +23,8 @@ pub(super) fn question(args: &ChangeArgs) -> Result<String> {
     let front_ends = match serving.is_empty() {
         true => String::new(),
         false => format!(
-            "\nThese front ends will serve the restored data, and get access to their space even \
-             if they had none in the backup: {serving}."
+            "\nThese front ends get full access to their space, if the backup gives them none: \
+             {serving}."
         ),
     };
     Ok(format!(
