@@ -1,9 +1,10 @@
-//! Tests compatibility with the releases e720b25, 937869b, b4d88ef and d0164e9. `tests/released`
-//! holds unchanged programs that were written for them, and the folders of clusters that they
-//! stopped.
+//! Tests compatibility with the releases e720b25, 937869b, b4d88ef, d0164e9 and 0.5.0.
+//! `tests/released` holds unchanged programs that were written for them, and the folders of
+//! clusters that they stopped.
 
 mod encrypted;
 mod lost_line;
+mod v0_5;
 
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -68,8 +68,8 @@ fn the_folders_of_d0164e9_gain_a_copy_of_their_first_settings() {
     }
 }
 
-/// Returns a section of `expected-d0164e9.txt`, as far as the operator's folder can read it.
-fn read_state(folder: &Folder, title: &str) -> String {
+/// Returns a section of the expected text, as far as the operator's folder can read it.
+pub(super) fn read_state(folder: &Folder, title: &str) -> String {
     let commands = r#"difato get --dir c --client 1 --all
         echo "vault: $(difato get --dir c --client 1 --space vault password)"
         difato get --dir c --client 1 --space plain filler | cksum"#;
