@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # The part `named` of three-machines: servers that know each other only through systemd's resolver.
 # One cluster is set up by the manual. Another is of b4d88ef, and is upgraded under load.
+# previous.sh also uses the steps of that upgrade.
 # shellcheck disable=SC2154 # lib.sh, machines.sh and three-machines set the variables
 
 # Boots machines that ask the operator's resolver, which serves the names in its /etc/hosts.
@@ -46,24 +47,40 @@ set_up_b4d88ef() {
 }
 
 lock_holder() { as_root app systemctl is-active holder && operator 'difato get --dir c --all --json'; }
+lock_is_held_as() { [[ $1 == *leader* && $(lock_holder) == "$1" ]]; }
+
+# usage: upgrade_operator VERSION   The servers have that version.
+upgrade_operator() {
+    give_operator "$package" difato.deb
+    expect '' operator 'sudo apt install -y ./difato.deb'
+    expect "version $1 on servers 0, 1, 2" operator 'difato status --dir c'
+}
+
+upgrade_servers() {
+    local version
+    say "the upgrade, under load"
+    expect finish-upgrade page Upgrade
+    print_pause "server upgrade"
+    version=$(operator 'difato --version')
+    status_says "version ${version#difato } on servers 0, 1, 2"
+}
+
+finish_upgrade() {
+    expect 'The level is 3' page 'Finish the upgrade'
+    [[ $said == *'The upgrade is finished.'* ]]
+    print_pause "finish-upgrade"
+    all_active 3
+}
 
 # The front ends and the lock's holder stay those of b4d88ef.
 upgrade_under_load() {
-    local before version
+    local before
     start_load
-    say "the upgrade, under load"
-    give_operator "$package" difato.deb
-    expect '' operator 'sudo apt install -y ./difato.deb'
-    expect 'version 0.3 on servers 0, 1, 2' operator 'difato status --dir c'
+    upgrade_operator 0.3
     before=$(lock_holder)
-    expect finish-upgrade page Upgrade
-    print_pause "server upgrade"
-    expect 'The level is 3' page 'Finish the upgrade'
-    print_pause "finish-upgrade"
-    all_active 3
-    version=$(operator 'difato --version')
-    expect "version ${version#difato } on servers 0, 1, 2" operator 'difato status --dir c'
-    [[ $before == *leader* && $(lock_holder) == "$before" ]]
+    upgrade_servers
+    finish_upgrade
+    lock_is_held_as "$before"
     stop_load
 }
 

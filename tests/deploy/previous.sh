@@ -1,0 +1,100 @@
+# shellcheck shell=bash
+# The part `previous` of three-machines: an encrypted cluster of 0.4.0 is upgraded under load, as
+# docs/tasks/upgrading.md says. The front ends and the holder of a lock are programs of 0.4.0.
+# shellcheck disable=SC2154 # lib.sh, machines.sh and three-machines set the variables
+
+set_up_previous() {
+    say "an encrypted cluster of 0.4.0, set up by its manual"
+    package=${DIFATO_PREVIOUS_DEB:?names the package of that release} begin app "${servers[@]}"
+    install_package app
+    expect '' operator 'cp difato.deb old.deb
+        difato cluster init c --machines 10.0.0.1,10.0.0.2,10.0.0.3 --encrypted
+        difato cluster change --dir c --package difato.deb
+        difato cluster save-keys --dir c cluster.keys
+        difato client export --dir c --id 7 --spaces etcd |
+            ssh app sudo -u difato-etcd difato client install --dir /var/lib/difato-etcd -
+        ssh app sudo systemctl enable --now difato-etcd
+        difato put --dir c greeting hello'
+    all_active 3
+}
+
+# The watch of history.py uses HTTP and JSON. This one watches the same key.
+start_grpc_watch() {
+    run_on_app watcher root --property StandardOutput=file:/root/events \
+        etcdctl --dial-timeout 30s watch register --write-out json
+    await as_root app grep -q '"version"' /root/events
+}
+
+grpc_watch_saw_each_write() {
+    local last versions
+    last=$(etcdctl get register --write-out json | grep -oP '"version":\K\d+')
+    await as_root app grep -q "\"version\":$last," /root/events
+    versions=$(as_root app grep -oP '"version":\K\d+' /root/events)
+    diff <(seq "${versions%%$'\n'*}" "$last") - <<<"$versions"
+    echo "   the watch over gRPC saw $(wc -l <<<"$versions") swaps in order"
+}
+
+one_server_goes_back() {
+    say "server 1 goes back to 0.4.0"
+    expect '' operator 'scp old.deb 10.0.0.2:
+        ssh 10.0.0.2 sudo systemctl stop difato-server
+        ssh 10.0.0.2 sudo apt install -y --allow-downgrades ./old.deb
+        ssh 10.0.0.2 sudo systemctl start difato-server'
+    all_active 3
+    status_says '0.4.0 on server 1'
+    [[ -z $(as_root server1 systemctl list-units --failed --no-legend 'difato-*') ]]
+    print_pause "going back"
+    expect_failure 'server 1' page 'Finish the upgrade'
+
+    say "the cluster needs that server"
+    as_root server2 systemctl stop difato-server
+    print_pause "server 2 stops"
+    as_root server2 systemctl start difato-server
+    all_active 3
+}
+
+# This restarts the front end, which the load would count as a failure.
+list_the_client_machine() {
+    local setup='difato client setup --dir c app --etcd --id'
+    say "the client's machine gets the package, and joins the list"
+    install_package app
+    as_root app systemctl restart difato-etcd
+    # The manual of 0.4.0 gives the user and the front end different ids. A listed machine has one.
+    expect_failure 'has the key of client 7' operator "$setup 1"
+    expect_failure 'move that folder away' operator "$setup 7"
+    expect '' operator 'ssh app mv .config/difato .config/difato.old'
+    expect 'app is set up as client 7' operator "$setup 7"
+    expect hello operator 'ssh app difato get greeting'
+    status_says 'app (client 7, front end)'
+    expect OK etcdctl put register upgraded
+    grpc_watch_saw_each_write
+}
+
+previous() {
+    local before
+    set_up_previous
+    start_load
+    start_grpc_watch
+    upgrade_operator 0.4.0
+    before=$(lock_holder)
+    expect 'all that a restore needs' page 'Back up'
+    upgrade_servers
+    one_server_goes_back
+    upgrade_servers
+    finish_upgrade
+
+    say "the daily backups are switched on"
+    status_says 'difato cluster backups'
+    expect '' page 'Switch daily backups on'
+    has_daily_backups "${servers[@]}"
+    print_pause "the first daily backups"
+    stop_load
+    grpc_watch_saw_each_write
+    list_the_client_machine
+    status_says save-keys
+    expect '' page 'Save the keys'
+    needs_nothing 3
+    expect 'all that a restore needs' page 'Restore a daily backup'
+    lock_is_held_as "$before"
+    serves
+}
