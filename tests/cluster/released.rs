@@ -14,7 +14,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use coordination_client::Coordination;
+use client::ClientError;
+use coordination_client::{Coordination, Error};
 use ring::digest::{SHA256, digest};
 use ruzstd::decoding::StreamingDecoder;
 use testing::processes::clients::runtime;
@@ -118,8 +119,10 @@ fn a_cluster_of_937869b_shares_keys_after_one_command_and_after_its_restore() {
         let contend = async |dir: &Path| loop {
             let service = Coordination::connect(dir, Some(1)).unwrap();
             for _ in 0..10 {
-                if let Err(error) = service.settings().await {
-                    return (error, service.reach().await.unwrap().key_trouble());
+                match service.settings().await {
+                    // The other session may begin between a request's order and its reply.
+                    Ok(_) | Err(Error::Unanswered(ClientError::Gone(_))) => {}
+                    Err(error) => return (error, service.reach().await.unwrap().key_trouble()),
                 }
             }
             service.close().await;
@@ -129,7 +132,7 @@ fn a_cluster_of_937869b_shares_keys_after_one_command_and_after_its_restore() {
             lost = contend(&clone) => lost,
         }
     });
-    for said in [error.to_string(), trouble.unwrap()] {
+    for said in [error.to_string(), trouble.unwrap_or_else(|| panic!("{error:?}"))] {
         assert!(said.contains("`difato keys share`"), "{said}");
     }
     let named = difato(["lock", "j", "--", "sh", "-c", "echo \"[$DIFATO_CLIENT]\""]);
