@@ -209,6 +209,33 @@ impl ServerAccount {
     }
 }
 
+/// Lists the accounts after a colon. Servers that are unreachable for the same reason share one
+/// clause. Each is still called "server N", because programs search for those words.
+fn write_accounts<'a>(
+    f: &mut fmt::Formatter<'_>,
+    accounts: impl Iterator<Item = (usize, &'a ServerAccount)>,
+    key_file: &str,
+) -> fmt::Result {
+    let mut groups: Vec<(&ServerAccount, Vec<usize>)> = Vec::new();
+    for (id, account) in accounts {
+        let may_share = matches!(account, ServerAccount::Unreachable(_));
+        match groups.iter_mut().find(|(known, _)| may_share && *known == account) {
+            Some((_, ids)) => ids.push(id),
+            None => groups.push((account, vec![id])),
+        }
+    }
+    for (index, (account, ids)) in groups.iter().enumerate() {
+        f.write_str(if index == 0 { ": " } else { ", " })?;
+        let (last, others) = ids.split_last().expect("no group is empty");
+        if !others.is_empty() {
+            let others = Vec::from_iter(others.iter().map(|id| format!("server {id}")));
+            write!(f, "{} and ", others.join(", "))?;
+        }
+        account.write(f, *last, key_file)?;
+    }
+    Ok(())
+}
+
 fn explain_no_lane(why: NoLane, key_file: &str) -> String {
     match why {
         NoLane::Full => format!(
@@ -271,10 +298,7 @@ impl fmt::Display for NoAnswer {
             0 => write!(f, "{} s", ms / 1000)?,
             _ => write!(f, "{ms} ms")?,
         }
-        for (id, server) in self.servers.iter().enumerate() {
-            f.write_str(if id == 0 { ": " } else { ", " })?;
-            server.write(f, id, &self.key_file)?;
-        }
+        write_accounts(f, self.servers.iter().enumerate(), &self.key_file)?;
         if let Some(liars) = name_liars(&self.ignored) {
             write!(f, "; {liars}")?;
         }
@@ -330,13 +354,9 @@ impl fmt::Display for Reach {
         if !self.is_enough() {
             write!(f, ", and {} are needed", self.quorum)?;
         }
-        let mut separator = ": ";
-        for (id, why) in self.servers.iter().enumerate() {
-            let Some(why) = why else { continue };
-            f.write_str(separator)?;
-            why.write(f, id, &self.key_file)?;
-            separator = ", ";
-        }
+        let away =
+            self.servers.iter().enumerate().filter_map(|(id, why)| Some((id, why.as_ref()?)));
+        write_accounts(f, away, &self.key_file)?;
         let refusing = self.servers.iter().filter(|why| **why == Some(ServerAccount::WrongKey));
         if refusing.count() >= self.quorum {
             f.write_str("; the key may be revoked or rotated, or cluster.toml out of date")?;

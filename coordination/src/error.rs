@@ -60,16 +60,18 @@ pub enum Error {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Action {
     /// It has no right in the space.
-    #[error("use this space; ask an administrator of the space for access")]
+    #[error("use this space; ask a client that administers it for access")]
     Use,
     /// It lacks the right `read`.
-    #[error("read in this space; ask an administrator of the space for the right `read`")]
+    #[error("read in this space; ask a client that administers it for the right `read`")]
     Read,
     /// It lacks the right `add`.
-    #[error("add to this space; ask an administrator of the space for the right `add`")]
+    #[error("add to this space; ask a client that administers it for the right `add`")]
     Add,
     /// It lacks the right `take`.
-    #[error("change or delete in this space; ask its administrator for the right `take`")]
+    #[error(
+        "change or delete in this space; ask a client that administers it for the right `take`"
+    )]
     Take,
     /// It lacks the right `administer`.
     #[error("administer this space; ask client 0 for the right `administer`")]

@@ -81,7 +81,7 @@ pub(crate) fn take_note(header: &impl WordsMut) -> Option<Crash> {
         if is_again {
             tracing::error!(
                 "this server's guests keep ending in {last}; trying it again. If most servers log \
-                 this number, see \"A request crashes every guest\" in the manual's \
+                 this number, see \"A request crashes every guest\" in \
                  docs/tasks/troubleshooting.md"
             );
         } else {

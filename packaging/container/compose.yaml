@@ -1,6 +1,5 @@
 # A trial cluster of three servers on one machine; see docs/tasks/deploy.md.
-# The guests are sandboxed, but
-# one volume holds the keys of all parties.
+# The guests are sandboxed, but one volume holds the keys of all parties.
 name: difato
 
 x-container: &container

@@ -216,7 +216,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The guests of server {{ $labels.server }} keep ending in one request.
-          description: Its log names it. See "A request crashes every guest" in troubleshooting.md.
+          description: >-
+            The server's log names the request. See "A request crashes every guest" in
+            docs/tasks/troubleshooting.md.
 
       - alert: DifatoFilesMended
         expr: >-

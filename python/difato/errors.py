@@ -21,7 +21,7 @@ class ConfigError(Error):
 
 
 class ClientInUse(ConfigError):
-    """Another connection on this machine has the client id."""
+    """Another connection of this process already uses the client id."""
 
 
 class Closed(Error):

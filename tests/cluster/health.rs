@@ -82,8 +82,11 @@ fn status_says_whether_the_cluster_can_order() {
         (1..=2).for_each(|id| cluster.start(role, id));
     }
     until("two servers answer", || cluster.query_status().iter().flatten().count() == 2);
-    let waits =
-        ["the hosts of servers 1, 2 are recovering and waiting for other hosts", "does not answer"];
+    let waits = [
+        "the hosts of servers 1, 2 are recovering and waiting for host",
+        "(start host 0;",
+        "does not answer",
+    ];
     assert_orders_nothing(&cluster.folder, &waits);
 }
 

@@ -114,7 +114,8 @@ fn a_listener_says_when_servers_do_not_answer_and_when_they_are_back() {
     let said = listener.stderr();
     assert_eq!(said.lines().count(), 1, "{said}");
     assert!(said.contains("connected to 0 of 3 servers, and 2 are needed: server 0"), "{said}");
-    assert_eq!(said.matches("unreachable (Connection refused)").count(), 3, "{said}");
+    let all = "server 0, server 1 and server 2 unreachable (Connection refused)";
+    assert!(said.contains(all), "{said}");
     for role in [Role::Host, Role::Guest] {
         cluster.ids().for_each(|id| cluster.start(role, id));
     }

@@ -192,7 +192,9 @@ fn watch_with_syncs_of(ms: u32) {
         });
         while !library.is_finished() {
             let said = folder.command("status", &[]);
-            assert!(said.code == Some(0) && !said.stdout.contains("is stalled"), "{said}");
+            let is_stalled =
+                ["is stalled", "are stalled"].iter().any(|it| said.stdout.contains(it));
+            assert!(said.code == Some(0) && !is_stalled, "{said}");
         }
         library.join().unwrap().unwrap().unwrap();
     });

@@ -37,7 +37,7 @@ the_shipper_has_no_root_and_no_keys() {
         ls /var/lib/difato-server/keys || true; echo spoiled >&0 || echo read-only'
     expect "keys': Permission denied" as_root server0 cat /var/lib/difato-ship/seen
     [[ $said == $'difato-ship\nCapBnd:\t0000000000000000\nNoNewPrivs:\t1\n'*read-only ]]
-    expect 'contains no keys' as_root server0 difato backup --check /var/lib/difato-ship/copy
+    expect '"key_files":0' as_root server0 difato backup --check /var/lib/difato-ship/copy --json
 }
 
 a_failed_shipping_is_told() {

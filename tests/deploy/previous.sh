@@ -36,10 +36,7 @@ grpc_watch_saw_each_write() {
 
 one_server_goes_back() {
     say "server 1 goes back to 0.4.0"
-    expect '' operator 'scp old.deb 10.0.0.2:
-        ssh 10.0.0.2 sudo systemctl stop difato-server
-        ssh 10.0.0.2 sudo apt install -y --allow-downgrades ./old.deb
-        ssh 10.0.0.2 sudo systemctl start difato-server'
+    expect '' page 'Take one server back'
     all_active 3
     status_says '0.4.0 on server 1'
     [[ -z $(as_root server1 systemctl list-units --failed --no-legend 'difato-*') ]]
@@ -56,13 +53,16 @@ one_server_goes_back() {
 # This restarts the front end, which the load would count as a failure.
 list_the_client_machine() {
     local setup='difato client setup --dir c app --etcd --id'
+    local id move='ssh app mv .config/difato .config/difato.old'
     say "the client's machine gets the package, and joins the list"
     install_package app
     as_root app systemctl restart difato-etcd
     # The manual of 0.4.0 gives the user and the front end different ids. A listed machine has one.
-    expect_failure 'has the key of client 7' operator "$setup 1"
-    expect_failure 'move that folder away' operator "$setup 7"
-    expect '' operator 'ssh app mv .config/difato .config/difato.old'
+    for id in 1 7; do
+        expect_failure 'its front end is client 7 and its login is client 1' operator "$setup $id"
+        [[ $said == *"run \`$move\`, and then this command with \`--id 7\`"* ]]
+    done
+    expect '' operator "$move"
     expect 'app is set up as client 7' operator "$setup 7"
     expect hello operator 'ssh app difato get greeting'
     status_says 'app (client 7, front end)'

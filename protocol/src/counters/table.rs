@@ -239,7 +239,7 @@ counters! {
             "When the guard will stop waiting for other servers, or 0",
             "It is set after a missed turn (U18). It comes from the guard.";
         replaced_for: StatusGauge, Repair, "0.4",
-            "The code of the last replacement's [reason](../reference/status.md#verdict-and-exit-code)",
+            "The code of the last replacement's [reason](../reference/status.md#columns)",
             "It comes from the guard.";
         host_agent_hangs: Event, Repair, "0.4",
             "Times that the guard has restarted a host agent that hung",

@@ -52,8 +52,8 @@ fn the_capacity_follows_the_operator_and_the_spaces_within_the_guests_limits() {
     says("space change big --client 1 --bytes 150MiB", "only client 0");
     says("space change big --client 0 --bytes 200MiB", "raised the capacity");
     let second = mib();
-    says("space change big --client 0 --bytes 2GiB", "server 0 is too small");
-    says("space change big --client 0 --bytes 1900MiB", "server 0 is too small");
+    says("space change big --client 0 --bytes 2GiB", "servers 0, 1, 2 are too small");
+    says("space change big --client 0 --bytes 1900MiB", "servers 0, 1, 2 are too small");
     assert!(first > 168 && second > 300 && mib() == second, "{first} {second}");
     interrupt(running);
 }

@@ -20,6 +20,10 @@ fn saved_keys_open_in_every_form_and_bring_lost_files_back() {
         user.script(&format!("{lose}; difato cluster restore-keys {form}")).done();
         assert_eq!(user.ok("get k --client 3"), "stored", "{form}");
     }
+    for (mode, warns) in [("644", true), ("600", false)] {
+        let said = user.script(&format!("chmod {mode} note; difato cluster restore-keys note"));
+        assert_eq!(said.stderr.contains("run `chmod 600 note`"), warns, "{said}");
+    }
     user.script(
         "test ! -e c/keys/admin.key; difato cluster save-keys folder.tgz; gzip -t folder.tgz
          difato cluster restore-keys folder.tgz --all; cmp c/keys/admin.key open/keys/admin.key",

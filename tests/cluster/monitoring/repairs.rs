@@ -45,17 +45,22 @@ fn an_overdue_replacement_is_shown_with_what_blocks_it_until_it_is_made() {
     assert!(brief.contains(" start "), "{brief}");
     await_json(&folder, "/0/guest/blocked_by", json!([2]));
     await_verdict(&folder, "this cluster orders requests");
-    // Each third turn is forced, and interrupts these reports (U18).
+    // Each third turn is forced, and interrupts these reports (U18). So guest 1 may be missing.
+    let is_shown = |text: &str, before: &str| {
+        let clause = |who| format!("{before}the replacement of {who} is overdue");
+        text.contains(&clause("guest 0")) || text.contains(&clause("guests 0, 1"))
+    };
     until_ok("the status names the server that is away", || {
-        let piped = await_verdict(&folder, "the replacement of guests 0, 1 is overdue");
-        let is_named =
-            piped.code == Some(0) && piped.stdout.contains("each guard waits for server 2");
+        let piped = await_verdict(&folder, " is overdue");
+        let is_named = piped.code == Some(0)
+            && is_shown(&piped.stdout, "")
+            && piped.stdout.contains(" guard waits for server 2");
         is_named.then_some(()).ok_or(piped.stdout)
     });
     until_ok("a terminal shows it too", || {
         let brief = on_terminal(&folder, "");
-        let wanted = ["2 of 3 servers are healthy", "* the replacement of guests 0, 1"];
-        wanted.iter().all(|words| brief.contains(words)).then_some(()).ok_or(brief)
+        let has_both = brief.contains("2 of 3 servers are healthy") && is_shown(&brief, "* ");
+        has_both.then_some(()).ok_or(brief)
     });
     let exporter = Web::start(&folder, "exporter");
     let is = |name, wanted| exporter.await_metric(name, |value| value == wanted);

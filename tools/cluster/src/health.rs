@@ -369,15 +369,11 @@ fn why_inactive(id: ServerId, reports: &[StatusReport]) -> Option<(Cause, Findin
     };
     if let Some(trouble) = host_trouble_template(status) {
         let cause = if status.host_up { Cause::HostStalled } else { Cause::HostStopped };
-        let why = of_host_agent(id, &format!("{trouble}<figure>"));
-        Some((cause, why.figure(unverified_mark(status))))
+        Some((cause, of_host_agent(id, &format!("{trouble}{}", unverified_mark(status)))))
     } else if status.host_sync_hangs() && status.answers_wait_for_disk() {
         Some(disk_hangs(id))
     } else if status.host_recovers() {
-        let whom = awaited(status, reports);
-        let why =
-            format!("the <host|hosts> of <servers> <is|are> recovering and waiting for {whom}");
-        Some((Cause::Recovering, Finding::new(id, why)))
+        Some((Cause::Recovering, recovering(id, status, reports)))
     } else if status.catching_up.is_some() {
         Some((Cause::CatchingUp, Finding::new(id, "<servers> <is|are> catching up")))
     } else {
@@ -404,7 +400,7 @@ fn has(servers: u64, id: ServerId) -> bool {
 
 /// The hosts that a recovering one waits for, and what to do about those that are away. A liar
 /// cannot make this advise the retirement of a server that runs.
-fn awaited(status: &Status, reports: &[StatusReport]) -> String {
+fn recovering(id: ServerId, status: &Status, reports: &[StatusReport]) -> Finding {
     let hosts = status.host_waits_for().unwrap_or(0) & ((1 << reports.len()) - 1);
     let runs = |status: &Status| status.host_up && !is_host_stalled(status);
     let away = |report: &StatusReport| u64::from(!report.as_ref().is_ok_and(runs));
@@ -417,7 +413,12 @@ fn awaited(status: &Status, reports: &[StatusReport]) -> String {
             &absent,
         ),
     };
-    format!("<{}|other hosts>{advice}", waits_in_words(hosts))
+    let whom = match hosts {
+        0 => "records that <its own stream depends|their own streams depend> on",
+        _ => "<figure>",
+    };
+    let why = "the <host|hosts> of <servers> <is|are> recovering and waiting for";
+    Finding::new(id, format!("{why} {whom}{advice}")).figure(waits_in_words(hosts))
 }
 
 /// Whether a server reports that its host is connected to the host of `other`.
@@ -519,9 +520,11 @@ mod tests {
             set(status, "host_recovers", 1);
             set(status, "host_waits_for", 0b111 & !(1 << id));
         }
-        let words =
-            ["0 of 3 servers", "hosts of servers 0, 1, 2 are recovering and waiting for other"];
-        assert_says(reports, false, &words);
+        let waiting = "hosts of servers 0, 1, 2 are recovering and waiting for hosts 1, 2 on \
+                       server 0 and hosts 0, 2 on server 1 and hosts 0, 1 on server 2";
+        assert_says(reports.clone(), false, &["0 of 3 servers", waiting]);
+        reports.iter_mut().for_each(|status| set(status, "host_waits_for", 0));
+        assert_says(reports, false, &["waiting for records that their own streams depend on"]);
     }
 
     #[test]
@@ -562,7 +565,9 @@ mod tests {
         set(&mut reports[1], "host_still_ms", 3_210);
         assert_eq!(judge(reports.clone()), Ok(()));
         set(&mut reports[2], "host_still_ms", 1_001);
-        assert_says(reports, false, &["the host agents of servers 1, 2 are stalled"]);
+        assert_says(reports.clone(), false, &["the host agents of servers 1, 2 are stalled"]);
+        set(&mut reports[2], "unverified", 1);
+        assert_says(reports, false, &["server 1 is stalled;", "server 2 is stalled (unverified)"]);
     }
 
     #[test]

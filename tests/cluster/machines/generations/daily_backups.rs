@@ -55,7 +55,9 @@ fn a_daily_backup_has_the_newest_write_and_no_spoiled_snapshot_replaces_it() {
     );
     fleet.run(ON_ALL);
     assert!(status(&fleet).contains(" old; none is shipped"));
-    assert!(fleet.run("difato backup --check $M0/backups/0*").contains("contains no keys"));
+    assert!(fleet.run("difato backup --check $M0/backups/0* --json").contains(r#""key_files":0"#));
+    let checked = fleet.run("difato backup --check $M0/backups/0*");
+    assert!(checked.contains("is whole") && !checked.contains("contains"), "{checked}");
 
     redate(&fleet, 0, "-2 days");
     fleet.run("find $M0/snapshots -type f -size +100k | xargs shred -n 1 -s 100M");

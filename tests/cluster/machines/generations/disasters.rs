@@ -57,6 +57,8 @@ fn outdated_saved_keys_and_a_backup_restore_everything_and_no_host_gets_a_client
         .try_run("difato client rotate 0,1 --dir c --ssh; difato client revoke 2 --dir c --ssh");
     assert!(changed.stderr.contains("the saved keys are outdated"), "{changed}");
     assert!(changed.stderr.contains("update them with"), "{changed}");
+    assert!(changed.stderr.contains("rotated the keys of clients 0, 1\n"), "{changed}");
+    assert!(changed.stderr.contains("the settings of the daily backups"), "{changed}");
     let away = fleet.run("mv cluster.keys away; difato status --dir c; mv away cluster.keys");
     assert!(away.contains("fetch that file"), "{away}");
     fleet.run(printed(&fleet.run("difato status --dir c"), "save-keys"));

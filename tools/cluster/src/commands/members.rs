@@ -102,6 +102,11 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     // Print the new key files even if a host agent does not follow.
     let followed = servers::await_local_hosts(&folder, new.roster.version);
     let remote = args.ssh.then(|| everywhere::apply(&folder));
+    if matches!(change, Change::Rotate { .. }) && !args.folder.json {
+        let whose = if ids.len() == 1 { "key of client" } else { "keys of clients" };
+        let listed = Vec::from_iter(ids.iter().map(u32::to_string)).join(", ");
+        output::eprint(&format!("rotated the {whose} {listed}"));
+    }
     let printed = report::changed(&folder, &new, &ids, remote.as_ref(), args.folder.json);
     let reached = reach_machines(&folder, remote.as_ref(), &ids);
     operator_folder::remind(&args.folder.dir);

@@ -37,6 +37,7 @@ the older is kept for old backups. It needs no running cluster. See docs/tasks/s
 /// Runs `difato cluster restore-keys`.
 pub fn run(args: &RestoreKeysArgs) -> Result<()> {
     let PutBack { names, displaced, .. } = put_back(&args.dir, &args.file, args.all)?;
+    operator_folder::warn_if_readable(&args.file);
     let at = args.dir.display();
     let file = args.file.display();
     output::print(&match names.len() {

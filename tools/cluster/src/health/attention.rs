@@ -141,9 +141,9 @@ fn silent_servers(now: &Snapshot) -> usize {
 }
 
 fn too_many_to_replace(now: &Snapshot, dir: &Path) -> Option<Item> {
-    let what = "too many servers are down to replace their machines safely";
-    let advice = "if their disks are lost, save what the others have, and see \"Restore a backup\" \
-                  in docs/tasks/restore.md";
+    let what = "you need a restore only if the servers that are down cannot be started again";
+    let advice = "in that case, save what the others have, and see \"Restore a backup\" in \
+                  docs/tasks/restore.md";
     let save = format!("difato backup --dir {} --ssh --allow-stale last.backup", quote_path(dir));
     let item = Item { commands: vec![save], ..Item::without_commands(what, advice) };
     (silent_servers(now) > now.f()).then_some(item)
@@ -154,14 +154,13 @@ fn remedy(now: &Snapshot, cause: Cause, runner: Runner) -> (&'static str, &'stat
     use Step::{Log, Restart, Run};
     match cause {
         Cause::Silent if runner == Runner::Unit && silent_servers(now) <= now.f() => (
-            "a guest that ends or hangs is replaced within a minute; if this lasts, read \
-             <the|each> server's log, and restart it; if it runs, check the firewall; if the \
-             machine is gone, see \"Change the servers\" in docs/tasks/new-keys.md",
+            "read <the|each> server's log, and restart the server unless it is back within a \
+             minute; if it runs but does not answer, check the firewall; to replace a lost \
+             machine, see \"Change the servers\" in docs/tasks/new-keys.md",
             &[Log, Restart],
         ),
         Cause::Silent | Cause::HostStopped => (
-            "a running server restarts its processes by itself; if this lasts over a minute, read \
-             <its|each server's> log, and start it again",
+            "read <the|each> server's log, and start the server unless it is back within a minute",
             &[Log, Restart],
         ),
         Cause::Crashes => ("<its|their> guests keep crashing; the log shows how", &[Log]),
@@ -296,6 +295,16 @@ mod tests {
         assert_eq!(item.advice, "free disk space, or raise `disk` in their server.toml");
         assert_eq!(item.commands[4], "ssh 10.0.0.3 sudo df -h");
         assert_eq!(commands("127.0.1", [full(), full(), full()]), ["df -h"]);
+    }
+
+    #[test]
+    fn the_advice_for_silent_servers_begins_with_what_to_do() {
+        let (down, up) = (|| Err(StatusError::TimedOut), || Ok(reporting(&[("wall", 1)])));
+        let one = items("10.0.0", [up(), down(), up()]);
+        assert!(one[0].advice.starts_with("read the server's log, and restart"), "{one:?}");
+        let two = items("10.0.0", [up(), down(), down()]);
+        assert!(two[0].advice.starts_with("read each server's log, and start"), "{two:?}");
+        assert!(two[1].what.starts_with("you need a restore only if"), "{two:?}");
     }
 
     #[test]

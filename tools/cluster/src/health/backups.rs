@@ -90,14 +90,15 @@ pub(crate) fn finding(id: ServerId, status: &Status) -> Option<Finding> {
         ("could not make a backup".to_owned(), retry)
     } else {
         let at_ms = status.backup_at_ms().filter(|ms| *ms > 0 && is_on(status))?;
-        let what = match age_of(Some(at_ms)) {
+        let found = match age_of(Some(at_ms)) {
             Some(age) if age <= OVERDUE => return None,
-            Some(age) => format!("<has|have> made no backup for <{}|over a day>", roughly(age)),
-            None => "<has|have> a backup from the future".to_owned(),
+            Some(age) => Finding::new(id, "<servers> <has|have> made no backup for <figure>")
+                .figure(roughly(age)),
+            None => Finding::new(id, "<servers> <has|have> a backup from the future"),
         };
         let advice = "run `systemctl status difato-backup.timer` on <its|each> machine, and \
                       compare its clock with yours";
-        (what, advice.to_owned())
+        return Some(found.advice(advice));
     };
     Some(Finding::new(id, format!("<servers> {what}")).advice(advice))
 }
@@ -142,6 +143,17 @@ pub(crate) fn not_applied(dir: &Path, reports: &[StatusReport]) -> Option<Warnin
 mod tests {
     use super::*;
     use crate::health::walls::tests::reporting;
+
+    #[test]
+    fn late_servers_are_named_together_with_the_age() {
+        let at = UNIX_EPOCH.elapsed().unwrap().as_millis() as u64 - 73 * 3_600_000;
+        let status = reporting(&[("backup_mode", Mode::Kept as u64), ("backup_at_ms", at)]);
+        let late = [0, 1].map(|id| finding(ServerId(id), &status).unwrap());
+        assert_eq!(
+            crate::health::finding::line(&late),
+            "servers 0, 1 have made no backup for 3 days"
+        );
+    }
 
     #[test]
     fn one_liar_neither_changes_the_age_nor_switches_the_alert_off() {

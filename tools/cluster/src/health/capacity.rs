@@ -12,9 +12,11 @@ use coordination::level::capacity_for_data;
 use coordination::limits::{DEFAULT_SPACE_BYTES, HISTORY_BYTES, MAX_CAPACITY};
 use coordination_client::Coordination;
 use guard::limits::BASE_MEMORY;
+use shared_registers::ids::ServerId;
 
 use crate::error::bad_input;
 use crate::health::counters::Counters;
+use crate::health::finding::{self, Finding};
 use crate::health::level::Level;
 use crate::health::{STATUS_TIMEOUT, StatusReport, fit, usage};
 use crate::output;
@@ -61,12 +63,10 @@ pub async fn make_room(
     let is_automatic = fit::is_automatic(now.capacity, fit::first_settings(dir).as_ref());
     let wanted = if is_automatic { fit::as_automatic(wanted) } else { wanted };
     let [old, new] = [now.capacity, wanted].map(mebibytes);
-    let held = Vec::from_iter(reports.iter().map(|it| fit::held_by(it.as_ref().ok()?)));
-    let why = match held.iter().position(|held| *held < Some(wanted)) {
+    let why = match why_not_held(&reports, wanted) {
         _ if service.client_id() != 0 => "only client 0 can raise it".to_owned(),
-        _ if held.is_empty() => "this folder lacks keys/operator.key".to_owned(),
-        Some(id) if held[id].is_some() => format!("server {id} is too small"),
-        Some(id) => format!("server {id} does not say what it can hold"),
+        _ if reports.is_empty() => "this folder lacks keys/operator.key".to_owned(),
+        Some(why) => why,
         None => match service.set_capacity(wanted).await {
             Ok(_) => return output::eprint(&format!("raised the capacity from {old} to {new}")),
             Err(error) => format!("the request failed: {error}"),
@@ -76,6 +76,20 @@ pub async fn make_room(
         "the capacity stays at {old}, because {why}; to fill this space, correct that and run {}",
         fit::command(&new)
     ));
+}
+
+/// Names all servers that may be unable to hold the capacity, if there are any.
+fn why_not_held(reports: &[StatusReport], capacity: u64) -> Option<String> {
+    let mut found = Vec::new();
+    for (id, report) in ServerId::all(reports.len()).zip(reports) {
+        let what = match report.as_ref().ok().and_then(fit::held_by) {
+            Some(held) if held >= capacity => continue,
+            Some(_) => "<servers> <is|are> too small",
+            None => "<servers> <does|do> not say what <it|they> can hold",
+        };
+        found.push(Finding::new(id, what));
+    }
+    (!found.is_empty()).then(|| finding::clauses(&found).join(", and "))
 }
 
 /// Empty if the folder has no key to ask with.
@@ -150,6 +164,13 @@ mod tests {
 
     fn guest(has: u64) -> StatusReport {
         Ok(reporting(&[("memory_capacity_bytes", has), ("application_large_limits", 1)]))
+    }
+
+    #[test]
+    fn all_servers_that_keep_the_capacity_down_are_named() {
+        let reports = [guest(GIB), Err(StatusError::TimedOut), guest(GIB)];
+        let why = "servers 0, 2 are too small, and server 1 does not say what it can hold";
+        assert_eq!(why_not_held(&reports, GIB).unwrap(), why);
     }
 
     #[test]

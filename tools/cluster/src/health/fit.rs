@@ -134,7 +134,7 @@ fn largest(fits: impl Fn(u64) -> bool) -> u64 {
     (20..=MAX_CAPACITY.ilog2()).rev().fold(0, add)
 }
 
-/// A finding for each guest that cannot hold the capacity. All advise the same lower capacity.
+/// A finding for each guest that cannot hold the capacity. The last remedy offers a lower one.
 pub(crate) fn too_small(reports: &[StatusReport], capacity: u64) -> Vec<Finding> {
     let small = super::answers(reports)
         .filter_map(|(id, status)| Some((id, lacks(status, capacity)?, held_by(status)?)));
@@ -142,8 +142,11 @@ pub(crate) fn too_small(reports: &[StatusReport], capacity: u64) -> Vec<Finding>
     let least = small.iter().map(|(.., held)| *held).min().unwrap_or(capacity);
     let lower = or_lower(least, capacity);
     let what = format!("<servers> <is|are> too small for a capacity of {}", mebibytes(capacity));
+    let kinds = finding::group_by(small.iter().map(|(_, it, _)| it.name), |name| *name);
+    let last = kinds.last().map(|kind| kind[0]);
     let mut all = Vec::new();
     for (id, Shortage { name, has, needs, remedy }, _) in small {
+        let lower = if last == Some(name) { lower.as_str() } else { "" };
         let found = Finding::new(id, &what).advice(format!(
             "<its|each> guest needs <figure> of {name}, but has <figure>; {remedy}, raise `{name}` \
              if server.toml sets it, and restart the <server|servers one at a time>{lower}"
@@ -191,6 +194,17 @@ mod tests {
              the operator's machine"
         );
         assert_eq!(warning(&guests.map(Ok), 1 << 30), Some(expected));
+    }
+
+    #[test]
+    fn a_lower_capacity_is_offered_once_after_all_remedies() {
+        let guests = [(1_u64, 64_u64), (64, 1), (1, 64)].map(|(memory, disk)| {
+            reporting(&[("memory_capacity_bytes", memory << 30), ("disk_limit_bytes", disk << 30)])
+        });
+        let said = warning(&guests.map(Ok), 1 << 30).unwrap();
+        assert!(said.contains("of memory") && said.contains("of disk"), "{said}");
+        assert_eq!(said.matches("or lower the capacity").count(), 1, "{said}");
+        assert!(said.ends_with("on the operator's machine"), "{said}");
     }
 
     #[test]

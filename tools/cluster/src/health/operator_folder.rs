@@ -103,8 +103,8 @@ fn outdated_file(folder: &Folder) -> Option<Warning> {
     let is_here = folder.saved_keys_path().is_some_and(|file| file.exists());
     let update = if is_here { "update them" } else { "fetch that file, and update it" };
     folder.saved_keys_are_outdated().then(|| Warning {
-        what: "the saved keys are outdated, because clients, servers, the keys of spaces or \
-               backups.toml have changed"
+        what: "the saved keys are outdated, because clients, servers, space keys or the \
+               settings of the daily backups have changed"
             .to_owned(),
         advice: format!("{update} with `{}`", save_keys_command(folder.paths.dir())),
     })
@@ -117,15 +117,20 @@ pub fn remind(dir: &Path) {
     }
 }
 
-/// Reads the file of `--keys`. One that is open to everyone only gets a warning, because a refusal
-/// would hold up a restore.
+/// Reads the file of `--keys`.
 pub(crate) fn read_saved_keys(path: &Path) -> Result<SavedKeys> {
     let saved = SavedKeys::read(path)?;
+    warn_if_readable(path);
+    Ok(saved)
+}
+
+/// Saved keys that are open to everyone only get a warning, because a refusal would hold up a
+/// restore.
+pub(crate) fn warn_if_readable(path: &Path) {
     if path.metadata().is_ok_and(|file| file.is_file() && file.mode() & 0o004 != 0) {
         let at = quote_path(path);
         output::eprint(&format!("the saved keys can be read by others; run `chmod 600 {at}`"));
     }
-    Ok(saved)
 }
 
 /// The command that saves the keys of the folder in `dir`.

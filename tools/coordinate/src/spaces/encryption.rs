@@ -94,8 +94,8 @@ pub(super) fn tell_of_new_key(dir: &Path, file: &Path) {
     };
     if machines::are_listed(dir).unwrap_or(false) {
         return output::eprint(&format!(
-            "no backup has this space's new key; {keep}, and export any client again that this \
-             folder does not list; once the space has this key, make a fresh backup"
+            "the space's new key is not saved yet, so {keep}; if you have exported clients by \
+             hand, export them again; make a fresh backup once the space uses the new key"
         ));
     }
     output::eprint(&format!(

@@ -59,10 +59,9 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
         "The backup of {taken} is whole{state}.\n\
          It has all requests up to number {order}."
     );
-    text += &match keys {
-        0 => " It contains no keys, which is normal for a daily backup.".to_owned(),
-        _ => format!(" It also contains {keys} key files."),
-    };
+    if keys > 0 {
+        text += &format!(" It also contains {keys} key files.");
+    }
     if header.may_be_stale {
         text += "\nIt was made with --allow-stale, and may lack answered requests.";
     }

@@ -22,7 +22,7 @@ use super::{Change, both, chosen_ids, servers};
 use crate::error::bad_input;
 use crate::health::operator_folder;
 use crate::local::fitting::fit_if_due;
-use crate::remote::client::{self, Start};
+use crate::remote::client::{self, Account, Start};
 use crate::remote::machines::{Visit, accounts, admission};
 use crate::remote::{everywhere, next_steps, package};
 use crate::{output, session};
@@ -169,8 +169,8 @@ fn wanted_machine(folder: &Folder, args: &SetupArgs) -> Result<Machine> {
     if machine.front_end == Some(FrontEnd::Held) {
         return Err(bad_input(format!(
             "nothing was changed, because etcd has replaced the front end on {}; run `difato etcd \
-             take-over`, or if it is gone for good, first run `difato client revoke --dir {} --ssh \
-             {}`",
+             take-over`, or if etcd is gone for good, first run `difato client revoke --dir {} \
+             --ssh {}`",
             machine.name,
             quote_path(&args.dir),
             machine.client
@@ -220,6 +220,7 @@ fn check_id(folder: &Folder, wanted: &Machine) -> Result<()> {
 fn check_installed(folder: &Folder, machine: &Machine) -> Result<()> {
     let name = &machine.name;
     let machines = Machines::load(&folder.paths)?;
+    let mut installed = Vec::new();
     for (account, _) in accounts(machine) {
         let found = client::installed(name, account);
         let Some(found) = found.with_context(|| format!("cannot set up {name}"))? else { continue };
@@ -229,7 +230,18 @@ fn check_installed(folder: &Folder, machine: &Machine) -> Result<()> {
                 "{name} was not set up, because its {at} is of another cluster; move that away"
             )));
         }
-        let ids = found.active_clients(folder)?;
+        installed.push((account, found.active_clients(folder)?));
+    }
+    if let [(Account::FrontEnd, front_end), (Account::User, user)] = &installed[..]
+        && let (Some(&kept), Some(&other)) = (front_end.first(), user.first())
+        && !front_end.iter().any(|id| user.contains(id))
+        && kept != 0
+        && machines.find(name).or(machines.of_client(kept)).is_none()
+    {
+        return Err(has_two_ids(name, kept, other));
+    }
+    for (account, ids) in installed {
+        let at = account.folder();
         let Some(id) = ids.first().filter(|_| !ids.contains(&machine.client)) else { continue };
         let advice = match machines.of_client(*id) {
             Some(other) => format!("call it {} if it is that machine, or ", other.name),
@@ -242,6 +254,17 @@ fn check_installed(folder: &Folder, machine: &Machine) -> Result<()> {
         )));
     }
     Ok(())
+}
+
+/// The front end should keep its id, because it needs that client's rights to go on serving.
+fn has_two_ids(name: &str, front_end: u32, user: u32) -> anyhow::Error {
+    bad_input(format!(
+        "{name} was not set up, because its front end is client {front_end} and its login is \
+         client {user}, but a listed machine has only one id; to make both client {front_end}, run \
+         `ssh {} mv .config/difato .config/difato.old`, and then this command with `--id \
+         {front_end}`",
+        quote(name)
+    ))
 }
 
 /// Any existing id may have been given to a machine by hand, so only a new one is surely unused.

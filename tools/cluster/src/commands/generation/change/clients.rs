@@ -23,8 +23,8 @@ pub(super) fn question(args: &ChangeArgs) -> Result<String> {
     let front_ends = match serving.is_empty() {
         true => String::new(),
         false => format!(
-            "\nThese front ends get full access to their space, if the backup gives them none: \
-             {serving}."
+            "\nThese front ends will serve again: {serving}.\n\
+             If one has no rights in the backup, it gets full access to its space."
         ),
     };
     Ok(format!(

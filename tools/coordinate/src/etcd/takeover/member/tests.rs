@@ -81,6 +81,16 @@ fn the_front_end_gets_copies_and_keeps_its_flags() {
 }
 
 #[test]
+fn the_front_end_advertises_its_own_url_first_and_each_other_once() {
+    let settings = read("--advertise-client-urls http://b:2379", "").unwrap();
+    let client_urls = Vec::from(["a", "b", "c", "a"].map(|host| format!("http://{host}:2379")));
+    let front_end = FrontEnd { space: "etcd".into(), requires_auth: false, client_urls };
+    let text = variables::text(&settings, &front_end);
+    let line = r#"ETCD_ADVERTISE_CLIENT_URLS="http://b:2379,http://a:2379,http://c:2379""#;
+    assert!(text.contains(line), "{text}");
+}
+
+#[test]
 fn leftovers_of_an_attempt_by_hand_are_found() {
     let overriding = front_end::overriding;
     assert_eq!(overriding(" #ETCD_NAME=a\r\nDAEMON_ARGS=\"--memory-budget 1GiB\"\n"), None);
