@@ -567,7 +567,8 @@ mod tests {
         set(&mut reports[2], "host_still_ms", 1_001);
         assert_says(reports.clone(), false, &["the host agents of servers 1, 2 are stalled"]);
         set(&mut reports[2], "unverified", 1);
-        assert_says(reports, false, &["server 1 is stalled;", "server 2 is stalled (unverified)"]);
+        let clauses = ["responding); the host agent of server 2 is", "responding) (unverified)"];
+        assert_says(reports, false, &clauses);
     }
 
     #[test]
