@@ -39,7 +39,7 @@ def matches(shown, printed):
 
 
 def main(action, number=0):
-    headings, commands, outputs = zip(*steps())
+    headings, commands, outputs = zip(*steps(), strict=True)
     if action == "headings":
         print(*headings, sep="\n")
     elif action == "commands":
