@@ -19,6 +19,8 @@ from harness import ENCRYPTED, MARKER, create_space, run, until
 TIMEOUT_S = 3600 if "DIFFERENTIAL_SEEDS" in os.environ else 600
 ROOT = Path(__file__).resolve().parents[2]
 NOT_CHECKED = 77
+# These run after the others. They count ordered reads, and a starved query times out and is ordered.
+LAST = {"bundles"}
 
 
 def start(stack, log, command, **environment):
@@ -105,7 +107,9 @@ def main():
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="difato-etcd-")))
         try:
             servers = [] if "--real-etcd" in sys.argv else start_cluster(stack, folder, suites)
-            assert run_suites(stack, folder, suites), "a suite has failed; see above"
+            rounds = sorted(set(suites) - LAST), sorted(set(suites) & LAST)
+            passed = [run_suites(stack, folder, names) for names in rounds]
+            assert all(passed), "a suite has failed; see above"
             assert all(server.poll() is None for server in servers), "a server has ended"
             if servers:
                 search_servers(folder, servers)
