@@ -16,6 +16,8 @@ use testing::processes::{Builder, Cluster, counter};
 /// The total number of requests, sent in ten steps. The baseline is measured after the first step.
 /// `SOAK_REQUESTS` overrides the number.
 const REQUESTS: u64 = 5_000_000;
+/// So few that a busy machine sends them within the time that a command may take.
+const REQUESTS_PER_COMMAND: u64 = 100_000;
 const MIB: f64 = (1 << 20) as f64;
 /// The allowed growth, as a fraction of the baseline.
 const GROWTH: f64 = 0.05;
@@ -83,6 +85,12 @@ fn on_disk(folder: &Path) -> f64 {
 }
 
 fn load(cluster: &Cluster, requests: u64) {
+    for sent in (0..requests).step_by(REQUESTS_PER_COMMAND as usize) {
+        run_bench(cluster, REQUESTS_PER_COMMAND.min(requests - sent));
+    }
+}
+
+fn run_bench(cluster: &Cluster, requests: u64) {
     let requests = requests.to_string();
     let load = ["--outstanding", "64", "--payloads", "0/0", "--requests", &requests];
     println!(
