@@ -33,6 +33,7 @@ fn holder(link: &Proxy, name: &str) -> Running {
 }
 
 #[test]
+#[ignore = "takes 20 s or more: .ci/run slow"]
 fn z7_leases_locks_and_watches_outlast_a_firewall_that_drops_their_connections() -> Result<()> {
     let cluster = encrypted_cluster();
     let link = Proxy::new(&cluster, Shape::default());

@@ -131,6 +131,7 @@ fn each_command_finishes_after_a_kill_at_any_step() {
 }
 
 #[test]
+#[ignore = "takes 20 s or more: .ci/run slow"]
 fn what_restore_prints_works_after_a_change_of_generation() {
     let fleet = Fleet::running();
     fleet.run("tar -czf all-keys.tar.gz -C c keys");

@@ -133,6 +133,7 @@ fn a_slow_sequencer_is_replaced_however_much_waits_for_it() {
 }
 
 #[test]
+#[ignore = "takes 20 s or more: .ci/run slow"]
 fn two_slow_sequencers_are_replaced() {
     let fair = baseline(2);
     for delay in [5, 540] {
@@ -142,6 +143,7 @@ fn two_slow_sequencers_are_replaced() {
 
 /// A colluding backup cannot protect the sequencer by handling clients late or by voting late.
 #[test]
+#[ignore = "takes 20 s or more: .ci/run slow"]
 fn a_slow_sequencer_with_a_backup_that_helps_is_replaced() {
     let fair = baseline(2);
     let always = |attack| Strategy { attack, when: When::Always };
@@ -167,6 +169,7 @@ fn what_is_tolerated_leaves_half() {
 }
 
 #[test]
+#[ignore = "takes 20 s or more: .ci/run slow"]
 fn an_honest_sequencer_on_a_noisy_machine_is_not_taken_for_slow() {
     // PACE_SEEDS sets another number.
     let seeds = testing::setting("PACE_SEEDS", if is_long() { 8_u64 } else { 2 });
