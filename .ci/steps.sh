@@ -149,7 +149,7 @@ step_models() { .ci/models; }
 # unit, scenario and process tests, by the README's command
 step_tests() { repeat_panics cargo test --workspace --locked --no-fail-fast; }
 
-# the tests that take 20 s or more
+# the tests that take 15 s or more, or hold up all others
 step_slow() {
     echo "the storm has the seed $seed"
     step_build

@@ -40,7 +40,7 @@ fn await_replacement(folder: &Folder, (id, server): (u16, &Running), words: &str
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_guest_with_a_flipped_bit_in_a_new_or_an_old_value_is_replaced() {
     let folder = Builder::new(DIFATO).application("coordination").init();
     if is_root_without(CAP_SYS_PTRACE) {

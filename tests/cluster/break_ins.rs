@@ -65,7 +65,7 @@ fn wrap_rings(folder: &Folder) {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn u17_a_second_intruder_cannot_complete_the_false_claim_of_the_first() {
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).application("coordination").encrypted().init();

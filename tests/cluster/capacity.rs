@@ -26,7 +26,7 @@ fn value_of(service: &Service, at: i64) -> Vec<u8> {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn ten_keys_are_overwritten_beyond_the_guests_memory_without_a_compaction() {
     let _permit = Permit::wait();
     let service = Service::new(0, MIN_CAPACITY);
@@ -37,7 +37,7 @@ fn ten_keys_are_overwritten_beyond_the_guests_memory_without_a_compaction() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn kept_values_exhaust_neither_the_guests_nor_those_of_a_restored_cluster() {
     let _permit = Permit::wait();
     let (service, value) = (Service::new(1, 64 * MIB), vec![7; 1_400_000]);
@@ -69,7 +69,7 @@ fn await_room(service: &Service, [most_memory, most_disk]: [u64; 2]) {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn u16_room_comes_back_after_a_scattered_delete() {
     let _permit = Permit::wait();
     let service = Service::new(1, 200 * MIB);
@@ -95,7 +95,7 @@ fn u16_room_comes_back_after_a_scattered_delete() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn u16_room_comes_back_after_a_delete_and_a_compaction() {
     let _permit = Permit::wait();
     let service = Service::new(1, 200 * MIB);
@@ -134,7 +134,7 @@ fn write_ten_times(capacity: u64, seed: u64) {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn clients_write_ten_times_a_small_capacity() {
     let _permit = Permit::wait();
     write_ten_times(MIN_CAPACITY, 1);

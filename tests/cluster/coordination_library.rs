@@ -331,6 +331,7 @@ async fn closing(a: &Space, b: &Space) -> Checked {
 }
 
 #[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn watches_and_waits_outlive_an_outage_that_ends_their_lease() {
     let (mut cluster, runtime) = (builder().start(), runtime());
     let _entered = runtime.enter();

@@ -100,13 +100,13 @@ fn run_under_attack(harm: impl Fn(&mut Attacker) + Send + 'static) -> (u64, u64)
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_guest_that_never_reads_harms_only_itself() {
     run_under_attack(|_| thread::sleep(Duration::from_millis(1)));
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_guest_that_floods_its_write_file_with_what_is_admitted_harms_only_itself() {
     let (admitted, _) = run_under_attack(|attacker| {
         let vote = Some(Vote { upto: Batch(1), chain: Default::default() });
@@ -119,7 +119,7 @@ fn a_guest_that_floods_its_write_file_with_what_is_admitted_harms_only_itself() 
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_guest_that_floods_its_write_file_with_noise_harms_only_itself() {
     let (admitted, dropped) =
         run_under_attack(|attacker| attacker.flood(&[&[0x5a; 4096], &[], &[1, 2, 3]]));

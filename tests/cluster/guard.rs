@@ -59,6 +59,7 @@ fn count(cluster: &Cluster, id: u16, what: &str) -> usize {
 }
 
 #[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn every_guest_is_replaced_twice_under_load_and_no_request_is_lost() {
     // A replacement takes less than this timeout. Otherwise a single guest might suspect the
     // sequencer, and the next replacement would need a new term.
@@ -101,7 +102,7 @@ fn rejuvenated_slowly(dir: &Path, id: u16) -> Command {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn while_others_order_without_one_guest_no_other_is_replaced_until_it_is_back() {
     // With this many clients, each reports its latency so rarely that no guest finds the sequencer
     // slow during the test.

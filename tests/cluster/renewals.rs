@@ -66,7 +66,7 @@ fn patient() -> Builder {
 
 /// Both checks wait for keys to expire, so they run side by side.
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn renewals_leave_no_trace_and_a_connection_without_one_ends() {
     let name = thread::current().name().unwrap_or_default().to_owned();
     let other = thread::Builder::new().name(name).spawn(assert_guests_end_and_renew_connections);

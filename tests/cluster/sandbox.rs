@@ -245,7 +245,7 @@ fn w7_another_application_does_not_take_the_name_of_a_disk() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn w7_only_an_application_that_opts_in_is_locked() {
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();

@@ -100,7 +100,7 @@ fn slow_syncs_and_syncs_that_hang_name_the_disk() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn p9_with_slow_syncs_on_all_servers_writes_succeed_a_lock_holds_and_the_terms_settle() {
     let cluster = start(Builder::new(DIFATO).application("coordination").encrypted());
     let folder = &cluster.folder;
@@ -135,7 +135,7 @@ fn p9_with_slow_syncs_on_all_servers_writes_succeed_a_lock_holds_and_the_terms_s
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn with_slow_syncs_watches_get_their_events_and_no_command_reports_an_outage() {
     std::thread::scope(|scope| {
         for ms in [700, SLOW_MS] {
@@ -145,7 +145,7 @@ fn with_slow_syncs_watches_get_their_events_and_no_command_reports_an_outage() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn m6_a_front_end_keeps_a_lease_beside_many_writes_when_the_syncs_become_slow() {
     let cluster = start(Builder::new(DIFATO).application("coordination").encrypted());
     crate::etcd::assert_keeps_a_lease(cluster.folder.dir.clone(), || {
@@ -249,7 +249,7 @@ fn a_snapshot_that_waits_for_the_disk_is_named() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn u6_a_host_agent_that_waits_for_its_disk_stays_but_one_that_is_stopped_there_does_not() {
     let folder = Builder::new(DIFATO).f(0).application("coordination").init();
     compile_delays(&folder);

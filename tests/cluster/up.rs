@@ -122,7 +122,7 @@ fn up_with_guest_1(folder: &Folder, instead: &str) -> Running {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_new_cluster_that_cannot_start_ends_with_an_error() {
     let cases = [
         ("exit 1", "cannot start, because a process of server 1 has exited"),

@@ -90,12 +90,14 @@ fn a_guest_that_stands_still_stops_nobody_and_catches_up() {
 }
 
 #[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_host_that_stands_still_stops_nobody_and_catches_up() {
     let _permit = crate::TESTS.take(1);
     pauses_of(Role::Host);
 }
 
 #[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_listener_that_stands_still_stops_nobody_and_catches_up() {
     let _permit = crate::TESTS.take(1);
     let time = seconds();

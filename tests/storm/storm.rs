@@ -30,7 +30,7 @@ const JOBS: [Job; 5] = [
 ];
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_storm_from_a_seed() {
     let _permit = crate::TESTS.take(1);
     let seed: u64 = setting("STORM_SEED", 1);

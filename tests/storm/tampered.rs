@@ -108,6 +108,7 @@ fn two_hosts_that_differ(recorded: &mut Recorded) {
 }
 
 #[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn what_was_really_recorded_is_not_accepted_once_it_is_tampered_with() {
     let recorded = recorded();
     assert_eq!(recorded.clone().check(), Vec::<String>::new());

@@ -94,7 +94,7 @@ fn an_outage_of_all_servers_ends_only_the_locks_whose_lease_runs_out() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_command_that_ends_during_an_outage_releases_its_lock_or_says_that_it_stays() {
     let mut cluster = builder().start();
     let shell = Shell::new(&cluster);

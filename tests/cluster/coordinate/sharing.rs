@@ -123,7 +123,7 @@ fn three_hundred_status_queries_at_once_are_all_answered() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn beyond_the_limit_a_process_waits_its_turn_or_names_the_limit() {
     let cluster = cluster();
     let shell = Shell::new(&cluster);

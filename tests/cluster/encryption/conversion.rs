@@ -113,7 +113,7 @@ fn next_key(user: &User, counter: u32) -> KeyFile {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn at_level_2_a_conversion_catches_up_with_changes_and_gives_up_if_they_never_end() {
     let (_cluster, user) = filled(at_level_2(), 3);
     let (before, new) = (entries(&user).unwrap(), next_key(&user, 1));

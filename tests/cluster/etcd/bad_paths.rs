@@ -33,7 +33,7 @@ fn holder(link: &Proxy, name: &str) -> Running {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn z7_leases_locks_and_watches_outlast_a_firewall_that_drops_their_connections() -> Result<()> {
     let cluster = encrypted_cluster();
     let link = Proxy::new(&cluster, Shape::default());
@@ -85,7 +85,7 @@ fn z7_servers_that_are_slow_to_order_keep_their_connections() -> Result<()> {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_client_connects_and_writes_with_round_trips_of_six_seconds() -> Result<()> {
     let cluster = cluster();
     let link = Proxy::new(&cluster, Shape { delay: Duration::from_secs(3), ..Shape::default() });

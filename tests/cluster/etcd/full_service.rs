@@ -34,6 +34,7 @@ async fn fill(space: &Space) {
 }
 
 #[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_full_service_refuses_only_what_needs_room() {
     let (cluster, runtime) = (cluster(), runtime());
     let place = Place { dir: cluster.folder.dir.clone(), space: "etcd".into() };

@@ -233,7 +233,7 @@ fn are_deceived(builder: Builder) -> [bool; 2] {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn what_was_copied_out_of_replaced_guests_deceives_only_with_fixed_keys() {
     let name = thread::current().name().unwrap_or_default().to_owned();
     let fixed =

@@ -105,7 +105,7 @@ fn restart_with_turns(folder: &Folder, server: Running, period: &str) -> Running
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn u18_while_a_machine_is_dead_the_third_turn_is_announced_and_taken() {
     let _permit = Permit::wait();
     let folder = service().init();
@@ -133,7 +133,7 @@ fn u18_while_a_machine_is_dead_the_third_turn_is_announced_and_taken() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn u18_two_silent_guests_are_replaced() {
     let _permit = Permit::wait();
     let folder = service().init();
@@ -154,7 +154,7 @@ fn u18_two_silent_guests_are_replaced() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn u18_a_silent_guest_that_ruins_its_disk_beside_a_dead_machine_is_replaced() {
     let _permit = Permit::wait();
     let folder = service().init();
@@ -174,7 +174,7 @@ fn u18_a_silent_guest_that_ruins_its_disk_beside_a_dead_machine_is_replaced() {
 
 /// With a capacity, guests serve snapshots from their disks (U14). So only a new checkpoint helps.
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn u18_a_forced_turn_loses_nothing_when_both_remaining_disks_are_damaged() {
     let _permit = Permit::wait();
     let folder = service().init();
@@ -200,7 +200,7 @@ fn u18_a_forced_turn_loses_nothing_when_both_remaining_disks_are_damaged() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn u18_the_last_copy_stays_and_survives_a_damaged_disk_when_only_an_intruder_writes() {
     let _permit = Permit::wait();
     let folder =

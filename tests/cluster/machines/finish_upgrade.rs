@@ -17,7 +17,7 @@ const OLD_FOLDER: &str = r#"
 "#;
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn one_command_takes_all_switches_and_ends_fixed_keys_only_if_told() {
     let (_permit, site) = (Permit::wait(), Site::new());
     site.run(OLD_FOLDER).done();

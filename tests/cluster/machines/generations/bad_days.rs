@@ -23,7 +23,7 @@ fn interrupted(fleet: &Fleet, hook: &str) {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_change_that_is_killed_after_each_step_is_finished_by_the_next_run() {
     let fleet = Fleet::running();
     let put = |value: &str| fleet.run(&format!("difato put --dir app greeting {value}"));

@@ -88,6 +88,7 @@ fn a_rotated_key_reaches_its_machine_only_after_the_servers() {
 }
 
 #[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn g9_machines_follow_a_restore_from_saved_keys_that_a_new_machine_has_outdated() {
     let fleet = Fleet::with_machine();
     fleet.run(

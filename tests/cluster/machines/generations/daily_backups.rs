@@ -43,7 +43,7 @@ fn redate(fleet: &Fleet, id: usize, when: &str) {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_daily_backup_has_the_newest_write_and_no_spoiled_snapshot_replaces_it() {
     let fleet = started();
     // Only a snapshot has the first of these, and only the records have the greeting.
@@ -76,7 +76,7 @@ fn a_daily_backup_has_the_newest_write_and_no_spoiled_snapshot_replaces_it() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn daily_backups_reach_back_a_week_and_their_age_is_honest() {
     let fleet = started();
     fleet.run(ON_ALL);

@@ -50,6 +50,7 @@ impl Fleet {
 }
 
 #[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn outdated_saved_keys_and_a_backup_restore_everything_and_no_host_gets_a_clients_key() {
     let fleet = Fleet::set_up();
     fleet.run("cp cluster.keys old.keys");
@@ -92,6 +93,7 @@ fn outdated_saved_keys_and_a_backup_restore_everything_and_no_host_gets_a_client
 }
 
 #[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn the_saved_keys_bring_encrypted_spaces_back_and_no_host_gets_their_keys() {
     let fleet = Fleet::new();
     fleet.site.hook(r#"command="tee -a sent | $command""#);
@@ -116,6 +118,7 @@ fn the_saved_keys_bring_encrypted_spaces_back_and_no_host_gets_their_keys() {
 }
 
 #[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn each_command_finishes_after_a_kill_at_any_step() {
     let fleet = Fleet::new();
     fleet.init("--machines $M0,$M1,$M2");
@@ -131,7 +134,7 @@ fn each_command_finishes_after_a_kill_at_any_step() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn what_restore_prints_works_after_a_change_of_generation() {
     let fleet = Fleet::running();
     fleet.run("tar -czf all-keys.tar.gz -C c keys");

@@ -12,7 +12,7 @@ const PLAN: &str = "
     difato cluster plan --dir c $M0.pub $M1.pub $M3.pub";
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_stopped_server_prevents_the_seal_and_a_guest_that_hangs_does_not_hold_up_the_change() {
     let fleet = Fleet::running();
     fleet.stop("$M1");

@@ -15,6 +15,7 @@ const CHANGES: [(&str, usize); 3] =
     [("--machines $M0,$M1,$M2,$M3,$M4", 5), ("--machines $M3,$M1,$M4", 3), ("", 3)];
 
 #[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn three_servers_become_five_and_three_and_get_new_keys_under_load() {
     let fleet = Fleet::new();
     fleet.init("--machines $M0,$M1,$M2");

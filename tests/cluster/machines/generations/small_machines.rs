@@ -136,7 +136,7 @@ fn survives_overwrites(fleet: &Fleet, up: &Running) -> bool {
 const INIT_TRIAL: &str = "difato cluster init c --application coordination --durability process";
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_trial_follows_its_machine_and_survives_overwrites_of_ten_keys() {
     let fleet = Fleet::new();
     fleet.run(INIT_TRIAL);
@@ -149,7 +149,7 @@ fn a_trial_follows_its_machine_and_survives_overwrites_of_ten_keys() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn the_same_overwrites_crash_guests_under_a_chosen_capacity_that_is_too_large() {
     let fleet = Fleet::new();
     fleet.run(&format!("{INIT_TRIAL} --capacity 2GiB"));

@@ -28,7 +28,7 @@ fn get(from: &Running, path: &str) -> String {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn watchers_with_old_files_report_a_newer_generation_and_follow_new_files() {
     let fleet = Fleet::running();
     fleet.run(&format!("{COPY_KEY}; cp c/cluster.toml w; difato backup --dir c --ssh monday"));

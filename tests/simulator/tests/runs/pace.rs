@@ -57,7 +57,7 @@ fn assert_half_throughput_with(slow: &[Strategy], fair: u64) -> usize {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_slow_sequencer_is_replaced() {
     let fair = baseline(1);
     let some = When::Chance(125);
@@ -107,7 +107,7 @@ fn a_slow_sequencer_that_takes_no_clients_is_replaced() {
 
 /// A backlog of many bytes or signatures does not excuse the sequencer that caused it.
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_slow_sequencer_is_replaced_however_much_waits_for_it() {
     for (signs, filling, in_flight) in [(false, 4_000, 32), (true, 8, 16)] {
         let load = |slow: &[Strategy]| {
@@ -133,7 +133,7 @@ fn a_slow_sequencer_is_replaced_however_much_waits_for_it() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn two_slow_sequencers_are_replaced() {
     let fair = baseline(2);
     for delay in [5, 540] {
@@ -143,7 +143,7 @@ fn two_slow_sequencers_are_replaced() {
 
 /// A colluding backup cannot protect the sequencer by handling clients late or by voting late.
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_slow_sequencer_with_a_backup_that_helps_is_replaced() {
     let fair = baseline(2);
     let always = |attack| Strategy { attack, when: When::Always };
@@ -156,7 +156,7 @@ fn a_slow_sequencer_with_a_backup_that_helps_is_replaced() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn what_is_tolerated_leaves_half() {
     let (one, two) = (baseline(1), baseline(2));
     let mut tolerated = 0;
@@ -169,7 +169,7 @@ fn what_is_tolerated_leaves_half() {
 }
 
 #[test]
-#[ignore = "takes 20 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn an_honest_sequencer_on_a_noisy_machine_is_not_taken_for_slow() {
     // PACE_SEEDS sets another number.
     let seeds = testing::setting("PACE_SEEDS", if is_long() { 8_u64 } else { 2 });
@@ -197,6 +197,7 @@ fn an_honest_sequencer_on_a_noisy_machine_is_not_taken_for_slow() {
 }
 
 #[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
 fn a_network_that_takes_now_so_and_now_so_long_makes_no_sequencer_slow() {
     // A client's wait report may arrive long before or after its request.
     for seed in sweep([1, 2, 3]) {
