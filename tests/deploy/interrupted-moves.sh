@@ -5,14 +5,21 @@
 
 hand_back='difato etcd hand-back --dir c'
 
-# usage: signal_at LINE SIGNAL COMMAND   As at a terminal, the signal also reaches ssh.
+# usage: signal_at LINE SIGNAL COMMAND
+#
+# The signal comes just before the step that LINE announces. As at a terminal, it also reaches ssh.
 signal_at() {
     operator ': >move.log'
+    as_root operator install /dev/stdin /opt/stop_at_line.py <"$top/tests/deploy/stop_at_line.py"
     as_root operator systemd-run --quiet --collect --unit move --uid user --setenv "$login" \
-        --working-directory /home/user sh -c "exec $3 --yes >move.log 2>&1"
-    as_root operator bash -c "grep -q ${1@Q} < <(timeout 200 tail -f /home/user/move.log 2>&1) &&
-        systemctl kill --signal $2 move" || { operator 'cat move.log' && return 1; }
+        --working-directory /home/user \
+        sh -c "exec python3 /opt/stop_at_line.py '$1' $3 --yes >move.log 2>&1"
+    patience=200 await expect "$1" operator 'cat move.log'
+    signal_move "$2"
+    [[ $2 == @(STOP|KILL) ]] || signal_move CONT
 }
+
+signal_move() { as_root operator systemctl kill --signal "$1" move; }
 
 # Waits for the command of signal_at, which must have printed $1.
 move_ends_with() {
@@ -20,15 +27,16 @@ move_ends_with() {
     expect "$1" operator 'cat move.log'
 }
 
-# The unit $2 of the machine $1 cannot start until `mend` is called.
+# The unit $2 of the machine $1 has the setting $3 until `mend` is called.
+# The file's name sorts after that of the take-over's own drop-in.
 break_unit() {
-    printf '[Service]\nExecStartPre=/bin/false\n' |
-        as_root "$1" install -D -m 0644 /dev/stdin "/run/systemd/system/$2.service.d/broken.conf"
+    printf '[Service]\n%s\n' "$3" |
+        as_root "$1" install -D -m 0644 /dev/stdin "/run/systemd/system/$2.service.d/zzz.conf"
     as_root "$1" systemctl daemon-reload
 }
 
 mend() {
-    as_root "$1" rm "/run/systemd/system/$2.service.d/broken.conf"
+    as_root "$1" rm "/run/systemd/system/$2.service.d/zzz.conf"
     as_root "$1" systemctl daemon-reload
 }
 
@@ -42,7 +50,7 @@ a_used_space_and_a_no_change_nothing() {
 }
 
 ctrl_c_undoes_a_take_over() {
-    signal_at 'pausing' INT "$take_over $machines"
+    signal_at 'copying' INT "$take_over $machines"
     move_ends_with 'interrupted; the take-over was undone'
     served_by etcd difato-etcd
 }
@@ -51,14 +59,23 @@ a_new_user_undoes_a_take_over() {
     signal_at 'copying' STOP "$take_over $machines"
     expect_failure 'another take-over' operator "$login $take_over $machines"
     expect created root_etcdctl user add sudden:fourth
-    as_root operator systemctl kill --signal CONT move
+    signal_move CONT
     move_ends_with 'was undone'
     served_by etcd difato-etcd
     expect sudden root_etcdctl user list
 }
 
+# One member's unit is slow to stop, so the command dies after etcd's end and before the switch.
 two_machines_let_etcd_serve_again() {
-    signal_at 'stopping etcd' KILL "$take_over $machines"
+    signal_at 'stopping etcd' STOP "$take_over $machines"
+    break_unit etcd2 etcd 'ExecStopPost=-/bin/sleep 600'
+    signal_move CONT
+    await expect_failure '' as_root etcd0 pgrep -x etcd
+    await expect_failure '' as_root etcd1 pgrep -x etcd
+    await as_root etcd2 pgrep -fx '/bin/sleep 600'
+    signal_move KILL
+    mend etcd2 etcd
+    as_root etcd2 pkill -fx '/bin/sleep 600'
     reboot_machine etcd1
     as_root etcd2 systemctl stop ssh
     expect_failure 'etcd serves, but steps are left' operator "$login $take_over $machines"
@@ -70,8 +87,8 @@ two_machines_let_etcd_serve_again() {
 
 after_the_switch_a_second_run_only_finishes() {
     signal_at 'pausing' STOP "$take_over $machines"
-    break_unit etcd2 difato-etcd
-    as_root operator systemctl kill --signal CONT move
+    break_unit etcd2 difato-etcd ExecStartPre=/bin/false
+    signal_move CONT
     move_ends_with 'the switch is recorded'
     expect serving operator 'cat c/machines.toml'
     mend etcd2 difato-etcd
@@ -81,7 +98,7 @@ after_the_switch_a_second_run_only_finishes() {
 }
 
 a_closed_terminal_undoes_a_hand_back() {
-    signal_at 'stopping the front ends' HUP "$hand_back"
+    signal_at 'restoring' HUP "$hand_back"
     move_ends_with 'the hand-back was undone'
     served_by difato-etcd etcd
 }
@@ -97,9 +114,9 @@ a_killed_hand_back_is_finished_from_an_old_folder() {
 }
 
 a_silent_run_loses_its_locks() {
-    signal_at 'pausing' STOP "$take_over $machines"
+    signal_at 'copying' STOP "$take_over $machines"
     as_root etcd2 flock --wait 120 /var/lib/difato-take-over true
-    as_root operator systemctl kill --signal CONT move
+    signal_move CONT
     move_ends_with 'was undone'
     served_by etcd difato-etcd
 }
