@@ -159,6 +159,13 @@ def differ_in_hashes(call, theirs, ours):
     return ours == theirs | {"hash": ours["hash"], "hash_revision": revision}
 
 
+def hashes_an_empty_store(call, theirs, ours):
+    if call.method != "HashKV" or call.request.get("revision") or code(theirs) or code(ours):
+        return False
+    empty = {"header": ours["header"], "hash": 1084519789, "compact_revision": -1}
+    return theirs == empty and ours["hash_revision"] == ours["header"]
+
+
 TABLE = [
     Known(
         "a watch with an open end",
@@ -219,6 +226,11 @@ TABLE = [
         "hashes",
         "They cover the entries of one revision, which the answer names as in etcd 3.6.",
         explains=differ_in_hashes,
+    ),
+    Known(
+        "the hash after a compaction at revision 0",
+        "It covers the present. etcd goes on answering with the hash of an empty store.",
+        explains=hashes_an_empty_store,
     ),
     Known(
         "`HashKV` and `Compact` with a negative revision",
