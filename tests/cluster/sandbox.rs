@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use nix::sys::signal::{Signal, kill};
-use nix::unistd::{Pid, geteuid};
+use nix::unistd::{Pid, geteuid, gettid};
 use shared_registers::ids::ServerId;
 use testing::processes::clients::{Caller, Traffic, one_order};
 use testing::processes::command::{CommandLine, runs};
@@ -80,6 +80,11 @@ fn w4_a_guest_that_oversteps_harms_only_itself_and_is_replaced() {
     stop(two);
     let (mut traffic, probe) = (Traffic::start_large(&folder, 0, 1, 64), probe());
     let flags = ["--guest", path(&probe), "--memory", "1GiB", "--disk", "1GiB"];
+    // In an emulator, the traffic would leave the hostile guest too little time for a flood. The
+    // servers that this thread starts from now on inherit its priority.
+    if std::env::var_os("TEST_EMULATED").is_some() {
+        CommandLine::new("renice", ["-15", "-p", &gettid().to_string()]).run().done();
+    }
     let hostile = |deed: &str| {
         fs::write(folder.dir.join("deed"), deed).unwrap();
         let mut server = command(&folder, 2, &flags).spawn();
