@@ -23,12 +23,18 @@ KEYS = [b"k/%04d" % number for number in range(1000)]
 
 def together(caller, method, requests):
     """Sends all calls at once. Returns their answers, with None for each that is refused."""
-    fields = {":method": "POST", ":scheme": "http", ":path": PATHS[method][0],
-              ":authority": "localhost", "content-type": "application/grpc", **caller.headers}
+    fields = {
+        ":method": "POST",
+        ":scheme": "http",
+        ":path": PATHS[method][0],
+        ":authority": "localhost",
+        "content-type": "application/grpc",
+        **caller.headers,
+    }
     block = "".join(f"\0{chr(len(k))}{k}{chr(len(v))}{v}" for k, v in fields.items()).encode()
     streams = range(1, 2 * len(requests), 2)
     sent = frame(WINDOW, 0, 0, struct.pack(">I", 1 << 30))
-    for stream, request in zip(streams, requests):
+    for stream, request in zip(streams, requests, strict=False):
         message = to_protobuf(method, request)
         sent += frame(HEADERS, END_HEADERS, stream, block)
         sent += frame(DATA, END_STREAM, stream, struct.pack(">BI", 0, len(message)) + message)
@@ -73,8 +79,10 @@ class OwnCluster(Accounts):
     def counts(self):
         """A request that is answered has reached one of the first two servers."""
         servers = json.loads(difato("status", "--json"))[:2]
-        return {"ordered": max(it["delivered"] for it in servers),
-                "queries": max(it["counters"]["queries_answered"] for it in servers)}
+        return {
+            "ordered": max(it["delivered"] for it in servers),
+            "queries": max(it["counters"]["queries_answered"] for it in servers),
+        }
 
     def cost(self, calls):
         before = self.counts()
@@ -116,11 +124,17 @@ class Writes(OwnCluster):
         self.until_bundled()
         # The results of the transactions that fail do not fit into the reply to a bundle.
         self.root.Put(key=b"long", value=b"v" * 2000)
-        create = [{"compare": [{"key": key, "target": "VERSION", "version": 0}],
-                   "success": [{"request_put": {"key": key}}],
-                   "failure": [{"request_put": {"key": b"failures"}},
-                               {"request_range": {"key": b"long"}}]}
-                  for key in [b"a", b"b", b"c", b"d"] * 250]
+        create = [
+            {
+                "compare": [{"key": key, "target": "VERSION", "version": 0}],
+                "success": [{"request_put": {"key": key}}],
+                "failure": [
+                    {"request_put": {"key": b"failures"}},
+                    {"request_range": {"key": b"long"}},
+                ],
+            }
+            for key in [b"a", b"b", b"c", b"d"] * 250
+        ]
         failed = [it for it in together(self.root, "Txn", create) if not it.succeeded]
         values = [it.responses[1].response_range.kvs[0].value for it in failed]
         self.assertEqual(values, [b"v" * 2000] * 996)
@@ -132,7 +146,7 @@ class Writes(OwnCluster):
         self.add_user("ann", WRITE=b"k/")
         ann = self.login("ann", busy)
         leases = [0, 77, self.lease(b"k/own"), self.lease(b"foreign")] * 250
-        puts = [{"key": key, "lease": lease} for key, lease in zip(KEYS, leases)]
+        puts = [{"key": key, "lease": lease} for key, lease in zip(KEYS, leases, strict=False)]
         self.assertEqual([it is None for it in together(ann, "Put", puts)], [False, True] * 500)
         # The busy front end still has the policy that allows them.
         self.root.UserRevokeRole(name="ann", role="ann")

@@ -144,7 +144,7 @@ class Watches(Counting):
                 parts = [watches[it::10] for it in range(10)]
                 with ThreadPoolExecutor(len(parts)) as pool:
                     watchers = list(pool.map(lambda part: self.watcher(*part), parts))
-                for watcher, part in zip(watchers, parts):
+                for watcher, part in zip(watchers, parts, strict=False):
                     self.check(watcher, *part)
                 # Alone, each watch reads up to three pages.
                 self.assertLess(self.count(READS), len(watches) / 10)
@@ -201,7 +201,7 @@ class Watches(Counting):
             self.write([watch["key"] + b"%d" % number for watch in watches], 50_000)
             self.assertLess(self.memory(), SMALL_SHARE)
         self.assertGreater(self.count(BEHIND), 0)
-        for watcher, watch in zip(watchers, watches):
+        for watcher, watch in zip(watchers, watches, strict=False):
             self.check(watcher, watch)
             self.assertLess(self.memory(), SMALL_SHARE)
 

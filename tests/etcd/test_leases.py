@@ -27,8 +27,14 @@ def frame(kind, flags, stream, body):
 
 def renew_in_frames(endpoint, ids):
     """Sends all renewals at once, each in its own frame. Returns the ID and TTL of each answer."""
-    fields = {":method": "POST", ":scheme": "http", ":path": LEASE + "LeaseKeepAlive",
-              ":authority": endpoint.address, "content-type": "application/grpc", "te": "trailers"}
+    fields = {
+        ":method": "POST",
+        ":scheme": "http",
+        ":path": LEASE + "LeaseKeepAlive",
+        ":authority": endpoint.address,
+        "content-type": "application/grpc",
+        "te": "trailers",
+    }
     block = "".join(f"\0{chr(len(k))}{k}{chr(len(v))}{v}" for k, v in fields.items()).encode()
     requests = [rpc_pb2.LeaseKeepAliveRequest(ID=it).SerializeToString() for it in ids]
     sent = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
@@ -56,7 +62,9 @@ def grant_all(endpoint, ids, ttl=lambda _: 600):
     """Has 3,000 grants under way at a time."""
     grant = endpoint.channel.unary_unary(LEASE + "LeaseGrant")
     for first in range(0, len(ids), 3000):
-        requests = (rpc_pb2.LeaseGrantRequest(ID=it, TTL=ttl(it)) for it in ids[first:first + 3000])
+        requests = (
+            rpc_pb2.LeaseGrantRequest(ID=it, TTL=ttl(it)) for it in ids[first : first + 3000]
+        )
         for call in [grant.future(it.SerializeToString()) for it in requests]:
             call.result(PATIENCE_S)
 
@@ -87,7 +95,7 @@ class Leases(Accounts):
         self.start()
         users = [self.user(name, READWRITE=f"{name}/".encode()) for name in ("ann", "bob")]
         leases = [self.lease(b"ann/1"), self.lease(b"bob/1")]
-        pairs = list(zip(users, leases)) * 2
+        pairs = list(zip(users, leases, strict=False)) * 2
         streams = [(self.open(user, "LeaseKeepAlive", ID=own), own) for user, own in pairs]
         for turn in range(100):
             if turn == 30:
