@@ -81,9 +81,9 @@ fn w4_a_guest_that_oversteps_harms_only_itself_and_is_replaced() {
     let (mut traffic, probe) = (Traffic::start_large(&folder, 0, 1, 64), probe());
     let flags = ["--guest", path(&probe), "--memory", "1GiB", "--disk", "1GiB"];
     // In an emulator, the traffic would leave the hostile guest too little time for a flood. The
-    // servers that this thread starts from now on inherit its priority.
+    // servers that this thread starts from now on inherit its real-time priority.
     if std::env::var_os("TEST_EMULATED").is_some() {
-        CommandLine::new("renice", ["-15", "-p", &gettid().to_string()]).run().done();
+        CommandLine::new("chrt", ["--fifo", "-p", "1", &gettid().to_string()]).run().done();
     }
     let hostile = |deed: &str| {
         fs::write(folder.dir.join("deed"), deed).unwrap();
