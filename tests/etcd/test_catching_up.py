@@ -1,10 +1,8 @@
 """Work that is the same is done once. The tests count reads of the history, and runs of bcrypt."""
 
-import math
 import os
 import queue
 import random
-import time
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 
@@ -24,8 +22,6 @@ SMALL_BUDGET = "--memory-budget=128MiB"
 # An eighth of it is for streams.
 SMALL_SHARE = 16 << 20
 NO_WATCH = -1
-# For so long, a front end keeps a page of the history that nobody uses.
-KEPT_PAGE_S = 10
 # A flag in place of `--encrypted`.
 PLAIN = "--users=all"
 
@@ -180,16 +176,10 @@ class Watches(Counting):
             self.write([b"a/%d" % number], 100_000)
         until(lambda: self.count(BEHIND) == 1 + len(others))
         before = self.count(READS)
-
-        def catches_up_slowly(watcher):
-            start = time.monotonic()
-            self.check(watcher, watch)
-            return time.monotonic() - start >= KEPT_PAGE_S
-
         with ThreadPoolExecutor(10) as pool:
-            slow_rounds = math.ceil(sum(pool.map(catches_up_slowly, others)) / 10)
-        # Each lacks 20 to 30 pages. After a slow round of ten watchers, these have expired.
-        self.assertLess(self.count(READS) - before, 60 + 30 * slow_rounds)
+            list(pool.map(lambda watcher: self.check(watcher, watch), others))
+        # Each lacks over 20 pages.
+        self.assertLess(self.count(READS) - before, 60)
         self.assertEqual(self.count(BEHIND), 1)
         self.check(stalled, watch)
 
