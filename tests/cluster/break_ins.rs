@@ -18,6 +18,8 @@ use crate::{DIFATO, difato};
 
 /// The batch that the false checkpoint names.
 const FALSE_BATCH: u64 = 1_000_000;
+/// A server that has left its term may wait ten minutes for the next one (U1).
+const NEXT_TERM: Duration = Duration::from_secs(720);
 
 /// Stops a guest, and writes in its place. Its guard starts a clean one when this is dropped.
 struct Intruder {
@@ -73,8 +75,10 @@ fn u17_a_second_intruder_cannot_complete_the_false_claim_of_the_first() {
     wrap_rings(&folder);
     folder.command("put", &["greeting", "hello"]).done();
     // A term that ends now would void the claim by chance.
-    let said = [0, 1, 2].map(|id| await_status(&folder, id, |it| counter(it, "term_left") == 0));
-    let term = said[2].term.0;
+    let term = poll("all servers vote", NEXT_TERM, Duration::from_secs(2), || {
+        let said = [0, 1, 2].map(|id| await_status(&folder, id, |_| true));
+        said.iter().all(|it| counter(it, "term_left") == 0).then_some(said[2].term.0)
+    });
     let [first, second] = [1, 2].map(|after| ((term + after) % 3) as u16);
 
     let mut intruder = Intruder::enter(&folder, &servers[usize::from(first)], first);
@@ -86,7 +90,7 @@ fn u17_a_second_intruder_cannot_complete_the_false_claim_of_the_first() {
     let shown = on_terminal(&folder, "");
     assert!(shown.contains(&format!("server {first} has claimed a false checkpoint")), "{shown}");
     assert_eq!(is_clean(&folder, first), Some(false));
-    poll("the server is clean", Duration::from_secs(720), Duration::from_secs(2), || {
+    poll("the server is clean", NEXT_TERM, Duration::from_secs(2), || {
         is_clean(&folder, first).filter(|clean| *clean)
     });
 
