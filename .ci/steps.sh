@@ -119,6 +119,10 @@ step_lints() {
 # the documentation of the crates
 step_docs() {
     RUSTDOCFLAGS="-D warnings --cfg internals" cargo doc --quiet --locked --workspace --no-deps
+    if ! long; then
+        .ci/not-checked "the front pages of the crates (CI_LONG=1)"
+        return
+    fi
     # The pages as users get them.
     RUSTDOCFLAGS="-A warnings" cargo doc --quiet --locked --workspace --no-deps
     python3 tests/front_pages.py "$target/doc"
@@ -170,11 +174,16 @@ step_etcd() {
     .ci/etcd "${suites[@]}"
 }
 
-# the data of a take-over, with members of etcd 3.5 and of this machine's own etcd
+# the data of a take-over, with real members of etcd
 step_take_over_data() {
     .ci/etcd --build moving tls
-    local programs
-    for programs in "$target/newer-etcd/usr/bin" /usr/bin; do
+    local programs folders=("$target/newer-etcd/usr/bin")
+    if long; then
+        folders+=(/usr/bin)
+    else
+        .ci/not-checked "the data of a take-over from this machine's own etcd (CI_LONG=1)"
+    fi
+    for programs in "${folders[@]}"; do
         if [[ -x $programs/etcd ]]; then
             ETCD_PROGRAMS=$programs ignored_tests take-over-data
         else
@@ -193,7 +202,7 @@ step_manual() { build; CI_LONG='' .ci/manual; }
 step_random_operator() {
     build
     need strace strace || true # The script says so.
-    if long; then .ci/random-operator 1-40 "$seed-$((seed + 19))"; else .ci/random-operator 17-22; fi
+    if long; then .ci/random-operator 1-40 "$seed-$((seed + 19))"; else .ci/random-operator 18 22; fi
 }
 
 # replicated SQLite
@@ -219,13 +228,14 @@ step_sandbox() {
     step_build
     once .ci/programs
     "$target/dynamic/difato" demo --requests 500
+    if ! long; then
+        .ci/sandbox "$target/dynamic/guest-replica" rejoin:: failures::
+        .ci/not-checked "in the sandbox: the static guest, and most cluster tests (CI_LONG=1)"
+        return
+    fi
     for guest in "$target"/{static,dynamic}/guest-replica; do
-        if long; then
-            .ci/sandbox "$guest"
-            .ci/sandbox "$guest" --ignored "${slow[@]}"
-        else
-            .ci/sandbox "$guest" rejoin:: failures::
-        fi
+        .ci/sandbox "$guest"
+        .ci/sandbox "$guest" --ignored "${slow[@]}"
     done
 }
 
