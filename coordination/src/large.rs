@@ -38,7 +38,8 @@ pub enum Compaction {
         /// The time in milliseconds.
         ms: u64,
     },
-    /// It keeps this many revisions before the current one.
+    /// It keeps this many revisions before the current one. From level 4 on, it counts back from
+    /// the revision of five minutes ago.
     Revisions(u64),
 }
 
@@ -147,6 +148,17 @@ pub enum LargeRequest {
     /// From level 3 on: estimates the data at the end of a conversion of this space (right
     /// `administer`). Answer: as for `Level`.
     LevelWithCopy(String),
+    /// From level 4 on: repeats the revision and the long answer of one of this client's writes.
+    /// It is also a query that needs only `f + 1` equal answers.
+    ///
+    /// If the history has lost its entries, the answer is `Done` for a write that has changed
+    /// something, and `TooOld` for another. Without a receipt, it is refused with `Expired`.
+    Recall {
+        /// The write's session.
+        session: u64,
+        /// Its count in that session.
+        count: u64,
+    },
 }
 
 impl Batch {

@@ -8,13 +8,15 @@ use serde::{Deserialize, Serialize};
 use crate::limits::{CAPACITY_PER_LEASE, LEASES_PER_CLIENT};
 
 /// The highest level that this release knows. Level 1 has the large limits, and a capacity.
-pub const LEVEL: u32 = 3;
+pub const LEVEL: u32 = 4;
 /// From this level on, spaces can be encrypted, and batches can be wide.
 pub const ENCRYPTION_LEVEL: u32 = 2;
 /// From this level on, leases are renewed in bundles, and their number follows the capacity.
 pub const MANY_LEASES_LEVEL: u32 = 3;
 /// From this level on, a space can get a new key while programs write to it.
 pub const LIVE_CONVERSION_LEVEL: u32 = 3;
+/// From this level on, a write with a long reply leaves a receipt, and ticks end leases.
+pub const RECEIPT_LEVEL: u32 = 4;
 
 /// The level of the service, and how much of its capacity is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -23,6 +23,7 @@
 #![forbid(unsafe_code)]
 
 mod batch;
+mod canary;
 mod codec;
 mod copy;
 pub mod encryption;

@@ -43,6 +43,15 @@ pub const BUNDLED_STEPS: usize = 16;
 /// Bytes of their results. The reply stays so small that servers never drop it to make room.
 pub const BUNDLE_REPLY_BYTES: usize = 3584;
 
+/// The answer to a write leaves a receipt if it has more bytes. Servers never drop a shorter one.
+pub(crate) const RECEIPT_FROM_BYTES: usize = protocol::limits::SMALL_REPLY_BYTES - 64;
+/// How long a receipt is kept, in microseconds of the lease clock.
+pub const RECEIPT_US: u64 = 120_000_000;
+/// Bytes of all receipts. Like the servers' kept replies, they are outside the capacity.
+pub const RECEIPTS_BYTES: usize = 16 << 20;
+/// What a receipt costs of those, besides its encoding.
+pub const RECEIPT_COST_BYTES: usize = 256;
+
 /// Entries that one read or one test examines. All tests of a waiting batch share this bound.
 pub const EXAMINED_PER_READ: usize = 10_000;
 /// While a lease exists, a server declines queries if it has executed no batch for this long.
@@ -133,6 +142,8 @@ pub const PASSED_PER_DELETED: usize = 256;
 pub const CHANGES_PER_COUNT: usize = 100_000;
 /// A periodic compaction moves on in this many steps per period.
 pub const COMPACTIONS_PER_PERIOD: u64 = 10;
+/// From level 4 on, a compaction by revisions spares the changes of so many microseconds.
+pub const RECENT_HISTORY_US: u64 = 300_000_000;
 /// The shortest time between two warnings that a budget has dropped history, in microseconds.
 pub const HISTORY_WARNING_US: u64 = 60_000_000;
 

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Batch, Get, Key, LimitsInfo, Operation, Reply, Request, SpaceRequest};
+use crate::{Batch, Get, Key, LeaseId, LimitsInfo, Operation, Reply, Request, SpaceRequest};
 
 /// Tells a space from earlier and later ones with its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,6 +86,9 @@ pub enum StaleRead {
         /// The number of entries in a part.
         every: u32,
     },
+    /// Whether a lease exists, and the caller may renew it. Answer: `Leases`, with that lease or
+    /// with none. Its `left_ms` is 0, because a query does not read the clock.
+    Lease(LeaseId),
 }
 
 /// The result of a query. It holds no clock and no news, so servers with one state agree on it.

@@ -29,6 +29,10 @@ pub(crate) struct Rules {
     pub(crate) knows_bundled_writes: bool,
     /// A space can get a new key while programs write to it.
     pub(crate) converts_live: bool,
+    /// A write with a long reply leaves a receipt, from which that reply can be rebuilt.
+    pub(crate) keeps_receipts: bool,
+    /// A lease ends when the clock reaches its end, even if no request follows.
+    pub(crate) expires_without_request: bool,
 
     /// The most bytes that the service stores.
     pub(crate) total_bytes: u64,
@@ -64,6 +68,8 @@ pub(crate) struct Rules {
     pub(crate) history_gives_way: bool,
     /// Sparse segments are rewritten after the state has shrunk.
     pub(crate) defragments: bool,
+    /// A compaction by revisions waits for [`RECENT_HISTORY_US`](crate::limits::RECENT_HISTORY_US).
+    pub(crate) spares_recent_history: bool,
 }
 
 /// Level 0 without large limits.
@@ -77,6 +83,8 @@ pub(crate) const SMALL: Rules = Rules {
     has_many_leases: false,
     knows_bundled_writes: false,
     converts_live: false,
+    keeps_receipts: false,
+    expires_without_request: false,
     total_bytes: TOTAL_BYTES,
     total_includes_history: true,
     space_bytes: TOTAL_BYTES,
@@ -93,6 +101,7 @@ pub(crate) const SMALL: Rules = Rules {
     has_retention: false,
     history_gives_way: false,
     defragments: false,
+    spares_recent_history: false,
 };
 
 /// Level 0 with large limits.
@@ -136,7 +145,15 @@ const LEVEL_3: Rules = Rules {
     ..LEVEL_2
 };
 
-static LEVELS: [Rules; LEVEL as usize] = [LEVEL_1, LEVEL_2, LEVEL_3];
+const LEVEL_4: Rules = Rules {
+    level: 4,
+    keeps_receipts: true,
+    expires_without_request: true,
+    spares_recent_history: true,
+    ..LEVEL_3
+};
+
+static LEVELS: [Rules; LEVEL as usize] = [LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4];
 
 impl Rules {
     /// The row of a level above 0, if this release knows it.

@@ -12,6 +12,7 @@
 //! | `rights`, `budget` | what a client may do, and how much of it |
 //! | `work` | how heavy a request is, for the turns in a batch |
 //! | `conditions`, `reading`, `execution` | the tests, reads and changes of a batch |
+//! | `receipts` | how a write's long reply is rebuilt after the servers have dropped it |
 //! | `querying` | reads that are not ordered |
 //! | `feeding` | polls for the next changes |
 //! | `leases` | leases and their end |
@@ -22,6 +23,7 @@
 //! | `copying`, `switching` | how it gets one while programs run |
 
 mod budget;
+mod canary;
 mod capacity;
 mod collecting;
 mod conditions;
@@ -44,6 +46,7 @@ mod levels;
 mod protection;
 mod querying;
 mod reading;
+mod receipts;
 mod restoring;
 mod retention;
 mod rights;
@@ -74,11 +77,12 @@ use self::lanes::Lanes;
 use self::leases::Leases;
 use self::protection::Caller;
 use self::reading::View;
+use self::receipts::Receipts;
 use self::rights::Rights;
 use self::space::SpaceId;
 use self::spaces::Spaces;
-use self::store::Store;
-use self::tickets::Tickets;
+use self::store::{ItemId, Store};
+use self::tickets::{Handle, Tickets};
 use self::waits::Queues;
 use crate::kept_buffer::KeptBuffer;
 use crate::limits::{
@@ -144,6 +148,13 @@ pub struct Service {
     tickets: Tickets,
     queues: Queues,
     lanes: Lanes,
+    receipts: Receipts,
+    /// L8: the tickets that have had news since the last request.
+    unannounced: BTreeSet<Handle>,
+    /// Set while leases end without a request. Not part of the state.
+    is_between_requests: bool,
+    /// The items of the entries that the last batch has returned. Not part of the state.
+    returned_items: Vec<ItemId>,
     /// The order number of the request that is being executed. Not part of the state.
     order: u64,
     /// The footprint before that request. Not part of the state.
@@ -191,6 +202,10 @@ impl Service {
             tickets: Tickets::default(),
             queues: Queues::default(),
             lanes: Lanes::default(),
+            receipts: Receipts::default(),
+            unannounced: BTreeSet::new(),
+            is_between_requests: false,
+            returned_items: Vec::new(),
             order: 0,
             footprint_before: 0,
             last_work: 0,
@@ -220,7 +235,7 @@ impl Service {
         self.head.clock_us
     }
 
-    /// Whether the lease exists. One that has run out ends with the next request.
+    /// Whether the lease exists. Below level 4, one that has run out ends with the next request.
     pub fn has_lease(&self, space: &str, lease: LeaseId) -> bool {
         self.spaces.find(space).is_some_and(|id| self.leases.get(id, lease).is_ok())
     }
@@ -281,6 +296,7 @@ impl Service {
         self.order = message.order.0;
         self.last_work = 0;
         self.footprint_before = self.measure().all();
+        self.announce_earlier_news();
         self.expire_leases();
         self.serve_waits();
         let client = message.id.client;
@@ -290,7 +306,12 @@ impl Service {
             self.follow_run(lane, client.0, request);
         }
         let caller = Caller { client: client.0, envelope: envelope.as_ref() };
+        let needs_receipt = self.rules.keeps_receipts
+            && matches!(&command, Command::Basic { request, .. } if request.needs_receipt());
         let response = self.dispatch(caller, command);
+        if needs_receipt {
+            self.keep_receipt(message.id, &response);
+        }
         self.serve_waits();
         self.settle();
         let next_expiry_us =
@@ -307,13 +328,18 @@ impl Application for Service {
 
     fn advance(&mut self, micros: u64) {
         self.head.clock_us = self.head.clock_us.saturating_add(micros);
+        self.receipts.expire(self.head.clock_us);
+        self.expire_without_request();
         self.do_upkeep();
         self.approach_capacity();
         self.defragment();
     }
 
     fn has_upkeep(&self) -> bool {
-        self.spaces.with_garbage().is_some() || self.exceeds_capacity() || self.is_defragmenting()
+        self.spaces.with_garbage().is_some()
+            || self.exceeds_capacity()
+            || self.is_defragmenting()
+            || self.has_leases_to_expire()
     }
 
     fn footprint(&self) -> Option<Footprint> {
@@ -409,3 +435,6 @@ impl Application for Service {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

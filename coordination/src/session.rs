@@ -191,7 +191,7 @@ impl Session {
             Purpose::Overtaken(_) => {}
             Purpose::End(lease) => self.on_end(lease, true),
             Purpose::Start(id) => self.on_started(id, reply),
-            Purpose::Cancel(id) => self.on_cancelled(id, reply),
+            Purpose::Cancel(id) => self.on_cancelled(id, call, reply),
             Purpose::Collect => match reply.answer {
                 Ok(Answer::Collected(collected)) => self.on_collected(call, collected),
                 _ => self.on_collect_failed(false),

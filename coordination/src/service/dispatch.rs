@@ -11,7 +11,7 @@ use super::rights::require;
 use super::tickets::Handle;
 use super::watches::Watch;
 use crate::wire::{Appendix, Command, Response};
-use crate::{Action, Answer, Error, LargeRequest, Mistake, Request, Settings, SpaceRequest};
+use crate::{Action, Answer, Error, LargeRequest, Mistake, Request, Settings, SpaceRequest, codec};
 
 impl Service {
     pub(super) fn dispatch(&mut self, caller: Caller<'_>, command: Command) -> Response {
@@ -168,6 +168,11 @@ impl Service {
                 (id, Answer::Done, None)
             }
             LargeRequest::Bundle(writes) => return self.run_bundle(client, &writes),
+            LargeRequest::Recall { session, count } => {
+                let response = self.recall(client, session, count).ok_or(Error::Expired(0))?;
+                self.last_work = codec::size(&response.answer) as u64;
+                return Ok(response);
+            }
             LargeRequest::Renew(space, numbers) => {
                 let id = self.usable_space(caller, &space)?;
                 (id, self.keep_leases(id, caller, &numbers)?, None)

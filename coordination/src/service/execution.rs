@@ -69,7 +69,9 @@ impl Service {
         let space = self.spaces.get_mut(id);
         let head = space.head;
         let one_pass = space.entries.len() + space.entries.used(None) as usize / BYTES_PER_EXAMINED;
+        self.returned_items.clear();
         let mut execution = Execution {
+            returned_items: &mut self.returned_items,
             rules: self.rules,
             rights: Rights::of(run.client, &space.options),
             deleting: Budget::of(Measure::Examined, EXAMINED_PER_REQUEST + one_pass),
@@ -148,6 +150,8 @@ struct Execution<'a> {
     to_hold: Vec<(Key, ItemId)>,
     /// The held entries whose keys this batch has written. The commit discards them.
     to_release: Vec<ItemId>,
+    /// The items of the entries in the outcomes, in their order.
+    returned_items: &'a mut Vec<ItemId>,
 }
 
 impl Execution<'_> {
@@ -216,7 +220,11 @@ impl Execution<'_> {
                     rights: self.rights,
                     work: &mut self.run.work,
                 };
-                Outcome::Get(view.get(get, self.run.room)?)
+                let page = view.page(get, None, self.run.room, |version, key, id| {
+                    self.returned_items.push(id);
+                    version.into_entry(key)
+                });
+                Outcome::Get(page?.into_found())
             }
             Operation::Put(put) => self.put(put)?,
             // These two pay for their parts of the reply as they go.
@@ -281,6 +289,7 @@ impl Execution<'_> {
         let changed = self.space.next_revision();
         let (created, version) = old.as_ref().map_or((changed, 1), |o| (o.created, o.version + 1));
         let old = old.filter(|_| put.old).map(|old| old.into_entry(&key));
+        self.returned_items.extend(current.filter(|_| put.old));
         let new = Version {
             key: key.as_bytes(),
             value,
@@ -367,6 +376,7 @@ impl Execution<'_> {
             if let Some(version) = version {
                 self.run.reply.spend(codec::size(&version))?;
                 old.push(version.into_entry(key));
+                self.returned_items.push(entry.id);
             }
         }
         if let Some(last) = last.filter(|_| doomed.len() >= mass && !keeps_unreadable).cloned() {

@@ -7,6 +7,7 @@ use protocol::canary::{Canary, broken};
 use serde::{Deserialize, Serialize};
 
 use super::Service;
+use super::canary::{ServiceCanary, is_broken};
 use super::tickets::Handle;
 use crate::{Request, SpaceRequest};
 
@@ -75,8 +76,21 @@ impl Service {
         self.lanes.all.get(&lane).map_or(unknown, |lane| lane.news)
     }
 
+    /// L8: news need a new order number, so those from between two requests take the second one's.
+    pub(super) fn announce_earlier_news(&mut self) {
+        while let Some(handle) = self.unannounced.pop_first() {
+            if !is_broken(ServiceCanary::ForgetsNews) {
+                self.announce(handle);
+            }
+        }
+    }
+
     /// Notes that the current request is news for the process that has a ticket.
     pub(super) fn announce(&mut self, handle: Handle) {
+        if self.is_between_requests {
+            self.unannounced.insert(handle);
+            return;
+        }
         let lane = self.lanes.of(handle);
         match lane.and_then(|lane| self.lanes.all.get_mut(&lane)) {
             Some(lane) => lane.news = self.order,

@@ -184,13 +184,11 @@ impl Service {
         numbers: &[LeaseId],
     ) -> Result<Answer, Error> {
         at_most(numbers.len() as u64, LEASES_PER_BUNDLE as u64, Measure::Operations)?;
-        let rights = self.rights(space, caller.client);
         let mut work = Budget::of(Measure::Examined, EXAMINED_PER_REQUEST);
         let mut judged = Vec::with_capacity(numbers.len());
         for &number in numbers {
             let Ok(lease) = self.leases.get(space, number) else { continue };
-            let is_allowed = (lease.owner == rights.client || rights.add)
-                && self.may_use_lease(space, caller, number, &mut work)?;
+            let is_allowed = self.may_renew(space, caller, (number, lease), &mut work)?;
             judged.push((number, lease, is_allowed || broken(Canary::L4AnyLease)));
         }
         let leases = judged.into_iter().map(|(number, lease, is_allowed)| match is_allowed {
@@ -288,6 +286,48 @@ impl Service {
         }
         self.end_lease(space, number);
         Ok(Answer::Done)
+    }
+
+    /// L5: the lease, if it exists and the caller may renew it. The result holds no clock.
+    pub(super) fn renewable_lease(
+        &self,
+        space: SpaceId,
+        caller: Caller<'_>,
+        number: LeaseId,
+        work: &mut Budget,
+    ) -> Result<Option<LeaseInfo>, Error> {
+        let Ok(lease) = self.leases.get(space, number) else { return Ok(None) };
+        let is_allowed = self.may_renew(space, caller, (number, lease), work)?;
+        Ok(is_allowed.then(|| LeaseInfo { left_ms: 0, ..self.lease_info((number, lease)) }))
+    }
+
+    fn may_renew(
+        &self,
+        space: SpaceId,
+        caller: Caller<'_>,
+        (number, lease): (LeaseId, Lease),
+        work: &mut Budget,
+    ) -> Result<bool, Error> {
+        let has_right = lease.owner == caller.client || self.rights(space, caller.client).add;
+        Ok(has_right && self.may_use_lease(space, caller, number, work)?)
+    }
+
+    /// L8: whether the next batch ends a lease, even if it is only a tick.
+    pub(super) fn has_leases_to_expire(&self) -> bool {
+        self.rules.expires_without_request
+            && self.leases.next_end_us().is_some_and(|end_us| end_us <= self.head.clock_us)
+    }
+
+    pub(super) fn expire_without_request(&mut self) {
+        if !self.has_leases_to_expire() {
+            return;
+        }
+        self.footprint_before = self.measure().all();
+        self.is_between_requests = true;
+        self.expire_leases();
+        self.serve_waits();
+        self.is_between_requests = false;
+        self.settle();
     }
 
     /// With large limits, leases that run out together end with several requests.

@@ -15,10 +15,10 @@ use super::space::SpaceId;
 use crate::limits::{EXAMINED_PER_READ, QUERY_IDLE_US};
 use crate::query::{QueryReply, SpaceIdentity, StaleQuery, StaleRead};
 use crate::wire::list::Page;
-use crate::wire::{self, Command, Delivery};
+use crate::wire::{self, Command, Delivery, Response};
 use crate::{
-    Answer, Batch, BatchOutcome, Error, LargeRequest, Measure, Mistake, Operation, Outcome, Reply,
-    Request, Revision, SpaceRequest, codec,
+    Answer, Batch, BatchOutcome, Error, LargeRequest, LeaseId, Measure, Mistake, Operation,
+    Outcome, Reply, Request, Revision, SpaceRequest, codec,
 };
 
 /// The result of a query.
@@ -44,6 +44,12 @@ impl Service {
                 let result = self.answer_stale(caller, stale)?;
                 let is_refused = matches!(&result, Queried::Reply(it) if it.reply.answer.is_err());
                 (!is_refused || broken(Canary::Q8Error)).then_some(result)
+            }
+            Command::Large(LargeRequest::Recall { session, count }) => {
+                let Response { answer, revision, .. } = self.recall(client, session, count)?;
+                let mut result = self.query_reply(None, answer);
+                result.reply.revision = revision;
+                Some(result.into())
             }
             _ if self.may_have_expired(query.idle.0) => None,
             Command::Basic { request, is_marked } => {
@@ -95,7 +101,7 @@ impl Service {
     ) -> Result<Queried, Error> {
         let head = &view.space.head;
         if let Some(get) = request.lone_get() {
-            let page = view.page(get, None, room.for_lone_read(), |version, _| version)?;
+            let page = view.page(get, None, room.for_lone_read(), |version, _, _| version)?;
             return self.list_reply(head.id, head.revision, &page, room);
         }
         let answer = match request {
@@ -124,6 +130,7 @@ impl Service {
         let request = |batch| Request::Space(name.clone(), SpaceRequest::Batch(batch));
         let (get, of, until, every) = match read {
             StaleRead::Batch(batch) => return self.read_only(caller, request(batch), room),
+            StaleRead::Lease(number) => return self.read_lease(caller, &name, number),
             StaleRead::Page { of, get, until } => (get, Some(of), until, None),
             StaleRead::Boundaries { get, every } => (get, None, None, Some(every)),
         };
@@ -136,7 +143,7 @@ impl Service {
         let mut result = self.read_space(caller, &name, |view| {
             let page = match every {
                 Some(every) => view.boundaries(&get, every as usize)?,
-                None => view.page(&get, until.as_ref(), room.for_lone_read(), |it, _| it)?,
+                None => view.page(&get, until.as_ref(), room.for_lone_read(), |it, _, _| it)?,
             };
             self.list_reply(view.space.head.id, 0, &page, room)
         })?;
@@ -144,6 +151,15 @@ impl Service {
             refusal.reply.revision = 0;
         }
         Some(result)
+    }
+
+    fn read_lease(&self, caller: Caller<'_>, name: &str, number: LeaseId) -> Option<Queried> {
+        self.read_space(caller, name, |view| {
+            let lease = self.renewable_lease(view.space.head.id, caller, number, view.work)?;
+            let answer = Answer::Leases { leases: Vec::from_iter(lease), more: false };
+            // Without the revision, servers agree even while others write.
+            Ok(self.query_reply(None, Ok(answer)).into())
+        })
     }
 
     /// Q7: declines if the read needs more work than a query may take.

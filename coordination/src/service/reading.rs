@@ -49,7 +49,7 @@ impl<'a> View<'a> {
 
     /// Reads one page, or one larger entry.
     pub(super) fn get(&mut self, get: &Get, room: Room) -> Result<Found, Error> {
-        self.page(get, None, room, Version::into_entry).map(Page::into_found)
+        self.page(get, None, room, |version, key, _| version.into_entry(key)).map(Page::into_found)
     }
 
     /// Like [`Self::get`], but the read ends before `until`, and `take` makes the entries.
@@ -58,7 +58,7 @@ impl<'a> View<'a> {
         get: &Get,
         until: Option<&Key>,
         room: Room,
-        take: impl Fn(Version<'a>, &Key) -> E,
+        mut take: impl FnMut(Version<'a>, &Key, ItemId) -> E,
     ) -> Result<Page<E>, Error> {
         self.rights.to_read()?;
         let selection = get.range.selection();
@@ -103,7 +103,7 @@ impl<'a> View<'a> {
             if get.limit == Some(taken) || (taken > 0 && bytes > room.page_bytes) {
                 found.next = Some(key.clone());
             } else {
-                found.entries.push(take(version, key));
+                found.entries.push(take(version, key, id));
             }
         }
         Ok(found)

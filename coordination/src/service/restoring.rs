@@ -10,7 +10,7 @@
 
 use protocol::application::Micros;
 
-use super::{Lanes, Service};
+use super::{Lanes, Receipts, Service};
 use crate::{LeaseId, Revision};
 
 /// The start of 2026, in microseconds since 1970.
@@ -59,5 +59,7 @@ impl Service {
         self.head.news.clear();
         self.lanes = Lanes::default();
         self.announced.clear();
+        self.unannounced.clear();
+        self.receipts = Receipts::default();
     }
 }

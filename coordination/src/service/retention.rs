@@ -8,12 +8,13 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use super::Service;
+use super::canary::{ServiceCanary, is_broken};
 use super::importing::Import;
 use super::space::{Space, SpaceId};
 use super::store::{ItemId, Store};
 use crate::limits::{
     BYTES_PER_SWEPT, COMPACTIONS_PER_PERIOD, HISTORY_TOTAL_BYTES, HISTORY_WARNING_US,
-    SWEPT_PER_BATCH,
+    RECENT_HISTORY_US, SWEPT_PER_BATCH,
 };
 use crate::{Compaction, Revision, SpaceLimits};
 
@@ -23,7 +24,7 @@ pub(super) struct Retention {
     pub(super) limits: SpaceLimits,
     /// The changes whose items are before this one are freed.
     pub(super) swept: ItemId,
-    /// For periodic compaction: readings of the lease clock, with the revision at that time.
+    /// For a delayed compaction: readings of the lease clock, with its target at that time.
     pub(super) marks: VecDeque<(u64, Revision)>,
     /// The space has no name any more, and exists only to be freed.
     pub(super) is_deleted: bool,
@@ -77,12 +78,22 @@ impl Space {
             || (self.is_deleted() && self.entries.len() > 0)
     }
 
+    /// The revision that the automatic compaction is to reach, and after how many microseconds.
+    /// Below level 4, each commit compacts by revisions at once.
+    fn compaction_target(&self) -> Option<(Revision, u64)> {
+        let revision = self.head.revision;
+        match self.limits().compaction {
+            Compaction::Manual => None,
+            Compaction::Periodic { ms } => Some((revision, ms.saturating_mul(1000))),
+            Compaction::Revisions(kept) => Some((revision.saturating_sub(kept), RECENT_HISTORY_US)),
+        }
+    }
+
     /// Whether later batches have something to compact or to free.
     pub(super) fn needs_upkeep(&self) -> bool {
-        let is_periodic = matches!(self.limits().compaction, Compaction::Periodic { .. });
         self.is_hidden()
             || self.has_garbage()
-            || (is_periodic && self.head.oldest < self.head.revision)
+            || self.compaction_target().is_some_and(|(target, _)| self.head.oldest < target)
     }
 
     /// Drops history before this revision. The current revision's changes stay, so that a watch can
@@ -101,10 +112,9 @@ impl Space {
     }
 
     fn compact_by_time(&mut self, now_us: u64, kept: u64) {
-        let (revision, mut due) = (self.head.revision, 0);
-        let Some(Retention { limits, marks, .. }) = &mut self.retention else { return };
-        let Compaction::Periodic { ms } = limits.compaction else { return };
-        let period = ms.saturating_mul(1000);
+        let Some((revision, period)) = self.compaction_target() else { return };
+        let Some(Retention { marks, .. }) = &mut self.retention else { return };
+        let mut due = 0;
         let step = period / COMPACTIONS_PER_PERIOD;
         let is_new = marks.back().is_none_or(|&(at, of)| of < revision && now_us - at >= step);
         if is_new && self.head.oldest < revision {
@@ -136,7 +146,9 @@ impl Service {
         if space.retention.is_none() {
             return space.trim(&mut self.store, self.sizes.history_changes);
         }
-        if let Compaction::Revisions(count) = space.limits().compaction {
+        if let Compaction::Revisions(count) = space.limits().compaction
+            && (!self.rules.spares_recent_history || is_broken(ServiceCanary::CompactsAtOnce))
+        {
             space.compact(space.head.revision.saturating_sub(count));
         }
         let mut budget = space.history_budget();
@@ -194,7 +206,10 @@ impl Service {
                 self.abandon(id);
             }
             let space = self.spaces.get_mut(id);
-            space.compact_by_time(self.head.clock_us, kept);
+            let is_periodic = matches!(space.limits().compaction, Compaction::Periodic { .. });
+            if is_periodic || self.rules.spares_recent_history {
+                space.compact_by_time(self.head.clock_us, kept);
+            }
             space.sweep(&mut self.store, &mut work);
             if space.is_deleted() {
                 space.sweep_entries(&mut self.store, &mut work);

@@ -28,6 +28,9 @@ const LARGE_TAG: &[u8] = b"difato coordination 4\n";
 /// The layout from level 1 on: as the previous one, with the level (`u32`) and the capacity (`u64`)
 /// before the floor, and each space's `cut` and `asked` and the defragmentation at the end.
 const LEVEL_TAG: &[u8] = b"difato coordination 5\n";
+/// The layout from level 4 on: as the previous one, with the receipts and the unannounced tickets
+/// after the floor.
+const RECEIPTS_TAG: &[u8] = b"difato coordination 6\n";
 
 type Retentions = BTreeMap<SpaceId, Retention>;
 
@@ -43,10 +46,15 @@ struct FirstChunk<'a> {
 /// The rules and the capacity at the start of a first chunk, and what follows. `None` at level 0,
 /// and at a level that this release does not know.
 fn split_level(first: &[u8]) -> Option<(&'static Rules, u64, &[u8])> {
-    let (number, rest) = first.strip_prefix(LEVEL_TAG)?.split_first_chunk()?;
+    let (tag, rest) = first.split_at_checked(TAG.len())?;
+    let (number, rest) = rest.split_first_chunk()?;
     let (capacity, rest) = rest.split_first_chunk()?;
     let rules = Rules::of_level(u32::from_le_bytes(*number))?;
-    Some((rules, u64::from_le_bytes(*capacity), rest))
+    (tag == level_tag(rules)).then_some((rules, u64::from_le_bytes(*capacity), rest))
+}
+
+fn level_tag(rules: &Rules) -> &'static [u8] {
+    if rules.keeps_receipts { RECEIPTS_TAG } else { LEVEL_TAG }
 }
 
 impl Service {
@@ -70,7 +78,10 @@ impl Service {
         };
         if let Some(capacity) = self.capacity {
             let level = self.rules.level.to_le_bytes();
-            first = [LEVEL_TAG, &level, &capacity.to_le_bytes(), &floor].concat();
+            first = [level_tag(self.rules), &level, &capacity.to_le_bytes(), &floor].concat();
+        }
+        if self.rules.keeps_receipts {
+            codec::append(&(&self.receipts, &self.unannounced), &mut first);
         }
         codec::append(&FirstChunk { head, spaces, layout, open_segment }, &mut first);
         if is_large || !lanes.is_empty() {
@@ -101,12 +112,16 @@ impl Service {
             None => (&rules::SMALL, None, rest),
         };
         let (floor, rest) = if tag == TAG { (&[0; 8], rest) } else { rest.split_first_chunk()? };
+        let ((receipts, unannounced), rest) = match tag {
+            RECEIPTS_TAG => postcard::take_from_bytes(rest).ok()?,
+            _ => (Default::default(), rest),
+        };
         let mut defragmentation = Default::default();
         let ((first, lanes), mut retentions): ((FirstChunk<'_>, _), Retentions) = match tag {
             TAG | RESTORED_TAG => ((codec::parse(rest)?, BTreeMap::new()), BTreeMap::new()),
             LANES_TAG => (codec::parse(rest)?, BTreeMap::new()),
             LARGE_TAG => codec::parse(rest)?,
-            LEVEL_TAG if capacity.is_some() => {
+            LEVEL_TAG | RECEIPTS_TAG if capacity.is_some() => {
                 let (first, mut all, cuts, last): (_, Retentions, Vec<_>, _) = codec::parse(rest)?;
                 defragmentation = last;
                 (all.len() == cuts.len()).then_some(())?;
@@ -120,6 +135,8 @@ impl Service {
         let mut service = Service::without_spaces(sizes, first.head);
         service.revision_floor = u64::from_le_bytes(*floor);
         service.lanes = Lanes::new(lanes);
+        service.receipts = receipts;
+        service.unannounced = unannounced;
         // A space's options may be newer than its entries, so the spaces come first.
         let mut heads = BTreeMap::from_iter(first.spaces.into_iter().map(|head| (head.item, head)));
         for (id, item) in store.items() {

@@ -25,6 +25,10 @@ impl Service {
         if let Command::Large(LargeRequest::Bundle(writes)) = &command {
             return self.estimate_bundle(client, writes);
         }
+        // Only rebuilding the reply would tell its length.
+        if let Command::Large(LargeRequest::Recall { .. }) = &command {
+            return self.room(true).reply_bytes as u64;
+        }
         if let Command::Basic { request, .. } = &command
             && let Request::Space(name, inner) = request
             && let Some(id) = self.spaces.find(name)

@@ -169,6 +169,16 @@ fn an_entry_that_returned_is_not_handed_over() {
 }
 
 #[test]
+fn a_take_whose_acknowledgement_lost_its_reply_returns_its_entry_despite_a_time_out() {
+    let mut world = about_to_acknowledge();
+    world.fail_next(true);
+    world.step(Input::Cancel { id: Handle(1), give_back: false });
+    world.run(200);
+    assert_eq!(told!(world, Output::Granted { .. }), 1, "{:?}", world.told);
+    assert!(!world.has(1));
+}
+
+#[test]
 fn a_cancel_gives_back_or_hands_over() {
     for give_back in [false, true] {
         let mut world = World::new(9000);

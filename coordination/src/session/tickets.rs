@@ -199,7 +199,7 @@ impl Session {
         }
     }
 
-    pub(super) fn on_cancelled(&mut self, id: Handle, reply: Reply) {
+    pub(super) fn on_cancelled(&mut self, id: Handle, call: Call, reply: Reply) {
         let Some(open) = self.tickets.get(&id) else { return };
         let give_back = open.cancel.is_some_and(|cancel| cancel.give_back);
         let result = match reply.answer {
@@ -207,6 +207,9 @@ impl Session {
                 Ok(done) if give_back && deletes(&done.outcome) => Err(Stop::GivenBack(done)),
                 other => other,
             },
+            _ if open.doubt && !open.reported && self.is_valid(open.lease) => {
+                return self.resolve_doubt(id, call);
+            }
             _ if open.doubt => Err(Stop::Unknown),
             _ if open.held.is_some() || !self.is_valid(open.lease) => Err(Stop::LeaseLost),
             _ => Err(Stop::Cancelled),
@@ -217,6 +220,16 @@ impl Session {
             }
             result => self.finish(id, result),
         }
+    }
+
+    /// A held grant is gone after `call`. Either a collect that failed has acknowledged it, or the
+    /// lease has ended. The next renewal tells which.
+    fn resolve_doubt(&mut self, id: Handle, call: Call) {
+        let Some(open) = self.tickets.get_mut(&id) else { return };
+        open.cancel = None;
+        open.final_after.get_or_insert(call);
+        let lease = open.lease;
+        self.renew_now(lease);
     }
 
     /// The program does not wait for the retries. So they give back whatever they find.

@@ -79,6 +79,7 @@ fn is_known(request: &LargeRequest, client: u32, rules: &Rules) -> bool {
         LargeRequest::Renew(..) => rules.has_many_leases,
         LargeRequest::Bundle(_) => rules.knows_bundled_writes,
         LargeRequest::LevelWithCopy(_) => rules.converts_live,
+        LargeRequest::Recall { .. } => rules.keeps_receipts,
         LargeRequest::Import { step, .. } => match step {
             ImportStep::Begin { .. }
             | ImportStep::Changes(_)

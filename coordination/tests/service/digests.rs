@@ -15,7 +15,7 @@ use crate::support::*;
 const RECORDED: &str = include_str!("digests.txt");
 const SIZES: Sizes =
     Sizes { segment_bytes: 256, history_changes: 24, page_bytes: 100, reply_bytes: 400 };
-const ROWS: [Row; 5] = [Row::Small, Row::Large, Row::Level1, Row::Level2, Row::Level3];
+const ROWS: [Row; 6] = [Row::Small, Row::Large, Row::Level1, Row::Level2, Row::Level3, Row::Level4];
 
 /// What the seeded requests must reach, in a row and in all later ones.
 const OUTCOMES: [(Row, &str); 5] = [
@@ -47,7 +47,7 @@ fn seeded_requests_give_the_recorded_bytes_in_every_row_and_across_every_switch(
     let mut lines = Vec::new();
     let mut reached = BTreeSet::new();
     // The bits of a seed choose the rows that follow the first.
-    for seed in (0..8).chain([8, 9, 10, 12]) {
+    for seed in (0..8).chain([8, 9, 10, 12, 16, 18, 20, 24]) {
         let mut recorder = Recorder::new(Service::with_sizes(SIZES), seed);
         for (index, row) in ROWS.into_iter().enumerate() {
             if index == 0 || seed & (1 << (index - 1)) != 0 {
@@ -73,8 +73,14 @@ fn seeded_requests_give_the_recorded_bytes_in_every_row_and_across_every_switch(
 #[test]
 fn requests_at_the_real_limits_give_the_recorded_bytes_from_every_first_state() {
     let at_level = |level| Service::at_level(level, DEFAULT_CAPACITY).unwrap();
-    let first_states =
-        [Service::default(), Service::with_large_limits(), at_level(1), at_level(2), at_level(3)];
+    let first_states = [
+        Service::default(),
+        Service::with_large_limits(),
+        at_level(1),
+        at_level(2),
+        at_level(3),
+        at_level(4),
+    ];
     let lines = first_states.map(|service| {
         let mut recorder = Recorder::new(service, 0);
         recorder.send_at_limits();
@@ -105,4 +111,18 @@ fn bundles_of_writes_give_the_recorded_bytes() {
         format!("bundles {:?} {}", recorder.row(), recorder.digests())
     });
     assert_recorded("bundles", &lines);
+}
+
+#[test]
+fn receipts_give_the_recorded_bytes() {
+    let lines = [3, 4].map(|level| {
+        let mut recorder = Recorder::new(Service::at_level(level, DEFAULT_CAPACITY).unwrap(), 0);
+        for bytes in [4000, 4100, 9000, 0] {
+            let swap = Put { old: true, ..Put::new(nth(1), vec![7; bytes]) };
+            recorder.send(1, &swap.into_request().encode());
+            recorder.send(1, &LargeRequest::Recall { session: 0, count: 0 }.encode());
+        }
+        format!("receipts {:?} {}", recorder.row(), recorder.digests())
+    });
+    assert_recorded("receipts", &lines);
 }

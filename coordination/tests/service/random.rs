@@ -45,6 +45,7 @@ impl Twins {
         let compaction =
             [Compaction::Manual, Compaction::Periodic { ms }, Compaction::Revisions(count)];
         match dice.below(4) {
+            0 if self.seed % 8 > 5 => LargeRequest::Level { level: level::LEVEL, capacity: 0 },
             0 if self.seed % 8 > 3 => LargeRequest::Level { level: 1, capacity: 0 },
             0 | 1 => LargeRequest::Raise,
             2 => limits(dice.pick(&[None, Some(0), Some(2000)]), dice.pick(&compaction)),

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::thread;
 
 use coordination_client::{
-    Answer, Batch, BatchOutcome, Compaction, Compare, Get, Outcome, Put, Range, Space, SpaceLimits,
+    Answer, Batch, BatchOutcome, Compare, Get, Outcome, Put, Range, Space, SpaceLimits,
     SpaceRequest, Subject, Test, key, secret,
 };
 use futures_util::future::join_all;
@@ -148,7 +148,7 @@ fn a_comparison_that_only_reads_is_not_repeated_for_a_busy_value() {
     user.ok("space create forgetful --encrypted --client 0");
     runtime().block_on(async {
         let mut limits = SpaceLimits::default();
-        limits.compaction = Compaction::Revisions(0);
+        limits.history_bytes = Some(0);
         user.connect(0).space_unchecked("forgetful").set_limits(limits).await.unwrap();
     });
     for (name, per_read) in [("default", 2), ("forgetful", 3)] {

@@ -20,6 +20,7 @@ pub(super) enum Row {
     Level1,
     Level2,
     Level3,
+    Level4,
 }
 
 pub(super) struct Recorder {
@@ -71,6 +72,7 @@ impl Recorder {
             1 => Row::Level1,
             2 => Row::Level2,
             3 => Row::Level3,
+            4 => Row::Level4,
             level => panic!("level {level} has no row"),
         }
     }
@@ -82,6 +84,7 @@ impl Recorder {
             Row::Level1 => LargeRequest::Level { level: 1, capacity: 0 },
             Row::Level2 => LargeRequest::Level { level: 2, capacity: 1 << 20 },
             Row::Level3 => LargeRequest::Level { level: 3, capacity: 1 << 20 },
+            Row::Level4 => LargeRequest::Level { level: 4, capacity: 1 << 20 },
         };
         self.send(0, &request.encode()).answer.unwrap();
     }

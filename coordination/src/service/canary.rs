@@ -1,0 +1,17 @@
+//! Ways to break the rules of level 4, which the unit tests must notice.
+
+pub(super) use crate::canary::is_broken;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ServiceCanary {
+    /// L7: a client gets the receipt of another.
+    AnyClientRecalls,
+    /// L7: one client's receipts push out those of the others.
+    EvictsAnyClient,
+    /// L7: a write whose entries are freed seems to have changed nothing.
+    DeniesEffect,
+    /// L8: what happens between two requests is news for nobody.
+    ForgetsNews,
+    /// U21: a compaction by revisions does not wait.
+    CompactsAtOnce,
+}
