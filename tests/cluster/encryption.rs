@@ -11,6 +11,7 @@ mod conversion;
 mod key_files;
 mod liars;
 mod library;
+mod outcomes;
 mod plain_values;
 mod saved_keys;
 mod switching;

@@ -20,7 +20,7 @@ use crate::inbox::Inbox;
 use crate::space_keys::{SpaceKeys, id_of};
 use crate::switching::{Switching, is_about_key};
 use crate::transport::{Payload, Place, Replied, Transport};
-use crate::{Error, LeaseId, Loss, Reply, Request, Result, SpaceRequest, locked};
+use crate::{Answer, Error, LeaseId, Loss, Reply, Request, Result, SpaceRequest, locked};
 
 /// What the handles of a lease know.
 #[derive(Default)]
@@ -35,7 +35,10 @@ pub(crate) struct LeaseStatus {
 
 /// How a wait has ended.
 pub(crate) enum WaitEnd {
+    /// Its own request has run it.
     Ran(Executed),
+    /// It has run later. What it has claimed may be gone again (N7).
+    RanAfterWait(Executed),
     GivenBack,
     Cancelled,
     Failed(Error),
@@ -138,9 +141,17 @@ impl Driver {
             if cause.as_ref().is_some_and(Error::reports_lost_requests) {
                 state.session.step(now, Input::RequestsLost, &mut outputs);
             }
+            let ran_at_once = matches!(
+                &input,
+                Input::Replied { reply: Reply { answer: Ok(Answer::Batch(_)), .. }, .. }
+            );
             state.session.step(now, input, &mut outputs);
             steps.extend(outputs.drain(..).filter_map(|output| match output {
                 Output::Send { call, request } => self.submit(call, request, &mut state.envelope),
+                Output::Granted { id, done } if ran_at_once => {
+                    state.end(id, Ok(WaitEnd::Ran(done)), None);
+                    None
+                }
                 other => state.deliver(other, cause.as_ref()).map(|input| (input, None)),
             }));
         }
@@ -326,18 +337,19 @@ impl State {
                 let full = self.inbox(id)?.push(events, next);
                 return full.then_some(Input::Cancel { id, give_back: false });
             }
-            Output::Granted { id, done } => self.end(id, Ok(done), cause),
+            Output::Granted { id, done } => self.end(id, Ok(WaitEnd::RanAfterWait(done)), cause),
             Output::Stopped { id, why } => self.end(id, Err(why), cause),
         }
         None
     }
 
-    fn end(&mut self, id: Handle, result: Result<Executed, Stop>, cause: Option<&Error>) {
+    fn end(&mut self, id: Handle, result: Result<WaitEnd, Stop>, cause: Option<&Error>) {
         let Some(receiver) = self.receivers.remove(&id) else { return };
         let (Receiver::Wait(lease, _) | Receiver::Watch(lease, _)) = receiver else { return };
         let end = match result {
+            Ok(end) => end,
             // The waiting task checks its lease, because that may be lost before the task runs.
-            Ok(done) | Err(Stop::Late(done)) => WaitEnd::Ran(done),
+            Err(Stop::Late(done)) => WaitEnd::RanAfterWait(done),
             Err(Stop::GivenBack(_)) => WaitEnd::GivenBack,
             Err(Stop::Cancelled) => WaitEnd::Cancelled,
             Err(Stop::Refused(refusal)) => WaitEnd::Failed(refusal.into()),

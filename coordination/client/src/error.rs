@@ -7,7 +7,7 @@ use client::{ClientError, Outcome, SHARE_KEYS};
 use coordination::Objection;
 use shared_registers::cluster::ConfigError;
 
-use crate::{Forgery, Key, Loss, Refusal};
+use crate::{Forgery, Key, Loss, Refusal, Revision};
 
 /// The result of a call of this library.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -122,6 +122,18 @@ pub enum Error {
     /// Until the deadline, the space held its writes for a new key. Nothing has changed.
     #[error("the space holds its writes while `difato space encrypt` switches its key; try again")]
     Held,
+    /// A write has run, but the entries that it returns are lost. Do not send it again.
+    #[error(
+        "the write took effect at revision {revision}, but the entries that it returns were \
+         compacted before they could be fetched"
+    )]
+    EntriesLost {
+        /// The revision of the write.
+        revision: Revision,
+    },
+    /// A batch has only read, and the entries that it returns are lost. Nothing has changed.
+    #[error("the entries of the answer were compacted before they could be fetched; try again")]
+    Overtaken,
 }
 
 impl From<Refusal> for Error {
@@ -148,7 +160,7 @@ impl Error {
         match self {
             Error::Unanswered(error) => error.outcome() != Outcome::NotOrdered,
             Error::LeaseLost(_) | Error::Unknown | Error::WrongApplication => true,
-            Error::Forged { .. } => true,
+            Error::Forged { .. } | Error::EntriesLost { .. } => true,
             _ => false,
         }
     }
@@ -160,6 +172,7 @@ impl Error {
             Error::Unanswered(ClientError::Deadline(_) | ClientError::Gone(_))
                 | Error::Busy(_)
                 | Error::Held
+                | Error::Overtaken
                 | Error::Unavailable(_)
                 | Error::Unknown
                 | Error::LeaseLost(Loss::NotRenewed | Loss::Gone | Loss::Unanswered)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 pub use coordination::ENCRYPTION_BYTES;
 pub use coordination::level::{
-    ENCRYPTION_LEVEL, MANY_LEASES_LEVEL, capacity_for_data, data_limit, lease_limit,
+    ENCRYPTION_LEVEL, MANY_LEASES_LEVEL, RECEIPT_LEVEL, capacity_for_data, data_limit, lease_limit,
 };
 pub use coordination::limits::*;
 
@@ -45,6 +45,8 @@ pub(crate) const LOCK_WATCH_DELAY: Duration = Duration::from_millis(100);
 pub(crate) const LOCK_TEST_INTERVAL: Duration = Duration::from_secs(1);
 /// A read is kept for a second try with a large reply if it has at most this many bytes.
 pub(crate) const REPEATED_BYTES: usize = 64 << 10;
+/// Dropped replies that a connection fetches again at a time.
+pub(crate) const RECALLS_IN_FLIGHT: usize = 2;
 /// Bytes at which a step of an import ends. One larger change is a step of its own.
 pub(crate) const IMPORT_STEP_BYTES: usize = 1 << 20;
 /// What a change adds to those bytes at most, besides its key and value.

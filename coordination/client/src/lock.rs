@@ -13,8 +13,8 @@ use crate::driver::WaitEnd;
 use crate::limits::{LOCK_TEST_INTERVAL, LOCK_WATCH_DELAY, RETRY_PAUSE};
 use crate::wait::{Waiting, persist};
 use crate::{
-    Batch, BoxFuture, Bytes, Compare, Delete, Error, Executed, Key, Lease, Put, Range, Result,
-    Revision, Space, Subject, Test, Written, key,
+    Answer, Batch, BoxFuture, Bytes, Compare, Delete, Error, Executed, Key, Lease, Put, Range,
+    Result, Revision, Space, SpaceRequest, Subject, Test, Written, key,
 };
 
 /// The key of the lock with this name. Read or watch it to learn who holds the lock. The holders
@@ -160,6 +160,7 @@ impl LockBuilder {
                 Ok(()) => Waiting::begin(&space, &lease, batch, Box::new(undo))?.end().await,
                 Err(error) => WaitEnd::Failed(error),
             };
+            let has_waited = matches!(end, WaitEnd::RanAfterWait(_));
             let result = match granted(end) {
                 Err(error) => match self.space.recover(space.own_key_id(), error).await {
                     Ok(()) => continue,
@@ -167,7 +168,12 @@ impl LockBuilder {
                 },
                 done => done,
             };
-            match self.settle(lease, result) {
+            let result = match self.settle(lease, result) {
+                Ok(lock) if has_waited => lock.confirmed().await,
+                result => result,
+            };
+            match result {
+                Err(Error::LockLost(_)) if self.lease.is_none() => {}
                 Err(error) if error.is_transient() && self.lease.is_none() => {}
                 result => return result,
             }
@@ -198,7 +204,7 @@ awaitable!(LockBuilder => Lock);
 
 fn granted(end: WaitEnd) -> Result<Executed> {
     match end {
-        WaitEnd::Ran(done) => Ok(done),
+        WaitEnd::Ran(done) | WaitEnd::RanAfterWait(done) => Ok(done),
         WaitEnd::Failed(error) => Err(error),
         WaitEnd::Cancelled | WaitEnd::GivenBack => Err(Error::Closed),
     }
@@ -214,6 +220,19 @@ pub struct Lock {
 }
 
 impl Lock {
+    /// N7: a grant may have been on its way for any time, so only a new read shows who holds it.
+    async fn confirmed(self) -> Result<Lock> {
+        let is_held = tokio::select! {
+            biased;
+            why = self.lost() => return Err(why),
+            is_held = persist(|| self.holding.is_current()) => is_held?,
+        };
+        if !is_held {
+            return Err(Error::LockLost(self.key().clone()));
+        }
+        self.lease().loss().map_or(Ok(self), Err)
+    }
+
     /// The fencing token. It is larger than that of every earlier holder. Holders of a semaphore
     /// have different tokens at the same time.
     pub fn token(&self) -> Revision {
@@ -291,6 +310,19 @@ impl Holding {
         Test::new(&self.key, compare, Subject::Lease(self.lease.id()))
     }
 
+    /// A batch that passes while the entry exists and has the lease.
+    fn if_held(&self) -> Batch {
+        Batch::default().when(self.test()).when(self.test_lease(Compare::Equal))
+    }
+
+    /// A linearizable read, ahead of the program's requests.
+    async fn is_current(&self) -> Result<bool> {
+        match self.space.query(&SpaceRequest::Batch(self.if_held())).await {
+            Some(result) => expect!(result.reply.answer?, Answer::Batch(done) => done.passed),
+            None => self.space.urgent(self.if_held()).await,
+        }
+    }
+
     /// Deletes the entry, also if a put has taken it off the lease.
     async fn delete(&self) -> Result<()> {
         // In a space that was created again, another holder can have the same token.
@@ -326,14 +358,13 @@ impl Holding {
     /// Gives notice when the entry is gone, or no longer has the lease.
     async fn monitor(self, notice: watch::Sender<bool>) {
         sleep(LOCK_WATCH_DELAY).await;
-        let held = Batch::default().when(self.test()).when(self.test_lease(Compare::Equal));
         while self.lease.is_valid() {
             // Without a permit or the right to read, only the test is left.
             let permit = self.space.coordination.0.lock_watches.try_acquire();
             let watch = self.space.watch(&self.key).changes_only().lease(&self.lease);
             let mut watch = if permit.is_ok() { watch.await.ok() } else { None };
             loop {
-                match self.space.urgent(held.clone()).await {
+                match self.space.urgent(self.if_held()).await {
                     Ok(true) => {}
                     Ok(false) => return notice.send_modify(|deleted| *deleted = true),
                     Err(_) => break,

@@ -10,7 +10,7 @@ use coordination::{QueryReply, StaleQuery, StaleRead};
 use crate::plain_spaces::has_value;
 use crate::space_keys::objection;
 use crate::transport::Place;
-use crate::{Batch, Get, Reply, Request, Result, Space, SpaceRequest};
+use crate::{Batch, Get, LeaseId, Reply, Request, Result, Space, SpaceRequest};
 
 impl Space {
     /// Orders a request, also a read. It keeps no order with this connection's other requests, and
@@ -43,6 +43,15 @@ impl Space {
     pub async fn query_any_age(&self, batch: Batch) -> Option<QueryReply> {
         let encode = |_| self.stale_query(StaleRead::Batch(batch.clone()));
         self.ask_query(SpaceRequest::Batch(batch.clone()), encode, Freshness::Any).await
+    }
+
+    /// L5: looks for a lease that this caller may renew. The result is linearizable, and is never
+    /// ordered. See [`StaleRead::Lease`].
+    #[doc(hidden)]
+    pub async fn query_lease(&self, number: LeaseId) -> Option<QueryReply> {
+        let encode = |_| self.stale_query(StaleRead::Lease(number));
+        // Like the answer to `Show`, its answer has nothing to decrypt.
+        self.ask_query(SpaceRequest::Show, encode, Freshness::Current).await
     }
 
     /// Sends a query about the pages of `get` at once.

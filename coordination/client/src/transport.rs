@@ -1,5 +1,7 @@
 //! Requests go in, and decoded replies come out. The caller's own task talks to the client.
 
+mod recovery;
+
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,13 +13,14 @@ use shared_registers::ids::OrderNumber;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
+use self::recovery::Recovery;
 use crate::bundles::writes::Writes;
 use crate::comparing::queues::Queues;
 use crate::identity::Claim;
 use crate::large::UNKNOWN;
 use crate::limits::{
     BUNDLED_WRITE_BYTES, BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
-    PLACES_PER_RESERVED, RENEWAL_LANE_REQUESTS, REPEATED_BYTES,
+    PLACES_PER_RESERVED, RECALLS_IN_FLIGHT, RENEWAL_LANE_REQUESTS, REPEATED_BYTES,
 };
 use crate::plain_spaces::has_value;
 use crate::renewal_lane::RenewalLane;
@@ -68,6 +71,7 @@ pub(crate) struct Payload {
     pub(crate) renews: bool,
     /// See [`Batch::fits_bundle`](crate::Batch::fits_bundle).
     fits_bundle: bool,
+    recovery: Recovery,
 }
 
 impl Payload {
@@ -82,7 +86,8 @@ impl Payload {
         let fits_bundle =
             matches!(request, Request::Space(_, SpaceRequest::Batch(it)) if it.fits_bundle());
         let has_value = matches!(request, Request::Space(_, it) if has_value(it));
-        Ok(Payload { bytes, start: 0, place, has_value, only_reads, renews, fits_bundle })
+        let recovery = Recovery::of(request, place);
+        Ok(Payload { bytes, start: 0, place, has_value, only_reads, renews, fits_bundle, recovery })
     }
 
     pub(crate) fn large(request: &LargeRequest, place: Place) -> Payload {
@@ -95,6 +100,7 @@ impl Payload {
             only_reads,
             renews: false,
             fits_bundle: false,
+            recovery: Recovery::of_large(request),
         }
     }
 
@@ -108,6 +114,7 @@ impl Payload {
             only_reads: false,
             renews: false,
             fits_bundle: false,
+            recovery: Recovery::Recall,
         }
     }
 
@@ -177,6 +184,7 @@ pub(crate) struct Transport {
     /// Whether requests are marked for them. Set once the cluster has shown that it knows marks.
     marks: AtomicBool,
     renewals: Arc<RenewalLane>,
+    recalls: Semaphore,
     pub(crate) turns: Turns,
     pub(crate) comparisons: Queues,
     pub(crate) writes: Writes,
@@ -210,6 +218,7 @@ impl Transport {
                 takes_large,
                 marks,
                 renewals,
+                recalls: Semaphore::new(RECALLS_IN_FLIGHT),
                 turns,
                 comparisons: Queues::default(),
                 writes: Writes::new(),
@@ -336,13 +345,21 @@ impl Transport {
         Ok(second)
     }
 
-    async fn invoke_once(&self, Payload { bytes, only_reads, .. }: Payload) -> Result<Replied> {
+    async fn invoke_once(&self, payload: Payload) -> Result<Replied> {
+        let Payload { bytes, only_reads, recovery, .. } = payload;
         self.renewals.note_message(bytes.len());
+        let copy = (recovery == Recovery::Repeat).then(|| bytes.clone());
         let read = match only_reads {
             true => self.client()?.read(bytes).await,
             false => self.client()?.invoke(bytes).await.map(Read::from),
         };
-        let Read { order, id, bytes, .. } = read.map_err(|error| self.explain(error))?;
+        let Read { order, id, bytes, .. } = match (read, copy) {
+            (Err(ClientError::Gone(write)), _) if recovery == Recovery::Recall => {
+                return Box::pin(self.recall(write)).await;
+            }
+            (Err(ClientError::Gone(_)), Some(copy)) => Box::pin(self.repeat(copy)).await?,
+            (read, _) => read.map_err(|error| self.explain(error))?,
+        };
         self.renewals.note_message(bytes.len());
         let Some(id) = id else {
             let QueryReply { reply, limits, space } =

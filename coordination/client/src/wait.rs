@@ -1,11 +1,13 @@
 //! Batches that wait until their tests pass, and what happens when their future is dropped.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::session::{Handle, Input};
+use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -13,8 +15,8 @@ use crate::driver::{Receiver, WaitEnd};
 use crate::encrypting::nonces;
 use crate::limits::RETRY_PAUSE;
 use crate::{
-    Batch, BatchOutcome, BoxFuture, Content, Entry, Error, Executed, Lease, LeaseChange, Loss,
-    Operation, Outcome, Put, Result, Space, SpaceKey, Test,
+    Batch, BatchOutcome, BoxFuture, Content, Entry, Error, Executed, Lease, LeaseChange, LeaseId,
+    Loss, Operation, Outcome, Put, Refusal, Result, Space, SpaceKey, Test,
 };
 
 impl Space {
@@ -30,6 +32,9 @@ impl Space {
 /// stays. If the deletion was final already, this client writes the entries that the batch
 /// returned again, as their new owner. That needs the right `add`, and leaves out other clients'
 /// secrets. [`Self::timeout`] and [`Self::cancel_on`] have none of these limits.
+///
+/// A batch that has waited, and has deleted nothing, succeeds only if a new read finds the leases
+/// of its puts. Otherwise the result is [`Error::LeaseLost`].
 ///
 /// If the shared lease is lost, a batch without a put waits on under a new one. In an encrypted
 /// space, a batch that tests values queues again whenever they change, and may miss a brief one.
@@ -91,7 +96,7 @@ impl<T> WaitBuilder<T> {
             .end()
             .await
         {
-            WaitEnd::Ran(done) => (self.convert)(done),
+            WaitEnd::Ran(done) | WaitEnd::RanAfterWait(done) => (self.convert)(done),
             WaitEnd::Failed(error) => Err(error),
             WaitEnd::Cancelled | WaitEnd::GivenBack => Err(Error::Closed),
         }
@@ -117,6 +122,29 @@ impl<T> WaitBuilder<T> {
             () = sleep(left) => Error::TimedOut(self.timeout),
         };
         Ok((waiting.cancel(answer_time).await, Some(why)))
+    }
+
+    /// N7: the program's lease, and those to which the batch has bound entries, must still exist.
+    async fn confirm_leases(&self, done: &Executed, patience: Duration) -> Result<()> {
+        let mut leases = BTreeSet::from_iter(self.lease.as_ref().map(Lease::id));
+        add_bound_leases(&self.batch, &done.outcome, &mut leases);
+        let all = try_join_all(leases.into_iter().map(|id| self.space.lease_info(id, false)));
+        match timeout(patience, all).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(Error::Refused(Refusal::Expired(_)))) => Err(Error::LeaseLost(Loss::Gone)),
+            Ok(Err(Error::Refused(why))) => Err(Error::LeaseLost(Loss::Refused(why))),
+            Ok(Err(_)) | Err(_) => Err(Error::Unknown),
+        }
+    }
+
+    /// What a batch has deleted is returned even if the lease is lost, because it is gone for good.
+    fn finish(self, done: Executed) -> Result<T> {
+        let lost = self.lease.as_ref().and_then(Lease::loss);
+        match lost.filter(|_| !done.has_deleted()) {
+            Some(Error::Refused(why)) => Err(Error::LeaseLost(Loss::Refused(why))),
+            Some(lost) => Err(lost),
+            None => (self.convert)(done),
+        }
     }
 
     async fn run(mut self) -> Result<T> {
@@ -154,14 +182,12 @@ impl<T> WaitBuilder<T> {
                 Err(error) => (WaitEnd::Failed(error), None),
             };
             match end {
-                WaitEnd::Ran(done) => {
-                    let lost = self.lease.as_ref().and_then(Lease::loss);
-                    return match lost.filter(|_| !done.has_deleted()) {
-                        Some(Error::Refused(why)) => Err(Error::LeaseLost(Loss::Refused(why))),
-                        Some(lost) => Err(lost),
-                        None => (self.convert)(done),
-                    };
+                WaitEnd::RanAfterWait(done) if !done.has_deleted() => {
+                    let patience = left(self.timeout).saturating_add(answer_time);
+                    self.confirm_leases(&done, patience).await?;
+                    return self.finish(done);
                 }
+                WaitEnd::Ran(done) | WaitEnd::RanAfterWait(done) => return self.finish(done),
                 WaitEnd::Cancelled | WaitEnd::GivenBack => {
                     return Err(cancelled.unwrap_or(Error::Closed));
                 }
@@ -211,6 +237,20 @@ fn puts(batch: &Batch) -> bool {
     })
 }
 
+/// Adds the leases of the puts that have run.
+fn add_bound_leases(batch: &Batch, done: &BatchOutcome, leases: &mut BTreeSet<LeaseId>) {
+    let branch = if done.passed { &batch.then } else { &batch.otherwise };
+    for step in branch.iter().zip(&done.outcomes) {
+        match step {
+            (Operation::Put(Put { lease: LeaseChange::Set(id), .. }), _) => _ = leases.insert(*id),
+            (Operation::Batch(inner), Outcome::Batch(done)) => {
+                add_bound_leases(inner, done, leases)
+            }
+            _ => {}
+        }
+    }
+}
+
 /// Deals with the end of a wait that nobody awaits any more.
 pub(crate) type Undo = Box<dyn FnOnce(Space, WaitEnd) -> BoxFuture<()> + Send>;
 
@@ -228,7 +268,10 @@ pub(crate) struct Waiting {
 type Sealed = Option<(Arc<SpaceKey>, Batch)>;
 
 fn decrypt(space: &Space, sealed: Sealed, mut end: WaitEnd) -> WaitEnd {
-    let (Some((key, batch)), WaitEnd::Ran(done)) = (sealed, &mut end) else { return end };
+    let (Some((key, batch)), WaitEnd::Ran(done) | WaitEnd::RanAfterWait(done)) = (sealed, &mut end)
+    else {
+        return end;
+    };
     match key.open_batch(&batch, &mut done.outcome) {
         Ok(()) => end,
         Err(why) => WaitEnd::Failed(space.forged(why)),
@@ -292,7 +335,7 @@ impl Drop for Waiting {
 
 /// Writes the entries again that a batch has taken for good, unless their keys are in use.
 async fn restore(space: Space, end: WaitEnd) {
-    let WaitEnd::Ran(done) = end else { return };
+    let (WaitEnd::Ran(done) | WaitEnd::RanAfterWait(done)) = end else { return };
     for Entry { key, value, mut readers, secret, lease, owner, .. } in taken(done.outcome) {
         if owner != space.coordination.client_id() {
             if secret {

@@ -74,6 +74,7 @@ pub fn exit_code(error: &Error) -> u8 {
     match error {
         Error::Unanswered(error) if is_bad_client_input(error) => 2,
         Error::Unanswered(_) | Error::System(_) | Error::Closed => UNAVAILABLE,
+        Error::EntriesLost { .. } => UNAVAILABLE,
         error if error.is_transient() => UNAVAILABLE,
         _ => 2,
     }

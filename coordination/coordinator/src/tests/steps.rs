@@ -54,6 +54,26 @@ fn an_ack_admits_the_oldest_replica_or_the_one_that_it_names() {
 }
 
 #[test]
+fn n7_only_a_request_that_follows_the_fence_makes_a_writer() {
+    for is_removed in [false, true] {
+        let mut view = View { last_writer: Some("b".parse().unwrap()), ..View::default() };
+        let mut node = Node::boot(1, Options { fence: true, ..OPTIONS });
+        settle(&mut node, &mut view);
+        assert!(node.fencing.is_some());
+        node.step(Input::Changed);
+        node.request = None;
+        node.step(Input::Fenced);
+        node.step(Input::Answer(view.clone()));
+        if is_removed {
+            view.members.clear();
+        }
+        settle(&mut node, &mut view);
+        let is_writer = node.unread.iter().any(|line| line.to_string() == "MAKEWRITER");
+        assert_eq!((is_writer, node.closed), (!is_removed, is_removed));
+    }
+}
+
+#[test]
 fn a_message_out_of_turn_stops_the_replica() {
     for (text, why) in [("ACK r2", Reason::StrayAck), ("BOOTED a", Reason::SecondBooted)] {
         assert_eq!(writer().0.coordinator.step(Duration::ZERO, line(text)), [Output::Close(why)]);
