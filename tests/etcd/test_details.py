@@ -3,7 +3,7 @@
 import unittest
 from contextlib import ExitStack, closing
 
-from differential.stores import EVERYTHING, Failure, new_space, start_etcd, start_front_end
+from differential.stores import EVERYTHING, Failure, merged, new_space, start_etcd, start_front_end
 from differential.watches import Stream
 from harness import REAL_ETCD
 
@@ -246,14 +246,6 @@ class Details(unittest.TestCase):
             puts = [{"request_put": {"key": key, "value": key.ljust(size, letter)}} for key in keys]
             store.ask("Txn", success=puts)
 
-    def merged(self, chunks):
-        """Only the last chunk of a `RangeStream` may have more than entries."""
-        self.assertNotIsInstance(chunks, Failure)
-        *earlier, last = (chunk["range_response"] for chunk in chunks)
-        self.assertEqual([it for it in earlier if it.keys() != {"kvs"}], [])
-        entries = [entry for it in (*earlier, last) for entry in it.get("kvs", [])]
-        return last | ({"kvs": entries} if entries else {})
-
     @only_difato
     def test_the_chunks_of_a_range_stream_add_up_to_the_range(self):
         [store] = self.serve()
@@ -271,14 +263,16 @@ class Details(unittest.TestCase):
             {"revision": 10},
             {"revision": 10, "limit": 80},
             {"limit": 2, "sort_order": 1},
+            {"sort_target": 3},
+            {"sort_target": 4, "keys_only": True, "limit": 70},
             {"key": b"k007", "range_end": b""},
             {"key": b"k140", "range_end": b"k145"},
             {"key": b"none"},
             {"key": b"z", "range_end": b"a"},
         ]:
             with self.subTest(more):
-                merged = self.merged(store.stream("RangeStream", EVERYTHING | more))
-                self.assertTrue(merged == store.ask("Range", **EVERYTHING | more))
+                whole = merged(store.stream("RangeStream", EVERYTHING | more))
+                self.assertTrue(whole == store.ask("Range", **EVERYTHING | more))
         self.assertEqual(len(store.stream("RangeStream", EVERYTHING | {"count_only": True})), 1)
 
     @only_difato
@@ -290,7 +284,7 @@ class Details(unittest.TestCase):
         begun = next(chunks)
         put(second, b"k299")
         put(second, b"last")
-        self.assertTrue(self.merged([begun, *chunks]) == before)
+        self.assertTrue(merged([begun, *chunks]) == before)
 
     @only_difato
     def test_a_range_stream_refuses_what_etcd_refuses(self):

@@ -28,7 +28,7 @@ class Differential(unittest.TestCase):
                 run.move_out()
                 run.steps(STEPS // 2)
                 # The calls have not all failed alike.
-                for name in "Range 0", "Put 0", "Txn 0", "events":
+                for name in "Range 0", "RangeStream 0", "Put 0", "Txn 0", "events":
                     self.assertGreater(run.seen[name], 10, name)
                 self.assertEqual(run.seen["Range 7"] > 0, run.users)
                 seen += run.seen

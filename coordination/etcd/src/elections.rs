@@ -122,11 +122,13 @@ async fn await_lead(
         let own = queue.kvs.iter().position(|kv| kv.key == key && kv.create_revision == rev);
         let own = own.ok_or(SESSION_EXPIRED)?;
         let revision = revision_of(&queue.header);
+        if own == 0 {
+            return Ok(revision);
+        }
         let nearest = queue.kvs.into_iter().take(own).rev().map(|kv| kv.key);
         if own <= NEAR_THE_FRONT {
-            if let Some(revision) = outlast(context, read, key, nearest.collect(), revision).await?
-            {
-                return Ok(revision);
+            if outlast(context, read, key, nearest.collect(), revision).await? {
+                return confirm_claim(context, key, rev).await;
             }
         } else {
             // Further back, a candidate is woken by one deletion instead of by each.
@@ -144,18 +146,23 @@ async fn await_lead(
     }
 }
 
-/// Waits until the keys `ahead` are deleted, and returns a revision at which `own` leads. That
-/// needs no further request. Returns `None` if the history is gone.
+/// N7: events may be of any age, so only a new read shows that the candidate's key still exists.
+/// No older key can return, so the candidate then leads.
+async fn confirm_claim(context: &Context, key: &Bytes, rev: i64) -> Result<Revision> {
+    let read = RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() };
+    let found = persist(|| kv::range(context, read.clone())).await?;
+    require(found.kvs.first().is_some_and(|kv| kv.create_revision == rev), SESSION_EXPIRED)?;
+    Ok(revision_of(&found.header))
+}
+
+/// Waits until the keys `ahead` are deleted. Returns `false` if the history is gone.
 async fn outlast(
     context: &Context,
     queue: &RangeRequest,
     own: &[u8],
     mut ahead: Vec<Bytes>,
-    mut revision: Revision,
-) -> Result<Option<Revision>> {
-    if ahead.is_empty() {
-        return Ok(Some(revision));
-    }
+    revision: Revision,
+) -> Result<bool> {
     let RangeRequest { key, range_end, .. } = queue.clone();
     let filters = vec![filter::NOPUT];
     let mut deletions = Watches::new(context.clone());
@@ -164,15 +171,14 @@ async fn outlast(
     while !ahead.is_empty() {
         let answer = deletions.next().await;
         if answer.canceled {
-            return Ok(None);
+            return Ok(false);
         }
         for event in &answer.events {
             require(event.key() != own, SESSION_EXPIRED)?;
             ahead.retain(|key| key != event.key());
         }
-        revision = revision_of(&answer.header);
     }
-    Ok(Some(revision))
+    Ok(true)
 }
 
 pub(crate) async fn lock(

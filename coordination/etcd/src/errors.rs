@@ -1,6 +1,6 @@
 //! etcd's errors, and the service's refusals as these. Clients compare the texts.
 
-use coordination_client::{Capacity, Error, Measure, Mistake, Refusal, Taken};
+use coordination_client::{Capacity, ClientError, Error, Measure, Mistake, Refusal, Taken};
 use futures_util::stream::BoxStream;
 use tonic::Code;
 use tonic::Status;
@@ -76,6 +76,8 @@ known! {
     TOO_MANY_CONNECTIONS: Unavailable, "this front end has too many connections; use another one";
     OVERTAKEN: Unavailable, "the keys changed faster than they were read; ask for fewer at a time";
     SNAPSHOT_UNANSWERED: Aborted, "a snapshot needs a quorum; see `difato status`";
+    ANSWER_LOST: Unknown,
+        "the request took effect, but the servers have dropped its long answer; read its keys";
     SESSION_EXPIRED: Unknown, "mutex: session is expired";
     NO_PASSWORD: Unknown, "auth: authentication failed, password was given for no password user";
     NOT_LEADER: Unknown, "election: not leader";
@@ -144,6 +146,9 @@ pub(crate) fn failed(error: Error) -> Status {
         Error::Closed => STOPPED.into(),
         Error::Forged { .. } => Status::data_loss(error.to_string()),
         Error::SpaceKey { .. } => Status::failed_precondition(error.to_string()),
+        Error::EntriesLost { .. } => Status::unknown(error.to_string()),
+        Error::Unanswered(ClientError::Gone(_)) => ANSWER_LOST.into(),
+        Error::Overtaken => OVERTAKEN.into(),
         error if error.is_transient() => TIMED_OUT.into(),
         error => Status::unavailable(error.to_string()),
     }

@@ -1,5 +1,6 @@
 //! What all calls share: the connection to the cluster, and whether it answers.
 
+mod level;
 mod quorum;
 mod requests;
 mod space_key;
@@ -16,6 +17,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
+use self::level::KnownLevel;
 use self::quorum::Quorum;
 use crate::access_log::AccessLog;
 use crate::ages::Ages;
@@ -84,6 +86,7 @@ pub(crate) struct Front {
     bundles: Bundles,
     /// Whether the cluster is known to have the large limits. It keeps them for good.
     large_limits: AtomicBool,
+    level: KnownLevel,
     quorum: Quorum,
     /// Why it cannot use its space, while it lacks the key.
     key_problem: Mutex<Option<String>>,
@@ -123,6 +126,7 @@ impl Front {
             usage_turn: Semaphore::new(1),
             stopping: watch::Sender::new(false),
             large_limits: AtomicBool::new(false),
+            level: KnownLevel::default(),
             quorum: Quorum::new(Instant::now()),
             key_problem: Mutex::default(),
             space,

@@ -2,8 +2,9 @@
 
 mod admission;
 mod check;
+mod hash;
 mod pages;
-mod scan;
+mod stream;
 mod txn;
 
 use coordination_client::limits::EXAMINED_PER_READ;
@@ -12,29 +13,43 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use self::admission::Admission;
 pub(crate) use self::admission::ReadSizes;
+pub(crate) use self::hash::{hash, hash_kv};
 use self::pages::Reader;
-pub(crate) use self::scan::{hash, hash_kv, range_stream};
+use self::stream::Chunks;
+pub(crate) use self::stream::range_stream;
 pub(crate) use self::txn::txn;
+use self::txn::write_and_read;
 use crate::context::Context;
-use crate::errors::{COMPACTED, OVERTAKEN, Result, UNEXPECTED};
+use crate::errors::{COMPACTED, OVERTAKEN, Result, UNEXPECTED, require};
 use crate::front::{batch_outcome, is_too_long, single_outcome};
 use crate::keys::{Keys, key_value};
 use crate::limits::{READ_ATTEMPTS, REQUEST_TIMEOUT};
 use crate::messages::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, Header, HeaderResponse, PutRequest,
-    PutResponse, RangeRequest, RangeResponse, RequestOp, TxnRequest,
+    PutResponse, RangeRequest, RangeResponse, RequestOp,
 };
 
 pub(crate) async fn range(context: &Context, request: RangeRequest) -> Result<RangeResponse> {
+    read_range(context, &request, None).await
+}
+
+/// The one way to read a range. With `chunks`, entries leave as soon as their place is known, and
+/// the answer has only the last ones.
+async fn read_range(
+    context: &Context,
+    request: &RangeRequest,
+    chunks: Option<&Chunks>,
+) -> Result<RangeResponse> {
     for _ in 0..READ_ATTEMPTS {
-        let mut admission = Admission::new(context);
-        let first = || Ok(Batch::default().then(check::range(&request)?));
+        let mut admission = Admission::new(context, chunks.is_some());
+        let first = || Ok(Batch::default().then(check::range(request)?));
         let read = |batch| context.read(batch, request.serializable);
         let (reply, space) = admission.run(first, read).await?;
         let (revision, Outcome::Get(found)) = single_outcome(reply)? else { Err(UNEXPECTED)? };
-        let mut reader = Reader::new(context, space, admission);
-        match reader.complete(&request, found, revision, None).await {
-            Err(error) if OVERTAKEN.is(&error) => {}
+        let mut reader = Reader::new(context, space, admission, chunks);
+        match reader.complete(request, found, revision, None).await {
+            // A stream that has begun cannot move to a newer revision.
+            Err(error) if OVERTAKEN.is(&error) => require(!reader.has_sent(), COMPACTED)?,
             answer => {
                 context.front.metrics.ranges.inc();
                 return Ok(RangeResponse { header: context.front.header(revision), ..answer? });
@@ -46,6 +61,11 @@ pub(crate) async fn range(context: &Context, request: RangeRequest) -> Result<Ra
 
 pub(crate) async fn put(context: &Context, request: PutRequest) -> Result<PutResponse> {
     let put = Batch::default().then(check::put(&request)?);
+    if request.prev_kv && context.defers_entries().await? {
+        let put = RequestOp { request_put: Some(request.into()), ..RequestOp::default() };
+        let (header, done) = Box::pin(write_and_read(context, put)).await?;
+        return Ok(PutResponse { header, ..done.response_put.ok_or(UNEXPECTED)? });
+    }
     let (revision, Outcome::Put { old, .. }) = context.single(put).await? else { Err(UNEXPECTED)? };
     context.front.metrics.puts.inc();
     Ok(PutResponse { header: context.front.header(revision), prev_kv: old.and_then(key_value) })
@@ -56,6 +76,9 @@ pub(crate) async fn delete(
     request: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse> {
     let delete = Batch::default().then(check::delete(&request)?);
+    if request.prev_kv && context.defers_entries().await? {
+        return Box::pin(delete_and_read(context, request)).await;
+    }
     let reply = context.request(SpaceRequest::Batch(delete)).await?;
     if is_too_long(&reply) {
         if context.keeps_old_values().await? {
@@ -79,11 +102,9 @@ async fn delete_and_read(
     context: &Context,
     request: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse> {
-    let success =
-        vec![RequestOp { request_delete_range: Some(request.into()), ..Default::default() }];
-    let mut done = txn(context, TxnRequest { success, ..TxnRequest::default() }).await?;
-    let answer = done.responses.pop().and_then(|op| op.response_delete_range).ok_or(UNEXPECTED)?;
-    Ok(DeleteRangeResponse { header: done.header, ..answer })
+    let delete = RequestOp { request_delete_range: Some(request.into()), ..RequestOp::default() };
+    let (header, done) = write_and_read(context, delete).await?;
+    Ok(DeleteRangeResponse { header, ..done.response_delete_range.ok_or(UNEXPECTED)? })
 }
 
 /// The same with a short history: reads them, then deletes them if none has changed.
@@ -134,7 +155,7 @@ pub(crate) async fn compact(
 }
 
 #[cfg(feature = "fuzzing")]
-pub(crate) fn check_for_fuzzing(request: &TxnRequest) {
+pub(crate) fn check_for_fuzzing(request: &crate::messages::TxnRequest) {
     let _ = check::txn(request, check::Deferred::Nothing, usize::MAX);
     crate::auth::needs::txn(request);
 }

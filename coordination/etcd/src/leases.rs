@@ -40,6 +40,11 @@ pub(crate) struct Renewals {
 }
 
 impl Renewals {
+    /// Takes note of whether the cluster's level has bundles of renewals.
+    pub(crate) fn set_bundling(&self, is_supported: bool) {
+        self.bundling.set_supported(is_supported);
+    }
+
     /// Takes note of the reply to an ordered request.
     pub(crate) fn note_expiry(&self, reply: &Reply) {
         if reply.next_expiry_us == Some(0) {
@@ -48,14 +53,9 @@ impl Renewals {
     }
 }
 
-/// The front end's own work for leases. Never returns.
-pub(crate) async fn upkeep(context: Context) {
-    tokio::join!(context.front.renewals.bundling.follow_level(&context), end_overdue(&context));
-}
-
 /// One request ends only some of the leases that have run out together. Reads show the keys of the
-/// others, so this orders requests until none is left.
-async fn end_overdue(context: &Context) {
+/// others, so this orders requests until none is left. Never returns.
+pub(crate) async fn end_overdue(context: Context) {
     let front = &context.front;
     loop {
         front.renewals.overdue.notified().await;

@@ -128,7 +128,8 @@ impl Server {
         tasks.spawn(context.clone().probe());
         tasks.spawn(front.clone().call_the_roll());
         tasks.spawn(context.clone().await_large_limits());
-        tasks.spawn(leases::upkeep(context.clone()));
+        tasks.spawn(context.clone().follow_level());
+        tasks.spawn(leases::end_overdue(context.clone()));
         for listener in ports.listeners {
             tasks.spawn(shared.clone().accept(listener));
         }

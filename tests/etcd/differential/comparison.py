@@ -11,13 +11,21 @@ from harness import PATIENCE_S
 from . import known, wire
 from .generator import PASSWORDS, ROLES, USERS, Generator
 from .known import Call, code, comparable
-from .stores import EVERYTHING, new_space, start_etcd, start_front_end
+from .stores import EVERYTHING, merged, new_space, start_etcd, start_front_end
 from .watches import Stream
 
 WEIGHTS = {"data": 85, "watch": 2, "compact": 0.5, "short lease": 0.5, "read": 4, "change": 8}
 MAX_STREAMS = 3
 # No token grows old during a run.
 FLAGS = ["--auth-token-ttl=3600"]
+UNIMPLEMENTED = 12
+
+
+def can_stream(request):
+    """etcd 3.7 refuses filters in a stream, and any explicit order but that of ascending keys."""
+    order = request.get("sort_order", 0), request.get("sort_target", 0)
+    has_filter = any(value for name, value in request.items() if name.startswith(("min_", "max_")))
+    return not has_filter and (order[0] == 0 or order == (1, 0))
 
 
 class Run(ExitStack):
@@ -83,6 +91,8 @@ class Run(ExitStack):
         how = "call_json" if self.random.chance(0.1) and wire.METHODS[method][3] else "call"
         self.recent.append((how, *call))
         ours = getattr(front, how)(method, request, tokens[1])
+        if method == "Range":
+            self.repeat_as_stream(front, request, tokens[1])
         for row in known.TABLE:
             if row.refuses and row.refuses(call):
                 if not code(ours):
@@ -101,6 +111,21 @@ class Run(ExitStack):
             revision = theirs.get("header", {}).get("revision", 0)
             self.random.revision = max(self.random.revision, revision)
         return theirs, ours
+
+    def repeat_as_stream(self, front, request, token):
+        """etcd 3.5 has no `RangeStream`, so it must equal our `Range`, which must equal etcd's."""
+        deadline = time.monotonic() + PATIENCE_S
+        while True:
+            whole = front.call("Range", request, token)
+            streamed = merged(front.stream("RangeStream", request, token))
+            if not can_stream(request) and code(streamed) == UNIMPLEMENTED:
+                self.seen["refused streams"] += 1
+                return
+            if streamed == whole and (can_stream(request) or code(whole)):
+                self.seen[f"RangeStream {code(streamed)}"] += 1
+                return
+            if not request.get("serializable") or time.monotonic() > deadline:
+                self.fail(f"Range (first) and its stream differ for {request}", whole, streamed)
 
     def caller(self, root=0.45):
         if self.random.chance(root):

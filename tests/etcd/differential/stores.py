@@ -31,6 +31,17 @@ def failure(error):
     return Failure(error.code().value[0], error.details())
 
 
+def merged(chunks):
+    """Joins a `RangeStream`. Each chunk but the last must have entries, and nothing else."""
+    if isinstance(chunks, Failure):
+        return chunks
+    *earlier, last = (chunk["range_response"] for chunk in chunks)
+    fields = [sorted(chunk) for chunk in earlier]
+    assert all(names == ["kvs"] for names in fields), f"the earlier chunks have {fields}"
+    entries = [entry for it in (*earlier, last) for entry in it.get("kvs", [])]
+    return last | ({"kvs": entries} if entries else {})
+
+
 class Endpoint:
     """A member of etcd, or a front end."""
 
@@ -49,7 +60,7 @@ class Endpoint:
     def stub(self, shape, method):
         service, request, answer, _ = wire.METHODS[method]
         return getattr(self.channel, shape)(
-            f"/etcdserverpb.{service}/{method}",
+            f"/{service}/{method}" if "." in service else f"/etcdserverpb.{service}/{method}",
             partial(wire.encode, request),
             partial(wire.decode, answer),
         )
@@ -144,4 +155,6 @@ def start_front_end(stack, space, *flags):
         os.environ["DIFATO"], "etcd", "--space", space, listen, "--bcrypt-cost=4", *flags
     )
     stack.callback(process.close)
-    return Endpoint(stack, process.line().split()[-1])
+    endpoint = Endpoint(stack, process.line().split()[-1])
+    endpoint.process = process
+    return endpoint

@@ -41,6 +41,7 @@ Grant 1 TTL 2 ID
 Id 1 ID 2 keys:bool
 Lease 1 header:Header 2 ID 3 TTL 4 grantedTTL 5 keys:*bytes
 Leases 1 header:Header 2 leases:*Id
+Claim 1 name:bytes 2 lease
 Member 1 ID 2 name:text 3 peerURLs:*text 4 clientURLs:*text
 Members 1 header:Header 2 members:*Member
 Hash 1 header:Header 2 hash 3 compact_revision 4 hash_revision
@@ -75,6 +76,8 @@ METHODS = {
     "LeaseKeepAlive": ("Lease", "Id", "Lease", None),
     "LeaseTimeToLive": ("Lease", "Id", "Lease", "lease/timetolive"),
     "LeaseLeases": ("Lease", "Empty", "Leases", "lease/leases"),
+    "Lock": ("v3lockpb.Lock", "Claim", "Done", None),
+    "Campaign": ("v3electionpb.Election", "Claim", "Done", None),
     "MemberList": ("Cluster", "Empty", "Members", "cluster/member/list"),
     "Hash": ("Maintenance", "Empty", "Hash", "maintenance/hash"),
     "HashKV": ("Maintenance", "Revision", "Hash", "maintenance/hashkv"),

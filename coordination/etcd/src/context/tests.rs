@@ -57,16 +57,15 @@ fn only_the_listed_places_skip_the_check_of_a_caller() {
     assert_eq!(uses_of("with_need(Need::Nothing)"), ["front/requests.rs"]);
     assert_eq!(uses_of("current().space"), ["watch/follower.rs", "watch/polling.rs"]);
     let whole_connection = [
-        "front/requests.rs",  // Which servers are reached.
-        "front/requests.rs",  // The level.
-        "front/requests.rs",  // The size of replies.
-        "leases.rs",          // The request that ends expired leases.
-        "leases/bundling.rs", // Whether the cluster knows bundles.
-        "maintenance.rs",     // The client's id.
-        "metrics.rs",         // The counts of wrong answers.
-        "server.rs",          // The first request.
-        "server.rs",          // The program that runs the front end.
-        "watch/polling.rs",   // The requests that end leases on time.
+        "front/requests.rs", // Which servers are reached.
+        "front/requests.rs", // The level.
+        "front/requests.rs", // The size of replies.
+        "leases.rs",         // The request that ends expired leases.
+        "maintenance.rs",    // The client's id.
+        "metrics.rs",        // The counts of wrong answers.
+        "server.rs",         // The first request.
+        "server.rs",         // The program that runs the front end.
+        "watch/polling.rs",  // The requests that end leases on time.
     ];
     assert_eq!(uses_of("front.coordination()"), whole_connection);
 }

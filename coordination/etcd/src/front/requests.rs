@@ -3,7 +3,7 @@
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering;
 
-use coordination_client::limits::{CHANGE_COST_BYTES, QUERY_IDLE_US};
+use coordination_client::limits::QUERY_IDLE_US;
 use coordination_client::{
     Answer, Batch, BatchOutcome, Capacity, ClientError, Compaction, Entry, Error, Found, Get,
     LevelInfo, LimitsInfo, Operation, Outcome, Pages, Range, Refusal, Reply, Revision, Space,
@@ -11,13 +11,14 @@ use coordination_client::{
 };
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::level::history_holds_all;
 use super::{Usage, batch_outcome, persist, single_outcome};
 use crate::auth::needs::Need;
 use crate::context::Context;
-use crate::errors::{OVERTAKEN, Result, UNEXPECTED, failed, refused, require};
+use crate::errors::{OVERTAKEN, Result, TIMED_OUT, UNEXPECTED, failed, refused, require};
 use crate::limits::{
-    BULK_BYTES, LIMITS_INTERVAL, PROBE_INTERVAL, QUERY_TIMEOUT, READ_REPEATS, REQUEST_TIMEOUT,
-    RETRY_PAUSE, SMALL_WRITE_BYTES, UNSEEN_BYTES_PER_WRITE, WAKE_PAUSES,
+    BULK_BYTES, LIMITS_INTERVAL, PROBE_INTERVAL, QUERY_TIMEOUT, REQUEST_TIMEOUT, RETRY_PAUSE,
+    SMALL_WRITE_BYTES, UNSEEN_BYTES_PER_WRITE, WAKE_PAUSES,
 };
 use crate::turns::{Turn, Work};
 
@@ -114,7 +115,6 @@ impl Context {
             _ => 0,
         };
         let credit = if writes > 0 { self.front.hub.pace(writes).await } else { None };
-        let mut repeats = 0;
         let reply = loop {
             let grant = self.grant().await?;
             let space = grant.space(&request)?;
@@ -123,11 +123,9 @@ impl Context {
                     self.front.quorum.on_reply(sent, Instant::now());
                     Box::pin(self.reload(&grant.loaded, sent)).await?;
                 }
-                Err(Error::Unanswered(ClientError::Gone(_)))
-                    if request.only_reads() && repeats < READ_REPEATS =>
-                {
+                Err(error) if is_safe_to_repeat(&request, &error) => {
                     self.front.quorum.on_reply(sent, Instant::now());
-                    repeats += 1;
+                    require(Instant::now() < self.deadline().end_if_slow(asked), TIMED_OUT)?;
                     // It has turned out to be bulk, so it makes way for small calls.
                     drop(turns);
                     turns = [Some(self.turn(Work::RepeatedRead).await?), None];
@@ -301,10 +299,10 @@ impl Context {
     /// after it.
     pub(crate) async fn keeps_old_values(&self) -> Result<bool> {
         let (info, limits) = tokio::try_join!(self.info(), self.limits())?;
-        // A change holds its key twice, and costs more than its entry.
-        let needed = 2 * info.used_bytes + CHANGE_COST_BYTES * info.entries;
         let keeps = |it: LimitsInfo| {
-            it.limits.compaction != Compaction::Revisions(0) && it.history_bytes >= needed
+            let is_dropped_at_once =
+                it.limits.compaction == Compaction::Revisions(0) && !self.front.level.is_current();
+            !is_dropped_at_once && history_holds_all(&info, &it)
         };
         Ok(limits.is_some_and(keeps))
     }
@@ -324,6 +322,16 @@ impl Context {
     /// Its requests are not checked against the permit, and carry no stamp.
     pub(crate) fn unchecked_space(&self) -> &Space {
         &self.front.space
+    }
+}
+
+/// Whether the servers have dropped a long reply, and the request has changed nothing.
+fn is_safe_to_repeat(request: &SpaceRequest, error: &Error) -> bool {
+    let only_reads = request.only_reads()
+        || matches!(request, SpaceRequest::ShowLease { .. } | SpaceRequest::Leases { .. });
+    match error {
+        Error::Unanswered(ClientError::Gone(_)) => only_reads,
+        error => matches!(error, Error::Overtaken),
     }
 }
 

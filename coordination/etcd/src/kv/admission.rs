@@ -17,11 +17,15 @@ use crate::budget::Held;
 use crate::context::Context;
 use crate::errors::Result;
 use crate::limits::{
-    BULK_BYTES, KNOWN_READS, LARGE_READS, SMALL_BYTES, SMALL_LIST_MEMORY, UNKNOWN_LIST_TURN,
-    UNKNOWN_LISTS,
+    BULK_BYTES, KNOWN_READS, LARGE_READS, SCAN_COST_BYTES, SMALL_BYTES, SMALL_LIST_MEMORY,
+    UNKNOWN_LIST_TURN, UNKNOWN_LISTS,
 };
 use crate::locked;
 use crate::turns::{Turn, Work};
+
+pub(super) fn entry_bytes(entry: &Entry) -> usize {
+    size_of::<Entry>() + entry.key.as_bytes().len() + entry.value.len()
+}
 
 /// What a batch reads.
 #[derive(Default)]
@@ -58,12 +62,11 @@ impl Shape {
 
     /// The bytes that were read. `None` if there are further pages.
     fn measure(&self, done: &BatchOutcome) -> Option<usize> {
-        let size = |it: &Entry| size_of::<Entry>() + it.key.as_bytes().len() + it.value.len();
         let bytes = |outcome: &Outcome| match outcome {
             Outcome::Get(page) => {
                 let is_whole =
                     page.next.is_none() || self.limits.contains(&(page.entries.len() as u64));
-                is_whole.then(|| page.entries.iter().map(size).sum())
+                is_whole.then(|| page.entries.iter().map(entry_bytes).sum())
             }
             Outcome::Batch(inner) => self.measure(inner),
             Outcome::Put { .. } | Outcome::Delete { .. } => Some(0),
@@ -127,13 +130,15 @@ impl ReadSizes {
 /// The turn and the memory of one request, until its answer is complete.
 pub(super) struct Admission<'a> {
     context: &'a Context,
+    /// Its pages leave as they come, so it needs no turn of a long read.
+    is_streamed: bool,
     long_turn: Option<Turn<'a>>,
     memory: Option<Held>,
 }
 
 impl<'a> Admission<'a> {
-    pub(super) fn new(context: &'a Context) -> Admission<'a> {
-        Admission { context, long_turn: None, memory: None }
+    pub(super) fn new(context: &'a Context, is_streamed: bool) -> Admission<'a> {
+        Admission { context, is_streamed, long_turn: None, memory: None }
     }
 
     /// Sends the batch in its turn. A read that was too large for that turn is sent again, so that
@@ -162,17 +167,17 @@ impl<'a> Admission<'a> {
             let has_waited = matches!(guess, Some(Work::LargeRead | Work::LongRead));
             guess = Some(match bytes {
                 _ if shape.writes || self.long_turn.is_some() => return Ok(result),
-                None => {
+                None if !self.is_streamed => {
                     self.long_turn = self.context.free_turn(Work::LongRead);
                     if self.long_turn.is_some() {
                         return Ok(result);
                     }
                     Work::LongRead
                 }
-                Some(SMALL_BYTES..) if !has_waited && front.budget.answers.is_full() => {
+                None | Some(SMALL_BYTES..) if !has_waited && front.budget.answers.is_full() => {
                     Work::LargeRead
                 }
-                Some(_) => return Ok(result),
+                _ => return Ok(result),
             });
             batch = make()?;
         }
@@ -204,18 +209,39 @@ impl<'a> Admission<'a> {
                 }
             }
         }
-        let mut _turn = None;
-        if *work == Work::LongRead {
+        if *work == Work::LongRead && !self.is_streamed {
             self.hold(0).await?;
-        } else {
-            _turn = Some(context.turn(*work).await?);
         }
-        drop(front.budget.answers.reserve(BULK_BYTES).await);
+        let _turn = self.one_page().await?;
         request.await
     }
 
-    /// Waits until a read that holds so many bytes may ask for a further page.
-    pub(super) async fn hold(&mut self, bytes: usize) -> Result<()> {
+    /// Waits until one large page may be read. A long read has its turn already.
+    async fn one_page(&self) -> Result<Option<Turn<'a>>> {
+        let turn = match self.long_turn {
+            Some(_) => None,
+            None => Some(self.context.turn(Work::LargeRead).await?),
+        };
+        drop(self.context.front.budget.answers.reserve(BULK_BYTES).await);
+        Ok(turn)
+    }
+
+    /// Waits until a read that holds so many bytes may ask for a further page. The turn is for that
+    /// page alone.
+    pub(super) async fn further_page(&mut self, bytes: usize) -> Result<Option<Turn<'a>>> {
+        if self.is_streamed {
+            if self.memory.is_none() {
+                let bulk = &self.context.front.budget.bulk;
+                self.memory = Some(self.context.reserve(bulk, SCAN_COST_BYTES).await?);
+            }
+        } else if bytes >= SMALL_BYTES || self.long_turn.is_some() {
+            return self.hold(bytes).await.map(|()| None);
+        }
+        self.one_page().await
+    }
+
+    /// Waits for the turn of a long read, and until so many bytes fit the budget.
+    async fn hold(&mut self, bytes: usize) -> Result<()> {
         let budget = &self.context.front.budget;
         if self.long_turn.is_none() {
             // Not in `bulk`, because the read that has the turn may wait for all of that.

@@ -92,6 +92,19 @@ pub(super) enum Op<'a> {
 }
 
 impl Op<'_> {
+    pub(super) fn writes(&self) -> bool {
+        matches!(self, Op::Put(_) | Op::Delete(_))
+    }
+
+    pub(super) fn returns_entries(&self) -> bool {
+        match self {
+            Op::Range(request) => !request.count_only,
+            Op::Put(request) => request.prev_kv,
+            Op::Delete(request) => request.prev_kv,
+            Op::Txn(_) => false,
+        }
+    }
+
     pub(super) fn of(op: &RequestOp) -> Result<Op<'_>> {
         match (&op.request_range, &op.request_put, &op.request_delete_range, &op.request_txn) {
             (Some(range), None, None, None) => Ok(Op::Range(range)),

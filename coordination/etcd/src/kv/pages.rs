@@ -4,8 +4,9 @@ use bytes::Bytes;
 use coordination_client::{Entry, Found, Get, Pages, Revision, SpaceIdentity};
 use tokio::task::yield_now;
 
-use super::admission::Admission;
+use super::admission::{Admission, entry_bytes};
 use super::check::{self, Writes};
+use super::stream::Chunks;
 use crate::bulk::{self, Bulk};
 use crate::context::Context;
 use crate::errors::{COMPACTED, OVERTAKEN, Result, TOO_LONG};
@@ -22,6 +23,10 @@ pub(super) struct Reader<'a> {
     /// At most [`MAX_READ_BYTES`] and one page.
     bytes: u64,
     admission: Admission<'a>,
+    /// Where the entries of a stream go, before its last page.
+    chunks: Option<&'a Chunks>,
+    /// How many entries have gone there.
+    sent: usize,
 }
 
 impl<'a> Reader<'a> {
@@ -29,8 +34,13 @@ impl<'a> Reader<'a> {
         context: &'a Context,
         space: Option<SpaceIdentity>,
         admission: Admission<'a>,
+        chunks: Option<&'a Chunks>,
     ) -> Reader<'a> {
-        Reader { context, space, bytes: 0, admission }
+        Reader { context, space, bytes: 0, admission, chunks, sent: 0 }
+    }
+
+    pub(super) fn has_sent(&self) -> bool {
+        self.sent > 0
     }
 
     /// Reads the rest at `revision`, and returns the answer without a header.
@@ -56,7 +66,7 @@ impl<'a> Reader<'a> {
             answer.count += page.count as i64;
             uncounted = page.uncounted;
         }
-        if first.next.is_some() && !request.is_satisfied(&answer) {
+        if first.next.is_some() && !self.is_satisfied(request, &answer) {
             let rest = Get { resume: first.next, ..check::range(request)? };
             if let Some(written) = written.filter(|_| rest.revision.is_none()) {
                 let unlimited = RangeRequest { limit: 0, ..request.clone() };
@@ -85,11 +95,12 @@ impl<'a> Reader<'a> {
         request: &RangeRequest,
         answer: RangeResponse,
     ) -> Result<RangeResponse> {
+        let sent = self.sent;
         if answer.kvs.len() > INLINE_ITEMS || self.is_long() {
             let request = request.clone();
-            return bulk::in_background(move || request.arrange(answer)).await;
+            return bulk::in_background(move || request.arrange(answer, sent)).await;
         }
-        Ok(request.arrange(answer))
+        Ok(request.arrange(answer, sent))
     }
 
     /// Reads a range at its revision, without the keys in `written`.
@@ -119,16 +130,23 @@ impl<'a> Reader<'a> {
         let mut entries = Vec::new();
         loop {
             // With a limit, each visible entry is part of the answer.
-            rest.limit =
-                limit.map(|all| all.saturating_sub((answer.kvs.len() + entries.len()) as u64));
+            let taken = self.sent + answer.kvs.len() + entries.len();
+            rest.limit = limit.map(|all| all.saturating_sub(taken as u64));
             if rest.limit == Some(0) && !entries.is_empty() {
                 self.append(request, std::mem::take(&mut entries), &mut answer, wanted)?;
-                if request.is_satisfied(&answer) {
+                if self.is_satisfied(request, &answer) {
                     return Ok(answer.into_inner());
                 }
                 continue;
             }
-            self.admission.hold(self.bytes as usize).await?;
+            if let Some(chunks) = self.chunks {
+                self.append(request, std::mem::take(&mut entries), &mut answer, wanted)?;
+                self.sent += answer.kvs.len();
+                self.bytes = 0;
+                chunks.send(std::mem::take(&mut answer.kvs)).await?;
+            }
+            let held = self.bytes as usize + entries.iter().map(entry_bytes).sum::<usize>();
+            let _turn = self.admission.further_page(held).await?;
             // The cluster works on this page while the previous one is stored.
             let store = async {
                 yield_now().await;
@@ -137,11 +155,17 @@ impl<'a> Reader<'a> {
             let next = page((context, &mut pages), request, rest.clone(), revision);
             let (page, ()) = tokio::try_join!(next, store)?;
             (entries, rest.resume) = (page.entries, page.next);
-            if rest.resume.is_none() || request.is_satisfied(&answer) {
+            if rest.resume.is_none() || self.is_satisfied(request, &answer) {
                 self.append(request, entries, &mut answer, wanted)?;
                 return Ok(answer.into_inner());
             }
         }
+    }
+
+    /// Whether further pages would not change the answer.
+    fn is_satisfied(&self, request: &RangeRequest, answer: &RangeResponse) -> bool {
+        let is_cut = request.cuts(self.sent + answer.kvs.len());
+        request.count_only || (request.sort_target == sort_target::KEY && is_cut)
     }
 
     fn is_long(&self) -> bool {
@@ -156,13 +180,17 @@ impl<'a> Reader<'a> {
         wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<()> {
         let added = add_page(answer, page, |kv| request.admits(kv) && wanted(&kv.key));
-        let size = |kv: &KeyValue| (size_of::<KeyValue>() + kv.key.len() + kv.value.len()) as u64;
-        self.bytes += added.iter().map(size).sum::<u64>();
+        self.bytes += added.iter().map(kv_bytes).sum::<usize>() as u64;
         if self.is_long() {
             bulk::pack(added);
         }
         if self.bytes > MAX_READ_BYTES { Err(Limit::Read.causes(TOO_LONG)) } else { Ok(()) }
     }
+}
+
+/// Its bytes in memory, which are more than those of its encoding.
+pub(super) fn kv_bytes(kv: &KeyValue) -> usize {
+    size_of::<KeyValue>() + kv.key.len() + kv.value.len()
 }
 
 /// Appends the wanted entries, and returns them. They keep the memory of no other entry, because
@@ -216,16 +244,12 @@ impl RangeRequest {
             && within(kv.create_revision, self.min_create_revision, self.max_create_revision)
     }
 
-    fn cuts(&self, answer: &RangeResponse) -> bool {
-        self.limit > 0 && answer.kvs.len() as i64 > self.limit
+    fn cuts(&self, entries: usize) -> bool {
+        self.limit > 0 && entries as i64 > self.limit
     }
 
-    /// Whether further pages would not change the answer.
-    fn is_satisfied(&self, answer: &RangeResponse) -> bool {
-        self.count_only || (self.sort_target == sort_target::KEY && self.cuts(answer))
-    }
-
-    fn arrange(&self, mut answer: RangeResponse) -> RangeResponse {
+    /// `sent` entries have left before those in the answer.
+    fn arrange(&self, mut answer: RangeResponse, sent: usize) -> RangeResponse {
         answer.kvs.sort_unstable_by(|a, b| {
             let order = match self.sort_target {
                 sort_target::VERSION => a.version.cmp(&b.version),
@@ -237,9 +261,9 @@ impl RangeRequest {
             let descends = self.sort_order == sort_order::DESCEND;
             (if descends { order.reverse() } else { order }).then_with(|| a.key.cmp(&b.key))
         });
-        answer.more = self.cuts(&answer);
+        answer.more = self.cuts(sent + answer.kvs.len());
         if answer.more {
-            answer.kvs.truncate(self.limit as usize);
+            answer.kvs.truncate((self.limit as usize).saturating_sub(sent));
         }
         if self.keys_only {
             answer.kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());

@@ -10,20 +10,46 @@ use super::admission::Admission;
 use super::check::{self, Deferred, Op, Writes};
 use super::pages::Reader;
 use crate::context::Context;
-use crate::errors::{OVERTAKEN, Result, TIMED_OUT, UNEXPECTED};
+use crate::errors::{OVERTAKEN, Result, UNEXPECTED};
 use crate::front::{batch_outcome, is_too_long};
 use crate::keys::{Keys, key_value};
 use crate::limits::READ_ATTEMPTS;
 use crate::messages::{
-    DeleteRangeResponse, Header, KeyValue, PutResponse, RangeRequest, RangeResponse, ResponseOp,
-    TxnRequest, TxnResponse,
+    DeleteRangeResponse, Header, KeyValue, PutResponse, RangeRequest, RangeResponse, RequestOp,
+    ResponseOp, TxnRequest, TxnResponse,
 };
 use crate::metrics::Metrics;
 
 pub(crate) async fn txn(context: &Context, request: TxnRequest) -> Result<TxnResponse> {
+    let defers = has_operation(&request, &Op::writes)
+        && has_operation(&request, &Op::returns_entries)
+        && context.defers_entries().await?;
+    let answer =
+        run(context, request, if defers { Deferred::All } else { Deferred::Nothing }).await;
+    answer.inspect(|_| _ = context.front.metrics.txns.inc())
+}
+
+/// Runs one write, and then reads its previous entries from the history.
+pub(super) async fn write_and_read(
+    context: &Context,
+    write: RequestOp,
+) -> Result<(Option<Header>, ResponseOp)> {
+    let request = TxnRequest { success: vec![write], ..TxnRequest::default() };
+    let mut done = run(context, request, Deferred::All).await?;
+    Ok((done.header, done.responses.pop().ok_or(UNEXPECTED)?))
+}
+
+fn has_operation<'a>(request: &'a TxnRequest, wanted: &impl Fn(&Op<'a>) -> bool) -> bool {
+    request.success.iter().chain(&request.failure).flat_map(Op::of).any(|op| match op {
+        Op::Txn(inner) => has_operation(inner, wanted),
+        op => wanted(&op),
+    })
+}
+
+async fn run(context: &Context, request: TxnRequest, first_try: Deferred) -> Result<TxnResponse> {
     for _ in 0..READ_ATTEMPTS {
-        let mut deferred = Deferred::Nothing;
-        let mut admission = Admission::new(context);
+        let mut deferred = first_try;
+        let mut admission = Admission::new(context, false);
         let reply = loop {
             let batch = || check::txn(&request, deferred, context.front.settings.max_txn_ops);
             let send = |batch| context.request(SpaceRequest::Batch(batch)).map_ok(|it| (it, ()));
@@ -36,13 +62,12 @@ pub(crate) async fn txn(context: &Context, request: TxnRequest) -> Result<TxnRes
             };
         };
         let (revision, outcome) = batch_outcome(reply)?;
-        context.front.metrics.txns.inc();
         count_operations(&context.front.metrics, &outcome);
-        let reader = Reader::new(context, None, admission);
+        let reader = Reader::new(context, None, admission, None);
         let changes = count_changes(&outcome);
         let mut walk = Walk { reader, deferred, revision, changes, written: Writes::default() };
         match walk.answer(&request, outcome).await {
-            Err(error) if changes > 0 && !TIMED_OUT.is(&error) => {
+            Err(error) if changes > 0 => {
                 context.front.log_refusal(&error, "the ranges in Txn", || None);
                 return Err(Status::unknown(format!(
                     "the transaction took effect at revision {revision}, but its ranges could not \

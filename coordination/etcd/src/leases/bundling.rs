@@ -20,8 +20,7 @@ use crate::context::Context;
 use crate::errors::Result;
 use crate::front::Front;
 use crate::limits::{
-    BUNDLE_DELAY_STEP, BUNDLES_IN_FLIGHT, BUSY_BUNDLE_DELAY, LEVEL_INTERVAL, MAX_BUNDLE_DELAY,
-    RENEWALS_IN_FLIGHT,
+    BUNDLE_DELAY_STEP, BUNDLES_IN_FLIGHT, BUSY_BUNDLE_DELAY, MAX_BUNDLE_DELAY, RENEWALS_IN_FLIGHT,
 };
 use crate::locked;
 
@@ -131,7 +130,6 @@ impl Bundling {
                 replies.first().inspect(|reply| front.note_renewal(sent, reply));
                 return Ok(replies);
             }
-            self.renews_singly.store(true, Ordering::Relaxed);
         }
         let keep = |id| async move {
             let _turn = self.singles_in_flight.acquire().await;
@@ -144,16 +142,8 @@ impl Bundling {
         stream::iter(ids).map(keep).buffered(RENEWALS_IN_FLIGHT).try_collect().await
     }
 
-    /// Goes back to bundles once the cluster knows them. Never returns.
-    pub(super) async fn follow_level(&self, context: &Context) {
-        loop {
-            sleep(LEVEL_INTERVAL).await;
-            if self.renews_singly.load(Ordering::Relaxed)
-                && context.front.coordination().has_many_leases().await.is_ok_and(|has| has)
-            {
-                self.renews_singly.store(false, Ordering::Relaxed);
-            }
-        }
+    pub(super) fn set_supported(&self, is_supported: bool) {
+        self.renews_singly.store(!is_supported, Ordering::Relaxed);
     }
 }
 

@@ -12,17 +12,18 @@ use coordination_client::limits::LEASES_PER_BUNDLE;
 use coordination_client::{Error, LeaseId, Reply};
 use futures_util::{StreamExt, stream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use super::bundling::Joined;
+use super::slow_grants::early_replies;
 use super::{not_own, renewed};
 use crate::budget::Held;
 use crate::context::Context;
 use crate::errors::{Messages, Result, failed};
 use crate::limits::{
     RENEWAL_BYTES, RENEWAL_CHECK_INTERVAL, RENEWAL_GROUP_BYTES, RENEWAL_PATIENCE,
-    RENEWALS_PER_STREAM, SLOW_GRANT,
+    RENEWALS_PER_STREAM,
 };
 use crate::messages::{LeaseNumber, LeaseResponse};
 
@@ -100,7 +101,7 @@ impl Call {
         let context = &self.context;
         let sent = Instant::now();
         let is_busy = self.window.available_permits() + 1 < RENEWALS_PER_STREAM as usize;
-        let follows_slow_grants = context.front.renewals.slow_grants.on_renewals(ids);
+        let follows_slow_grants = context.front.renewals.slow_grants.on_renewals(ids, sent);
         loop {
             let mut joined = context.front.renewals.bundling.join(context, ids, is_busy).await?;
             let replies = tokio::select! {
@@ -108,25 +109,13 @@ impl Call {
                 replies = self.await_replies(&mut joined, sent) => {
                     replies.inspect(|_| context.permit().outlast_key(&joined.loaded))
                 }
-                replies = self.early_replies(ids), if follows_slow_grants => Ok(replies),
+                replies = early_replies(context, ids, sent), if follows_slow_grants => Ok(replies),
             };
             match replies {
                 Err(Error::OldPolicy) => {
                     Box::pin(context.reload(&joined.loaded, Instant::now())).await?
                 }
                 replies => return replies.map_err(failed),
-            }
-        }
-    }
-
-    /// L5: the caller's repeated renewals extend these leases.
-    async fn early_replies(&self, ids: &[LeaseId]) -> Vec<Reply> {
-        let grants = &self.context.front.renewals.slow_grants;
-        loop {
-            sleep(SLOW_GRANT).await;
-            let now = Instant::now();
-            if let Some(replies) = ids.iter().map(|id| grants.early_reply(*id, now)).collect() {
-                return replies;
             }
         }
     }

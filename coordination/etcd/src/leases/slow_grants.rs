@@ -7,17 +7,66 @@
 use std::collections::HashMap;
 use std::sync::Mutex;
 
-use coordination_client::{Answer, LeaseId, Reply};
-use tokio::time::Instant;
+use coordination_client::{Answer, LeaseId, LeaseInfo, Reply, SpaceRequest};
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::limits::{IMPATIENT_RENEWALS, SLOW_GRANT, SLOW_GRANT_KEPT, SLOW_GRANTS};
+use crate::context::Context;
+use crate::limits::{
+    IMPATIENT_RENEWALS, RETRY_PAUSE, SLOW_GRANT, SLOW_GRANT_KEPT, SLOW_GRANTS,
+    UNCONFIRMED_ANSWER_DELAY,
+};
 use crate::locked;
+use crate::turns::Work;
+
+/// Waits until first renewals that have arrived at `arrived` may be answered early, which may be
+/// never. The caller's repeated renewals extend these leases.
+pub(super) async fn early_replies(
+    context: &Context,
+    ids: &[LeaseId],
+    arrived: Instant,
+) -> Vec<Reply> {
+    let grants = &context.front.renewals.slow_grants;
+    let reads = join_all(ids.iter().map(|id| confirm(context, *id)));
+    let _ = timeout_at(arrived + UNCONFIRMED_ANSWER_DELAY, reads).await;
+    sleep_until(arrived + SLOW_GRANT).await;
+    loop {
+        let now = Instant::now();
+        if let Some(replies) = ids.iter().map(|id| grants.early_reply(*id, now)).collect() {
+            return replies;
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Asks the servers for a lease until they answer, and notes that answer.
+async fn confirm(context: &Context, id: LeaseId) {
+    loop {
+        if let Some(found) = read_lease(context, id).await {
+            return context.front.renewals.slow_grants.on_read(id, found.first());
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// The lease, or an empty list. `None` if the servers have not agreed.
+async fn read_lease(context: &Context, id: LeaseId) -> Option<Vec<LeaseInfo>> {
+    let grant = context.grant().await.ok()?;
+    let space = grant.space(&SpaceRequest::Keep(id)).ok()?;
+    let _turn = context.turn(Work::Query).await.ok()?;
+    match space.query_lease(id).await?.reply.answer {
+        Ok(Answer::Leases { leases, .. }) => Some(leases),
+        _ => None,
+    }
+}
 
 struct Grant {
     sent: Instant,
     kept_until: Instant,
     reply: Reply,
     renewals: u64,
+    /// From when it may answer the first renewal. `None` before that renewal.
+    trusted_from: Option<Instant>,
 }
 
 #[derive(Default)]
@@ -26,6 +75,9 @@ pub(super) struct SlowGrants {
     /// A canary: the lease counts from the grant's reply.
     #[cfg(test)]
     counts_from_reply: bool,
+    /// A canary: any lease with the same number confirms the grant.
+    #[cfg(test)]
+    takes_any_lease: bool,
 }
 
 impl SlowGrants {
@@ -43,7 +95,10 @@ impl SlowGrants {
         grants.retain(|_, grant| now < grant.kept_until);
         if grants.len() < SLOW_GRANTS {
             let kept_until = now + SLOW_GRANT_KEPT;
-            grants.insert(id, Grant { sent, kept_until, reply: reply.clone(), renewals: 0 });
+            grants.insert(
+                id,
+                Grant { sent, kept_until, reply: reply.clone(), renewals: 0, trusted_from: None },
+            );
         }
     }
 
@@ -52,23 +107,42 @@ impl SlowGrants {
     }
 
     /// Returns whether each is the first renewal after a slow grant.
-    pub(super) fn on_renewals(&self, ids: &[LeaseId]) -> bool {
+    pub(super) fn on_renewals(&self, ids: &[LeaseId], now: Instant) -> bool {
         let mut grants = locked(&self.grants);
         let mut first_ones = 0;
         for id in ids {
-            if let Some(grant) = grants.get_mut(id) {
-                first_ones += usize::from(grant.renewals == 0);
-                grant.renewals += 1;
+            let Some(grant) = grants.get_mut(id).filter(|it| now < it.kept_until) else { continue };
+            if grant.renewals == 0 {
+                first_ones += 1;
+                grant.kept_until = now + SLOW_GRANT_KEPT;
+                grant.trusted_from = Some(now + UNCONFIRMED_ANSWER_DELAY);
             }
+            grant.renewals += 1;
         }
         first_ones == ids.len()
     }
 
+    /// Takes the result of a read that has begun after the first renewal.
+    fn on_read(&self, id: LeaseId, found: Option<&LeaseInfo>) {
+        let mut grants = locked(&self.grants);
+        let Some(grant) = grants.get_mut(&id) else { return };
+        let Ok(Answer::Lease(granted)) = &grant.reply.answer else { return };
+        let exists = found.is_some_and(|lease| lease.created == granted.created);
+        #[cfg(test)]
+        let exists = exists || (self.takes_any_lease && found.is_some());
+        if exists {
+            grant.trusted_from = Some(grant.sent);
+        } else {
+            grants.remove(&id);
+        }
+    }
+
     /// Only a caller that repeats its renewal gets one. Others may not read the time in it.
-    pub(super) fn early_reply(&self, id: LeaseId, now: Instant) -> Option<Reply> {
+    fn early_reply(&self, id: LeaseId, now: Instant) -> Option<Reply> {
         let grants = locked(&self.grants);
         let grant = grants.get(&id)?;
-        if now >= grant.kept_until || grant.renewals < IMPATIENT_RENEWALS {
+        let is_trusted = (grant.trusted_from?..grant.kept_until).contains(&now);
+        if !is_trusted || grant.renewals < IMPATIENT_RENEWALS {
             return None;
         }
         let mut reply = grant.reply.clone();
@@ -80,51 +154,4 @@ impl SlowGrants {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use coordination_client::LeaseInfo;
-
-    use super::*;
-
-    /// Grants a lease of 20 s at second 0, and renews it. Returns the seconds of an early answer.
-    fn promised(grants: &SlowGrants, granted_at: u64, renewals: u64, at: u64) -> Option<u64> {
-        let start = Instant::now();
-        let second = |number| start + Duration::from_secs(number);
-        let lease = LeaseInfo {
-            number: 7,
-            created: 1,
-            owner: 0,
-            ttl_ms: 20_000,
-            left_ms: 20_000,
-            keys: vec![],
-        };
-        let answer = Ok(Answer::Lease(lease));
-        let reply = Reply { revision: 1, news: Default::default(), next_expiry_us: None, answer };
-        grants.on_grant(7, &reply, start, second(granted_at));
-        for count in 0..renewals {
-            assert_eq!(grants.on_renewals(&[7]), count == 0 && granted_at > 0);
-        }
-        let Ok(Answer::Lease(lease)) = grants.early_reply(7, second(at))?.answer else { panic!() };
-        Some(lease.ttl_ms / 1000)
-    }
-
-    #[test]
-    fn l5_an_early_answer_promises_no_more_than_the_grant() {
-        let ends_in_time = |grants| 6 + promised(&grants, 5, 3, 6).unwrap() <= 20;
-        assert!(ends_in_time(SlowGrants::default()));
-        assert!(!ends_in_time(SlowGrants { counts_from_reply: true, ..Default::default() }));
-    }
-
-    #[test]
-    fn l5_only_a_repeated_renewal_of_a_fresh_slow_grant_is_answered_early() {
-        let grants = SlowGrants::default();
-        assert_eq!(promised(&grants, 5, 2, 6), None, "a patient caller");
-        assert_eq!(promised(&grants, 0, 3, 1), None, "a quick grant");
-        assert_eq!(promised(&grants, 5, 3, 15), None, "an old grant");
-        assert_eq!(promised(&grants, 19, 3, 20), None, "no time is left");
-        assert_eq!(promised(&grants, 5, 3, 6), Some(14));
-        grants.on_revoke(7);
-        assert!(grants.early_reply(7, Instant::now()).is_none());
-    }
-}
+mod tests;

@@ -16,6 +16,8 @@ pub(crate) const REQUEST_COPIES: usize = 2;
 pub(crate) const FRAME_COST_BYTES: usize = 384;
 /// What the pages cost that a streamed read has asked for ahead.
 pub(crate) const SCAN_COST_BYTES: usize = 12 << 20;
+/// Bytes of one chunk of such a read. gRPC's clients take 4 MiB by default.
+pub(crate) const CHUNK_BYTES: usize = 7 << 19;
 /// What a snapshot keeps for each key: its place in the file, in a list that grows by doubling.
 pub(crate) const SNAPSHOT_KEY_BYTES: usize = 48;
 /// The same for each lease.
@@ -75,8 +77,6 @@ pub(crate) const SMALL_WRITE_BYTES: usize = 3 << 10;
 pub(crate) const LARGE_READS: usize = 4;
 /// Queries of calls at a time. The rest of a client's 256 is for pages and tests of values.
 pub(crate) const OPEN_QUERIES: usize = 192;
-/// How often a read is sent again because the servers have dropped its reply.
-pub(crate) const READ_REPEATS: usize = 8;
 /// Lists of unknown size at a time, while such lists turn out small.
 pub(crate) const UNKNOWN_LISTS: usize = 32;
 /// How long one keeps its turn while nothing long arrives. The cluster is then slow, not busy.

@@ -22,8 +22,6 @@ pub(crate) const RENEWALS_IN_FLIGHT: usize = 128;
 pub(crate) const RENEWAL_PATIENCE: Duration = Duration::from_secs(10);
 /// How often a waiting renewal checks whether its stream is still open.
 pub(crate) const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a cluster below level 3 is asked whether it has that level now.
-pub(crate) const LEVEL_INTERVAL: Duration = Duration::from_secs(5);
 /// What a list of leases takes of the budget, until it is known to be longer.
 pub(crate) const LISTED_LEASES_BYTES: usize = 8 << 20;
 /// L5: a grant that takes so long is slow. Its first renewal waits at least as long.
@@ -34,3 +32,5 @@ pub(crate) const SLOW_GRANT_KEPT: Duration = Duration::from_secs(3);
 pub(crate) const SLOW_GRANTS: usize = 2048;
 /// L5: so many renewals of such a lease show that its caller is about to give up.
 pub(crate) const IMPATIENT_RENEWALS: u64 = 3;
+/// L5: after this time without an answer from the servers, the remembered grant answers alone.
+pub(crate) const UNCONFIRMED_ANSWER_DELAY: Duration = Duration::from_millis(2500);

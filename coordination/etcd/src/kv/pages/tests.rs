@@ -42,7 +42,7 @@ fn an_answer_allocates_nothing_for_a_listed_entry() {
     let list = |page| {
         let mut answer = RangeResponse::default();
         add_page(&mut answer, page, |_| true);
-        let answer = RangeRequest::default().arrange(answer);
+        let answer = RangeRequest::default().arrange(answer, 0);
         let encoded = Format::Protobuf.encode(answer, &budget).now_or_never();
         assert!(matches!(encoded, Some(Ok(Encoded::Whole(bytes))) if bytes == expected));
     };
