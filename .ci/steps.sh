@@ -7,7 +7,7 @@ seed=$((16#$(git rev-parse --short=8 HEAD 2>/dev/null || echo 1)))
 export DIFATO_FAULTY=$target/debug/examples/faulty-guest
 etcd_suites=(etcdctl python node tls settings failover moving large monitoring
     details differential users rights revocation policy leases catching_up admission
-    bundles feeds access_log)
+    bundles feeds access_log answers)
 # Scripts for users take the image in target/vm-image, so only a release's programs go there.
 if long; then image=$PWD/target/vm-image; else image=$target/test-image; fi
 
@@ -252,7 +252,7 @@ step_unattended() { build; UNATTENDED_SEED=${UNATTENDED_SEED:-$seed} .ci/unatten
 # Patroni
 step_patroni() { build; .ci/etcd patroni; }
 
-# servers and clients of release 0.4.0 beside new ones
+# servers and clients of release 0.5.0 beside new ones
 step_mixed() { step_build; .ci/previous-release; }
 
 # the packages: installing and deploying
@@ -264,7 +264,7 @@ step_install() {
 # the bytes that large values take on a slow link
 step_slow_link() { RUST_TEST_THREADS=1 ignored_tests slow-link; }
 
-# long: programs, examples and Python tests of releases 0.1 to 0.4; `tests` opens their data
+# long: programs, examples and Python tests of releases 0.1 to 0.5; `tests` opens their data
 step_released() { step_build; .ci/released; }
 
 # long: processes that are killed and stopped

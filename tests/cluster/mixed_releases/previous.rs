@@ -1,5 +1,5 @@
-//! Tests encrypted clusters in which some servers are of release d0164e9, with clients of both
-//! releases. `DIFATO_D0164E9` names its command.
+//! Tests encrypted clusters in which some servers are of release 0.4.0 or 0.5.0, with clients of
+//! both releases. `DIFATO_PREVIOUS` names the older command.
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -13,7 +13,7 @@ use crate::DIFATO;
 use crate::server_run::{await_status, child, stop};
 
 fn old() -> String {
-    std::env::var("DIFATO_D0164E9").expect("DIFATO_D0164E9 names the command of that release")
+    std::env::var("DIFATO_PREVIOUS").expect("DIFATO_PREVIOUS names the command of that release")
 }
 
 /// A read that falls back on an ordered request would hide a query that a server cannot decode.
@@ -62,20 +62,20 @@ fn assert_they_work_together(maker: &str, programs: [&str; 3]) {
 }
 
 #[test]
-#[ignore = "needs the command of d0164e9: see .ci/previous-release"]
-fn one_new_server_works_in_a_cluster_of_d0164e9() {
+#[ignore = "needs the command of an earlier release: see .ci/previous-release"]
+fn one_new_server_works_in_a_cluster_of_the_previous_release() {
     assert_they_work_together(&old(), [&old(), DIFATO, &old()]);
 }
 
 #[test]
-#[ignore = "needs the command of d0164e9: see .ci/previous-release"]
-fn one_server_of_d0164e9_works_in_a_new_cluster() {
+#[ignore = "needs the command of an earlier release: see .ci/previous-release"]
+fn one_server_of_the_previous_release_works_in_a_new_cluster() {
     assert_they_work_together(DIFATO, [DIFATO, &old(), DIFATO]);
 }
 
 #[test]
-#[ignore = "needs the command of d0164e9: see .ci/previous-release"]
-fn clients_of_d0164e9_work_at_the_newest_level_and_know_that_they_must_encrypt() {
+#[ignore = "needs the command of an earlier release: see .ci/previous-release"]
+fn clients_of_the_previous_release_work_at_the_newest_level_and_know_that_they_must_encrypt() {
     let _permit = Permit::wait();
     let old = &old();
     let folder = &init(DIFATO, Some("--encrypted"));

@@ -1,5 +1,5 @@
-//! Opens what release d0164e9 stored: three servers with encrypted spaces and etcd's users, the
-//! operator's folder, a client's bundle, a backup and the saved keys.
+//! Opens what the releases d0164e9 and 26661ad stored: three servers with encrypted spaces and
+//! etcd's users, the operator's folder, a client's bundle, a backup and the saved keys.
 
 use std::fs;
 
@@ -19,10 +19,21 @@ const PERMISSION_DENIED: u8 = 7;
 
 #[test]
 fn the_servers_of_d0164e9_and_their_backup_open_whole() {
+    let repack = "mkdir open; tar -xmf cluster.keys -C open; tar -czf copy.keys open";
+    assert_opens_whole("d0164e9", repack);
+}
+
+#[test]
+fn the_servers_of_26661ad_and_their_backup_open_whole() {
+    assert_opens_whole("26661ad", r"sed 's/$/\r/' cluster.keys >copy.keys");
+}
+
+/// `copy_keys` saves the keys again, as a person might, in the file `copy.keys`.
+fn assert_opens_whole(release: &str, copy_keys: &str) {
     let _permit = Permit::wait();
     let _addresses = stored_addresses();
     let folder = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
-    unpack(&released("data-d0164e9.tar.zst"), folder.beside());
+    unpack(&released(&format!("data-{release}.tar.zst")), folder.beside());
     let run = |text: &str| script(&folder, text).run().done();
 
     let mut servers = start_servers(&folder, "s");
@@ -34,18 +45,18 @@ fn the_servers_of_d0164e9_and_their_backup_open_whole() {
         let said = script(&folder, "difato cluster finish-upgrade --dir c --yes").run();
         if said.code == Some(0) { Ok(said.stdout) } else { Err(said.to_string()) }
     });
-    assert!(finished.contains("A stable checkpoint has level 3"), "{finished}");
+    assert!(finished.contains("A stable checkpoint has level 4"), "{finished}");
     assert!(read.starts_with(&read_state(&folder, "servers")));
     drop(servers.map(stop));
 
-    run("mkdir open; tar -xmf cluster.keys -C open; tar -czf again.tgz open
-         difato backup --check monday.backup --keys again.tgz");
+    run(copy_keys);
+    run("difato backup --check monday.backup --keys copy.keys");
     // The keys of the spaces must come back from the saved keys.
     fs::remove_dir_all(folder.dir.join("keys/spaces")).unwrap();
     let servers = restore_servers(&folder, "--keys cluster.keys");
     read += &read_state(&folder, "restored");
     drop(servers.map(stop));
-    assert_eq!(read, fs::read_to_string(released("expected-d0164e9.txt")).unwrap());
+    assert_eq!(read, fs::read_to_string(released(&format!("expected-{release}.txt"))).unwrap());
 }
 
 #[test]
