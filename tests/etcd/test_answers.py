@@ -3,6 +3,7 @@
 These tests pause servers, or need them quiet, so they have clusters of their own.
 """
 
+import json
 import os
 import queue
 import signal
@@ -11,7 +12,7 @@ import tempfile
 import threading
 import time
 import unittest
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing, contextmanager
 from unittest import mock
 
@@ -22,6 +23,8 @@ from harness import PATIENCE_S, REAL_ETCD, Process, until
 
 SESSION_EXPIRED = Failure(2, "mutex: session is expired")
 MOD_REVISION = 2
+# The encoded request. The commands can only raise a cluster to the newest level.
+RAISE_TO_LEVEL_3 = b"\xf5\x04\x03\x00\n"
 KEYS = [b"large/%03d" % number for number in range(100)]
 
 
@@ -74,7 +77,7 @@ def count(store, start, **options):
 
 
 @unittest.skipIf(REAL_ETCD, "it starts servers of DifATo")
-class BeforeTheUpgradeIsFinished(unittest.TestCase):
+class AtLevel3(unittest.TestCase):
     """What a front end gets right alone."""
 
     init_flags = ("--older-servers",)
@@ -94,6 +97,9 @@ class BeforeTheUpgradeIsFinished(unittest.TestCase):
             start("guest-replica", server)
         ready = os.environ["DIFATO"], "space", "list"
         until(lambda: subprocess.run(ready, capture_output=True).returncode == 0)
+        send = os.environ["DIFATO"], "send", "--client=0", "--share", "--lines"
+        subprocess.run(send, input=RAISE_TO_LEVEL_3, capture_output=True, check=True)
+        assert json.loads(difato("settings", "--json"))["level"] >= 3
 
     def serve(self, space=None):
         """Returns two front ends of one space."""
@@ -202,8 +208,21 @@ class BeforeTheUpgradeIsFinished(unittest.TestCase):
         # On a starved machine, the front end may come to answer from its memory.
         self.assertTrue(ttl == 0 or time.monotonic() - began >= 2.5, ttl)
 
+    def test_a_read_lets_the_first_renewal_be_answered_before_memory_alone_may(self):
+        granter, _ = self.serve()
 
-class AtTheNewestLevel(BeforeTheUpgradeIsFinished):
+        def is_answered_early():
+            lease = self.slow_grant(granter)
+            with ThreadPoolExecutor() as pool, paused(*self.hosts):
+                began = time.monotonic()
+                answer = pool.submit(next, self.renew_impatiently(granter, lease))
+                is_early = wait([answer], timeout=0.9).done and time.monotonic() - began < 2.5
+            return is_early and 0 < answer.result()["TTL"] < 600
+
+        until(is_answered_early)
+
+
+class AtTheNewestLevel(AtLevel3):
     init_flags = ()
 
     def test_a_range_stream_has_no_empty_chunk_after_many_deletions(self):

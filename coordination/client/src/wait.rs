@@ -125,16 +125,28 @@ impl<T> WaitBuilder<T> {
     }
 
     /// N7: the program's lease, and those to which the batch has bound entries, must still exist.
-    async fn confirm_leases(&self, done: &Executed, patience: Duration) -> Result<()> {
+    /// A wait that is cancelled already has no `time_left`.
+    async fn confirm_leases(&mut self, done: &Executed, time_left: Option<Duration>) -> Result<()> {
         let mut leases = BTreeSet::from_iter(self.lease.as_ref().map(Lease::id));
         add_bound_leases(&self.batch, &done.outcome, &mut leases);
-        let all = try_join_all(leases.into_iter().map(|id| self.space.lease_info(id, false)));
-        match timeout(patience, all).await {
-            Ok(Ok(_)) => Ok(()),
-            Ok(Err(Error::Refused(Refusal::Expired(_)))) => Err(Error::LeaseLost(Loss::Gone)),
-            Ok(Err(Error::Refused(why))) => Err(Error::LeaseLost(Loss::Refused(why))),
-            Ok(Err(_)) | Err(_) => Err(Error::Unknown),
-        }
+        let space = &self.space;
+        let reads = leases.into_iter().map(|id| persist(move || space.lease_info(id, false)));
+        let given_up = async {
+            if let Some(time_left) = time_left {
+                let _ = timeout(time_left, &mut self.cancel).await;
+            }
+            sleep(space.coordination.answer_time()).await;
+        };
+        let result = tokio::select! {
+            biased;
+            result = try_join_all(reads) => result,
+            () = given_up => Err(Error::Unknown),
+        };
+        result.map(drop).map_err(|error| match error {
+            Error::Refused(Refusal::Expired(_)) => Error::LeaseLost(Loss::Gone),
+            Error::Refused(why) => Error::LeaseLost(Loss::Refused(why)),
+            _ => Error::Unknown,
+        })
     }
 
     /// What a batch has deleted is returned even if the lease is lost, because it is gone for good.
@@ -183,8 +195,8 @@ impl<T> WaitBuilder<T> {
             };
             match end {
                 WaitEnd::RanAfterWait(done) if !done.has_deleted() => {
-                    let patience = left(self.timeout).saturating_add(answer_time);
-                    self.confirm_leases(&done, patience).await?;
+                    let time_left = cancelled.is_none().then(|| left(self.timeout));
+                    self.confirm_leases(&done, time_left).await?;
                     return self.finish(done);
                 }
                 WaitEnd::Ran(done) | WaitEnd::RanAfterWait(done) => return self.finish(done),

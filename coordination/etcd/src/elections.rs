@@ -12,7 +12,7 @@ use coordination_client::{
 };
 use futures_util::{StreamExt, stream};
 use tokio::sync::OwnedSemaphorePermit;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::auth::needs;
 use crate::context::Context;
@@ -69,20 +69,25 @@ async fn enter(
     context: Context,
     place: Arc<OwnedSemaphorePermit>,
     put: PutRequest,
-    queue: RangeRequest,
+    read: RangeRequest,
 ) -> Result<(Candidate, RangeResponse)> {
     let key = put.key.clone();
     let success = vec![
         RequestOp { request_put: Some(put.into()), ..RequestOp::default() },
-        RequestOp { request_range: Some(queue.into()), ..RequestOp::default() },
+        RequestOp { request_range: Some(read.clone().into()), ..RequestOp::default() },
     ];
-    let mut done = match kv::txn(&context, TxnRequest { success, ..TxnRequest::default() }).await {
+    let request = TxnRequest { success, ..TxnRequest::default() };
+    let queue = match kv::txn_with_entries(&context, request).await {
         Err(error) if LEASE_NOT_FOUND.is(&error) => Err(Status::unknown(error.message()))?,
-        done => done?,
+        // The key is written, and only the answer is lost.
+        Err(error) if error.code() == Code::Unknown => {
+            persist(|| kv::range(&context, read.clone())).await?
+        }
+        done => done?.responses.pop().and_then(|op| op.response_range).ok_or(UNEXPECTED)?,
     };
-    let queue = done.responses.pop().and_then(|op| op.response_range).ok_or(UNEXPECTED)?;
     let led_before = queue.kvs.first().is_some_and(|kv| kv.key == key && kv.version > 1);
-    let written = revision_of(&done.header);
+    let own = queue.kvs.iter().find(|kv| kv.key == key).ok_or(SESSION_EXPIRED)?;
+    let written = own.mod_revision as Revision;
     let to_delete = (!led_before).then_some(place);
     Ok((Candidate { front: context.front, key: key![&key[..]], written, to_delete }, queue))
 }

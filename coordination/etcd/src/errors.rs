@@ -77,7 +77,7 @@ known! {
     OVERTAKEN: Unavailable, "the keys changed faster than they were read; ask for fewer at a time";
     SNAPSHOT_UNANSWERED: Aborted, "a snapshot needs a quorum; see `difato status`";
     ANSWER_LOST: Unknown,
-        "the request took effect, but the servers have dropped its long answer; read its keys";
+        "the request was executed, but its long answer is lost; read its keys to see the result";
     SESSION_EXPIRED: Unknown, "mutex: session is expired";
     NO_PASSWORD: Unknown, "auth: authentication failed, password was given for no password user";
     NOT_LEADER: Unknown, "election: not leader";

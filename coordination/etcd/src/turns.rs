@@ -38,6 +38,8 @@ pub(crate) enum Work {
     RepeatedRead,
     /// A small write that can share its request (L6).
     BundledWrite,
+    /// One entry that a write has left out of its reply (L7). It waits for no list.
+    EntryOfWrite,
 }
 
 /// By kind of work.
@@ -52,6 +54,7 @@ const TURNS: &[usize] = &[
     1,
     LARGE_READS,
     BUNDLED_WRITES,
+    LARGE_WRITES,
 ];
 
 pub(crate) type Turn<'a> = SemaphorePermit<'a>;

@@ -1,6 +1,7 @@
 //! Gets an answer after the servers have dropped a long reply among too many others (L7).
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use client::{ClientError, Delivered, Freshness, Read};
 use coordination::LargeRequest;
@@ -8,6 +9,7 @@ use tokio::time::timeout;
 
 use super::{Place, Replied, Transport};
 use crate::large::UNKNOWN;
+use crate::limits::RECEIPT_US;
 use crate::{Answer, Error, QueryReply, Refusal, Reply, Request, Result};
 
 /// What to do if the reply to a request is dropped.
@@ -60,6 +62,8 @@ impl Transport {
     pub(super) async fn recall(&self, write: Delivered) -> Result<Replied> {
         self.session.store(write.id.session, Ordering::Relaxed);
         let gone = || Error::from(ClientError::Gone(write));
+        let permit = timeout(Duration::from_micros(RECEIPT_US), self.recalls.acquire()).await;
+        let _permit = permit.map_err(|_| gone())?;
         let reply = timeout(self.deadline, self.fetch_rebuilt(write)).await;
         let reply = reply.ok().flatten().ok_or_else(gone)?;
         // None of these answers is long, so none is that of the write.
@@ -72,7 +76,6 @@ impl Transport {
     }
 
     async fn fetch_rebuilt(&self, Delivered { id, order }: Delivered) -> Option<Reply> {
-        let _permit = self.recalls.acquire().await;
         let request = LargeRequest::Recall { session: id.session, count: id.count }.encode();
         let Some(bytes) = self.query(request.clone(), Freshness::Any).await else {
             return Reply::decode(&self.repeat(request).await.ok()?.bytes).ok();

@@ -56,7 +56,8 @@ fn an_ack_admits_the_oldest_replica_or_the_one_that_it_names() {
 #[test]
 fn n7_only_a_request_that_follows_the_fence_makes_a_writer() {
     for is_removed in [false, true] {
-        let mut view = View { last_writer: Some("b".parse().unwrap()), ..View::default() };
+        let last_writer = Some("b".parse().unwrap());
+        let mut view = View { last_writer, current: Some("a b".into()), ..View::default() };
         let mut node = Node::boot(1, Options { fence: true, ..OPTIONS });
         settle(&mut node, &mut view);
         assert!(node.fencing.is_some());

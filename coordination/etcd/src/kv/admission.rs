@@ -23,7 +23,7 @@ use crate::limits::{
 use crate::locked;
 use crate::turns::{Turn, Work};
 
-pub(super) fn entry_bytes(entry: &Entry) -> usize {
+fn entry_bytes(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.key.as_bytes().len() + entry.value.len()
 }
 
@@ -132,13 +132,15 @@ pub(super) struct Admission<'a> {
     context: &'a Context,
     /// Its pages leave as they come, so it needs no turn of a long read.
     is_streamed: bool,
+    /// Its batch can write.
+    writes: bool,
     long_turn: Option<Turn<'a>>,
     memory: Option<Held>,
 }
 
 impl<'a> Admission<'a> {
     pub(super) fn new(context: &'a Context, is_streamed: bool) -> Admission<'a> {
-        Admission { context, is_streamed, long_turn: None, memory: None }
+        Admission { context, is_streamed, writes: false, long_turn: None, memory: None }
     }
 
     /// Sends the batch in its turn. A read that was too large for that turn is sent again, so that
@@ -152,6 +154,7 @@ impl<'a> Admission<'a> {
         let mut batch = make()?;
         let mut shape = Shape::default();
         shape.add(&batch);
+        self.writes = shape.writes;
         let mut guess = front.read_sizes.guess(&shape);
         loop {
             let result = match &mut guess {
@@ -228,16 +231,22 @@ impl<'a> Admission<'a> {
 
     /// Waits until a read that holds so many bytes may ask for a further page. The turn is for that
     /// page alone.
-    pub(super) async fn further_page(&mut self, bytes: usize) -> Result<Option<Turn<'a>>> {
+    pub(super) async fn further_page(
+        &mut self,
+        range: &Range,
+        bytes: usize,
+    ) -> Result<Option<Turn<'a>>> {
         if self.is_streamed {
             if self.memory.is_none() {
                 let bulk = &self.context.front.budget.bulk;
                 self.memory = Some(self.context.reserve(bulk, SCAN_COST_BYTES).await?);
             }
-        } else if bytes >= SMALL_BYTES || self.long_turn.is_some() {
-            return self.hold(bytes).await.map(|()| None);
+            return self.one_page().await;
         }
-        self.one_page().await
+        if self.writes && matches!(range, Range::Key(_)) && bytes < SMALL_BYTES {
+            return self.context.turn(Work::EntryOfWrite).await.map(Some);
+        }
+        self.hold(bytes).await.map(|()| None)
     }
 
     /// Waits for the turn of a long read, and until so many bytes fit the budget.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use coordination_client::{Entry, Found, Get, Pages, Revision, SpaceIdentity};
 use tokio::task::yield_now;
 
-use super::admission::{Admission, entry_bytes};
+use super::admission::Admission;
 use super::check::{self, Writes};
 use super::stream::Chunks;
 use crate::bulk::{self, Bulk};
@@ -61,6 +61,9 @@ impl<'a> Reader<'a> {
         let Some(mut pages) = first_pages else { return self.arrange(request, answer).await };
         let mut uncounted = first.uncounted;
         while uncounted.is_some() {
+            // A stream has no turn meanwhile, so its first page must hold back other large reads.
+            let answers = &self.context.front.budget.answers;
+            let _first_page = self.chunks.map(|_| answers.charge(self.bytes as usize));
             let rest = Get { resume: uncounted, limit: Some(0), ..check::range(request)? };
             let page = Box::pin(page((self.context, &mut pages), request, rest, revision)).await?;
             answer.count += page.count as i64;
@@ -145,8 +148,7 @@ impl<'a> Reader<'a> {
                 self.bytes = 0;
                 chunks.send(std::mem::take(&mut answer.kvs)).await?;
             }
-            let held = self.bytes as usize + entries.iter().map(entry_bytes).sum::<usize>();
-            let _turn = self.admission.further_page(held).await?;
+            let _turn = self.admission.further_page(&rest.range, self.bytes as usize).await?;
             // The cluster works on this page while the previous one is stored.
             let store = async {
                 yield_now().await;

@@ -6,7 +6,8 @@
 //! Bits 0 and 1 of the control byte name the client. Bit 2 restores the twin first. The other bits
 //! advance the clock by that many milliseconds; their highest value advances it to its end. Their
 //! second highest also switches to the large limits, and their third highest to level 1. The fourth
-//! highest switches to level 3, and the fifth highest puts an envelope around the message.
+//! highest switches to the newest level, and the fifth highest puts an envelope around the
+//! message.
 //!
 //! A client with a space's key takes each message as the answer to the request before it.
 
