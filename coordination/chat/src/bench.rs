@@ -140,6 +140,10 @@ async fn gather(dir: &Path, count: u32, topic: impl Fn(u32) -> String) -> Result
 async fn dismiss(people: Vec<Person>) {
     let sessions = Vec::from_iter(people.into_iter().map(|person| person.session));
     join_all(sessions.iter().map(|session| session.close())).await;
+    // An aborted task keeps its session, and with it the lock of the outbox, until it is dropped.
+    while sessions.iter().any(|session| Arc::strong_count(session) > 1) {
+        sleep(PAUSE).await;
+    }
 }
 
 async fn delay(people: &mut [Person], time: Duration) -> Result<Row> {
