@@ -6,6 +6,7 @@ These tests pause servers, or need them quiet, so they have clusters of their ow
 import json
 import os
 import queue
+import shutil
 import signal
 import subprocess
 import tempfile
@@ -14,6 +15,7 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
 from unittest import mock
 
 from callers import prefix
@@ -23,8 +25,6 @@ from harness import PATIENCE_S, REAL_ETCD, Process, until
 
 SESSION_EXPIRED = Failure(2, "mutex: session is expired")
 MOD_REVISION = 2
-# The encoded request. The commands can only raise a cluster to the newest level.
-RAISE_TO_LEVEL_3 = b"\xf5\x04\x03\x00\n"
 KEYS = [b"large/%03d" % number for number in range(100)]
 
 
@@ -72,6 +72,17 @@ def answers_of(calls):
     return [call.result() for call in calls]
 
 
+def raise_to_level_3(folder):
+    """`finish-upgrade` goes to the newest level, so this sends the encoded request itself."""
+    copy = Path(f"{folder}-raw")
+    shutil.copytree(f"{folder}/keys", copy / "keys")
+    # `send` is for other applications than the coordination service.
+    settings = Path(folder, "cluster.toml").read_text().replace('"coordination"', '"log"')
+    (copy / "cluster.toml").write_text(settings)
+    send = os.environ["DIFATO"], "send", "--dir", copy, "--client=0", "--share", "--lines"
+    subprocess.run(send, input=b"\xf5\x04\x03\x00\n", stdout=subprocess.DEVNULL, check=True)
+
+
 def count(store, start, **options):
     return store.ask("Range", **prefix(start), count_only=True, **options).get("count", 0)
 
@@ -97,8 +108,7 @@ class AtLevel3(unittest.TestCase):
             start("guest-replica", server)
         ready = os.environ["DIFATO"], "space", "list"
         until(lambda: subprocess.run(ready, capture_output=True).returncode == 0)
-        send = os.environ["DIFATO"], "send", "--client=0", "--share", "--lines"
-        subprocess.run(send, input=RAISE_TO_LEVEL_3, capture_output=True, check=True)
+        raise_to_level_3(folder)
         assert json.loads(difato("settings", "--json"))["level"] >= 3
 
     def serve(self, space=None):
