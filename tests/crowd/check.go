@@ -33,6 +33,12 @@ func check(history *History) []violation {
 	c.checkLeases(c.explainByUnanswered(c.checkCalls()))
 	c.checkLateKeys()
 	c.checkLocks()
+	for _, win := range c.Wins {
+		c.checkWin(win)
+	}
+	for _, failure := range c.Failures {
+		c.checkFailure(failure)
+	}
 	for _, watch := range c.Watches {
 		c.checkWatch(watch)
 	}

@@ -110,10 +110,8 @@ func (c *checker) checkLocks() {
 		}
 		last[hold.Lock] = hold
 		if hold.Revision > 0 && c.seen[hold.Revision] < hold.End {
-			queue := c.list(prefix(hold.Lock+"/"), hold.Revision, nil)
-			queue = selectEntries(Operation{ByCreation: 1}, queue).Entries
-			if len(queue) == 0 || queue[0].Key != hold.Key {
-				c.report("exclusion", "%+v is not the first of %+v", hold, queue)
+			if oldest := c.oldestKey(hold.Lock, hold.Revision); oldest != hold.Key {
+				c.report("exclusion", "%+v does not have the oldest key, %q", hold, oldest)
 			}
 		}
 	}

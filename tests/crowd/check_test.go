@@ -96,6 +96,8 @@ func goodHistory() *History {
 		{Lock: "/lock", Key: "/lock/1", Lease: 1, Start: 7 * s, End: never, Revision: 7},
 		{Lock: "/lock", Key: "/lock/2", Lease: 2, Start: 13 * s, End: 15 * s, Revision: 8},
 	}
+	h.Wins = []Win{{URL: "front", Name: "/lock", Lease: 2, Holder: 1, At: 13 * s}}
+	h.Calms = []Period{{s, 600 * s}}
 	return h
 }
 
@@ -139,6 +141,41 @@ func revoke(lease *Lease, at Time) {
 	lease.RevokeAnswered = at + s/4
 }
 
+// winLate ends the holder's lease at 12 s and the waiter's at 16 s. The waiter wins at 20 s.
+func winLate(pauses ...Pause) func(h *History) {
+	return func(h *History) {
+		h.Leases[2].Kept = false
+		revoke(h.Leases[2], 16*s)
+		h.appendToLog([]Event{deletion("/lock/2", 9)})
+		h.Wins[0].At = 20 * s
+		h.Pauses = pauses
+	}
+}
+
+const (
+	timedOut   = "etcdserver: request timed out"
+	noLease    = "etcdserver: requested lease not found"
+	noRight    = "etcdserver: permission denied"
+	noToken    = "etcdserver: invalid auth token"
+	noRevision = "etcdserver: mvcc: required revision has been compacted"
+)
+
+// fail adds a call that fails after a second, long before its deadline.
+func fail(start Time, message string, failure Failure) func(h *History) {
+	failure.Period = Period{start, start + s}
+	failure.Deadline = start + callTimeout
+	failure.Message = message
+	return func(h *History) { h.Failures = append(h.Failures, failure) }
+}
+
+// timeOut adds a call that fails at its deadline.
+func timeOut(start, deadline Time, failure Failure) func(h *History) {
+	failure.Period = Period{start, deadline}
+	failure.Deadline = deadline
+	failure.Message = timedOut
+	return func(h *History) { h.Failures = append(h.Failures, failure) }
+}
+
 // These come close to breaking a rule.
 var harmless = map[string]func(h *History){
 	"nothing":                       func(h *History) {},
@@ -157,6 +194,28 @@ var harmless = map[string]func(h *History){
 	},
 	"silence after a compaction": func(h *History) { h.Watches[tooOld].Awaited = 8 },
 	"a write beside a new watch": func(h *History) { h.Watches[fromNow].Start = s },
+
+	"a late win":                              winLate(),
+	"a pause after the waiter may have read":  winLate(Pause{"front", Period{13 * s, 19 * s}}),
+	"a pause before the waiter may have read": winLate(Pause{"front", Period{11 * s, 16 * s}}),
+	"a pause of another front end":            winLate(Pause{"other", Period{11 * s, 19 * s}}),
+	"a pause that the waiter's lease outlasts": func(h *History) {
+		h.Pauses = []Pause{{"front", Period{11 * s, 12 * s}}}
+	},
+
+	"a failure that begins in a fault": fail(s/2, timedOut, Failure{}),
+	"a failure that ends in a fault":   timeOut(590*s, 610*s, Failure{}),
+	"a denied stranger":                fail(2*s, noRight, Failure{User: stranger}),
+	"an old token":                     fail(400*s, noToken, Failure{}),
+	"a compacted revision":             fail(11*s, noRevision, Failure{Revision: 2}),
+	"an expired lease":                 fail(12*s, noLease, Failure{Lease: 1}),
+	"an impatient caller":              timeOut(2*s, 3*s, Failure{}),
+	"a stream's deadline":              timeOut(2*s, 22*s, Failure{IsStream: true}),
+	"a lock that is taken":             timeOut(6*s, 26*s, Failure{Queue: "/lock", Lease: 2}),
+	"a revoked waiter": func(h *History) {
+		h.Leases[2].Revoked = 16 * s
+		fail(16*s-s/2, sessionExpired, Failure{Lease: 2})(h)
+	},
 }
 
 // By rule, the ways to break it.
@@ -218,6 +277,30 @@ var spoilers = map[string]map[string]func(h *History){
 	"exclusion": {
 		"two holders":              func(h *History) { h.Holds[1].Start = 11 * s },
 		"a holder out of its turn": func(h *History) { h.Holds[1].Revision = 7 },
+	},
+	"waiter": {
+		"both leases end in a pause": winLate(Pause{"front", Period{11 * s, 19 * s}}),
+		"the holder is still there":  func(h *History) { h.Wins[0].At = 11 * s },
+		"its lease ends first": func(h *History) {
+			h.Log[6] = []Event{deletion("/lock/2", 8)}
+			h.appendToLog([]Event{deletion("/lock/1", 9), deletion("/twin", 9)})
+		},
+	},
+	"available": {
+		"an early time-out":    fail(4*s, timedOut, Failure{}),
+		"no answer":            timeOut(4*s, 24*s, Failure{}),
+		"a broken stream":      fail(4*s, "EOF", Failure{IsStream: true}),
+		"a denied member":      fail(2*s, noRight, Failure{User: member}),
+		"a new token":          fail(2*s, noToken, Failure{}),
+		"a kept revision":      fail(11*s, noRevision, Failure{Revision: 3}),
+		"a compacted present":  fail(11*s, noRevision, Failure{}),
+		"the first compaction": fail(9*s, noRevision, Failure{Revision: 2}),
+		"a living waiter":      fail(12*s, sessionExpired, Failure{Lease: 2}),
+		"a lock that is free":  timeOut(7*s, 47*s, Failure{Queue: "/lock", Lease: 2}),
+		"the first revoke": func(h *History) {
+			h.Leases[2].Revoked = 16 * s
+			fail(16*s, noLease, Failure{Lease: 2})(h)
+		},
 	},
 	"lease ends early": {
 		"its keys go":       func(h *History) { h.Leases[1].Promised = 14 * s },

@@ -9,6 +9,10 @@ type Time = time.Duration
 
 const never = Time(1<<63 - 1)
 
+type Period struct{ Start, End Time }
+
+func (p Period) covers(other Period) bool { return p.Start <= other.Start && other.End <= p.End }
+
 type History struct {
 	// The revision of the empty store.
 	Base int64
@@ -20,6 +24,11 @@ type History struct {
 	Watches     []*Watch
 	Leases      map[int64]*Lease
 	Holds       []Hold
+	Wins        []Win
+	Pauses      []Pause
+	Failures    []Failure
+	// The periods without a fault.
+	Calms []Period
 }
 
 func (h *History) lastRevision() int64 { return h.Base + int64(len(h.Log)) }
@@ -144,4 +153,30 @@ type Hold struct {
 	Start, End Time
 	// The revision of a read that the holder made meanwhile, or 0.
 	Revision int64
+}
+
+// Win is the success of a Lock or Campaign that had to wait.
+type Win struct {
+	URL, Name string
+	// Its own lease, and that of the key ahead. That key goes only with its lease.
+	Lease, Holder int64
+	At            Time
+}
+
+// Pause is a period throughout which a front end stood still. Its waiters were idle before.
+type Pause struct {
+	URL string
+	Period
+}
+
+// Failure is a call or a stream that has ended with an error.
+type Failure struct {
+	Method, Message, User string
+	Period
+	Deadline Time
+	IsStream bool
+	// Its first key, or the name of the lock or election for which it has waited.
+	Key, Queue string
+	// The lease and the old revision that it needs, or 0.
+	Lease, Revision int64
 }

@@ -2,7 +2,10 @@
 
 package main
 
-import "sort"
+import (
+	"fmt"
+	"sort"
+)
 
 type model struct {
 	// All that have ever existed, in order.
@@ -51,6 +54,17 @@ func (m *model) list(keys Keys, revision int64, changes []Event) (entries []Entr
 		}
 	}
 	return entries
+}
+
+func queueKey(name string, lease int64) string { return fmt.Sprintf("%s/%x", name, lease) }
+
+// oldestKey returns the key that has a lock or leads an election, or "".
+func (m *model) oldestKey(name string, revision int64) string {
+	queue := m.list(prefix(name+"/"), revision, nil)
+	if len(queue) == 0 {
+		return ""
+	}
+	return selectEntries(Operation{ByCreation: 1}, queue).Entries[0].Key
 }
 
 type effect struct {
