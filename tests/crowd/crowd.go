@@ -6,7 +6,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"fmt"
 	"log"
 	"math/rand"
 	"os"
@@ -41,8 +40,8 @@ type crowd struct {
 	tls  *tls.Config
 	// Draws the seed of each program.
 	seeds *rand.Rand
-	// The clients of root, one for each front end.
-	admins []*clientv3.Client
+	// The clients of root and of member, one for each front end.
+	admins, members []*clientv3.Client
 	// It ends when the programs are to stop.
 	running  context.Context
 	stop     context.CancelFunc
@@ -50,6 +49,10 @@ type crowd struct {
 	values   atomic.Int64
 	// The last revision in the log, and that of the last compaction.
 	logged, compacted atomic.Int64
+	// Only its holder compacts.
+	compacting sync.Mutex
+	// The waiters at the front end that the driver pauses.
+	pausedWaiters *waiters
 }
 
 // program is one goroutine of the crowd.
@@ -71,6 +74,7 @@ func newCrowd(seed int64, certificate string, urls []string) *crowd {
 	c.addUsers()
 	for _, url := range urls {
 		c.admins = append(c.admins, c.connect(root, url))
+		c.members = append(c.members, c.connect(member, url))
 	}
 	c.history.Base = c.readAll(c.admins[0])
 	c.logged.Store(c.history.Base)
@@ -87,7 +91,7 @@ func (c *crowd) connect(user string, urls ...string) *clientv3.Client {
 		DialOptions: []grpc.DialOption{
 			grpc.WithBackoffMaxDelay(time.Second),
 			grpc.WithChainUnaryInterceptor(c.interceptCalls(user)),
-			grpc.WithChainStreamInterceptor(c.interceptStreams),
+			grpc.WithChainStreamInterceptor(c.interceptStreams, c.interceptBrokenStreams),
 		},
 	})
 	must(err)
@@ -116,10 +120,8 @@ func prefix(start string) Keys { return Keys{start, clientv3.GetPrefixRangeEnd(s
 
 func (c *crowd) start() {
 	go c.program(nil).keepLog()
-	var members []*clientv3.Client
 	for i, url := range c.urls {
-		client := c.connect(member, url)
-		members = append(members, client)
+		client := c.members[i]
 		c.spawn(client, func(p program) { p.watchAmong(client) })
 		c.spawn(client, program.letLeasesExpire)
 		for j := 0; j < writersPerFrontEnd; j++ {
@@ -130,13 +132,14 @@ func (c *crowd) start() {
 		}
 	}
 	for i := 0; i < roamingWatchers; i++ {
-		c.spawn(nil, func(p program) { p.watchAmong(members...) })
+		c.spawn(nil, func(p program) { p.watchAmong(c.members...) })
 	}
 	for i := 0; i < keepers; i++ {
 		c.spawn(c.connect(member, c.urls...), program.keepLeases)
 	}
 	c.spawn(c.connect(member, c.urls...), program.moveBulk)
 	c.spawn(c.connect(member, c.urls...), program.revokeLeases)
+	c.spawn(c.connect(member, c.urls...), program.endWaitersLeases)
 	c.spawn(c.connect(stranger, c.urls...), program.trespass)
 	c.spawn(c.connect(root, c.urls...), program.compact)
 }
@@ -206,16 +209,20 @@ func (c *crowd) finish() (history *History) {
 	for _, client := range c.admins {
 		last = c.readAll(client)
 	}
-	for start := now(); c.logged.Load() < last; time.Sleep(10 * time.Millisecond) {
-		if now() > start+patience {
-			log.Fatalf("the watch of all keys stays at %d, before %d", c.logged.Load(), last)
-		}
-	}
+	c.awaitLog(last)
 	c.with(func(h *History) {
 		history = h
 		c.history = nil
 	})
 	return history
+}
+
+func (c *crowd) awaitLog(revision int64) {
+	for start := now(); c.logged.Load() < revision; time.Sleep(10 * time.Millisecond) {
+		if now() > start+patience {
+			log.Fatalf("the watch of all keys stays at %d, before %d", c.logged.Load(), revision)
+		}
+	}
 }
 
 // pause waits for about that time, and tells whether the program is to go on.
@@ -229,9 +236,6 @@ func (p program) pause(mean time.Duration) bool {
 }
 
 func (p program) oneIn(count int) bool { return p.Intn(count) == 0 }
-
-// newValue returns what no other write has.
-func (c *crowd) newValue() string { return fmt.Sprint("v", c.values.Add(1)) }
 
 func (p program) do(op clientv3.Op) (clientv3.OpResponse, error) {
 	ctx, cancel := context.WithTimeout(p.running, callTimeout)

@@ -5,7 +5,6 @@ package main
 import (
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"go.etcd.io/etcd/clientv3"
@@ -56,7 +55,7 @@ func (p program) readAndWrite() {
 		case 7, 8, 9, 10, 11, 12:
 			p.do(p.anyRead())
 		default:
-			p.do(clientv3.OpPut(p.anyKey(), p.newValue()))
+			p.do(clientv3.OpPut(p.anyKey(), p.anyValue()))
 		}
 	}
 }
@@ -81,15 +80,15 @@ func (p program) anyWrite() clientv3.Op {
 	case 1:
 		return clientv3.OpDelete(p.anyKey())
 	case 2:
-		return clientv3.OpPut(p.anyKey(), p.newValue(), clientv3.WithPrevKV())
+		return clientv3.OpPut(p.anyKey(), p.anyValue(), clientv3.WithPrevKV())
 	}
 	folder := p.anyFolder()
 	keys := p.Perm(keysPerFolder)
 	return clientv3.OpTxn(nil, []clientv3.Op{
-		clientv3.OpPut(fmt.Sprint(folder, keys[0]), p.newValue()),
+		clientv3.OpPut(fmt.Sprint(folder, keys[0]), p.anyValue()),
 		clientv3.OpDelete(fmt.Sprint(folder, keys[1])),
 		clientv3.OpGet(folder, clientv3.WithPrefix()),
-		clientv3.OpPut(fmt.Sprint(folder, keys[2]), p.newValue()),
+		clientv3.OpPut(fmt.Sprint(folder, keys[2]), p.anyValue()),
 	}, nil)
 }
 
@@ -104,14 +103,13 @@ func (p program) compareAndSwap(key string) {
 	}
 	p.do(clientv3.OpTxn(
 		[]clientv3.Cmp{clientv3.Compare(clientv3.ModRevision(key), "=", modified)},
-		[]clientv3.Op{clientv3.OpPut(key, p.newValue())},
+		[]clientv3.Op{clientv3.OpPut(key, p.anyValue())},
 		[]clientv3.Op{clientv3.OpGet(key)}))
 }
 
 func (p program) moveBulk() {
-	filling := strings.Repeat(".", bulkBytes)
 	for count := 1; p.pause(2 * time.Second); count++ {
-		p.do(clientv3.OpPut(fmt.Sprint("/bulk/", count%bulkKeys), p.newValue()+filling))
+		p.do(clientv3.OpPut(fmt.Sprint("/bulk/", count%bulkKeys), p.newValueOf(bulkBytes)))
 		if count%3 == 0 {
 			p.do(clientv3.OpGet("/bulk/", clientv3.WithPrefix()))
 		}
@@ -131,13 +129,19 @@ func (p program) trespass() {
 // compact spares only the watch that keeps the log.
 func (p program) compact() {
 	for p.pause(6 * time.Second) {
-		revision := p.logged.Load() - p.Int63n(100)
-		if revision > p.compacted.Load() {
-			ctx, cancel := context.WithTimeout(p.running, callTimeout)
-			if _, err := p.client.Compact(ctx, revision); err == nil {
-				p.compacted.Store(revision)
-			}
-			cancel()
-		}
+		p.compacting.Lock()
+		p.compactAt(p.logged.Load() - p.Int63n(100))
+		p.compacting.Unlock()
+	}
+}
+
+func (p program) compactAt(revision int64) {
+	if revision <= p.compacted.Load() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(p.running, callTimeout)
+	defer cancel()
+	if _, err := p.client.Compact(ctx, revision); err == nil {
+		p.compacted.Store(revision)
 	}
 }

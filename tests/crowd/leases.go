@@ -29,6 +29,13 @@ func (p program) grant(ttl int64) (clientv3.LeaseID, error) {
 	return lease.ID, nil
 }
 
+func (p program) revoke(id clientv3.LeaseID) error {
+	ctx, cancel := context.WithTimeout(p.running, callTimeout)
+	defer cancel()
+	_, err := p.client.Revoke(ctx, id)
+	return err
+}
+
 // attachKeys makes the end of a lease visible. It returns one of the keys.
 func (p program) attachKeys(id clientv3.LeaseID) (string, error) {
 	key := fmt.Sprintf("/leases/%x", id)
@@ -70,9 +77,7 @@ func (p program) revokeLeases() {
 	for p.pause(3 * time.Second) {
 		if id, err := p.grant(shortTTL); err == nil {
 			p.attachKeys(id)
-			ctx, cancel := context.WithTimeout(p.running, callTimeout)
-			p.client.Revoke(ctx, id)
-			cancel()
+			p.revoke(id)
 		}
 	}
 }

@@ -4,9 +4,9 @@
 //	crowd run HISTORY CERTIFICATE URL...
 //	crowd check HISTORY
 //
-// A run needs an empty store without users. Each line on its input is "writes" or "all". It repeats
-// the line once those programs have been served again. The end of the input ends the run. If the
-// history breaks a rule, it is saved in the file HISTORY.
+// A run needs an empty store without users. Each line on its input is a command of commands.go. It
+// repeats the line once the command is done. The end of the input ends the run. If the history
+// breaks a rule, it is saved in the file HISTORY.
 package main
 
 import (
@@ -22,8 +22,8 @@ import (
 const (
 	// How long the crowd may go without being served, once it is asked.
 	patience = 90 * time.Second
-	// Later violations mostly follow from the first ones.
-	shownViolations = 12
+	// Later violations of a rule mostly follow from the first ones.
+	shownPerRule = 6
 )
 
 func main() {
@@ -57,10 +57,7 @@ func run(certificate string, urls []string) *History {
 	crowd := newCrowd(int64(seed), certificate, urls)
 	crowd.start()
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
-		crowd.awaitWrites()
-		if input.Text() == "all" {
-			crowd.awaitOthers()
-		}
+		crowd.runCommand(input.Text())
 		fmt.Println(input.Text())
 	}
 	crowd.tally.await(enough)
@@ -72,8 +69,12 @@ func run(certificate string, urls []string) *History {
 func passes(history *History) bool {
 	start := time.Now()
 	violations := check(history)
-	for i := 0; i < len(violations) && i < shownViolations; i++ {
-		log.Printf("%s: %.1500s", violations[i].rule, violations[i].text)
+	counts := map[string]int{}
+	for _, violation := range violations {
+		counts[violation.rule]++
+		if counts[violation.rule] <= shownPerRule {
+			log.Printf("%s: %.1500s", violation.rule, violation.text)
+		}
 	}
 	fmt.Printf("%d violations in %d calls, %d revisions, %d watches and %d leases; checked in %v\n",
 		len(violations), len(history.Calls), len(history.Log), len(history.Watches),

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"go.etcd.io/etcd/etcdserver/api/v3election/v3electionpb"
 	"go.etcd.io/etcd/etcdserver/api/v3lock/v3lockpb"
 	"go.etcd.io/etcd/etcdserver/api/v3rpc/rpctypes"
 	pb "go.etcd.io/etcd/etcdserver/etcdserverpb"
@@ -41,15 +42,25 @@ func (r *recorder) interceptCalls(user string) grpc.UnaryClientInterceptor {
 		start := now()
 		err := invoke(ctx, method, request, response, conn, options...)
 		r.with(func(h *History) { r.record(h, user, start, request, response, err) })
+		if err != nil {
+			r.recordFailure(ctx, failureOf(method, user, start, request, response), err)
+		}
 		return err
 	}
 }
 
 func (r *recorder) record(h *History, user string, start Time, request, response any, err error) {
-	// The service for locks does not say at which revision it has written.
-	mayWrite := func(kind, key string, lease int64) {
-		then := []Operation{{Kind: kind, Keys: Keys{Key: key}, Lease: lease}}
+	// The services for locks and elections do not say at which revision they have written.
+	mayWrite := func(kind, key, value string, lease int64) {
+		then := []Operation{{Kind: kind, Keys: Keys{Key: key}, Value: value, Lease: lease}}
 		h.Calls = append(h.Calls, Call{User: user, Start: start, Then: then, Outcome: unknown})
+	}
+	mayQueue := func(name, value []byte, lease int64) {
+		key := queueKey(string(name), lease)
+		mayWrite("put", key, valueOf(value), lease)
+		if err != nil {
+			mayWrite("delete", key, "", 0)
+		}
 	}
 	switch request := request.(type) {
 	case *pb.RangeRequest, *pb.PutRequest, *pb.DeleteRangeRequest, *pb.TxnRequest:
@@ -84,13 +95,11 @@ func (r *recorder) record(h *History, user string, start Time, request, response
 			r.tally.add("revoked leases", 1)
 		}
 	case *v3lockpb.LockRequest:
-		key := fmt.Sprintf("%s/%x", request.Name, request.Lease)
-		mayWrite("put", key, request.Lease)
-		if err != nil {
-			mayWrite("delete", key, 0)
-		}
+		mayQueue(request.Name, nil, request.Lease)
+	case *v3electionpb.CampaignRequest:
+		mayQueue(request.Name, request.Value, request.Lease)
 	case *v3lockpb.UnlockRequest:
-		mayWrite("delete", string(request.Key), 0)
+		mayWrite("delete", string(request.Key), "", 0)
 	}
 }
 

@@ -38,6 +38,10 @@ var enough = map[string]int{
 	"locks by the service":  20,
 	"locks by the client":   20,
 	"abandoned locks":       1,
+	"successful waiters":    4,
+	"failed waiters":        4,
+	"pauses of waiters":     1,
+	"bursts":                1,
 }
 
 type tally struct {

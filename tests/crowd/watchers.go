@@ -122,7 +122,9 @@ func (s *stream) count(watch *Watch, answer Answer) {
 }
 
 func (p program) anyWish() Watch {
-	ranges := []Keys{prefix("/"), prefix("/keys/"), prefix(p.anyFolder()), {Key: p.anyKey()},
+	// To spare the processor, only the watch that keeps the log gets the bursts.
+	allButBursts := Keys{"/", burstFolder}
+	ranges := []Keys{allButBursts, prefix("/keys/"), prefix(p.anyFolder()), {Key: p.anyKey()},
 		prefix("/locks/"), prefix("/leases/"), prefix("/bulk/"), prefix("/quiet/")}
 	wish := Watch{Keys: ranges[p.Intn(len(ranges))], WithPrevious: p.oneIn(2),
 		NoPut: p.oneIn(5), NoDelete: p.oneIn(5), Fragments: p.oneIn(2)}

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 use std::process::ChildStdin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use testing::processes::command::{CommandLine, Running};
 use testing::processes::{path, poll};
@@ -21,6 +21,7 @@ pub(super) struct Crowd {
 }
 
 impl Crowd {
+    /// It starts in a calm period.
     pub(super) fn start() -> Crowd {
         let program = std::env::var("CROWD").expect("CROWD names the build of tests/crowd");
         let history = format!("{program}-history-{}.json", seed());
@@ -32,25 +33,53 @@ impl Crowd {
             .env("UNATTENDED_SEED", seed().to_string())
             .spawn_fed();
         let mut crowd = Crowd { front_ends, program, input };
-        crowd.assert_served();
+        crowd.begin_calm();
         crowd
     }
 
     /// Each front end answers a new write.
     pub(super) fn assert_writes_succeed(&mut self) {
-        self.await_service("writes");
+        self.run_command("await-writes");
     }
 
     /// Writes, watches, renewals and locks go on.
     pub(super) fn assert_served(&mut self) {
-        self.await_service("all");
+        self.run_command("await-all");
     }
 
-    fn await_service(&mut self, of: &str) {
+    /// From now on, a call may fail only if etcd would fail it too. The servers must be healthy.
+    pub(super) fn begin_calm(&mut self) {
+        self.assert_served();
+        self.run_command("begin-calm");
+    }
+
+    /// A fault may follow.
+    pub(super) fn end_calm(&mut self) {
+        self.run_command("end-calm");
+    }
+
+    /// Many calls with large values and replies come at once.
+    pub(super) fn burst(&mut self) {
+        let start = Instant::now();
+        self.run_command("burst");
+        say(&format!("a burst took {:.1?}", start.elapsed()));
+    }
+
+    /// While that front end stands still, a holder's lease ends, and then that of its waiters.
+    pub(super) fn pause_waiters(&mut self, front: usize) {
+        self.run_command(&format!("queue-waiters {}", self.front_ends[front].url()));
+        self.front_ends[front].pause();
+        self.run_command("revoke-in-pause");
+        self.front_ends[front].resume();
+        self.run_command("await-waiters");
+    }
+
+    /// `tests/crowd/commands.go` has the commands.
+    fn run_command(&mut self, command: &str) {
         self.front_ends.iter_mut().for_each(FrontEnd::assert_runs);
         let said = self.program.stdout().len();
-        writeln!(self.input, "{of}").expect("the crowd has failed");
-        poll("the crowd is served", LONGEST_WAIT, BETWEEN_LOOKS, || {
+        writeln!(self.input, "{command}").expect("the crowd has failed");
+        poll(&format!("the crowd has done `{command}`"), LONGEST_WAIT, BETWEEN_LOOKS, || {
             assert!(!self.program.has_ended(), "the crowd has failed");
             (self.program.stdout().len() > said).then_some(())
         });

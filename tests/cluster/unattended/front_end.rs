@@ -73,6 +73,15 @@ impl FrontEnd {
         assert!(is_sound, "the front end at {} has failed", self.url());
     }
 
+    /// Returns once it stands still.
+    pub(super) fn pause(&self) {
+        self.process.suspend();
+    }
+
+    pub(super) fn resume(&self) {
+        signal(&[self.process.pid()], Signal::SIGCONT);
+    }
+
     pub(super) fn suffer(&mut self, mishap: FrontMishap) {
         self.assert_runs();
         let port = port(self.number);
@@ -84,9 +93,9 @@ impl FrontEnd {
                 self.process = serve(self.number);
             }
             FrontMishap::Pause(time) => {
-                signal(&[self.process.pid()], Signal::SIGSTOP);
+                self.pause();
                 sleep(time);
-                signal(&[self.process.pid()], Signal::SIGCONT);
+                self.resume();
             }
             FrontMishap::SlowLink(time) => network::slow_down(&port, time),
             FrontMishap::CutOff(time) => network::cut_off(&port, time),

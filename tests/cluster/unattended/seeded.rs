@@ -23,6 +23,8 @@ const SINGLE_MISHAPS: usize = 4;
 /// Guests are replaced while the disks are slow, so the lease must also cover a change of the
 /// sequencer. The manual asks for 32 times the lag.
 const SYNCS_PER_LEASE: u32 = 20;
+/// In each round. A front end can err only if it hears of the two ends separately, which is chance.
+const WAITER_PAUSES: usize = 6;
 
 struct Run {
     site: Site,
@@ -47,6 +49,8 @@ pub(super) fn run(time: Duration) {
     let start = Instant::now();
     run.round(1);
     while start.elapsed() < time {
+        // A server may have fallen behind in the burst.
+        run.site.await_health(Instant::now());
         run.round(SINGLE_MISHAPS);
     }
     run.crowd.finish();
@@ -54,25 +58,38 @@ pub(super) fn run(time: Duration) {
 }
 
 impl Run {
+    /// It begins and ends in a calm period.
     fn round(&mut self, single_mishaps: usize) {
         self.slow_all_disks();
         for _ in 0..single_mishaps {
             let mishap = deal(&mut self.deck, Mishap::all, &mut self.draw);
             let victim = self.draw.random_range(0..3);
             await_gap(victim, mishap.length());
+            self.crowd.end_calm();
             self.site.suffer(mishap, victim);
-            self.crowd.assert_served();
+            self.crowd.begin_calm();
         }
         let turns = self.site.turns();
         self.series();
         self.site.await_turns(turns);
+        self.pause_waiters();
+        self.crowd.begin_calm();
+        self.crowd.burst();
         self.crowd.assert_served();
+    }
+
+    fn pause_waiters(&mut self) {
+        say("waiters lose their leases while their front ends are paused");
+        for pause in 0..WAITER_PAUSES {
+            self.crowd.pause_waiters(pause % 3);
+        }
     }
 
     /// Each guest of one machine lies until its last mishap. Each mishap hits a front end too.
     fn series(&mut self) {
         let victim = self.draw.random_range(0..3);
         await_gap(victim, Mishap::Liar.length());
+        self.crowd.end_calm();
         self.site.clients.assert_lock_is_held();
         say(&format!("guest {victim} lies, while {} leads", self.site.health.sequencer));
         let front_ends = &self.crowd.front_ends;
@@ -111,8 +128,9 @@ impl Run {
     fn slow_all_disks(&mut self) {
         let delay = self.draw.random_range(SLOW_SYNC..=SLOWEST_SYNC);
         let lease = SLOW_DISKS_LEASE.max(delay * SYNCS_PER_LEASE);
+        self.crowd.end_calm();
         self.site.slow_all_disks(delay, lease, |_| self.crowd.assert_writes_succeed());
-        self.crowd.assert_served();
+        self.crowd.begin_calm();
     }
 }
 

@@ -159,6 +159,11 @@ impl Running {
         self.child.pid()
     }
 
+    /// Sends SIGSTOP, and waits until it has stopped or ended.
+    pub fn suspend(&self) {
+        self.child.suspend();
+    }
+
     /// Its stdout so far.
     pub fn stdout(&self) -> String {
         read_output(&self.output)
