@@ -258,7 +258,7 @@ step_mixed() { step_build; .ci/previous-release; }
 # the packages: installing and deploying
 step_install() {
     step_image
-    [[ ! -f $image/image.txt ]] || .ci/install debs --image "$image"
+    [[ ! -f $image/image.txt ]] || .ci/install --image "$image" packages cluster patroni containers
 }
 
 # the bytes that large values take on a slow link
