@@ -54,10 +54,19 @@ def missing(build: Path) -> str:
 
 def configure(build: Path, config: Path, durable: bool) -> None:
     """Copies the build's settings, and sets the replicas and the log. The rest is the user's."""
-    shutil.copytree(build / "config", config, ignore=shutil.ignore_patterns("currentView"),
-                    copy_function=shutil.copyfile)
-    settings = {"servers.num": len(REPLICAS), "servers.f": 1, "bft": "true",
-                "initial.view": ",".join(map(str, REPLICAS)), "totalordermulticast.log": "true"}
+    shutil.copytree(
+        build / "config",
+        config,
+        ignore=shutil.ignore_patterns("currentView"),
+        copy_function=shutil.copyfile,
+    )
+    settings = {
+        "servers.num": len(REPLICAS),
+        "servers.f": 1,
+        "bft": "true",
+        "initial.view": ",".join(map(str, REPLICAS)),
+        "totalordermulticast.log": "true",
+    }
     for name in "log_to_disk", "sync_log", "checkpoint_to_disk", "sync_ckp":
         settings[f"totalordermulticast.{name}"] = str(durable).lower()
     text = (config / "system.config").read_text(encoding="latin-1")
@@ -67,7 +76,8 @@ def configure(build: Path, config: Path, durable: bool) -> None:
     (config / "system.config").write_text(text, encoding="latin-1")
     clients, replicas = ports_by_kind(2, REPLICAS)
     (config / "hosts.config").write_text(
-        "".join(f"{i} {LOCALHOST} {clients[i]} {replicas[i]}\n" for i in REPLICAS))
+        "".join(f"{i} {LOCALHOST} {clients[i]} {replicas[i]}\n" for i in REPLICAS)
+    )
     (config / "logback.xml").write_text(LOGBACK)
 
 
@@ -86,8 +96,11 @@ def warm_up(client: Client, warmup_s: int) -> None:
             print(f"bft-smart is warm after {time.monotonic() - begun:.0f} s", file=sys.stderr)
             break
     else:
-        print(f"warning: bft-smart still compiles after {passed:.0f} s, so it will seem too slow;"
-              " raise --warmup-s", file=sys.stderr)
+        print(
+            f"warning: bft-smart still compiles after {passed:.0f} s, so it will seem too slow;"
+            " raise --warmup-s",
+            file=sys.stderr,
+        )
 
 
 @contextmanager
@@ -95,12 +108,25 @@ def start(build: Path, folder: Path, durable: bool, warmup_s: int) -> Iterator[C
     """A durable replica syncs its log before it answers. Otherwise the log is in its heap."""
     configure(build, folder / "config", durable)
     jars = f"{build.resolve()}/lib/*"
-    run("javac", "-cp", jars, "-d", folder, SOURCES / "SmartReplica.java",
-        SOURCES / "SmartClient.java")
+    run(
+        "javac",
+        "-cp",
+        jars,
+        "-d",
+        folder,
+        SOURCES / "SmartReplica.java",
+        SOURCES / "SmartClient.java",
+    )
     # With the default garbage collector, the JVMs take much longer to warm up on few cores.
-    java = ["java", "-XX:-UsePerfData", "-XX:+UseSerialGC",
-            "-Djava.security.properties=config/java.security",
-            "-Dlogback.configurationFile=config/logback.xml", "-cp", f".:{jars}"]
+    java = [
+        "java",
+        "-XX:-UsePerfData",
+        "-XX:+UseSerialGC",
+        "-Djava.security.properties=config/java.security",
+        "-Dlogback.configurationFile=config/logback.xml",
+        "-cp",
+        f".:{jars}",
+    ]
     with ExitStack() as stack:
         group = Group("bft-smart", folder, stack)
         for replica in REPLICAS:

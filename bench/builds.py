@@ -82,16 +82,27 @@ def start(program: str, client: str, application: str, parent: Path) -> Iterator
         yield Running(client, folder, costs.find_servers(up.pid))
 
 
-def send(cluster: Running, load: Load, requests: int, time_ms: int, *,
-         count_calls: bool = False) -> Result:
+def send(
+    cluster: Running, load: Load, requests: int, time_ms: int, *, count_calls: bool = False
+) -> Result:
     """Runs a load: that many requests of the broadcast, or the service for that long."""
     out = cluster.folder.parent / "result.json"
     flags: list[object]
     if load.application == "coordination":
         flags = ["coordination", "--workloads", load.what, "--time-ms", time_ms]
     else:
-        flags = ["--client", 0, "--payloads", load.what, "--outstanding", load.outstanding,
-                 "--requests", requests, "--warmup", int(requests * WARM_UP)]
+        flags = [
+            "--client",
+            0,
+            "--payloads",
+            load.what,
+            "--outstanding",
+            load.outstanding,
+            "--requests",
+            requests,
+            "--warmup",
+            int(requests * WARM_UP),
+        ]
     command = [cluster.client, "bench", *flags, "--dir", cluster.folder, "--json", out]
     if count_calls:
         spent = costs.system_calls(command, cluster.servers, out.parent)
@@ -99,15 +110,19 @@ def send(cluster: Running, load: Load, requests: int, time_ms: int, *,
         spent = costs.time_and_switches(command, cluster.servers)
     row = json.loads(out.read_text())[0]
     sent = row.get("operations", requests) * (1 + WARM_UP)
-    result = {f"{role} {name}": value / sent
-              for role, figures in spent.items() for name, value in figures.items()}
+    result = {
+        f"{role} {name}": value / sent
+        for role, figures in spent.items()
+        for name, value in figures.items()
+    }
     if count_calls:
         return result
     return result | {"p50_us": row["p50_us"], "per_s": row.get("per_s") or row["requests_per_s"]}
 
 
-def measure(programs: dict[str, str], folder: Path, rounds: int, time_ms: int,
-            record: TextIO | None) -> list[Result]:
+def measure(
+    programs: dict[str, str], folder: Path, rounds: int, time_ms: int, record: TextIO | None
+) -> list[Result]:
     """Measures the builds, which are given by their titles."""
     results: list[Result] = []
 
@@ -166,24 +181,31 @@ def show(results: list[Result], titles: list[str]) -> None:
     """Prints the ratios to the first build, and what a request costs each build."""
     base = {load: figures(results, load.figure, titles[0], load) for load in LOADS}
     lines = [[f"{titles[0]}, in us or per s", *map(tables.cell, base.values())]]
-    lines += [[title, *(ratio(figures(results, load.figure, title, load), base[load])
-                        for load in LOADS)] for title in titles[1:]]
+    lines += [
+        [title, *(ratio(figures(results, load.figure, title, load), base[load]) for load in LOADS)]
+        for title in titles[1:]
+    ]
     tables.show([f"beside {titles[0]}", *(load.title for load in LOADS)], lines)
 
     def cell(title: str, load: Load, figure: str) -> str:
         each = [figures(results, f"{role} {figure}", title, load) for role in costs.ROLES]
-        return " / ".join(f"{median(role):.{1 if median(role) >= 10 else 2}f}" if role else "-"
-                          for role in each)
+        return " / ".join(
+            f"{median(role):.{1 if median(role) >= 10 else 2}f}" if role else "-" for role in each
+        )
 
-    lines = [[load.title.removesuffix(", p50"), title, *(cell(title, load, it) for it in COSTS)]
-             for load in LOADS for title in titles]
+    lines = [
+        [load.title.removesuffix(", p50"), title, *(cell(title, load, it) for it in COSTS)]
+        for load in LOADS
+        for title in titles
+    ]
     tables.show([f"per request: {' / '.join(costs.ROLES)}", "build", *COSTS.values()], lines)
     if not costs.can_count_system_calls():
         print("To count system calls, install linux-perf and run this as root.")
 
 
-def compare(names: list[str], folder: Path, rounds: int, time_ms: int,
-            record: TextIO | None) -> None:
+def compare(
+    names: list[str], folder: Path, rounds: int, time_ms: int, record: TextIO | None
+) -> None:
     """Measures and prints. The first build also runs a second cluster, which shows the noise."""
     programs = {names[0]: names[0], f"{names[0]} again: the noise": names[0]}
     programs |= {name: name for name in names[1:]}

@@ -77,8 +77,10 @@ def time_and_switches(client: list[object], servers: Servers) -> Costs:
 
     before = read()
     run(*client)
-    return {role: {"cpu_us": micros - before[role][0], "switches": switches - before[role][1]}
-            for role, (micros, switches) in read().items()}
+    return {
+        role: {"cpu_us": micros - before[role][0], "switches": switches - before[role][1]}
+        for role, (micros, switches) in read().items()
+    }
 
 
 def can_count_system_calls() -> bool:
@@ -93,8 +95,19 @@ def system_calls(client: list[object], servers: Servers, folder: Path) -> Costs:
     command = client
     for role, file in files.items():
         others = ["--pid", ",".join(map(str, servers[role]))] if role != CLIENT else []
-        command = ["perf", "stat", "--event", SYSTEM_CALLS, "--field-separator", ";",
-                   "--output", file, *others, "--", *command]
+        command = [
+            "perf",
+            "stat",
+            "--event",
+            SYSTEM_CALLS,
+            "--field-separator",
+            ";",
+            "--output",
+            file,
+            *others,
+            "--",
+            *command,
+        ]
     run(*command)
 
     def count(file: Path) -> float:

@@ -50,8 +50,10 @@ def forward(devices: dict[bytes, int], delay_s: float) -> NoReturn:
 def main() -> None:
     """Runs until it is killed."""
     delay_ms, *addresses = sys.argv[1:]
-    devices = {socket.inet_aton(address): device(f"port{number}")
-               for number, address in enumerate(addresses)}
+    devices = {
+        socket.inet_aton(address): device(f"port{number}")
+        for number, address in enumerate(addresses)
+    }
     with suppress(PermissionError):
         os.nice(-20)  # A real network does not wait for the servers' cores.
     print(flush=True)

@@ -31,23 +31,38 @@ def children(pid: int) -> list[int]:
 
 
 @contextmanager
-def native(program: str, setup: Setup, quick: bool = False,
-           encrypted: bool = False) -> Iterator[Cluster]:
+def native(
+    program: str, setup: Setup, quick: bool = False, encrypted: bool = False
+) -> Iterator[Cluster]:
     """Runs the servers with default settings, or in the quick mode. The address is the folder."""
     folder, network = setup.folder / "cluster", setup.network
     program = located(program)
     machines = ["--machines", ",".join(network.hosts)] if network.group else []
     count = len(setup.members)
-    run(program, "cluster", "init", folder, "--application", "coordination", *machines,
-        "--f", count // 2, *["--encrypted"] * encrypted)
+    run(
+        program,
+        "cluster",
+        "init",
+        folder,
+        "--application",
+        "coordination",
+        *machines,
+        "--f",
+        count // 2,
+        *["--encrypted"] * encrypted,
+    )
     if quick:
         settings = folder / "server.toml"
         settings.write_text(settings.read_text().replace("sync_first = true", "sync_first = false"))
 
     def status() -> list[dict[str, Any]]:
         """The servers that are up."""
-        done = subprocess.run([*network.client, program, "status", "--dir", folder, "--json"],
-                              capture_output=True, text=True, timeout=START_TIMEOUT_S)
+        done = subprocess.run(
+            [*network.client, program, "status", "--dir", folder, "--json"],
+            capture_output=True,
+            text=True,
+            timeout=START_TIMEOUT_S,
+        )
         return [server for server in json.loads(done.stdout or "[]") if server["up"]]
 
     def newest() -> dict[str, Any]:
@@ -62,12 +77,18 @@ def native(program: str, setup: Setup, quick: bool = False,
     with ExitStack() as stack:
         group, servers = Group("difato", setup.folder, stack), []
         for i in setup.members:
-            servers.append(group.start(*network.servers[i], program, "server", "run",
-                                       "--dir", folder, "--id", i))
+            servers.append(
+                group.start(
+                    *network.servers[i], program, "server", "run", "--dir", folder, "--id", i
+                )
+            )
             # It stops its host agent and its guest before the group kills it.
             stack.callback(stop, servers[-1])
-        group.wait_until(lambda log: log.count("its guest runs in the sandbox") >= count
-                         and len(status()) == count)
+        group.wait_until(
+            lambda log: (
+                log.count("its guest runs in the sandbox") >= count and len(status()) == count
+            )
+        )
         if setup.one_down:
             follower = servers.pop((status()[0]["sequencer"] - 1) % count)
             stop(follower)
@@ -78,10 +99,14 @@ def native(program: str, setup: Setup, quick: bool = False,
 def add_user(setup: Setup, address: str) -> None:
     """Switches authentication on, and lets `USER` use the keys of the workloads."""
     name, password = USER
-    for words in (["user", "add", f"root:{password}"], ["user", "add", f"{name}:{password}"],
-                  ["role", "add", name], ["user", "grant-role", name, name],
-                  ["role", "grant-permission", name, "readwrite", "/", "--prefix"],
-                  ["auth", "enable"]):
+    for words in (
+        ["user", "add", f"root:{password}"],
+        ["user", "add", f"{name}:{password}"],
+        ["role", "add", name],
+        ["user", "grant-role", name, name],
+        ["role", "grant-permission", name, "readwrite", "/", "--prefix"],
+        ["auth", "enable"],
+    ):
         run(*setup.network.client, "etcdctl", "--endpoints", address, *words)
 
 
@@ -90,20 +115,32 @@ def etcd_api(program: str, setup: Setup, cluster: Cluster, *flags: str) -> Itera
     """Runs `difato etcd` on the client's machine. Its process becomes the cluster's first."""
     with ExitStack() as stack:
         group = Group("difato etcd", setup.folder, stack)
-        front = group.start(*setup.network.client, located(program), "etcd", *flags,
-                            "--dir", cluster.address, "--listen", f"{LOCALHOST}:0", talks=True)
+        front = group.start(
+            *setup.network.client,
+            located(program),
+            "etcd",
+            *flags,
+            "--dir",
+            cluster.address,
+            "--listen",
+            f"{LOCALHOST}:0",
+            talks=True,
+        )
         address = group.line(front).split()[-1].removeprefix("http://")
         yield cluster._replace(protocol="etcd", address=address, pids=[front.pid, *cluster.pids])
 
 
 @contextmanager
-def front_end(program: str, setup: Setup, encrypted: bool, users: bool = False,
-              count: int = 1) -> Iterator[Cluster]:
+def front_end(
+    program: str, setup: Setup, encrypted: bool, users: bool = False, count: int = 1
+) -> Iterator[Cluster]:
     """Runs the servers, and `count` times `difato etcd` before them. Clients use the first."""
     with native(program, setup, encrypted=encrypted) as servers, ExitStack() as stack:
         fronts = [stack.enter_context(etcd_api(program, setup, servers)) for _ in range(count)]
-        cluster = fronts[0]._replace(pids=[front.pids[0] for front in fronts] + servers.pids,
-                                     endpoints=tuple(front.address for front in fronts))
+        cluster = fronts[0]._replace(
+            pids=[front.pids[0] for front in fronts] + servers.pids,
+            endpoints=tuple(front.address for front in fronts),
+        )
         if users:
             add_user(setup, cluster.address)
         yield cluster._replace(user=USER if users else None)

@@ -53,8 +53,10 @@ def gb_per_day(disks: list[Path], seconds: int, group: Group) -> list[str]:
     before = written()
     time.sleep(seconds)
     group.check()
-    return [f"{(end - start) * DAY_S / seconds / 1e9:.2f}"
-            for start, end in zip(before, written(), strict=True)]
+    return [
+        f"{(end - start) * DAY_S / seconds / 1e9:.2f}"
+        for start, end in zip(before, written(), strict=True)
+    ]
 
 
 def measure(program: str, seconds: int, stack: ExitStack) -> None:
@@ -81,8 +83,13 @@ def measure(program: str, seconds: int, stack: ExitStack) -> None:
 def main() -> None:
     """Checks the arguments, and measures."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("program", nargs="?", default=str(ROOT / "target/dist/difato"),
-                        metavar="DIFATO", help="the build to measure (default: target/dist/difato)")
+    parser.add_argument(
+        "program",
+        nargs="?",
+        default=str(ROOT / "target/dist/difato"),
+        metavar="DIFATO",
+        help="the build to measure (default: target/dist/difato)",
+    )
     parser.add_argument("--seconds", type=int, default=300, help="time of a row (default: 300)")
     args = parser.parse_args()
     if not 1 <= args.seconds <= DAY_S:

@@ -13,7 +13,13 @@ def measure(driver: str, setup: Setup, cluster: Cluster, **fields: object) -> li
     family = list(cluster.pids)
     for pid in family:
         family += children(pid)
-    job = {"protocol": cluster.protocol, "address": cluster.address, "pids": family,
-           "authority": cluster.authority, "user": cluster.user, "waiters": 0} | fields
+    job = {
+        "protocol": cluster.protocol,
+        "address": cluster.address,
+        "pids": family,
+        "authority": cluster.authority,
+        "user": cluster.user,
+        "waiters": 0,
+    } | fields
     results: list[Result] = json.loads(run(*setup.network.client, driver, json.dumps(job)))
     return results

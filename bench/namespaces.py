@@ -43,8 +43,9 @@ def refusal(delay: bool = False) -> str:
     """Why this user cannot set up such a network, or nothing."""
     script = f"mount -n -t tmpfs none /run; {IP} link add type bridge; {IP} link add type veth"
     script += f"; {IP} tuntap add mode tun" * delay
-    done = subprocess.run([*UNSHARE, "sh", "-ec", script], capture_output=True, text=True,
-                          timeout=START_TIMEOUT_S)
+    done = subprocess.run(
+        [*UNSHARE, "sh", "-ec", script], capture_output=True, text=True, timeout=START_TIMEOUT_S
+    )
     return (done.stderr.strip().partition("\n")[0] or "unshare failed") if done.returncode else ""
 
 
@@ -59,8 +60,9 @@ def network(group: Group, addresses: list[str], delay_ms: float = 0) -> list[Nod
 
     switch, nodes = hold(*UNSHARE), []
     if delay_ms:
-        group.line(group.start(*switch.enter(mounts=False), *DELAY, delay_ms, *addresses,
-                               talks=True))
+        group.line(
+            group.start(*switch.enter(mounts=False), *DELAY, delay_ms, *addresses, talks=True)
+        )
     else:
         run(*switch.enter(), IP, "link", "add", "switch", "up", "type", "bridge")
     for number, address in enumerate(addresses):
@@ -69,8 +71,26 @@ def network(group: Group, addresses: list[str], delay_ms: float = 0) -> list[Nod
             run(*switch.enter(), IP, "link", "set", port, "mtu", MTU, "netns", node.pid)
             run(*node.enter(), IP, "link", "set", port, "name", "eth0")
         else:
-            run(*switch.enter(), IP, "link", "add", port, "up", "mtu", MTU, "master", "switch",
-                "type", "veth", "peer", "eth0", "mtu", MTU, "netns", node.pid)
+            run(
+                *switch.enter(),
+                IP,
+                "link",
+                "add",
+                port,
+                "up",
+                "mtu",
+                MTU,
+                "master",
+                "switch",
+                "type",
+                "veth",
+                "peer",
+                "eth0",
+                "mtu",
+                MTU,
+                "netns",
+                node.pid,
+            )
         run(*node.enter(), IP, "address", "add", f"{address}/24", "dev", "eth0")
         for device in "lo", "eth0":
             run(*node.enter(), IP, "link", "set", device, "up")

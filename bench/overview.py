@@ -46,18 +46,31 @@ def show(results: list[Result], systems: list[str], storages: list[str]) -> None
     """Prints a line for each storage and system that was measured, and the notes."""
     rows = {result["workload"] for result in results}
     columns = [column for column in COLUMNS if column[1] in rows]
-    builds = {system: DIFATO if system == "difato" else DIFATO._replace(title=system)
-              for system in systems if system not in OTHERS}
+    builds = {
+        system: DIFATO if system == "difato" else DIFATO._replace(title=system)
+        for system in systems
+        if system not in OTHERS
+    }
     lines = []
     for storage in storages:
         for system, about in (builds | OTHERS).items():
             own = [one for one in results if (one["storage"], one["system"]) == (storage, system)]
             if own:
-                lines.append([about.title, str(about.servers), about.survives, storage,
-                              *(cell([one for one in own if one["workload"] == row], figure)
-                                for _, row, figure in columns)])
-    tables.show(["system", "servers", "survives", "storage", *(title for title, *_ in columns)],
-                lines)
+                lines.append(
+                    [
+                        about.title,
+                        str(about.servers),
+                        about.survives,
+                        storage,
+                        *(
+                            cell([one for one in own if one["workload"] == row], figure)
+                            for _, row, figure in columns
+                        ),
+                    ]
+                )
+    tables.show(
+        ["system", "servers", "survives", "storage", *(title for title, *_ in columns)], lines
+    )
     print("The p50 of 100 B is for one request at a time. The other columns have 64 outstanding.")
     if builds or FRONT_END in systems:
         print("DifATo trusts the hosts below its guests. A system that survives a break-in also")

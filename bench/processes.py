@@ -58,13 +58,21 @@ class Group:
         self.log = stack.enter_context((folder / "log").open("a"))
         self.members: list[subprocess.Popen[bytes]] = []
 
-    def start(self, *command: object, talks: bool = False,
-              environment: dict[str, str] | None = None) -> "subprocess.Popen[bytes]":
+    def start(
+        self, *command: object, talks: bool = False, environment: dict[str, str] | None = None
+    ) -> "subprocess.Popen[bytes]":
         """Starts a process. If it talks, its stdin and stdout are pipes."""
-        process = self.stack.enter_context(subprocess.Popen(
-            list(map(str, command)), bufsize=0, cwd=self.folder, env=environment, stderr=self.log,
-            stdin=subprocess.PIPE if talks else subprocess.DEVNULL,
-            stdout=subprocess.PIPE if talks else self.log))
+        process = self.stack.enter_context(
+            subprocess.Popen(
+                list(map(str, command)),
+                bufsize=0,
+                cwd=self.folder,
+                env=environment,
+                stderr=self.log,
+                stdin=subprocess.PIPE if talks else subprocess.DEVNULL,
+                stdout=subprocess.PIPE if talks else self.log,
+            )
+        )
         self.stack.callback(process.kill)
         self.members.append(process)
         return process
@@ -84,6 +92,7 @@ class Group:
 
     def wait_until(self, ready: Callable[[str], bool]) -> None:
         """Waits until the log shows that the cluster is ready."""
+
         def is_ready() -> bool:
             if ready(self.logged()):
                 return True

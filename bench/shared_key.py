@@ -79,8 +79,18 @@ def seconds_to_stop(program: str, machine: Path) -> float:
     with ExitStack() as stack:
         holders, running = Group("difato lock", machine, stack), select.poll()
         for number in range(OTHERS):
-            holders.start(program, "lock", number, "--dir", machine, "--",
-                          "sh", "-c", "sleep 600 & echo $!; wait", talks=True)
+            holders.start(
+                program,
+                "lock",
+                number,
+                "--dir",
+                machine,
+                "--",
+                "sh",
+                "-c",
+                "sleep 600 & echo $!; wait",
+                talks=True,
+            )
         for holder in holders.members:
             child = os.pidfd_open(int(holders.line(holder)))
             stack.callback(os.close, child)

@@ -45,20 +45,37 @@ ROWS = {
     "write": Row("write", "write", 1.0),
     "watched": Row("write beside three watches", "write", 1.15, watches=3),
     "slow-write": Row("write, syncs of 5 ms", "write", sync_ms=5),
-    "slow-watched": Row("write beside three watches, syncs of 5 ms", "write", 1.1,
-                        base="slow-write", watches=3, sync_ms=5),
+    "slow-watched": Row(
+        "write beside three watches, syncs of 5 ms",
+        "write",
+        1.1,
+        base="slow-write",
+        watches=3,
+        sync_ms=5,
+    ),
     "slow-five": Row("write, five servers, syncs of 5 ms", "write", sync_ms=5, servers=5),
-    "slow-event": Row("write of 5 KB to its watcher, syncs of 5 ms", "watch", 1.8,
-                      value_bytes=5000, sync_ms=5),
+    "slow-event": Row(
+        "write of 5 KB to its watcher, syncs of 5 ms", "watch", 1.8, value_bytes=5000, sync_ms=5
+    ),
     "list": Row("list of 1,000 values of 1 KiB", "list", 1.4, value_bytes=1024),
     "down": Row("read, one server down, plain space", "get", 1.0, one_down=True, encrypted=False),
     "slow-down": Row("read, one server down, syncs of 5 ms", "get", 1.0, one_down=True, sync_ms=5),
-    "processor": Row("processor time of a write, 64 outstanding", "write-64", 0.55,
-                     figure="all_cpu_us"),
-    "plain-workers": Row("40 workers compare one value, plain space", "compare-40",
-                         figure="interval_us", encrypted=False),
-    "workers": Row("40 workers compare one value", "compare-40", 3.0, base="plain-workers",
-                   figure="interval_us"),
+    "processor": Row(
+        "processor time of a write, 64 outstanding", "write-64", 0.55, figure="all_cpu_us"
+    ),
+    "plain-workers": Row(
+        "40 workers compare one value, plain space",
+        "compare-40",
+        figure="interval_us",
+        encrypted=False,
+    ),
+    "workers": Row(
+        "40 workers compare one value",
+        "compare-40",
+        3.0,
+        base="plain-workers",
+        figure="interval_us",
+    ),
 }
 
 
@@ -84,15 +101,24 @@ def started(options: Options, row: Row, system: str) -> Iterator[Callable[[], Re
         if system == ETCD:
             start = servers.etcd(setup._replace(etcd=program))
         else:
-            start = difato_servers.front_end(program, setup, row.encrypted,
-                                             count=max(row.watches, 1))
+            start = difato_servers.front_end(
+                program, setup, row.encrypted, count=max(row.watches, 1)
+            )
 
         def measure_round() -> Result:
-            [result] = jobs.measure(options.driver, setup, cluster, workloads=[row.workload],
-                                    time_ms=options.time_ms, value_bytes=row.value_bytes,
-                                    watch_at=cluster.endpoints[:row.watches])
-            return result | {"all_cpu_us": result["servers_cpu_us"] + result["client_cpu_us"],
-                             "interval_us": 1e6 / result["per_s"]}
+            [result] = jobs.measure(
+                options.driver,
+                setup,
+                cluster,
+                workloads=[row.workload],
+                time_ms=options.time_ms,
+                value_bytes=row.value_bytes,
+                watch_at=cluster.endpoints[: row.watches],
+            )
+            return result | {
+                "all_cpu_us": result["servers_cpu_us"] + result["client_cpu_us"],
+                "interval_us": 1e6 / result["per_s"],
+            }
 
         with start as cluster, slow_syncs.applied(setup):
             yield measure_round
@@ -102,8 +128,11 @@ def started(options: Options, row: Row, system: str) -> Iterator[Callable[[], Re
 def groups(names: list[str]) -> list[list[str]]:
     """The rows that run together. A row takes turns with its base, also if that was not named."""
     bases = [ROWS[name].base for name in names]
-    return [[ROWS[name].base, name] if ROWS[name].base else [name]
-            for name in names if name not in bases]
+    return [
+        [ROWS[name].base, name] if ROWS[name].base else [name]
+        for name in names
+        if name not in bases
+    ]
 
 
 def measure(options: Options, names: list[str]) -> Iterator[list[Result]]:
@@ -111,21 +140,35 @@ def measure(options: Options, names: list[str]) -> Iterator[list[Result]]:
     slow_syncs.build(options.folder)
     for group in groups(names):
         with ExitStack() as stack:
-            sides = [(name, system, stack.enter_context(started(options, ROWS[name], system)))
-                     for name in group for system in options.programs]
-            results = [measure_round() | {"workload": name, "system": system, "round": number + 1}
-                       for number in range(options.rounds)
-                       for name, system, measure_round in sides[:: -1 if number % 2 else 1]]
+            sides = [
+                (name, system, stack.enter_context(started(options, ROWS[name], system)))
+                for name in group
+                for system in options.programs
+            ]
+            results = [
+                measure_round() | {"workload": name, "system": system, "round": number + 1}
+                for number in range(options.rounds)
+                for name, system, measure_round in sides[:: -1 if number % 2 else 1]
+            ]
         yield results
 
 
-def comparison(results: list[Result], name: str, figure: str, systems: list[str],
-               goal: tables.Goal | None = None) -> list[str]:
+def comparison(
+    results: list[Result],
+    name: str,
+    figure: str,
+    systems: list[str],
+    goal: tables.Goal | None = None,
+) -> list[str]:
     """The cells with each system's figure, and with the ratios of `pairs`."""
     of = {each: tables.values(results, figure, workload=name, system=each) for each in systems}
-    return [*map(tables.cell, of.values()),
-            *(tables.ratio(of[each], of[base], goal if base == ETCD else None)
-              for each, base in pairs(systems))]
+    return [
+        *map(tables.cell, of.values()),
+        *(
+            tables.ratio(of[each], of[base], goal if base == ETCD else None)
+            for each, base in pairs(systems)
+        ),
+    ]
 
 
 def pairs(systems: list[str]) -> list[tuple[str, str]]:
@@ -146,10 +189,14 @@ def show(results: list[Result], systems: list[str]) -> None:
         beside_etcd.append([row.title, *cells, "see below" if row.base else target])
         processor.append([name, *comparison(results, name, "servers_cpu_us", systems)])
         if row.base:
-            cells = [tables.ratio(tables.values(results, row.figure, workload=name, system=each),
-                                  tables.values(results, row.figure, workload=row.base,
-                                                system=each),
-                                  None if each == ETCD else goal) for each in systems]
+            cells = [
+                tables.ratio(
+                    tables.values(results, row.figure, workload=name, system=each),
+                    tables.values(results, row.figure, workload=row.base, system=each),
+                    None if each == ETCD else goal,
+                )
+                for each in systems
+            ]
             beside_base.append([f"{row.title} / {ROWS[row.base].title}", *cells, target])
     columns = [*systems, *map(" / ".join, pairs(systems))]
     tables.show(["us", *columns, "target"], beside_etcd)

@@ -36,9 +36,12 @@ def skip_if(reason: str, part: str) -> None:
 
 def test_our_systems_are_compared_with_each_etcd() -> None:
     assert tables.pairs(["difato", "etcd", "etcd-tls", "zookeeper"], ["difato"]) == [
-        ("difato", "etcd"), ("difato", "etcd-tls")]
+        ("difato", "etcd"),
+        ("difato", "etcd-tls"),
+    ]
     assert tables.pairs(["difato", "difato-etcd"], ["difato", "difato-etcd"]) == [
-        ("difato-etcd", "difato")]
+        ("difato-etcd", "difato")
+    ]
 
 
 def test_a_build_is_compared_with_the_first_of_its_kind() -> None:
@@ -47,19 +50,35 @@ def test_a_build_is_compared_with_the_first_of_its_kind() -> None:
 
 
 def test_sequencer_changes_count_once_for_each_round(capsys: pytest.CaptureFixture[str]) -> None:
-    results = [{"system": "difato", "round": number, "workload": row, "sequencer_changes": number,
-                "round_trip_us": 20_000 * number, "round_trip_max_us": 30_000 * number}
-               for number in (1, 2) for row in ("get", "write")]
+    results = [
+        {
+            "system": "difato",
+            "round": number,
+            "workload": row,
+            "sequencer_changes": number,
+            "round_trip_us": 20_000 * number,
+            "round_trip_max_us": 30_000 * number,
+        }
+        for number in (1, 2)
+        for row in ("get", "write")
+    ]
     tables.network("disk", results, ["difato"])
     assert "| difato | 30,000 | 60,000 | 3 |" in capsys.readouterr().out
 
 
 def test_builds_are_compared_round_by_round(capsys: pytest.CaptureFixture[str]) -> None:
     # The machine is twice as slow in each round as in the one before.
-    results = [{"system": title, "workload": load.title, load.figure: figure * 2**number,
-                "guests cpu_us": figure / 10}
-               for title, figure in (("old", 100), ("new", 80))
-               for load in builds.LOADS for number in range(3)]
+    results = [
+        {
+            "system": title,
+            "workload": load.title,
+            load.figure: figure * 2**number,
+            "guests cpu_us": figure / 10,
+        }
+        for title, figure in (("old", 100), ("new", 80))
+        for load in builds.LOADS
+        for number in range(3)
+    ]
     builds.show(results, ["old", "new"])
     printed = capsys.readouterr().out
     assert "| new |" + " 0.80 (0.80 to 0.80) |" * len(builds.LOADS) in printed
@@ -76,31 +95,38 @@ def test_a_client_and_an_idle_server_get_their_own_costs() -> None:
     assert spent["guests"]["cpu_us"] < 100_000 <= spent["client"]["cpu_us"]
 
 
-@pytest.mark.parametrize(("words", "problem"), [
-    ("--round-trip-ms -1", "must be from 0 to"),
-    ("--round-trip-ms 0 --plain", "--round-trip-ms does not work with --plain"),
-    ("--one-down --rows idle", "--one-down does not work with the row idle"),
-    ("--systems difato-quick --pin", "difato-quick does not work with --pin"),
-    ("--systems etcd --driver true --etcd /none", "cannot find /none; run `.ci/newer-etcd"),
-    ("--systems corosync-encrypted", "needs --plain"),
-    ("--builds true true --systems etcd", "--builds does not work with --systems"),
-    ("--builds true /none", "cannot find the program /none"),
-    ("--builds true true", "name the newest one last"),
-    ("--rows lists", "lists needs --crowds"),
-    ("--scale 10", "--scale needs --crowds"),
-    ("--crowds --scale nan", "--scale must be above 0"),
-    ("--crowds --rows write", "--crowds has only the rows"),
-    ("--crowds --systems zookeeper", "--crowds has only the systems"),
-    ("--crowds --one-down", "--crowds does not work with --one-down"),
-    ("--rows watched", "watched needs --targets"),
-    ("--targets --rows lock", "--targets has only the rows"),
-    ("--targets --sync-ms 5", "--targets does not work with --sync-ms"),
-    ("--sync-ms 201", "--sync-ms can be at most"),
-    ("--servers 5 --entries", "--servers does not work with --entries"),
-])
+@pytest.mark.parametrize(
+    ("words", "problem"),
+    [
+        ("--round-trip-ms -1", "must be from 0 to"),
+        ("--round-trip-ms 0 --plain", "--round-trip-ms does not work with --plain"),
+        ("--one-down --rows idle", "--one-down does not work with the row idle"),
+        ("--systems difato-quick --pin", "difato-quick does not work with --pin"),
+        ("--systems etcd --driver true --etcd /none", "cannot find /none; run `.ci/newer-etcd"),
+        ("--systems corosync-encrypted", "needs --plain"),
+        ("--builds true true --systems etcd", "--builds does not work with --systems"),
+        ("--builds true /none", "cannot find the program /none"),
+        ("--builds true true", "name the newest one last"),
+        ("--rows lists", "lists needs --crowds"),
+        ("--scale 10", "--scale needs --crowds"),
+        ("--crowds --scale nan", "--scale must be above 0"),
+        ("--crowds --rows write", "--crowds has only the rows"),
+        ("--crowds --systems zookeeper", "--crowds has only the systems"),
+        ("--crowds --one-down", "--crowds does not work with --one-down"),
+        ("--rows watched", "watched needs --targets"),
+        ("--targets --rows lock", "--targets has only the rows"),
+        ("--targets --sync-ms 5", "--targets does not work with --sync-ms"),
+        ("--sync-ms 201", "--sync-ms can be at most"),
+        ("--servers 5 --entries", "--servers does not work with --entries"),
+    ],
+)
 def test_wrong_arguments_are_refused(words: str, problem: str) -> None:
-    done = subprocess.run([sys.executable, BENCH / "peers", *words.split()],
-                          capture_output=True, text=True, timeout=60)
+    done = subprocess.run(
+        [sys.executable, BENCH / "peers", *words.split()],
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
     assert done.returncode == 2 and problem in done.stderr
 
 
@@ -118,24 +144,35 @@ def test_every_link_has_the_round_trip(round_trip_ms: int, tmp_path: Path) -> No
             assert figures["round_trip_us"] > 1000 * round_trip_ms
 
 
-def listing(system: str, failed: int = 0, unfinished: int = 0, p99_ms: int = 10,
-            **others: object) -> Result:
+def listing(
+    system: str, failed: int = 0, unfinished: int = 0, p99_ms: int = 10, **others: object
+) -> Result:
     """A result of the row `lists`."""
     writes = {"failed": failed, "unfinished": unfinished, "p99_ms": p99_ms}
-    return {"workload": "lists", "system": system, "crowd": 40, "lost_leases": 0, "peak_mib": 50,
-            "budget_mib": 100, "calls": {"write": writes}} | others
+    return {
+        "workload": "lists",
+        "system": system,
+        "crowd": 40,
+        "lost_leases": 0,
+        "peak_mib": 50,
+        "budget_mib": 100,
+        "calls": {"write": writes},
+    } | others
 
 
-@pytest.mark.parametrize(("ours", "verdicts"), [
-    (listing(FRONT_END), ["met", "met", "met"]),
-    (listing(FRONT_END, failed=1), ["met", "met", "met"]),
-    (listing(FRONT_END, failed=2), ["missed", "missed", "met"]),
-    (listing(FRONT_END, unfinished=2), ["missed", "missed", "met"]),
-    (listing(FRONT_END, lost_leases=1), ["missed", "missed", "met"]),
-    (listing(FRONT_END, p99_ms=11), ["met", "missed", "met"]),
-    (listing(FRONT_END, peak_mib=101), ["met", "met", "missed"]),
-    (listing(FRONT_END, calls={}, problem="it hangs"), ["missed", "missed", "not measured"]),
-])
+@pytest.mark.parametrize(
+    ("ours", "verdicts"),
+    [
+        (listing(FRONT_END), ["met", "met", "met"]),
+        (listing(FRONT_END, failed=1), ["met", "met", "met"]),
+        (listing(FRONT_END, failed=2), ["missed", "missed", "met"]),
+        (listing(FRONT_END, unfinished=2), ["missed", "missed", "met"]),
+        (listing(FRONT_END, lost_leases=1), ["missed", "missed", "met"]),
+        (listing(FRONT_END, p99_ms=11), ["met", "missed", "met"]),
+        (listing(FRONT_END, peak_mib=101), ["met", "met", "missed"]),
+        (listing(FRONT_END, calls={}, problem="it hangs"), ["missed", "missed", "not measured"]),
+    ],
+)
 def test_each_target_of_a_crowd_can_be_missed(ours: Result, verdicts: list[str]) -> None:
     judged = report.targets([ours, listing("etcd", failed=1)], "lists")
     assert [text.rpartition(", ")[2] for _, text in judged] == verdicts
@@ -156,14 +193,32 @@ def test_a_trial_that_hangs_is_stopped_with_its_processes(tmp_path: Path) -> Non
 
 
 def test_small_crowds_are_counted(tmp_path: Path) -> None:
-    calls = {"leases": "grant", "renewals": "renewal", "resume": "watch", "lists": "list",
-             "stalled": "watch", "connections": "get"}
+    calls = {
+        "leases": "grant",
+        "renewals": "renewal",
+        "resume": "watch",
+        "lists": "list",
+        "stalled": "watch",
+        "connections": "get",
+    }
     for file in [DIFATO, *schedule.needs([ROWS[row] for row in calls])]:
         skip_if("" if shutil.which(file) or Path(file).is_file() else f"no {file}", "crowds")
     skip_if(namespaces.refusal(), "crowds")
     out = tmp_path / "results.json"
-    printed = run(sys.executable, BENCH / "peers", "--crowds", DIFATO, "--systems", FRONT_END,
-                  "--scale", 0.01, "--rows", ",".join(calls), "--json", out)
+    printed = run(
+        sys.executable,
+        BENCH / "peers",
+        "--crowds",
+        DIFATO,
+        "--systems",
+        FRONT_END,
+        "--scale",
+        0.01,
+        "--rows",
+        ",".join(calls),
+        "--json",
+        out,
+    )
     results = {one["workload"]: one for one in map(json.loads, out.read_text().splitlines())}
     for row, kind in calls.items():
         assert f"| {row} | no lease lost, no call fails that etcd answers | met |" in printed
@@ -192,11 +247,19 @@ def test_a_row_runs_together_with_its_base() -> None:
 
 def test_a_target_is_judged_against_etcd_or_its_base(capsys: pytest.CaptureFixture[str]) -> None:
     systems = ["old", "new", "etcd"]
-    times = {"write": [110, 100, 100], "slow-write": [200, 200, 100],
-             "slow-watched": [400, 210, 100]}
-    targets.show([{"workload": row, "system": system, "p50_us": p50, "servers_cpu_us": 1}
-                  for row in times for system, p50 in zip(systems, times[row], strict=True)],
-                 systems)
+    times = {
+        "write": [110, 100, 100],
+        "slow-write": [200, 200, 100],
+        "slow-watched": [400, 210, 100],
+    }
+    targets.show(
+        [
+            {"workload": row, "system": system, "p50_us": p50, "servers_cpu_us": 1}
+            for row in times
+            for system, p50 in zip(systems, times[row], strict=True)
+        ],
+        systems,
+    )
     printed = capsys.readouterr().out
     assert "| 110 | 100 | 100 | 1.10, missed | 1.00, met | 0.91 | at most 1.0 |" in printed
     assert "| 400 | 210 | 100 | 4.00 | 2.10 |" in printed

@@ -15,14 +15,27 @@ TC = "/sbin/tc"
 
 def drop_open_connections(network: Network) -> None:
     """Both ends drop what arrives on the connections from the client's machine to the servers."""
-    listed = run(*network.client, "ss", "--tcp", "--numeric", "--no-header",
-                 "state", "established", "src", CLIENT)
+    listed = run(
+        *network.client,
+        "ss",
+        "--tcp",
+        "--numeric",
+        "--no-header",
+        "state",
+        "established",
+        "src",
+        CLIENT,
+    )
     ports = ",".join({line.split()[2].rpartition(":")[2] for line in listed.splitlines()})
 
     def drop(machine: list[str], packets: str) -> None:
-        run(*machine, NFT, "add table ip wall;",
+        run(
+            *machine,
+            NFT,
+            "add table ip wall;",
             "add chain ip wall arriving { type filter hook input priority 0; };",
-            f"add rule ip wall arriving {packets} {{ {ports} }} drop")
+            f"add rule ip wall arriving {packets} {{ {ports} }} drop",
+        )
 
     drop(network.client, f"ip daddr {CLIENT} tcp dport")
     for server in network.servers:
@@ -49,7 +62,21 @@ def applied(row: Row, setup: Setup, cluster: Cluster) -> Iterator[None]:
             servers = setup.network.servers
             follower = servers[(leader(setup.network, cluster) + 1) % len(servers)]
             # The burst has room for one packet of the network's MTU.
-            run(*follower, TC, "qdisc", "add", "dev", "eth0", "root", "tbf",
-                "rate", "2mbit", "burst", "66kb", "latency", "1s")
+            run(
+                *follower,
+                TC,
+                "qdisc",
+                "add",
+                "dev",
+                "eth0",
+                "root",
+                "tbf",
+                "rate",
+                "2mbit",
+                "burst",
+                "66kb",
+                "latency",
+                "1s",
+            )
             stack.callback(run, *follower, TC, "qdisc", "delete", "dev", "eth0", "root")
         yield

@@ -10,9 +10,15 @@ from tables import FRONT_END, Result
 
 SYSTEMS = [FRONT_END, "etcd"]
 NOT_MEASURED = "not measured"
-TITLES = {"time_ms": "time", "cpu_ms": "processor time", "write p99_ms": "small write, p99",
-          "get mean_ms": "get, mean", "get p99_ms": "get, p99",
-          "list mean_ms": "list, mean", "list p99_ms": "list, p99"}
+TITLES = {
+    "time_ms": "time",
+    "cpu_ms": "processor time",
+    "write p99_ms": "small write, p99",
+    "get mean_ms": "get, mean",
+    "get p99_ms": "get, p99",
+    "list mean_ms": "list, mean",
+    "list p99_ms": "list, p99",
+}
 # In these rows etcd itself fails calls, which is no excuse.
 STRICTER_THAN_ETCD = ["slow-syncs", "slower-syncs", "firewall", "logins"]
 # By row, the highest ratio of a figure to etcd's.
@@ -103,8 +109,10 @@ def targets(results: list[Result], row: str) -> Iterator[tuple[str, str]]:
     if row == "slow-follower":
         stopped = select(results, "stopped-follower", FRONT_END)
         for figure in "get mean_ms", "list mean_ms":
-            yield (f"{TITLES[figure]}: at most 2 of that with the follower stopped",
-                   judged_ratio(ours, stopped, figure, 2))
+            yield (
+                f"{TITLES[figure]}: at most 2 of that with the follower stopped",
+                judged_ratio(ours, stopped, figure, 2),
+            )
     if any(ours.values("crowd")):
         yield "peak memory within the budget", judged_memory(ours)
 
@@ -113,11 +121,14 @@ def counts(rounds: Rounds) -> list[str]:
     """The cells of the first table."""
     crowd = rounds.values("crowd")[0]
     peaks = rounds.values("peak_mib")
-    return [f"{crowd:,}" if crowd else "-",
-            f"{rounds.total('lost_leases')} of {rounds.total('leases')}",
-            f"{rounds.calls('failed').total():,} of {rounds.calls('count').total():,}",
-            f"{rounds.calls('unfinished').total():,}",
-            rounds.total("sequencer_changes"), f"{max(peaks):,.0f}" if peaks else "-"]
+    return [
+        f"{crowd:,}" if crowd else "-",
+        f"{rounds.total('lost_leases')} of {rounds.total('leases')}",
+        f"{rounds.calls('failed').total():,} of {rounds.calls('count').total():,}",
+        f"{rounds.calls('unfinished').total():,}",
+        rounds.total("sequencer_changes"),
+        f"{max(peaks):,.0f}" if peaks else "-",
+    ]
 
 
 def times(results: list[Result], row: str) -> Iterator[list[str]]:
@@ -128,8 +139,12 @@ def times(results: list[Result], row: str) -> Iterator[list[str]]:
         both = [select(results, row, system).values(figure) for system in SYSTEMS]
         if any(both) and reads == figure.startswith(("get", "list")):
             comparable = len(both[0]) == len(both[1])
-            yield [row, title, *(tables.cell(each) if each else "-" for each in both),
-                   tables.ratio(both[0], both[1]) if comparable else "-"]
+            yield [
+                row,
+                title,
+                *(tables.cell(each) if each else "-" for each in both),
+                tables.ratio(both[0], both[1]) if comparable else "-",
+            ]
 
 
 def failures(result: Result) -> Iterator[str]:
@@ -146,22 +161,46 @@ def failures(result: Result) -> Iterator[str]:
 def progress(result: Result) -> str:
     """The lines about a trial that has just ended."""
     took = f" in {result['trial_s']:.0f} s" if "trial_s" in result else ""
-    line = (f"{result['workload']}, {result['system']}{took}: {result['lost_leases']} leases lost, "
-            f"{Rounds([result]).unanswered().total()} calls unanswered")
+    line = (
+        f"{result['workload']}, {result['system']}{took}: {result['lost_leases']} leases lost, "
+        f"{Rounds([result]).unanswered().total()} calls unanswered"
+    )
     return "\n  ".join([line, *failures(result)])
 
 
 def show(results: list[Result]) -> None:
     """Prints the counts, the times, the failures and the targets."""
     rows = dict.fromkeys(result["workload"] for result in results)
-    tables.show(["row", "system", "crowd", "lost leases", "failed calls", "unfinished calls",
-                 "new terms", "peak MiB"],
-                [[row, system, *counts(rounds)] for row in rows for system in SYSTEMS
-                 if (rounds := select(results, row, system)).results])
-    tables.show(["row", "ms", *SYSTEMS, "ratio"],
-                [line for row in rows for line in times(results, row)])
-    tables.show(["row", "system", "failure"],
-                [[result["workload"], result["system"], failure.splitlines()[0].rstrip(":")]
-                 for result in results for failure in failures(result)])
-    tables.show(["row", "target", "result"],
-                [[row, *target] for row in rows for target in targets(results, row)])
+    tables.show(
+        [
+            "row",
+            "system",
+            "crowd",
+            "lost leases",
+            "failed calls",
+            "unfinished calls",
+            "new terms",
+            "peak MiB",
+        ],
+        [
+            [row, system, *counts(rounds)]
+            for row in rows
+            for system in SYSTEMS
+            if (rounds := select(results, row, system)).results
+        ],
+    )
+    tables.show(
+        ["row", "ms", *SYSTEMS, "ratio"], [line for row in rows for line in times(results, row)]
+    )
+    tables.show(
+        ["row", "system", "failure"],
+        [
+            [result["workload"], result["system"], failure.splitlines()[0].rstrip(":")]
+            for result in results
+            for failure in failures(result)
+        ],
+    )
+    tables.show(
+        ["row", "target", "result"],
+        [[row, *target] for row in rows for target in targets(results, row)],
+    )

@@ -37,8 +37,9 @@ class Row(NamedTuple):
             files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
             crowd = min(crowd, files * 9 // 10, MAX_CONNECTIONS)
         shrink = min(scale, 1)
-        return self._replace(crowd=crowd, keys=math.ceil(self.keys * shrink),
-                             hold_s=self.hold_s * shrink)
+        return self._replace(
+            crowd=crowd, keys=math.ceil(self.keys * shrink), hold_s=self.hold_s * shrink
+        )
 
 
 ROWS = {

@@ -30,9 +30,14 @@ MIN_FREE_SHARE = 0.1
 
 def needs(rows: list[Row]) -> dict[str, str]:
     """The programs and files that these rows need, with their Debian packages."""
-    needed = namespaces.NEEDS | slow_syncs.NEEDS | {
-        "go": "golang-go",
-        f"{GOPATH}/src/go.etcd.io/etcd/clientv3/client.go": "golang-etcd-server-dev"}
+    needed = (
+        namespaces.NEEDS
+        | slow_syncs.NEEDS
+        | {
+            "go": "golang-go",
+            f"{GOPATH}/src/go.etcd.io/etcd/clientv3/client.go": "golang-etcd-server-dev",
+        }
+    )
     if any(row.firewall for row in rows):
         needed[faults.NFT] = "nftables"
     if any(row.users for row in rows):
@@ -42,8 +47,17 @@ def needs(rows: list[Row]) -> dict[str, str]:
 
 def build(tools: Path) -> None:
     """Builds the two programs into a folder."""
-    run("env", "GO111MODULE=off", f"GOPATH={GOPATH}", "go", "build", "-ldflags=-s -w",
-        "-o", tools / "load", *sorted(HERE.glob("load/*.go")))
+    run(
+        "env",
+        "GO111MODULE=off",
+        f"GOPATH={GOPATH}",
+        "go",
+        "build",
+        "-ldflags=-s -w",
+        "-o",
+        tools / "load",
+        *sorted(HERE.glob("load/*.go")),
+    )
     slow_syncs.build(tools)
 
 
@@ -52,12 +66,19 @@ class Worker:
 
     def __init__(self, options: Options, name: str, row: Row, system: str, folder: Path) -> None:
         self.file = folder / "result.json"
-        self.known: Result = {"workload": name, "system": system, "crowd": row.crowd,
-                              "calls": {}, "leases": 0, "lost_leases": 0}
+        self.known: Result = {
+            "workload": name,
+            "system": system,
+            "crowd": row.crowd,
+            "calls": {},
+            "leases": 0,
+            "lost_leases": 0,
+        }
         self.began = time.monotonic()
         self.bound_s = 2 * (options.limit_s + GRACE_S) + row.hold_s
         self.process = multiprocessing.get_context("fork").Process(
-            target=self.work, args=(options, row, folder))
+            target=self.work, args=(options, row, folder)
+        )
         self.process.start()
 
     def work(self, options: Options, row: Row, folder: Path) -> None:
@@ -101,8 +122,9 @@ class Worker:
         return result | {"problem": problem} if problem else result
 
 
-def measure(options: Options, rows: dict[str, Row], systems: list[str],
-            parent: Path) -> Iterator[Result]:
+def measure(
+    options: Options, rows: dict[str, Row], systems: list[str], parent: Path
+) -> Iterator[Result]:
     """Runs one round. The rows without a crowd only wait, so they all run at the same time."""
     trials = [(name, system) for name in rows for system in systems]
     waiting = [(name, system) for name, system in trials if not rows[name].load]

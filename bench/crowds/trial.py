@@ -62,8 +62,9 @@ class Load:
 class Trial:
     """It fills in the result as it goes, so that a failure keeps the earlier figures."""
 
-    def __init__(self, options: Options, row: Row, result: Result, folder: Path,
-                 stack: ExitStack) -> None:
+    def __init__(
+        self, options: Options, row: Row, result: Result, folder: Path, stack: ExitStack
+    ) -> None:
         self.options = options
         self.row = row
         self.result = result
@@ -81,22 +82,32 @@ class Trial:
         if self.row.users:
             difato_servers.add_user(self.setup, cluster.address)
             # At the end, the members are asked for their roles without a user.
-            self.stack.callback(run, *self.setup.network.client, "etcdctl", "auth", "disable",
-                                "--endpoints", cluster.address,
-                                "--user", f"root:{difato_servers.USER[1]}")
+            self.stack.callback(
+                run,
+                *self.setup.network.client,
+                "etcdctl",
+                "auth",
+                "disable",
+                "--endpoints",
+                cluster.address,
+                "--user",
+                f"root:{difato_servers.USER[1]}",
+            )
         return cluster
 
     def start_difato(self) -> Cluster:
         program = self.options.difato
         native = self.stack.enter_context(
-            difato_servers.native(program, self.setup, encrypted=True))
+            difato_servers.native(program, self.setup, encrypted=True)
+        )
         self.directory = native.address
         if self.row.users:
             # The measured front end is another one, which has seen no password.
             with difato_servers.etcd_api(program, self.setup, native) as first:
                 difato_servers.add_user(self.setup, first.address)
         cluster = self.stack.enter_context(
-            difato_servers.etcd_api(program, self.setup, native, *self.options.front_end_flags))
+            difato_servers.etcd_api(program, self.setup, native, *self.options.front_end_flags)
+        )
         if budget := self.metric(cluster, BUDGET_METRIC):
             self.result["budget_mib"] = budget[0] / 2**20
         return cluster
@@ -120,9 +131,16 @@ class Trial:
 
     def load(self, name: str, user: str, lease_s: int) -> Load:
         row = self.row
-        job = {"Load": name, "Address": self.cluster.address, "Crowd": row.crowd, "Keys": row.keys,
-               "LeaseS": lease_s, "HoldS": row.hold_s, "LimitS": self.options.limit_s,
-               "WriteEveryS": row.write_every_s}
+        job = {
+            "Load": name,
+            "Address": self.cluster.address,
+            "Crowd": row.crowd,
+            "Keys": row.keys,
+            "LeaseS": lease_s,
+            "HoldS": row.hold_s,
+            "LimitS": self.options.limit_s,
+            "WriteEveryS": row.write_every_s,
+        }
         if row.users:
             job |= {"User": user, "Password": difato_servers.USER[1]}
         command = [*self.setup.network.client, self.options.tools / "load", json.dumps(job)]
@@ -131,9 +149,21 @@ class Trial:
     @contextmanager
     def locked_command(self) -> Iterator[None]:
         """Runs a command under `difato lock`. Its lease is lost if it ends during the block."""
-        holder = self.group.start(*self.setup.network.client, self.options.difato, "lock", "held",
-                                  "--dir", self.directory, "--ttl", self.row.lock_s,
-                                  "--", "sh", "-c", "echo $$; exec cat", talks=True)
+        holder = self.group.start(
+            *self.setup.network.client,
+            self.options.difato,
+            "lock",
+            "held",
+            "--dir",
+            self.directory,
+            "--ttl",
+            self.row.lock_s,
+            "--",
+            "sh",
+            "-c",
+            "echo $$; exec cat",
+            talks=True,
+        )
         self.stack.callback(stop, holder)
         command = Path("/proc", self.group.line(holder).strip())
         yield

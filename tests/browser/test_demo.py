@@ -1,7 +1,6 @@
 """`difato demo --web`, as a visitor uses it."""
 
 from selenium.webdriver import ActionChains, Keys
-
 from support import BrowserTest, until
 
 
