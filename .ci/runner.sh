@@ -1,14 +1,16 @@
 # shellcheck shell=bash
-# Runs the steps of steps.sh, in turn or side by side, and reports their times and what was not
-# checked.
+# Runs the steps, in turn or side by side, and reports their times and what was not checked.
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 # The process group of each `start_with_nice`, by its first step.
 declare -A groups=()
 # The commands that `once` has run.
 declare -A has_run=()
+# Scripts take their long form from CI_LONG. Only long steps pass it on, so that no long check
+# hides in an ordinary step.
+for_release=${CI_LONG:-}
+unset CI_LONG
 
-long() { [[ -n ${CI_LONG:-} ]]; }
 minutes() { printf '%d:%02d' $(($1 / 60)) $(($1 % 60)); }
 say() { printf '\n== %s (%s)\n' "$*" "$(minutes "$SECONDS")"; }
 
@@ -20,8 +22,11 @@ once() {
 
 # Prints each step with the comment above its function.
 list_steps() {
-    awk -F '[(]' '/^step_/ {name = substr($1, 6); gsub("_", "-", name); printf "%-17s%s\n", name, text}
-        {text = substr($0, 3)}' .ci/steps.sh
+    awk -F '[(]' '/^step_/ {
+            name = substr($1, 6); gsub("_", "-", name)
+            printf "%-17s%s%s\n", name, FILENAME ~ /long/ ? "long: " : "", text
+        }
+        !/^# covers: / {text = substr($0, 3)}' .ci/steps.sh .ci/long-steps.sh
 }
 
 run() {
@@ -35,14 +40,16 @@ run() {
     done
 }
 
-run_if_long() {
-    if long; then
-        run "$@"
-    else
-        .ci/not-checked "the long steps: $* (CI_LONG=1)"
-        .ci/not-checked "programs of the profile dist in the sandbox, in machines and in packages (CI_LONG=1)"
-        .ci/not-checked "etcd's Rust client, most checks of Kubernetes, and more seeds (CI_LONG=1)"
-    fi
+# usage: whole_run [LONG STEP...]
+whole_run() {
+    local step others=()
+    [[ $# -eq 0 ]] || say "these long steps will follow: $*"
+    ordinary_steps
+    run "$@"
+    for step in $(.ci/select --all); do
+        [[ " $* " == *" $step "* ]] || others+=("$step")
+    done
+    [[ ${#others[@]} -eq 0 ]] || .ci/not-checked "the long steps ${others[*]} (see .ci/run --help)"
 }
 
 # usage: start_with_nice NICENESS STEP...
@@ -82,7 +89,14 @@ summary() {
 }
 
 main() {
-    local word
+    local word long_steps=''
+    if [[ ${1:-} == --since ]]; then
+        [[ $# -eq 2 ]] || { echo "usage: .ci/run --since COMMIT" >&2 && exit 2; }
+        long_steps=$(.ci/select "$@")
+        shift 2
+    elif [[ -n $for_release ]]; then
+        long_steps=$(.ci/select --all)
+    fi
     for word; do
         case $word in
         --list) list_steps && exit ;;
@@ -98,5 +112,6 @@ main() {
     export NOT_CHECKED
     trap summary EXIT
     trap 'exit 1' HUP INT TERM # Otherwise the summary would see the code of the last command.
-    if [[ $# -gt 0 ]]; then run "$@"; else all_steps; fi
+    # shellcheck disable=SC2086 # a list
+    if [[ $# -gt 0 ]]; then run "$@"; else whole_run $long_steps; fi
 }

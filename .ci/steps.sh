@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# The steps of .ci/run. The comment above each is its line in `.ci/run --list`.
-# shellcheck disable=SC2154 # runner.sh sets $target
+# The steps of every run. The comment above each is its line in `.ci/run --list`.
+# shellcheck disable=SC2154 # runner.sh sets $target and $for_release
 
 # Each commit uses different seeds. A failure prints the command that reproduces it.
 seed=$((16#$(git rev-parse --short=8 HEAD 2>/dev/null || echo 1)))
@@ -8,8 +8,13 @@ export DIFATO_FAULTY=$target/debug/examples/faulty-guest
 etcd_suites=(etcdctl python node tls settings failover moving large monitoring
     details differential users rights revocation policy leases catching_up admission
     bundles feeds access_log answers)
+# Whether the sandbox, virtual machines and packages get programs of the profile dist.
+dist='' image=$target/test-image
+
+# This holds for the rest of the run, because those programs replace the ones of the tests' build.
 # Scripts for users take the image in target/vm-image, so only a release's programs go there.
-if long; then image=$PWD/target/vm-image; else image=$target/test-image; fi
+use_dist() { dist=1 image=$PWD/target/vm-image; }
+[[ -z $for_release ]] || use_dist
 
 # usage: need COMMAND PACKAGE   Installs the Debian package unless the command is there.
 need() {
@@ -18,6 +23,7 @@ need() {
 } >/dev/null 2>&1
 need_component() { cargo "$1" --version >/dev/null 2>&1 || rustup component add "$2"; }
 build() { once cargo build --workspace --locked --quiet --bin difato --bin replicated-sqlite --example faulty-guest; }
+programs() { once env "CI_LONG=$dist" .ci/programs; }
 clippy() { cargo clippy --quiet --locked "$@" -- -D warnings; }
 ignored_tests() { step_build; .ci/ignored-tests "$1" --nocapture; }
 
@@ -30,15 +36,38 @@ repeat_panics() {
     return 1
 }
 
-# If this machine cannot build it, $image has no image.txt afterwards.
+# usage: build_image FOLDER   If this machine cannot build it, there is no image.txt afterwards.
 build_image() {
     local options=() status=0
-    rm -f "$image/image.txt"
+    rm -f "$1/image.txt"
     apt-cache show linux-image-cloud-amd64 >/dev/null 2>&1 || apt-get update -q >/dev/null 2>&1 || true
-    long || options=(--programs "$target/dynamic" --binary "$target/static/guest-replica")
-    vm/build-image --out "$image" "${options[@]}" || status=$?
+    [[ -n $dist ]] || options=(--programs "$target/dynamic" --binary "$target/static/guest-replica")
+    vm/build-image --out "$1" "${options[@]}" || status=$?
     [[ $status -eq 3 ]] || return "$status"
     .ci/not-checked "virtual machines and packages (the kernel package cannot be fetched here)"
+}
+
+# usage: install_parts PART...
+install_parts() {
+    step_image
+    [[ ! -f $image/image.txt ]] || .ci/install --image "$image" "$@"
+}
+
+# usage: vm_part PART
+vm_part() {
+    step_build
+    step_image
+    [[ ! -f $image/image.txt ]] || .ci/vm "$image" "$1"
+}
+
+# usage: take_over_data FOLDER   The folder has the programs of etcd.
+take_over_data() {
+    .ci/etcd --build moving tls
+    if [[ -x $1/etcd ]]; then
+        ETCD_PROGRAMS=$1 ignored_tests take-over-data
+    else
+        .ci/not-checked "the data of a take-over (there is no $1/etcd)"
+    fi
 }
 
 # takes the builds of third-party crates from the last run
@@ -56,13 +85,27 @@ step_shell() {
         .ci/not-checked "shell scripts (shellcheck is missing and cannot be installed here)"
         return
     fi
-    shellcheck -x .ci/* .cargo/with-threads packaging/{add-notices,build-*,maintainer-script,test/*} \
-        tests/deploy/{containers,etcd-units,from-*,guide,three-machines,unit-under-kvm,*.sh} \
-        tests/arm64/* tests/vm/{distributions,download} \
-        tests/vm/{build-intruder,cluster-tests,nested-kvm,on-debian-kernel,try-units*,wall,wall-under-kvm} \
-        vm/{build-image,cluster,demo,network,run-guest,*.sh}
-    shellcheck -x --check-sourced examples/kubernetes/run tests/kubernetes/run
+    # The pieces of these two scripts share variables, so they are checked where they are sourced.
+    shellcheck --check-sourced {examples,tests}/kubernetes/run
+    .ci/sources shell ':!'{examples,tests}/kubernetes/{run,'*.sh'} | xargs -d '\n' shellcheck
 }
+
+# the format, the linter and the types of Python
+step_python_lints() { .ci/python --lint; }
+
+# the linter of the workflow file
+step_workflow() {
+    local PATH=$PATH:$target/actionlint/bin
+    if command -v actionlint >/dev/null ||
+        micromamba create -q -y -p "$target/actionlint" -c conda-forge actionlint >/dev/null; then
+        actionlint
+    else
+        .ci/not-checked "the workflow file (actionlint cannot be installed here)"
+    fi
+}
+
+# how --since selects long steps, and how the linters find their files
+step_selection() { tests/ci/selection; }
 
 # the size of the trusted code
 step_trusted_base() { .ci/trusted-base; }
@@ -98,13 +141,10 @@ step_tools() {
 }
 
 # builds the guest image and the programs of the packages
-step_image() { build; once .ci/programs; once build_image; }
+step_image() { build; programs; once build_image "$image"; }
 
-# builds the programs of earlier releases
-step_old_programs() {
-    .ci/previous-release --build
-    if long; then .ci/released --build; fi
-}
+# builds the programs of the previous release
+step_old_programs() { .ci/previous-release --build; }
 
 # Clippy, with each set of features
 step_lints() {
@@ -119,13 +159,6 @@ step_lints() {
 # the documentation of the crates
 step_docs() {
     RUSTDOCFLAGS="-D warnings --cfg internals" cargo doc --quiet --locked --workspace --no-deps
-    if ! long; then
-        .ci/not-checked "the front pages of the crates (CI_LONG=1)"
-        return
-    fi
-    # The pages as users get them.
-    RUSTDOCFLAGS="-A warnings" cargo doc --quiet --locked --workspace --no-deps
-    python3 tests/front_pages.py "$target/doc"
 }
 
 # the format, the linter and the tests of Go, with the spoiled histories of the crowd's checker
@@ -141,19 +174,13 @@ step_go() {
     .ci/go test "${folders[@]}"
 }
 
-# the linter of Ansible
-step_ansible() { .ci/ansible-lint; }
-
-# canaries and simulation
-step_simulate() { .ci/simulate "$seed"; }
-
-# exhaustive checks of the reader and of models of the protocol
-step_models() { .ci/models; }
+# new seeds in each mode of the simulator
+step_simulate() { step_build; .ci/simulate "$seed"; }
 
 # unit, scenario and process tests, by the README's command
 step_tests() { repeat_panics cargo test --workspace --locked --no-fail-fast; }
 
-# the tests that take 15 s or more, or hold up all others
+# the tests that take 15 s or more
 step_slow() {
     echo "the storm has the seed $seed"
     step_build
@@ -164,45 +191,22 @@ step_slow() {
 step_privileged() { step_build; repeat_panics .ci/privileged; }
 
 # the etcd API with real clients
-step_etcd() {
-    local suites=("${etcd_suites[@]}")
-    if long; then
-        suites+=(rust)
-        export DIFFERENTIAL_SEEDS=${DIFFERENTIAL_SEEDS:-$seed-$((seed + 7))}
-    fi
-    build
-    .ci/etcd "${suites[@]}"
-}
+step_etcd() { build; .ci/etcd "${etcd_suites[@]}"; }
 
-# the data of a take-over, with real members of etcd
-step_take_over_data() {
-    .ci/etcd --build moving tls
-    local programs folders=("$target/newer-etcd/usr/bin")
-    if long; then
-        folders+=(/usr/bin)
-    else
-        .ci/not-checked "the data of a take-over from this machine's own etcd (CI_LONG=1)"
-    fi
-    for programs in "${folders[@]}"; do
-        if [[ -x $programs/etcd ]]; then
-            ETCD_PROGRAMS=$programs ignored_tests take-over-data
-        else
-            .ci/not-checked "the data of a take-over (there is no $programs/etcd)"
-        fi
-    done
-}
+# the data of a take-over, with real members of etcd 3.5
+step_take_over_data() { take_over_data "$target/newer-etcd/usr/bin"; }
 
 # a Kubernetes control plane
 step_kubernetes() { build; .ci/kubernetes; }
 
 # links and examples of the manual
-step_manual() { build; CI_LONG='' .ci/manual; }
+step_manual() { build; .ci/manual; }
 
 # the manual's commands in a random order
 step_random_operator() {
     build
     need strace strace || true # The script says so.
-    if long; then .ci/random-operator 1-40 "$seed-$((seed + 19))"; else .ci/random-operator 18 22; fi
+    .ci/random-operator 18 22
 }
 
 # replicated SQLite
@@ -212,10 +216,7 @@ step_sqlite() {
         examples/replicated-sqlite/run --ttl 5
 }
 
-# browser, terminal and alerts
-step_browser() { build; .ci/browser; }
-
-# the Python package, and the linters of all Python
+# the Python package
 step_python() { build; .ci/go --install || true; .ci/python; }
 
 # systemd units
@@ -223,28 +224,14 @@ step_units() { need systemd-analyze systemd || true; .ci/units; }
 
 # the programs of the packages in the sandbox: the demo, and cluster tests
 step_sandbox() {
-    local guest slow
-    mapfile -t slow < <(.ci/ignored-tests --list slow)
     step_build
-    once .ci/programs
+    programs
     "$target/dynamic/difato" demo --requests 500
-    if ! long; then
-        .ci/sandbox "$target/dynamic/guest-replica" rejoin:: failures::
-        .ci/not-checked "in the sandbox: the static guest, and most cluster tests (CI_LONG=1)"
-        return
-    fi
-    for guest in "$target"/{static,dynamic}/guest-replica; do
-        .ci/sandbox "$guest"
-        .ci/sandbox "$guest" --ignored "${slow[@]}"
-    done
+    .ci/sandbox "$target/dynamic/guest-replica" rejoin:: failures::
 }
 
 # guests in virtual machines
-step_vm() {
-    step_build
-    step_image
-    [[ ! -f $image/image.txt ]] || .ci/vm "$image"
-}
+step_vm() { vm_part basics; }
 
 # clusters on three machines that repair themselves, and a crowd under faults
 step_unattended() { build; UNATTENDED_SEED=${UNATTENDED_SEED:-$seed} .ci/unattended; }
@@ -256,82 +243,4 @@ step_patroni() { build; .ci/etcd patroni; }
 step_mixed() { step_build; .ci/previous-release; }
 
 # the packages: installing and deploying
-step_install() {
-    step_image
-    [[ ! -f $image/image.txt ]] || .ci/install --image "$image" packages cluster patroni containers
-}
-
-# the bytes that large values take on a slow link
-step_slow_link() { RUST_TEST_THREADS=1 ignored_tests slow-link; }
-
-# long: programs, examples and Python tests of releases 0.1 to 0.5; `tests` opens their data
-step_released() { step_build; .ci/released; }
-
-# long: processes that are killed and stopped
-step_storm() {
-    echo "seeds from $seed on"
-    STORM_SEED=$seed STORM_SECONDS=${STORM_SECONDS:-20} STORM_ROUND_SECONDS=12 \
-        cargo test --workspace --locked --test storm -- --ignored --nocapture a_storm_from_a_seed
-}
-
-# long: ten minutes in which every guest is replaced
-step_renewals() { ignored_tests renewals; }
-
-# long: 100,000 short commands with one key
-step_sharing() { ignored_tests sharing; }
-
-# long: 2 GiB in the sandbox, and guests that catch up with a large state
-step_large_state() { ignored_tests large-state; }
-
-# long: five million requests, during which no process grows
-step_soak() { ignored_tests soak; }
-
-# long: ten times a larger capacity, peak memory, and the default capacity
-step_capacity() { RUST_TEST_THREADS=1 ignored_tests capacity; }
-
-# long: the files of a release, on Debian 12, 13 and testing, and the upgrade from 0.3
-step_release() { packaging/build-release; .ci/install debians; }
-
-# long: the demo with virtual machines on Debian 12, 13 and testing, and without apt
-step_distributions() {
-    if [[ $EUID -ne 0 ]] || ! need debootstrap debootstrap; then
-        .ci/not-checked "virtual machines on other systems (they need root and debootstrap)"
-        return
-    fi
-    build
-    once .ci/programs
-    tests/vm/distributions "$target/dynamic/difato"
-}
-
-# long: the package for arm64, with the sandbox, on emulated machines
-step_arm64() { .ci/arm64; }
-
-# long: the examples of the manual that build or measure
-step_checkout() {
-    if [[ $EUID -ne 0 ]] || ! hash micromamba 2>/dev/null; then
-        .ci/not-checked "the manual's examples that build or measure (they need root and micromamba)"
-        return
-    fi
-    build
-    CI_LONG=1 .ci/manual -k checkout
-}
-
-# long: installing the command and the Python package from a git URL
-step_git_install() { .ci/install git; build; .ci/python --git; }
-
-# long: the demo, built by the oldest Rust that Cargo.toml allows
-step_oldest_rust() {
-    local version folder=$target/oldest-rust
-    version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
-    if ! micromamba create -q -y -p "$folder/toolchain" -c conda-forge "rust=$version" >/dev/null; then
-        .ci/not-checked "Rust $version (it cannot be fetched here)"
-        return
-    fi
-    local -x PATH=$folder/toolchain/bin:$PATH CARGO_TARGET_DIR=$folder
-    rustc --version
-    cargo check --quiet --locked --workspace --all-targets
-    cargo run --quiet --locked -- demo --requests 500
-}
-
-# long: fuzzing
-step_fuzz() { FUZZ_SECONDS=${FUZZ_SECONDS:-5} .ci/fuzz; }
+step_install() { install_parts packages cluster; }

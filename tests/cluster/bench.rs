@@ -107,7 +107,7 @@ fn a_cluster_of_its_own_is_measured_and_removed() {
 }
 
 #[test]
-#[ignore = "holds up all other clusters: .ci/run slow"]
+#[ignore = "holds up all other clusters: .ci/run benchmarks"]
 fn the_targets_are_all_measured_and_judged() {
     let _permit = Permit::wait_for_all();
     let temp = tempfile::tempdir().unwrap();
@@ -153,7 +153,7 @@ fn the_targets_are_all_measured_and_judged() {
 }
 
 #[test]
-#[ignore = "holds up all other clusters: .ci/run slow"]
+#[ignore = "holds up all other clusters: .ci/run benchmarks"]
 fn the_cost_of_each_process_is_measured() {
     let _permit = Permit::wait_for_all();
     let said = difato(["bench", "cost", "--f", "1", "--requests", "24", "--json"]).measure();
@@ -169,7 +169,7 @@ fn the_cost_of_each_process_is_measured() {
 }
 
 #[test]
-#[ignore = "holds up all other clusters: .ci/run slow"]
+#[ignore = "holds up all other clusters: .ci/run benchmarks"]
 fn the_cost_of_the_sandbox_is_measured() {
     let _permit = Permit::wait_for_all();
     let said = difato("bench sandbox --requests 20 --rounds 2 --json".split(' ')).measure();

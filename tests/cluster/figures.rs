@@ -156,7 +156,7 @@ fn a_faulty_sequencer_costs_terms_and_no_requests() {
 
 /// In slices that are too short for the figures to mean much.
 #[test]
-#[ignore = "takes 15 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run benchmarks"]
 fn what_a_flood_costs_a_quiet_client_is_measured_and_judged() {
     let (table, rows) = measured(&["--fairness", "3"]);
     let scenarios: Vec<&str> = rows.iter().filter_map(|row| row["scenario"].as_str()).collect();
@@ -170,7 +170,7 @@ fn what_a_flood_costs_a_quiet_client_is_measured_and_judged() {
 }
 
 #[test]
-#[ignore = "takes 15 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run benchmarks"]
 fn what_honest_clients_get_under_each_attack_is_measured() {
     let program = faulty_guest();
     let (table, attacks) = measured(&["--attacks=2", "--faulty", path(&program)]);
