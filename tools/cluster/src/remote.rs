@@ -7,6 +7,7 @@ pub(crate) mod everywhere;
 pub mod machines;
 pub(crate) mod next_steps;
 pub(crate) mod package;
+mod scripts;
 pub(crate) mod server;
 pub(crate) mod ssh;
 pub(crate) mod unit;

@@ -32,6 +32,7 @@ use anyhow::{Context, Result};
 use client::generation::SignedPlan;
 use client::name_liars;
 use cluster_tools::error::bad_input;
+use cluster_tools::machines::ready_line;
 use cluster_tools::session::Interrupt;
 use cluster_tools::{outages, output};
 use coordination_client::{Config, Coordination};
@@ -98,8 +99,7 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
         )));
     }
     settings.notes.iter().for_each(|note| output::eprint_nonblocking(note));
-    let line =
-        format!("serving the etcd API for space {space} as client {client} on {}", urls.join(","));
+    let line = ready_line::format(space, client, &urls);
     let mut summary = json!({"urls": urls, "space": space, "client": client});
     if !metrics_urls.is_empty() {
         summary["metrics_urls"] = metrics_urls.into();

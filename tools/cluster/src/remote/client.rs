@@ -1,41 +1,26 @@
 //! Takes the bundle of some clients to their machine, and restarts the front end there.
 
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, anyhow};
+use cluster_folder::clients::install::INSTALLED_ALREADY;
 use cluster_folder::clients::receive::{Installed, Received};
 use serde::de::DeserializeOwned;
 use zeroize::Zeroizing;
 
 use crate::error::bad_input;
-use crate::remote::ssh;
+use crate::remote::machines::ready_line;
+use crate::remote::{scripts, ssh};
+
+const AS_FRONT_END: &str = include_str!("scripts/as-front-end.sh");
+const FRONT_END_LOG_LINE: &str = include_str!("scripts/front-end-log-line.sh");
+const RESTART_FRONT_END: &str = include_str!("scripts/restart-front-end.sh");
 
 const FRONT_END_DIR: &str = "/var/lib/difato-etcd";
-/// Runs a command as the front end's user, with the folder `$0`, which may have been moved away.
-const AS_FRONT_END: &str = concat!(
-    r#"id difato-etcd >/dev/null || exit 127; cd /; "#,
-    r#"[ -e "$0" ] || install -d -m 0755 -o difato-etcd -g difato-etcd "$0"; "#,
-    r#"exec runuser --user difato-etcd -- "$@" --front-end --dir "$0""#,
-);
-/// Restarts the front end as the [`Start`] in `$1` says, and waits until it is ready. It prints
-/// whether it did. A unit that fails over and over is `activating`.
-const RESTART: &str = concat!(
-    r#"u=difato-etcd; [ "$1" != enable ] || systemctl --quiet enable $u; "#,
-    r#"case $(systemctl show --value --property ActiveState $u) in activ* | reloading) ;; *) "#,
-    r#"[ "$1" != running ] && systemctl --quiet is-enabled $u || { echo false; exit; } ;; esac; "#,
-    r#"since=$(date +%s); systemctl restart $u 2>/dev/null && systemctl --quiet is-active $u "#,
-    r#"&& { echo true; exit; }; journalctl --sync || :; "#,
-    r#"said=$(journalctl --quiet --output cat --since "@$since" --lines 1 "#,
-    r#"--identifier difato _UID="$(id -u $u)") || :; "#,
-    r#"echo "the unit $u does not start: ${said:-see its journal}" >&2; exit 1"#,
-);
-/// Prints, as JSON, the addresses that the running front end has logged.
-const ADDRESSES: &str = concat!(
-    r#"id=$(systemctl show --value --property InvocationID difato-etcd); journalctl --sync; "#,
-    r#"journalctl --quiet --output cat _SYSTEMD_INVOCATION_ID="$id" | "#,
-    r#"sed -n 's/^serving the etcd API .* as client [0-9]* on \(.*\)/"\1"/p' | head -n 1"#,
-);
+/// The subcommand of `difato client` that takes a bundle. A release without it quotes this name in
+/// its error.
+pub(crate) const RECEIVE: &str = "receive";
 /// A machine that hangs must not hold up the others for longer.
 const STEP_SECONDS: &str = "60";
 /// The exit code of `timeout`.
@@ -77,7 +62,7 @@ pub(crate) fn install(machine: &str, bundle: Zeroizing<Vec<u8>>) -> Result<Strin
     ssh::run_as_user(machine, &["difato", "client", "install", "-"], input).or_else(|error| {
         match ssh::exit_code(&error) {
             // An interrupted run may have got that far.
-            Some(2) if error.to_string().contains("installed already") => Ok(error.to_string()),
+            Some(2) if error.to_string().contains(INSTALLED_ALREADY) => Ok(error.to_string()),
             Some(2) => Err(bad_input(format!("{machine}: {error}"))),
             Some(127) => Err(bad_input(format!("{machine} lacks difato; install the package"))),
             _ => Err(error.context(format!("cannot install on {machine}"))),
@@ -107,18 +92,21 @@ pub(super) fn send(
 /// Returns whether the front end runs.
 pub(super) fn restart_front_end(machine: &str, start: Start) -> Result<bool> {
     let start = match start {
-        Start::IfRunning => "running",
-        Start::IfEnabled => "enabled",
+        Start::IfRunning => "if-running",
+        Start::IfEnabled => "if-enabled",
         Start::Enable => "enable",
     };
-    ssh::converse(machine, &["sh", "-ec", RESTART, "sh", start], Stdio::null(), read_answer)
+    let words = scripts::command(RESTART_FRONT_END, &[&start]);
+    ssh::converse_as_root(machine, &words, Stdio::null(), read_answer)
 }
 
 /// Where the front end listens, if its journal tells.
 pub(crate) fn front_end_addresses(machine: &str) -> Option<String> {
-    let words = ["timeout", STEP_SECONDS, "sh", "-ec", ADDRESSES];
-    let addresses: String = ssh::converse(machine, &words, Stdio::null(), read_answer).ok()?;
-    Some(addresses.replace(char::is_control, " "))
+    let mut words = vec!["timeout".to_owned(), STEP_SECONDS.to_owned()];
+    words.extend(scripts::command(FRONT_END_LOG_LINE, &[&ready_line::PREFIX]));
+    let read = |output: &mut dyn Read| Ok(io::read_to_string(output.take(MAX_ANSWER_BYTES))?);
+    let line = ssh::converse_as_root(machine, &words, Stdio::null(), read).ok()?;
+    Some(ready_line::urls(line.trim_end())?.replace(char::is_control, " "))
 }
 
 /// Runs `difato client receive` there.
@@ -128,19 +116,20 @@ fn receive<T: DeserializeOwned>(
     flags: &[String],
     input: Stdio,
 ) -> Result<T> {
-    let mut words = vec!["timeout", STEP_SECONDS, "difato", "client", "receive"];
-    words.extend(flags.iter().map(String::as_str));
+    let mut words =
+        ["timeout", STEP_SECONDS, "difato", "client", RECEIVE].map(String::from).to_vec();
+    words.extend_from_slice(flags);
     let answer = match account {
         Account::User => ssh::converse_as_user(machine, &words, input, read_answer),
         Account::FrontEnd => {
-            words.splice(..0, ["sh", "-ec", AS_FRONT_END, FRONT_END_DIR]);
-            ssh::converse(machine, &words, input, read_answer)
+            words.splice(..0, scripts::command(AS_FRONT_END, &[&FRONT_END_DIR]));
+            ssh::converse_as_root(machine, &words, input, read_answer)
         }
     };
     answer.map_err(|error| match ssh::exit_code(&error) {
         Some(TIMED_OUT) => anyhow!("{} is still busy after {STEP_SECONDS} s", account.folder()),
         Some(127) => anyhow!("it lacks difato, so add --package with the file difato.deb"),
-        Some(2) if error.to_string().contains("'receive'") => {
+        Some(2) if error.to_string().contains(&format!("'{RECEIVE}'")) => {
             anyhow!("its release is too old, so add --package with the file difato.deb")
         }
         _ => error,

@@ -5,6 +5,7 @@
 //! machine itself refuses those of a restore that is not confirmed (G9).
 
 pub(crate) mod admission;
+pub mod ready_line;
 
 use std::path::{Path, PathBuf};
 

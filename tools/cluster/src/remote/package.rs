@@ -12,68 +12,24 @@ use shared_registers::cluster::ServerAddresses;
 
 use crate::addresses;
 use crate::error::bad_input;
-use crate::remote::ssh;
+use crate::remote::{scripts, ssh};
+
+const INSTALL_PACKAGE: &str = include_str!("scripts/install-package.sh");
+const PROBE_CLIENT: &str = include_str!("scripts/probe-client.sh");
+const PROBE_SERVER: &str = include_str!("scripts/probe-server.sh");
+const PROBE_VM: &str = include_str!("scripts/probe-vm.sh");
+const REPLACE_PACKAGE: &str = include_str!("scripts/replace-package.sh");
 
 /// The first bytes of every Debian package.
 const MAGIC: &[u8; 21] = b"!<arch>\ndebian-binary";
-/// Exits with [`LACKS`] unless the command is there, and no installation of it was interrupted.
-const PROBE: &str = r#"command -v difato && [ -z "$(dpkg --audit difato)" ] || exit 3"#;
-const LACKS: i32 = 3;
 /// The package with the kernel of the wall `vm`.
 const IMAGE: &str = "difato-guest-image";
-/// Functions for the scripts that install packages. `check FILE NAME` refuses the wrong package.
-/// `get` waits for the updates that a new machine often runs. Its output goes to a file in `$d`, so
-/// that it ends even if the connection does not last.
-pub(super) const FUNCTIONS: &str = concat!(
-    r#"fail() { echo "$1" >&2; exit 1; }; "#,
-    r#"check() { command -v dpkg-deb >/dev/null || "#,
-    r#"fail "this machine takes no Debian packages; see docs/reference/platforms.md"; "#,
-    r#"dpkg-deb --contents "$1" >/dev/null; "#,
-    r#"[ "$(dpkg-deb --field "$1" Package)" = "$2" ] || fail "the package is not $2"; "#,
-    r#"is=$(dpkg-deb --field "$1" Architecture) own=$(dpkg --print-architecture); "#,
-    r#"[ "$is" = "$own" ] || fail "the package is for $is, but this machine is $own"; }; "#,
-    r#"get() { DEBIAN_FRONTEND=noninteractive apt-get -y -o DPkg::Lock::Timeout=300 "#,
-    r#"-o APT::Install-Recommends=0 "$@" >"$d/log" 2>&1; }; "#,
-    r#"add() { get install "$@" || { get update || :; get install "$@"; } || "#,
-    r#"fail "$(tail -n 4 "$d/log")"; }; "#,
-);
-/// Installs the package `$1` from stdin, and the package `$2` of Debian.
-const INSTALL: &str = concat!(
-    r#"d=$(mktemp -d); trap "rm -rf \"\$d\"" EXIT; chmod 755 "$d"; cat >"$d/p.deb"; "#,
-    r#"check "$d/p.deb" "$1"; [ -z "$2" ] || add "$2"; add --reinstall "$d/p.deb""#,
-);
-/// Exits with [`LACKS`] unless the machine has QEMU, and the image in the folder `$1`. Fails if
-/// installing them would not help.
-const PROBE_VM: &str = concat!(
-    r#"needs() { echo "the wall vm needs $1" >&2; exit 2; }; "#,
-    r#"[ "$(uname -m)" = x86_64 ] || needs "an x86-64 (amd64) processor; use the sandbox here"; "#,
-    r#"[ -e /dev/kvm ] || needs "/dev/kvm; switch virtualisation on in the firmware, "#,
-    r#"or nested virtualisation in a cloud"; "#,
-    r#"qemu-system-x86_64 --version && [ -f "$1/image.txt" ] || exit 3"#,
-);
-/// Follows [`PROBE`]. Exits with [`TOO_OLD`] if the release cannot be a listed client machine's, or
-/// with [`OLD_SERVER`] if a server runs that release.
-const PROBE_CLIENT: &str = concat!(
-    "; difato client receive --help && exit; ",
-    "systemctl is-active --quiet difato-server && exit 5; exit 4",
-);
+/// The exit code of a probe if a package is missing.
+const LACKS: i32 = 3;
+/// The exit code of a probe if the release is too old for a listed client machine.
 const TOO_OLD: i32 = 4;
+/// The exit code of a probe if a server runs such a release.
 const OLD_SERVER: i32 = 5;
-/// Installs the package from stdin in place of any other version, if its program runs here. A
-/// release without `client receive` would start some front ends without their TLS or their users.
-/// Like `get`, it waits for other updates.
-const REPLACE: &str = concat!(
-    r#"d=$(mktemp -d /usr/lib/difato-new.XXXXXX); trap "rm -rf \"\$d\"" EXIT; cat >"$d/p.deb"; "#,
-    r#"check "$d/p.deb" difato; dpkg-deb --extract "$d/p.deb" "$d/new"; "#,
-    r#""$d/new/usr/bin/difato" --version; "#,
-    r#"if [ -e /etc/difato/etcd-taken-over.conf ] || "#,
-    r#"grep -qs "^require_auth *= *true" /var/lib/difato-etcd/etcd-users.toml; then "#,
-    r#""$d/new/usr/bin/difato" client receive --help >/dev/null 2>&1 || "#,
-    r#"fail "it keeps its package, since that release ignores settings of its front end"; fi; "#,
-    r#"n=0; until LC_ALL=C dpkg --force-confold --install "$d/p.deb" >"$d/log" 2>&1; do "#,
-    r#"n=$((n + 1)); [ $n -lt 60 ] && grep -q "locked by another" "$d/log" || "#,
-    r#"fail "$(tail -n 4 "$d/log")"; sleep 5; done"#,
-);
 
 /// Fails unless the file is a Debian package.
 pub(crate) fn check(path: &Path) -> Result<()> {
@@ -90,7 +46,7 @@ pub(crate) fn check(path: &Path) -> Result<()> {
 /// Installs the package unless the machine has difato. Returns whether it did.
 pub(crate) fn provide(server: &ServerAddresses, package: Option<&Path>) -> Result<bool> {
     let machine = addresses::machine(&server.trusted);
-    match (ssh::run_plain(server, &["sh", "-c", PROBE]), package) {
+    match (ssh::run_plain(server, &scripts::command(PROBE_SERVER, &[&LACKS])), package) {
         (Ok(()), _) => Ok(false),
         (Err(error), _) if ssh::exit_code(&error) != Some(LACKS) => {
             Err(error.context(format!("the cluster was not changed: cannot prepare {machine}")))
@@ -99,7 +55,7 @@ pub(crate) fn provide(server: &ServerAddresses, package: Option<&Path>) -> Resul
             "the cluster was not changed, because {machine} lacks difato; give --package with the \
              file difato.deb"
         ))),
-        (Err(_), Some(package)) => install(server, package, "difato", "")
+        (Err(_), Some(package)) => install(&machine, package, "difato", "")
             .map(|()| true)
             .with_context(|| format!("cannot install the package on {machine}")),
     }
@@ -107,14 +63,13 @@ pub(crate) fn provide(server: &ServerAddresses, package: Option<&Path>) -> Resul
 
 /// The same for a client machine, which also gets it in place of a release that is too old.
 pub(crate) fn provide_on_client(machine: &str, package: Option<&Path>) -> Result<bool> {
-    let script = format!("{PROBE}{PROBE_CLIENT}");
-    let probe =
-        || ssh::converse_as_user(machine, &["sh", "-c", &script], Stdio::null(), ssh::drain);
+    let words = scripts::command(PROBE_CLIENT, &[&LACKS, &TOO_OLD, &OLD_SERVER]);
+    let probe = || ssh::converse_as_user(machine, &words, Stdio::null(), ssh::drain);
     let Err(error) = probe() else { return Ok(false) };
     let refuse =
         |why: &str| Err(bad_input(format!("the cluster was not changed, because {machine} {why}")));
     let installed = match (ssh::exit_code(&error), package) {
-        (Some(LACKS), Some(file)) => run_with(machine, INSTALL, file),
+        (Some(LACKS), Some(file)) => install(machine, file, "difato", ""),
         (Some(TOO_OLD), Some(file)) => replace_on_client(machine, file),
         (Some(LACKS | TOO_OLD), None) => {
             return refuse("lacks difato of this release; give --package with the file difato.deb");
@@ -140,13 +95,8 @@ pub(crate) fn provide_on_client(machine: &str, package: Option<&Path>) -> Result
 
 /// Upgrades the package of a client machine. It restarts nothing.
 pub(super) fn replace_on_client(machine: &str, package: &Path) -> Result<()> {
-    run_with(machine, REPLACE, package)
-}
-
-fn run_with(machine: &str, script: &str, package: &Path) -> Result<()> {
-    let script = format!("{FUNCTIONS}{script}");
-    let words = ["sh", "-ec", &script, "sh", "difato", ""];
-    ssh::converse(machine, &words, open_regular(package)?.into(), ssh::drain)
+    let words = scripts::command(REPLACE_PACKAGE, &[]);
+    ssh::converse_as_root(machine, &words, open_regular(package)?.into(), ssh::drain)
 }
 
 /// The package of the image in the folder of the `package`: with its name, or else the newest.
@@ -158,14 +108,14 @@ pub(crate) fn image_beside(package: &Path) -> Option<PathBuf> {
     Some(package.with_file_name(images.max_by_key(|name| (*name == twin, name.clone()))?))
 }
 
-fn install(server: &ServerAddresses, file: &Path, name: &str, of_debian: &str) -> Result<()> {
-    let script = format!("{FUNCTIONS}{INSTALL}");
-    ssh::run(server, &["sh", "-ec", &script, "sh", name, of_debian], open_regular(file)?)
+fn install(machine: &str, file: &Path, name: &str, from_debian: &str) -> Result<()> {
+    let words = scripts::command(INSTALL_PACKAGE, &[&name, &from_debian]);
+    ssh::converse_as_root(machine, &words, open_regular(file)?.into(), ssh::drain)
 }
 
 /// Whether the machine has QEMU and the image of the package.
 pub(crate) fn has_vm(server: &ServerAddresses) -> Result<bool> {
-    match ssh::run_plain(server, &["sh", "-c", PROBE_VM, "sh", INSTALLED_IMAGE]) {
+    match ssh::run_plain(server, &scripts::command(PROBE_VM, &[&INSTALLED_IMAGE, &LACKS])) {
         Err(error) if ssh::exit_code(&error) == Some(LACKS) => Ok(false),
         probed => probed.map(|()| true).with_context(|| ssh::name(server)),
     }
@@ -183,7 +133,7 @@ pub(crate) fn provide_vm(
     }
     let image = package.and_then(image_beside).ok_or_else(|| lacks_image(server, package))?;
     let machine = addresses::machine(&server.trusted);
-    install(server, &image, IMAGE, "qemu-system-x86")
+    install(&machine, &image, IMAGE, "qemu-system-x86")
         .with_context(|| format!("cannot install QEMU and {} on {machine}", image.display()))?;
     Ok(true)
 }

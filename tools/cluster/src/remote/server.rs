@@ -9,24 +9,14 @@ use cluster_folder::files::MAX_FILE_BYTES;
 use shared_registers::cluster::{ServerAddresses, decode, names};
 use shared_registers::ids::OrderNumber;
 
-use crate::remote::ssh;
 use crate::remote::unit::{DIR, UNIT};
+use crate::remote::{scripts, ssh};
 
-/// These get the folder, the unit, flags, and the plan's length. They read the plan on stdin.
-const SWITCH: &str = r#"difato server switch - --dir "$1" $3; systemctl enable --now "$2""#;
-const RESTORE: &str = concat!(
-    r#"plan=$(mktemp); trap "rm -f \"\$plan\"" EXIT; head -c "$4" >"$plan"; "#,
-    r#"difato restore - --dir "$1" --plan "$plan" $3; systemctl enable --now "$2""#,
-);
-/// Stops and erases the server in the folder `$1`.
-const LEAVE: &str = r#"systemctl disable --now "$2"; difato server finish --leave --dir "$1""#;
-/// These get the folder and the unit. They need a host that is upgraded.
-const CHECK_SETTINGS: &str = concat!(
-    r#"systemctl is-active --quiet "$2" || { echo "the unit $2 does not run it" >&2; exit 1; }; "#,
-    r#"difato server complete-settings --check --dir "$1""#,
-);
-const COMPLETE_SETTINGS: &str =
-    r#"difato server complete-settings --dir "$1"; systemctl restart "$2""#;
+const CHECK_SETTINGS: &str = include_str!("scripts/check-settings.sh");
+const COMPLETE_SETTINGS: &str = include_str!("scripts/complete-settings.sh");
+const ERASE_SERVER: &str = include_str!("scripts/erase-server.sh");
+const RESTORE_SERVER: &str = include_str!("scripts/restore-server.sh");
+const SWITCH_SERVER: &str = include_str!("scripts/switch-server.sh");
 
 /// Lets a host make its next key. Returns the text of its offer.
 pub(crate) fn prepare(server: &ServerAddresses) -> Result<String> {
@@ -54,17 +44,20 @@ pub(crate) fn switch(
     (input, plan_bytes): (Stdio, usize),
     follow: impl FnOnce(&mut dyn Read) -> Result<()>,
 ) -> Result<()> {
-    let (script, flags) = match how {
+    let words = match how {
         Switch::Restore { before } => {
-            (RESTORE, before.map(|it| format!("--before={it}")).unwrap_or_default())
+            let mut words = scripts::command(RESTORE_SERVER, &[&DIR, &UNIT, &plan_bytes]);
+            words.extend(before.map(|it| format!("--before={it}")));
+            words
         }
         Switch::AtSeal { timeout, empty } => {
-            let empty = if empty { " --empty" } else { "" };
-            (SWITCH, format!("--timeout={}ms{empty}", timeout.as_millis()))
+            let mut words = scripts::command(SWITCH_SERVER, &[&DIR, &UNIT]);
+            words.push(format!("--timeout={}ms", timeout.as_millis()));
+            words.extend(empty.then(|| "--empty".to_owned()));
+            words
         }
     };
-    let length = plan_bytes.to_string();
-    ssh::exchange(server, &["sh", "-ec", script, "sh", DIR, UNIT, &flags, &length], input, follow)
+    ssh::exchange(server, &words, input, follow)
 }
 
 /// Erases the generation that has ended.
@@ -74,7 +67,7 @@ pub(crate) fn finish(server: &ServerAddresses) -> Result<()> {
 
 /// Stops and erases a server that has left.
 pub(crate) fn erase(server: &ServerAddresses) -> Result<()> {
-    ssh::run_plain(server, &["sh", "-ec", LEAVE, "sh", DIR, UNIT])
+    ssh::run_plain(server, &scripts::command(ERASE_SERVER, &[&DIR, &UNIT]))
 }
 
 /// Stops a server, also for the next boot.
@@ -84,7 +77,7 @@ pub(crate) fn disable(server: &ServerAddresses) -> Result<()> {
 
 /// Whether the server has yet to start with its completed settings. Fails unless the unit runs it.
 pub(crate) fn lacks_settings(server: &ServerAddresses) -> Result<bool> {
-    let words = ["sh", "-ec", CHECK_SETTINGS, "sh", DIR, UNIT];
+    let words = scripts::command(CHECK_SETTINGS, &[&DIR, &UNIT]);
     ssh::read(
         server,
         &words,
@@ -94,5 +87,5 @@ pub(crate) fn lacks_settings(server: &ServerAddresses) -> Result<bool> {
 
 /// Completes a server's settings after an upgrade, and restarts it.
 pub(crate) fn complete_settings(server: &ServerAddresses) -> Result<()> {
-    ssh::run_plain(server, &["sh", "-ec", COMPLETE_SETTINGS, "sh", DIR, UNIT])
+    ssh::run_plain(server, &scripts::command(COMPLETE_SETTINGS, &[&DIR, &UNIT]))
 }

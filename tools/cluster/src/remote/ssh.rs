@@ -14,6 +14,7 @@ use shared_registers::cluster::ServerAddresses;
 
 use crate::addresses;
 use crate::error::{BadInput, bad_input};
+use crate::remote::scripts;
 
 /// Whatever the configuration says for a person's login, no terminal may change the bytes, and no
 /// other command or forwarding may run. A dead machine must not hold up the command for long.
@@ -29,7 +30,7 @@ const CONNECT_SECONDS: u32 = 20;
 const PROBE_SECONDS: u32 = 3;
 /// What comes before this line, on stdout or stderr, is from a banner or from the login shell.
 const MARK: &str = "difato-output-follows";
-const AS_ROOT: &str = r#"[ "$(id -u)" = 0 ] || set -- env LC_ALL=C sudo -n "$@"; "#;
+const AS_ROOT: &str = include_str!("scripts/as-root.sh");
 /// What the kinds of sudo say if they need a person.
 const SUDO_ASKS: [&str; 3] = ["password is required", "authentication is required", "have a tty"];
 /// The most output that is searched for the [`MARK`].
@@ -38,12 +39,12 @@ const MAX_GREETING_BYTES: u64 = 1 << 20;
 const MAX_ERROR_BYTES: u64 = 1000;
 
 /// Runs a command that reads `input`. Its output is dropped.
-pub(super) fn run(server: &ServerAddresses, words: &[&str], input: File) -> Result<()> {
+pub(super) fn run(server: &ServerAddresses, words: &[impl AsRef<str>], input: File) -> Result<()> {
     exchange(server, words, input.into(), drain)
 }
 
 /// The same without input.
-pub(super) fn run_plain(server: &ServerAddresses, words: &[&str]) -> Result<()> {
+pub(super) fn run_plain(server: &ServerAddresses, words: &[impl AsRef<str>]) -> Result<()> {
     read(server, words, drain)
 }
 
@@ -71,7 +72,7 @@ pub fn exit_code(error: &anyhow::Error) -> Option<i32> {
 /// Runs a command, and lets `read` take its output.
 pub(super) fn read<T>(
     server: &ServerAddresses,
-    words: &[&str],
+    words: &[impl AsRef<str>],
     read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
     exchange(server, words, Stdio::null(), read)
@@ -85,11 +86,11 @@ pub(crate) fn name(server: &ServerAddresses) -> String {
 /// Runs a command that reads `input`, and lets `read` take its output.
 pub(super) fn exchange<T>(
     server: &ServerAddresses,
-    words: &[&str],
+    words: &[impl AsRef<str>],
     input: Stdio,
     read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
-    converse(&addresses::machine(&server.trusted), words, input, read)
+    converse_as_root(&addresses::machine(&server.trusted), words, input, read)
 }
 
 /// Runs a command as root on any machine. It reads `input`, and `read` takes its output.
@@ -99,21 +100,35 @@ pub fn converse<T>(
     input: Stdio,
     read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
-    call(machine, (AS_ROOT, CONNECT_SECONDS), words, input, read)
+    converse_as_root(machine, words, input, read)
+}
+
+/// The same for words of any type. The signature of [`converse`] is released.
+pub(super) fn converse_as_root<T>(
+    machine: &str,
+    words: &[impl AsRef<str>],
+    input: Stdio,
+    read: impl FnOnce(&mut dyn Read) -> Result<T>,
+) -> Result<T> {
+    call(machine, (Login::Root, CONNECT_SECONDS), words, input, read)
 }
 
 /// The same as the user who logs in.
 pub(super) fn converse_as_user<T>(
     machine: &str,
-    words: &[&str],
+    words: &[impl AsRef<str>],
     input: Stdio,
     read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
-    call(machine, ("", CONNECT_SECONDS), words, input, read)
+    call(machine, (Login::User, CONNECT_SECONDS), words, input, read)
 }
 
 /// Runs a command as the user who logs in. Returns the start of its output.
-pub(super) fn run_as_user(machine: &str, words: &[&str], input: Stdio) -> Result<String> {
+pub(super) fn run_as_user(
+    machine: &str,
+    words: &[impl AsRef<str>],
+    input: Stdio,
+) -> Result<String> {
     converse_as_user(machine, words, input, |output| {
         let mut said = Vec::new();
         output.take(MAX_ERROR_BYTES).read_to_end(&mut said)?;
@@ -126,7 +141,7 @@ pub(super) fn run_as_user(machine: &str, words: &[&str], input: Stdio) -> Result
 pub(crate) fn check_sudo(servers: &[ServerAddresses]) -> Result<()> {
     for machine in servers.iter().map(|server| addresses::machine(&server.trusted)) {
         let words = ["difato", "--version"];
-        let probe = call(&machine, (AS_ROOT, PROBE_SECONDS), &words, Stdio::null(), drain);
+        let probe = call(&machine, (Login::Root, PROBE_SECONDS), &words, Stdio::null(), drain);
         if let Some(why) = probe.err().filter(|error| error.is::<BadInput>()) {
             return Err(bad_input(format!("the cluster was not changed, because {why}")));
         }
@@ -143,21 +158,37 @@ pub(crate) fn feed(
     Ok(reader.into())
 }
 
+/// Who runs a command on the machine.
+#[derive(Clone, Copy)]
+pub(super) enum Login {
+    User,
+    Root,
+}
+
+/// What the login shell gets. That shell may be of any kind, so these are only quoted words.
+pub(super) fn command_line(login: Login, words: &[impl AsRef<str>]) -> String {
+    let run = match login {
+        Login::User => r#"exec "$@""#.to_owned(),
+        Login::Root => scripts::code_lines(AS_ROOT).join("; "),
+    };
+    let script = format!("echo {MARK}; echo {MARK} >&2; {run}");
+    let words =
+        ["exec", "sh", "-c", &script, "sh"].into_iter().chain(words.iter().map(AsRef::as_ref));
+    Vec::from_iter(words.map(quote)).join(" ")
+}
+
 fn call<T>(
     machine: &str,
-    (as_whom, connect_seconds): (&str, u32),
-    words: &[&str],
+    (login, connect_seconds): (Login, u32),
+    words: &[impl AsRef<str>],
     input: Stdio,
     read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
-    let script = format!(r#"echo {MARK}; echo {MARK} >&2; {as_whom}exec "$@""#);
-    // The login shell may be of any kind, so it gets only quoted words.
-    let words = ["exec", "sh", "-c", &script, "sh"].into_iter().chain(words.iter().copied());
     let mut errors = tempfile::tempfile().context("cannot create a temporary file")?;
     let mut child = Command::new("ssh")
         .args(OPTIONS.into_iter().flat_map(|option| ["-o", option]))
         .args(["-o", &format!("ConnectTimeout={connect_seconds}"), "--", machine])
-        .arg(Vec::from_iter(words.map(quote)).join(" "))
+        .arg(command_line(login, words))
         .stdin(input)
         .stdout(Stdio::piped())
         .stderr(errors.try_clone()?)
@@ -209,6 +240,15 @@ pub(crate) fn one_line(said: &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_plain_command_is_sent_as_the_filters_of_operators_expect_it() {
+        let released = concat!(
+            "exec sh -c 'echo difato-output-follows; echo difato-output-follows >&2; ",
+            r#"[ "$(id -u)" = 0 ] || set -- env LC_ALL=C sudo -n "$@"; exec "$@"' sh difato backup"#,
+        );
+        assert_eq!(command_line(Login::Root, &["difato", "backup"]), released);
+    }
 
     #[test]
     fn only_what_comes_before_the_first_mark_is_dropped() {

@@ -24,6 +24,10 @@ use crate::space_keys::SpaceKeys;
 use crate::steps::{sync, sync_all};
 use crate::{Folder, LockedFolder, kept, new_folder};
 
+/// Part of the error for a bundle that changes nothing. `client export --to` and the Ansible role
+/// look for these words, also on machines with another release.
+pub const INSTALLED_ALREADY: &str = "installed already";
+
 /// Fails unless the folder has the keys of these clients, and none is revoked.
 pub fn check_keys(paths: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
     directory::check_present(paths)?;
@@ -44,7 +48,7 @@ pub fn install(dir: &Path, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Result<()
         return Ok(());
     }
     Err(bad_input(format!(
-        "these keys are installed already in {}, and nothing was changed",
+        "these keys are {INSTALLED_ALREADY} in {}, and nothing was changed",
         dir.display()
     )))
 }

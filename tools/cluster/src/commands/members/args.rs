@@ -8,6 +8,7 @@ use cluster_folder::machines::parse_name;
 use coordination::Who;
 use shared_registers::limits::MAX_CLIENTS;
 
+use crate::remote::client::RECEIVE;
 use crate::units::who;
 
 /// `difato client`.
@@ -77,7 +78,7 @@ pub enum AnyClientCommand {
     #[command(flatten)]
     Keys(ClientCommand),
     /// What `setup` and `update` run on a machine. It reads a bundle on stdin, and prints JSON.
-    #[command(hide = true)]
+    #[command(hide = true, name = RECEIVE)]
     Receive(ReceiveArgs),
 }
 

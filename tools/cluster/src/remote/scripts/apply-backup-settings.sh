@@ -1,0 +1,20 @@
+# shellcheck shell=sh
+# Stores the settings on stdin, and starts a backup. If `wait` is true, it waits for the result.
+set -eu
+dir=$1 wait=$2 exit_too_old=$3
+
+difato server backup --help >/dev/null 2>&1 || exit "$exit_too_old"
+difato server backup --dir "$dir" --settings -
+
+# A run that is under way has the old settings, so the unit is restarted in both cases.
+if [ "$wait" = false ]; then
+    systemctl --no-block restart difato-backup.service
+    exit
+fi
+systemctl --quiet start difato-backup.timer
+since=$(date +%s.%6N)
+if ! systemctl --quiet restart difato-backup.service 2>/dev/null; then
+    journalctl --sync
+    journalctl --quiet --output cat --identifier difato-backup --since "@$since" | tail -n 4 >&2
+    exit 1
+fi

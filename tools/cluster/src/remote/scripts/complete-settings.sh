@@ -1,0 +1,7 @@
+# shellcheck shell=sh
+# Completes the settings of an upgraded server, and restarts it.
+set -eu
+dir=$1 unit=$2
+
+difato server complete-settings --dir "$dir"
+systemctl restart "$unit"
