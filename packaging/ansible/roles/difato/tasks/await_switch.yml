@@ -10,7 +10,7 @@
   ansible.builtin.shell:
     cmd: |
       timeout {{ difato_round_seconds }} \
-          sh -c 'until grep -q -e ^Switched -e ^exit said; do sleep 0.1; done'
+          sh -c {{ lookup('ansible.builtin.file', 'await-line.sh') | quote }} sh Switched
       cat said
     chdir: "{{ difato_work }}"
   register: difato_switch

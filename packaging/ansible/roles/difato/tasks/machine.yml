@@ -20,13 +20,8 @@
     - name: Boot a guest from the new image on trial
       ansible.builtin.shell:
         cmd: |
-          set -e
-          difato trial-boot --help >/dev/null 2>&1 || exit 0
-          new=$(mktemp -d /usr/lib/difato/new.XXXXXX)
-          trap 'rm -rf "$new"' EXIT
-          dpkg-deb --extract {{ difato_server_image_deb }} "$new"
-          chmod 755 "$new"
-          difato trial-boot "$new/usr/lib/difato/image" --server {{ difato_server_dir }}
+          sh -c {{ lookup('ansible.builtin.file', 'trial-boot.sh') | quote }} sh \
+              {{ difato_server_image_deb }} {{ difato_server_dir }}
       changed_when: false
       when: difato_turn is defined and difato_image_deb | length > 0
 

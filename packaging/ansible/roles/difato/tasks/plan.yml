@@ -32,13 +32,8 @@
 - name: Sign the plan
   ansible.builtin.shell:
     cmd: |
-      set -e
-      offers=$(mktemp -d)
-      trap 'rm -r "$offers"' EXIT
-      awk -v to="$offers" 'BEGIN {RS = "\f"} {print >(sprintf("%s/%02d", to, NR))}'
-      difato cluster plan --dir {{ difato_dir | quote }} "$offers"/*
-      echo {{ difato_note | quote }} >>{{ difato_plan | quote }}
-      echo {{ difato_note | quote }} >{{ difato_note_copy | quote }}
+      sh -c {{ lookup('ansible.builtin.file', 'sign-plan.sh') | quote }} sh {{ difato_dir | quote }} \
+          {{ difato_plan | quote }} {{ difato_note | quote }} {{ difato_note_copy | quote }}
     stdin: "{{ difato_hosts | map('extract', hostvars, ['difato_offer', 'stdout']) | join('\f') }}"
   delegate_to: localhost
   become: false

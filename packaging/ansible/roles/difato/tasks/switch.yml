@@ -12,10 +12,9 @@
 - name: Begin the switch, and wait until the host is ready
   ansible.builtin.shell:
     cmd: |
-      rm -f said
-      setsid --fork sh -c 'difato server switch plan.toml --timeout "$0"; echo "exit $?"' \
-          {{ difato_wait_seconds | int }} >said 2>&1 </dev/null
-      until grep -q -e ^Ready -e ^exit said; do sleep 0.1; done
+      sh -c {{ lookup('ansible.builtin.file', 'begin-switch.sh') | quote }} sh \
+          {{ difato_wait_seconds | int }}
+      sh -c {{ lookup('ansible.builtin.file', 'await-line.sh') | quote }} sh Ready
       cat said
     chdir: "{{ difato_work }}"
   timeout: "{{ difato_wait_seconds | int + 60 }}"
@@ -78,7 +77,10 @@
 
 - name: Wait for the end of the switch
   ansible.builtin.shell:
-    cmd: until grep -q ^exit said; do sleep 0.1; done; cat said; grep -qx 'exit 0' said
+    cmd: |
+      sh -c {{ lookup('ansible.builtin.file', 'await-line.sh') | quote }} sh exit
+      cat said
+      grep -qx 'exit 0' said
     chdir: "{{ difato_work }}"
   timeout: "{{ difato_wait_seconds | int + 60 }}"
   when: not difato_has_missed_seal
