@@ -40,7 +40,7 @@ pub(crate) struct Cli {
 /// The subcommands.
 #[derive(Subcommand)]
 pub(crate) enum Command {
-    /// Create a cluster, run one on this machine, or change its keys and servers.
+    /// Create, run or restore a cluster, or change its keys and servers.
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Set up a client's machine, or add, revoke, rotate or list clients.
@@ -129,8 +129,11 @@ pub(crate) enum ClusterCommand {
     Init(InitArgs),
     /// Run every process of a cluster until Ctrl-C; logs go to DIR/logs.
     Up(UpArgs),
-    /// Set up, replace, add or remove servers, or restore a backup, over ssh and with new keys.
+    /// Set up, replace, add or remove servers, over ssh and with new keys.
     Change(generation::args::ChangeArgs),
+    /// Replace the cluster's state by a backup, over ssh and with new keys.
+    #[command(after_help = RESTORE, mut_arg("backup", |file| file.long(None).required(true)))]
+    Restore(generation::args::ChangeArgs),
     /// Switch on this release's new features, once all servers are upgraded.
     FinishUpgrade(cluster_tools::finish_upgrade::args::FinishUpgradeArgs),
     /// Fit the capacity to the machines' memory and disks, unless you have set it yourself.
@@ -146,6 +149,11 @@ pub(crate) enum ClusterCommand {
     /// Make the present servers stop ordering for good, so that the planned ones take over.
     Seal(generation::args::SealArgs),
 }
+
+const RESTORE: &str = "\
+This is `difato cluster change --backup FILE`. The machines may be the old ones or new ones. Each
+needs ssh as root, or sudo without a password. After a failure, run the command again. See
+docs/tasks/restore.md.";
 
 #[cfg(test)]
 mod tests {

@@ -72,7 +72,9 @@ fn run(command: Command) -> Result<()> {
     match command {
         Command::Cluster(ClusterCommand::Init(args)) => init::run(args),
         Command::Cluster(ClusterCommand::Up(args)) => up::run(args),
-        Command::Cluster(ClusterCommand::Change(args)) => generation::change::run(&args),
+        Command::Cluster(ClusterCommand::Change(args) | ClusterCommand::Restore(args)) => {
+            generation::change::run(&args)
+        }
         Command::Cluster(ClusterCommand::SaveKeys(args)) => cluster_tools::save_keys::run(&args),
         Command::Cluster(ClusterCommand::RestoreKeys(args)) => {
             cluster_tools::restore_keys::run(&args)

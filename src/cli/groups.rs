@@ -2,8 +2,8 @@
 
 use clap::Command;
 
-const GROUPS: [(&str, &[&str]); 6] = [
-    ("To try it", &["demo", "cluster"]),
+const GROUPS: [(&str, &[&str]); 5] = [
+    ("To try it", &["demo"]),
     (
         "For programs and scripts",
         &["lock", "get", "put", "delete", "watch", "take", "lease", "etcd", "coordinator", "chat"],
@@ -11,27 +11,26 @@ const GROUPS: [(&str, &[&str]); 6] = [
     (
         "For operators",
         &[
+            "cluster",
             "status",
             "dashboard",
             "exporter",
             "server",
             "client",
             "backup",
-            "restore",
             "retire",
-            "keys",
             "space",
             "settings",
             "forget",
         ],
     ),
     ("For your own application on the plain broadcast", &["send", "listen"]),
-    (
-        "The parts of a server, which `difato server run` starts for you",
-        &["host-agent", "guest-replica", "guard"],
-    ),
-    ("Other tools", &["bench", "rival", "completions", "man"]),
+    ("Other tools", &["bench", "completions", "man"]),
 ];
+
+/// The help only names these. The last three are the parts of a server.
+const RARELY_NEEDED: [&str; 6] =
+    ["keys", "restore", "rival", "host-agent", "guest-replica", "guard"];
 
 /// Gives the root command a help text with the groups.
 pub(crate) fn grouped(command: Command) -> Command {
@@ -45,6 +44,8 @@ pub(crate) fn grouped(command: Command) -> Command {
         }
         text += "\n";
     }
+    let rare = RARELY_NEEDED.into_iter().filter(|name| command.find_subcommand(name).is_some());
+    text += &format!("Rarely needed: {}.\n\n", Vec::from_iter(rare).join(", "));
     command.help_template(format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{text}\
          `difato COMMAND --help` and `difato help COMMAND` describe one command.\n\n\
@@ -64,10 +65,15 @@ mod tests {
         let help = grouped(Cli::command()).render_help().to_string();
         let sentence = include_str!("../../README.md").lines().nth(2).unwrap();
         assert_eq!(help.lines().next(), Some(sentence));
+        let closing = help.lines().find(|line| line.starts_with("Rarely needed: ")).unwrap();
         for command in Cli::command().get_subcommands().filter(|command| !command.is_hide_set()) {
             let name = command.get_name();
-            assert_eq!(help.matches(&format!("\n  {name} ")).count(), 1, "{name}: {help}");
+            let described = help.matches(&format!("\n  {name} ")).count();
+            let named = closing.split([' ', ',', '.']).filter(|word| *word == name).count();
+            assert_eq!(described + named, 1, "{name}: {help}");
         }
+        assert!(GROUPS.iter().map(|(_, names)| names.len()).sum::<usize>() <= 27);
+        assert!(help.contains("For operators:\n  cluster "), "{help}");
         assert!(GROUPS.iter().all(|(heading, _)| help.contains(heading)), "{help}");
     }
 }

@@ -44,8 +44,8 @@ fn sentence(error: Error, words: &[String]) -> String {
             false => format!("unexpected argument '{word}' found; add --help to see the usage"),
         });
     }
-    let advice = similar_name(&error, &command)
-        .map(|name| format!("did you mean '{name}'?"))
+    let advice = about_etcdctl(&error, words)
+        .or_else(|| similar_name(&error, &command).map(|name| format!("did you mean '{name}'?")))
         .or_else(|| about_variables(&error, &command, words))
         .or_else(|| about_position(&error, &command))
         .unwrap_or_else(|| "add --help to see the usage".into());
@@ -89,6 +89,24 @@ fn mistake(mut error: Error) -> String {
 fn printable(text: &str) -> String {
     let one = |c: char| if c.is_control() { escape(c.to_string().as_bytes()) } else { c.into() };
     text.chars().map(one).collect()
+}
+
+/// Names our command for one of `etcdctl`, whose name resembles none of ours.
+fn about_etcdctl(error: &Error, words: &[String]) -> Option<String> {
+    let [typed] = context(error, ContextKind::InvalidSubcommand) else { return None };
+    let mut before = words.iter().take_while(|word| *word != typed);
+    if !before.all(|word| ["cluster", "etcd", "help"].contains(&word.as_str())) {
+        return None;
+    }
+    let advice = match typed.to_lowercase().as_str() {
+        "compact" | "compaction" => "'difato forget' drops the history before a revision",
+        "snapshot" => "'difato backup' saves a cluster, and 'difato cluster restore' restores it",
+        "member" | "members" => {
+            "'difato status' lists the servers, and 'difato cluster change' adds or removes them"
+        }
+        _ => return None,
+    };
+    Some(advice.to_owned())
 }
 
 /// The command, flag or value that the user probably meant.

@@ -35,10 +35,13 @@ def subcommands(words: list[str]) -> list[str]:
     """The program itself lists its commands in groups, before its options."""
     text = help_of(words)
     if words == ["difato"]:
-        listing = text.partition("\nOptions:")[0]
+        listing, _, rest = text.partition("\nRarely needed: ")
+        only_named = rest.partition(".")[0].split(", ")
     else:
         listing = text.partition("\nCommands:")[2].partition("\n\n")[0]
-    return [name for name in re.findall(r"\n  ([a-z-]+) ", listing) if name != "help"]
+        only_named = []
+    described = [name for name in re.findall(r"\n  ([a-z-]+) ", listing) if name != "help"]
+    return described + only_named
 
 
 def sections(words: list[str]) -> Iterator[str]:

@@ -13,7 +13,7 @@ use crate::setup::Setup;
 const RESTORE_AGAIN: &str = "stop all servers, run `difato restore` again, and give each host I \
                              its cluster.toml, registers/I and snapshots/I or snapshots/I.disk";
 const SWITCH_OR_RESTORE: &str = "run `difato server switch` on a server that has the state, or \
-                                 restore a backup with `difato cluster change --backup`";
+                                 restore a backup with `difato cluster restore`";
 
 /// Keeps a restored or continued cluster from starting without its state (G7).
 ///

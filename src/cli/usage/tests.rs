@@ -28,6 +28,27 @@ fn a_typing_error_gets_a_suggestion() {
 }
 
 #[test]
+fn a_command_of_etcdctl_leads_to_ours() {
+    for (line, ours) in [
+        ("compact 7", "'difato forget'"),
+        ("snapshot save file", "'difato backup'"),
+        ("snapshot restore file", "'difato cluster restore'"),
+        ("member list", "'difato status'"),
+        ("cluster member add", "'difato cluster change'"),
+    ] {
+        assert!(complaint(line).contains(ours), "{line}: {}", complaint(line));
+    }
+    assert!(!complaint("chat member").contains("servers"));
+}
+
+#[test]
+fn cluster_restore_needs_a_file_and_takes_the_flags_of_a_restore() {
+    assert!(complaint("cluster restore --dir c").contains("not provided: <FILE>"));
+    let line = "difato cluster restore monday --dir c --before 9 --yes --confirm-restore";
+    Cli::command().try_get_matches_from(line.split(' ')).unwrap();
+}
+
+#[test]
 fn the_users_words_are_repeated_exactly_and_on_one_line() {
     for (line, part) in [
         ("cluster init c --trusted fd00::1", "'fd00::1' for"),

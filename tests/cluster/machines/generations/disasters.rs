@@ -198,7 +198,7 @@ fn a_note_and_a_backup_restore_everything() {
     fleet.stop("$M0 $M1 $M2");
     fleet.run(
         "rm -r c cluster.keys $M0 $M1 $M2
-         difato cluster change --dir c --keys note --backup monday --yes
+         difato cluster restore monday --dir c --keys note --yes
          grep -q Production note; difato cluster restore-keys --dir again note
          difato client export --dir again --id 1 | difato client install - --dir client",
     );

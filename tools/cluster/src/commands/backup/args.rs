@@ -95,7 +95,7 @@ const RESTORE: &str = "\
 Run this once, and export each server to its machine: every run creates another cluster id.
 The restored cluster has no leases, and its revisions continue far above the old ones. Stop the old
 cluster first. The old key files stay valid, but every client needs the new cluster.toml.
-On several machines, `difato cluster change --backup` does all that in one command.";
+On several machines, `difato cluster restore` does all that in one command.";
 
 /// `--guests`.
 #[derive(Clone, Copy, Serialize, Deserialize, ValueEnum)]

@@ -160,7 +160,7 @@ fn with_new_keys(args: &RestoreArgs, missing: &[String]) -> String {
     let before = args.before.map(|number| format!(" --before {number}")).unwrap_or_default();
     let keys = args.keys.as_deref().filter(|path| path.is_file());
     let keys = keys.map_or(USUAL_NAME.to_owned(), quote_path);
-    let change = format!("difato cluster change --dir {at} --backup {file}{before}");
+    let change = format!("difato cluster restore {file} --dir {at}{before}");
     format!(
         "The backup lacks {missing}.\n\
          So this folder cannot start by itself: the servers' keys never left their hosts.\n\

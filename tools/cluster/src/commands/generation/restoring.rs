@@ -34,7 +34,7 @@ pub(super) fn closed_spaces(admin: &Admin, backup: Option<&LoadedBackup>) -> Res
     let dir = admin.paths.dir();
     if first_id(&backup.settings().cluster()?) != first_id(&admin.cluster) {
         return Err(bad_input(format!(
-            "the backup is of another cluster than {}; check --backup and --dir",
+            "the backup is of another cluster than {}; check the file and --dir",
             dir.display()
         )));
     }
