@@ -7,6 +7,7 @@
 //! Left out are what a release does not allow (private fields, `non_exhaustive`), generic methods,
 //! the members of generic types, what needs a further feature, the crates for tests, and the
 //! contents of the modules `canary`, which are for the simulator and grow with each rule.
+//! Releases after 0.5.0 add no list for `cluster-tools`, `cluster-folder` and `coordinate-tools`.
 
 /// `MODULE: ITEM...;`
 macro_rules! items {

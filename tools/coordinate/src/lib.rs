@@ -1,5 +1,9 @@
 //! The commands of the coordination service. Arguments go in, and text or JSON lines come out.
 //!
+//! This crate is internal to `difato`, and its items are hidden. Those of release 0.5.0 keep
+//! working. **Later ones are unstable**, and may change in any release.
+//! `RUSTDOCFLAGS="--cfg internals" cargo doc` shows them.
+//!
 //! | module | purpose |
 //! |---|---|
 //! | [`lock`] | `lock` |
@@ -15,18 +19,24 @@
 // Only `difato` uses this crate, so its documentation is read with `--document-private-items`.
 #![allow(rustdoc::private_intra_doc_links)]
 
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod args;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod databases;
 mod entries;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod etcd;
 mod etcd_keys;
 mod leases;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod lock;
 mod print;
 mod progress;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod spaces;
 mod take;
 mod watch;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod watchdog;
 
 use std::path::PathBuf;
@@ -51,6 +61,7 @@ const UNAVAILABLE: u8 = 69;
 const UNREACHED_CLOSE: Duration = Duration::from_millis(300);
 
 /// Runs one of the commands.
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub fn run(command: CoordinateCommand) -> Result<()> {
     session::runtime()?.block_on(async {
         match &command {
@@ -70,6 +81,7 @@ pub fn run(command: CoordinateCommand) -> Result<()> {
 }
 
 /// The exit code for an error of the library.
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub fn exit_code(error: &Error) -> u8 {
     match error {
         Error::Unanswered(error) if is_bad_client_input(error) => 2,
