@@ -11,8 +11,8 @@ use shared_registers::layout::write;
 
 use crate::error::GuardError;
 use crate::limits::{FILES_INTERVAL, SAFE_TURN};
-use crate::notice::Cause;
-use crate::registers::{Mapping, exchange, follow};
+use crate::notice::{Cause, GuardNotice};
+use crate::registers::{Mapping, follow, read_wait_word, write_words};
 use crate::replacement::{Replacement, Turns};
 use crate::silence::Silence;
 use crate::slot::{Role, Slot};
@@ -65,8 +65,7 @@ impl Observer {
         if role == Role::HostAgent {
             return self.host.on_start(host_hangs::pulse(&self.core));
         }
-        let word =
-            exchange(&self.paths.write_file(me), write::GUARD_NOTICE, &[]).unwrap_or(WAIT_OFF);
+        let word = read_wait_word(&self.paths.write_file(me)).unwrap_or(WAIT_OFF);
         // A guest that the guard has ended must not choose another reason.
         if word == WAIT_BAD_STATE && self.cause == Cause::Exited {
             self.cause = Cause::StateDiffers;
@@ -97,18 +96,26 @@ impl Observer {
             self.follow_at = now + FILES_INTERVAL;
             follow(&self.paths.read_file(me), &mut self.mapping, &mut self.core);
             if has_started && let Some(walled) = guest.walled() {
-                exchange(&write_file, write::DISK_OFFER, &[walled.disk_offer()]);
+                write_words(&write_file, write::DISK_OFFER, &[walled.disk_offer()]);
             }
         }
-        let core = &mut self.core;
-        let ms = self.period.as_millis() as u64;
-        let forced_at = core.forced_turn_at(wall()).unwrap_or_default().as_millis() as u64;
-        let notice =
-            [self.cause as u64, ms, core.turns_missed, core.blocked_by, self.host_hangs, forced_at];
-        let notice = if has_started { &notice[..] } else { &[] };
-        let word = exchange(&write_file, write::GUARD_NOTICE, notice);
-        let word = word.filter(|_| guest.process().is_some());
-        core.step((now, wall()), word.unwrap_or(WAIT_OFF), log)
+        if has_started {
+            write_words(&write_file, write::GUARD_NOTICE, &self.notice().to_words());
+        }
+        let word = read_wait_word(&write_file).filter(|_| guest.process().is_some());
+        self.core.step((now, wall()), word.unwrap_or(WAIT_OFF), log)
+    }
+
+    fn notice(&self) -> GuardNotice {
+        let forced_turn_at = self.core.forced_turn_at(wall()).unwrap_or_default();
+        GuardNotice {
+            replaced_for: self.cause as u64,
+            rejuvenate_ms: self.period.as_millis() as u64,
+            turns_missed: self.core.turns_missed,
+            turn_blocked_by: self.core.blocked_by,
+            host_agent_hangs: self.host_hangs,
+            forced_turn_at_ms: forced_turn_at.as_millis() as u64,
+        }
     }
 
     /// Returns true once if the host agent with this process id hangs.

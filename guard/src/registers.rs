@@ -1,7 +1,7 @@
 //! The guard's I/O with a server's register files. It maps the read file whenever that is new,
 //! reads the guest's wait word, and writes the [notice](crate::notice).
 
-use std::fs::{self, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
@@ -44,18 +44,29 @@ pub(crate) fn follow(path: &Path, mapping: &mut Option<Mapping>, core: &mut Repl
     }
 }
 
-/// Returns the wait word of a write file, and puts the `notice` there from word `at` on.
-pub(crate) fn exchange(path: &Path, at: usize, notice: &[u64]) -> Option<u64> {
+/// Opens a write file, and reads its first `count` words.
+fn open_header(path: &Path, count: usize) -> Option<(File, Vec<[u8; 8]>)> {
     let file =
         OpenOptions::new().read(true).write(true).custom_flags(O_NONBLOCK).open(path).ok()?;
-    let mut header = vec![[0; 8]; write::GUARD_NOTICE + notice.len()];
+    let mut header = vec![[0; 8]; count];
     file.read_exact_at(header.as_flattened_mut(), 0).ok()?;
-    let notice = Vec::from_iter(notice.iter().map(|word| word.to_le_bytes()));
-    // A guard may be root, and the path another user's link to any file.
-    if header[write::MAGIC] == WRITE_MAGIC.to_le_bytes() && !header[at..].starts_with(&notice) {
-        let _ = file.write_all_at(notice.as_flattened(), 8 * at as u64);
-    }
+    Some((file, header))
+}
+
+/// U5: the guest's sign of life.
+pub(crate) fn read_wait_word(path: &Path) -> Option<u64> {
+    let (_, header) = open_header(path, write::WAITS + 1)?;
     Some(u64::from_le_bytes(header[write::WAITS]))
+}
+
+/// Puts `words` into a write file from word `at` on, unless they are there already.
+pub(crate) fn write_words(path: &Path, at: usize, words: &[u64]) {
+    let Some((file, header)) = open_header(path, at + words.len()) else { return };
+    let words = Vec::from_iter(words.iter().map(|word| word.to_le_bytes()));
+    // A guard may be root, and the path another user's link to any file.
+    if header[write::MAGIC] == WRITE_MAGIC.to_le_bytes() && header[at..] != words {
+        let _ = file.write_all_at(words.as_flattened(), 8 * at as u64);
+    }
 }
 
 #[cfg(test)]
@@ -71,7 +82,8 @@ mod tests {
         nix::unistd::mkfifo(&path, Mode::S_IRWXU).unwrap();
         let (say, hear) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
-            let _ = say.send(Mapping::open(&path).is_none() && exchange(&path, 0, &[1]).is_none());
+            write_words(&path, 0, &[1]);
+            let _ = say.send(Mapping::open(&path).is_none() && read_wait_word(&path).is_none());
         });
         assert!(hear.recv_timeout(std::time::Duration::from_secs(20)).expect("it did not wait"));
     }
@@ -81,7 +93,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         for (magic, expected) in [(1, 0), (WRITE_MAGIC, 9)] {
             fs::write(&file, [&magic.to_le_bytes()[..], &[0; 500]].concat()).unwrap();
-            assert_eq!(exchange(file.path(), write::GUARD_NOTICE, &[9]), Some(0));
+            write_words(file.path(), write::GUARD_NOTICE, &[9]);
+            assert_eq!(read_wait_word(file.path()), Some(0));
             assert_eq!(fs::read(&file).unwrap()[8 * write::GUARD_NOTICE], expected);
         }
     }

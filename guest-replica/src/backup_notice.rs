@@ -4,12 +4,13 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
+use shared_registers::layout::write;
 use shared_registers::words::Words;
 
 /// The first of these words. They follow those of the guard.
-pub const FIRST_WORD: usize = 32;
+pub const FIRST_WORD: usize = write::BACKUP_NOTICE;
 /// The status counters, in the order of the words.
-pub const COUNTERS: [&str; 4] =
+pub const COUNTERS: [&str; write::BACKUP_NOTICE_WORDS] =
     ["backup_mode", "backup_at_ms", "backup_shipped_at_ms", "backup_failure"];
 
 pub(crate) fn counters(header: &impl Words) -> [(&'static str, u64); COUNTERS.len()] {

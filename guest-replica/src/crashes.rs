@@ -14,16 +14,12 @@ use std::sync::atomic::compiler_fence;
 use protocol::application::{Application, Bytes, Delivered, Footprint, Malformed, Query};
 use protocol::snapshot::Part;
 use shared_registers::ids::{ClientId, Micros, OrderNumber};
+use shared_registers::layout::write::{ENDED_IN, EXECUTING};
 use shared_registers::limits::MAX_CLIENTS;
 use shared_registers::words::WordsMut;
 
 use crate::limits::CRASH_NOTE_KEPT;
 
-/// The header word with the request that is being executed, or 0. It is in no cache line that the
-/// host polls.
-const EXECUTING: usize = 24;
-/// The header word with the request in which a guest last ended, or 0 once one has got past it.
-const ENDED_IN: usize = 25;
 /// The bit of [`ENDED_IN`] which says that this has happened more than once.
 const REPEATED: u64 = 1 << 63;
 

@@ -152,8 +152,13 @@ pub mod read {
     pub const ARRIVING: usize = 7;
 }
 
-/// Words of the write file's header.
+/// Words of the write file's header. Host, guard, guest and backup all take their positions here.
 pub mod write {
+    use std::ops::Range;
+
+    use crate::limits::MAX_CLIENTS;
+    use crate::ticket;
+
     /// [`super::WRITE_MAGIC`].
     pub const MAGIC: usize = 0;
     /// [`super::VERSION`].
@@ -173,10 +178,72 @@ pub mod write {
     pub const ASKED: usize = 20;
     /// U5: the guest's wait word, which only its guard reads.
     pub const WAITS: usize = 21;
-    /// Up to six words that the guard writes, for the guest's status.
+    /// The number of snapshot files that this server's guests have mended.
+    pub const MENDED: usize = 22;
+    /// The time of the last one, in milliseconds since 1970.
+    pub const MENDED_AT: usize = 23;
+    /// The request that the guest is executing, or 0. It is in no cache line that the host polls.
+    pub const EXECUTING: usize = 24;
+    /// The request in which a guest last ended, or 0 once one has got past it.
+    pub const ENDED_IN: usize = 25;
+    /// What the guard writes for the guest's status.
     pub const GUARD_NOTICE: usize = 26;
+    /// The length of that notice.
+    pub const GUARD_NOTICE_WORDS: usize = 6;
+    /// What the daily backup writes for the guest's status.
+    pub const BACKUP_NOTICE: usize = 32;
+    /// The length of that notice.
+    pub const BACKUP_NOTICE_WORDS: usize = 4;
+    /// E2: the slots for the guest's [questions](super::question_word).
+    pub const QUESTIONS: usize = 64;
     /// E6: a bit for each client that last used a fixed key. The host does not read them.
     pub const FIXED_CLIENTS: usize = 256;
+
+    /// Every range that is in use, in ascending order.
+    pub const RANGES: &[Range<usize>] = &[
+        words(MAGIC, 1),
+        words(VERSION, 1),
+        words(DISK_OFFER, 1),
+        words(GUEST_NAP, 1),
+        words(HEAD, 1),
+        words(WANTS_SYNC, 1),
+        words(HEEDS, 1),
+        words(ASKED, 1),
+        words(WAITS, 1),
+        words(MENDED, 1),
+        words(MENDED_AT, 1),
+        words(EXECUTING, 1),
+        words(ENDED_IN, 1),
+        words(GUARD_NOTICE, GUARD_NOTICE_WORDS),
+        words(BACKUP_NOTICE, BACKUP_NOTICE_WORDS),
+        words(QUESTIONS, ticket::SLOTS * ticket::QUESTION_BYTES / 8),
+        words(FIXED_CLIENTS, MAX_CLIENTS / 64),
+    ];
+
+    const fn words(first: usize, count: usize) -> Range<usize> {
+        first..first + count
+    }
+
+    #[cfg(test)]
+    mod tests {
+        use super::RANGES;
+
+        #[test]
+        fn the_ranges_do_not_overlap_and_fit_the_header() {
+            for pair in RANGES.windows(2) {
+                assert!(pair[0].end <= pair[1].start, "{pair:?}");
+            }
+            assert!(RANGES.iter().all(|it| 8 * it.end as u64 <= crate::layout::HEADER_BYTES));
+        }
+
+        #[test]
+        fn each_position_has_a_range() {
+            let module = include_str!("layout.rs").split("pub mod write {").nth(1).unwrap();
+            let constants = module.split("pub const RANGES").next().unwrap();
+            let is_position = |line: &&str| line.contains("pub const") && !line.contains("_WORDS:");
+            assert_eq!(constants.lines().filter(is_position).count(), RANGES.len());
+        }
+    }
 }
 
 /// First word of a frame: this in the upper half, the length of what follows in the lower.
@@ -434,7 +501,7 @@ pub fn stream_word(writer: ServerId, which: usize) -> usize {
 
 /// E2: the first word of a slot for a question, in the write file's header.
 pub fn question_word(slot: usize) -> usize {
-    64 + slot * ticket::QUESTION_BYTES / 8
+    write::QUESTIONS + slot * ticket::QUESTION_BYTES / 8
 }
 
 /// The word of a server's floor.

@@ -8,16 +8,11 @@ use guard::limits::SKIPPED_TURNS;
 use super::Guest;
 
 impl Guest<'_> {
-    /// When the guard will force a turn, in milliseconds since 1970, or 0.
-    pub(super) fn forced_turn_at(&self) -> u64 {
-        let [.., at] = self.registers.files.guard_notice::<6>();
-        at
-    }
-
     /// Acts once before each turn that the guard may force.
     pub(super) fn prepare_for_forced_turn(&mut self) {
-        let Some([_, _, turns_missed, ..]) = self.guard_notice() else { return };
-        let is_next = turns_missed >= SKIPPED_TURNS && self.forced_turn_at() != 0;
+        let Some(notice) = self.guard_notice() else { return };
+        let turns_missed = notice.turns_missed;
+        let is_next = turns_missed >= SKIPPED_TURNS && notice.forced_turn_at_ms != 0;
         if is_next && turns_missed != self.prepared_at_turn && self.core.is_active() {
             self.prepared_at_turn = turns_missed;
             tracing::info!("the guard may force this guest's next turn; storing the state anew");

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
-use guard::notice;
+use guard::notice::GuardNotice;
 use protocol::application::GAUGE_PREFIX;
 use protocol::guest::{Note, port};
 use protocol::messages::Status;
@@ -138,10 +138,8 @@ impl Guest<'_> {
             observed.into_iter().chain(wall.counters(&self.store)).chain(timing.counters());
         let observed = observed.chain(damage::counters(&self.registers.write_header));
         let observed = observed.chain(backup_notice::counters(&self.registers.write_header));
-        let from_guard =
-            notice::COUNTERS.into_iter().zip(self.guard_notice().into_iter().flatten());
-        let forced_turn = self.guard_notice().map(|_| (notice::FORCED_TURN, self.forced_turn_at()));
-        let observed = observed.chain(from_guard).chain(forced_turn);
+        let observed =
+            observed.chain(self.guard_notice().into_iter().flat_map(GuardNotice::counters));
         status.counters.extend(observed.map(|(name, value)| (name.to_owned(), value)));
         status.counters.extend(self.observed.invalid_proposals(self.now));
         #[cfg(feature = "faulty-guest")]
@@ -150,8 +148,8 @@ impl Guest<'_> {
     }
 
     /// The values of the guard's counters, if there is a guard and it has written them.
-    pub(super) fn guard_notice(&self) -> Option<[u64; notice::COUNTERS.len()]> {
-        Some(self.registers.files.guard_notice()).filter(|words| words[0] != 0)
+    pub(super) fn guard_notice(&self) -> Option<GuardNotice> {
+        GuardNotice::from_words(self.registers.files.guard_notice())
     }
 
     /// The counters that only the operator gets, as many as fit into a frame beside the status: the

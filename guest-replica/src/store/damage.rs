@@ -11,16 +11,12 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::UNIX_EPOCH;
 
+use shared_registers::layout::write::{MENDED, MENDED_AT};
 use shared_registers::words::{Words, WordsMut};
 
 use super::files::Name;
 use super::lock;
 use crate::limits::DAMAGED_FILES;
-
-/// The header word with the number of files that this server's guests have mended.
-const MENDED: usize = 22;
-/// The header word with the time of the last one, in milliseconds since 1970.
-const MENDED_AT: usize = 23;
 
 /// Something that is unreadable, or not what was written.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

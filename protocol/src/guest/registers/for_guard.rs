@@ -8,9 +8,6 @@ use shared_registers::words::{Words, WordsMut};
 use super::GuestRegisters;
 use crate::limits::{WAIT_BAD_STATE, WAIT_OFF};
 
-/// The length of the longest notice.
-const NOTICE_WORDS: usize = 6;
-
 impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
     /// U5: tells the guard that this guest lives. The word is odd if a long step follows.
     pub fn raise_wait_word(&mut self, before_long_step: bool) {
@@ -42,7 +39,8 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
     /// Marks the notice as absent, because it may be of an earlier guard. A guard writes it again.
     pub fn forget_guard_notice(&mut self) {
         // A guard of an earlier release would not overwrite the last word.
-        (0..NOTICE_WORDS).for_each(|i| self.write.store(write::GUARD_NOTICE + i, 0, Relaxed));
+        (0..write::GUARD_NOTICE_WORDS)
+            .for_each(|i| self.write.store(write::GUARD_NOTICE + i, 0, Relaxed));
         self.write.store(write::DISK_OFFER, 0, Relaxed);
     }
 }
