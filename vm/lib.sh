@@ -29,7 +29,9 @@ need_root() { [[ $EUID -eq 0 ]] || refuse "this needs root to create namespaces,
 need() {
     local pair missing=()
     for pair; do
-        ! command -v "${pair%%=*}" >/dev/null || continue
+        if command -v "${pair%%=*}" >/dev/null; then
+            continue
+        fi
         command -v apt-get >/dev/null || refuse "the program ${pair%%=*} is missing; install the package that has it"
         missing+=("${pair#*=}")
     done
@@ -94,12 +96,15 @@ pack() {
 
 # usage: pack_entry NAME MODE PATH   In the format "newc", whose parts are padded to four bytes.
 pack_entry() {
-    local size=0
-    [[ -d $3 ]] || size=$(stat -c %s "$3")
+    local name=$1 mode=$2 path=$3 size=0 header_bytes=110
+    [[ -d $path ]] || size=$(stat -c %s "$path")
     printf 070701
-    printf %08x 0 "$2" 0 0 1 0 "$size" 0 0 0 0 $((${#1} + 1)) 0
-    printf %s "$1"
-    head -c $((4 - (110 + ${#1}) % 4)) /dev/zero
-    [[ -d $3 ]] || cat "$3" || return
-    head -c $((-size & 3)) /dev/zero
+    # The inode, mode, user, group, links, time, size, four device numbers, name's size and checksum.
+    printf %08x 0 "$mode" 0 0 1 0 "$size" 0 0 0 0 $((${#name} + 1)) 0
+    printf %s "$name"
+    head -c $((4 - (header_bytes + ${#name}) % 4)) /dev/zero
+    if [[ ! -d $path ]]; then
+        cat "$path" || return
+    fi
+    head -c $(((4 - size % 4) % 4)) /dev/zero
 }

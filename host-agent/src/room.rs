@@ -85,7 +85,11 @@ fn rewrite(path: &Path, used: u64, most: u64) -> io::Result<()> {
         new.sync_all()?;
         fs::rename(&temporary, path)
     };
-    copy().inspect_err(|_| drop(fs::remove_file(&temporary)))
+    let result = copy();
+    if result.is_err() {
+        let _ = fs::remove_file(&temporary);
+    }
+    result
 }
 
 /// Reserves disk space for the used part of a file, if the file system supports it. A store into a

@@ -15,7 +15,9 @@ const NO_COPY_ON_WRITE: c_int = 0x0080_0000;
 
 /// The attributes of a file on btrfs.
 fn btrfs_flags(file: &File) -> Option<c_int> {
-    fstatfs(file).ok().filter(|disk| disk.filesystem_type() == BTRFS_SUPER_MAGIC)?;
+    if fstatfs(file).ok()?.filesystem_type() != BTRFS_SUPER_MAGIC {
+        return None;
+    }
     let mut flags: c_int = 0;
     // SAFETY: the descriptor is open, and this request writes one `int`.
     let result = unsafe { ioctl(file.as_raw_fd(), FS_IOC_GETFLAGS, &raw mut flags) };

@@ -502,7 +502,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     /// R8: publishes how many records of this server's stream a peer's host holds.
     pub fn hint_held(&self, peer: ServerId, records: Seq) {
-        let word = records.0.wrapping_add(1) << 16 | self.header(read::SAYS_SYNCED) & 0xffff;
+        let connection = self.header(read::SAYS_SYNCED) & 0xffff;
+        let word = (records.0.wrapping_add(1) << 16) | connection;
         self.read.store(self.geometry.held_word(peer), word, Ordering::Relaxed);
     }
 

@@ -173,7 +173,7 @@ exit 2"#,
         "drwx------ 0 0 given\n",
         " given/first-settings\n",
         "\n10.99.1.1 zero.example\n10.99.1.2 one.example\n",
-        "id=1\nprefix=24\ngateway=\"10.99.1.9\"\n",
+        "id = 1\nprefix = 24\ngateway = \"10.99.1.9\"\n",
         &key,
     ] {
         assert!(said.contains(part), "{part:?} is not in: {said}");

@@ -20,12 +20,13 @@ impl Machine {
     /// The command for a machine with only a console and so many bytes of memory.
     pub fn bare_command(&self, memory: u64, kernel_options: &str) -> Vec<OsString> {
         // X14: the old timer and interrupt controllers are QEMU's, and so inside the jail.
-        let kvm = "kvm,kernel-irqchip=split -cpu host";
-        let accel = if self.is_emulated { "tcg,tb-size=128 -cpu max" } else { kvm };
+        let accel = if self.is_emulated { "tcg,tb-size=128" } else { "kvm,kernel-irqchip=split" };
+        let cpu = if self.is_emulated { "max" } else { "host" };
         let keyboard = if self.can_omit_keyboard { ",i8042=off" } else { "" };
         let options = format!(
             "-machine q35,usb=off,vmport=off,hpet=off,smbus=off,sata=off,smm=off{keyboard} \
-             -machine dump-guest-core=off,mem-merge=off -accel {accel},{FEATURES} -smp 1 -m {} \
+             -machine dump-guest-core=off,mem-merge=off -accel {accel} \
+             -cpu {cpu},{FEATURES} -smp 1 -m {} \
              -global apic-common.vapic=off \
              -nodefaults -no-user-config -display none -no-reboot \
              -sandbox on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny \

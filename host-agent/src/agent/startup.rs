@@ -64,8 +64,10 @@ impl Setup {
         let settings = ServerSettings::load(&paths)?;
         marks::check(&paths)?;
         for (key, is_strong) in marks::strengths(&cluster, &settings) {
-            // A full disk must not prevent the start.
-            let _ = is_strong.then(|| File::create_new(paths.had(key)));
+            if is_strong {
+                // A full disk must not prevent the start.
+                let _ = File::create_new(paths.had(key));
+            }
         }
         let (order_keys, links) = load_host_keys(&paths.host_keys(me), &cluster, me)?;
         let clients = ClientFile {

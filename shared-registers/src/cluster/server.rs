@@ -86,6 +86,12 @@ impl<'de> Deserialize<'de> for ServerSettings {
     }
 }
 
+/// U11: the id of a cluster with first settings has a mark at a fixed offset.
+fn has_first_settings(paths: &Paths) -> bool {
+    const MARK_OFFSET: usize = 16;
+    Cluster::load(paths).is_ok_and(|cluster| cluster.cluster_id[MARK_OFFSET..].starts_with(b"1st"))
+}
+
 impl ServerSettings {
     /// Reads `DIR/server.toml`. Once they were on, only `false` ends syncing first and the tags.
     pub fn load(paths: &Paths) -> Result<ServerSettings, ConfigError> {
@@ -97,11 +103,8 @@ impl ServerSettings {
         }
         .map_err(|why| ConfigError(format!("{}: {why}", path.display())))?;
         // Every cluster with first settings (U11) began with both, also if its folder has no marks.
-        let stays = |key| {
-            lacks_key(&path, key)
-                && (paths.had(key).exists()
-                    || Cluster::load(paths).is_ok_and(|it| it.cluster_id[16..19] == *b"1st"))
-        };
+        let was_on = |key| paths.had(key).exists() || has_first_settings(paths);
+        let stays = |key| lacks_key(&path, key) && was_on(key);
         settings.always_sync_first |= stays("always_sync_first");
         settings.record_tags |= stays("record_tags");
         Ok(settings)

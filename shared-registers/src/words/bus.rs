@@ -102,8 +102,9 @@ extern "C" fn on_bus_error(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut l
     // SAFETY: the kernel passes a valid `siginfo_t` to a handler with SA_SIGINFO.
     let at = unsafe { (*info).si_addr() } as usize;
     let page_in = |Slot { mappings: [read, write], .. }: &Slot| {
-        let whole = |_| write.each_ref().map(|word| word.load(Ordering::Relaxed)).into();
-        page_of(at, read).or(page_of(at, write).map(whole))
+        let [start, bytes] = write;
+        let whole_write_file = |_| (start.load(Ordering::Relaxed), bytes.load(Ordering::Relaxed));
+        page_of(at, read).or(page_of(at, write).map(whole_write_file))
     };
     if let Some((slot, (page, bytes))) = SLOTS.iter().find_map(|it| Some((it, page_in(it)?))) {
         slot.faulted.store(true, Ordering::Relaxed);
