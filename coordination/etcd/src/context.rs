@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
+use crate::admission::ConnectionQueues;
 use crate::auth::needs::Need;
 use crate::auth::{Caller, Permit};
 use crate::deadline::Deadline;
 use crate::front::Front;
-use crate::turns::Lines;
 
 /// The front end, as one call or one job of its own may use it.
 #[derive(Clone)]
@@ -18,20 +18,20 @@ pub(crate) struct Context {
     permit: Arc<Permit>,
     deadline: Deadline,
     /// Those of the caller's connection.
-    lines: Option<Lines>,
+    queues: Option<ConnectionQueues>,
 }
 
 impl Context {
     pub(crate) fn new(front: Arc<Front>, permit: Arc<Permit>, deadline: Deadline) -> Context {
-        Context { front, permit, deadline, lines: None }
+        Context { front, permit, deadline, queues: None }
     }
 
-    pub(crate) fn waiting_in(self, lines: Lines) -> Context {
-        Context { lines: Some(lines), ..self }
+    pub(crate) fn waiting_in(self, queues: ConnectionQueues) -> Context {
+        Context { queues: Some(queues), ..self }
     }
 
-    pub(crate) fn lines(&self) -> &Lines {
-        self.lines.as_ref().unwrap_or(&self.front.own_lines)
+    pub(crate) fn queues(&self) -> &ConnectionQueues {
+        self.queues.as_ref().unwrap_or(&self.front.own_queues)
     }
 
     /// For the front end's own work. No policy denies its requests, and it has no deadline.

@@ -20,6 +20,7 @@ use tonic::Status;
 use self::level::KnownLevel;
 use self::quorum::Quorum;
 use crate::access_log::AccessLog;
+use crate::admission::{Admission, ConnectionQueues};
 use crate::ages::Ages;
 use crate::alarms::{Alarms, service_room};
 use crate::auth::Auth;
@@ -32,7 +33,6 @@ use crate::limits::{PROBE_INTERVAL, RETRY_PAUSE, USAGE_TIMEOUT};
 use crate::messages::{Header, HeaderResponse};
 use crate::metrics::Metrics;
 use crate::refusals::Refusals;
-use crate::turns::{Lines, Turns};
 use crate::watch::Hub;
 use crate::{Options, Settings, locked};
 
@@ -66,8 +66,8 @@ pub(crate) struct Front {
     pub(crate) auth: Auth,
     pub(crate) ages: Ages,
     pub(crate) budget: Budget,
-    pub(crate) turns: Turns,
-    pub(crate) own_lines: Lines,
+    pub(crate) admission: Admission,
+    pub(crate) own_queues: ConnectionQueues,
     pub(crate) read_sizes: ReadSizes,
     pub(crate) renewals: crate::leases::Renewals,
     pub(crate) hub: Hub,
@@ -110,8 +110,8 @@ impl Front {
             member_id: id(&service.client_id().to_be_bytes()),
             member_name: OnceLock::new(),
             auth: Auth::new(&space, &settings),
-            turns: Turns::new(),
-            own_lines: Lines::default(),
+            admission: Admission::new(),
+            own_queues: ConnectionQueues::default(),
             read_sizes: ReadSizes::new(),
             ages: Ages::default(),
             bundles: Bundles::default(),

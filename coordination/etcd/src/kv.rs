@@ -11,7 +11,7 @@ use coordination_client::limits::EXAMINED_PER_READ;
 use coordination_client::{Batch, Compare, Delete, Outcome, Revision, SpaceRequest, Subject, Test};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use self::admission::Admission;
+use self::admission::ReadAdmission;
 pub(crate) use self::admission::ReadSizes;
 pub(crate) use self::hash::{hash, hash_kv};
 use self::pages::Reader;
@@ -41,7 +41,7 @@ async fn read_range(
     chunks: Option<&Chunks>,
 ) -> Result<RangeResponse> {
     for _ in 0..READ_ATTEMPTS {
-        let mut admission = Admission::new(context, chunks.is_some());
+        let mut admission = ReadAdmission::new(context, chunks.is_some());
         let first = || Ok(Batch::default().then(check::range(request)?));
         let read = |batch| context.read(batch, request.serializable);
         let (reply, space) = admission.run(first, read).await?;

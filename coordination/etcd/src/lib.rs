@@ -16,7 +16,7 @@
 //! | `moving` | a client of a real etcd, for a take-over |
 //! | `health`, `metrics`, `alarms`, `refusals`, `access_log` | what the operator sees |
 //! | `deadline`, `ages` | how long a caller waits, and how long a compaction does |
-//! | `budget`, `turns` | the memory that programs may take, and whose work goes first |
+//! | `budget`, `admission` | the memory that programs may take, and whose work goes first |
 //! | `bundles` | reads that share a query |
 //! | `keys` | etcd's keys and ranges as those of the service |
 //! | `context` | for whom a request runs: a caller, or the front end itself |
@@ -25,6 +25,7 @@
 #![forbid(unsafe_code)]
 
 mod access_log;
+mod admission;
 mod ages;
 mod alarms;
 mod auth;
@@ -54,7 +55,6 @@ mod refusals;
 mod samples;
 mod server;
 mod snapshot;
-mod turns;
 mod watch;
 
 use std::path::PathBuf;

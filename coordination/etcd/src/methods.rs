@@ -10,6 +10,7 @@ use prost::Message;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 
+use crate::admission::ConnectionQueues;
 use crate::auth::needs::Need;
 use crate::auth::{Caller, Permit, needs, service as auth};
 use crate::context::Context;
@@ -20,7 +21,6 @@ use crate::front::Front;
 use crate::json::{self, Json};
 use crate::limits::MAX_REQUEST_BYTES;
 use crate::messages::Empty;
-use crate::turns::Lines;
 use crate::{elections, health, kv, leases, maintenance, snapshot, watch};
 
 impl Format {
@@ -44,7 +44,7 @@ pub(crate) struct Call {
     /// The URLs of the front end, if the method lists them.
     pub(crate) urls: Vec<String>,
     pub(crate) place: Arc<OwnedSemaphorePermit>,
-    pub(crate) lines: Lines,
+    pub(crate) queues: ConnectionQueues,
     /// A stream of one renewal. After most errors in it, Patroni 3 demotes its primary at once.
     pub(crate) is_patroni_renewal: bool,
 }
@@ -75,7 +75,7 @@ impl Call {
 
     fn context(&self, need: Need) -> Context {
         Context::new(self.front.clone(), Permit::new(self.caller.clone(), need), self.deadline)
-            .waiting_in(self.lines.clone())
+            .waiting_in(self.queues.clone())
     }
 
     fn encode_all(&self, answers: Messages<impl Answer>) -> Messages<Encoded> {

@@ -5,7 +5,7 @@
 //! | `address`, `ports`, `tls` | where and how the front end listens |
 //! | `authority` | repairs a header that Go clients get wrong |
 //! | `cores` | on which threads connections and calls run |
-//! | `places`, `paced` | how many connections are open, and how much each reads at once |
+//! | `connection_slots`, `paced` | how many connections are open, and how much each reads at once |
 //! | `intake`, `upload`, `unsent` | the memory of requests and of answers |
 //! | `routing` | which requests are admitted, and who answers them |
 //! | `admitted` | the counts and the log of a call |
@@ -14,6 +14,7 @@
 mod address;
 mod admitted;
 mod authority;
+mod connection_slots;
 mod cores;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -21,7 +22,6 @@ mod gateway;
 mod grpc;
 mod intake;
 mod paced;
-mod places;
 mod ports;
 mod routing;
 mod tls;
@@ -47,15 +47,16 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 pub use self::address::Address;
+use self::connection_slots::ConnectionSlots;
 use self::cores::{Cores, HelperGuard};
 use self::paced::Paced;
-use self::places::Places;
 use self::ports::{Listener, Names};
 pub use self::ports::{PortSettings, Ports};
 pub(crate) use self::tls::pinned_client;
 pub use self::tls::{Tls, TlsPolicy, TlsVersion};
 use self::unsent::Unsent;
 use crate::access_log::Kind;
+use crate::admission::ConnectionQueues;
 use crate::context::Context;
 use crate::front::Front;
 use crate::limits::{
@@ -63,7 +64,6 @@ use crate::limits::{
     IDLE_TIMEOUT, MAX_HEADER_BYTES, MAX_MONITORING_STREAMS, REQUEST_TIMEOUT, RETRY_PAUSE,
     START_TIMEOUT, TCP_KEEPALIVE, WARNING_INTERVAL,
 };
-use crate::turns::Lines;
 use crate::{Options, Settings, leases, locked};
 
 /// A front end that is running.
@@ -79,7 +79,7 @@ struct Shared {
     names: Names,
     tls: Option<Arc<Tls>>,
     cores: Cores,
-    connections: Arc<Places>,
+    connections: Arc<ConnectionSlots>,
     calls: Arc<Semaphore>,
     next_warning: Mutex<Instant>,
 }
@@ -119,7 +119,7 @@ impl Server {
             names: ports.names,
             tls,
             cores,
-            connections: Places::for_programs(front.budget.connections, monitoring_ports),
+            connections: ConnectionSlots::for_programs(front.budget.connections, monitoring_ports),
             calls: Arc::new(Semaphore::new(front.budget.calls)),
             next_warning: Mutex::new(Instant::now()),
         });
@@ -185,7 +185,7 @@ struct Peer {
     monitoring_only: bool,
     /// It is only for probes and renewals.
     is_spare: bool,
-    lines: Lines,
+    queues: ConnectionQueues,
     unsent: Unsent,
     /// The user that its certificate names.
     user: Option<Arc<str>>,
@@ -207,8 +207,11 @@ impl Shared {
 
     async fn accept(self: Arc<Self>, listener: Listener) {
         let Listener { socket, tls, monitoring_only } = listener;
-        let places =
-            if monitoring_only { Places::for_monitoring() } else { self.connections.clone() };
+        let slots = if monitoring_only {
+            ConnectionSlots::for_monitoring()
+        } else {
+            self.connections.clone()
+        };
         loop {
             let (stream, address) = match socket.accept().await {
                 Ok(accepted) => accepted,
@@ -218,9 +221,9 @@ impl Shared {
                     continue;
                 }
             };
-            let place = places.take().await;
-            if place.is_spare {
-                let limit = places.limit;
+            let slot = slots.take().await;
+            if slot.is_spare {
+                let limit = slots.limit;
                 self.warn(&format!("{limit} connections are open; further ones are closed soon"));
             }
             let peer = Peer {
@@ -228,18 +231,18 @@ impl Shared {
                 // A listener on `[::]` sees a caller with IPv4 as `::ffff:10.0.0.5`.
                 address: SocketAddr::new(address.ip().to_canonical(), address.port()),
                 monitoring_only,
-                is_spare: place.is_spare,
-                lines: Lines::default(),
+                is_spare: slot.is_spare,
+                queues: ConnectionQueues::default(),
                 unsent: Unsent::default(),
                 user: None,
             };
             let shared = self.clone();
-            let places = places.clone();
+            let slots = slots.clone();
             let tls = tls.as_deref().map(Tls::acceptor);
             self.cores.spawn(async move {
                 tokio::select! {
                     () = shared.open_and_serve(stream, tls, peer) => {}
-                    () = places.expiry(&place) => {}
+                    () = slots.expiry(&slot) => {}
                 }
             });
         }

@@ -19,6 +19,7 @@ use tokio::sync::{Mutex, Semaphore, SemaphorePermit, mpsc};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tonic::Status;
 
+use crate::admission::Work;
 use crate::budget::Held;
 use crate::bulk::in_background;
 use crate::context::Context;
@@ -33,7 +34,6 @@ use crate::limits::{
     SNAPSHOT_LEASE_BYTES, SNAPSHOT_PAGE_ATTEMPTS, SNAPSHOT_PIECE_BYTES, SNAPSHOT_STALL,
 };
 use crate::messages::{Empty, SnapshotResponse};
-use crate::turns::Work;
 
 /// The snapshots of a process share its temporary folder.
 static PLACES: Semaphore = Semaphore::const_new(MAX_SNAPSHOTS);
@@ -103,7 +103,7 @@ async fn collect(context: &Context) -> Result<Collected> {
         }
         // The cluster works on the next pages while this one is stored.
         let next = patiently(|| async {
-            let _turn = context.turn(Work::LargeRead).await?;
+            let _permit = context.admit(Work::LargeRead).await?;
             context.page(&mut *pages.lock().await, &get).await
         });
         (page, writer) = tokio::try_join!(next, stored)?;

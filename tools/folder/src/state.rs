@@ -9,7 +9,7 @@
 //! | `stores` | loads and verifies snapshots |
 //! | `decoding` | has locked processes decode all that a guest has written |
 //! | `keeper` | keeps large snapshots out of memory |
-//! | `streamed`, `shelf` | a backup that takes little memory, and no second copy on the disk |
+//! | `streamed`, `spool_file` | a backup that takes little memory, and no second copy on the disk |
 //! | `archive` | the format of a backup |
 //! | `own_files` | what a backup takes from the folder, and not from a host |
 //! | `backup`, `restore` | a backup that is read and verified; a whole cluster from it |
@@ -31,7 +31,7 @@ mod own_files;
 pub mod planned;
 mod read_file;
 pub mod restore;
-mod shelf;
+mod spool_file;
 mod stores;
 pub(crate) mod streamed;
 

@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::level::history_holds_all;
 use super::{Usage, batch_outcome, persist, single_outcome};
+use crate::admission::{Work, WorkPermit};
 use crate::auth::needs::Need;
 use crate::context::Context;
 use crate::errors::{OVERTAKEN, Result, TIMED_OUT, UNEXPECTED, failed, refused, require};
@@ -20,7 +21,6 @@ use crate::limits::{
     BULK_BYTES, LIMITS_INTERVAL, PROBE_INTERVAL, QUERY_TIMEOUT, REQUEST_TIMEOUT, RETRY_PAUSE,
     SMALL_WRITE_BYTES, UNSEEN_BYTES_PER_WRITE, WAKE_PAUSES,
 };
-use crate::turns::{Turn, Work};
 
 impl Context {
     /// Runs a request. The service's refusal is in the reply.
@@ -29,7 +29,7 @@ impl Context {
         if request.only_reads() {
             let loaded = self.grant().await?.loaded;
             let query = async {
-                let _turn = self.front.turns.take(self.lines(), Work::Query, 1).await;
+                let _permit = self.front.admission.take(self.queues(), Work::Query, 1).await;
                 loaded.space.query(&request).await
             };
             if let Some(result) = self.in_time(&mut sent, query).await {
@@ -104,7 +104,7 @@ impl Context {
     /// `sent`.
     async fn order(&self, request: SpaceRequest, sent: Instant) -> Result<Reply> {
         let asked = Instant::now();
-        let mut turns = self.turns_to_order(&request).await?;
+        let mut permits = self.permits_to_order(&request).await?;
         let mut sent = if self.front.has_quorum() { sent + asked.elapsed() } else { sent };
         let writes = match &request {
             SpaceRequest::Batch(batch)
@@ -127,8 +127,8 @@ impl Context {
                     self.front.quorum.on_reply(sent, Instant::now());
                     require(Instant::now() < self.deadline().end_if_slow(asked), TIMED_OUT)?;
                     // It has turned out to be bulk, so it makes way for small calls.
-                    drop(turns);
-                    turns = [Some(self.turn(Work::RepeatedRead).await?), None];
+                    drop(permits);
+                    permits = [Some(self.admit(Work::RepeatedRead).await?), None];
                     sent = Instant::now();
                 }
                 reply => break reply.map_err(failed)?,
@@ -136,7 +136,7 @@ impl Context {
         };
         self.front.hub.await_write(reply.revision, credit);
         self.front.quorum.on_reply(sent, Instant::now());
-        drop(turns);
+        drop(permits);
         if matches!(reply.answer, Err(Refusal::Full(Capacity::Share, _))) {
             self.note_full_share().await;
         }
@@ -145,13 +145,16 @@ impl Context {
     }
 
     /// Renewals, probes and the reads of watches need none.
-    async fn turns_to_order(&self, request: &SpaceRequest) -> Result<[Option<Turn<'_>>; 2]> {
+    async fn permits_to_order(
+        &self,
+        request: &SpaceRequest,
+    ) -> Result<[Option<WorkPermit<'_>>; 2]> {
         let large = match request {
             SpaceRequest::Batch(batch) if written_bytes(batch) >= BULK_BYTES => {
-                Some(self.turn(Work::LargeWrite).await?)
+                Some(self.admit(Work::LargeWrite).await?)
             }
             SpaceRequest::Batch(batch) if self.front.space.bundles(batch) && is_small(batch) => {
-                return Ok([None, Some(self.turn(Work::BundledWrite).await?)]);
+                return Ok([None, Some(self.admit(Work::BundledWrite).await?)]);
             }
             SpaceRequest::Batch(_)
             | SpaceRequest::Lease { .. }
@@ -160,7 +163,7 @@ impl Context {
             | SpaceRequest::End(_) => None,
             _ => return Ok([None, None]),
         };
-        Ok([large, Some(self.turn(Work::Ordered).await?)])
+        Ok([large, Some(self.admit(Work::Ordered).await?)])
     }
 
     /// Boxed, because it makes a request itself.
@@ -179,12 +182,12 @@ impl Context {
         sent: &mut Instant,
         query: impl Future<Output = Option<T>>,
     ) -> Option<T> {
-        let turns = &self.front.turns;
+        let admission = &self.front.admission;
         let mut query = pin!(query);
         loop {
             match self.front.before(*sent + QUERY_TIMEOUT, query.as_mut()).await {
-                Some(result) => return result.inspect(|_| turns.note_answered_query()),
-                None => *sent = turns.queries_moved_after(*sent)?,
+                Some(result) => return result.inspect(|_| admission.note_answered_query()),
+                None => *sent = admission.queries_moved_after(*sent)?,
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Lets large reads wait for their turn. A batch goes in, and its first reply comes out.
+//! Lets large reads wait for a work permit. A batch goes in, and its first reply comes out.
 //!
 //! Only a reply tells whether a read is large. So the front end remembers what the same ranges
 //! gave last time, and sends only a few lists of unknown size at once.
@@ -13,6 +13,7 @@ use coordination_client::{
 };
 use tokio::time::Instant;
 
+use crate::admission::{Work, WorkPermit};
 use crate::budget::Held;
 use crate::context::Context;
 use crate::errors::Result;
@@ -21,7 +22,6 @@ use crate::limits::{
     UNKNOWN_LIST_TURN, UNKNOWN_LISTS,
 };
 use crate::locked;
-use crate::turns::{Turn, Work};
 
 fn entry_bytes(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.key.as_bytes().len() + entry.value.len()
@@ -121,29 +121,29 @@ impl ReadSizes {
     }
 
     /// Unknown lists are as few as large reads, until many have been small.
-    fn turns_for(&self, work: Work) -> u32 {
+    fn permits_for(&self, work: Work) -> u32 {
         let is_wary = work == Work::UnknownList && self.streak.load(Relaxed) < UNKNOWN_LISTS;
         if is_wary { (UNKNOWN_LISTS / LARGE_READS) as u32 } else { 1 }
     }
 }
 
-/// The turn and the memory of one request, until its answer is complete.
-pub(super) struct Admission<'a> {
+/// The permit and the memory of one request, until its answer is complete.
+pub(super) struct ReadAdmission<'a> {
     context: &'a Context,
-    /// Its pages leave as they come, so it needs no turn of a long read.
+    /// Its pages leave as they come, so it needs no permit of a long read.
     is_streamed: bool,
     /// Its batch can write.
     writes: bool,
-    long_turn: Option<Turn<'a>>,
+    long_permit: Option<WorkPermit<'a>>,
     memory: Option<Held>,
 }
 
-impl<'a> Admission<'a> {
-    pub(super) fn new(context: &'a Context, is_streamed: bool) -> Admission<'a> {
-        Admission { context, is_streamed, writes: false, long_turn: None, memory: None }
+impl<'a> ReadAdmission<'a> {
+    pub(super) fn new(context: &'a Context, is_streamed: bool) -> ReadAdmission<'a> {
+        ReadAdmission { context, is_streamed, writes: false, long_permit: None, memory: None }
     }
 
-    /// Sends the batch in its turn. A read that was too large for that turn is sent again, so that
+    /// Sends the batch once it is admitted. A read that was too large for that permit is sent again, so that
     /// it holds no page while it waits.
     pub(super) async fn run<T, F: Future<Output = Result<(Reply, T)>>>(
         &mut self,
@@ -159,7 +159,7 @@ impl<'a> Admission<'a> {
         loop {
             let result = match &mut guess {
                 None => send(batch).await?,
-                Some(work) => Box::pin(self.in_turn(&shape, work, send(batch))).await?,
+                Some(work) => Box::pin(self.when_admitted(&shape, work, send(batch))).await?,
             };
             let Ok(Answer::Batch(done)) = &result.0.answer else { return Ok(result) };
             let bytes = shape.measure(done);
@@ -169,10 +169,10 @@ impl<'a> Admission<'a> {
             front.read_sizes.note(&shape, guess, work);
             let has_waited = matches!(guess, Some(Work::LargeRead | Work::LongRead));
             guess = Some(match bytes {
-                _ if shape.writes || self.long_turn.is_some() => return Ok(result),
+                _ if shape.writes || self.long_permit.is_some() => return Ok(result),
                 None if !self.is_streamed => {
-                    self.long_turn = self.context.free_turn(Work::LongRead);
-                    if self.long_turn.is_some() {
+                    self.long_permit = self.context.try_admit(Work::LongRead);
+                    if self.long_permit.is_some() {
                         return Ok(result);
                     }
                     Work::LongRead
@@ -186,7 +186,7 @@ impl<'a> Admission<'a> {
         }
     }
 
-    async fn in_turn<T>(
+    async fn when_admitted<T>(
         &mut self,
         shape: &Shape,
         work: &mut Work,
@@ -196,7 +196,7 @@ impl<'a> Admission<'a> {
         let front = &context.front;
         let mut request = pin!(request);
         if *work == Work::UnknownList {
-            let turn = context.turns(*work, front.read_sizes.turns_for(*work)).await?;
+            let permit = context.admit_many(*work, front.read_sizes.permits_for(*work)).await?;
             // An equal read may have ended meanwhile.
             match front.read_sizes.guess(shape) {
                 Some(known @ (Work::LargeRead | Work::LongRead)) => *work = known,
@@ -207,7 +207,7 @@ impl<'a> Admission<'a> {
                     {
                         return result;
                     }
-                    drop(turn);
+                    drop(permit);
                     return request.await;
                 }
             }
@@ -215,27 +215,27 @@ impl<'a> Admission<'a> {
         if *work == Work::LongRead && !self.is_streamed {
             self.hold(0).await?;
         }
-        let _turn = self.one_page().await?;
+        let _permit = self.one_page().await?;
         request.await
     }
 
-    /// Waits until one large page may be read. A long read has its turn already.
-    async fn one_page(&self) -> Result<Option<Turn<'a>>> {
-        let turn = match self.long_turn {
+    /// Waits until one large page may be read. A long read has its permit already.
+    async fn one_page(&self) -> Result<Option<WorkPermit<'a>>> {
+        let permit = match self.long_permit {
             Some(_) => None,
-            None => Some(self.context.turn(Work::LargeRead).await?),
+            None => Some(self.context.admit(Work::LargeRead).await?),
         };
         drop(self.context.front.budget.answers.reserve(BULK_BYTES).await);
-        Ok(turn)
+        Ok(permit)
     }
 
-    /// Waits until a read that holds so many bytes may ask for a further page. The turn is for that
+    /// Waits until a read that holds so many bytes may ask for a further page. The permit is for that
     /// page alone.
     pub(super) async fn further_page(
         &mut self,
         range: &Range,
         bytes: usize,
-    ) -> Result<Option<Turn<'a>>> {
+    ) -> Result<Option<WorkPermit<'a>>> {
         if self.is_streamed {
             if self.memory.is_none() {
                 let bulk = &self.context.front.budget.bulk;
@@ -244,18 +244,18 @@ impl<'a> Admission<'a> {
             return self.one_page().await;
         }
         if self.writes && matches!(range, Range::Key(_)) && bytes < SMALL_BYTES {
-            return self.context.turn(Work::EntryOfWrite).await.map(Some);
+            return self.context.admit(Work::EntryOfWrite).await.map(Some);
         }
         self.hold(bytes).await.map(|()| None)
     }
 
-    /// Waits for the turn of a long read, and until so many bytes fit the budget.
+    /// Waits for the permit of a long read, and until so many bytes fit the budget.
     async fn hold(&mut self, bytes: usize) -> Result<()> {
         let budget = &self.context.front.budget;
-        if self.long_turn.is_none() {
-            // Not in `bulk`, because the read that has the turn may wait for all of that.
+        if self.long_permit.is_none() {
+            // Not in `bulk`, because the read that has the permit may wait for all of that.
             let _first_page = budget.requests.charge(bytes);
-            self.long_turn = Some(self.context.turn(Work::LongRead).await?);
+            self.long_permit = Some(self.context.admit(Work::LongRead).await?);
         }
         let memory = self.memory.get_or_insert_with(|| budget.bulk.charge(0));
         memory.resize(bytes);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use coordination_client::{Entry, Found, Get, Pages, Revision, SpaceIdentity};
 use tokio::task::yield_now;
 
-use super::admission::Admission;
+use super::admission::ReadAdmission;
 use super::check::{self, Writes};
 use super::stream::Chunks;
 use crate::bulk::{self, Bulk};
@@ -22,7 +22,7 @@ pub(super) struct Reader<'a> {
     space: Option<SpaceIdentity>,
     /// At most [`MAX_READ_BYTES`] and one page.
     bytes: u64,
-    admission: Admission<'a>,
+    admission: ReadAdmission<'a>,
     /// Where the entries of a stream go, before its last page.
     chunks: Option<&'a Chunks>,
     /// How many entries have gone there.
@@ -33,7 +33,7 @@ impl<'a> Reader<'a> {
     pub(super) fn new(
         context: &'a Context,
         space: Option<SpaceIdentity>,
-        admission: Admission<'a>,
+        admission: ReadAdmission<'a>,
         chunks: Option<&'a Chunks>,
     ) -> Reader<'a> {
         Reader { context, space, bytes: 0, admission, chunks, sent: 0 }
@@ -61,7 +61,7 @@ impl<'a> Reader<'a> {
         let Some(mut pages) = first_pages else { return self.arrange(request, answer).await };
         let mut uncounted = first.uncounted;
         while uncounted.is_some() {
-            // A stream has no turn meanwhile, so its first page must hold back other large reads.
+            // A stream has no permit meanwhile, so its first page must hold back other large reads.
             let answers = &self.context.front.budget.answers;
             let _first_page = self.chunks.map(|_| answers.charge(self.bytes as usize));
             let rest = Get { resume: uncounted, limit: Some(0), ..check::range(request)? };
@@ -148,7 +148,7 @@ impl<'a> Reader<'a> {
                 self.bytes = 0;
                 chunks.send(std::mem::take(&mut answer.kvs)).await?;
             }
-            let _turn = self.admission.further_page(&rest.range, self.bytes as usize).await?;
+            let _permit = self.admission.further_page(&rest.range, self.bytes as usize).await?;
             // The cluster works on this page while the previous one is stored.
             let store = async {
                 yield_now().await;

@@ -6,7 +6,7 @@ use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use tonic::Status;
 
-use super::admission::Admission;
+use super::admission::ReadAdmission;
 use super::check::{self, Deferred, Op, Writes};
 use super::pages::Reader;
 use crate::context::Context;
@@ -72,7 +72,7 @@ fn count_where<'a>(request: &'a TxnRequest, wanted: &impl Fn(&Op<'a>) -> bool) -
 async fn run(context: &Context, request: TxnRequest, first_try: Deferred) -> Result<TxnResponse> {
     for _ in 0..READ_ATTEMPTS {
         let mut deferred = first_try;
-        let mut admission = Admission::new(context, false);
+        let mut admission = ReadAdmission::new(context, false);
         let reply = loop {
             let batch = || check::txn(&request, deferred, context.front.settings.max_txn_ops);
             let send = |batch| context.request(SpaceRequest::Batch(batch)).map_ok(|it| (it, ()));
@@ -93,8 +93,8 @@ async fn run(context: &Context, request: TxnRequest, first_try: Deferred) -> Res
             Err(error) if changes > 0 => {
                 context.front.log_refusal(&error, "the ranges in Txn", || None);
                 return Err(Status::unknown(format!(
-                    "the transaction took effect at revision {revision}, but its ranges could not \
-                     be read: {}",
+                    "the write took effect at revision {revision}, but the entries that it returns \
+                     could not be read: {}",
                     error.message()
                 )));
             }

@@ -147,11 +147,12 @@ impl Shared {
         let caller = caller.at(peer.address);
         let deadline = Deadline::new(timeout, needs_quorum);
         let deadline = if is_grpc { deadline.in_grpc() } else { deadline };
-        let lines = peer.lines.clone();
+        let queues = peer.queues.clone();
         let agent = head.headers.get(USER_AGENT).map_or(&[][..], HeaderValue::as_bytes);
         let is_patroni_renewal = path == "lease/keepalive" && agent.starts_with(b"Patroni/");
         let front = self.front.clone();
-        let call = Call { front, caller, format, deadline, urls, place, lines, is_patroni_renewal };
+        let call =
+            Call { front, caller, format, deadline, urls, place, queues, is_patroni_renewal };
         Ok(Admitted { call, method, record, is_urgent, is_write: WRITES.contains(&path) })
     }
 

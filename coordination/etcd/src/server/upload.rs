@@ -15,6 +15,7 @@ use tonic::body::Body;
 use super::admitted::{Admitted, Record};
 use super::intake::unreadable;
 use super::unsent::time_for;
+use crate::admission::{ConnectionQueues, Work};
 use crate::auth::needs::Need;
 use crate::auth::{Caller, Permit};
 use crate::context::Context;
@@ -27,14 +28,13 @@ use crate::limits::{
 };
 use crate::locked;
 use crate::refusals::Limit;
-use crate::turns::{Lines, Work};
 
 struct Upload {
     body: Incoming,
     record: Arc<Record>,
     is_urgent: bool,
     /// How a write waits, until it has done so.
-    waiting: Option<(Lines, Deadline)>,
+    waiting: Option<(ConnectionQueues, Deadline)>,
     /// The length of the body, as the program states it.
     announced: Option<usize>,
     arrived: usize,
@@ -51,7 +51,7 @@ pub(super) fn read(body: Incoming, admitted: &Admitted) -> Body {
         body,
         record: admitted.record.clone(),
         is_urgent: admitted.is_urgent,
-        waiting: admitted.is_write.then(|| (call.lines.clone(), call.deadline)),
+        waiting: admitted.is_write.then(|| (call.queues.clone(), call.deadline)),
         arrived: 0,
         end: Instant::now() + BODY_TIMEOUT,
         due: None,
@@ -75,8 +75,8 @@ impl Upload {
         }
         self.arrived = self.arrived.saturating_add(piece.len());
         let is_long = self.arrived.max(self.announced.unwrap_or(0)) >= SMALL_BYTES;
-        if let Some((lines, deadline)) = self.waiting.take_if(|_| is_long) {
-            let waited = Box::pin(self.await_memory(lines, deadline)).await;
+        if let Some((queues, deadline)) = self.waiting.take_if(|_| is_long) {
+            let waited = Box::pin(self.await_memory(queues, deadline)).await;
             waited.inspect_err(|_| locked(&self.record.received).refuse())?;
         }
         self.due = self.due.map(|due| due + time_for(&piece));
@@ -99,7 +99,7 @@ impl Upload {
         }
     }
 
-    async fn await_memory(&mut self, lines: Lines, deadline: Deadline) -> Result<()> {
+    async fn await_memory(&mut self, queues: ConnectionQueues, deadline: Deadline) -> Result<()> {
         let front = &self.record.front;
         let budget = &front.budget;
         let most = match self.record.format {
@@ -115,9 +115,9 @@ impl Upload {
         }
         // This context only waits, and sends no request.
         let permit = Permit::new(Caller::default(), Need::Nothing);
-        let context = Context::new(front.clone(), permit, deadline).waiting_in(lines);
+        let context = Context::new(front.clone(), permit, deadline).waiting_in(queues);
         let work = if bytes < BULK_BYTES { Work::Upload } else { Work::LargeUpload };
-        let _first = context.turn(work).await?;
+        let _first = context.admit(work).await?;
         let room = context.reserve(&budget.writes, bytes * REQUEST_COPIES).await?;
         locked(&self.record.received).cover(bytes, room);
         self.end = Instant::now() + BODY_TIMEOUT;

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::filter::Filter;
 use super::follower;
 use super::index::Index;
-use super::mailbox::{Address, Mailbox, Mailboxes, News, Pause};
+use super::mailbox::{Address, Mailbox, Mailboxes, Pause, WatchUpdate};
 use super::memory::{Meter, SharedEvent};
 use super::pages::Pages;
 use super::scans::Waiting;
@@ -82,8 +82,8 @@ impl Attached {
         all.max(self.ahead).max(self.interest.from - 1)
     }
 
-    fn deliver(&self, news: News, complete: Revision) {
-        self.address.deliver(news, complete.max(self.ahead));
+    fn deliver(&self, update: WatchUpdate, complete: Revision) {
+        self.address.deliver(update, complete.max(self.ahead));
     }
 }
 
@@ -137,9 +137,9 @@ impl State {
         for (serial, events) in concerned {
             let watch = &self.attached[&serial];
             if let Some(events) = events.filter(|_| watch.address.mailbox.has_room(MAILBOX_BYTES)) {
-                watch.deliver(News::Events(events), revisions.end);
+                watch.deliver(WatchUpdate::Events(events), revisions.end);
             } else {
-                watch.deliver(News::Paused(Pause::Overflow(0)), revisions.start);
+                watch.deliver(WatchUpdate::Paused(Pause::Overflow(0)), revisions.start);
                 self.remove(serial);
             }
         }
@@ -291,8 +291,10 @@ impl Hub {
         let complete = self.complete.send_replace(None).unwrap_or(0);
         let failure = failure.map(Arc::<str>::from);
         for watch in state.attached.values() {
-            let news = failure.clone().map_or(News::Paused(Pause::Released), News::SpaceReplaced);
-            watch.deliver(news, complete);
+            let update = failure
+                .clone()
+                .map_or(WatchUpdate::Paused(Pause::Released), WatchUpdate::SpaceReplaced);
+            watch.deliver(update, complete);
         }
         self.filter.send_replace(Filter::default());
         self.awaited.send_replace(0);
@@ -374,7 +376,8 @@ impl Hub {
     pub(super) fn release(&self, serial: u64) {
         let state = &mut *locked(&self.state);
         if let Some(watch) = state.remove(serial) {
-            watch.deliver(News::Paused(Pause::Released), self.complete.borrow().unwrap_or(0));
+            watch
+                .deliver(WatchUpdate::Paused(Pause::Released), self.complete.borrow().unwrap_or(0));
         }
     }
 
@@ -426,7 +429,7 @@ pub(super) fn attach(
         if !address.mailbox.has_room(MAILBOX_BYTES) {
             return None;
         }
-        address.deliver(News::Events(missed), complete);
+        address.deliver(WatchUpdate::Events(missed), complete);
         front.hub.mailboxes.make_room();
     }
     let watch = Attached { interest: interest.clone(), address, ahead: 0, stride: 0 };

@@ -1,7 +1,7 @@
-//! What waits for each stream. Deliveries go in, and come out one answer at a time.
+//! A bounded queue of updates for each watch stream, so that a slow reader delays no other.
 //!
-//! Events stay here until their stream can send them. So they can be taken back when memory is
-//! short, and their watches then continue from the history.
+//! Events stay here until their stream can send them. That allows load shedding: when memory is
+//! short, queued events are dropped, and their watches continue from the history.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -28,7 +28,7 @@ pub(super) enum Pause {
     CaughtUp,
 }
 
-pub(super) enum News {
+pub(super) enum WatchUpdate {
     /// Whole revisions. Never empty.
     Events(VecDeque<SharedEvent>),
     Paused(Pause),
@@ -39,11 +39,11 @@ pub(super) enum News {
     SpaceReplaced(Arc<str>),
 }
 
-/// News for one watch.
+/// An update for one watch.
 pub(super) struct Delivery {
     /// The watch's id. The watch drops it when it pauses or ends, which voids later deliveries.
     pub(super) ticket: Weak<i64>,
-    pub(super) news: News,
+    pub(super) update: WatchUpdate,
     /// With this, the watch has everything up to this revision.
     pub(super) complete: Revision,
     charge: Option<Charge>,
@@ -60,11 +60,11 @@ impl Address {
         self.ticket.strong_count() > 0
     }
 
-    pub(super) fn deliver(&self, news: News, complete: Revision) {
+    pub(super) fn deliver(&self, update: WatchUpdate, complete: Revision) {
         let queue = &mut *locked(&self.mailbox.queue);
         // A queue that grows has up to twice the room that it uses.
         let mut bytes = 2 * size_of::<Delivery>();
-        if let News::Events(events) = &news {
+        if let WatchUpdate::Events(events) = &update {
             bytes += events.capacity() * size_of::<SharedEvent>();
             queue.bytes += events.iter().map(SharedEvent::cost).sum::<usize>();
             if std::mem::take(&mut queue.is_awaited) {
@@ -72,7 +72,12 @@ impl Address {
             }
         }
         let charge = Some(self.mailbox.meter.charge(bytes));
-        queue.arriving.push_back(Delivery { ticket: self.ticket.clone(), news, complete, charge });
+        queue.arriving.push_back(Delivery {
+            ticket: self.ticket.clone(),
+            update,
+            complete,
+            charge,
+        });
         self.mailbox.filled.notify_one();
     }
 }
@@ -119,17 +124,17 @@ impl Mailbox {
             queue.is_awaited = queue.bytes == 0;
             return None;
         };
-        if let News::Events(events) = &mut first.news {
+        if let WatchUpdate::Events(events) = &mut first.update {
             let all = events.make_contiguous();
             let count = fitting(all);
             queue.bytes -= cost_of(&all[..count]);
             queue.safe_until = None;
             if count < events.len() {
                 let complete = events[count - 1].revision();
-                let news = News::Events(events.drain(..count).collect());
+                let update = WatchUpdate::Events(events.drain(..count).collect());
                 return Some(Delivery {
                     ticket: first.ticket.clone(),
-                    news,
+                    update,
                     complete,
                     charge: None,
                 });
@@ -148,9 +153,9 @@ impl Mailbox {
         let mut paused = HashSet::new();
         for deliveries in [&mut queue.due, &mut queue.arriving] {
             deliveries.retain_mut(|delivery| {
-                let News::Events(events) = &delivery.news else { return true };
+                let WatchUpdate::Events(events) = &delivery.update else { return true };
                 delivery.complete = events[0].revision() - 1;
-                delivery.news = News::Paused(pause);
+                delivery.update = WatchUpdate::Paused(pause);
                 delivery.charge = None;
                 paused.insert(delivery.ticket.as_ptr())
             });

@@ -14,6 +14,7 @@ use super::history::History;
 use super::hub::Interest;
 use super::memory::{Charge, Meter, SharedEvent, cost_of};
 use super::span::Span;
+use crate::admission::Work;
 use crate::context::Context;
 use crate::front::persist;
 use crate::keys::Keys;
@@ -21,7 +22,6 @@ use crate::limits::{
     KEPT_PAGE_BYTES, KEPT_PAGE_TIME, KEPT_PAGES, LAG_BYTES, PAGE_COST_BYTES, PAGES_IN_FLIGHT,
 };
 use crate::locked;
-use crate::turns::Work;
 
 /// All events of a span after one revision, and up to another.
 pub(super) struct Page {
@@ -213,7 +213,7 @@ impl Pages {
             // While other scans wait, no turn is free.
             let further = (1..history.pages_left()).map_while(|_| self.turns.try_acquire().ok());
             let further = Vec::from_iter(further);
-            let _turn = persist(|| context.turn(Work::LargeRead)).await.map_err(Miss::Failed)?;
+            let _permit = persist(|| context.admit(Work::LargeRead)).await.map_err(Miss::Failed)?;
             // One page never waits for memory, which the slow reader of a long list may hold.
             let mut memory = context.front.budget.bulk.charge(PAGE_COST_BYTES);
             let width = 1 + further.iter().take_while(|_| memory.try_grow(PAGE_COST_BYTES)).count();

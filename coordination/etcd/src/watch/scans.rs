@@ -16,7 +16,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::hub::{Hub, Interest};
-use super::mailbox::{Address, News, Pause};
+use super::mailbox::{Address, Pause, WatchUpdate};
 use super::pages::{Miss, Page, Wanted};
 use super::span::Span;
 use crate::context::Context;
@@ -135,7 +135,7 @@ impl Scan {
             let goal = *goal.get_or_insert(self.newest);
             let goal = goal.max(self.hub().forgotten().unwrap_or(self.newest));
             if page.complete >= goal || page.complete <= wanted.after {
-                return self.end(|_| true, || News::Paused(Pause::CaughtUp), page.complete);
+                return self.end(|_| true, || WatchUpdate::Paused(Pause::CaughtUp), page.complete);
             }
             self.regroup(&page);
             yield_now().await;
@@ -166,13 +166,16 @@ impl Scan {
             work += 1;
             if !ranks.is_empty() && interest.from <= page.complete {
                 if !address.mailbox.has_room(SCAN_AHEAD_BYTES) {
-                    address.deliver(News::Paused(Pause::Overflow(self.stride)), interest.from - 1);
+                    address.deliver(
+                        WatchUpdate::Paused(Pause::Overflow(self.stride)),
+                        interest.from - 1,
+                    );
                     continue;
                 }
                 work += ranks.len();
                 let events = page.select(ranks, interest);
                 if !events.is_empty() {
-                    address.deliver(News::Events(events), page.complete);
+                    address.deliver(WatchUpdate::Events(events), page.complete);
                     self.hub().mailboxes.make_room();
                 }
             }
@@ -232,14 +235,14 @@ impl Scan {
         let error = match miss {
             Miss::Refused(Refusal::TooOld { oldest }) => {
                 let is_lost = |reader: &Reader| is_last(reader) || reader.interest.from < oldest;
-                return self.end(is_lost, || News::Compacted(oldest), 0);
+                return self.end(is_lost, || WatchUpdate::Compacted(oldest), 0);
             }
             // The watches start in the future. Otherwise the space has lost revisions.
             Miss::Refused(Refusal::FutureRevision { current, .. })
                 if self.readers.iter().any(|reader| reader.newest <= current) =>
             {
                 let is_early = |reader: &Reader| reader.newest <= current;
-                return self.end(is_early, || News::Paused(Pause::CaughtUp), current);
+                return self.end(is_early, || WatchUpdate::Paused(Pause::CaughtUp), current);
             }
             _ if !wanted.is_exact => {
                 let alike = Vec::from_iter(self.readers.chunk_by(|a, b| a.wish() == b.wish()));
@@ -251,12 +254,17 @@ impl Scan {
             Miss::Failed(error) => error,
             Miss::TooWide => UNEXPECTED.into(),
         };
-        self.end(is_last, || News::Failed(Box::new(error.clone())), 0);
+        self.end(is_last, || WatchUpdate::Failed(Box::new(error.clone())), 0);
     }
 
-    fn end(&mut self, chosen: impl Fn(&Reader) -> bool, news: impl Fn() -> News, at: Revision) {
+    fn end(
+        &mut self,
+        chosen: impl Fn(&Reader) -> bool,
+        update: impl Fn() -> WatchUpdate,
+        at: Revision,
+    ) {
         for reader in self.readers.extract_if(.., |reader| chosen(reader)) {
-            reader.address.deliver(news(), at);
+            reader.address.deliver(update(), at);
         }
     }
 }

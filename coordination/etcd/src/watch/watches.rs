@@ -8,7 +8,7 @@ use tokio::task::coop::consume_budget;
 use tonic::Status;
 
 use super::hub::{self, Interest};
-use super::mailbox::{Address, Delivery, Mailbox, News, Pause};
+use super::mailbox::{Address, Delivery, Mailbox, Pause, WatchUpdate};
 use super::memory::{Charge, SharedEvent};
 use super::scans::{self, Reader};
 use crate::auth::{Loaded, Permit};
@@ -289,24 +289,24 @@ impl Watches {
         }
     }
 
-    fn receive(&mut self, Delivery { ticket, news, complete, .. }: Delivery) {
+    fn receive(&mut self, Delivery { ticket, update, complete, .. }: Delivery) {
         let Some(id) = ticket.upgrade().map(|id| *id) else { return };
         let Some(watch) = self.all.get_mut(&id) else { return };
         watch.interest.from = watch.interest.from.max(complete + 1);
         self.newest = self.newest.max(complete);
-        match news {
-            News::Events(events) => self.send(id, &events, complete),
-            News::Paused(pause) => {
+        match update {
+            WatchUpdate::Events(events) => self.send(id, &events, complete),
+            WatchUpdate::Paused(pause) => {
                 self.detach(id);
                 self.paused.insert(id, pause);
             }
-            News::Compacted(oldest) => self.end_compacted(id, oldest),
-            News::Failed(error) => {
+            WatchUpdate::Compacted(oldest) => self.end_compacted(id, oldest),
+            WatchUpdate::Failed(error) => {
                 let key = || Some(watch.interest.key.to_vec());
                 self.context.front.log_refusal(&error, "Watch", key);
                 self.cancel(id, error.message());
             }
-            News::SpaceReplaced(why) => {
+            WatchUpdate::SpaceReplaced(why) => {
                 while let Some((&id, _)) = self.all.first_key_value() {
                     self.cancel(id, &why);
                 }

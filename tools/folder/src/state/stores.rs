@@ -16,7 +16,7 @@ use shared_registers::record::Checkpoint;
 use super::decoding::{Failure, GuestDisk, Outline, Verifier};
 use super::keeper::Keeper;
 use super::limits::SPOOL_ROOM;
-use super::shelf::Shelf;
+use super::spool_file::SpoolFile;
 use crate::state::archive::GuestKind;
 
 pub(super) struct Stores {
@@ -28,7 +28,7 @@ pub(super) struct Stores {
     /// read. The next attempt then reads only what has changed.
     parts: BTreeMap<Digest, Arc<Part>>,
     /// If there is one, it gets the application's parts, and snapshots have placeholders for them.
-    pub(super) shelf: Option<Shelf>,
+    pub(super) spool: Option<SpoolFile>,
 }
 
 impl Stores {
@@ -41,7 +41,7 @@ impl Stores {
                 .map(|id| GuestDisk::new(paths.snapshot_disk(id)))
                 .collect(),
             parts: BTreeMap::new(),
-            shelf: None,
+            spool: None,
         }
     }
 
@@ -53,9 +53,9 @@ impl Stores {
     pub(super) fn load(&mut self, stable: &Checkpoint) -> Result<Option<Snapshot>, Failure> {
         let Some(outline) = self.outline(stable)? else { return Ok(None) };
         let named = BTreeSet::from_iter(outline.entries.iter().map(|entry| entry.digest));
-        let mut keeper = match &mut self.shelf {
-            Some(shelf) => {
-                self.parts.keys().filter(|it| !named.contains(it)).for_each(|it| shelf.free(it));
+        let mut keeper = match &mut self.spool {
+            Some(spool) => {
+                self.parts.keys().filter(|it| !named.contains(it)).for_each(|it| spool.free(it));
                 Keeper::default()
             }
             None => Keeper::new(&self.dir, outline.bytes(), SPOOL_ROOM),
@@ -95,9 +95,9 @@ impl Stores {
         let on_disks = self.disks.iter_mut().filter_map(|it| it.part(entry));
         let verify = |bytes| self.verifier.part(entry, keeper.keep(bytes)).transpose();
         let found = in_folders.chain(on_disks).find_map(verify).transpose()?;
-        if let (Some(part), Some(shelf), Kind::Application) = (&found, &mut self.shelf, entry.kind)
+        if let (Some(part), Some(spool), Kind::Application) = (&found, &mut self.spool, entry.kind)
         {
-            shelf.put(entry.digest, part.head());
+            spool.put(entry.digest, part.head());
             return Ok(Some(Arc::new(Part::placeholder(*entry))));
         }
         Ok(found)

@@ -14,16 +14,16 @@ use shared_registers::ids::Micros;
 use shared_registers::words::explain_bus_errors;
 
 use super::archive::Archive;
-use super::shelf::Shelf;
+use super::spool_file::SpoolFile;
 use super::stores::Stores;
 use super::{archive_of, hosts, now};
 use crate::Folder;
 use crate::files::read_text;
 
 pub(crate) struct StreamedBackup {
-    /// It has placeholders for the parts on the shelf.
+    /// It has placeholders for the parts in the spool file.
     archive: Archive,
-    shelf: Shelf,
+    spool: SpoolFile,
 }
 
 impl StreamedBackup {
@@ -38,9 +38,9 @@ impl StreamedBackup {
         let cannot = || format!("cannot store a backup in {}", dir.display());
         let taken = now();
         let mut stores = Stores::new(paths, cluster);
-        stores.shelf = Some(Shelf::new(dir, keep_free).with_context(cannot)?);
+        stores.spool = Some(SpoolFile::new(dir, keep_free).with_context(cannot)?);
         let content = hosts::answered_state(paths, cluster, &mut stores, patience)?;
-        let shelf = stores.shelf.take().expect("it is set above").finish().with_context(cannot)?;
+        let spool = stores.spool.take().expect("it is set above").finish().with_context(cannot)?;
         let mut archive = archive_of((paths, cluster), &stores, &content, taken)?;
         let is_same = archive.config.cluster()?.id() == cluster.id();
         ensure!(is_same, "the cluster has changed its servers during the backup");
@@ -49,7 +49,7 @@ impl StreamedBackup {
         archive.header.clients = clients.exists().then(|| read_text(&clients)).transpose()?;
         archive.check_files()?;
         archive.config.first_settings()?;
-        Ok(StreamedBackup { archive, shelf })
+        Ok(StreamedBackup { archive, spool })
     }
 
     pub(crate) fn taken(&self) -> Micros {
@@ -57,20 +57,20 @@ impl StreamedBackup {
     }
 
     pub(crate) fn write(self, to: &File) -> io::Result<()> {
-        let StreamedBackup { archive, mut shelf } = self;
-        // Equal parts share their place on the shelf.
+        let StreamedBackup { archive, mut spool } = self;
+        // Equal parts share their place in the spool file.
         let digests = archive.snapshot.parts().iter().map(|part| part.entry().digest);
         let last_use = BTreeMap::from_iter(digests.zip(0..));
         let parts = archive.snapshot.parts().iter().enumerate().map(|(index, part)| {
             let entry = part.entry();
             let bytes = match entry.kind {
-                Kind::Application => shelf.get(&entry.digest)?,
+                Kind::Application => spool.get(&entry.digest)?,
                 _ => part.read_at(0, usize::MAX),
             };
             if last_use.get(&entry.digest) == Some(&index) {
-                shelf.free(&entry.digest);
+                spool.free(&entry.digest);
             }
-            shelf.check_room(entry.size).map(|()| bytes)
+            spool.check_room(entry.size).map(|()| bytes)
         });
         archive.write_with(to, parts)
     }

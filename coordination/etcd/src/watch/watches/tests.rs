@@ -32,8 +32,8 @@ fn deliver(watches: &mut Watches, revisions: &[Revision]) {
         let kv = Some(KeyValue { mod_revision: *revision as i64, value, ..Default::default() });
         watches.context.front.hub.events.share(Event { kv, ..Default::default() })
     };
-    let news = News::Events(revisions.iter().map(event).collect());
-    watches.all[&1].address(&watches.mailbox).deliver(news, revisions[revisions.len() - 1]);
+    let update = WatchUpdate::Events(revisions.iter().map(event).collect());
+    watches.all[&1].address(&watches.mailbox).deliver(update, revisions[revisions.len() - 1]);
     watches.collect();
 }
 

@@ -1,6 +1,8 @@
-//! Holds the application's parts of a snapshot in a file without a name, until they are copied into
-//! a backup. A busy guest would delete them before that. A part that leaves frees its room at once,
-//! so this file and the backup together take the room of one backup.
+//! Spools the application's parts of a snapshot to an unnamed temporary file, until they are copied
+//! into a backup. They may not fit into memory, and a busy guest would delete them meanwhile.
+//!
+//! A part that leaves frees its room at once, by hole punching. This file and the backup together
+//! thus take the room of one backup.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -16,7 +18,7 @@ use crate::files::free_bytes;
 /// Only whole blocks can be freed.
 const BLOCK_BYTES: u64 = 4096;
 
-pub(super) struct Shelf {
+pub(super) struct SpoolFile {
     file: File,
     dir: PathBuf,
     /// So many bytes of the disk are not for backups.
@@ -28,10 +30,17 @@ pub(super) struct Shelf {
     error: Option<io::Error>,
 }
 
-impl Shelf {
-    pub(super) fn new(dir: &Path, keep_free: u64) -> io::Result<Shelf> {
+impl SpoolFile {
+    pub(super) fn new(dir: &Path, keep_free: u64) -> io::Result<SpoolFile> {
         let file = tempfile::tempfile_in(dir)?;
-        Ok(Shelf { file, dir: dir.into(), keep_free, places: BTreeMap::new(), end: 0, error: None })
+        Ok(SpoolFile {
+            file,
+            dir: dir.into(),
+            keep_free,
+            places: BTreeMap::new(),
+            end: 0,
+            error: None,
+        })
     }
 
     /// Other programs may fill the disk at any time, so this precedes each write.
@@ -53,7 +62,7 @@ impl Shelf {
         }
     }
 
-    pub(super) fn finish(mut self) -> io::Result<Shelf> {
+    pub(super) fn finish(mut self) -> io::Result<SpoolFile> {
         self.error.take().map_or(Ok(self), Err)
     }
 

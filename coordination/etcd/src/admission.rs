@@ -1,8 +1,9 @@
-//! Which work goes to the cluster next. A call asks for a turn, and gets it in fair order.
+//! Admission control: limits how much work the front end sends to the cluster at a time.
 //!
-//! Each kind of work has a few turns of its own, so a small call never waits for bulk. Renewals
-//! and probes need none. A connection has only one call at a time in each queue, so
-//! the turns go round the connections.
+//! Each kind of work has a semaphore of its own (a bulkhead), because a small call would otherwise
+//! wait behind long lists. Renewals and probes need no permit. A connection has only one call at a
+//! time in each semaphore's queue. The permits thus go round-robin, and one busy program cannot
+//! starve the others.
 
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ pub(crate) enum Work {
     UnknownList,
     /// One large page.
     LargeRead,
-    /// All pages of a list. It has one turn, so that only one answer grows at a time.
+    /// All pages of a list. It has one permit, so that only one answer grows at a time.
     LongRead,
     /// Waiting for the memory of a write that is not bulk.
     Upload,
@@ -43,7 +44,7 @@ pub(crate) enum Work {
 }
 
 /// By kind of work.
-const TURNS: &[usize] = &[
+const PERMITS: &[usize] = &[
     OPEN_QUERIES,
     ORDERED_CALLS,
     LARGE_WRITES,
@@ -57,22 +58,22 @@ const TURNS: &[usize] = &[
     LARGE_WRITES,
 ];
 
-pub(crate) type Turn<'a> = SemaphorePermit<'a>;
+pub(crate) type WorkPermit<'a> = SemaphorePermit<'a>;
 
 /// Where the calls of one connection wait for each other.
 #[derive(Clone, Default)]
-pub(crate) struct Lines(Arc<[Mutex<()>; TURNS.len()]>);
+pub(crate) struct ConnectionQueues(Arc<[Mutex<()>; PERMITS.len()]>);
 
-pub(crate) struct Turns {
-    free: [Semaphore; TURNS.len()],
+pub(crate) struct Admission {
+    free: [Semaphore; PERMITS.len()],
     /// When a query was last answered while many others were open.
     queries_moved: std::sync::Mutex<Option<Instant>>,
 }
 
-impl Turns {
-    pub(crate) fn new() -> Turns {
-        Turns {
-            free: std::array::from_fn(|work| Semaphore::new(TURNS[work])),
+impl Admission {
+    pub(crate) fn new() -> Admission {
+        Admission {
+            free: std::array::from_fn(|work| Semaphore::new(PERMITS[work])),
             queries_moved: std::sync::Mutex::default(),
         }
     }
@@ -88,28 +89,33 @@ impl Turns {
         locked(&self.queries_moved).filter(|moved| *moved > since)
     }
 
-    pub(crate) async fn take(&self, lines: &Lines, work: Work, count: u32) -> Turn<'_> {
-        let _first = lines.0[work as usize].lock().await;
+    pub(crate) async fn take(
+        &self,
+        queues: &ConnectionQueues,
+        work: Work,
+        count: u32,
+    ) -> WorkPermit<'_> {
+        let _first = queues.0[work as usize].lock().await;
         self.free[work as usize].acquire_many(count).await.expect("nothing closes it")
     }
 }
 
 impl Context {
-    pub(crate) fn free_turn(&self, work: Work) -> Option<Turn<'_>> {
-        self.front.turns.take(self.lines(), work, 1).now_or_never()
+    pub(crate) fn try_admit(&self, work: Work) -> Option<WorkPermit<'_>> {
+        self.front.admission.take(self.queues(), work, 1).now_or_never()
     }
 
     /// Waits for as long as the cluster has a quorum.
-    pub(crate) async fn turn(&self, work: Work) -> Result<Turn<'_>> {
-        match self.free_turn(work) {
-            Some(turn) => Ok(turn),
-            None => self.turns(work, 1).await,
+    pub(crate) async fn admit(&self, work: Work) -> Result<WorkPermit<'_>> {
+        match self.try_admit(work) {
+            Some(permit) => Ok(permit),
+            None => self.admit_many(work, 1).await,
         }
     }
 
-    pub(crate) async fn turns(&self, work: Work, count: u32) -> Result<Turn<'_>> {
-        let turn = async { Ok(self.front.turns.take(self.lines(), work, count).await) };
-        Box::pin(self.while_answered(turn)).await.map_err(failed)
+    pub(crate) async fn admit_many(&self, work: Work, count: u32) -> Result<WorkPermit<'_>> {
+        let permit = async { Ok(self.front.admission.take(self.queues(), work, count).await) };
+        Box::pin(self.while_answered(permit)).await.map_err(failed)
     }
 
     /// Waits for memory, for as long as the cluster has a quorum.
@@ -129,12 +135,12 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_with_many_calls_takes_turns_with_the_others() {
-        let turns = Turns::new();
-        let connections: [Lines; 3] = Default::default();
+        let admission = Admission::new();
+        let connections: [ConnectionQueues; 3] = Default::default();
         let served = RefCell::new(Vec::new());
         let call = async |from: usize| {
-            let _turn = turns.take(&connections[from], Work::LongRead, 1).await;
-            assert!(turns.take(&connections[from], Work::Ordered, 1).now_or_never().is_some());
+            let _permit = admission.take(&connections[from], Work::LongRead, 1).await;
+            assert!(admission.take(&connections[from], Work::Ordered, 1).now_or_never().is_some());
             served.borrow_mut().push(from);
             tokio::task::yield_now().await;
         };
