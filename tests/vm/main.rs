@@ -3,7 +3,7 @@
 //!
 //! Except for [`usage`] and one test in [`units`], these tests are ignored by default. They need
 //! root, QEMU, and the images from `vm/build-image` and `tests/vm/build-intruder`. `.ci/run vm`
-//! runs them, but those that take minutes only with `CI_LONG=1`. To run them yourself:
+//! runs them, but those that take minutes are in `vm-failures`. To run them yourself:
 //!
 //! ```text
 //! vm/build-image && tests/vm/build-intruder --image target/vm-image --out target/vm-intruder
@@ -22,6 +22,7 @@ mod host;
 mod machines;
 mod network;
 mod power;
+mod readme;
 mod rejuvenate;
 mod run_guest;
 mod units;

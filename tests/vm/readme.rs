@@ -1,0 +1,20 @@
+//! Runs the client's commands of the README's section on the paper's system, and checks their
+//! output. The long step `checkout` runs that whole block, with the build of the image.
+
+use testing::processes::machines::{Machines, run, sources};
+use testing::processes::path;
+
+#[test]
+#[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
+fn the_readmes_client_sends_listens_and_measures() {
+    let readme = include_str!("../../README.md");
+    let (_, rest) = readme.split_once("sudo vm/cluster up /tmp/v\n").unwrap();
+    let (commands, _) = rest.split_once("sudo vm/cluster down /tmp/v\n").unwrap();
+    let cluster = Machines::up(&[]);
+    let script = commands.replace("sudo ", "").replace("/tmp/v", path(&cluster.dir()));
+    let said = run(&["env", "-C", path(sources()), "bash", "-ec", &script]);
+    println!("{said}");
+    for part in ["hello", "world", "0/0", "0/4", "4/4"] {
+        assert!(said.contains(part), "no `{part}`: {said}");
+    }
+}
