@@ -155,7 +155,10 @@ fn a_backup_is_restored_with_new_keys_and_no_client_follows_by_itself() {
     assert!(token("app") > before);
 
     let restored = fleet.run("difato backup --dir c --ssh tuesday; difato restore tuesday --dir d");
-    assert!(restored.contains("host-0.x25519.key") && restored.contains("cluster restore"), "{restored}");
+    assert!(
+        restored.contains("host-0.x25519.key") && restored.contains("cluster restore"),
+        "{restored}"
+    );
     fleet.run("[ -e d/keys/client-0.key ]; [ ! -e d/keys/admin.key ]");
 }
 
