@@ -14,7 +14,7 @@ fn the_readmes_client_sends_listens_and_measures() {
     let script = commands.replace("sudo ", "").replace("/tmp/v", path(&cluster.dir()));
     let said = run(&["env", "-C", path(sources()), "bash", "-ec", &script]);
     println!("{said}");
-    for part in ["hello", "world", "0/0", "0/4", "4/4"] {
+    for part in ["hello", "world", "0/0", "0/4096", "4096/4096"] {
         assert!(said.contains(part), "no `{part}`: {said}");
     }
 }
