@@ -16,6 +16,8 @@ IP = "/sbin/ip"
 NEEDS = {"unshare": "util-linux", "nsenter": "util-linux", "mount": "mount", IP: "iproute2"}
 # The largest that a veth device takes. The other systems use loopback, which has 65536.
 MTU = 65535
+# The largest that a TAP device takes.
+CABLE_MTU = 65521
 # Root needs no user namespace, and in one it could not enlarge socket buffers.
 ROOT = os.geteuid() == 0
 UNSHARE = ["unshare", *([] if ROOT else ["--user", "--map-root-user"]), "--net", "--mount"]
@@ -49,8 +51,21 @@ def refusal(delay: bool = False) -> str:
     return (done.stderr.strip().partition("\n")[0] or "unshare failed") if done.returncode else ""
 
 
-def network(group: Group, addresses: list[str], delay_ms: float = 0) -> list[Node]:
-    """Makes a node for each address of one /24 network. A packet takes `delay_ms` to another."""
+def plug_in_far_away(group: Group, switch: Node, node: Node, delay_ms: float) -> None:
+    """Joins the node to the switch's bridge with a cable that delays each packet."""
+    group.line(group.start(*switch.enter(mounts=False), *DELAY, delay_ms, talks=True))
+    run(*switch.enter(), IP, "link", "set", "near", "up", "mtu", CABLE_MTU, "master", "switch")
+    run(*switch.enter(), IP, "link", "set", "far", "mtu", CABLE_MTU, "netns", node.pid)
+    run(*node.enter(), IP, "link", "set", "far", "name", "eth0")
+
+
+def network(
+    group: Group, addresses: list[str], delay_ms: float = 0, last_delay_ms: float = 0
+) -> list[Node]:
+    """Makes a node for each address of one /24 network. A packet takes `delay_ms` to another.
+
+    Without that delay, `last_delay_ms` is the time between the last node and the others.
+    """
 
     def hold(*unshare: str) -> Node:
         process = group.start(*unshare, *HOLD, talks=True)
@@ -70,6 +85,8 @@ def network(group: Group, addresses: list[str], delay_ms: float = 0) -> list[Nod
         if delay_ms:
             run(*switch.enter(), IP, "link", "set", port, "mtu", MTU, "netns", node.pid)
             run(*node.enter(), IP, "link", "set", port, "name", "eth0")
+        elif last_delay_ms and address == addresses[-1]:
+            plug_in_far_away(group, switch, node, last_delay_ms)
         else:
             run(
                 *switch.enter(),

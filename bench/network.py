@@ -52,8 +52,13 @@ def loopback(count: int) -> Network:
 
 
 @contextmanager
-def start(folder: Path, round_trip_ms: int | None, count: int = 3) -> Iterator[Network]:
-    """Yields a network with this round trip between any two machines, or without one loopback."""
+def start(
+    folder: Path, round_trip_ms: int | None, count: int = 3, distant_ms: int = 0
+) -> Iterator[Network]:
+    """Yields a network with this round trip between any two machines, or without one loopback.
+
+    If that is 0, `distant_ms` is the round trip between the client's machine and the servers.
+    """
     if round_trip_ms is None:
         yield loopback(count)
         return
@@ -61,6 +66,6 @@ def start(folder: Path, round_trip_ms: int | None, count: int = 3) -> Iterator[N
     with ExitStack() as stack:
         group = Group("the network", folder / "network", stack)
         hosts = [f"10.0.0.{number + 1}" for number in range(count)]
-        nodes = namespaces.network(group, [*hosts, CLIENT], round_trip_ms / 2)
+        nodes = namespaces.network(group, [*hosts, CLIENT], round_trip_ms / 2, distant_ms / 2)
         *servers, client = (node.enter(mounts=False) for node in nodes)
         yield Network(hosts, servers, client, group)

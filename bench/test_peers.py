@@ -112,7 +112,9 @@ def test_a_client_and_an_idle_server_get_their_own_costs() -> None:
         ("--crowds --scale nan", "--scale must be above 0"),
         ("--crowds --rows write", "--crowds has only the rows"),
         ("--crowds --systems zookeeper", "--crowds has only the systems"),
-        ("--crowds --one-down", "--crowds does not work with --one-down"),
+        ("--crowds --users", "--crowds does not work with --users"),
+        ("--crowds --sync-ms 2000", "--sync-ms can be at most 1500"),
+        ("--crowds --round-trip-ms -1", "--round-trip-ms must be from 0"),
         ("--rows watched", "watched needs --targets"),
         ("--targets --rows lock", "--targets has only the rows"),
         ("--targets --sync-ms 5", "--targets does not work with --sync-ms"),
@@ -178,13 +180,39 @@ def test_each_target_of_a_crowd_can_be_missed(ours: Result, verdicts: list[str])
     assert [text.rpartition(", ")[2] for _, text in judged] == verdicts
 
 
+@pytest.mark.parametrize(
+    ("ours", "etcd", "verdict"),
+    [
+        (listing(FRONT_END), listing("etcd"), "met"),
+        (listing(FRONT_END, failed=1), listing("etcd"), "missed"),
+        (listing(FRONT_END, failed=1), listing("etcd", unfinished=1), "missed"),
+        (listing(FRONT_END, failed=2), listing("etcd", failed=1), "met"),
+        (listing(FRONT_END, unfinished=1), listing("etcd"), "missed"),
+        (listing(FRONT_END, unfinished=2), listing("etcd", unfinished=1), "met"),
+        (listing(FRONT_END, lost_leases=1), listing("etcd"), "missed"),
+        (listing(FRONT_END, lost_leases=1), listing("etcd", lost_leases=1), "met"),
+        (listing(FRONT_END, problem="it hangs"), listing("etcd"), "missed"),
+    ],
+)
+def test_under_a_hardship_only_etcds_failures_are_allowed(ours, etcd, verdict):
+    assert next(report.targets_under_hardship([ours, etcd], "lists"))[1] == verdict
+
+
+def test_a_distant_client_has_the_round_trip(tmp_path):
+    skip_if(namespaces.refusal(delay=True), "network")
+    with network.start(tmp_path, 0, distant_ms=40) as net, net.timed() as figures:
+        pass
+    # A busy machine can only add to it.
+    assert figures["round_trip_us"] >= 40_000
+
+
 def test_a_trial_that_hangs_is_stopped_with_its_processes(tmp_path: Path) -> None:
     skip_if(namespaces.refusal(), "trials")
     program = tmp_path / "hangs"
     pid = tmp_path / "pid"
     program.write_text(f"#!/bin/sh\necho $$ >{pid}\nexec sleep 600\n")
     program.chmod(0o755)
-    options = trial.Options(str(program), "", tmp_path, 1, [])
+    options = trial.Options(str(program), "", tmp_path, 1, "")
     worker = schedule.Worker(options, "lists", ROWS["lists"], FRONT_END, tmp_path)
     started = poll(lambda: pid.exists() and pid.read_text().strip())
     worker.bound_s = 0
@@ -200,6 +228,9 @@ def test_small_crowds_are_counted(tmp_path: Path) -> None:
         "lists": "list",
         "stalled": "watch",
         "connections": "get",
+        "tiny-lists": "list",
+        "slow-reader": "slow list",
+        "oldest-job": "oldest job",
     }
     for file in [DIFATO, *schedule.needs([ROWS[row] for row in calls])]:
         skip_if("" if shutil.which(file) or Path(file).is_file() else f"no {file}", "crowds")

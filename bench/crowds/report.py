@@ -18,15 +18,24 @@ TITLES = {
     "get p99_ms": "get, p99",
     "list mean_ms": "list, mean",
     "list p99_ms": "list, p99",
+    "slow list mean_ms": "slow reader's list",
 }
 # In these rows etcd itself fails calls, which is no excuse.
 STRICTER_THAN_ETCD = ["slow-syncs", "slower-syncs", "firewall", "logins"]
+STRICTER_THAN_ETCD += ["new-users", "tiny-lists", "slow-reader"]
+# In these rows the crowd works for a fixed time, in which a quicker system does more.
+TIMED_BY_CALL = ["slow-follower", "stopped-follower", "slow-reader"]
+# The bytes that finding the oldest job may move.
+MAX_NETWORK_KB = 100
 # By row, the highest ratio of a figure to etcd's.
 BESIDE_ETCD: dict[str, dict[str, float]] = {
     "short-leases": {"cpu_ms": 2},
     "resume": {"time_ms": 1.5, "cpu_ms": 1.5},
     "stalled": {"time_ms": 1.5, "cpu_ms": 1.5},
     "lists": {"write p99_ms": 1},
+    "new-users": {"write p99_ms": 2},
+    "tiny-lists": {"time_ms": 2},
+    "slow-reader": {"list mean_ms": 2},
 }
 
 
@@ -62,6 +71,13 @@ class Rounds(NamedTuple):
         lost = any(self.values("lost_leases"))
         return not self.broken() and not lost and self.unanswered() <= base.unanswered()
 
+    def holds_where(self, base: "Rounds") -> bool:
+        """Whether it loses leases, fails calls or leaves them unfinished only if the base does."""
+        lost = any(self.values("lost_leases")) and not any(base.values("lost_leases"))
+        failed = self.calls("failed").keys() - base.calls("failed").keys()
+        unfinished = self.calls("unfinished").keys() - base.unanswered().keys()
+        return not (self.broken() or lost or failed or unfinished)
+
 
 def select(results: list[Result], row: str, system: str) -> Rounds:
     return Rounds([one for one in results if (one["workload"], one["system"]) == (row, system)])
@@ -92,6 +108,23 @@ def judged_memory(ours: Rounds) -> str:
     return f"{peak:,.0f} of {budget:,.0f} MiB{remark}, {verdict(peak <= budget)}"
 
 
+def judged_network(ours: Rounds) -> str:
+    if not ours.values("network_kb") or not ours.holds(Rounds([])):
+        return "missed"
+    most = max(ours.values("network_kb"))
+    return f"{most:,.0f} kB, {verdict(most < MAX_NETWORK_KB)}"
+
+
+def targets_under_hardship(results: list[Result], row: str) -> Iterator[tuple[str, str]]:
+    """With a further hardship etcd fails too, and the row's times have no target."""
+    ours = select(results, row, FRONT_END)
+    if not ours.results:
+        return
+    holds = ours.holds_where(select(results, row, "etcd"))
+    yield "no lease lost and no call failed, unless in etcd too", verdict(holds)
+    yield "peak memory within the budget", judged_memory(ours)
+
+
 def targets(results: list[Result], row: str) -> Iterator[tuple[str, str]]:
     """Each target of a row, with its verdict."""
     ours = select(results, row, FRONT_END)
@@ -113,6 +146,8 @@ def targets(results: list[Result], row: str) -> Iterator[tuple[str, str]]:
                 f"{TITLES[figure]}: at most 2 of that with the follower stopped",
                 judged_ratio(ours, stopped, figure, 2),
             )
+    if row == "oldest-job":
+        yield f"under {MAX_NETWORK_KB} kB cross the network", judged_network(ours)
     if any(ours.values("crowd")):
         yield "peak memory within the budget", judged_memory(ours)
 
@@ -133,11 +168,10 @@ def counts(rounds: Rounds) -> list[str]:
 
 def times(results: list[Result], row: str) -> Iterator[list[str]]:
     """The lines of the second table."""
-    # The two rows with a follower last for a fixed time, in which a quicker system does more.
-    reads = row.endswith("-follower")
+    reads = row in TIMED_BY_CALL
     for figure, title in TITLES.items():
         both = [select(results, row, system).values(figure) for system in SYSTEMS]
-        if any(both) and reads == figure.startswith(("get", "list")):
+        if any(both) and reads == figure.startswith(("get", "list", "slow list")):
             comparable = len(both[0]) == len(both[1])
             yield [
                 row,
@@ -168,7 +202,7 @@ def progress(result: Result) -> str:
     return "\n  ".join([line, *failures(result)])
 
 
-def show(results: list[Result]) -> None:
+def show(results: list[Result], has_hardship: bool) -> None:
     """Prints the counts, the times, the failures and the targets."""
     rows = dict.fromkeys(result["workload"] for result in results)
     tables.show(
@@ -200,7 +234,8 @@ def show(results: list[Result]) -> None:
             for failure in failures(result)
         ],
     )
+    judge = targets_under_hardship if has_hardship else targets
     tables.show(
         ["row", "target", "result"],
-        [[row, *target] for row in rows for target in targets(results, row)],
+        [[row, *target] for row in rows for target in judge(results, row)],
     )

@@ -8,6 +8,14 @@ from typing import NamedTuple
 MAX_CONNECTIONS = 25_000
 
 
+class Hardship(NamedTuple):
+    """What the command line adds to each row."""
+
+    sync_ms: int = 0
+    distant_ms: int = 0
+    one_down: bool = False
+
+
 class Row(NamedTuple):
     """A situation."""
 
@@ -15,7 +23,7 @@ class Row(NamedTuple):
     load: str = ""
     # The number of leases, watches, connections or programs.
     crowd: int = 0
-    # The keys that are written first: of 100 bytes for `resume`, and otherwise of 4,000.
+    # The keys that are written first. Unless the load says otherwise, they have 4,000 bytes.
     keys: int = 0
     # The time of the crowd's leases, and of the neighbour's.
     lease_s: int = 600
@@ -25,6 +33,12 @@ class Row(NamedTuple):
     # The period of the neighbour's writes.
     write_every_s: float = 1
     sync_ms: int = 0
+    # The round trip between the client's machine and the servers.
+    distant_ms: int = 0
+    # The crowd runs on a server's machine, with a front end of its own.
+    crowd_is_near: bool = False
+    # The front end's `--memory-budget`, unless the command line gives one.
+    memory_budget: str = ""
     firewall: bool = False
     slow_follower: bool = False
     one_down: bool = False
@@ -39,6 +53,14 @@ class Row(NamedTuple):
         shrink = min(scale, 1)
         return self._replace(
             crowd=crowd, keys=math.ceil(self.keys * shrink), hold_s=self.hold_s * shrink
+        )
+
+    def under(self, hardship: Hardship) -> "Row":
+        """Where the row has the same hardship already, the harder one counts."""
+        return self._replace(
+            sync_ms=max(self.sync_ms, hardship.sync_ms),
+            distant_ms=max(self.distant_ms, hardship.distant_ms),
+            one_down=self.one_down or hardship.one_down,
         )
 
 
@@ -57,4 +79,17 @@ ROWS = {
     "connections": Row("connections", 5_000),
     "grants": Row("grants", 25_000),
     "logins": Row("logins", 400, users=True),
+    "new-users": Row(
+        "new-users",
+        1,
+        lock_s=5,
+        hold_s=12,
+        write_every_s=0.1,
+        distant_ms=40,
+        crowd_is_near=True,
+        users=True,
+    ),
+    "tiny-lists": Row("tiny-lists", 40, keys=12_000, sync_ms=300),
+    "slow-reader": Row("slow-reader", 1, keys=15_000, memory_budget="256MiB"),
+    "oldest-job": Row("oldest-job", 1, keys=20_000),
 }

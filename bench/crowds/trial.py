@@ -15,6 +15,7 @@ import servers
 import slow_syncs
 from crowds import faults
 from crowds.rows import Row
+from namespaces import IP
 from processes import Group, run, stop
 from servers import Cluster, Setup
 from tables import FRONT_END, Result
@@ -33,7 +34,8 @@ class Options(NamedTuple):
     tools: Path
     # The time that a crowd has to prepare, and then to work.
     limit_s: int
-    front_end_flags: list[str]
+    # The front end's `--memory-budget`. If it is empty, the row chooses.
+    memory_budget: str
 
 
 class Load:
@@ -70,7 +72,8 @@ class Trial:
         self.result = result
         self.stack = stack
         self.ours = result["system"] == FRONT_END
-        net = stack.enter_context(network.start(folder, round_trip_ms=0))
+        net = stack.enter_context(network.start(folder, 0, distant_ms=row.distant_ms))
+        self.near_machine = net.servers[0]
         setup = Setup(folder, net, one_down=row.one_down, etcd=options.etcd)
         self.setup = slow_syncs.prepare(setup, options.tools, row.sync_ms)
         self.cluster = self.start_difato() if self.ours else self.start_etcd()
@@ -100,17 +103,23 @@ class Trial:
         native = self.stack.enter_context(
             difato_servers.native(program, self.setup, encrypted=True)
         )
-        self.directory = native.address
+        self.native = native
         if self.row.users:
             # The measured front end is another one, which has seen no password.
             with difato_servers.etcd_api(program, self.setup, native) as first:
                 difato_servers.add_user(self.setup, first.address)
-        cluster = self.stack.enter_context(
-            difato_servers.etcd_api(program, self.setup, native, *self.options.front_end_flags)
-        )
+        cluster = self.start_front_end(self.setup.network.client)
         if budget := self.metric(cluster, BUDGET_METRIC):
             self.result["budget_mib"] = budget[0] / 2**20
         return cluster
+
+    def start_front_end(self, machine: list[str]) -> Cluster:
+        setup = self.setup._replace(network=self.setup.network._replace(client=machine))
+        budget = self.options.memory_budget or self.row.memory_budget
+        flags = ["--memory-budget", budget] if budget else []
+        return self.stack.enter_context(
+            difato_servers.etcd_api(self.options.difato, setup, self.native, *flags)
+        )
 
     def metric(self, cluster: Cluster, name: str) -> list[float]:
         printed = run(*self.setup.network.client, *network.PROBES, "metric", cluster.address, name)
@@ -129,11 +138,28 @@ class Trial:
         with suppress(OSError, KeyError):  # The process has ended.
             self.result["peak_mib"] = max(costs.mib(f"/proc/{pid}/status", "VmHWM") for pid in pids)
 
-    def load(self, name: str, user: str, lease_s: int) -> Load:
+    def network_bytes(self) -> int:
+        """What the client's machine has sent and received so far."""
+        printed = run(*self.setup.network.client, IP, "-json", "-stats", "link", "show", "eth0")
+        counts = json.loads(printed)[0]["stats64"]
+        return int(counts["rx"]["bytes"] + counts["tx"]["bytes"])
+
+    def start_crowd(self) -> Load:
         row = self.row
+        if row.crowd_is_near:
+            cluster = self.start_front_end(self.near_machine) if self.ours else self.cluster
+            return self.load(row.load, "root", row.lease_s, (self.near_machine, cluster.address))
+        return self.load(row.load, difato_servers.USER[0], row.lease_s)
+
+    def load(
+        self, name: str, user: str, lease_s: int, place: tuple[list[str], str] | None = None
+    ) -> Load:
+        """Its place is a machine and an endpoint. The default is that of the client's machine."""
+        row = self.row
+        machine, address = place or (self.setup.network.client, self.cluster.address)
         job = {
             "Load": name,
-            "Address": self.cluster.address,
+            "Address": address,
             "Crowd": row.crowd,
             "Keys": row.keys,
             "LeaseS": lease_s,
@@ -143,7 +169,7 @@ class Trial:
         }
         if row.users:
             job |= {"User": user, "Password": difato_servers.USER[1]}
-        command = [*self.setup.network.client, self.options.tools / "load", json.dumps(job)]
+        command = [*machine, self.options.tools / "load", json.dumps(job)]
         return Load(self.group, command, self.options.limit_s + GRACE_S)
 
     @contextmanager
@@ -155,7 +181,7 @@ class Trial:
             "lock",
             "held",
             "--dir",
-            self.directory,
+            self.native.address,
             "--ttl",
             self.row.lock_s,
             "--",
@@ -182,12 +208,14 @@ class Trial:
     def work(self, crowd: Load) -> None:
         """Measures the crowd's second phase, and lets it begin its check."""
         spent = costs.processor_s(self.cluster.pids)
+        moved = self.network_bytes()
         began = time.monotonic()
         crowd.begin_phase()
         crowd.await_phase()
         if not self.row.hold_s:
             self.result["time_ms"] = 1000 * (time.monotonic() - began)
         self.result["cpu_ms"] = 1000 * (costs.processor_s(self.cluster.pids) - spent)
+        self.result["network_kb"] = (self.network_bytes() - moved) / 1000
         crowd.begin_phase()
 
     def measure(self) -> None:
@@ -198,7 +226,7 @@ class Trial:
             neighbour = self.load("neighbour", "root", row.lock_s)
             neighbour.await_phase()
             first_term = self.term()
-            crowd = self.load(row.load, difato_servers.USER[0], row.lease_s) if row.load else None
+            crowd = self.start_crowd() if row.load else None
             if crowd:
                 crowd.await_phase()
             stack.enter_context(faults.applied(row, self.setup, self.cluster))

@@ -48,11 +48,15 @@ var (
 		"lists":       listTogether,
 		"logins":      logIn,
 		"neighbour":   neighbour,
+		"new-users":   addUsers,
 		"newcomer":    newcomer,
+		"oldest-job":  findOldestJob,
 		"reads":       getAndList,
 		"renewals":    renewAtOnce,
 		"resume":      resumeWatches,
+		"slow-reader": listBesideSlowReader,
 		"stalled":     stallWatchers,
+		"tiny-lists":  listTinyKeys,
 	}
 )
 
@@ -144,10 +148,14 @@ func value(size int) string {
 
 // fill writes the job's keys below /data/, with large values.
 func fill(ctx context.Context) {
+	fillPrefix(ctx, "/data/", job.Keys, largeBytes)
+}
+
+func fillPrefix(ctx context.Context, prefix string, keys, valueBytes int) {
 	client := connect(settings())
 	defer client.Close()
-	each(job.Keys, outstanding, func(key int) {
-		_, err := client.Put(ctx, fmt.Sprint("/data/", key), value(largeBytes))
+	each(keys, outstanding, func(key int) {
+		_, err := client.Put(ctx, fmt.Sprint(prefix, key), value(valueBytes))
 		must(err)
 	})
 }

@@ -19,13 +19,13 @@ const (
 	windowBytes = 1 << 20
 )
 
-// putSmall writes count keys, whose names come from the format and their numbers.
-func putSmall(ctx context.Context, client *clientv3.Client, format string, count int) {
+// putMany writes count keys, whose names come from the format and their numbers.
+func putMany(ctx context.Context, client *clientv3.Client, format string, count, valueBytes int) {
 	transactions := (count + putsPerTransaction - 1) / putsPerTransaction
 	each(transactions, outstanding, func(first int) {
 		var puts []clientv3.Op
 		for key := first; key < count; key += transactions {
-			puts = append(puts, clientv3.OpPut(fmt.Sprintf(format, key), value(smallBytes)))
+			puts = append(puts, clientv3.OpPut(fmt.Sprintf(format, key), value(valueBytes)))
 		}
 		_, err := client.Txn(ctx).Then(puts...).Commit()
 		must(err)
@@ -43,8 +43,8 @@ func resumeWatches() {
 		answer, err := clients[0].Put(ctx, "/start", "")
 		must(err)
 		from = clientv3.WithRev(answer.Header.Revision + 1)
-		putSmall(ctx, clients[0], "/busy/%d", job.Keys)
-		putSmall(ctx, clients[0], "/quiet/%d/last", job.Crowd)
+		putMany(ctx, clients[0], "/busy/%d", job.Keys, smallBytes)
+		putMany(ctx, clients[0], "/quiet/%d/last", job.Crowd, smallBytes)
 	})
 	measured(func(phase context.Context) {
 		each(job.Crowd, job.Crowd, func(number int) {
