@@ -95,12 +95,13 @@ step_guide() { install_parts guide; }
 
 # take-overs from Patroni's etcd and from other units, interrupted ones, and etcd 3.4's data
 # covers: tools/coordinate/src/etcd tools/cluster/src/remote coordination/etcd-snapshot/
-# covers: docs/tasks/moving-from-etcd.md tests/deploy/ .ci/install
+# covers: coordination/etcd/ packaging/difato/ docs/tasks/moving-from-etcd.md tests/deploy/
+# covers: .ci/install
 step_take_over() { take_over_data /usr/bin; install_parts patroni etcd-units interruptions; }
 
 # the take-over from kubeadm
 # covers: tools/coordinate/src/etcd/takeover tools/cluster/src/remote docs/tasks/moving-from-etcd.md
-# covers: docs/tasks/kubernetes.md tests/deploy/ .ci/install
+# covers: coordination/etcd-snapshot/ docs/tasks/kubernetes.md tests/deploy/ .ci/install
 step_kubeadm() {
     # The front end of the tests' build is not optimised, so it gets less data.
     [[ -n $dist ]] || local -x DATA_MIB=${DATA_MIB:-2}
