@@ -4,6 +4,39 @@
 # of its `covers` lines. So `src/cli` covers both src/cli.rs and the folder src/cli.
 # shellcheck disable=SC2154 # runner.sh and steps.sh set the variables
 
+# the tests that take 15 s or more
+# covers: protocol/src/ host-agent/src/ shared-registers/src/ guest-replica/src/ guard/src/
+# covers: client/src/ coordination/src/ coordination/client/src/ coordination/etcd/src/ src/
+# covers: tools/cluster/ tools/coordinate/ tools/folder/ tests/cluster/ tests/storm/
+# covers: tests/simulator/ tests/support/src/ tests/faulty-guest/ .ci/ignored-tests
+step_slow() {
+    echo "the storm has the seed $seed"
+    step_build
+    STORM_SEED=$seed repeat_panics .ci/ignored-tests slow
+}
+
+# the packages: installing and deploying
+# covers: packaging/ src/ tools/cluster/ tools/coordinate/ tools/folder/ guard/src/ vm/ Cargo.lock
+# covers: docs/tasks/deploy.md tests/deploy/ .ci/install .ci/programs
+step_install() { install_parts packages cluster; }
+
+# guests in virtual machines
+# covers: vm/ relay/ guard/src/ guest-replica/src/ host-agent/src/ shared-registers/src/ README.md
+# covers: tools/cluster/src/local tools/coordinate/src/watchdog tests/sandbox/ tests/vm/ .ci/vm
+# covers: .ci/programs
+step_vm() { vm_part basics; }
+
+# Clippy, with the other sets of features
+# covers: protocol/src/ host-agent/src/ shared-registers/src/ guest-replica/ client/ src/
+# covers: bench/rivals/ tests/simulator/ tests/models/ Cargo.toml
+step_lints_long() {
+    need_component clippy clippy
+    # With --workspace, third-party crates keep their features and are checked once.
+    clippy --workspace --no-default-features --features difato/faulty-guest --bin difato
+    clippy --workspace --features simulator/canaries --test={broken_rules,canaries,models,runs}
+    clippy --package client --features guest
+}
+
 # the linter of Ansible
 # covers: packaging/ansible/ .ci/ansible-lint
 step_ansible() { .ci/ansible-lint; }
@@ -129,7 +162,7 @@ step_deploy_vm() { install_parts vm vm-unit vm-long vm-ansible; }
 # covers: guard/src/sandbox guest-replica/src/ Cargo.lock .ci/sandbox .ci/programs
 step_sandbox_long() {
     local guest slow
-    mapfile -t slow < <(.ci/ignored-tests --list slow; .ci/ignored-tests --list benchmarks)
+    mapfile -t slow < <(xargs -n 1 .ci/ignored-tests --list <<<'slow stored-data benchmarks')
     use_dist
     step_build
     programs

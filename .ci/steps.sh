@@ -1,5 +1,6 @@
 # shellcheck shell=bash
-# The steps of every run. The comment above each is its line in `.ci/run --list`.
+# The ordinary steps, and what they share with the long ones. The comment above each step is its line
+# in `.ci/run --list`.
 # shellcheck disable=SC2154 # runner.sh sets $target and $for_release
 
 # Each commit uses different seeds. A failure prints the command that reproduces it.
@@ -146,15 +147,8 @@ step_image() { build; programs; once build_image "$image"; }
 # builds the programs of the previous release
 step_old_programs() { .ci/previous-release --build; }
 
-# Clippy, with each set of features
-step_lints() {
-    need_component clippy clippy
-    # With --workspace, third-party crates keep their features and are checked once.
-    clippy --workspace --all-targets
-    clippy --workspace --no-default-features --features difato/faulty-guest --bin difato
-    clippy --workspace --features simulator/canaries --test={broken_rules,canaries,models,runs}
-    clippy --package client --features guest
-}
+# Clippy
+step_lints() { need_component clippy clippy; clippy --workspace --all-targets; }
 
 # the documentation of the crates
 step_docs() {
@@ -180,12 +174,8 @@ step_simulate() { step_build; .ci/simulate "$seed"; }
 # unit, scenario and process tests, by the README's command
 step_tests() { repeat_panics cargo test --workspace --locked --no-fail-fast; }
 
-# the tests that take 15 s or more
-step_slow() {
-    echo "the storm has the seed $seed"
-    step_build
-    STORM_SEED=$seed repeat_panics .ci/ignored-tests slow
-}
+# the slow tests on stored data of earlier releases; `tests` has the others
+step_stored_data() { step_build; repeat_panics .ci/ignored-tests stored-data; }
 
 # the tests that need root or namespaces
 step_privileged() { step_build; repeat_panics .ci/privileged; }
@@ -230,9 +220,6 @@ step_sandbox() {
     .ci/sandbox "$target/dynamic/guest-replica" rejoin:: failures::
 }
 
-# guests in virtual machines
-step_vm() { vm_part basics; }
-
 # clusters on three machines that repair themselves, and a crowd under faults
 step_unattended() { build; UNATTENDED_SEED=${UNATTENDED_SEED:-$seed} .ci/unattended; }
 
@@ -241,6 +228,3 @@ step_patroni() { build; .ci/etcd patroni; }
 
 # servers and clients of release 0.5.0 beside new ones
 step_mixed() { step_build; .ci/previous-release; }
-
-# the packages: installing and deploying
-step_install() { install_parts packages cluster; }

@@ -11,7 +11,7 @@ use crate::server_run::stop;
 use crate::up::{interrupt, up};
 
 #[test]
-#[ignore = "takes 15 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run stored-data"]
 fn a_backup_of_d0164e9_without_the_first_settings_restores_with_the_saved_keys() {
     let _permit = Permit::wait();
     let _addresses = stored_addresses();

@@ -110,7 +110,7 @@ fn g7_servers_that_all_lack_the_state_do_not_start_empty() {
 }
 
 #[test]
-#[ignore = "takes 15 s or more: .ci/run slow"]
+#[ignore = "takes 15 s or more: .ci/run stored-data"]
 fn a_cluster_of_937869b_gets_new_keys_by_the_documented_steps() {
     let (fleet, stored) = (Fleet::new(), stored_cluster("data-937869b.tar.zst"));
     fleet.run(&format!("cp -a {} c", path(&stored.dir)));
