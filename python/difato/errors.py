@@ -33,7 +33,7 @@ class TimedOut(Error, TimeoutError):
 
 
 class Unavailable(Error, ConnectionError):
-    """The cluster did not answer. See `may_have_happened`."""
+    """The cluster did not answer, or a compaction took the answer. See `may_have_happened`."""
 
 
 class LeaseLost(Error):

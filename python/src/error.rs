@@ -88,7 +88,7 @@ impl From<Error> for Failure {
             Error::Refused(Refusal::Malformed(_)) | Error::Usage(_) => "InvalidArgument",
             Error::Refused(_) => "Refused",
             Error::Busy(_) | Error::Unavailable(_) | Error::Unknown | Error::Held => "Unavailable",
-            Error::Overtaken => "Unavailable",
+            Error::Overtaken | Error::EntriesLost { .. } => "Unavailable",
             Error::TimedOut(_) => "TimedOut",
             Error::LeaseLost(_) => "LeaseLost",
             Error::LockLost(_) => "LockLost",
