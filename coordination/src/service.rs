@@ -308,9 +308,10 @@ impl Service {
         let caller = Caller { client: client.0, envelope: envelope.as_ref() };
         let needs_receipt = self.rules.keeps_receipts
             && matches!(&command, Command::Basic { request, .. } if request.needs_receipt());
+        let cancelled_in = self.space_of_cancel(client.0, &command);
         let response = self.dispatch(caller, command);
         if needs_receipt {
-            self.keep_receipt(message.id, &response);
+            self.keep_receipt(message.id, &response, cancelled_in);
         }
         self.serve_waits();
         self.settle();

@@ -10,6 +10,8 @@ pub(super) enum ServiceCanary {
     EvictsAnyClient,
     /// L7: a write whose entries are freed seems to have changed nothing.
     DeniesEffect,
+    /// L7: the receipt of a cancel holds the values of its grant.
+    KeepsWholeGrants,
     /// L8: what happens between two requests is news for nobody.
     ForgetsNews,
     /// U21: a compaction by revisions does not wait.

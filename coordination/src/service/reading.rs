@@ -170,6 +170,13 @@ impl<'a> View<'a> {
         Ok((!filters).then_some(count))
     }
 
+    /// The item of the version that a key had at a revision. If that revision is compacted, it may
+    /// be another one.
+    pub(super) fn item_at(&self, key: &Key, revision: Revision) -> Option<ItemId> {
+        let get = Get { revision: Some(revision), ..Get::new(key) };
+        self.candidates(&get.range.selection().span, &get).next()?.id
+    }
+
     /// The keys of a span at the revision and in the direction of `get`.
     fn candidates(&self, span: &Span, get: &Get) -> Candidates<'a> {
         let Space { entries, history, .. } = self.space;

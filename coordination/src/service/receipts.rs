@@ -10,18 +10,21 @@ use serde::{Deserialize, Serialize};
 
 pub(super) use self::table::Receipts;
 use super::Service;
+use super::budget::Budget;
 use super::canary::{ServiceCanary, is_broken};
 use super::items::Item;
+use super::space::SpaceId;
 use super::store::{ItemId, Store};
+use super::tickets::Handle;
 use crate::limits::{RECEIPT_FROM_BYTES, RECEIPT_US};
-use crate::wire::Response;
+use crate::wire::{Command, Response};
 use crate::{Answer, BatchOutcome, Entry, Error, Key, Outcome, Request, Revision};
-use crate::{SpaceRequest, codec};
+use crate::{Grant, Measure, SpaceRequest, codec};
 
 #[derive(Serialize, Deserialize)]
 struct Receipt {
     revision: Revision,
-    /// The outcome of a batch is without its entries. Any other answer is whole.
+    /// If there are lists, the outcome of its batch is without entries.
     answer: Result<Answer, Error>,
     /// One for each operation that has run.
     lists: Vec<EntryList>,
@@ -63,15 +66,39 @@ impl EntryList {
     }
 }
 
-/// Replaces the entries of each operation, in the order in which the operations have run.
-fn replace_entries(done: &mut BatchOutcome, replace: &mut impl FnMut(&[Entry]) -> Vec<Entry>) {
+/// The entries of each operation, in the order in which the operations have run.
+fn entries_of(done: &BatchOutcome) -> Vec<&[Entry]> {
+    let mut lists = Vec::new();
+    for outcome in &done.outcomes {
+        match outcome {
+            Outcome::Get(page) => lists.push(page.entries.as_slice()),
+            Outcome::Put { old, .. } => lists.push(old.as_slice()),
+            Outcome::Delete { old, .. } => lists.push(old.as_slice()),
+            Outcome::Batch(inner) => lists.extend(entries_of(inner)),
+        }
+    }
+    lists
+}
+
+/// Gives each operation the next list, in the order of [`entries_of`].
+fn replace_entries(done: &mut BatchOutcome, next: &mut impl FnMut() -> Vec<Entry>) {
     for outcome in &mut done.outcomes {
         match outcome {
-            Outcome::Get(page) => page.entries = replace(&page.entries),
-            Outcome::Put { old, .. } => *old = replace(old.as_slice()).pop(),
-            Outcome::Delete { old, .. } => *old = replace(old),
-            Outcome::Batch(inner) => replace_entries(inner, replace),
+            Outcome::Get(page) => page.entries = next(),
+            Outcome::Put { old, .. } => *old = next().pop(),
+            Outcome::Delete { old, .. } => *old = next(),
+            Outcome::Batch(inner) => replace_entries(inner, next),
         }
+    }
+}
+
+/// The outcome of the batch that has run, also if a cancel reports it.
+fn outcome_of(answer: &mut Result<Answer, Error>) -> Option<&mut BatchOutcome> {
+    match answer {
+        Ok(Answer::Batch(done) | Answer::Cancelled(Some(Grant { outcome: Ok(done), .. }))) => {
+            Some(done)
+        }
+        _ => None,
     }
 }
 
@@ -97,32 +124,74 @@ impl Request {
 }
 
 impl Service {
+    /// The space of the ticket that a command is about to cancel.
+    pub(super) fn space_of_cancel(&self, client: u32, command: &Command) -> Option<SpaceId> {
+        let Command::Basic { request: Request::Cancel { ticket, .. }, .. } = command else {
+            return None;
+        };
+        let handle = Handle { client, ticket: *ticket };
+        self.tickets.contains(handle).then(|| self.tickets.get(handle).space)
+    }
+
     /// Call this right after the request has run, before any wait is served.
-    pub(super) fn keep_receipt(&mut self, id: OrderId, response: &Response) {
+    pub(super) fn keep_receipt(
+        &mut self,
+        id: OrderId,
+        response: &Response,
+        cancelled_in: Option<SpaceId>,
+    ) {
         if codec::size(&response.answer) <= RECEIPT_FROM_BYTES {
             return;
         }
         let mut answer = response.answer.clone();
         let mut lists = Vec::new();
-        if let Ok(Answer::Batch(done)) = &mut answer {
-            let mut items = std::mem::take(&mut self.returned_items).into_iter();
-            replace_entries(done, &mut |entries| {
-                lists.push(EntryList::new(entries, &mut items));
-                Vec::new()
-            });
+        if let Some(done) = outcome_of(&mut answer) {
+            lists = match cancelled_in {
+                Some(space) => self.find_granted(space, id.client.0, done).unwrap_or_default(),
+                None => self.returned_lists(done),
+            };
+            if !lists.is_empty() {
+                replace_entries(done, &mut Vec::new);
+            }
         }
         let receipt = Receipt { revision: response.revision, answer, lists };
         self.receipts.insert(id, self.head.clock_us.saturating_add(RECEIPT_US), &receipt);
     }
 
+    /// The entries of the batch that has just run.
+    fn returned_lists(&mut self, done: &BatchOutcome) -> Vec<EntryList> {
+        let mut items = std::mem::take(&mut self.returned_items).into_iter();
+        entries_of(done).into_iter().map(|entries| EntryList::new(entries, &mut items)).collect()
+    }
+
+    /// A grant has run earlier, so its entries are looked up. `None` if the history lacks one.
+    fn find_granted(
+        &self,
+        space: SpaceId,
+        client: u32,
+        done: &BatchOutcome,
+    ) -> Option<Vec<EntryList>> {
+        if is_broken(ServiceCanary::KeepsWholeGrants) {
+            return None;
+        }
+        let mut no_work = Budget::of(Measure::Examined, 0);
+        let view = self.view(space, client, &mut no_work);
+        let find = |entries: &[Entry]| {
+            let items = entries.iter().map_while(|entry| view.item_at(&entry.key, entry.changed));
+            let list = EntryList::new(entries, items);
+            (list.load(&self.store)? == entries).then_some(list)
+        };
+        entries_of(done).into_iter().map(find).collect()
+    }
+
     /// Answers [`LargeRequest::Recall`](crate::LargeRequest::Recall). `None` without a receipt.
     pub(super) fn recall(&self, client: u32, session: u64, count: u64) -> Option<Response> {
         let Receipt { revision, mut answer, lists } = self.receipts.get(client, session, count)?;
-        if let Ok(Answer::Batch(done)) = &mut answer {
+        if let Some(done) = outcome_of(&mut answer).filter(|_| !lists.is_empty()) {
             match lists.iter().map(|list| list.load(&self.store)).collect::<Option<Vec<_>>>() {
                 Some(loaded) => {
                     let mut loaded = loaded.into_iter();
-                    replace_entries(done, &mut |_| loaded.next().unwrap_or_default());
+                    replace_entries(done, &mut || loaded.next().unwrap_or_default());
                 }
                 None if has_changed(done) && !is_broken(ServiceCanary::DeniesEffect) => {
                     answer = Ok(Answer::Done);

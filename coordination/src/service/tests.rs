@@ -196,6 +196,46 @@ fn l7_a_client_that_floods_the_receipts_loses_only_its_own() {
     });
 }
 
+fn cancel(number: u64) -> Vec<u8> {
+    Request::Cancel { ticket: Ticket { run: 1, number }, give_back: false }.encode()
+}
+
+#[test]
+fn l7_a_burst_of_cancels_keeps_every_taken_entry() {
+    const BYTES: usize = 50_000;
+    catches(&[KeepsWholeGrants], || {
+        let mut s = Server::at_level(4);
+        s.lease(1, MAX_TTL_MS);
+        let mut replies = Vec::new();
+        // All grants read the same entry, so that the history need not hold a copy for each.
+        s.put(0, BYTES);
+        for number in 1..=(2 * RECEIPTS_BYTES / BYTES) as i64 {
+            let taker = then(take(key![number])).then(Get::new(key![0]));
+            s.ask(wait(number as u64, 1, taker.when(Test::exists(key![number]))));
+            s.put(number, 10);
+            replies.push((s.execute(0, &cancel(number as u64)), s.order));
+        }
+        for (reply, count) in replies {
+            assert!(reply.encode().len() > BYTES, "{reply:?}");
+            assert!(s.recall(0, count) == Some((reply.revision, reply.answer)));
+        }
+    });
+}
+
+#[test]
+fn l7_a_grant_that_the_history_has_lost_is_kept_whole() {
+    let mut s = Server::at_level(4);
+    s.lease(1, MAX_TTL_MS);
+    s.ask(wait(1, 1, then(take(key![1])).when(Test::exists(key![1]))));
+    s.put(1, 5000);
+    let last = s.put(2, 1);
+    s.ask(SpaceRequest::Forget(last)).answer.unwrap();
+    s.service.advance(1);
+    let reply = s.execute(0, &cancel(1));
+    assert!(reply.encode().len() > 5000, "{reply:?}");
+    assert_eq!(s.recall(0, s.order), Some((reply.revision, reply.answer)));
+}
+
 #[test]
 fn l8_ticks_alone_end_any_number_of_leases_from_level_4_on() {
     for level in [3, 4] {
