@@ -99,7 +99,7 @@ main() {
     fi
     for word; do
         case $word in
-        --list) list_steps && exit ;;
+        --list) list_steps; exit ;;
         -h | --help) exec sed -n '2,/^set /s/^# \?//p' .ci/run ;;
         esac
         if [[ $word == *_* ]] || ! declare -F "step_${word//-/_}" >/dev/null; then
