@@ -194,11 +194,13 @@ def test_each_target_of_a_crowd_can_be_missed(ours: Result, verdicts: list[str])
         (listing(FRONT_END, problem="it hangs"), listing("etcd"), "missed"),
     ],
 )
-def test_under_a_hardship_only_etcds_failures_are_allowed(ours, etcd, verdict):
+def test_under_a_hardship_only_etcds_failures_are_allowed(
+    ours: Result, etcd: Result, verdict: str
+) -> None:
     assert next(report.targets_under_hardship([ours, etcd], "lists"))[1] == verdict
 
 
-def test_a_distant_client_has_the_round_trip(tmp_path):
+def test_a_distant_client_has_the_round_trip(tmp_path: Path) -> None:
     skip_if(namespaces.refusal(delay=True), "network")
     with network.start(tmp_path, 0, distant_ms=40) as net, net.timed() as figures:
         pass
