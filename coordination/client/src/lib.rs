@@ -254,13 +254,11 @@ pub mod raw {
     pub use client::ClientConfig;
     #[doc(inline)]
     pub use coordination::{
-        Answer, Filter, Guard, QueryReply, Reply, Request, SortBy, SpaceIdentity, SpaceRequest,
-        Stamp,
+        Answer, Guard, QueryReply, Reply, Request, SpaceIdentity, SpaceRequest, Stamp,
     };
 
     pub use crate::feed::Feed;
     pub use crate::pages::Pages;
-    pub use crate::policy::PolicyFreeze;
 }
 
 #[cfg(doctest)]
