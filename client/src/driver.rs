@@ -17,7 +17,7 @@ mod polling;
 mod queue;
 mod reading;
 mod renewing;
-mod roll_call;
+pub(crate) mod roll_call;
 
 use std::collections::BTreeSet;
 use std::future::Future;

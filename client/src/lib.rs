@@ -85,6 +85,8 @@ use tokio::time::Instant;
 use driver::{Command, Driver, Request};
 
 pub use config::ClientConfig;
+#[doc(hidden)]
+pub use driver::roll_call::survey::Survey;
 pub use error::{ClientError, NoAnswer, Reach, ServerAccount};
 pub use outcome::Outcome;
 #[doc(inline)]

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `key`, `range` | keys, and the ways to name several of them |
 //! | `batch`, `request`, `options` | what a client asks |
+//! | `filter` | reads that servers filter and sort |
 //! | `large`, `import` | the options and requests of a cluster with large limits |
 //! | `envelope`, `copy` | what servers see of an encrypted space, and of its new key |
 //! | [`encryption`] | what clients do in an encrypted space |
@@ -30,6 +31,7 @@ pub mod encryption;
 mod envelope;
 mod error;
 mod feed;
+mod filter;
 pub mod first_settings;
 mod import;
 #[doc(hidden)]
@@ -59,6 +61,7 @@ pub use copy::{CopyPage, CopyStage, CopyStep, StoredValue};
 pub use envelope::{ENCRYPTION_BYTES, Envelope, Guard, KeyId, Objection, Protection, Stamp};
 pub use error::{Action, Capacity, Error, Measure, Mistake, Taken};
 pub use feed::{FeedCursor, FeedPage, FeedPoll};
+pub use filter::{Filter, SortBy};
 pub use import::{ImportStep, ImportedChange, ImportedVersion};
 pub use key::{Field, Key};
 pub use large::{

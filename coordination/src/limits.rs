@@ -54,6 +54,9 @@ pub const RECEIPT_COST_BYTES: usize = 256;
 
 /// Entries that one read or one test examines. All tests of a waiting batch share this bound.
 pub const EXAMINED_PER_READ: usize = 10_000;
+/// A read with a filter ends its page once the request has examined so many entries. The rest of
+/// [`EXAMINED_PER_READ`] lets it be a query.
+pub const EXAMINED_BY_FILTERS: usize = 8000;
 /// While a lease exists, a server declines queries if it has executed no batch for this long.
 pub const QUERY_IDLE_US: u64 = 1_000_000;
 /// The most keys with which one query divides a long read.

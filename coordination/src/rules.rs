@@ -31,6 +31,8 @@ pub(crate) struct Rules {
     pub(crate) converts_live: bool,
     /// A write with a long reply leaves a receipt, from which that reply can be rebuilt.
     pub(crate) keeps_receipts: bool,
+    /// A read can have a [`Filter`](crate::Filter).
+    pub(crate) knows_filters: bool,
     /// A lease ends when the clock reaches its end, even if no request follows.
     pub(crate) expires_without_request: bool,
 
@@ -84,6 +86,7 @@ pub(crate) const SMALL: Rules = Rules {
     knows_bundled_writes: false,
     converts_live: false,
     keeps_receipts: false,
+    knows_filters: false,
     expires_without_request: false,
     total_bytes: TOTAL_BYTES,
     total_includes_history: true,
@@ -148,6 +151,7 @@ const LEVEL_3: Rules = Rules {
 const LEVEL_4: Rules = Rules {
     level: 4,
     keeps_receipts: true,
+    knows_filters: true,
     expires_without_request: true,
     spares_recent_history: true,
     ..LEVEL_3

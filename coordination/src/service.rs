@@ -12,6 +12,7 @@
 //! | `rights`, `budget` | what a client may do, and how much of it |
 //! | `work` | how heavy a request is, for the turns in a batch |
 //! | `conditions`, `reading`, `execution` | the tests, reads and changes of a batch |
+//! | `filtering` | reads that are filtered and sorted |
 //! | `receipts` | how a write's long reply is rebuilt after the servers have dropped it |
 //! | `querying` | reads that are not ordered |
 //! | `feeding` | polls for the next changes |
@@ -34,6 +35,7 @@ mod dispatch;
 mod entries;
 mod execution;
 mod feeding;
+mod filtering;
 mod footprint;
 mod history;
 mod importing;
@@ -90,6 +92,7 @@ use crate::limits::{
     PASSED_PER_DELETED, READ_BYTES, SEGMENT_BYTES, TOTAL_BYTES,
 };
 use crate::rules::{self, Rules};
+use crate::validation::Allowed;
 use crate::wire::{self, Command, Delivery};
 use crate::{
     DEFAULT_SPACE, ETCD_SPACE, Error, LeaseId, NAME, Position, Preview, Request, Revision,
@@ -241,7 +244,11 @@ impl Service {
     }
 
     fn validate(&self, request: &Request) -> Result<(), Error> {
-        request.validate_within(self.rules.space_bytes, self.rules.allows_wide_batches)
+        let Rules { space_bytes, allows_wide_batches, knows_filters, .. } = *self.rules;
+        request.validate_within(
+            space_bytes,
+            Allowed { wide: allows_wide_batches, filters: knows_filters },
+        )
     }
 
     fn rights(&self, space: SpaceId, client: u32) -> Rights {

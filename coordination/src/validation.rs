@@ -14,6 +14,15 @@ use crate::{
 
 type Checked = Result<(), Error>;
 
+/// What a batch may have beyond that of the first level.
+#[derive(Clone, Copy)]
+pub(crate) struct Allowed {
+    /// [`WIDE_OPERATIONS`].
+    pub(crate) wide: bool,
+    /// Reads with a [`Filter`](crate::Filter).
+    pub(crate) filters: bool,
+}
+
 impl Request {
     /// Checks the limits that do not depend on the state. A client can call this to refuse a
     /// request without sending it.
@@ -22,23 +31,23 @@ impl Request {
     ///
     /// [`Error::Malformed`] or [`Error::TooLarge`].
     pub fn validate(&self) -> Checked {
-        self.validate_within(MAX_SPACE_BYTES, false)
+        self.validate_within(MAX_SPACE_BYTES, Allowed { wide: false, filters: false })
     }
 
-    /// Like [`Self::validate`], but a batch may have [`WIDE_OPERATIONS`].
+    /// Like [`Self::validate`], but a batch may have [`WIDE_OPERATIONS`], and filters.
     ///
     /// # Errors
     ///
     /// The same.
     pub fn validate_wide(&self) -> Checked {
-        self.validate_within(MAX_SPACE_BYTES, true)
+        self.validate_within(MAX_SPACE_BYTES, Allowed { wide: true, filters: true })
     }
 
     /// `space_bytes` is the most that a space may hold.
-    pub(crate) fn validate_within(&self, space_bytes: u64, is_wide: bool) -> Checked {
+    pub(crate) fn validate_within(&self, space_bytes: u64, allowed: Allowed) -> Checked {
         match self {
             Request::Space(space, request) => {
-                name(space).and_then(|()| in_space(request, space_bytes, is_wide))
+                name(space).and_then(|()| in_space(request, space_bytes, allowed))
             }
             Request::Settings(Some(settings)) => {
                 require(settings.max_entry_bytes >= MIN_ENTRY_BYTES, Mistake::EntryLimit)?;
@@ -75,13 +84,12 @@ fn clients(who: &Who) -> Checked {
     }
 }
 
-fn in_space(request: &SpaceRequest, space_bytes: u64, is_wide: bool) -> Checked {
-    let widths = if is_wide { [WIDE_OPERATIONS; 2] } else { [MAX_TESTS, MAX_OPERATIONS] };
+fn in_space(request: &SpaceRequest, space_bytes: u64, allowed: Allowed) -> Checked {
     match request {
         SpaceRequest::Batch(all) => {
-            batch(&all.tests, [&all.then, &all.otherwise], (widths, 1), &mut 0)
+            batch(&all.tests, [&all.then, &all.otherwise], (allowed, 1), &mut 0)
         }
-        SpaceRequest::Wait { tests, then, .. } => batch(tests, [then, &[]], (widths, 1), &mut 0),
+        SpaceRequest::Wait { tests, then, .. } => batch(tests, [then, &[]], (allowed, 1), &mut 0),
         SpaceRequest::Watch { range: keys, .. } | SpaceRequest::Changes { range: keys, .. } => {
             range(keys)
         }
@@ -98,13 +106,14 @@ fn in_space(request: &SpaceRequest, space_bytes: u64, is_wide: bool) -> Checked 
     }
 }
 
-/// `widths` are the most tests, and the most operations of a branch.
 fn batch(
     tests: &[Test],
     branches: [&[Operation]; 2],
-    (widths, depth): ([usize; 2], usize),
+    (allowed, depth): (Allowed, usize),
     steps: &mut usize,
 ) -> Checked {
+    // The most tests, and the most operations of a branch.
+    let widths = if allowed.wide { [WIDE_OPERATIONS; 2] } else { [MAX_TESTS, MAX_OPERATIONS] };
     no_longer(depth, MAX_DEPTH, Measure::Depth)?;
     no_longer(tests.len(), widths[0], Measure::Operations)?;
     no_longer(branches[0].len().max(branches[1].len()), widths[1], Measure::Operations)?;
@@ -112,7 +121,11 @@ fn batch(
     no_longer(*steps, MAX_STEPS, Measure::Steps)?;
     tests.iter().try_for_each(|test| range(&test.range))?;
     branches.into_iter().flatten().try_for_each(|operation| match operation {
-        Operation::Get(get) => get.resume.iter().try_for_each(bound).and(range(&get.range)),
+        Operation::Get(get) => {
+            let split = allowed.filters.then(|| get.split_filter()).flatten();
+            let get = split.as_ref().map_or(get, |(_, unfiltered)| unfiltered);
+            get.resume.iter().try_for_each(bound).and(range(&get.range))
+        }
         Operation::Delete(delete) => range(&delete.range),
         Operation::Put(put) => {
             let readers = put.content.as_ref().and_then(|content| content.readers.as_ref());
@@ -120,7 +133,7 @@ fn batch(
             if put.numbered { key(&put.key.with(0)) } else { key(&put.key) }
         }
         Operation::Batch(inner) => {
-            batch(&inner.tests, [&inner.then, &inner.otherwise], (widths, depth + 1), steps)
+            batch(&inner.tests, [&inner.then, &inner.otherwise], (allowed, depth + 1), steps)
         }
     })
 }

@@ -8,7 +8,7 @@ import signal
 import subprocess
 import tempfile
 import time
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from itertools import islice
 from pathlib import Path
 
@@ -33,6 +33,16 @@ def first_mib(count):
     return rpc.RangeRequest(key=b"list/", range_end=b"list/%02d" % count)
 
 
+def put_tiny(kv, prefix, count):
+    def put(first):
+        keys = [b"%s%05d" % (prefix, number) for number in range(first, first + 125)]
+        puts = [{"request_put": {"key": key}} for key in keys]
+        return kv.Txn.future(rpc.TxnRequest(success=puts), PATIENCE_S)
+
+    for done in [put(first) for first in range(0, count, 125)]:
+        done.result()
+
+
 class Clients(Single):
     def channel(self):
         """Each has its own connection."""
@@ -43,6 +53,9 @@ class Clients(Single):
 
     def kv(self):
         return rpc.KVStub(self.channel())
+
+    def used(self, share):
+        return scrape(self.url)("difato_etcd_budget_used_bytes", share=share)
 
     def call(self, method):
         call = Call(self.url, method)
@@ -77,9 +90,6 @@ class Crowds(Clients):
     def assert_within_budget(self):
         self.assertLess(self.peak_memory() - self.idle_memory, BUDGET)
 
-    def used(self, share):
-        return scrape(self.url)("difato_etcd_budget_used_bytes", share=share)
-
     def fill(self):
         kv = self.kv()
         if kv.Range(first_mib(1), PATIENCE_S).count == 0:
@@ -102,7 +112,7 @@ class Crowds(Clients):
                 kv.Put(PUT, metadata=HAS_LEADER)
         self.assertEqual([one.result() for one in lists], sizes)
         self.assert_within_budget()
-        until(lambda: self.used("bulk") + self.used("requests") == 0)
+        until(lambda: self.used("bulk") + self.used("pages") + self.used("requests") == 0)
 
     def test_a_list_beyond_its_share_runs_alone_and_its_stalled_reader_has_to_go(self):
         self.fill()
@@ -115,6 +125,53 @@ class Crowds(Clients):
         self.assertGreater(self.used("bulk"), 36 * MIB)
         self.assertEqual(len(kv.Range(first_mib(36), PATIENCE_S).kvs), 36 * 32)
         self.until_logged("did not read its answers")
+
+    def test_short_lists_pass_a_slow_reader_and_the_long_list_that_waits_for_it(self):
+        self.fill()
+        reader = self.call("KV/Range")
+        reader.send(first_mib(36), flags=END_STREAM)
+        reader.take(1)
+        other = self.kv().Range.future(first_mib(36), PATIENCE_S)
+        channel = self.channel()
+        stream = channel.unary_stream("/etcdserverpb.KV/RangeStream")
+        # It reads just fast enough to keep its connection.
+        with ThreadPoolExecutor() as pool:
+            short = [
+                pool.submit(rpc.KVStub(channel).Range, first_mib(4), PATIENCE_S),
+                pool.submit(lambda: list(stream(first_mib(5).SerializeToString(), PATIENCE_S))),
+                pool.submit(request, self.url, "/v3/lease/leases", body="{}"),
+            ]
+            while wait(short, 0.1).not_done:
+                reader.take(120_000)
+        self.assertEqual(len(short[0].result().kvs), 4 * 32)
+        self.assertGreater(sum(map(len, short[1].result())), 5 * MIB)
+        self.assertEqual(short[2].result()[0], 200)
+        self.assertGreater(self.used("bulk"), 18 * MIB)
+        self.assertEqual(next(reader.answers(rpc.RangeResponse)).count, 36 * 32)
+        self.assertEqual(other.result().count, 36 * 32)
+
+    def test_an_answer_gives_its_bytes_back_as_it_is_sent(self):
+        self.fill()
+        reader = self.call("KV/Range")
+        reader.send(first_mib(36), flags=END_STREAM)
+        reader.take(30 * MIB)
+        self.assertTrue(5 * MIB < self.used("bulk") < 10 * MIB, self.used("bulk"))
+        self.assertEqual(len(self.kv().Range(first_mib(7), PATIENCE_S).kvs), 7 * 32)
+        self.assertEqual(next(reader.answers(rpc.RangeResponse)).count, 36 * 32)
+
+    def test_lists_that_are_longer_than_they_begin_stay_within_the_budget(self):
+        self.fill()
+        put_tiny(self.kv(), b"list-", 10_500)
+
+        def count(number):
+            # No two have the same range, so no size is known.
+            asked = rpc.RangeRequest(key=b"list-%05d" % number, range_end=b"list/20")
+            return len(self.kv().Range(asked, 5 * PATIENCE_S).kvs) + number
+
+        with ThreadPoolExecutor(12) as pool:
+            self.assertEqual(set(pool.map(count, range(12))), {10_500 + 20 * 32})
+        self.assert_within_budget()
+        until(lambda: self.used("bulk") + self.used("pages") == 0)
 
     def test_stalled_readers_of_single_pages_stay_within_the_budget(self):
         self.fill()
@@ -308,6 +365,30 @@ class BadDays(Clients):
         put.result(PATIENCE_S)
         check(b"", metadata=HAS_LEADER)
 
+    def slow_down(self, milliseconds):
+        for call in "msync", "fdatasync":
+            (self.folder / call).write_text(str(milliseconds))
+
+    def test_reads_that_wait_for_a_sync_let_the_next_ones_begin(self):
+        kv = self.kv()
+        put_tiny(kv, b"tiny/", 12_000)
+        kv.Put(LARGE_PUT, PATIENCE_S)
+        # The write keeps each from being answered without a sync.
+        calls = []
+        for wanted in {"key": b"tiny/", "range_end": b"tiny0"}, {"key": b"large"}:
+            operations = [{"request_put": {"key": b"small"}}, {"request_range": wanted}]
+            calls.append(rpc.TxnRequest(success=operations))
+            kv.Txn(calls[-1], PATIENCE_S)
+        calls = [calls[0]] * 10 + [calls[1]] * 40
+        self.slow_down(5 * PATIENCE_S * 1000)
+        answers = [self.kv().Txn.future(txn, 5 * PATIENCE_S) for txn in calls]
+        # Only the first in line has memory before its turn, and 12 MiB have a turn at a time.
+        until(lambda: self.used("pages") + self.used("bulk") > 45 * MIB)
+        self.assertFalse(any(answer.done() for answer in answers))
+        self.slow_down(0)
+        found = [len(answer.result().responses[1].response_range.kvs) for answer in answers]
+        self.assertEqual(found, [12_000] * 10 + [1] * 40)
+
     def test_slow_disks_do_not_look_like_a_lost_quorum(self):
         renewal = self.renewal()
         channel = self.channel()
@@ -319,8 +400,7 @@ class BadDays(Clients):
         self.assertTrue(next(watch).created)
         self.kv().Put(PUT, PATIENCE_S)
         self.assertTrue(next(watch).events)
-        for call in "msync", "fdatasync":
-            (self.folder / call).write_text("1500")
+        self.slow_down(1500)
         for _ in range(8 if LONG else 1):
             requests.put(renewal)
             put = rpc.KVStub(channel).Put.future(PUT, metadata=HAS_LEADER)

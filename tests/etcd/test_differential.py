@@ -27,8 +27,12 @@ class Differential(unittest.TestCase):
                 run.steps(STEPS)
                 run.move_out()
                 run.steps(STEPS // 2)
+                run.both("Status", {})
+                run.both("AuthStatus", {}, "nobody")
                 # The calls have not all failed alike.
                 for name in "Range 0", "RangeStream 0", "Put 0", "Txn 0", "events":
+                    self.assertGreater(run.seen[name], 10, name)
+                for name in "filtered by the servers", "sorted by the servers":
                     self.assertGreater(run.seen[name], 10, name)
                 self.assertEqual(run.seen["Range 7"] > 0, run.users)
                 seen += run.seen

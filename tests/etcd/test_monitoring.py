@@ -151,6 +151,8 @@ class Monitoring(Suite):
         self.assertGreater(added("etcd_network_client_grpc_sent_bytes_total"), 1000)
         self.assertEqual(after("etcd_debugging_mvcc_current_revision"), revision)
         self.assertEqual(after("etcd_server_has_leader"), 1)
+        if not REAL_ETCD:
+            self.assertEqual(after("etcd_debugging_server_alarms"), 0)
         self.assertLess(
             after("etcd_mvcc_db_total_size_in_bytes"), after("etcd_server_quota_backend_bytes")
         )
@@ -220,6 +222,7 @@ class Monitoring(Suite):
                 self.assertEqual(fetch(f"{url}/{path}")[0], 200)
         total = scrape(first)
         self.assertEqual(total("difato_etcd_refusals_total", limit="space"), 2)
+        self.assertEqual(total("etcd_debugging_server_alarms", alarm_type="NOSPACE"), 1)
         self.assertGreater(
             total("etcd_mvcc_db_total_size_in_bytes"),
             0.95 * total("etcd_server_quota_backend_bytes"),

@@ -59,10 +59,7 @@ class AtOnce(Accounts):
         self.start()
         user = self.user("app")
         for method, request in [
-            *(
-                (it, {})
-                for it in ("UserList", "RoleList", "AuthStatus", "AuthEnable", "Defragment")
-            ),
+            *((it, {}) for it in ("UserList", "RoleList", "AuthEnable", "Defragment")),
             *((it, {}) for it in ("Hash", "HashKV", "Snapshot", "LeaseLeases")),
             ("UserGet", {"name": "root"}),
             ("RoleGet", {"role": "root"}),

@@ -23,8 +23,8 @@ from harness import PATIENCE_S, REAL_ETCD, until
 
 # What a row needs: nothing, any user, the right to its keys, or the role root.
 NOTHING, USER, KEYS, ROOT = "nothing", "user", "keys", "root"
-# etcd 3.5 lacks the first, is stricter for the next two, and ends the last without an error.
-OTHERWISE_IN_ETCD = {"RangeStream", "MemberList", "Status", "Observe"}
+# etcd 3.5 lacks the first, is stricter for the next three, and ends the last without an error.
+OTHERWISE_IN_ETCD = {"RangeStream", "MemberList", "Status", "AuthStatus", "Observe"}
 OWN_LEASES = range(-(3 << 61), -(3 << 61) + (1 << 48))
 
 
@@ -80,7 +80,7 @@ TABLE = [
     ("HealthCheck", NOTHING, empty),
     ("HealthWatch", NOTHING, empty),
     ("Authenticate", NOTHING, lambda t, key: {"name": "narrow", "password": password("narrow")}),
-    ("AuthStatus", ROOT, empty),
+    ("AuthStatus", NOTHING, empty),
     ("AuthEnable", ROOT, empty),
     ("AuthDisable", ROOT, empty),
     ("UserAdd", ROOT, lambda t, key: {"name": key.decode(), "password": password("new")}),

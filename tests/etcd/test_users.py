@@ -1,8 +1,11 @@
 """Users as etcdctl and npm's `etcd3` see them; tokens (A5), certificates (A6), passwords (A9)."""
 
 import base64
+import http.client
 import json
+import re
 import time
+from contextlib import closing
 from pathlib import Path
 
 import grpc
@@ -350,6 +353,73 @@ class Passwords(Accounts):
             call.cancel()
         request = to_protobuf("Authenticate", {"name": "later", "password": password("later")})
         until(lambda: login.future(request, timeout=PATIENCE_S / 2).code() == grpc.StatusCode.OK)
+
+    def log_in_from(self, address, name, secret):
+        """Returns gRPC's code for a login from another address of this machine."""
+        link = http.client.HTTPConnection(
+            self.b.address, timeout=PATIENCE_S, source_address=(address, 0)
+        )
+        with closing(link):
+            body = to_json({"name": name, "password": secret})
+            link.request("POST", "/v3/auth/authenticate", body, {"Grpc-Timeout": f"{PATIENCE_S}S"})
+            return json.load(link.getresponse()).get("code", 0)
+
+    def counted(self, series):
+        page = request(self.b.url, "/metrics")[1]
+        return int(re.search(rf"^difato_etcd_{series} (\d+)$", page, re.MULTILINE)[1])
+
+    def guess(self, name, count):
+        """Sends so many wrong passwords at once, and returns when they have filled the queue."""
+        login = self.b.channel.unary_unary(PATHS["Authenticate"][0])
+        guesses = [{"name": name, "password": password(it)} for it in range(count)]
+        calls = [login.future(to_protobuf("Authenticate", guess)) for guess in guesses]
+        self.addCleanup(lambda: [call.cancel() for call in calls])
+        full = grpc.StatusCode.RESOURCE_EXHAUSTED
+        until(lambda: any(it.done() and it.code() == full for it in calls))
+        return calls
+
+    def start_with_slow_user(self):
+        """The front end `b` remembers its password, whose check takes long."""
+        self.start()
+        slow = self.root.at(self.serve(self.space, "--bcrypt-cost=11"))
+        slow.UserAdd(name="slow", password=password("slow"))
+        self.login("slow")
+
+    @only_difato
+    def test_a_guesser_learns_nothing_from_a_full_queue_and_is_counted(self):
+        self.start_with_slow_user()
+        calls = self.guess("slow", 400)
+        # Hanging up frees no room, and hides nothing.
+        for call in calls:
+            call.cancel()
+        login = self.b.channel.unary_unary(PATHS["Authenticate"][0])
+        failed = 'access_events_total{kind="failed_login"}'
+
+        def refuses_the_right_password():
+            # These take the room of the checks that have ended meanwhile.
+            before = self.counted(failed)
+            for call in self.guess("slow", 300):
+                call.cancel()
+            self.assertGreater(self.counted(failed), before)
+            right = to_protobuf("Authenticate", {"name": "slow", "password": password("slow")})
+            return login.future(right).code() == grpc.StatusCode.RESOURCE_EXHAUSTED
+
+        until(lambda: self.counted(failed) >= 257)
+        until(refuses_the_right_password)
+        self.assertRegex(self.b.log(), 'failed login as "slow" by a caller at 127.0.0.1')
+
+    @only_difato
+    def test_a_guesser_locks_out_nobody_at_another_address(self):
+        self.start_with_slow_user()
+        names = [f"new{it}" for it in range(3)]
+        for name in names:
+            self.root.UserAdd(name=name, password=password(name))
+        calls = self.guess("slow", 400)
+        for name in "slow", *names:
+            self.assertEqual(self.log_in_from("127.0.0.2", name, password(name)), 0, name)
+        self.assertEqual(self.log_in_from("127.0.0.2", "root", "wrong"), BAD_LOGIN[0])
+        # These logins have passed the guesses.
+        self.assertGreater(sum(not call.done() for call in calls), 100)
 
     @only_difato
     def test_no_log_or_error_shows_the_secrets_of_a_bad_request(self):

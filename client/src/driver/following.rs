@@ -115,6 +115,7 @@ impl Driver {
         self.reading.follow(&config);
         self.news.follow(n);
         self.polling = Polling::new(n);
+        self.presences.clear();
         if let Some(listening) = &mut self.listening {
             listening.listener.follow(cluster, n);
             listening.refused.clear();

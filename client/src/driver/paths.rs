@@ -18,9 +18,13 @@ impl Driver {
     pub(super) fn check_silences(&mut self, now: Instant) {
         let time = self.micros_at(now);
         let is_waiting = !self.queue.is_empty();
-        for connection in self.connections.iter_mut().filter(|it| it.is_open()) {
+        for (id, connection) in self.connections.iter_mut().enumerate().filter(|it| it.1.is_open())
+        {
             if connection.take_heard() {
                 connection.silence.on_bytes(time);
+                if let Some(presence) = self.presences.get_mut(id) {
+                    presence.on_bytes(now);
+                }
             }
             match connection.silence.take_due(time, is_waiting, || self.session.bytes_ahead()) {
                 Some(Remedy::Ping) => connection.ping(),

@@ -1,6 +1,8 @@
 //! Finds out whether servers are there, without a request (Z10). Their statuses go in, which wait
 //! for no disk and write nothing. The result is unverified, so it may only choose a time-out.
 
+pub(crate) mod survey;
+
 use std::time::Duration;
 
 use protocol::messages::{Status, ToServer};
@@ -27,6 +29,11 @@ pub(super) struct Presence {
     is_cut_off: bool,
     /// That of its own disk, or of the quorum that it waits for.
     sync_time: Duration,
+    last_bytes: Option<Instant>,
+    /// One bit for each other host that its host is connected to.
+    reached_hosts: Option<u64>,
+    /// `None` while it catches up.
+    term: Option<u64>,
 }
 
 impl Presence {
@@ -40,9 +47,15 @@ impl Presence {
         self.unanswered = 0;
     }
 
+    pub(super) fn on_bytes(&mut self, now: Instant) {
+        self.last_bytes = Some(now);
+    }
+
     pub(super) fn hear(&mut self, status: &Status, f: usize) {
         let counter = |name: &str| status.counters.iter().find(|it| it.0 == name).map(|it| it.1);
-        let peers = counter("host_connected_to").map_or(f, |mask| mask.count_ones() as usize);
+        self.reached_hosts = counter("host_connected_to");
+        self.term = status.catching_up.is_none().then_some(status.term.0);
+        let peers = self.reached_hosts.map_or(f, |mask| mask.count_ones() as usize);
         self.unanswered -= 1;
         self.silent_since = None;
         self.is_cut_off =
@@ -71,7 +84,7 @@ fn confirmed<'a>(
 }
 
 impl Driver {
-    fn roll_call(&mut self, now: Instant) -> Option<Duration> {
+    fn ask_for_statuses(&mut self, now: Instant) {
         let time = self.micros_at(now);
         self.presences.resize_with(self.connections.len(), Presence::default);
         for (connection, server) in self.connections.iter_mut().zip(&mut self.presences) {
@@ -86,6 +99,10 @@ impl Driver {
                 server.unanswered += 1;
             }
         }
+    }
+
+    fn roll_call(&mut self, now: Instant) -> Option<Duration> {
+        self.ask_for_statuses(now);
         let servers = self.connections.iter().zip(&self.presences);
         let connected = servers.filter_map(|(link, server)| link.is_open().then_some(server));
         confirmed(connected, self.config.f, now)
@@ -101,12 +118,15 @@ impl Client {
     }
 }
 
-/// A way to break Z10. The simulator has no roll call, so unit tests catch them.
+/// A way to break Z10 or Z11. The simulator has no roll call, so unit tests catch them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Canary {
     TrustsOne,
     OwnDiskOnly,
     CountsCutOff,
+    OneMayAccuse,
+    BelievesItsOwnWord,
+    OneNamesTheTerm,
 }
 
 #[cfg(not(test))]
@@ -130,7 +150,7 @@ mod tests {
     }
 
     /// Requires that `check` passes, and that it fails with the canary.
-    fn catches(canary: Canary, check: fn()) {
+    pub(super) fn catches(canary: Canary, check: fn()) {
         check();
         BROKEN.set(Some(canary));
         let result = std::panic::catch_unwind(check);

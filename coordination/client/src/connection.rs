@@ -231,6 +231,12 @@ impl Coordination {
         self.0.driver.transport.client().ok()?.roll_call().await
     }
 
+    /// Which servers are absent, and the term. `None` once the connection is closed.
+    #[doc(hidden)]
+    pub async fn survey(&self) -> Option<client::Survey> {
+        self.0.driver.transport.client().ok()?.survey().await
+    }
+
     /// Waits while long messages may be on their way over a slow link, and 5 s at most. A caller
     /// with a time-out of its own can add this to it.
     pub async fn await_transfers(&self) {

@@ -18,8 +18,8 @@ use crate::limits::{CONVERSION_PASSES, CONVERSION_PATIENCE, PAUSE_AFTER_HOLD, RE
 use crate::{Error, Import, Key, LevelInfo, Result, Space};
 
 const TOO_BUSY: Error = Error::Usage(
-    "the space keeps its key, because the copy did not catch up with its writers; try again nearer \
-     to the servers, or under less load",
+    "the space keeps its key, because the copy did not catch up with its writers or with the \
+     changes of its users; try again nearer to the servers, or under less load",
 );
 
 /// A conversion that has begun. Until it has finished, the space is as it was.
@@ -119,20 +119,29 @@ impl Conversion {
         let mut unopened = Vec::new();
         let mut handled = 0;
         let mut overdue_since: Option<Instant> = None;
+        let mut freeze = None;
         while overdue_since.is_none_or(|since| since.elapsed() < CONVERSION_PATIENCE) {
-            if step.goal != CopyStage::Open {
+            // Only the switch depends on the policy, so changes of users do not hinder the pages.
+            let is_final = step.goal != CopyStage::Open;
+            if is_final {
                 overdue_since.get_or_insert_with(Instant::now);
                 check()?;
             }
-            let sent = self.import.guarded_step(ImportStep::Copy(step.clone()), guard.clone());
+            let began = Instant::now();
+            let condition = guard.clone().filter(|_| is_final);
+            let sent = self.import.guarded_step(ImportStep::Copy(step.clone()), condition);
             let page = match sent.await {
                 Err(Error::OldPolicy) => {
+                    freeze = Some(self.space.freeze_policy(began.elapsed()).await?);
                     guard = self.copy_policy().await?;
                     continue;
                 }
                 page => page?.ok_or(Error::WrongApplication)?,
             };
             if page.stage == CopyStage::Switched {
+                if let Some(freeze) = freeze {
+                    freeze.end_under(self.key.clone());
+                }
                 return Ok(Converted { entries: page.total as usize, unopened });
             }
             if page.stage == CopyStage::Open {
@@ -148,6 +157,7 @@ impl Conversion {
             });
             if has_expired {
                 // The writers get their turn, and the copy catches up before the next hold.
+                freeze = None;
                 tokio::time::sleep(PAUSE_AFTER_HOLD).await;
                 step.goal = CopyStage::Open;
             }

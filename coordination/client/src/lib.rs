@@ -254,11 +254,13 @@ pub mod raw {
     pub use client::ClientConfig;
     #[doc(inline)]
     pub use coordination::{
-        Answer, Guard, QueryReply, Reply, Request, SpaceIdentity, SpaceRequest, Stamp,
+        Answer, Filter, Guard, QueryReply, Reply, Request, SortBy, SpaceIdentity, SpaceRequest,
+        Stamp,
     };
 
     pub use crate::feed::Feed;
     pub use crate::pages::Pages;
+    pub use crate::policy::PolicyFreeze;
 }
 
 #[cfg(doctest)]

@@ -1,8 +1,10 @@
 //! The bounds of the library, and those of the service.
 
+use std::ops::Range;
 use std::time::Duration;
 
 pub use coordination::ENCRYPTION_BYTES;
+use coordination::LeaseId;
 pub use coordination::level::{
     ENCRYPTION_LEVEL, MANY_LEASES_LEVEL, RECEIPT_LEVEL, capacity_for_data, data_limit, lease_limit,
 };
@@ -18,6 +20,8 @@ pub const LOCK_WATCHES: usize = 32;
 /// How long a client of an encrypted cluster relies on an answer that a space is plain. A call that
 /// begins so long after the space was encrypted or deleted sends no plain value there.
 pub const PLAIN_SPACE_TIME: Duration = Duration::from_secs(1);
+/// The numbers of the leases that freeze a policy. They end the range of the etcd front ends.
+pub const FREEZE_LEASES: Range<LeaseId> = -(3 << 61) + (255 << 40)..-(3 << 61) + (256 << 40);
 
 /// A request takes one place in flight, and one more for each this many bytes.
 pub(crate) const BYTES_PER_PLACE: usize = 16 << 10;
@@ -83,6 +87,14 @@ pub(crate) const KNOWN_PLAIN_SPACES: usize = 4 * MAX_SPACES;
 pub(crate) const COMPARISONS_IN_FLIGHT: usize = 16;
 /// Batches that test the same encrypted value, and are sent without waiting for each other.
 pub(crate) const CHAINED_BATCHES: usize = 64;
+/// After so many outdated verdicts, a batch is answered by reads if its branch does not write.
+pub(crate) const STALE_VERDICTS: u32 = 2;
+/// A freeze may last so many times as long as the refused attempts of its request have taken.
+pub(crate) const FREEZE_ATTEMPT_TIMES: u32 = 8;
+/// The longest time for which freezes hold up a change of the policy.
+pub(crate) const LONGEST_FREEZE: Duration = Duration::from_secs(30);
+/// The pause before a change that waits asks again whether a freeze has ended.
+pub(crate) const FREEZE_POLL_PAUSE: Duration = Duration::from_millis(20);
 /// Tested keys and ranges whose queue a connection remembers.
 pub(crate) const KNOWN_QUEUES: usize = 1024;
 /// Entries that a conversion reads with one request, at most.

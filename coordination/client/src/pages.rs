@@ -46,7 +46,9 @@ impl Pages {
             self.identity = result.space;
             return into_page(result);
         };
-        let Some(at) = get.resume.as_ref().filter(|_| get.limit != Some(0)) else {
+        // The pages of a count or of a filter are mostly short, so they come one at a time.
+        let has_parts = get.limit != Some(0) && get.split_filter().is_none();
+        let Some(at) = get.resume.as_ref().filter(|_| has_parts) else {
             return into_page(self.ask(of, get.clone(), None).await?);
         };
         let is_passed = |key: &Key| if get.backwards { key > at } else { key < at };

@@ -1,11 +1,14 @@
 //! The policy of an encrypted space (A1, A2): one value that is no entry, and on which requests
 //! can depend. The etcd front ends keep their users there.
 
+mod freeze;
+
 use std::sync::Arc;
 
 use coordination::{Guard, KeyId, LargeRequest, Objection, Protection, Stamp};
 use shared_registers::crypto::Secret;
 
+pub use self::freeze::PolicyFreeze;
 use crate::encrypting::nonces;
 use crate::large::UNKNOWN;
 use crate::space_keys::Pin;
@@ -51,7 +54,7 @@ impl Space {
     }
 
     /// Replaces the policy that has the stamp `old`, and returns the new stamp. It needs the right
-    /// `take`.
+    /// `take`. Call [`Self::await_policy_freezes`] first, or steady changes starve other clients.
     ///
     /// # Errors
     ///

@@ -1,85 +1,91 @@
-//! Admission control: limits how much work the front end sends to the cluster at a time.
+//! Admission control: limits what the front end sends to the cluster at a time.
 //!
-//! Each kind of work has a semaphore of its own (a bulkhead), because a small call would otherwise
-//! wait behind long lists. Renewals and probes need no permit. A connection has only one call at a
+//! It counts three things. Bulk work takes a [`Turn`], which ends when its holder only waits. A
+//! request takes a [`Slot`] of the connection to the cluster, and bytes take a share of the budget.
+//! Those two stay taken until the answer, because they are in use for that long.
+//!
+//! Each kind has a semaphore of its own (a bulkhead), because a small call would otherwise wait
+//! behind long lists. Renewals and probes need none of them. A connection has only one call at a
 //! time in each semaphore's queue. The permits thus go round-robin, and one busy program cannot
 //! starve the others.
 
+mod turns;
+
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
+pub(crate) use self::turns::{Turn, Work};
 use crate::budget::{Held, Share};
 use crate::context::Context;
 use crate::errors::{Result, failed};
 use crate::limits::{
-    BUNDLED_WRITES, LARGE_READS, LARGE_WRITES, OPEN_QUERIES, ORDERED_CALLS, UNKNOWN_LISTS,
+    BUNDLED_WRITES, LARGE_WRITE_BYTES, OPEN_QUERIES, ORDERED_CALLS, REPEATED_READS,
 };
 use crate::locked;
 
+/// Room in the connection to the cluster, or the first place in a line for memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Work {
+pub(crate) enum Slot {
     /// The client would order the reads that it has no room to ask for.
     Query,
     Ordered,
+    /// A small write that can share its request (L6).
+    BundledWrite,
+    /// One byte of a bulk write.
     LargeWrite,
-    /// The first page of a list that may have any size.
-    UnknownList,
-    /// One large page.
-    LargeRead,
-    /// All pages of a list. It has one permit, so that only one answer grows at a time.
-    LongRead,
+    /// An ordered read whose reply the servers have dropped among too many long ones.
+    RepeatedRead,
     /// Waiting for the memory of a write that is not bulk.
     Upload,
     /// The same for bulk.
     LargeUpload,
-    /// An ordered read whose reply the servers have dropped among too many long ones.
-    RepeatedRead,
-    /// A small write that can share its request (L6).
-    BundledWrite,
-    /// One entry that a write has left out of its reply (L7). It waits for no list.
-    EntryOfWrite,
+    /// Waiting for the memory and the turn of a read of about two pages at most.
+    ShortRead,
+    /// The same for a longer one.
+    LongRead,
 }
 
-/// By kind of work.
-const PERMITS: &[usize] = &[
-    OPEN_QUERIES,
-    ORDERED_CALLS,
-    LARGE_WRITES,
-    UNKNOWN_LISTS,
-    LARGE_READS,
-    1,
-    1,
-    1,
-    LARGE_READS,
-    BUNDLED_WRITES,
-    LARGE_WRITES,
-];
+/// By kind of slot.
+const SLOTS: &[usize] =
+    &[OPEN_QUERIES, ORDERED_CALLS, BUNDLED_WRITES, LARGE_WRITE_BYTES, REPEATED_READS, 1, 1, 1, 1];
 
-pub(crate) type WorkPermit<'a> = SemaphorePermit<'a>;
+pub(crate) type SlotPermit<'a> = SemaphorePermit<'a>;
 
 /// Where the calls of one connection wait for each other.
 #[derive(Clone, Default)]
-pub(crate) struct ConnectionQueues(Arc<[Mutex<()>; PERMITS.len()]>);
+pub(crate) struct ConnectionQueues(Arc<Queues>);
+
+#[derive(Default)]
+struct Queues {
+    slots: [Mutex<()>; SLOTS.len()],
+    turns: [Mutex<()>; Work::KINDS],
+}
 
 pub(crate) struct Admission {
-    free: [Semaphore; PERMITS.len()],
+    slots: [Semaphore; SLOTS.len()],
+    turns: [Arc<Semaphore>; Work::KINDS],
     /// When a query was last answered while many others were open.
     queries_moved: std::sync::Mutex<Option<Instant>>,
+    /// How long the last ordered request took.
+    order_time: std::sync::Mutex<Duration>,
 }
 
 impl Admission {
     pub(crate) fn new() -> Admission {
         Admission {
-            free: std::array::from_fn(|work| Semaphore::new(PERMITS[work])),
+            slots: std::array::from_fn(|slot| Semaphore::new(SLOTS[slot])),
+            turns: turns::windows(),
             queries_moved: std::sync::Mutex::default(),
+            order_time: std::sync::Mutex::default(),
         }
     }
 
     pub(crate) fn note_answered_query(&self) {
-        if self.free[Work::Query as usize].available_permits() <= OPEN_QUERIES / 2 {
+        if self.slots[Slot::Query as usize].available_permits() <= OPEN_QUERIES / 2 {
             *locked(&self.queries_moved) = Some(Instant::now());
         }
     }
@@ -89,39 +95,56 @@ impl Admission {
         locked(&self.queries_moved).filter(|moved| *moved > since)
     }
 
+    pub(crate) fn note_order_time(&self, time: Duration) {
+        *locked(&self.order_time) = time;
+    }
+
+    pub(crate) fn order_time(&self) -> Duration {
+        *locked(&self.order_time)
+    }
+
+    /// More than there are takes all.
     pub(crate) async fn take(
         &self,
         queues: &ConnectionQueues,
-        work: Work,
-        count: u32,
-    ) -> WorkPermit<'_> {
-        let _first = queues.0[work as usize].lock().await;
-        self.free[work as usize].acquire_many(count).await.expect("nothing closes it")
+        slot: Slot,
+        count: usize,
+    ) -> SlotPermit<'_> {
+        let _first = queues.0.slots[slot as usize].lock().await;
+        let count = count.min(SLOTS[slot as usize]) as u32;
+        self.slots[slot as usize].acquire_many(count).await.expect("nothing closes it")
     }
 }
 
 impl Context {
-    pub(crate) fn try_admit(&self, work: Work) -> Option<WorkPermit<'_>> {
-        self.front.admission.take(self.queues(), work, 1).now_or_never()
+    pub(crate) fn try_slot(&self, slot: Slot) -> Option<SlotPermit<'_>> {
+        self.front.admission.take(self.queues(), slot, 1).now_or_never()
     }
 
     /// Waits for as long as the cluster has a quorum.
-    pub(crate) async fn admit(&self, work: Work) -> Result<WorkPermit<'_>> {
-        match self.try_admit(work) {
+    pub(crate) async fn slot(&self, slot: Slot) -> Result<SlotPermit<'_>> {
+        match self.try_slot(slot) {
             Some(permit) => Ok(permit),
-            None => self.admit_many(work, 1).await,
+            None => self.slots(slot, 1).await,
         }
     }
 
-    pub(crate) async fn admit_many(&self, work: Work, count: u32) -> Result<WorkPermit<'_>> {
-        let permit = async { Ok(self.front.admission.take(self.queues(), work, count).await) };
-        Box::pin(self.while_answered(permit)).await.map_err(failed)
+    pub(crate) async fn slots(&self, slot: Slot, count: usize) -> Result<SlotPermit<'_>> {
+        self.with_quorum(self.front.admission.take(self.queues(), slot, count)).await
     }
 
     /// Waits for memory, for as long as the cluster has a quorum.
     pub(crate) async fn reserve(&self, share: &Share, bytes: usize) -> Result<Held> {
-        let held = async { Ok(share.reserve(bytes).await) };
-        Box::pin(self.while_answered(held)).await.map_err(failed)
+        self.with_quorum(share.reserve(bytes)).await
+    }
+
+    /// The same for a read that must not wait for a long one.
+    pub(crate) async fn reserve_short(&self, bytes: usize) -> Result<Held> {
+        self.with_quorum(self.front.budget.reserve_short(bytes)).await
+    }
+
+    async fn with_quorum<T>(&self, wait: impl Future<Output = T>) -> Result<T> {
+        Box::pin(self.while_answered(wait.map(Ok))).await.map_err(failed)
     }
 }
 
@@ -139,8 +162,8 @@ mod tests {
         let connections: [ConnectionQueues; 3] = Default::default();
         let served = RefCell::new(Vec::new());
         let call = async |from: usize| {
-            let _permit = admission.take(&connections[from], Work::LongRead, 1).await;
-            assert!(admission.take(&connections[from], Work::Ordered, 1).now_or_never().is_some());
+            let _permit = admission.take(&connections[from], Slot::LongRead, 1).await;
+            assert!(admission.take(&connections[from], Slot::Ordered, 1).now_or_never().is_some());
             served.borrow_mut().push(from);
             tokio::task::yield_now().await;
         };

@@ -11,7 +11,7 @@ use coordination_client::{
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
-use crate::admission::Work;
+use crate::admission::Slot;
 use crate::auth::Loaded;
 use crate::context::Context;
 use crate::limits::{BUNDLED_KEY_BYTES, BUNDLED_READS};
@@ -66,7 +66,7 @@ impl Bundles {
                 return result;
             }
         }
-        let _permit = context.front.admission.take(context.queues(), Work::Query, 1).await;
+        let _permit = context.front.admission.take(context.queues(), Slot::Query, 1).await;
         query(loaded, batch.clone(), is_serializable).await
     }
 
@@ -98,7 +98,7 @@ impl Bundle {
     async fn lead(&self, context: &Context, get: &Get) -> Option<Option<QueryReply>> {
         yield_now().await;
         // It holds the reads of other connections, so it does not wait behind those of its own.
-        let _permit = context.front.admission.take(&context.front.own_queues, Work::Query, 1).await;
+        let _permit = context.front.admission.take(&context.front.own_queues, Slot::Query, 1).await;
         let joined = locked(&self.joined).take()?;
         let (others, senders): (Vec<_>, Vec<_>) = joined.into_iter().unzip();
         let all = [get.clone()].into_iter().chain(others).map(Operation::from).collect();

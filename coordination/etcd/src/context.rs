@@ -10,6 +10,7 @@ use crate::auth::needs::Need;
 use crate::auth::{Caller, Permit};
 use crate::deadline::Deadline;
 use crate::front::Front;
+use crate::metrics::waits::Waits;
 
 /// The front end, as one call or one job of its own may use it.
 #[derive(Clone)]
@@ -19,11 +20,13 @@ pub(crate) struct Context {
     deadline: Deadline,
     /// Those of the caller's connection.
     queues: Option<ConnectionQueues>,
+    /// Those of the call, if it is one.
+    waits: Option<Waits>,
 }
 
 impl Context {
     pub(crate) fn new(front: Arc<Front>, permit: Arc<Permit>, deadline: Deadline) -> Context {
-        Context { front, permit, deadline, queues: None }
+        Context { front, permit, deadline, queues: None, waits: None }
     }
 
     pub(crate) fn waiting_in(self, queues: ConnectionQueues) -> Context {
@@ -32,6 +35,16 @@ impl Context {
 
     pub(crate) fn queues(&self) -> &ConnectionQueues {
         self.queues.as_ref().unwrap_or(&self.front.own_queues)
+    }
+
+    pub(crate) fn adding_waits_to(self, waits: Waits) -> Context {
+        Context { waits: Some(waits), ..self }
+    }
+
+    /// Runs a wait that is no sign of a slow cluster, so that the call's latency leaves it out.
+    pub(crate) async fn wait_on_purpose<F: Future>(&self, wait: F) -> F::Output {
+        let _wait = self.waits.as_ref().map(Waits::begin);
+        wait.await
     }
 
     /// For the front end's own work. No policy denies its requests, and it has no deadline.

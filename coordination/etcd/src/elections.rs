@@ -64,32 +64,72 @@ impl Drop for Candidate {
     }
 }
 
-/// Writes a candidate's key, and reads the queue.
+/// The read of the first candidate alone.
+fn oldest(queue: RangeRequest) -> RangeRequest {
+    RangeRequest { limit: 1, ..queue }
+}
+
+/// The read of the last candidates: one, those that decide whether it is near the front, and one
+/// more.
+fn newest(queue: RangeRequest) -> RangeRequest {
+    RangeRequest { sort_order: sort_order::DESCEND, limit: NEAR_THE_FRONT as i64 + 2, ..queue }
+}
+
+fn key_only(key: &Bytes) -> RangeRequest {
+    RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() }
+}
+
+/// A candidate that is in the queue.
+struct Entered {
+    candidate: Candidate,
+    /// The revision that created its key.
+    rev: i64,
+    /// Its key and the nearest ones ahead, if those were read with the write.
+    nearest: Option<RangeResponse>,
+}
+
+/// Writes a candidate's key. A new key is the last in the queue, so the newest keys show its place.
+/// Of a key that exists, this finds out only whether it leads.
 async fn enter(
     context: Context,
     place: Arc<OwnedSemaphorePermit>,
     put: PutRequest,
     read: RangeRequest,
-) -> Result<(Candidate, RangeResponse)> {
+) -> Result<Entered> {
     let key = put.key.clone();
-    let success = vec![
-        RequestOp { request_put: Some(put.into()), ..RequestOp::default() },
-        RequestOp { request_range: Some(read.clone().into()), ..RequestOp::default() },
-    ];
-    let request = TxnRequest { success, ..TxnRequest::default() };
-    let queue = match kv::txn_with_entries(&context, request).await {
+    let range =
+        |it: RangeRequest| RequestOp { request_range: Some(it.into()), ..Default::default() };
+    let put = RequestOp { request_put: Some(put.into()), ..RequestOp::default() };
+    let own_and_oldest = vec![range(key_only(&key)), range(oldest(read.clone()))];
+    let is_new = Comparison {
+        key: key.clone(),
+        target: compare_target::CREATE,
+        result: compare_result::EQUAL,
+        ..Comparison::default()
+    };
+    let request = TxnRequest {
+        compare: vec![is_new],
+        success: vec![put.clone(), range(newest(read))],
+        failure: [vec![put], own_and_oldest.clone()].concat(),
+    };
+    let done = match kv::txn_with_entries(&context, request).await {
         Err(error) if LEASE_NOT_FOUND.is(&error) => Err(Status::unknown(error.message()))?,
         // The key is written, and only the answer is lost.
         Err(error) if error.code() == Code::Unknown => {
-            persist(|| kv::range(&context, read.clone())).await?
+            let again = TxnRequest { success: own_and_oldest, ..TxnRequest::default() };
+            persist(|| kv::txn_with_entries(&context, again.clone())).await?
         }
-        done => done?.responses.pop().and_then(|op| op.response_range).ok_or(UNEXPECTED)?,
+        done => done?,
     };
-    let led_before = queue.kvs.first().is_some_and(|kv| kv.key == key && kv.version > 1);
-    let own = queue.kvs.iter().find(|kv| kv.key == key).ok_or(SESSION_EXPIRED)?;
-    let written = own.mod_revision as Revision;
+    let mut ranges = done.responses.into_iter().filter_map(|op| op.response_range);
+    let (with_own, first) = (ranges.next().ok_or(UNEXPECTED)?, ranges.next());
+    let own = with_own.kvs.iter().find(|kv| kv.key == key).ok_or(SESSION_EXPIRED)?;
+    let leads = first.as_ref().is_some_and(|it| it.kvs.first().is_some_and(|kv| kv.key == key));
+    let led_before = leads && own.version > 1;
+    let (rev, written) = (own.create_revision, own.mod_revision as Revision);
     let to_delete = (!led_before).then_some(place);
-    Ok((Candidate { front: context.front, key: key![&key[..]], written, to_delete }, queue))
+    let candidate = Candidate { front: context.front, key: key![&key[..]], written, to_delete };
+    Ok(Entered { candidate, rev, nearest: (first.is_none() || leads).then_some(with_own) })
 }
 
 pub(crate) async fn campaign(
@@ -108,9 +148,9 @@ pub(crate) async fn campaign(
     let context = context.with_need(needs::candidate(&read, &key));
     // The task finishes even if the caller gives up meanwhile, and then drops the candidate.
     let entered = tokio::spawn(enter(context.clone(), place, put, read.clone()));
-    let (mut candidate, queue) = entered.await.map_err(|_| STOPPED)??;
-    let rev = queue.kvs.iter().find(|kv| kv.key == key).ok_or(UNEXPECTED)?.create_revision;
-    let revision = await_lead(&context, &read, (&key, rev), queue).await?;
+    let Entered { mut candidate, rev, nearest } = entered.await.map_err(|_| STOPPED)??;
+    let revision =
+        context.wait_on_purpose(await_lead(&context, &read, (&key, rev), nearest)).await?;
     candidate.to_delete = None;
     let leader = Some(LeaderKey { name, key, rev, lease });
     Ok(CampaignResponse { header: context.front.header(revision), leader })
@@ -121,41 +161,53 @@ async fn await_lead(
     context: &Context,
     read: &RangeRequest,
     (key, rev): (&Bytes, i64),
-    mut queue: RangeResponse,
+    mut known: Option<RangeResponse>,
 ) -> Result<Revision> {
     loop {
-        let own = queue.kvs.iter().position(|kv| kv.key == key && kv.create_revision == rev);
-        let own = own.ok_or(SESSION_EXPIRED)?;
-        let revision = revision_of(&queue.header);
-        if own == 0 {
+        let RangeResponse { header, mut kvs, more, .. } = match known.take() {
+            Some(nearest) => nearest,
+            None => read_nearest(context, read, rev).await?,
+        };
+        require(kvs.iter().any(|kv| kv.key == key && kv.create_revision == rev), SESSION_EXPIRED)?;
+        let revision = revision_of(&header);
+        kvs.retain(|kv| (kv.create_revision, &kv.key) < (rev, key));
+        let ahead = Vec::from_iter(kvs.into_iter().map(|kv| kv.key));
+        let Some(farthest) = ahead.get(NEAR_THE_FRONT).or(ahead.last()).cloned() else {
             return Ok(revision);
-        }
-        let nearest = queue.kvs.into_iter().take(own).rev().map(|kv| kv.key);
-        if own <= NEAR_THE_FRONT {
-            if outlast(context, read, key, nearest.collect(), revision).await? {
+        };
+        if !more && ahead.len() <= NEAR_THE_FRONT {
+            if outlast(context, read, key, ahead, revision).await? {
                 return confirm_claim(context, key, rev).await;
             }
         } else {
             // Further back, a candidate is woken by one deletion instead of by each.
             let mut deletions = Watches::new(context.clone());
-            for (watch_id, key) in
-                (0..).zip(nearest.skip(NEAR_THE_FRONT).take(1).chain([key.clone()]))
-            {
+            for (watch_id, key) in (0..).zip([farthest, key.clone()]) {
                 let filters = vec![filter::NOPUT];
                 let watch = WatchCreateRequest { key, watch_id, filters, ..Default::default() };
                 deletions.add(context, watch, revision)?;
             }
             deletions.next().await;
         }
-        queue = persist(|| kv::range(context, read.clone())).await?;
     }
+}
+
+/// Reads all keys that were created at `rev`, and the nearest ones ahead. If there are `more`, the
+/// answer has at least one older key.
+async fn read_nearest(context: &Context, queue: &RangeRequest, rev: i64) -> Result<RangeResponse> {
+    let read = RangeRequest { max_create_revision: rev, ..newest(queue.clone()) };
+    let found = persist(|| kv::range(context, read.clone())).await?;
+    // A program's own transaction can create many keys of the queue at one revision.
+    if found.more && found.kvs.iter().all(|kv| kv.create_revision == rev) {
+        return persist(|| kv::range(context, RangeRequest { limit: 0, ..read.clone() })).await;
+    }
+    Ok(found)
 }
 
 /// N7: events may be of any age, so only a new read shows that the candidate's key still exists.
 /// No older key can return, so the candidate then leads.
 async fn confirm_claim(context: &Context, key: &Bytes, rev: i64) -> Result<Revision> {
-    let read = RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() };
-    let found = persist(|| kv::range(context, read.clone())).await?;
+    let found = persist(|| kv::range(context, key_only(key))).await?;
     require(found.kvs.first().is_some_and(|kv| kv.create_revision == rev), SESSION_EXPIRED)?;
     Ok(revision_of(&found.header))
 }
@@ -225,7 +277,8 @@ pub(crate) async fn resign(context: &Context, request: ResignRequest) -> Result<
 }
 
 pub(crate) async fn leader(context: &Context, request: LeaderRequest) -> Result<LeaderResponse> {
-    let RangeResponse { header, kvs, .. } = kv::range(context, candidates(&request.name)).await?;
+    let read = oldest(candidates(&request.name));
+    let RangeResponse { header, kvs, .. } = kv::range(context, read).await?;
     Ok(LeaderResponse { header, kv: Some(kvs.into_iter().next().ok_or(NO_LEADER)?) })
 }
 

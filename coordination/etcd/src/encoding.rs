@@ -1,9 +1,10 @@
 //! Answers go in, and their bytes come out, as protobuf or as JSON.
 //!
 //! A long answer comes out in pieces. Each is encoded when the connection takes it, and frees its
-//! entries. So the answer is in memory only once, and other requests run between the pieces.
+//! entries. So the answer is in memory only once, and other requests run between the pieces. The
+//! budget gets the bytes back as they are freed.
 
-use std::iter::once;
+use std::iter::{Once, once};
 
 use bytes::Bytes;
 use coordination_client::KeptBuffer;
@@ -13,11 +14,13 @@ use prost::Message;
 use prost::encoding::{self as wire, WireType};
 use tokio::task::yield_now;
 
-use crate::budget::Budget;
+use crate::budget::{Budget, Held};
 use crate::bulk::{self, Bulk};
 use crate::errors::Result;
 use crate::json::Json;
-use crate::limits::{INLINE_ITEMS, PIECE_BYTES, SMALL_BYTES, WHOLE_ANSWER_BYTES};
+use crate::limits::{
+    INLINE_ITEMS, PAGE_BYTES, PIECE_BYTES, SHORT_READ_BYTES, SMALL_BYTES, WHOLE_ANSWER_BYTES,
+};
 use crate::messages::*;
 
 /// In gRPC, a flag and the length come before each message.
@@ -42,7 +45,49 @@ pub(crate) enum Encoded {
     Long(usize, BoxStream<'static, Bytes>),
 }
 
-type Pieces = Box<dyn Iterator<Item = Vec<u8>> + Send>;
+/// An answer that the budget does not count yet.
+enum Begun {
+    Whole(Bytes),
+    Long(usize, Bulk<Option<Pieces>>),
+}
+
+pub(crate) struct Piece {
+    bytes: Vec<u8>,
+    /// The bytes of the items that it has freed, as protobuf.
+    freed: usize,
+}
+
+type Pieces = Box<dyn Iterator<Item = Piece> + Send>;
+
+/// A piece without items.
+fn plain(bytes: impl Into<Vec<u8>>) -> Once<Piece> {
+    once(Piece { bytes: bytes.into(), freed: 0 })
+}
+
+/// Entries share their memory with the others of their page. In another order than that of the
+/// pages, nearly all of it stays until the last piece.
+fn follows_pages(kvs: &[KeyValue]) -> bool {
+    kvs.is_sorted_by(|a, b| a.key <= b.key) || kvs.is_sorted_by(|a, b| a.key >= b.key)
+}
+
+/// Encodes the pieces as they are taken. `held` has the `length`, and `fixed` bytes besides.
+fn pour(
+    pieces: Bulk<Option<Pieces>>,
+    held: Held,
+    length: usize,
+    fixed: usize,
+) -> BoxStream<'static, Bytes> {
+    let next = move |(mut pieces, mut held, left): (Bulk<Option<Pieces>>, Held, usize)| async move {
+        yield_now().await;
+        let Piece { bytes, freed } = pieces.as_mut()?.next()?;
+        let left = left.saturating_sub(freed);
+        // A page stays until its last entry is sent.
+        held.resize(fixed + length.min(left + PAGE_BYTES));
+        Some((bytes.into(), (pieces, held, left)))
+    };
+    stream::unfold((pieces, held, length), next).boxed()
+}
+
 /// The number and the name of a field.
 type Field = (u32, &'static str);
 
@@ -54,7 +99,7 @@ pub(crate) trait Answer: Message + Json + Sized + 'static {
     }
 
     fn pieces(self, format: Format) -> Pieces {
-        Box::new(once(format.whole(&self)))
+        Box::new(plain(format.whole(&self)))
     }
 }
 
@@ -64,18 +109,24 @@ impl Format {
         if self == Format::Protobuf { PREFIX_BYTES } else { 0 }
     }
 
-    /// A long answer counts in the budget until its last piece is encoded.
+    /// A long answer counts in the budget for what is left of it.
     pub(crate) async fn encode(self, answer: impl Answer, budget: &Budget) -> Result<Encoded> {
         let items = answer.items();
-        let encoded = if items > INLINE_ITEMS {
+        let begun = if items > INLINE_ITEMS {
             let buffer = budget.answer_buffer.clone();
             bulk::in_background(move || self.begin(answer, &buffer)).await?
         } else {
             self.begin(answer, &budget.answer_buffer)
         };
-        let Encoded::Long(length, pieces) = encoded else { return Ok(encoded) };
-        let held = budget.bulk.charge(length + items * size_of::<KeyValue>());
-        Ok(Encoded::Long(length, pieces.inspect(move |_| _ = &held).boxed()))
+        let (length, pieces) = match begun {
+            Begun::Whole(bytes) => return Ok(Encoded::Whole(bytes)),
+            Begun::Long(length, pieces) => (length, pieces),
+        };
+        let list = items * size_of::<KeyValue>();
+        // It must hold back the reads of its own size, and short ones do not wait for `bulk`.
+        let is_short = length.max(list) <= SHORT_READ_BYTES;
+        let held = if is_short { &budget.answers } else { &budget.bulk }.charge(length + list);
+        Ok(Encoded::Long(length, pour(pieces, held, length, list)))
     }
 
     /// For a stream. Many may share their events, and each makes its copy when there is room.
@@ -93,10 +144,10 @@ impl Format {
         self.encode(answer, budget).await
     }
 
-    fn begin(self, answer: impl Answer, buffer: &KeptBuffer) -> Encoded {
+    fn begin(self, answer: impl Answer, buffer: &KeptBuffer) -> Begun {
         let length = answer.encoded_len();
         if length <= WHOLE_ANSWER_BYTES {
-            return Encoded::Whole(match self {
+            return Begun::Whole(match self {
                 Format::Protobuf => buffer.fill(PREFIX_BYTES + length, |out| {
                     out.extend_from_slice(&prefix(length as u32));
                     answer.encode_raw(out);
@@ -104,11 +155,7 @@ impl Format {
                 Format::Json => self.whole(&answer).into(),
             });
         }
-        let next = |mut pieces: Bulk<Option<Pieces>>| async move {
-            yield_now().await;
-            Some((pieces.as_mut()?.next()?.into(), pieces))
-        };
-        Encoded::Long(length, stream::unfold(Bulk::new(Some(answer.pieces(self))), next).boxed())
+        Begun::Long(length, Bulk::new(Some(answer.pieces(self))))
     }
 
     fn whole(self, message: &(impl Message + Json)) -> Vec<u8> {
@@ -124,38 +171,40 @@ impl Format {
     fn join(self, rest: &(impl Message + Json), name: &str, field: Pieces) -> Pieces {
         let mut start = self.whole(rest);
         if self == Format::Protobuf {
-            return Box::new(once(start).chain(field));
+            return Box::new(plain(start).chain(field));
         }
         start.pop();
         let comma = if start.len() > 1 { "," } else { "" };
         start.extend(format!("{comma}\"{name}\":").bytes());
-        Box::new(once(start).chain(field).chain(once(b"}".into())))
+        Box::new(plain(start).chain(field).chain(plain("}")))
     }
 
-    fn brackets(self, items: impl Iterator<Item = Vec<u8>> + Send + 'static) -> Pieces {
+    fn brackets(self, items: impl Iterator<Item = Piece> + Send + 'static) -> Pieces {
         match self {
             Format::Protobuf => Box::new(items),
-            Format::Json => Box::new(once(b"[".into()).chain(items).chain(once(b"]".into()))),
+            Format::Json => Box::new(plain("[").chain(items).chain(plain("]"))),
         }
     }
 
-    /// A message with a list of items that are encoded whole.
+    /// A message with a list of items that are encoded whole. `frees` measures each of them.
     fn with_list<T: Json + Send + 'static>(
         self,
         rest: &(impl Message + Json),
         (tag, name): Field,
         items: Vec<T>,
         encode: fn(u32, &T, &mut Vec<u8>),
+        frees: Option<fn(u32, &T) -> usize>,
     ) -> Pieces {
         if items.is_empty() {
-            return Box::new(once(self.whole(rest)));
+            return Box::new(plain(self.whole(rest)));
         }
         let mut items = items.into_iter().enumerate();
         let piece = move || {
-            let (mut bytes, mut text) = (Vec::new(), String::new());
+            let (mut bytes, mut text, mut freed) = (Vec::new(), String::new(), 0);
             while bytes.len() + text.len() < PIECE_BYTES
                 && let Some((index, item)) = items.next()
             {
+                freed += frees.map_or(0, |frees| frees(tag, &item));
                 if self == Format::Protobuf {
                     encode(tag, &item, &mut bytes);
                 } else {
@@ -163,7 +212,8 @@ impl Format {
                     item.write(&mut text, &[]);
                 }
             }
-            [bytes, text.into()].into_iter().find(|piece| !piece.is_empty())
+            let bytes = [bytes, text.into()].into_iter().find(|piece| !piece.is_empty())?;
+            Some(Piece { bytes, freed })
         };
         self.join(rest, name, self.brackets(std::iter::from_fn(piece)))
     }
@@ -177,13 +227,13 @@ impl Format {
         } else {
             start.extend(before.bytes());
         }
-        Box::new(once(start).chain(inner.pieces(self)).filter(|piece| !piece.is_empty()))
+        Box::new(plain(start).chain(inner.pieces(self)).filter(|piece| !piece.bytes.is_empty()))
     }
 }
 
 macro_rules! answers {
     ($($name:ident),+) => { $(impl Answer for $name {})+ };
-    ($($name:ident: $tag:literal $list:ident of $kind:ident;)+) => {$(
+    ($($name:ident: $tag:literal $list:ident of $kind:ident $(if $frees:ident)?;)+) => {$(
         impl Answer for $name {
             fn items(&self) -> usize {
                 self.$list.len()
@@ -191,7 +241,10 @@ macro_rules! answers {
 
             fn pieces(mut self, format: Format) -> Pieces {
                 let items = std::mem::take(&mut self.$list);
-                format.with_list(&self, ($tag, stringify!($list)), items, wire::$kind::encode)
+                let frees = Some(wire::$kind::encoded_len as fn(u32, &_) -> usize);
+                $(let frees = frees.filter(|_| $frees(&items));)?
+                let field = ($tag, stringify!($list));
+                format.with_list(&self, field, items, wire::$kind::encode, frees)
             }
         }
     )+};
@@ -208,7 +261,7 @@ answers!(
     PermissionsResponse
 );
 answers! {
-    RangeResponse: 2 kvs of message;
+    RangeResponse: 2 kvs of message if follows_pages;
     DeleteRangeResponse: 3 prev_kvs of message;
     WatchResponse: 11 events of message;
     LeaseResponse: 5 keys of bytes;
@@ -224,7 +277,7 @@ impl Answer for TxnResponse {
         let nested = |(index, op)| format.nested(3, if index == 0 { "" } else { "," }, op);
         let all = Vec::from_iter(all.map(nested));
         if all.is_empty() {
-            return Box::new(once(format.whole(&self)));
+            return Box::new(plain(format.whole(&self)));
         }
         format.join(&self, "responses", format.brackets(all.into_iter().flatten()))
     }
@@ -245,7 +298,7 @@ impl Answer for ResponseOp {
         } else if let Some(txn) = self.response_txn.take() {
             ("response_txn", format.nested(4, "", txn))
         } else {
-            return Box::new(once(format.whole(&self)));
+            return Box::new(plain(format.whole(&self)));
         };
         format.join(&self, name, inner)
     }

@@ -224,6 +224,11 @@ impl Front {
         self.large_limits.load(Ordering::Relaxed)
     }
 
+    /// Takes note of the reply to an ordered request, which shows that there is a quorum.
+    pub(crate) fn note_reply(&self, sent: Instant) {
+        self.quorum.on_reply(sent, Instant::now());
+    }
+
     /// Takes note of the reply to a renewal, which shows that there is a quorum.
     pub(crate) fn note_renewal(&self, sent: Instant, reply: &Reply) {
         self.quorum.on_reply(sent, Instant::now());

@@ -2,6 +2,7 @@
 
 mod admission;
 mod check;
+mod filters;
 mod hash;
 mod pages;
 mod stream;
@@ -42,7 +43,8 @@ async fn read_range(
 ) -> Result<RangeResponse> {
     for _ in 0..READ_ATTEMPTS {
         let mut admission = ReadAdmission::new(context, chunks.is_some());
-        let first = || Ok(Batch::default().then(check::range(request)?));
+        let first =
+            || Ok(Batch::default().then(check::first_page(request, context.has_filters())?));
         let read = |batch| context.read(batch, request.serializable);
         let (reply, space) = admission.run(first, read).await?;
         let (revision, Outcome::Get(found)) = single_outcome(reply)? else { Err(UNEXPECTED)? };
@@ -148,15 +150,18 @@ pub(crate) async fn compact(
     // In etcd, a compaction never ends a watch that is up to date.
     let info = context.info().await?;
     if info.oldest <= before && before <= info.revision {
-        sleep_until(context.front.ages.old_at(before, Instant::now())).await;
-        let _ = timeout(REQUEST_TIMEOUT / 2, context.front.hub.reached(before)).await;
+        let watches_have_it = async {
+            sleep_until(context.front.ages.old_at(before, Instant::now())).await;
+            let _ = timeout(REQUEST_TIMEOUT / 2, context.front.hub.reached(before)).await;
+        };
+        context.wait_on_purpose(watches_have_it).await;
     }
     Ok(context.front.done(context.ask(SpaceRequest::Forget(before)).await?.0))
 }
 
 #[cfg(feature = "fuzzing")]
 pub(crate) fn check_for_fuzzing(request: &crate::messages::TxnRequest) {
-    let _ = check::txn(request, check::Deferred::Nothing, usize::MAX);
+    let _ = check::txn(request, (check::Deferred::Nothing, true), usize::MAX);
     crate::auth::needs::txn(request);
 }
 

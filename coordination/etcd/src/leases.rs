@@ -147,7 +147,7 @@ pub(crate) async fn time_to_live(
 pub(crate) async fn list(context: &Context, _: Empty) -> Result<LeaseLeasesResponse> {
     // Strangers take no memory.
     context.grant().await?;
-    let mut held = context.reserve(&context.front.budget.bulk, LISTED_LEASES_BYTES).await?;
+    let mut held = context.reserve_short(LISTED_LEASES_BYTES).await?;
     let began = Instant::now();
     let mut all: Vec<(u64, u64, LeaseId)> = Vec::new();
     let revision = loop {

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `server` | ports, TLS, HTTP, and the framing of gRPC and JSON |
 //! | `messages`, `json`, `errors` | etcd's messages and errors |
+//! | `version` | the version of etcd that it reports |
 //! | `encoding`, `bulk` | answers as bytes, and the memory of long ones |
 //! | `methods` | which function answers which path |
 //! | `kv`, `watch`, `leases`, `elections`, `maintenance` | etcd's services |
@@ -55,6 +56,7 @@ mod refusals;
 mod samples;
 mod server;
 mod snapshot;
+mod version;
 mod watch;
 
 use std::path::PathBuf;
@@ -66,6 +68,7 @@ pub use limits::{BCRYPT_COSTS, MIN_MEMORY_BUDGET};
 #[cfg(feature = "fuzzing")]
 pub use server::fuzzing;
 pub use server::{Address, PortSettings, Ports, Server, Tls, TlsPolicy, TlsVersion};
+pub use version::EtcdVersion;
 
 /// The settings of a front end.
 pub struct Options {
@@ -95,6 +98,8 @@ pub struct Settings {
     pub requires_auth: bool,
     /// The bytes that programs can make it hold: 2 GiB, and at least [`MIN_MEMORY_BUDGET`].
     pub memory_budget: u64,
+    /// The version that it reports. Nothing else depends on it.
+    pub etcd_version: EtcdVersion,
 }
 
 impl Default for Settings {
@@ -106,6 +111,7 @@ impl Default for Settings {
             certificates_name_users: false,
             requires_auth: false,
             memory_budget: 2 << 30,
+            etcd_version: EtcdVersion::default(),
         }
     }
 }

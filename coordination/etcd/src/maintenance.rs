@@ -1,5 +1,6 @@
 //! The services `Cluster` and `Maintenance`. A front end appears as the only member and the leader.
 
+use serde_json::json;
 use tonic::Status;
 
 use crate::alarms::reached_limit;
@@ -12,9 +13,12 @@ use crate::messages::{
     AlarmMember, AlarmRequest, AlarmResponse, Empty, Member, MemberListResponse, StatusResponse,
 };
 
-/// The release of etcd whose behaviour clients may expect. kubeadm refuses older ones.
-pub(crate) const SERVER_VERSION: &str = "3.5.24";
-pub(crate) const CLUSTER_VERSION: &str = "3.5.0";
+/// The body of `/version`.
+pub(crate) fn versions(front: &Front) -> String {
+    let server = front.settings.etcd_version;
+    let minor = server.without_patch().to_string();
+    json!({"etcdserver": server.to_string(), "etcdcluster": minor, "storage": minor}).to_string()
+}
 
 pub(crate) fn members(front: &Front, client_urls: Vec<String>) -> MemberListResponse {
     let by_client = || format!("difato-{}", front.coordination().client_id());
@@ -34,7 +38,10 @@ pub(crate) async fn status(context: &Context, _: Empty) -> Result<StatusResponse
     let alarm = || format!("memberID:{} alarm:NOSPACE ", front.member_id);
     Ok(StatusResponse {
         header: front.header(info.revision),
-        version: SERVER_VERSION.into(),
+        version: front.settings.etcd_version.to_string(),
+        storage_version: front.settings.etcd_version.without_patch().to_string(),
+        // This says that no downgrade is under way.
+        downgrade_info: Some(Empty {}),
         db_size,
         db_size_in_use: db_size,
         db_size_quota: info.options.bytes.saturating_add(budget),

@@ -147,11 +147,11 @@ messages! {
     HashResponse { 1 header: Header, 2 hash: u32, 3 compact_revision: i64, 4 hash_revision: i64, }
     HealthCheckRequest { 1 service: String, }
     HealthCheckResponse { 1 status: (enum serving_status), }
-    SnapshotResponse { 1 header: Header, 2 remaining_bytes: u64, 3 blob: Bytes, }
+    SnapshotResponse { 1 header: Header, 2 remaining_bytes: u64, 3 blob: Bytes, 4 version: String, }
     StatusResponse {
         1 header: Header, 2 version: String, 3 db_size: u64, 4 leader: u64, 5 raft_index: u64,
         6 term: u64, 7 raft_applied_index: u64, 8 errors: [String], 9 db_size_in_use: u64,
-        12 db_size_quota: u64,
+        11 storage_version: String, 12 db_size_quota: u64, 13 downgrade_info: Empty,
     }
 
     LockRequest { 1 name: Bytes, 2 lease: i64, }
@@ -200,6 +200,8 @@ pub(crate) fn json_name(field: &str) -> &str {
         "db_size" => "dbSize",
         "db_size_in_use" => "dbSizeInUse",
         "db_size_quota" => "dbSizeQuota",
+        "storage_version" => "storageVersion",
+        "downgrade_info" => "downgradeInfo",
         "raft_index" => "raftIndex",
         "raft_applied_index" => "raftAppliedIndex",
         "term" => "raftTerm",

@@ -21,6 +21,7 @@ use crate::front::Front;
 use crate::json::{self, Json};
 use crate::limits::MAX_REQUEST_BYTES;
 use crate::messages::Empty;
+use crate::metrics::waits::Waits;
 use crate::{elections, health, kv, leases, maintenance, snapshot, watch};
 
 impl Format {
@@ -45,6 +46,7 @@ pub(crate) struct Call {
     pub(crate) urls: Vec<String>,
     pub(crate) place: Arc<OwnedSemaphorePermit>,
     pub(crate) queues: ConnectionQueues,
+    pub(crate) waits: Waits,
     /// A stream of one renewal. After most errors in it, Patroni 3 demotes its primary at once.
     pub(crate) is_patroni_renewal: bool,
 }
@@ -76,6 +78,7 @@ impl Call {
     fn context(&self, need: Need) -> Context {
         Context::new(self.front.clone(), Permit::new(self.caller.clone(), need), self.deadline)
             .waiting_in(self.queues.clone())
+            .adding_waits_to(self.waits.clone())
     }
 
     fn encode_all(&self, answers: Messages<impl Answer>) -> Messages<Encoded> {
@@ -228,7 +231,7 @@ pub(crate) fn find(path: &str) -> Result<Option<Method>> {
         "Auth/Authenticate" | "auth/authenticate" => unary!(nothing, auth::authenticate),
         "Auth/AuthEnable" | "auth/enable" => unary!(root, auth::enable),
         "Auth/AuthDisable" | "auth/disable" => unary!(root, auth::disable),
-        "Auth/AuthStatus" | "auth/status" => unary!(root, auth::status),
+        "Auth/AuthStatus" | "auth/status" => unary!(nothing, auth::status),
         "Auth/UserAdd" | "auth/user/add" => unary!(root, auth::add_user),
         "Auth/UserGet" | "auth/user/get" => unary!(that_user, auth::get_user),
         "Auth/UserList" | "auth/user/list" => unary!(root, auth::list_users),
@@ -257,7 +260,10 @@ fn unsupported(path: &str) -> Option<&'static str> {
         ("Cluster" | "cluster", _) => {
             "difato etcd does not change members; start or stop front ends instead"
         }
-        ("Maintenance", _) | ("maintenance", "transfer-leadership" | "downgrade") => {
+        ("Maintenance", "Downgrade") | ("maintenance", "downgrade") => {
+            "difato etcd has no storage to downgrade; --etcd-version sets the reported version"
+        }
+        ("Maintenance", _) | ("maintenance", "transfer-leadership") => {
             "difato etcd has no leader or storage of its own; see `difato status`"
         }
         _ => return None,

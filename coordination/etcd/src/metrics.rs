@@ -4,6 +4,8 @@
 
 pub(crate) mod calls;
 mod process;
+pub(crate) mod servers;
+pub(crate) mod waits;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,10 +20,10 @@ use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::registry::Registry;
 
 use self::calls::Calls;
+use self::servers::Servers;
 use crate::budget::{Budget, Share};
 use crate::front::{Front, Usage};
 use crate::locked;
-use crate::maintenance::{CLUSTER_VERSION, SERVER_VERSION};
 
 /// The flag of each file with certificates, and their earliest end in seconds since 1970.
 pub(crate) type Expiries = Vec<(&'static str, u64)>;
@@ -45,6 +47,7 @@ pub(crate) struct Metrics {
     unhealthy: Counter,
     /// By kind and name.
     checks: Mutex<BTreeMap<(&'static str, &'static str), Check>>,
+    servers: Mutex<Servers>,
     started: SystemTime,
 }
 
@@ -52,7 +55,20 @@ impl Metrics {
     pub(crate) fn new() -> Metrics {
         let [ranges, puts, deletes, txns, events, healthy, unhealthy] = Default::default();
         let (calls, checks, started) = (Calls::new(), Mutex::default(), SystemTime::now());
-        Metrics { calls, ranges, puts, deletes, txns, events, healthy, unhealthy, checks, started }
+        let servers = Mutex::default();
+        Metrics {
+            calls,
+            ranges,
+            puts,
+            deletes,
+            txns,
+            events,
+            healthy,
+            unhealthy,
+            checks,
+            servers,
+            started,
+        }
     }
 
     pub(crate) fn count_health(&self, passed: bool) {
@@ -98,9 +114,11 @@ impl Collector for Scrape {
     fn encode(&self, encoder: DescriptorEncoder) -> fmt::Result {
         let (page, front) = (&mut Page(encoder), &*self.front);
         write_server(page, front)?;
+        locked(&front.metrics.servers).write(page)?;
         write_key(page, front)?;
         write_access(page, front, &self.expiries)?;
         self.usage.iter().try_for_each(|usage| write_space(page, usage))?;
+        self.usage.iter().try_for_each(|usage| write_alarm(page, front, usage))?;
         write_work(page, front)?;
         write_budget(page, &front.budget)?;
         write_wrong_answers(page, &self.ignored)?;
@@ -156,9 +174,10 @@ impl Page<'_> {
 }
 
 fn write_server(page: &mut Page, front: &Front) -> fmt::Result {
-    let (id, cluster) = (format!("{:x}", front.member_id), CLUSTER_VERSION.trim_end_matches(".0"));
-    page.text("etcd_server_version", ("server_version", SERVER_VERSION), "The reported release")?;
-    page.text("etcd_cluster_version", ("cluster_version", cluster), "The reported minor release")?;
+    let (id, cluster) = (format!("{:x}", front.member_id), front.settings.etcd_version.minor());
+    let version = front.settings.etcd_version.to_string();
+    page.text("etcd_server_version", ("server_version", &version), "The reported release")?;
+    page.text("etcd_cluster_version", ("cluster_version", &cluster), "The reported minor release")?;
     page.text("etcd_server_id", ("server_id", &id), "The front end's member id")?;
     page.gauge("etcd_server_is_learner", 0, "A front end is never a learner")?;
     page.gauge("etcd_server_has_leader", front.has_quorum().into(), "1 if the cluster answers")
@@ -204,6 +223,14 @@ fn write_space(page: &mut Page, usage: &Usage) -> fmt::Result {
     page.gauge("etcd_debugging_mvcc_compact_revision", info.oldest, "The oldest kept revision")
 }
 
+fn write_alarm(page: &mut Page, front: &Front, usage: &Usage) -> fmt::Result {
+    let id = format!("{:x}", front.member_id);
+    let labels = vec![("alarm_type", "NOSPACE"), ("server_id", id.as_str())];
+    let is_on = u8::from(front.alarms.no_space(&usage.info, usage.level));
+    let name = "etcd_debugging_server_alarms";
+    page.family((name, Gauge), "1 while the alarm is on", [(labels, is_on.into())])
+}
+
 fn write_work(page: &mut Page, front: &Front) -> fmt::Result {
     let (counts, watches) = (&front.metrics, front.hub.counts());
     page.counter("etcd_mvcc_range_total", &counts.ranges, "Ranges, also in transactions")?;
@@ -229,12 +256,13 @@ fn write_work(page: &mut Page, front: &Front) -> fmt::Result {
 }
 
 fn write_budget(page: &mut Page, budget: &Budget) -> fmt::Result {
-    let Budget { requests, writes, streams, answers, bulk, .. } = budget;
+    let Budget { requests, writes, streams, answers, pages, bulk, .. } = budget;
     let all = [
         ("requests", requests),
         ("writes", writes),
         ("streams", streams),
         ("answers", answers),
+        ("pages", pages),
         ("bulk", bulk),
     ];
     let samples = |bytes: fn(&Share) -> usize| {

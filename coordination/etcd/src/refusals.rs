@@ -118,7 +118,10 @@ impl Limit {
             }
             Limit::Memory => "unanswered requests fill their memory; raise --memory-budget".into(),
             Limit::Queue => fixed(format!("{STREAM_QUEUE_BYTES} bytes wait in this stream")),
-            Limit::Logins => fixed(format!("{WAITING_PASSWORDS} passwords wait to be hashed")),
+            Limit::Logins => fixed(format!(
+                "the caller's address has its share of the passwords that wait to be hashed, at \
+                 most {WAITING_PASSWORDS}"
+            )),
             Limit::Watches => "watches fill their memory; raise --memory-budget".into(),
         }
     }

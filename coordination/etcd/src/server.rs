@@ -64,7 +64,7 @@ use crate::limits::{
     IDLE_TIMEOUT, MAX_HEADER_BYTES, MAX_MONITORING_STREAMS, REQUEST_TIMEOUT, RETRY_PAUSE,
     START_TIMEOUT, TCP_KEEPALIVE, WARNING_INTERVAL,
 };
-use crate::{Options, Settings, leases, locked};
+use crate::{Options, Settings, leases, locked, metrics};
 
 /// A front end that is running.
 pub struct Server {
@@ -127,6 +127,7 @@ impl Server {
         let mut tasks = JoinSet::new();
         tasks.spawn(context.clone().probe());
         tasks.spawn(front.clone().call_the_roll());
+        tasks.spawn(metrics::servers::follow(front.clone()));
         tasks.spawn(context.clone().await_large_limits());
         tasks.spawn(context.clone().follow_level());
         tasks.spawn(leases::end_overdue(context.clone()));

@@ -212,12 +212,14 @@ fn send(
         output.write(&mut pieces)
     });
     let header = front.header(revision);
+    let version = front.settings.etcd_version.without_patch();
     let next = move |(mut receiver, thread, left): Sending| {
         let header = header.clone();
         async move {
             if let Some(blob) = receiver.recv().await {
                 let remaining_bytes = left - blob.len() as u64;
-                let answer = SnapshotResponse { header, remaining_bytes, blob };
+                let version = version.to_string();
+                let answer = SnapshotResponse { header, remaining_bytes, blob, version };
                 return Ok(Some((answer, (receiver, thread, remaining_bytes))));
             }
             match thread.await {

@@ -4,13 +4,14 @@ use crate::limits::BYTES_PER_EXAMINED;
 use crate::{Error, Measure};
 
 pub(super) struct Budget {
+    most: usize,
     left: usize,
     exceeded: Error,
 }
 
 impl Budget {
     pub(super) fn new(left: usize, exceeded: Error) -> Budget {
-        Budget { left, exceeded }
+        Budget { most: left, left, exceeded }
     }
 
     pub(super) fn of(what: Measure, most: usize) -> Budget {
@@ -19,6 +20,10 @@ impl Budget {
 
     pub(super) fn left(&self) -> usize {
         self.left
+    }
+
+    pub(super) fn spent(&self) -> usize {
+        self.most - self.left
     }
 
     pub(super) fn spend(&mut self, amount: usize) -> Result<(), Error> {

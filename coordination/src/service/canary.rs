@@ -14,6 +14,12 @@ pub(super) enum ServiceCanary {
     KeepsWholeGrants,
     /// L8: what happens between two requests is news for nobody.
     ForgetsNews,
+    /// Q14: a filter returns entries that the client may not read.
+    SortsUnreadable,
+    /// Q14: a filter examines its whole range.
+    FiltersWithoutBound,
+    /// Q14: a page passes over an entry that does not fit.
+    SkipsWhatDoesNotFit,
     /// U21: a compaction by revisions does not wait.
     CompactsAtOnce,
 }

@@ -16,12 +16,12 @@ use crate::wire::list::Page;
 use crate::{Changes, Error, Event, Found, Get, Key, Measure, Position, Range, Revision, codec};
 
 /// A key that a read examines.
-struct Candidate<'a> {
-    key: &'a Key,
+pub(super) struct Candidate<'a> {
+    pub(super) key: &'a Key,
     /// Its version at the revision that is read, if it had one.
-    id: Option<ItemId>,
+    pub(super) id: Option<ItemId>,
     /// In how many mass deletions it was looked at.
-    mass_deletions: usize,
+    pub(super) mass_deletions: usize,
 }
 
 type Candidates<'a> = Box<dyn Iterator<Item = Candidate<'a>> + 'a>;
@@ -61,12 +61,18 @@ impl<'a> View<'a> {
         mut take: impl FnMut(Version<'a>, &Key, ItemId) -> E,
     ) -> Result<Page<E>, Error> {
         self.rights.to_read()?;
+        // Below level 4, no read with a filter is valid.
+        let split = get.split_filter();
+        let get = split.as_ref().map_or(get, |(_, unfiltered)| unfiltered);
         let selection = get.range.selection();
         let mut span = remaining(&selection.span, get);
         match until.map(Key::as_bytes) {
             Some(key) if get.backwards => span.start = span.start.max([key, &[0]].concat()),
             Some(key) => span.end = span.end.min(key.to_vec()),
             None => {}
+        }
+        if let Some((filter, _)) = &split {
+            return self.filtered_page((get, filter), &span, room.page_bytes, take);
         }
         let total = self.count(&span, get.revision, selection.filters(), room)?;
         let (counts, count) = (total.is_none(), total.unwrap_or(0) as u64);
@@ -130,6 +136,11 @@ impl<'a> View<'a> {
         Ok(found)
     }
 
+    pub(super) fn check_readable_at(&self, revision: Revision) -> Result<(), Error> {
+        self.space.check_exists(revision)?;
+        if revision < self.space.head.revision { self.space.check_kept(revision) } else { Ok(()) }
+    }
+
     /// The number of entries in a span at a revision, or `None` if the read is to count those that
     /// it visits. The number follows from the current one and the changes since.
     fn count(
@@ -142,10 +153,7 @@ impl<'a> View<'a> {
         let space = self.space;
         let mut count = space.entries.count(span);
         let Some(revision) = revision else { return Ok((!filters).then_some(count)) };
-        space.check_exists(revision)?;
-        if revision < space.head.revision {
-            space.check_kept(revision)?;
-        }
+        self.check_readable_at(revision)?;
         let mut singles = space.history.count_from(revision + 1);
         for removed in space.history.mass_deletions_after(revision) {
             self.work.spend(1)?;
@@ -178,7 +186,7 @@ impl<'a> View<'a> {
     }
 
     /// The keys of a span at the revision and in the direction of `get`.
-    fn candidates(&self, span: &Span, get: &Get) -> Candidates<'a> {
+    pub(super) fn candidates(&self, span: &Span, get: &Get) -> Candidates<'a> {
         let Space { entries, history, .. } = self.space;
         let backwards = get.backwards;
         let later = get.revision.and_then(|at| history.first_item_from(at + 1));

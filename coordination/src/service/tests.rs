@@ -1,5 +1,7 @@
 //! The rules of level 4, with their canaries.
 
+mod filters;
+
 use protocol::application::OrderId;
 use protocol::limits::SMALL_REPLY_BYTES;
 

@@ -6,7 +6,8 @@ use protocol::limits::WORK_PER_CLIENT_TURN;
 use super::Service;
 use super::space::{Space, SpaceId};
 use crate::limits::{
-    BYTES_PER_EXAMINED, EXAMINED_PER_READ, LARGE_MESSAGE_BYTES, LEASES_PER_PAGE, LIGHT_WORK_BYTES,
+    BYTES_PER_EXAMINED, EXAMINED_BY_FILTERS, EXAMINED_PER_READ, LARGE_MESSAGE_BYTES,
+    LEASES_PER_PAGE, LIGHT_WORK_BYTES,
 };
 use crate::wire::{self, Command, Delivery};
 use crate::{Batch, Key, LargeRequest, Operation, Range, Request, SpaceRequest, Subject, Test};
@@ -114,6 +115,10 @@ impl Estimate<'_> {
                     return self.add_entry(key);
                 }
                 self.add_page(self.visited(&get.range, get.limit));
+                // A filter goes on beyond the limit.
+                if get.split_filter().is_some() {
+                    self.add_examined(self.visited(&get.range, None).min(EXAMINED_BY_FILTERS));
+                }
                 if let Some(revision) = get.revision {
                     self.add_examined(self.space.history.count_from(revision));
                 }

@@ -126,3 +126,25 @@ fn receipts_give_the_recorded_bytes() {
     });
     assert_recorded("receipts", &lines);
 }
+
+#[test]
+fn filters_give_the_recorded_bytes() {
+    let lines = [3, 4].map(|level| {
+        let mut recorder = Recorder::new(Service::at_level(level, DEFAULT_CAPACITY).unwrap(), 0);
+        for round in 0..12 {
+            let put = |i: usize| Put::new(nth((round * 900 + i) * 7 % 9001), vec![7; round * 10]);
+            recorder.send(1, &all((0..900).map(put)).into_request().encode());
+        }
+        for sort_by in [None, Some(SortBy::Created), Some(SortBy::Changed), Some(SortBy::Version)] {
+            for (limit, revision) in [(Some(3), None), (Some(3), Some(11)), (None, None)] {
+                let mut filter = Filter::default();
+                (filter.sort_by, filter.descending) = (sort_by, revision.is_none());
+                (filter.created, filter.changed, filter.fields) = (2..12, 3..13, Some(2));
+                let get = Get { limit, revision, ..Get::new(Range::ALL) }.filtered(&filter);
+                recorder.send(1, &then(get.clone()).then(get).into_request().encode());
+            }
+        }
+        format!("filters {:?} {}", recorder.row(), recorder.digests())
+    });
+    assert_recorded("filters", &lines);
+}

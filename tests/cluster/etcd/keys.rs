@@ -179,7 +179,7 @@ pub(super) fn bad_input(etcd: &Etcd) {
 }
 
 pub(super) fn maintenance_and_rights(etcd: &Etcd) {
-    has(&etcd.get("/version"), "'etcdserver': '3.5.24', 'etcdcluster': '3.5.0'");
+    has(&etcd.get("/version"), "'etcdserver': '3.7.1', 'etcdcluster': '3.7.0'");
     has(&etcd.get("/health"), "'health': 'true'");
     for path in ["/livez", "/readyz"] {
         assert_eq!(

@@ -28,6 +28,16 @@ def can_stream(request):
     return not has_filter and (order[0] == 0 or order == (1, 0))
 
 
+def left_to_servers(request):
+    """What the servers do for this range, instead of the front end."""
+    if not request.get("range_end") or request.get("count_only"):
+        return
+    if any(value for name, value in request.items() if name.startswith(("min_", "max_"))):
+        yield "filtered by the servers"
+    if request.get("limit", 0) > 0 and request.get("sort_target") in (1, 2, 3):
+        yield "sorted by the servers"
+
+
 class Run(ExitStack):
     def __init__(self, seed, users):
         super().__init__()
@@ -108,6 +118,7 @@ class Run(ExitStack):
             ours = getattr(front, how)(method, request, tokens[1])
         self.check(call, theirs, ours)
         if not code(theirs):
+            self.seen.update(name for it in known.parts(request) for name in left_to_servers(it))
             revision = theirs.get("header", {}).get("revision", 0)
             self.random.revision = max(self.random.revision, revision)
         return theirs, ours

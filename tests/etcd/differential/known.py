@@ -6,6 +6,7 @@ from typing import NamedTuple
 from .stores import Failure
 
 ASCEND = 1
+NEWER_STATUS_FIELDS = "storageVersion", "dbSizeQuota", "downgradeInfo"
 
 
 class Call(NamedTuple):
@@ -47,6 +48,8 @@ def comparable(call, answer):
         answer["ID"] = answer["ID"] > 0
     if "members" in answer:
         answer["members"] = [sorted(member) for member in answer["members"]]
+    if method == "Status":
+        answer = dict.fromkeys(answer, "some")
     if "leases" in answer:
         answer["leases"] = sorted(lease["ID"] for lease in answer["leases"])
     if "perm" in answer:
@@ -214,6 +217,21 @@ TABLE = [
         ),
     ),
     Known(
+        "whether authentication is on",
+        "`AuthStatus` needs no user, as in etcd 3.7. etcd 3.5 wants the role root.",
+        explains=lambda call, theirs, ours: (
+            call.method == "AuthStatus" and code(theirs) in (3, 7, 9, 16) and not code(ours)
+        ),
+    ),
+    Known(
+        "the fields of `Status`",
+        "It has those that etcd 3.6 has added.",
+        explains=lambda call, theirs, ours: (
+            (call.method, code(theirs)) == ("Status", 0)
+            and ours == theirs | dict.fromkeys(NEWER_STATUS_FIELDS, "some")
+        ),
+    ),
+    Known(
         "a second compaction at revision 0",
         "Like the first, it succeeds and drops nothing. etcd calls it compacted.",
         explains=lambda call, theirs, ours: (
@@ -300,6 +318,14 @@ TABLE = [
         refuses=writes_twice,
     ),
     # The run and `test_details.py` see to the rest themselves.
+    Known(
+        "the version",
+        "It is 3.7.1. `/version` and a snapshot name the storage's too. See `test_version.py`.",
+    ),
+    Known(
+        "an error in a stream of JSON",
+        "It also has `code`, as in etcd 3.6. See `test_version.py`.",
+    ),
     Known(
         "a permission that is granted again",
         "It replaces the old one. etcd keeps both if an earlier permission has the same first key.",

@@ -45,7 +45,11 @@ Claim 1 name:bytes 2 lease
 Member 1 ID 2 name:text 3 peerURLs:*text 4 clientURLs:*text
 Members 1 header:Header 2 members:*Member
 Hash 1 header:Header 2 hash 3 compact_revision 4 hash_revision
-Piece 1 header:Header 2 remaining_bytes 3 blob:bytes
+Piece 1 header:Header 2 remaining_bytes 3 blob:bytes 4 version:text
+Downgrade 1 enabled:bool 2 targetVersion:text
+Status 1 header:Header 2 version:text 3 dbSize 4 leader 5 raftIndex 6 raftTerm 7 raftAppliedIndex
+    8 errors:*text 9 dbSizeInUse 10 isLearner:bool 11 storageVersion:text 12 dbSizeQuota
+    13 downgradeInfo:Downgrade
 Options 1 no_password:bool
 Name 1 name:text
 Login 1 name:text 2 password:text 3 options:Options
@@ -79,6 +83,7 @@ METHODS = {
     "Lock": ("v3lockpb.Lock", "Claim", "Done", None),
     "Campaign": ("v3electionpb.Election", "Claim", "Done", None),
     "MemberList": ("Cluster", "Empty", "Members", "cluster/member/list"),
+    "Status": ("Maintenance", "Empty", "Status", "maintenance/status"),
     "Hash": ("Maintenance", "Empty", "Hash", "maintenance/hash"),
     "HashKV": ("Maintenance", "Revision", "Hash", "maintenance/hashkv"),
     "Snapshot": ("Maintenance", "Empty", "Piece", None),

@@ -74,6 +74,7 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     settings.front.requires_auth = args.require_auth || requirement.is_some();
     settings.notes.extend(requirement);
     settings.front.memory_budget = args.memory_budget.unwrap_or_else(|| machine_memory() / 2);
+    settings.front.etcd_version = args.etcd_version.unwrap_or_default();
     allow_all_files();
     let ports = open_ports(&mut settings)?;
     let (urls, metrics_urls) = (texts(ports.addresses()), texts(ports.monitoring_addresses()));
@@ -139,6 +140,7 @@ async fn run_subcommand(args: &EtcdArgs, command: &Subcommands) -> Result<()> {
     let flag = args.flags.0.first().map(|(flag, _)| flag.name);
     let flag = flag.or(args.require_auth.then_some("require-auth"));
     let flag = flag.or(args.memory_budget.map(|_| "memory-budget"));
+    let flag = flag.or(args.etcd_version.map(|_| "etcd-version"));
     let refuse =
         |what: &str, flag| Err(bad_input(format!("{what} takes no --{flag}; leave it out")));
     match (command, flag) {

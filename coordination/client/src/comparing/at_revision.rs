@@ -4,6 +4,7 @@
 //! One request reads the tested values, and runs the other tests. The reads of the chosen branches
 //! then come from the history. If that is too short, they join a repetition of the first request.
 //! Nothing comes out if the service may refuse a test, because only it knows the exact refusal.
+//! A batch that may write can be answered so too, but nothing comes out if its branch does write.
 
 use std::time::Instant;
 
@@ -43,7 +44,11 @@ impl Space {
                 results.push(view.passes(test, outcome).await?);
             }
             let mut choices = Vec::new();
-            let Some(reads) = choose(batch, &results, &mut choices) else { return Ok(None) };
+            let chosen = choose(batch, &results, &mut choices);
+            let chosen = chosen.map(|then| Batch { then, ..Batch::default() });
+            let Some(Batch { then: reads, .. }) = chosen.filter(Batch::only_reads) else {
+                return Ok(None);
+            };
             let outcomes = if reads == expected_reads {
                 Ok(expected_outcomes)
             } else {

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::chain::Chain;
 use super::value_tests;
-use crate::limits::{CHAINED_BATCHES, KNOWN_QUEUES};
+use crate::limits::{CHAINED_BATCHES, KNOWN_QUEUES, STALE_VERDICTS};
 use crate::transport::{Place, Replied};
 use crate::{Batch, Error, Request, Result, Space, SpaceKey, SpaceRequest, Test, locked};
 
@@ -28,6 +28,8 @@ struct Call {
     tests: Vec<Test>,
     place: Place,
     began: Instant,
+    /// Its outdated verdicts, since it was last tried by reads alone.
+    stale: u32,
     caller: oneshot::Sender<Result<Replied>>,
 }
 
@@ -36,9 +38,24 @@ impl Call {
         self.began.elapsed() >= self.space.driver().transport.deadline
     }
 
+    fn place_of_requests(&self) -> Place {
+        if self.place.is_in_turn() { Place::InOwnTurn } else { self.place }
+    }
+
+    /// The result, unless the batch would write now. No writer can outdate it.
+    async fn read(&mut self) -> Option<Result<Replied>> {
+        self.stale = 0;
+        let place = self.place_of_requests();
+        tokio::select! {
+            biased;
+            () = self.caller.closed() => Some(Err(Error::Cancelled)),
+            read = self.space.read_at_one_revision(&self.key, &self.batch, place) => read.transpose(),
+        }
+    }
+
     async fn send(&mut self, decided: SpaceRequest) -> Result<Replied> {
         let mut request = Request::Space(self.space.name().into(), decided);
-        let place = if self.place.is_in_turn() { Place::InOwnTurn } else { self.place };
+        let place = self.place_of_requests();
         tokio::select! {
             biased;
             () = self.caller.closed() => Err(Error::Cancelled),
@@ -132,6 +149,7 @@ impl Queue {
         };
         while self.has_calls().await {
             match &turn {
+                Ok(_) if self.calls[0].stale >= STALE_VERDICTS => self.read_round().await,
                 Ok(_) => self.run_round().await,
                 Err(busy) => self.calls.drain(..).for_each(|call| call.answer(Err(busy.clone()))),
             }
@@ -151,6 +169,21 @@ impl Queue {
 
     fn take_arrivals(&mut self) {
         self.calls.extend(std::iter::from_fn(|| self.arrivals.try_recv().ok()));
+    }
+
+    /// Values may change faster than a verdict travels. The first calls have met that, so this
+    /// answers those whose branch only reads, such as a compare-and-swap that has lost.
+    async fn read_round(&mut self) {
+        let most = if self.keeps_order { 1 } else { CHAINED_BATCHES };
+        let stale = self.calls.iter_mut().take(most).take_while(|it| it.stale >= STALE_VERDICTS);
+        let results = join_all(stale.map(|call| call.read()).collect::<Vec<_>>()).await;
+        let tried = Vec::from_iter(self.calls.drain(..results.len()));
+        for (call, result) in tried.into_iter().zip(results).rev() {
+            match result {
+                Some(result) => call.answer(result),
+                None => self.calls.push_front(call),
+            }
+        }
     }
 
     /// Reads the values that the first batch tests, and sends it with all that can follow it.
@@ -200,7 +233,7 @@ impl Queue {
             Some(done) => 2 * done,
         });
         let mut repeated = Vec::new();
-        for (call, result) in self.calls.drain(..results.len()).zip(results) {
+        for (mut call, result) in self.calls.drain(..results.len()).zip(results) {
             // Such a batch has written nothing, but its answer must not precede an earlier one.
             let is_early = self.keeps_order && !repeated.is_empty() && result.is_ok();
             if !is_early && !is_stale(&result) {
@@ -208,6 +241,7 @@ impl Queue {
             } else if call.is_overdue() {
                 call.answer(Err(Error::Contended));
             } else {
+                call.stale += u32::from(is_stale(&result));
                 repeated.push(call);
             }
         }
@@ -231,6 +265,7 @@ impl Space {
             batch,
             place,
             began: Instant::now(),
+            stale: 0,
             caller,
         });
         let queues = &self.driver().transport.comparisons;

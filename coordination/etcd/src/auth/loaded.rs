@@ -1,28 +1,50 @@
-//! The policy that a front end knows, and how it stays current (A2, A3, A11).
+//! The policy that a front end knows, and how it stays current (A2, A3, A11, A12).
 
 use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 
 use blake3::Hash;
 use bytes::Bytes;
-use coordination_client::{Guard, Space, SpaceInfo, Stamp, Who};
+use coordination_client::limits::FREEZE_LEASES;
+use coordination_client::{Error, Guard, PolicyFreeze, Space, SpaceInfo, Stamp, Who};
 use futures_util::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use super::ROOT;
-use super::passwords::Passwords;
+use super::passwords::{Passwords, Remembered};
 use super::policy::{Policy, User};
 use super::rights::{Rights, RoleRights};
 use super::tokens::{TokenKey, Uses};
 use crate::access_log::Kind;
 use crate::context::Context;
 use crate::errors::{OLDER_POLICY, Result, TIMED_OUT, failed};
+use crate::leases::OWN_LEASES;
 use crate::limits::RETRY_PAUSE;
 use crate::{Settings, locked};
+
+// No caller can see or name a freeze.
+const _: () =
+    assert!(OWN_LEASES.start < FREEZE_LEASES.start && FREEZE_LEASES.end <= OWN_LEASES.end);
+
+/// A request's share in a freeze of the policy (A12). The request keeps it until it is answered.
+pub(crate) struct Freeze {
+    first_attempt: Instant,
+    /// `None` until the request is refused.
+    _shared: Option<Arc<PolicyFreeze>>,
+}
+
+impl Freeze {
+    /// For a request that is about to be sent for the first time.
+    pub(crate) fn none() -> Freeze {
+        Freeze { first_attempt: Instant::now(), _shared: None }
+    }
+}
 
 /// A user, ready to be checked.
 pub(super) struct Account {
@@ -30,8 +52,7 @@ pub(super) struct Account {
     pub(super) stored: User,
     pub(super) is_root: bool,
     pub(super) rights: Rights,
-    /// The MAC of its password, once that was given. Go's client logs in for each stream.
-    pub(super) good_password: Mutex<Option<Hash>>,
+    pub(super) good_password: Remembered,
 }
 
 /// One policy.
@@ -47,31 +68,32 @@ pub(crate) struct Loaded {
 }
 
 impl Loaded {
-    fn new(space: &Space, stamp: Stamp, policy: Policy, token_key: TokenKey) -> Loaded {
+    /// A user keeps its place for a good password from the `old` policy, so a check that still runs
+    /// fills that of this one too.
+    fn new(
+        space: &Space,
+        stamp: Stamp,
+        policy: Policy,
+        token_key: TokenKey,
+        old: &HashMap<String, Arc<Account>>,
+    ) -> Loaded {
         let roles = policy.roles.iter();
         let roles = roles.map(|(name, role)| (name, Arc::new(RoleRights::new(&role.permissions))));
         let roles = HashMap::<_, _>::from_iter(roles);
         let account = |(name, user): (&String, &User)| {
+            let same = old.get(name).filter(|old| old.stored.salt == user.salt);
             let account = Account {
                 name: name.clone(),
                 stored: user.clone(),
                 is_root: user.has_role(ROOT),
                 rights: Rights(user.roles.iter().filter_map(|it| roles.get(it).cloned()).collect()),
-                good_password: Mutex::default(),
+                good_password: same.map(|it| it.good_password.clone()).unwrap_or_default(),
             };
             (name.clone(), Arc::new(account))
         };
         let accounts = policy.users.iter().map(account).collect();
         let (space, has_warned) = (space.guarded(Guard::new(stamp, None)), AtomicBool::new(false));
         Loaded { space, stamp, policy, accounts, token_key, has_warned }
-    }
-
-    /// The MACs cover the salt and the hash, so those of changed users no longer match.
-    fn keep_good_passwords(&self, old: &Loaded) {
-        for (name, account) in &self.accounts {
-            let known = old.accounts.get(name).and_then(|old| *locked(&old.good_password));
-            *locked(&account.good_password) = known;
-        }
     }
 }
 
@@ -81,7 +103,8 @@ type Confirmation = (Instant, Result<SpaceInfo>);
 pub(crate) struct Auth {
     /// At first that of a space without a policy. If there is one, the first request finds out.
     current: Mutex<Arc<Loaded>>,
-    loading: tokio::sync::Mutex<()>,
+    /// Locked while the policy is loaded. It has the freeze that refused requests share.
+    loading: tokio::sync::Mutex<Weak<PolicyFreeze>>,
     last_confirmation: tokio::sync::Mutex<Option<Confirmation>>,
     /// Held during a change, so that the changes of one front end do not make each other repeat.
     pub(super) changing: tokio::sync::Mutex<()>,
@@ -95,7 +118,8 @@ pub(crate) struct Auth {
 
 impl Auth {
     pub(crate) fn new(space: &Space, settings: &Settings) -> Auth {
-        let none = Loaded::new(space, Stamp::of(&[]), Policy::default(), TokenKey::default());
+        let (policy, key) = Default::default();
+        let none = Loaded::new(space, Stamp::of(&[]), policy, key, &HashMap::new());
         Auth {
             current: Mutex::new(Arc::new(none)),
             loading: Default::default(),
@@ -130,15 +154,69 @@ impl Auth {
 }
 
 impl Context {
-    /// Replaces a policy whose stamp the service has refused. The time-out counts from `sent`.
-    pub(crate) async fn reload(&self, refused: &Arc<Loaded>, sent: Instant) -> Result<()> {
-        let read = async {
-            let turn = self.front.auth.loading.lock().await;
-            let is_replaced = !Arc::ptr_eq(refused, &self.front.auth.current());
-            Ok((turn, if is_replaced { None } else { self.unchecked_space().policy().await? }))
-        };
-        let (_turn, stored) = self.await_answer(sent, pin!(read)).await.map_err(failed)?;
-        stored.map_or(Ok(()), |(stored, stamp)| self.install(refused, &stored, stamp))
+    /// Replaces a policy whose stamp the service has refused, and holds up further changes for as
+    /// long as the caller keeps `freeze`. The time-out counts from `sent`.
+    pub(crate) async fn reload(
+        &self,
+        refused: &Arc<Loaded>,
+        sent: Instant,
+        freeze: &mut Freeze,
+    ) -> Result<()> {
+        // The first policy that it loads is no sign of a change.
+        let attempts = (refused.policy.counter > 0).then(|| freeze.first_attempt.elapsed());
+        freeze._shared = self.load(refused, attempts, sent).await?;
+        Ok(())
+    }
+
+    /// Replaces a policy that this front end has changed.
+    pub(super) async fn load_own_change(&self, old: &Arc<Loaded>) -> Result<()> {
+        self.load(old, None, Instant::now()).await.map(drop)
+    }
+
+    /// Other requests wait for this. In a task, it goes on if the caller stops reading its stream.
+    async fn load(
+        &self,
+        old: &Arc<Loaded>,
+        attempts: Option<Duration>,
+        sent: Instant,
+    ) -> Result<Option<Arc<PolicyFreeze>>> {
+        let (context, old) = (self.clone(), old.clone());
+        let mut task = JoinSet::new();
+        task.spawn(async move { context.load_in_turn(&old, attempts).await });
+        let done = async { task.join_next().await.and_then(Result::ok).ok_or(Error::Closed)? };
+        self.await_answer(sent, pin!(done)).await.map_err(failed)?
+    }
+
+    /// With `attempts`, the policy is one that was loaded under the returned freeze. The inner
+    /// error is that of a policy that this front end does not accept.
+    async fn load_in_turn(
+        &self,
+        old: &Arc<Loaded>,
+        attempts: Option<Duration>,
+    ) -> Result<Result<Option<Arc<PolicyFreeze>>>, Error> {
+        let (auth, space) = (&self.front.auth, self.unchecked_space());
+        let mut shared = auth.loading.lock().await;
+        let known = auth.current();
+        let mut is_due = Arc::ptr_eq(old, &known);
+        let mut freeze = None;
+        if let Some(attempts) = attempts {
+            freeze = shared.upgrade().filter(|it| it.suffices_for(attempts));
+            if freeze.is_none() {
+                let sent = Instant::now();
+                freeze = Some(Arc::new(space.freeze_policy(attempts).await?));
+                self.front.note_reply(sent);
+                is_due = true;
+            }
+        }
+        if is_due
+            && let Some((stored, stamp)) = space.policy().await?
+            && stamp != known.stamp
+            && let Err(error) = self.install(&known, &stored, stamp)
+        {
+            return Ok(Err(error));
+        }
+        freeze.iter().for_each(|it| *shared = Arc::downgrade(it));
+        Ok(Ok(freeze))
     }
 
     fn install(&self, old: &Loaded, stored: &Bytes, stamp: Stamp) -> Result<()> {
@@ -154,8 +232,7 @@ impl Context {
         let space = self.unchecked_space();
         let key = space.token_key().map_err(failed)?;
         let key = key.map_or_else(TokenKey::default, |key| TokenKey((*key.bytes()).into()));
-        let new = Loaded::new(space, stamp, policy, key);
-        new.keep_good_passwords(old);
+        let new = Loaded::new(space, stamp, policy, key, &old.accounts);
         let is_own = *locked(&self.front.auth.own_change) == Some(blake3::hash(stored));
         // The first policy that it loads is no change.
         if !is_own && (1..new.policy.counter).contains(&old.policy.counter) {

@@ -1,8 +1,11 @@
-//! Hashes and checks passwords with bcrypt, on threads that do nothing else (A9).
+//! Hashes and checks passwords with bcrypt, on threads that do nothing else (A9, A13).
+//!
+//! A remembered password is accepted at once, so the memory also tells which guesses are wrong. A
+//! login therefore needs room in the queue *before* it is compared, and a miss then takes that room
+//! until its hash has run. So guesses are decided no faster than bcrypt runs.
 
 use std::collections::HashMap;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use bcrypt::{HashParts, Version};
@@ -14,12 +17,18 @@ use tonic::Status;
 use zeroize::Zeroizing;
 
 use super::policy::new_salt;
-use crate::errors::{COSTLY_HASH, LONG_PASSWORD, Result, STOPPED, TOO_MANY_REQUESTS, require};
-use crate::limits::{BCRYPT_COSTS, BCRYPT_THREADS, MAX_PASSWORD_BYTES, WAITING_PASSWORDS};
+use super::sources::{FairQueue, Source};
+use crate::errors::{
+    COSTLY_HASH, LONG_PASSWORD, Result, STOPPED, TOO_MANY_REQUESTS, WRONG_PASSWORD, require,
+};
+use crate::limits::{BCRYPT_COSTS, BCRYPT_THREADS, MAX_PASSWORD_BYTES};
 use crate::locked;
 use crate::refusals::Limit;
 
 type Job = Box<dyn FnOnce() + Send>;
+
+/// The MAC of a user's last good login. Go's client logs in for each stream.
+pub(super) type Remembered = Arc<Mutex<Option<Hash>>>;
 
 /// The cost of a hash. `None` if it is not one of bcrypt.
 pub(super) fn cost(hash: &[u8]) -> Option<u32> {
@@ -40,96 +49,177 @@ pub(super) fn hash(password: &[u8], cost: u32) -> Result<Bytes> {
     Ok(parts.format_for_version(Version::TwoA).into())
 }
 
+/// One login.
+pub(super) struct Attempt<'a> {
+    /// Equal for the logins that may share a check.
+    pub(super) mac: Hash,
+    pub(super) password: &'a str,
+    /// The user's hash.
+    pub(super) stored: Bytes,
+    pub(super) remembered: Remembered,
+}
+
+/// How a password was found to be right.
+#[derive(Debug, PartialEq)]
+pub(super) enum Verdict {
+    Remembered,
+    Hashed,
+}
+
+/// A check that waits or runs.
+#[derive(Default)]
+struct Check {
+    fits: watch::Sender<bool>,
+    /// Its password has missed a remembered one. So it runs even if nobody waits for it.
+    is_owed: bool,
+}
+
+#[derive(Default)]
+struct State {
+    jobs: FairQueue<Job>,
+    /// By the MAC of their login. Each has a job.
+    checks: HashMap<Hash, Check>,
+    /// They start with the first job.
+    threads: usize,
+    is_closed: bool,
+}
+
+/// What the calls share with the threads.
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+/// The room for one job of a source. It keeps the state locked.
+struct Room<'a> {
+    state: MutexGuard<'a, State>,
+    changed: &'a Condvar,
+    source: Source,
+}
+
+impl Room<'_> {
+    fn push(mut self, job: Job) {
+        self.state.jobs.push(self.source, job);
+        self.changed.notify_one();
+    }
+}
+
 pub(super) struct Passwords {
     cost: u32,
-    /// The threads start with the first job, and end with this.
-    jobs: OnceLock<SyncSender<Job>>,
-    /// The checks that wait or run, by the MAC of their login. Each has a job.
-    checks: Arc<Mutex<HashMap<Hash, watch::Sender<bool>>>>,
+    shared: Arc<Shared>,
     pub(super) hashes: Counter,
+}
+
+impl Drop for Passwords {
+    fn drop(&mut self) {
+        // Jobs refer to what is shared, so they must not stay there.
+        *locked(&self.shared.state) = State { is_closed: true, ..State::default() };
+        self.shared.changed.notify_all();
+    }
 }
 
 impl Passwords {
     pub(super) fn new(cost: u32) -> Passwords {
         let cost = cost.clamp(*BCRYPT_COSTS.start(), *BCRYPT_COSTS.end());
-        Passwords {
-            cost,
-            jobs: OnceLock::new(),
-            checks: Arc::default(),
-            hashes: Counter::default(),
-        }
+        Passwords { cost, shared: Arc::default(), hashes: Counter::default() }
     }
 
-    pub(super) async fn hash(&self, password: &str) -> Result<Bytes> {
+    pub(super) async fn hash(&self, source: Source, password: &str) -> Result<Bytes> {
         require(password.len() <= MAX_PASSWORD_BYTES, LONG_PASSWORD)?;
-        let (password, cost) = (used_part(password), self.cost);
-        self.run(move || hash(&password, cost)).await?
-    }
-
-    /// Calls with the same `login` share a check while it waits or runs. If the password fits,
-    /// `remember` runs before that ends. A failure is not remembered.
-    pub(super) async fn verify(
-        &self,
-        login: Hash,
-        password: &str,
-        stored: Bytes,
-        remember: impl FnOnce() + Send + 'static,
-    ) -> Result<bool> {
-        let password = used_part(password);
-        let own_cost = self.cost;
-        let mut verdict = self.share(login, move || {
-            let fits = fits(&password, &stored, own_cost);
-            if fits {
-                remember();
-            }
-            fits
-        })?;
-        verdict.changed().await.map_err(|_| STOPPED)?;
-        Ok(*verdict.borrow())
-    }
-
-    fn share(
-        &self,
-        login: Hash,
-        check: impl FnOnce() -> bool + Send + 'static,
-    ) -> Result<watch::Receiver<bool>> {
-        let mut open = locked(&self.checks);
-        if let Some(verdict) = open.get(&login) {
-            return Ok(verdict.subscribe());
-        }
-        let checks = self.checks.clone();
-        let hashes = self.hashes.clone();
-        self.enqueue(Box::new(move || {
-            let mut open = locked(&checks);
-            if open.get(&login).is_none_or(watch::Sender::is_closed) {
-                open.remove(&login);
-                return;
-            }
-            drop(open);
-            hashes.inc();
-            let fits = check();
-            if let Some(verdict) = locked(&checks).remove(&login) {
-                verdict.send_replace(fits);
-            }
-        }))?;
-        Ok(open.entry(login).or_default().subscribe())
-    }
-
-    async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
+        let (password, cost, hashes) = (used_part(password), self.cost, self.hashes.clone());
         let (answer, answered) = oneshot::channel();
-        let hashes = self.hashes.clone();
-        self.enqueue(Box::new(move || {
+        self.admit(source)?.push(Box::new(move || {
             if !answer.is_closed() {
                 hashes.inc();
-                drop(answer.send(work()));
+                drop(answer.send(hash(&password, cost)));
             }
-        }))?;
-        Ok(answered.await.map_err(|_| STOPPED)?)
+        }));
+        answered.await.map_err(|_| STOPPED)?
     }
 
-    fn enqueue(&self, job: Job) -> Result<()> {
-        let sent = self.jobs.get_or_init(start_threads).try_send(job);
-        sent.map_err(|_| Limit::Logins.causes(TOO_MANY_REQUESTS))
+    /// Fails unless the password fits. Equal logins share a check while it waits or runs.
+    pub(super) async fn verify(&self, source: Source, attempt: Attempt<'_>) -> Result<Verdict> {
+        let Some(mut fits) = self.begin_check(source, attempt)? else {
+            return Ok(Verdict::Remembered);
+        };
+        fits.changed().await.map_err(|_| STOPPED)?;
+        require(*fits.borrow(), WRONG_PASSWORD).map(|()| Verdict::Hashed)
+    }
+
+    /// `None` if the password is the remembered one.
+    fn begin_check(
+        &self,
+        source: Source,
+        attempt: Attempt<'_>,
+    ) -> Result<Option<watch::Receiver<bool>>> {
+        let mut room = self.admit(source)?;
+        let remembered = *locked(&attempt.remembered);
+        if remembered == Some(attempt.mac) {
+            return Ok(None);
+        }
+        let is_new = !room.state.checks.contains_key(&attempt.mac);
+        let check = room.state.checks.entry(attempt.mac).or_default();
+        check.is_owed |= remembered.is_some();
+        let fits = check.fits.subscribe();
+        if is_new {
+            room.push(self.check_job(attempt));
+        }
+        Ok(Some(fits))
+    }
+
+    fn check_job(&self, Attempt { mac, password, stored, remembered }: Attempt<'_>) -> Job {
+        let (password, own_cost) = (used_part(password), self.cost);
+        let (shared, hashes) = (self.shared.clone(), self.hashes.clone());
+        Box::new(move || {
+            let mut state = locked(&shared.state);
+            if state.checks.get(&mac).is_none_or(|it| !it.is_owed && it.fits.is_closed()) {
+                state.checks.remove(&mac);
+                return;
+            }
+            drop(state);
+            hashes.inc();
+            let fits = fits(&password, &stored, own_cost);
+            if fits {
+                *locked(&remembered) = Some(mac);
+            }
+            if let Some(check) = locked(&shared.state).checks.remove(&mac) {
+                check.fits.send_replace(fits);
+            }
+        })
+    }
+
+    /// The refusal does not depend on the password, so it tells a guesser nothing.
+    fn admit(&self, source: Source) -> Result<Room<'_>> {
+        let mut state = locked(&self.shared.state);
+        for _ in state.threads..BCRYPT_THREADS {
+            let shared = self.shared.clone();
+            let thread = thread::Builder::new().name("etcd-bcrypt".into());
+            state.threads += usize::from(thread.spawn(move || shared.work()).is_ok());
+        }
+        if state.threads == 0 || !state.jobs.has_room_for(source) {
+            return Err(Limit::Logins.causes(TOO_MANY_REQUESTS));
+        }
+        Ok(Room { state, changed: &self.shared.changed, source })
+    }
+}
+
+impl Shared {
+    fn work(&self) {
+        while let Some(job) = self.next_job() {
+            job();
+        }
+    }
+
+    fn next_job(&self) -> Option<Job> {
+        let mut state = locked(&self.state);
+        while !state.is_closed {
+            if let Some(job) = state.jobs.pop() {
+                return Some(job);
+            }
+            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+        }
+        None
     }
 }
 
@@ -151,90 +241,5 @@ fn used_part(password: &str) -> Zeroizing<Vec<u8>> {
     password.as_bytes()[..password.len().min(MAX_PASSWORD_BYTES)].to_vec().into()
 }
 
-fn start_threads() -> SyncSender<Job> {
-    let (sender, receiver) = sync_channel(WAITING_PASSWORDS);
-    let receiver = Arc::new(Mutex::new(receiver));
-    for _ in 0..BCRYPT_THREADS {
-        let receiver = receiver.clone();
-        // If the system refuses all threads, each job is refused.
-        drop(thread::Builder::new().name("etcd-bcrypt".into()).spawn(move || work(&receiver)));
-    }
-    sender
-}
-
-fn work(jobs: &Mutex<Receiver<Job>>) {
-    let next = || locked(jobs).recv();
-    while let Ok(job) = next() {
-        job();
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use std::sync::Barrier;
-
-    use futures_util::FutureExt;
-
-    use super::*;
-
-    async fn verify(passwords: &Passwords, password: &str, stored: Bytes) -> Result<bool> {
-        passwords.verify(blake3::hash(password.as_bytes()), password, stored, || ()).await
-    }
-
-    #[tokio::test]
-    async fn a9_equal_logins_share_a_check_and_each_guess_has_its_own() {
-        let passwords = Passwords::new(4);
-        let stored = hash(b"good", 4).unwrap();
-        let released = Arc::new(Barrier::new(BCRYPT_THREADS + 1));
-        for released in vec![released.clone(); BCRYPT_THREADS] {
-            passwords.enqueue(Box::new(move || _ = released.wait())).unwrap();
-        }
-        let begin = |password| {
-            let mut login = Box::pin(verify(&passwords, password, stored.clone()));
-            assert!(login.as_mut().now_or_never().is_none());
-            (password, login)
-        };
-        // The first caller of a check may give up. If all do, it does not run.
-        drop(["good", "abandoned"].map(begin));
-        let logins = Vec::from_iter(["good", "bad", "worse"].repeat(4000).into_iter().map(begin));
-        released.wait();
-        for (password, login) in logins {
-            assert_eq!(login.await.unwrap(), password == "good");
-        }
-        assert_eq!(passwords.hashes.get(), 3);
-        assert!(!verify(&passwords, "bad", stored.clone()).await.unwrap());
-        assert_eq!(passwords.hashes.get(), 4);
-    }
-
-    #[tokio::test]
-    async fn only_the_right_password_passes() {
-        let passwords = Passwords::new(4);
-        let hash = passwords.hash("pä\0ss").await.unwrap();
-        assert!(hash.starts_with(b"$2a$04$"));
-        assert!(verify(&passwords, "pä\0ss", hash.clone()).await.unwrap());
-        assert!(!verify(&passwords, "pä", hash).await.unwrap());
-        for unusable in ["", "$2a$", &format!("$2a$31${}", ".".repeat(53))] {
-            assert!(!verify(&passwords, "", unusable.to_owned().into()).await.unwrap());
-        }
-        assert!(passwords.hash(&"x".repeat(72)).await.is_ok());
-        assert!(LONG_PASSWORD.is(&passwords.hash(&"x".repeat(73)).await.unwrap_err()));
-    }
-
-    #[tokio::test]
-    async fn beyond_the_bound_no_job_waits() {
-        let passwords = Passwords::new(4);
-        let [started, released] = [(); 2].map(|()| Arc::new(Barrier::new(BCRYPT_THREADS + 1)));
-        let block = |_| {
-            let barriers = [started.clone(), released.clone()];
-            Box::pin(passwords.run(move || barriers.iter().for_each(|it| _ = it.wait())))
-        };
-        let mut running = Vec::from_iter((0..BCRYPT_THREADS).map(block));
-        running.iter_mut().for_each(|job| assert!(job.now_or_never().is_none()));
-        started.wait();
-        for _ in 0..WAITING_PASSWORDS {
-            assert!(passwords.run(|| ()).now_or_never().is_none());
-        }
-        assert!(TOO_MANY_REQUESTS.is(&passwords.run(|| ()).await.unwrap_err()));
-        released.wait();
-    }
-}
+mod tests;

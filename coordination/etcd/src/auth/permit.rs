@@ -13,6 +13,7 @@ use coordination_client::{Batch, Guard, LeaseChange, Operation, Revision, Space,
 
 use super::loaded::{Account, Loaded};
 use super::needs::{Need, Use};
+use super::sources::Source;
 use super::tokens::{self, Time, Token};
 use crate::access_log::Denial;
 use crate::context::Context;
@@ -78,6 +79,10 @@ impl Caller {
 
     pub(crate) fn at(self, address: SocketAddr) -> Caller {
         Caller { address: Some(address), ..self }
+    }
+
+    pub(super) fn source(&self) -> Source {
+        self.address.map_or_else(Source::default, |address| address.ip().into())
     }
 
     /// The name that it has proved. Anybody can write a name into a token.

@@ -9,17 +9,14 @@ use coordination_client::Error;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::loaded::Loaded;
+use super::ROOT;
+use super::loaded::Freeze;
+pub(crate) use super::login::authenticate;
 use super::passwords::check_cost;
 use super::policy::Policy;
-use super::{ROOT, tokens};
 use crate::access_log::Kind;
 use crate::context::Context;
-use crate::errors::{
-    NO_AUTHENTICATION, NO_PASSWORD, NO_PERMISSION, ROLE_NOT_FOUND, Result, USER_NOT_FOUND,
-    WRONG_PASSWORD, failed, require,
-};
-use crate::locked;
+use crate::errors::{NO_PASSWORD, NO_PERMISSION, ROLE_NOT_FOUND, Result, USER_NOT_FOUND, failed};
 use crate::messages::*;
 use crate::refusals::quoted;
 
@@ -75,9 +72,13 @@ async fn change(
     check_encrypted(context)?;
     // Strangers do not get into the queue.
     context.grant().await?;
-    let turn = context.while_answered(async { Ok(context.front.auth.changing.lock().await) }).await;
-    let _turn = turn.map_err(failed)?;
+    let turn = context.while_answered(async {
+        let turn = context.front.auth.changing.lock().await;
+        context.unchecked_space().await_policy_freezes().await.map(|()| turn)
+    });
+    let _turn = Box::pin(turn).await.map_err(failed)?;
     let sent = Instant::now();
+    let mut freeze = Freeze::none();
     loop {
         let (loaded, revision) = context.confirm().await?;
         let mut policy = loaded.policy.clone();
@@ -97,11 +98,12 @@ async fn change(
         };
         drop(logged);
         match answer {
-            Err(Error::OldPolicy) => {}
+            Err(Error::OldPolicy) => context.reload(&loaded, sent, &mut freeze).await?,
             Err(error) => return Err(failed(error)),
             Ok(_) => {
+                drop(freeze);
                 // If this fails, the next request loads it.
-                let _ = context.reload(&loaded, Instant::now()).await;
+                let _ = context.load_own_change(&loaded).await;
                 return Ok(context.front.done(revision));
             }
         }
@@ -113,67 +115,15 @@ async fn new_hash(context: &Context, password: &str, hashed: &str) -> Result<Byt
     check_encrypted(context)?;
     context.grant().await?;
     if !password.is_empty() || hashed.is_empty() {
-        return context.front.auth.passwords.hash(password).await;
+        return context
+            .front
+            .auth
+            .passwords
+            .hash(context.permit().caller().source(), password)
+            .await;
     }
     let hash = STANDARD.decode(hashed).map_err(|_| NO_PASSWORD)?;
     check_cost(&hash).map(|()| hash.into())
-}
-
-pub(crate) async fn authenticate(
-    context: &Context,
-    request: Login,
-) -> Result<AuthenticateResponse> {
-    log_in(context, &request).await.inspect_err(|error| {
-        if NO_PASSWORD.is(error) {
-            note_failed_login(context, &request.name, "the user has no password");
-        } else if WRONG_PASSWORD.is(error) {
-            note_failed_login(context, &request.name, "the name or the password is wrong");
-        }
-    })
-}
-
-fn note_failed_login(context: &Context, name: &str, why: &str) {
-    let line =
-        || format!("failed login as {} by {}: {why}", quoted(name), context.permit().caller());
-    context.front.access_log.note(Kind::FailedLogin, line);
-}
-
-async fn log_in(context: &Context, request: &Login) -> Result<AuthenticateResponse> {
-    require(context.front.is_encrypted().map_err(failed)?, NO_AUTHENTICATION)?;
-    let mut checked = None;
-    // The password may change while a check waits, so the policy is confirmed again after it.
-    loop {
-        let (loaded, revision) = context.confirm().await?;
-        require(loaded.policy.is_enabled, NO_AUTHENTICATION)?;
-        let Some(account) = loaded.accounts.get(&request.name) else {
-            check_password(context, &loaded, request, Bytes::new(), || ()).await?;
-            return Err(WRONG_PASSWORD.into());
-        };
-        let salt = &account.stored.salt;
-        let hash = account.stored.hash.clone().ok_or(NO_PASSWORD)?;
-        let mac = Some(loaded.token_key.password_mac(salt, &hash, &request.password));
-        if checked == mac || *locked(&account.good_password) == mac {
-            *locked(&account.good_password) = mac;
-            let token = loaded.token_key.issue(&account.name, salt, tokens::now());
-            return Ok(AuthenticateResponse { header: context.front.header(revision), token });
-        }
-        let account = account.clone();
-        let remember = move || *locked(&account.good_password) = mac;
-        check_password(context, &loaded, request, hash, remember).await?;
-        checked = mac;
-    }
-}
-
-async fn check_password(
-    context: &Context,
-    loaded: &Loaded,
-    Login { name, password }: &Login,
-    hash: Bytes,
-    remember: impl FnOnce() + Send + 'static,
-) -> Result<()> {
-    let login = loaded.token_key.login_mac(name, &hash, password);
-    let passwords = &context.front.auth.passwords;
-    require(passwords.verify(login, password, hash, remember).await?, WRONG_PASSWORD)
 }
 
 pub(crate) async fn status(context: &Context, _: Empty) -> Result<AuthStatusResponse> {

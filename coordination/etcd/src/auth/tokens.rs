@@ -24,7 +24,7 @@ pub(super) fn now() -> Time {
 pub(super) struct TokenKey(pub(super) Zeroizing<[u8; 32]>);
 
 impl TokenKey {
-    fn mac(&self, parts: [&[u8]; 4]) -> Hash {
+    fn mac<const N: usize>(&self, parts: [&[u8]; N]) -> Hash {
         let mut mac = Hasher::new_keyed(&self.0);
         for part in parts {
             mac.update(&part.len().to_be_bytes()[size_of::<usize>() - 4..]).update(part);
@@ -36,14 +36,10 @@ impl TokenKey {
         self.mac([b"token", salt, &issued.to_be_bytes(), name.as_bytes()])
     }
 
-    /// What is remembered of a good password.
-    pub(super) fn password_mac(&self, salt: &[u8], hash: &[u8], password: &str) -> Hash {
-        self.mac([b"password", salt, hash, password.as_bytes()])
-    }
-
-    /// Equal for logins that may share a check. Unknown users differ only in their names.
-    pub(super) fn login_mac(&self, name: &str, hash: &[u8], password: &str) -> Hash {
-        self.mac([b"login", name.as_bytes(), hash, password.as_bytes()])
+    /// Equal for logins that may share a check, and what is remembered of a good one. Unknown users
+    /// differ only in their names.
+    pub(super) fn login_mac(&self, name: &str, salt: &[u8], hash: &[u8], password: &str) -> Hash {
+        self.mac([b"login", name.as_bytes(), salt, hash, password.as_bytes()])
     }
 
     pub(super) fn issue(&self, name: &str, salt: &[u8], issued: Time) -> String {

@@ -1,5 +1,7 @@
 //! Changes of the users that go past the API, and the users of a snapshot (A10).
 
+use std::time::Instant;
+
 use coordination_client::{Error, Space};
 use etcd_snapshot::Auth;
 use tonic::Status;
@@ -9,6 +11,7 @@ use super::passwords::{self, check_cost};
 use super::policy::{Policy, Role, User, new_salt};
 use super::service::needs_encryption;
 use crate::Settings;
+use crate::limits::RESET_ATTEMPTS;
 
 /// Why the users of a space stay as they are.
 #[derive(Debug, thiserror::Error)]
@@ -31,17 +34,21 @@ fn invalid(why: Status) -> UsersError {
 pub async fn reset_root(space: &Space, password: &str) -> Result<bool, UsersError> {
     let cost = Settings::default().bcrypt_cost;
     let hash = passwords::hash(password.as_bytes(), cost).map_err(invalid)?;
-    loop {
+    space.await_policy_freezes().await?;
+    let mut _freeze = None;
+    for _ in 0..RESET_ATTEMPTS {
+        let began = Instant::now();
         let plain = || invalid(needs_encryption(space.name()));
         let (stored, stamp) = space.policy().await?.ok_or_else(plain)?;
         let old = Policy::from_stored(&stored).map_err(invalid)?;
         let mut new = old.clone();
         new.reset_root(hash.clone()).map_err(invalid)?;
         match space.replace_policy(stamp, &new.into_stored(&old).map_err(invalid)?).await {
-            Err(Error::OldPolicy) => {}
+            Err(Error::OldPolicy) => _freeze = Some(space.freeze_policy(began.elapsed()).await?),
             replaced => return Ok(replaced.map(|_| old.is_enabled)?),
         }
     }
+    Err(UsersError::Invalid("the users keep changing; stop the program that changes them".into()))
 }
 
 /// The policy with the users of a snapshot that replaces the `present` one of a space.

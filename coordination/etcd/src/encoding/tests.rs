@@ -1,6 +1,7 @@
 use serde_json::Value;
 
 use super::*;
+use crate::limits::MIN_MEMORY_BUDGET;
 use crate::samples::{Samples, cases};
 
 fn entry(samples: &mut Samples) -> KeyValue {
@@ -32,7 +33,7 @@ fn transaction(samples: &mut Samples, depth: usize) -> TxnResponse {
 }
 
 fn check<T: Answer + Clone + Default>(answer: &T) {
-    let joined = |format| Vec::from_iter(answer.clone().pieces(format).flatten());
+    let joined = |format| Vec::from_iter(answer.clone().pieces(format).flat_map(|it| it.bytes));
     let bytes = joined(Format::Protobuf);
     assert_eq!(bytes.len(), answer.encoded_len());
     assert_eq!(T::decode(&bytes[..]).unwrap().encode_to_vec(), answer.encode_to_vec());
@@ -56,5 +57,28 @@ fn a_long_list_is_cut_between_its_items() {
     let large = KeyValue { value: vec![7; PIECE_BYTES / 2].into(), ..KeyValue::default() };
     let answer = RangeResponse { kvs: vec![large; 9], count: 9, ..RangeResponse::default() };
     check(&answer);
-    assert!(answer.pieces(Format::Protobuf).all(|piece| piece.len() < 2 * PIECE_BYTES));
+    assert!(answer.pieces(Format::Protobuf).all(|piece| piece.bytes.len() < 2 * PIECE_BYTES));
+}
+
+/// The most that the budget counts of a list of 16 MiB while its last quarter is sent.
+async fn held_near_the_end(format: Format, key: fn(u8) -> u8) -> usize {
+    let budget = Budget::new(MIN_MEMORY_BUDGET);
+    let value = Bytes::from(vec![7; PIECE_BYTES]);
+    let kv =
+        |at| KeyValue { key: vec![key(at)].into(), value: value.clone(), ..Default::default() };
+    let answer = RangeResponse { kvs: (0..128).map(kv).collect(), ..RangeResponse::default() };
+    let Ok(Encoded::Long(_, pieces)) = format.encode(answer, &budget).await else { panic!() };
+    let held: Vec<usize> = pieces.map(|_| budget.bulk.used()).collect().await;
+    assert!(held[0] > 16 << 20 && budget.bulk.used() == 0);
+    held[held.len() - 32]
+}
+
+#[tokio::test]
+async fn a_long_answer_gives_back_the_bytes_that_it_has_freed() {
+    for format in [Format::Protobuf, Format::Json] {
+        for key in [|at: u8| at, |at: u8| 255 - at] {
+            assert!((4 << 20..8 << 20).contains(&held_near_the_end(format, key).await));
+        }
+        assert!(held_near_the_end(format, |at| at.wrapping_mul(37)).await > 16 << 20);
+    }
 }

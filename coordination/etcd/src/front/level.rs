@@ -42,6 +42,11 @@ pub(super) fn history_holds_all(info: &SpaceInfo, limits: &LimitsInfo) -> bool {
 }
 
 impl Context {
+    /// Whether the servers are known to filter and sort, as they do from level 4 on.
+    pub(crate) fn has_filters(&self) -> bool {
+        self.front.level.is_current()
+    }
+
     /// Whether a write must leave its entries out of the reply, and read them afterwards.
     pub(crate) async fn defers_entries(&self) -> Result<bool> {
         if self.front.level.is_current() {

@@ -13,13 +13,14 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::level::history_holds_all;
 use super::{Usage, batch_outcome, persist, single_outcome};
-use crate::admission::{Work, WorkPermit};
+use crate::admission::{Slot, SlotPermit};
+use crate::auth::Freeze;
 use crate::auth::needs::Need;
 use crate::context::Context;
 use crate::errors::{OVERTAKEN, Result, TIMED_OUT, UNEXPECTED, failed, refused, require};
 use crate::limits::{
-    BULK_BYTES, LIMITS_INTERVAL, PROBE_INTERVAL, QUERY_TIMEOUT, REQUEST_TIMEOUT, RETRY_PAUSE,
-    SMALL_WRITE_BYTES, UNSEEN_BYTES_PER_WRITE, WAKE_PAUSES,
+    BULK_BYTES, LIMITS_INTERVAL, PAGE_PATIENCE, PAGE_PAUSE, PROBE_INTERVAL, QUERY_TIMEOUT,
+    REQUEST_TIMEOUT, RETRY_PAUSE, SMALL_WRITE_BYTES, UNSEEN_BYTES_PER_WRITE, WAKE_PAUSES,
 };
 
 impl Context {
@@ -29,7 +30,7 @@ impl Context {
         if request.only_reads() {
             let loaded = self.grant().await?.loaded;
             let query = async {
-                let _permit = self.front.admission.take(self.queues(), Work::Query, 1).await;
+                let _permit = self.front.admission.take(self.queues(), Slot::Query, 1).await;
                 loaded.space.query(&request).await
             };
             if let Some(result) = self.in_time(&mut sent, query).await {
@@ -88,7 +89,7 @@ impl Context {
     /// Reads a further page of a long read. Fails as overtaken if the space was replaced.
     pub(crate) async fn page(&self, pages: &mut Pages, get: &Get) -> Result<Found> {
         // It has only the library's time-out, because ordering a late page would add to the load.
-        let query = self.while_answered(async { Ok(pages.query(get).await) });
+        let query = self.while_answered(async { Ok(self.query_page(pages, get).await) });
         if let Some(page) = Box::pin(query).await.map_err(failed)? {
             return Ok(page);
         }
@@ -98,6 +99,21 @@ impl Context {
         require(!pages.are_of_another(space), OVERTAKEN)?;
         let (_, Outcome::Get(page)) = single_outcome(reply)? else { Err(UNEXPECTED)? };
         Ok(page)
+    }
+
+    /// Q7: busy servers decline a query, and take it again soon. So this asks again for up to half
+    /// the time that ordering takes, which on slow disks is several syncs.
+    async fn query_page(&self, pages: &mut Pages, get: &Get) -> Option<Found> {
+        let end = Instant::now() + PAGE_PATIENCE.min(self.front.admission.order_time() / 2);
+        let mut pause = PAGE_PAUSE;
+        loop {
+            let page = pages.query(get).await;
+            if page.is_some() || Instant::now() + pause >= end {
+                return page;
+            }
+            sleep(pause).await;
+            pause *= 2;
+        }
     }
 
     /// Only an ordered request shows that there is a quorum for writes. Its time-out counts from
@@ -115,20 +131,21 @@ impl Context {
             _ => 0,
         };
         let credit = if writes > 0 { self.front.hub.pace(writes).await } else { None };
+        let mut freeze = Freeze::none();
         let reply = loop {
             let grant = self.grant().await?;
             let space = grant.space(&request)?;
             match self.await_answer(sent, pin!(space.request(request.clone()))).await {
                 Err(Error::OldPolicy) => {
                     self.front.quorum.on_reply(sent, Instant::now());
-                    Box::pin(self.reload(&grant.loaded, sent)).await?;
+                    Box::pin(self.reload(&grant.loaded, sent, &mut freeze)).await?;
                 }
                 Err(error) if is_safe_to_repeat(&request, &error) => {
                     self.front.quorum.on_reply(sent, Instant::now());
                     require(Instant::now() < self.deadline().end_if_slow(asked), TIMED_OUT)?;
                     // It has turned out to be bulk, so it makes way for small calls.
                     drop(permits);
-                    permits = [Some(self.admit(Work::RepeatedRead).await?), None];
+                    permits = [Some(self.slot(Slot::RepeatedRead).await?), None];
                     sent = Instant::now();
                 }
                 reply => break reply.map_err(failed)?,
@@ -137,6 +154,7 @@ impl Context {
         self.front.hub.await_write(reply.revision, credit);
         self.front.quorum.on_reply(sent, Instant::now());
         drop(permits);
+        self.front.admission.note_order_time(sent.elapsed());
         if matches!(reply.answer, Err(Refusal::Full(Capacity::Share, _))) {
             self.note_full_share().await;
         }
@@ -148,13 +166,13 @@ impl Context {
     async fn permits_to_order(
         &self,
         request: &SpaceRequest,
-    ) -> Result<[Option<WorkPermit<'_>>; 2]> {
+    ) -> Result<[Option<SlotPermit<'_>>; 2]> {
         let large = match request {
             SpaceRequest::Batch(batch) if written_bytes(batch) >= BULK_BYTES => {
-                Some(self.admit(Work::LargeWrite).await?)
+                Some(self.slots(Slot::LargeWrite, written_bytes(batch)).await?)
             }
             SpaceRequest::Batch(batch) if self.front.space.bundles(batch) && is_small(batch) => {
-                return Ok([None, Some(self.admit(Work::BundledWrite).await?)]);
+                return Ok([None, Some(self.slot(Slot::BundledWrite).await?)]);
             }
             SpaceRequest::Batch(_)
             | SpaceRequest::Lease { .. }
@@ -163,7 +181,7 @@ impl Context {
             | SpaceRequest::End(_) => None,
             _ => return Ok([None, None]),
         };
-        Ok([large, Some(self.admit(Work::Ordered).await?)])
+        Ok([large, Some(self.slot(Slot::Ordered).await?)])
     }
 
     /// Boxed, because it makes a request itself.

@@ -1,265 +1,245 @@
-//! Lets large reads wait for a work permit. A batch goes in, and its first reply comes out.
+//! Lets large reads wait for their memory and their turn. A batch goes in, and its first reply
+//! comes out.
 //!
 //! Only a reply tells whether a read is large. So the front end remembers what the same ranges
-//! gave last time, and sends only a few lists of unknown size at once.
+//! gave last time, and sends only a few lists of unknown size at once. A read reserves all the
+//! memory that it expects, so that several can run side by side without blocking each other.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::pin::pin;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+mod sizes;
 
-use coordination_client::{
-    Answer, Batch, BatchOutcome, Entry, Key, Operation, Outcome, Range, Reply,
-};
-use tokio::time::Instant;
+use coordination_client::{Answer, Batch, Entry, Range, Reply};
+use futures_util::FutureExt;
 
-use crate::admission::{Work, WorkPermit};
+pub(crate) use self::sizes::ReadSizes;
+use self::sizes::{Guess, Shape, Size, page_bytes};
+use crate::admission::{Slot, Turn, Work};
 use crate::budget::Held;
 use crate::context::Context;
 use crate::errors::Result;
 use crate::limits::{
-    BULK_BYTES, KNOWN_READS, LARGE_READS, SCAN_COST_BYTES, SMALL_BYTES, SMALL_LIST_MEMORY,
-    UNKNOWN_LIST_TURN, UNKNOWN_LISTS,
+    BULK_BYTES, MAX_REQUEST_BYTES, PAGE_BYTES, SCAN_COST_BYTES, SCAN_PAGES, SHORT_READ_BYTES,
+    SMALL_BYTES,
 };
-use crate::locked;
 
-fn entry_bytes(entry: &Entry) -> usize {
-    size_of::<Entry>() + entry.key.as_bytes().len() + entry.value.len()
-}
-
-/// What a batch reads.
-#[derive(Default)]
-struct Shape {
-    hash: DefaultHasher,
-    limits: Vec<u64>,
-    lists: bool,
-    writes: bool,
-}
-
-impl Shape {
-    fn add(&mut self, batch: &Batch) {
-        for operation in batch.then.iter().chain(&batch.otherwise) {
-            match operation {
-                Operation::Get(get) => {
-                    let ends = match &get.range {
-                        Range::Key(key) | Range::Under(key) | Range::Prefix(key) => {
-                            [Some(key), None]
-                        }
-                        Range::Between(start, end) => [start.as_ref(), end.as_ref()],
-                        Range::Pattern(_) => [None, None],
-                    };
-                    let ends = ends.map(|end| end.map(Key::as_bytes));
-                    let lists = !matches!(get.range, Range::Key(_)) && get.limit != Some(0);
-                    (ends, lists, get.limit, get.keys_only).hash(&mut self.hash);
-                    self.limits.extend(get.limit);
-                    self.lists |= lists;
-                }
-                Operation::Batch(inner) => self.add(inner),
-                Operation::Put(_) | Operation::Delete(_) => self.writes = true,
-            }
-        }
-    }
-
-    /// The bytes that were read. `None` if there are further pages.
-    fn measure(&self, done: &BatchOutcome) -> Option<usize> {
-        let bytes = |outcome: &Outcome| match outcome {
-            Outcome::Get(page) => {
-                let is_whole =
-                    page.next.is_none() || self.limits.contains(&(page.entries.len() as u64));
-                is_whole.then(|| page.entries.iter().map(entry_bytes).sum())
-            }
-            Outcome::Batch(inner) => self.measure(inner),
-            Outcome::Put { .. } | Outcome::Delete { .. } => Some(0),
-        };
-        done.outcomes.iter().map(bytes).sum()
-    }
-
-    /// A write does not wait on suspicion, because taking a lock is one with a list.
-    fn if_unknown(&self) -> Option<Work> {
-        (self.lists && !self.writes).then_some(Work::UnknownList)
-    }
-}
-
-#[derive(Clone, Copy)]
-struct Known {
-    hash: u64,
-    /// `None` if it was small.
-    work: Option<Work>,
-    at: Instant,
-}
-
-/// The sizes of recent reads. A wrong one only costs time.
-pub(crate) struct ReadSizes {
-    known: Mutex<Vec<Option<Known>>>,
-    /// How many unknown lists in a row were small.
-    streak: AtomicUsize,
-}
-
-impl ReadSizes {
-    pub(crate) fn new() -> ReadSizes {
-        ReadSizes { known: Mutex::new(vec![None; KNOWN_READS]), streak: AtomicUsize::new(0) }
-    }
-
-    fn guess(&self, shape: &Shape) -> Option<Work> {
-        let hash = shape.hash.finish();
-        let known = locked(&self.known)[hash as usize % KNOWN_READS].filter(|it| it.hash == hash);
-        let known = known.filter(|it| it.work.is_some() || it.at.elapsed() < SMALL_LIST_MEMORY);
-        known.map_or(shape.if_unknown(), |it| it.work)
-    }
-
-    fn note(&self, shape: &Shape, guess: Option<Work>, work: Option<Work>) {
-        if work.is_some() {
-            self.streak.store(0, Relaxed);
-        } else if guess == Some(Work::UnknownList) {
-            self.streak.fetch_add(1, Relaxed);
-        }
-        if shape.lists || guess != work {
-            let hash = shape.hash.finish();
-            let known = Known { hash, work, at: Instant::now() };
-            locked(&self.known)[hash as usize % KNOWN_READS] = Some(known);
-        }
-    }
-
-    /// Unknown lists are as few as large reads, until many have been small.
-    fn permits_for(&self, work: Work) -> u32 {
-        let is_wary = work == Work::UnknownList && self.streak.load(Relaxed) < UNKNOWN_LISTS;
-        if is_wary { (UNKNOWN_LISTS / LARGE_READS) as u32 } else { 1 }
-    }
-}
-
-/// The permit and the memory of one request, until its answer is complete.
+/// The memory and the turn of one request, until its answer is complete.
 pub(super) struct ReadAdmission<'a> {
     context: &'a Context,
-    /// Its pages leave as they come, so it needs no permit of a long read.
+    /// Its pages leave as they come. It has no turn between them, where it waits for its reader.
     is_streamed: bool,
-    /// Its batch can write.
-    writes: bool,
-    long_permit: Option<WorkPermit<'a>>,
+    shape: Shape,
+    /// What it is expected to have.
+    size: Size,
+    further_pages: usize,
     memory: Option<Held>,
+    /// Its memory was reserved for more than [`SHORT_READ_BYTES`].
+    is_long: bool,
+    /// It covers the pages that travel ahead too.
+    turn: Option<Turn>,
 }
 
 impl<'a> ReadAdmission<'a> {
     pub(super) fn new(context: &'a Context, is_streamed: bool) -> ReadAdmission<'a> {
-        ReadAdmission { context, is_streamed, writes: false, long_permit: None, memory: None }
+        ReadAdmission {
+            context,
+            is_streamed,
+            shape: Shape::default(),
+            size: Size::default(),
+            further_pages: 0,
+            memory: None,
+            is_long: false,
+            turn: None,
+        }
     }
 
-    /// Sends the batch once it is admitted. A read that was too large for that permit is sent again, so that
-    /// it holds no page while it waits.
+    /// Sends the batch once it is admitted. A read that turns out too large for the free memory is
+    /// sent again, so that it holds no page while it waits.
     pub(super) async fn run<T, F: Future<Output = Result<(Reply, T)>>>(
         &mut self,
         make: impl Fn() -> Result<Batch>,
         send: impl Fn(Batch) -> F,
     ) -> Result<(Reply, T)> {
-        let front = &self.context.front;
+        let sizes = &self.context.front.read_sizes;
         let mut batch = make()?;
-        let mut shape = Shape::default();
-        shape.add(&batch);
-        self.writes = shape.writes;
-        let mut guess = front.read_sizes.guess(&shape);
+        self.shape = Shape::of(&batch);
+        let mut guess = sizes.guess(&self.shape);
         loop {
-            let result = match &mut guess {
-                None => send(batch).await?,
-                Some(work) => Box::pin(self.when_admitted(&shape, work, send(batch))).await?,
+            (self.memory, self.is_long, self.turn) = (None, false, None);
+            let first_turn = match guess {
+                Guess::Small => None,
+                _ => Box::pin(self.admit(&mut guess)).await?,
             };
+            let result = send(batch).await?;
             let Ok(Answer::Batch(done)) = &result.0.answer else { return Ok(result) };
-            let bytes = shape.measure(done);
-            let work = bytes.map_or(Some(Work::LongRead), |bytes| {
-                (bytes >= BULK_BYTES).then_some(Work::LargeRead)
-            });
-            front.read_sizes.note(&shape, guess, work);
-            let has_waited = matches!(guess, Some(Work::LargeRead | Work::LongRead));
-            guess = Some(match bytes {
-                _ if shape.writes || self.long_permit.is_some() => return Ok(result),
-                None if !self.is_streamed => {
-                    self.long_permit = self.context.try_admit(Work::LongRead);
-                    if self.long_permit.is_some() {
-                        return Ok(result);
-                    }
-                    Work::LongRead
-                }
-                None | Some(SMALL_BYTES..) if !has_waited && front.budget.answers.is_full() => {
-                    Work::LargeRead
-                }
-                _ => return Ok(result),
-            });
+            self.size = self.shape.measure(done, guess);
+            sizes.note(&self.shape, guess, self.size);
+            drop(first_turn);
+            if self.shape.writes || self.may_go_on() {
+                return Ok(result);
+            }
+            guess = Guess::Large(self.size);
             batch = make()?;
         }
     }
 
-    async fn when_admitted<T>(
-        &mut self,
-        shape: &Shape,
-        work: &mut Work,
-        request: impl Future<Output = Result<T>>,
-    ) -> Result<T> {
+    /// Waits until the first page may be read. Returns a turn that ends with that page.
+    async fn admit(&mut self, guess: &mut Guess) -> Result<Option<Turn>> {
         let context = self.context;
-        let front = &context.front;
-        let mut request = pin!(request);
-        if *work == Work::UnknownList {
-            let permit = context.admit_many(*work, front.read_sizes.permits_for(*work)).await?;
+        let sizes = &context.front.read_sizes;
+        if *guess == Guess::Unknown {
+            let turn = context.turn(Work::UnknownList, sizes.unknown_bytes()).await?;
             // An equal read may have ended meanwhile.
-            match front.read_sizes.guess(shape) {
-                Some(known @ (Work::LargeRead | Work::LongRead)) => *work = known,
-                guess => {
-                    let end = Instant::now() + UNKNOWN_LIST_TURN;
-                    if guess.is_some()
-                        && let Some(result) = front.before(end, request.as_mut()).await
-                    {
-                        return result;
-                    }
-                    drop(permit);
-                    return request.await;
-                }
+            match sizes.guess(&self.shape) {
+                Guess::Small => return Ok(None),
+                Guess::Unknown => return Ok(Some(turn)),
+                large => *guess = large,
             }
         }
-        if *work == Work::LongRead && !self.is_streamed {
-            self.hold(0).await?;
+        let Guess::Large(size) = *guess else { return Ok(None) };
+        self.size = size;
+        let bytes = self.expected();
+        self.is_long = bytes > SHORT_READ_BYTES;
+        // Only the first in line has memory that it does not use yet.
+        let _first =
+            context.slot(if self.is_long { Slot::LongRead } else { Slot::ShortRead }).await?;
+        self.memory = Some(self.reserve(bytes).await?);
+        if self.is_streamed {
+            return self.await_readers_and_turn().await.map(Some);
         }
-        let _permit = self.one_page().await?;
-        request.await
+        self.await_readers().await;
+        self.keep_turn().await.map(|()| None)
     }
 
-    /// Waits until one large page may be read. A long read has its permit already.
-    async fn one_page(&self) -> Result<Option<WorkPermit<'a>>> {
-        let permit = match self.long_permit {
-            Some(_) => None,
-            None => Some(self.context.admit(Work::LargeRead).await?),
+    /// The memory that the read needs by its size.
+    fn expected(&self) -> usize {
+        let bytes = self.size.all.max(self.size.page);
+        if self.is_streamed { bytes.min(SCAN_COST_BYTES) } else { bytes }
+    }
+
+    async fn reserve(&self, bytes: usize) -> Result<Held> {
+        match self.is_long {
+            true => self.context.reserve(&self.context.front.budget.bulk, bytes).await,
+            false => self.context.reserve_short(bytes).await,
+        }
+    }
+
+    /// Whether a read may keep its first page. It takes the memory for the others if that is free.
+    fn may_go_on(&mut self) -> bool {
+        let budget = &self.context.front.budget;
+        if self.memory.is_none() && self.size.page >= SMALL_BYTES && budget.answers.is_full() {
+            return false;
+        }
+        let bytes = self.expected();
+        let is_long = bytes > SHORT_READ_BYTES;
+        if !self.size.has_more || (self.memory.is_some() && (self.is_long || !is_long)) {
+            return true;
+        }
+        (self.is_long, self.turn) = (is_long, None);
+        self.memory = match is_long {
+            true => {
+                let first = self.context.try_slot(Slot::LongRead);
+                first.and_then(|_first| budget.bulk.reserve(bytes).now_or_never())
+            }
+            false => budget.reserve_short(bytes).now_or_never(),
         };
-        drop(self.context.front.budget.answers.reserve(BULK_BYTES).await);
-        Ok(permit)
+        self.memory.is_some()
     }
 
-    /// Waits until a read that holds so many bytes may ask for a further page. The permit is for that
-    /// page alone.
+    /// Waits while unread answers fill their share.
+    async fn await_readers(&self) {
+        drop(self.context.front.budget.answers.reserve(BULK_BYTES).await);
+    }
+
+    async fn await_readers_and_turn(&self) -> Result<Turn> {
+        self.await_readers().await;
+        self.context.turn(Work::LargeRead, self.page()).await
+    }
+
+    /// The bytes that the next page may have. A short first page says nothing about them.
+    fn page(&self) -> usize {
+        if self.size.page < BULK_BYTES { PAGE_BYTES } else { self.size.page }
+    }
+
+    /// Extends the turn, or waits for a new one. After a slow page, no other travels ahead (Z4).
+    async fn keep_turn(&mut self) -> Result<()> {
+        let has_lapsed = self.turn.take_if(|turn| !turn.extend()).is_some();
+        let pages = if has_lapsed { 1 } else { SCAN_PAGES };
+        let bytes = self.size.all.clamp(self.page(), pages * self.page());
+        if self.turn.as_ref().is_none_or(|turn| turn.bytes < bytes / 2) {
+            self.turn = None;
+            let is_scan = self.is_long || self.further_pages >= SCAN_PAGES;
+            let work = if is_scan { Work::LongRead } else { Work::LargeRead };
+            self.turn = Some(self.context.turn(work, bytes).await?);
+        }
+        Ok(())
+    }
+
+    /// Waits until a read may ask for a further page. It holds so many bytes, and the `last` page.
+    /// Returns a turn that ends with the page.
     pub(super) async fn further_page(
         &mut self,
         range: &Range,
         bytes: usize,
-    ) -> Result<Option<WorkPermit<'a>>> {
+        last: &[Entry],
+    ) -> Result<Option<Turn>> {
+        self.further_pages += 1;
         if self.is_streamed {
-            if self.memory.is_none() {
-                let bulk = &self.context.front.budget.bulk;
-                self.memory = Some(self.context.reserve(bulk, SCAN_COST_BYTES).await?);
+            // It is longer than it has seemed.
+            if self.further_pages == SCAN_PAGES && self.expected() < SCAN_COST_BYTES {
+                (self.memory, self.is_long) = (None, true);
+                self.memory = Some(self.reserve(SCAN_COST_BYTES).await?);
             }
-            return self.one_page().await;
+            return self.await_readers_and_turn().await.map(Some);
         }
-        if self.writes && matches!(range, Range::Key(_)) && bytes < SMALL_BYTES {
-            return self.context.admit(Work::EntryOfWrite).await.map(Some);
+        if self.shape.writes && matches!(range, Range::Key(_)) && bytes < SMALL_BYTES {
+            return self.context.turn(Work::EntryOfWrite, MAX_REQUEST_BYTES).await.map(Some);
         }
-        self.hold(bytes).await.map(|()| None)
+        // A filter can leave few bytes of many pages. Short reads must not wait for those either.
+        if self.further_pages == SCAN_PAGES && !self.is_long {
+            self.turn = None;
+        }
+        let bytes = bytes + page_bytes(last);
+        let expected = self.expected();
+        self.hold(bytes, if bytes < expected { expected } else { bytes + self.page() }).await?;
+        self.keep_turn().await.map(|()| None)
     }
 
-    /// Waits for the permit of a long read, and until so many bytes fit the budget.
-    async fn hold(&mut self, bytes: usize) -> Result<()> {
-        let budget = &self.context.front.budget;
-        if self.long_permit.is_none() {
-            // Not in `bulk`, because the read that has the permit may wait for all of that.
-            let _first_page = budget.requests.charge(bytes);
-            self.long_permit = Some(self.context.admit(Work::LongRead).await?);
+    /// Takes the bytes that the read holds after the last page of a range.
+    pub(super) async fn last_page(&mut self, bytes: usize) -> Result<()> {
+        self.turn = None;
+        if self.is_streamed || self.memory.is_none() {
+            return Ok(());
         }
+        if self.size.has_more {
+            let size = Size { all: bytes, ..self.size };
+            self.context.front.read_sizes.note(&self.shape, Guess::Large(self.size), size);
+        }
+        // A transaction may have further ranges.
+        self.hold(bytes, bytes.max(self.expected())).await
+    }
+
+    /// Waits until a read that holds so many bytes may have the `wanted` ones.
+    async fn hold(&mut self, bytes: usize, wanted: usize) -> Result<()> {
+        let budget = &self.context.front.budget;
+        if !self.is_long && wanted <= SHORT_READ_BYTES {
+            if let Some(memory) = &mut self.memory {
+                memory.resize(wanted);
+            } else {
+                let _first_page = budget.requests.charge(bytes);
+                self.memory = Some(self.reserve(wanted).await?);
+            }
+            return Ok(());
+        }
+        if !std::mem::replace(&mut self.is_long, true) {
+            self.turn = None;
+        }
+        // While it waits, its bytes hold back other reads in the share that has admitted it.
+        let short = self.memory.take_if(|memory| !memory.is_of(&budget.bulk));
         let memory = self.memory.get_or_insert_with(|| budget.bulk.charge(0));
-        memory.resize(bytes);
-        memory.fit().await;
+        if !memory.try_resize(wanted) {
+            self.turn = None;
+            memory.resize(if short.is_some() { 0 } else { bytes });
+            memory.grow(wanted).await;
+        }
         Ok(())
     }
 }

@@ -7,6 +7,7 @@ use coordination_client::{
     Batch, Compare, Delete, Get, LeaseChange, Measure, Operation, Put, Subject, Test, key,
 };
 
+use super::filters;
 use crate::errors::{
     DUPLICATE_KEY, INVALID_COMPARISON, INVALID_SORT, KEY_NOT_FOUND, LEASE_PROVIDED, NO_KEY, Result,
     VALUE_PROVIDED, at_most, require,
@@ -23,7 +24,7 @@ fn keys<'a>(key: &'a [u8], range_end: &'a [u8]) -> Result<Keys<'a>> {
     require(!key.is_empty(), NO_KEY).map(|()| Keys::new(key, range_end))
 }
 
-/// The read of a range's first page.
+/// The read of a range, without a filter for the servers.
 pub(super) fn range(request: &RangeRequest) -> Result<Get> {
     let &RangeRequest { sort_order: order, sort_target: target, .. } = request;
     let range = keys(&request.key, &request.range_end)?.countable();
@@ -40,6 +41,11 @@ pub(super) fn range(request: &RangeRequest) -> Result<Get> {
         keys_only: request.keys_only && target != sort_target::VALUE,
         ..Get::new(range)
     })
+}
+
+/// The read of a range's first page. `has_filters` says whether the servers know filters.
+pub(super) fn first_page(request: &RangeRequest, has_filters: bool) -> Result<Get> {
+    range(request).map(|get| if has_filters { filters::add(request, get, &[]) } else { get })
 }
 
 pub(super) fn put(request: &PutRequest) -> Result<Put> {
@@ -129,14 +135,15 @@ pub(super) enum Deferred {
     All,
 }
 
-pub(super) fn txn(request: &TxnRequest, deferred: Deferred, max_ops: usize) -> Result<Batch> {
-    let batch = batch(request, deferred, max_ops, &mut 0)?;
+/// `reads` is what to defer, and whether the servers know filters.
+pub(super) fn txn(request: &TxnRequest, reads: (Deferred, bool), max_ops: usize) -> Result<Batch> {
+    let batch = batch(request, reads, max_ops, &mut 0)?;
     Writes::of_txn(request).map(|_| batch)
 }
 
 fn batch(
     request: &TxnRequest,
-    deferred: Deferred,
+    (deferred, has_filters): (Deferred, bool),
     max_ops: usize,
     steps: &mut usize,
 ) -> Result<Batch> {
@@ -147,7 +154,9 @@ fn batch(
     }
     let mut operation = |op| -> Result<Operation> {
         Ok(match Op::of(op)? {
-            Op::Range(request) if deferred == Deferred::Nothing => range(request)?.into(),
+            Op::Range(request) if deferred == Deferred::Nothing => {
+                first_page(request, has_filters)?.into()
+            }
             Op::Range(request) => Get { limit: Some(0), ..range(request)? }.into(),
             Op::Put(request) if deferred == Deferred::All => {
                 Put { old: false, ..put(request)? }.into()
@@ -157,7 +166,7 @@ fn batch(
             }
             Op::Put(request) => put(request)?.into(),
             Op::Delete(request) => delete(request)?.into(),
-            Op::Txn(request) => batch(request, deferred, max_ops, steps)?.into(),
+            Op::Txn(request) => batch(request, (deferred, has_filters), max_ops, steps)?.into(),
         })
     };
     Ok(Batch {

@@ -6,6 +6,7 @@ use tokio::task::yield_now;
 
 use super::admission::ReadAdmission;
 use super::check::{self, Writes};
+use super::filters;
 use super::stream::Chunks;
 use crate::bulk::{self, Bulk};
 use crate::context::Context;
@@ -142,23 +143,33 @@ impl<'a> Reader<'a> {
                 }
                 continue;
             }
+            let mut get = rest.clone();
+            if context.has_filters() && filters::would_shorten(request, &rest) {
+                self.append(request, std::mem::take(&mut entries), &mut answer, wanted)?;
+                if self.is_satisfied(request, &answer) {
+                    return Ok(answer.into_inner());
+                }
+                get = filters::add(request, get, &answer.kvs);
+            }
             if let Some(chunks) = self.chunks {
                 self.append(request, std::mem::take(&mut entries), &mut answer, wanted)?;
                 self.sent += answer.kvs.len();
                 self.bytes = 0;
                 chunks.send(std::mem::take(&mut answer.kvs)).await?;
             }
-            let _permit = self.admission.further_page(&rest.range, self.bytes as usize).await?;
+            let held = self.bytes as usize;
+            let _turn = self.admission.further_page(&rest.range, held, &entries).await?;
             // The cluster works on this page while the previous one is stored.
             let store = async {
                 yield_now().await;
                 self.append(request, entries, &mut answer, wanted)
             };
-            let next = page((context, &mut pages), request, rest.clone(), revision);
+            let next = page((context, &mut pages), request, get, revision);
             let (page, ()) = tokio::try_join!(next, store)?;
             (entries, rest.resume) = (page.entries, page.next);
             if rest.resume.is_none() || self.is_satisfied(request, &answer) {
                 self.append(request, entries, &mut answer, wanted)?;
+                self.admission.last_page(self.bytes as usize).await?;
                 return Ok(answer.into_inner());
             }
         }

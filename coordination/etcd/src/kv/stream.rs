@@ -1,6 +1,6 @@
 //! `RangeStream`: the answer of `Range` in chunks, so that nobody has to hold all of it.
 //!
-//! A task reads the range, and waits for a slow caller only between pages, where it has no permit.
+//! A task reads the range, and waits for a slow caller only between pages, where it has no turn.
 
 use std::future::ready;
 

@@ -74,7 +74,8 @@ async fn run(context: &Context, request: TxnRequest, first_try: Deferred) -> Res
         let mut deferred = first_try;
         let mut admission = ReadAdmission::new(context, false);
         let reply = loop {
-            let batch = || check::txn(&request, deferred, context.front.settings.max_txn_ops);
+            let reads = (deferred, context.has_filters());
+            let batch = || check::txn(&request, reads, context.front.settings.max_txn_ops);
             let send = |batch| context.request(SpaceRequest::Batch(batch)).map_ok(|it| (it, ()));
             let (reply, ()) = admission.run(batch, send).await?;
             deferred = match deferred {

@@ -18,6 +18,7 @@ use tonic::Status;
 use super::bundling::Joined;
 use super::slow_grants::early_replies;
 use super::{not_own, renewed};
+use crate::auth::Freeze;
 use crate::budget::Held;
 use crate::context::Context;
 use crate::errors::{Messages, Result, failed};
@@ -102,6 +103,7 @@ impl Call {
         let sent = Instant::now();
         let is_busy = self.window.available_permits() + 1 < RENEWALS_PER_STREAM as usize;
         let follows_slow_grants = context.front.renewals.slow_grants.on_renewals(ids, sent);
+        let mut freeze = Freeze::none();
         loop {
             let mut joined = context.front.renewals.bundling.join(context, ids, is_busy).await?;
             let replies = tokio::select! {
@@ -113,7 +115,7 @@ impl Call {
             };
             match replies {
                 Err(Error::OldPolicy) => {
-                    Box::pin(context.reload(&joined.loaded, Instant::now())).await?
+                    Box::pin(context.reload(&joined.loaded, Instant::now(), &mut freeze)).await?
                 }
                 replies => return replies.map_err(failed),
             }

@@ -11,7 +11,7 @@ use coordination_client::{Answer, LeaseId, LeaseInfo, Reply, SpaceRequest};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use crate::admission::Work;
+use crate::admission::Slot;
 use crate::context::Context;
 use crate::limits::{
     IMPATIENT_RENEWALS, RETRY_PAUSE, SLOW_GRANT, SLOW_GRANT_KEPT, SLOW_GRANTS,
@@ -53,7 +53,7 @@ async fn confirm(context: &Context, id: LeaseId) {
 async fn read_lease(context: &Context, id: LeaseId) -> Option<Vec<LeaseInfo>> {
     let grant = context.grant().await.ok()?;
     let space = grant.space(&SpaceRequest::Keep(id)).ok()?;
-    let _permit = context.admit(Work::Query).await.ok()?;
+    let _permit = context.slot(Slot::Query).await.ok()?;
     match space.query_lease(id).await?.reply.answer {
         Ok(Answer::Leases { leases, .. }) => Some(leases),
         _ => None,

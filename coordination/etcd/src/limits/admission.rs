@@ -14,8 +14,18 @@ pub(crate) const FREE_REQUEST_BYTES: usize = 2 << 10;
 pub(crate) const REQUEST_COPIES: usize = 2;
 /// What an unsent frame costs besides its bytes.
 pub(crate) const FRAME_COST_BYTES: usize = 384;
-/// What the pages cost that a streamed read has asked for ahead.
-pub(crate) const SCAN_COST_BYTES: usize = 12 << 20;
+/// Bytes of a full page.
+pub(crate) const PAGE_BYTES: usize = 3 << 20;
+/// A page with this many bytes has ended because it was full.
+pub(crate) const FULL_PAGE_BYTES: usize = 1 << 20;
+/// The pages of a long read that travel together.
+pub(crate) const SCAN_PAGES: usize = 4;
+/// What they cost.
+pub(crate) const SCAN_COST_BYTES: usize = SCAN_PAGES * PAGE_BYTES;
+/// A read with at most so many bytes waits for no longer one. It fits the smallest budget.
+pub(crate) const SHORT_READ_BYTES: usize = 2 * PAGE_BYTES;
+/// One part in so many of the memory for reads is kept for those.
+pub(crate) const SHORT_READS_PART: usize = 4;
 /// Bytes of one chunk of such a read. gRPC's clients take 4 MiB by default.
 pub(crate) const CHUNK_BYTES: usize = 7 << 19;
 /// What a snapshot keeps for each key: its place in the file, in a list that grows by doubling.
@@ -66,21 +76,27 @@ pub(crate) const SMALL_BYTES: usize = 16 << 10;
 pub(crate) const BULK_BYTES: usize = 256 << 10;
 /// Calls that are ordered at a time. The rest of a client's 256 is for renewals and probes.
 pub(crate) const ORDERED_CALLS: usize = 224;
-/// Those among them that write bulk.
-pub(crate) const LARGE_WRITES: usize = 8;
+/// Bytes of the bulk writes among them. They leave some of the client's places to small calls.
+pub(crate) const LARGE_WRITE_BYTES: usize = 13 << 18;
 /// Small writes at a time, besides those calls. They share requests.
 pub(crate) const BUNDLED_WRITES: usize = 1024;
 /// What such a write adds to the history at most. All of them together fit into the requests in
 /// flight.
 pub(crate) const SMALL_WRITE_BYTES: usize = 3 << 10;
-/// Reads of one large page at a time.
-pub(crate) const LARGE_READS: usize = 4;
+/// Reads at a time that are ordered again, because the servers had no room for their replies.
+pub(crate) const REPEATED_READS: usize = 4;
+/// Bytes of the reads of one kind that have their turn together.
+pub(crate) const TURN_WINDOW_BYTES: usize = 12 << 20;
+/// How long one keeps its turn while nothing long arrives. The cluster is then slow, not busy.
+pub(crate) const TURN_TIME: Duration = Duration::from_millis(200);
+/// The first pause before the servers are asked again for a page. It doubles each time.
+pub(crate) const PAGE_PAUSE: Duration = Duration::from_millis(20);
+/// How long a page is asked for again, however slow ordering is.
+pub(crate) const PAGE_PATIENCE: Duration = Duration::from_secs(1);
 /// Queries of calls at a time. The rest of a client's 256 is for pages and tests of values.
 pub(crate) const OPEN_QUERIES: usize = 192;
 /// Lists of unknown size at a time, while such lists turn out small.
 pub(crate) const UNKNOWN_LISTS: usize = 32;
-/// How long one keeps its turn while nothing long arrives. The cluster is then slow, not busy.
-pub(crate) const UNKNOWN_LIST_TURN: Duration = Duration::from_millis(200);
 /// Reads whose size is remembered.
 pub(crate) const KNOWN_READS: usize = 4096;
 /// How long a list that was small is expected to stay so.

@@ -11,8 +11,18 @@ pub(crate) const MAX_PASSWORD_BYTES: usize = 72;
 pub const BCRYPT_COSTS: RangeInclusive<u32> = 4..=14;
 /// Threads that hash passwords.
 pub(crate) const BCRYPT_THREADS: usize = 2;
-/// Calls that wait for those threads.
-pub(crate) const WAITING_PASSWORDS: usize = 256;
+/// Passwords from all addresses that wait for those threads.
+pub(crate) const ALL_WAITING_PASSWORDS: usize = 2048;
+/// Those from one address, while no other has any. A site, a network and an address each get half.
+pub(crate) const WAITING_PASSWORDS: usize = ALL_WAITING_PASSWORDS / 8;
+/// The prefix that the IPv6 addresses of one site usually share.
+pub(crate) const IPV6_SITE_BITS: u32 = 48;
+/// The same for one network.
+pub(crate) const IPV6_NETWORK_BITS: u32 = 64;
+/// How often a login checks a right password that is set again during each check.
+pub(crate) const CHECKS_PER_LOGIN: usize = 3;
+/// How often `reset-root` sends its change. Each other changer can be quicker once.
+pub(crate) const RESET_ATTEMPTS: usize = 64;
 /// Tokens whose last use is remembered. Further ones last from their issue.
 pub(crate) const MAX_TOKENS: usize = 100_000;
 /// How often the expired ones are forgotten.

@@ -1,6 +1,7 @@
 //! Counts calls by their method. As in etcd, a call in JSON counts as its method of gRPC.
 
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use prometheus_client::encoding::EncodeMetric;
@@ -10,6 +11,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use tokio::time::Instant;
 use tonic::Code;
 
+use super::waits::Waits;
 use super::{Labels, Page};
 
 const UNARY: &str = "unary";
@@ -153,7 +155,8 @@ impl Calls {
     pub(crate) fn start(&self, path: &str) -> Option<Tally> {
         let counts = self.0.iter().find(|counts| counts.has(path))?.clone();
         counts.started.inc();
-        Some(Tally { counts, began: Instant::now(), code: OnceLock::new() })
+        let (waits, is_untimed, code) = Default::default();
+        Some(Tally { counts, began: Instant::now(), waits, is_untimed, code })
     }
 
     pub(super) fn write(&self, page: &mut Page) -> fmt::Result {
@@ -185,7 +188,8 @@ impl Calls {
         }
         page.family(counter("grpc_server_handled_total"), "Calls that have ended", handled)?;
 
-        let (name, help) = ("grpc_server_handling_seconds", "How long calls took");
+        let name = "grpc_server_handling_seconds";
+        let help = "How long calls took, without deliberate waits";
         let mut family = page.0.encode_descriptor(name, help, None, MetricType::Histogram)?;
         self.0.iter().try_for_each(|it| it.seconds.encode(family.encode_family(&it.labels())?))
     }
@@ -195,6 +199,8 @@ impl Calls {
 pub(crate) struct Tally {
     pub(crate) counts: Arc<Counts>,
     began: Instant,
+    pub(crate) waits: Waits,
+    is_untimed: AtomicBool,
     code: OnceLock<Code>,
 }
 
@@ -203,11 +209,19 @@ impl Tally {
     pub(crate) fn end(&self, code: Code) {
         self.code.get_or_init(|| code);
     }
+
+    /// Keeps the call out of the histogram.
+    pub(crate) fn leave_untimed(&self) {
+        self.is_untimed.store(true, Ordering::Relaxed);
+    }
 }
 
 impl Drop for Tally {
     fn drop(&mut self) {
         self.counts.handled[*self.code.get().unwrap_or(&Code::Cancelled) as usize].inc();
-        self.counts.seconds.observe(self.began.elapsed().as_secs_f64());
+        if !*self.is_untimed.get_mut() {
+            let worked = self.began.elapsed().saturating_sub(self.waits.total());
+            self.counts.seconds.observe(worked.as_secs_f64());
+        }
     }
 }

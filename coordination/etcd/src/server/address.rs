@@ -33,6 +33,11 @@ impl FromStr for Address {
             None => (None, &text[..]),
             Some(("http", rest)) => (Some(false), rest),
             Some(("https", rest)) => (Some(true), rest),
+            Some(("unix" | "unixs", _)) => {
+                return Err(
+                    "a front end has no Unix sockets; expected HOST:PORT, or a URL with it",
+                );
+            }
             Some(_) => return Err(EXPECTED),
         };
         let rest = rest.trim_end_matches('/');

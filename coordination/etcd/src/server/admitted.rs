@@ -10,11 +10,12 @@ use tonic::{Code, Status};
 use super::intake::Received;
 use crate::auth::Caller;
 use crate::encoding::{Encoded, Format};
-use crate::errors::{Messages, Result};
+use crate::errors::{Messages, Result, WRONG_PASSWORD};
 use crate::front::Front;
 use crate::locked;
 use crate::methods::{Answers, Call, Method};
 use crate::metrics::calls::Tally;
+use crate::metrics::waits::Waits;
 use crate::refusals::key;
 
 /// What is known of a call, from its first header to its end.
@@ -41,12 +42,20 @@ impl Record {
         }))
     }
 
+    pub(super) fn waits(&self) -> Waits {
+        self.tally.waits.clone()
+    }
+
     pub(super) fn keep_request(&self, request: &Bytes) {
         self.request.get_or_init(|| request.clone());
     }
 
     pub(super) fn fail(&self, error: &Status) {
         self.tally.end(error.code());
+        // That answer is slow on purpose, and a stranger could raise an alert with it.
+        if WRONG_PASSWORD.is(error) {
+            self.tally.leave_untimed();
+        }
         let method = self.tally.counts.name;
         // No part of a request that may have a password goes into the log.
         let request = self.request.get().filter(|_| !self.tally.counts.is_about_users());

@@ -77,7 +77,9 @@ fn line(answer: Result<Encoded>) -> BoxStream<'static, Bytes> {
             return stream::iter([start]).chain(pieces).chain(stream::iter([end])).boxed();
         }
         Err(error) => {
+            // etcd 3.6 has only `code` and `message`. Programs for older releases need the others.
             let error = json!({
+                "code": error.code() as i32,
                 "grpc_code": error.code() as i32,
                 "http_code": http_status(&error).as_u16(),
                 "http_status": http_status(&error).canonical_reason(),

@@ -6,7 +6,6 @@ use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{Request, Response, StatusCode, Version};
 use prometheus_client::encoding::prometheus_text;
-use serde_json::json;
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::body::Body;
@@ -19,10 +18,9 @@ use crate::deadline::{Deadline, parse_timeout};
 use crate::encoding::Format;
 use crate::errors::{NO_QUORUM, Result, TOO_MANY_CONNECTIONS, TOO_MANY_REQUESTS, require};
 use crate::limits::{CALL_COST_BYTES, URGENT_PART};
-use crate::maintenance::{CLUSTER_VERSION, SERVER_VERSION};
 use crate::methods::{self, Call, MEMBER_LIST, URGENT, WRITES};
 use crate::refusals::Limit;
-use crate::{health, metrics};
+use crate::{health, maintenance, metrics};
 
 impl Shared {
     pub(super) async fn answer(&self, request: Request<Incoming>, peer: &Peer) -> Response<Body> {
@@ -52,10 +50,7 @@ impl Shared {
         let path = head.uri.path();
         let versioned = ["/v3/", "/v3beta/", "/v3alpha/"].iter().find_map(|v| path.strip_prefix(v));
         let response = match path {
-            "/version" => {
-                let both = json!({"etcdserver": SERVER_VERSION, "etcdcluster": CLUSTER_VERSION});
-                gateway::whole(StatusCode::OK, both.to_string().into())
-            }
+            "/version" => gateway::whole(StatusCode::OK, maintenance::versions(&self.front).into()),
             _ if is_monitoring(path) => self.answer_monitoring(&head).await,
             _ => match self.admit(&head, versioned.unwrap_or_default(), Format::Json, peer) {
                 Ok(admitted) if head.method == hyper::Method::POST => {
@@ -151,8 +146,18 @@ impl Shared {
         let agent = head.headers.get(USER_AGENT).map_or(&[][..], HeaderValue::as_bytes);
         let is_patroni_renewal = path == "lease/keepalive" && agent.starts_with(b"Patroni/");
         let front = self.front.clone();
-        let call =
-            Call { front, caller, format, deadline, urls, place, queues, is_patroni_renewal };
+        let waits = record.waits();
+        let call = Call {
+            front,
+            caller,
+            format,
+            deadline,
+            urls,
+            place,
+            queues,
+            waits,
+            is_patroni_renewal,
+        };
         Ok(Admitted { call, method, record, is_urgent, is_write: WRITES.contains(&path) })
     }
 

@@ -15,7 +15,7 @@ use tonic::body::Body;
 use super::admitted::{Admitted, Record};
 use super::intake::unreadable;
 use super::unsent::time_for;
-use crate::admission::{ConnectionQueues, Work};
+use crate::admission::{ConnectionQueues, Slot};
 use crate::auth::needs::Need;
 use crate::auth::{Caller, Permit};
 use crate::context::Context;
@@ -116,8 +116,8 @@ impl Upload {
         // This context only waits, and sends no request.
         let permit = Permit::new(Caller::default(), Need::Nothing);
         let context = Context::new(front.clone(), permit, deadline).waiting_in(queues);
-        let work = if bytes < BULK_BYTES { Work::Upload } else { Work::LargeUpload };
-        let _first = context.admit(work).await?;
+        let line = if bytes < BULK_BYTES { Slot::Upload } else { Slot::LargeUpload };
+        let _first = context.slot(line).await?;
         let room = context.reserve(&budget.writes, bytes * REQUEST_COPIES).await?;
         locked(&self.record.received).cover(bytes, room);
         self.end = Instant::now() + BODY_TIMEOUT;

@@ -5,7 +5,9 @@
 //! watched ranges from the history, each at its own pace. So no watch falls behind because of other
 //! keys.
 
-use coordination_client::{Error, Range, Revision, Space};
+use std::sync::Arc;
+
+use coordination_client::{Error, Range, Revision, Space, SpaceInfo};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::task::JoinSet;
@@ -42,11 +44,15 @@ async fn feed(context: &Context) -> Option<Error> {
     let (first, mut has_feeds) = tokio::join!(info(), polling::has_feeds(context));
     let id = first.ok()?.id;
     loop {
-        if let Err(error) = follow(context, id, &mut has_feeds).await {
-            return Some(error);
-        }
+        let mut just_read = match follow(context, id, &mut has_feeds).await {
+            Ok(info) => info,
+            Err(error) => return Some(error),
+        };
         loop {
-            let now = info().await.ok()?;
+            let now = match just_read.take() {
+                Some(now) => now,
+                None => info().await.ok()?,
+            };
             if now.id != id {
                 return Some(Error::SpaceReplaced(now.name));
             }
@@ -60,15 +66,27 @@ async fn feed(context: &Context) -> Option<Error> {
     }
 }
 
-/// Follows in the best way that the servers offer. Returns when the history has to be read.
-async fn follow(context: &Context, id: u64, has_feeds: &mut bool) -> Result<(), Error> {
+/// Follows in the best way that the servers offer. Returns when the history has to be read, with
+/// the space if it has just read that.
+async fn follow(
+    context: &Context,
+    id: u64,
+    has_feeds: &mut bool,
+) -> Result<Option<SpaceInfo>, Error> {
     if *has_feeds {
-        let end = polling::follow(context, id).await;
-        // A watch of the service would not notice that the space has been replaced before it.
-        if end == End::Interrupted || !context.info().await.is_ok_and(|now| now.id == id) {
-            return Ok(());
+        let policy = context.front.auth.current();
+        if polling::follow(context, id).await == End::Interrupted {
+            return Ok(None);
         }
-        return timeout(FEED_RETRY, follow_space(context)).await.unwrap_or(Ok(()));
+        // A watch of the service would not notice that the space has been replaced before it. And
+        // a poll with an old stamp does not show that the servers decline polls.
+        let now = context.info().await.ok();
+        if now.as_ref().is_none_or(|now| now.id != id)
+            || !Arc::ptr_eq(&policy, &context.front.auth.current())
+        {
+            return Ok(now);
+        }
+        return timeout(FEED_RETRY, follow_space(context)).await.unwrap_or(Ok(())).map(|()| None);
     }
     let upgrade = async {
         while !*has_feeds {
@@ -77,8 +95,8 @@ async fn follow(context: &Context, id: u64, has_feeds: &mut bool) -> Result<(), 
         }
     };
     tokio::select! {
-        end = follow_space(context) => end,
-        () = upgrade => Ok(()),
+        end = follow_space(context) => end.map(|()| None),
+        () = upgrade => Ok(None),
     }
 }
 

@@ -53,7 +53,10 @@ fn main() -> io::Result<()> {
     write("fetch", vec![vec![0; 64], [[0, 0, 0, 0, 1, 0], [0, 0, 0, 0, 2, 9]].concat().repeat(9)])?;
     // Undisturbed, with each kind of key, byte by byte and in large pieces.
     write("handshake", [0, 1, 252, 253].map(|first| [&[first][..], &[0; 200]].concat()).into())?;
-    write("coordination", [coordination_steps(), encrypted_steps()].concat())?;
+    write(
+        "coordination",
+        [coordination_steps(), encrypted_steps(), vec![filter_steps()]].concat(),
+    )?;
     // No change, small ones, and ones that need a branch. Damage follows each.
     write("etcd_snapshot", [(0, 0), (5, 9), (12, 200)].map(etcd_file).into())?;
     write_etcd_api()?;
@@ -266,6 +269,28 @@ fn coordination_steps() -> Vec<Vec<u8>> {
         vec![reply],
     ];
     scenarios.map(|steps| [start.clone(), steps.concat()].concat()).into()
+}
+
+/// One more at the newest level, with reads that the servers filter and sort.
+fn filter_steps() -> Vec<u8> {
+    use coordination::{
+        Batch, DEFAULT_SPACE, Filter, Get, Operation, Put, Range, Request, SortBy, SpaceRequest,
+        key,
+    };
+    let run = |op: Operation| {
+        let batch = SpaceRequest::Batch(Batch::default().then(op));
+        let bytes = Request::Space(DEFAULT_SPACE.into(), batch).encode();
+        [vec![28 << 3 | 4, bytes.len() as u8], bytes].concat()
+    };
+    let puts = [3, 1, 2, 1, 4, 5].map(|n| run(Put::new(key![n], "value").into()));
+    let orders = [(None, None), (Some(SortBy::Version), None), (Some(SortBy::Created), Some(4))];
+    let reads = orders.map(|(sort_by, revision)| {
+        let mut filter = Filter::default();
+        (filter.sort_by, filter.descending, filter.changed) = (sort_by, true, 2..9);
+        let get = Get { limit: Some(2), revision, resume: Some(key![1]), ..Get::new(Range::ALL) };
+        run(get.filtered(&filter).into())
+    });
+    [puts.concat(), reads.concat()].concat()
 }
 
 /// More of them, in an encrypted space: a policy, a conversion, and answers for a client to open.

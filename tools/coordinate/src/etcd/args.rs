@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use cluster_tools::units::size;
 use coordination_client::ETCD_SPACE;
-use coordination_etcd::MIN_MEMORY_BUDGET;
+use coordination_etcd::{EtcdVersion, MIN_MEMORY_BUDGET};
 
 use super::command_line::EtcdFlags;
 pub use super::command_line::with_two_dashes;
@@ -14,7 +14,7 @@ Until `etcdctl auth enable`, whoever can connect has this client's rights in the
 loopback, TLS is required. The front end stores nothing: run several, which may share a key. See
 docs/reference/etcd.md.
 
-It takes all flags and ETCD_ variables of etcd 3.4 to 3.6, and names those that have no meaning
+It takes all flags and ETCD_ variables of etcd 3.4 to 3.7, and names those that have no meaning
 here. See docs/reference/etcd-settings.md.";
 
 /// `difato etcd`.
@@ -36,6 +36,9 @@ pub struct EtcdArgs {
     /// memory, or of the systemd unit's limit].
     #[arg(long, value_name = "SIZE", value_parser = memory_budget, display_order = 51)]
     pub(crate) memory_budget: Option<u64>,
+    /// The version of etcd to report. It changes no behaviour of the front end [default: 3.7.1].
+    #[arg(long, value_name = "VERSION", overrides_with = "etcd_version", display_order = 52)]
+    pub(crate) etcd_version: Option<EtcdVersion>,
     #[command(flatten)]
     pub(crate) flags: EtcdFlags,
 }

@@ -1,4 +1,4 @@
-//! All flags of etcd 3.4 to 3.6, and what each means here. The names of etcd's variables and the
+//! All flags of etcd 3.4 to 3.7, and what each means here. The names of etcd's variables and the
 //! keys of its configuration file are derived from them.
 
 /// What `difato etcd` does with a flag.

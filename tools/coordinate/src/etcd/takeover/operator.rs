@@ -338,6 +338,8 @@ impl<'a> RealWorld<'a> {
         let status = self.check_members(&members)?;
         record.peers = status.peers;
         record.has_auth = status.has_auth;
+        let statuses = on_each(&members, data::status)?;
+        record.etcd_version = checks::newest_version(&self.options.machines, &statuses)?;
         let troubles = cluster.runtime.block_on(cluster_tools::check_ready(&cluster.dir))?;
         let outdated = cluster.check_free(record)?.map_or(0, |info| info.entries);
         self.say(&format!("rehearsing with a snapshot of etcd {}", status.version));
@@ -422,6 +424,7 @@ impl<'a> RealWorld<'a> {
             space: record.space.clone(),
             requires_auth: record.has_auth,
             client_urls: members.iter().flat_map(|it| it.found.client_urls.clone()).collect(),
+            etcd_version: record.etcd_version.clone(),
         };
         on_all(members, |found| Step::Prepare(found, front_end.clone()))
     }

@@ -80,6 +80,8 @@ pub(super) struct Record {
     pub(super) members: Vec<(String, Found)>,
     pub(super) peers: Vec<Peer>,
     pub(super) has_auth: bool,
+    /// The newest version among the members. Records of release 0.5.0 have none.
+    pub(super) etcd_version: Option<String>,
     /// Who uses the space while the front ends serve.
     pub(super) rights: Option<Rights>,
     /// Who used it before the take-over, and does so again if that is undone.

@@ -67,6 +67,9 @@ pub(crate) struct Status {
     /// It is 0 if there is none.
     pub(crate) leader: u64,
     pub(crate) version: String,
+    /// Whether a front end on its machine can report that version. Release 0.5.0 cannot.
+    #[serde(default)]
+    pub(crate) can_keep_version: bool,
     pub(crate) peers: Vec<Peer>,
     /// Such as `NOSPACE`.
     pub(crate) alarms: Vec<String>,
@@ -81,6 +84,8 @@ pub(crate) struct FrontEnd {
     pub(crate) requires_auth: bool,
     /// What all members advertise.
     pub(crate) client_urls: Vec<String>,
+    /// The newest version among the members. The front end reports no lower one.
+    pub(crate) etcd_version: Option<String>,
 }
 
 /// The etcd cluster that the way back makes.

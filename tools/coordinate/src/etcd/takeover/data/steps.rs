@@ -171,6 +171,7 @@ async fn status(client: &MemberClient) -> Result<Status, MemberError> {
         member_id: own.member_id,
         leader: own.leader,
         version: own.version,
+        can_keep_version: true,
         peers,
         alarms: if votes { client.other_alarms().await? } else { Vec::new() },
         has_auth: votes && client.has_auth().await?,

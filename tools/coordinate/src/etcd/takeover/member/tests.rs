@@ -73,7 +73,12 @@ fn what_a_front_end_cannot_serve_is_refused() {
 #[test]
 fn the_front_end_gets_copies_and_keeps_its_flags() {
     let settings = read(r#"--listen-client-urls https://127.0.0.1:2379 --key-file /a"\b"#, "");
-    let front_end = FrontEnd { space: "k8s".into(), requires_auth: true, client_urls: Vec::new() };
+    let front_end = FrontEnd {
+        space: "k8s".into(),
+        requires_auth: true,
+        client_urls: Vec::new(),
+        etcd_version: None,
+    };
     let text = variables::text(&settings.unwrap(), &front_end);
     assert!(text.contains(r#"TAKEN_OVER_ARGS="--space=k8s --require-auth""#), "{text}");
     assert!(text.contains(r#"ORIGINAL_KEY_FILE="/a\"\\b""#), "{text}");
@@ -84,10 +89,26 @@ fn the_front_end_gets_copies_and_keeps_its_flags() {
 fn the_front_end_advertises_its_own_url_first_and_each_other_once() {
     let settings = read("--advertise-client-urls http://b:2379", "").unwrap();
     let client_urls = Vec::from(["a", "b", "c", "a"].map(|host| format!("http://{host}:2379")));
-    let front_end = FrontEnd { space: "etcd".into(), requires_auth: false, client_urls };
+    let front_end =
+        FrontEnd { space: "etcd".into(), requires_auth: false, client_urls, etcd_version: None };
     let text = variables::text(&settings, &front_end);
     let line = r#"ETCD_ADVERTISE_CLIENT_URLS="http://b:2379,http://a:2379,http://c:2379""#;
     assert!(text.contains(line), "{text}");
+}
+
+#[test]
+fn the_front_end_reports_no_lower_version_than_etcd() {
+    let settings = read("", "").unwrap();
+    for (version, flags) in [("3.5.30", ""), ("3.7.1", ""), ("3.7.10", "--etcd-version=3.7.10")] {
+        let front_end = FrontEnd {
+            space: "etcd".into(),
+            requires_auth: false,
+            client_urls: Vec::new(),
+            etcd_version: Some(version.into()),
+        };
+        let text = variables::text(&settings, &front_end);
+        assert!(text.contains(&format!("TAKEN_OVER_ARGS=\"{flags}\"")), "{text}");
+    }
 }
 
 #[test]

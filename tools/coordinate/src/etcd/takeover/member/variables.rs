@@ -6,7 +6,7 @@ use std::net::ToSocketAddrs;
 
 use anyhow::{Error, Result};
 use coordination_client::ETCD_SPACE;
-use coordination_etcd::{Address, Ports};
+use coordination_etcd::{Address, EtcdVersion, Ports};
 
 use super::certificates::{self, ORIGINAL};
 use super::effective::{Effective, LISTENERS, variable};
@@ -52,6 +52,10 @@ pub(super) fn text(settings: &Effective, front_end: &FrontEnd) -> String {
     }
     if front_end.requires_auth {
         words.push("--require-auth".into());
+    }
+    let version = front_end.etcd_version.as_ref().and_then(|it| it.parse::<EtcdVersion>().ok());
+    if let Some(version) = version.filter(|version| *version > EtcdVersion::default()) {
+        words.push(format!("--etcd-version={version}"));
     }
     let mut text = HEADER.to_string() + &line("TAKEN_OVER_ARGS", &words.join(" "));
     for (name, value) in passed(settings) {

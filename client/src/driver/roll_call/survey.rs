@@ -1,0 +1,159 @@
+//! What an operator's alerts need to know about the servers (Z11). The answers to the roll calls go
+//! in. Which servers are absent, and the term, come out.
+//!
+//! What a server says about itself counts only against it. All else needs `f + 1` servers.
+
+use std::time::Duration;
+
+use shared_registers::crypto::ClusterId;
+use tokio::time::Instant;
+
+use super::{Canary, Driver, Presence, is_broken};
+use crate::Client;
+
+/// How long a server that was asked may send no byte. Its answer can be behind long messages.
+const MAX_SILENCE: Duration = Duration::from_secs(5);
+
+/// The state of the servers, as one client sees it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Survey {
+    /// The id of the servers' generation. Each generation counts its terms from 0.
+    pub generation: ClusterId,
+    /// By server: why it is absent, if it is.
+    pub absences: Vec<Option<&'static str>>,
+    /// The term that `f + 1` servers are in, if there is one.
+    pub term: Option<u64>,
+}
+
+/// By server, with `None` for one that is not connected.
+type Servers<'a> = [Option<&'a Presence>];
+
+impl Presence {
+    fn is_silent(&self, now: Instant) -> bool {
+        let since = self.silent_since.map(|asked| asked.max(self.last_bytes.unwrap_or(asked)));
+        since.is_some_and(|since| now >= since + MAX_SILENCE)
+    }
+
+    fn misses(&self, other: usize) -> bool {
+        self.reached_hosts.is_some_and(|mask| mask.unbounded_shr(other as u32) & 1 == 0)
+    }
+}
+
+/// The servers whose last status still counts, with their ids.
+fn witnesses<'a>(servers: &Servers<'a>, now: Instant) -> Vec<(usize, &'a Presence)> {
+    let connected = servers.iter().enumerate().filter_map(|(id, server)| Some((id, (*server)?)));
+    connected.filter(|(_, server)| !server.is_cut_off && !server.is_silent(now)).collect()
+}
+
+fn absence(servers: &Servers, id: usize, f: usize, now: Instant) -> Option<&'static str> {
+    let Some(server) = servers[id] else { return Some("there is no connection to it") };
+    let others = witnesses(servers, now).into_iter().filter(|(other, _)| *other != id);
+    let missed_by = others.filter(|(_, other)| other.misses(id)).count();
+    if server.is_silent(now) {
+        Some("it does not answer")
+    } else if server.is_cut_off {
+        Some("its host is down, stands still, or reaches too few others")
+    } else if missed_by > f && !is_broken(Canary::BelievesItsOwnWord)
+        || missed_by > 0 && is_broken(Canary::OneMayAccuse)
+    {
+        Some("the other servers do not reach its host")
+    } else {
+        None
+    }
+}
+
+fn term(servers: &Servers, f: usize, now: Instant) -> Option<u64> {
+    let terms = Vec::from_iter(witnesses(servers, now).iter().filter_map(|(_, it)| it.term));
+    let needed = if is_broken(Canary::OneNamesTheTerm) { 1 } else { f + 1 };
+    let is_agreed = |term: &u64| terms.iter().filter(|other| *other == term).count() >= needed;
+    terms.iter().copied().filter(is_agreed).max()
+}
+
+impl Driver {
+    fn survey(&mut self, now: Instant) -> Survey {
+        self.ask_for_statuses(now);
+        let all = self.connections.iter().zip(&self.presences);
+        let servers = Vec::from_iter(all.map(|(link, server)| link.is_open().then_some(server)));
+        let f = self.config.f;
+        Survey {
+            generation: self.config.cluster,
+            absences: (0..servers.len()).map(|id| absence(&servers, id, f, now)).collect(),
+            term: term(&servers, f, now),
+        }
+    }
+}
+
+impl Client {
+    /// Asks the servers for their status, and judges by the earlier calls. `None` once the client
+    /// is closed.
+    #[doc(hidden)]
+    pub async fn survey(&self) -> Option<Survey> {
+        self.run_in_driver(Driver::survey).await.ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::messages::Status;
+    use shared_registers::ids::Term;
+
+    use super::super::tests::catches;
+    use super::*;
+
+    fn saying(reached_hosts: u64, term: u64) -> Presence {
+        let counters = vec![("host_connected_to".into(), reached_hosts)];
+        let mut server = Presence { unanswered: 1, ..Presence::default() };
+        server.hear(&Status { host_up: true, term: Term(term), counters, ..Status::default() }, 1);
+        server
+    }
+
+    fn absent(servers: &Servers, now: Instant) -> Vec<usize> {
+        (0..servers.len()).filter(|id| absence(servers, *id, 1, now).is_some()).collect()
+    }
+
+    fn absent_by_masks(masks: [u64; 3]) -> Vec<usize> {
+        absent(&masks.map(|mask| saying(mask, 0)).each_ref().map(Some), Instant::now())
+    }
+
+    #[test]
+    fn z11_a_liar_accuses_only_itself() {
+        catches(Canary::OneMayAccuse, || {
+            assert_eq!(absent_by_masks([0b110, 0b101, 0b010]), [0; 0]);
+            assert_eq!(absent_by_masks([0b110, 0b101, 0]), [2]);
+        });
+    }
+
+    #[test]
+    fn z11_a_liar_cannot_hide_that_its_host_is_gone() {
+        catches(Canary::BelievesItsOwnWord, || {
+            assert_eq!(absent_by_masks([0b010, 0b001, u64::MAX]), [2]);
+        });
+    }
+
+    #[test]
+    fn z11_a_liar_neither_raises_nor_lowers_the_term() {
+        catches(Canary::OneNamesTheTerm, || {
+            let agreed = |terms: &[u64]| {
+                let servers = Vec::from_iter(terms.iter().map(|term| saying(0b111, *term)));
+                term(&Vec::from_iter(servers.iter().map(Some)), 1, Instant::now())
+            };
+            assert_eq!(agreed(&[7, u64::MAX, 7]), Some(7));
+            assert_eq!(agreed(&[7, 0, 7]), Some(7));
+            assert_eq!(agreed(&[7, 0]), None);
+        });
+    }
+
+    #[test]
+    fn z11_a_server_is_silent_only_if_no_byte_comes() {
+        let (asked, there) = (Instant::now(), saying(0b111, 0));
+        let later = asked + MAX_SILENCE;
+        let waited_for = |last_bytes| Presence {
+            silent_since: Some(asked),
+            last_bytes: Some(last_bytes),
+            ..saying(0b111, 0)
+        };
+        assert_eq!(absent(&[Some(&there), Some(&waited_for(asked)), None], later), [1, 2]);
+        assert_eq!(absent(&[Some(&there), Some(&waited_for(later)), None], later), [2]);
+    }
+}
