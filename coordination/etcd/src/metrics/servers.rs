@@ -80,10 +80,13 @@ impl Servers {
     pub(super) fn write(&self, page: &mut Page) -> fmt::Result {
         let ids = Vec::from_iter((0..self.all.len()).map(|id| id.to_string()));
         let failures = ids.iter().zip(&self.all);
+        // The mixin's rule is `A or B`, where A counts the targets that are down. A hides each B with
+        // the same labels, so this needs the one further label that the rule drops afterwards.
+        let labels = |id| vec![("To", id), ("endpoint", "servers")];
         page.family(
             ("etcd_network_peer_sent_failures_total", Counter),
             "Checks, one a second, that have found a server absent",
-            failures.map(|(id, server)| (vec![("To", id.as_str())], server.failures as f64)),
+            failures.map(|(id, server)| (labels(id.as_str()), server.failures as f64)),
         )?;
         // Not counted from the start of this process. The alert takes the highest value of all
         // front ends, and would take the restart of the oldest for many changes.
