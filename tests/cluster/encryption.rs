@@ -8,6 +8,7 @@ mod backups;
 mod bundles;
 mod comparisons;
 mod conversion;
+mod freezes;
 mod key_files;
 mod liars;
 mod library;

@@ -119,7 +119,7 @@ impl Conversion {
         let mut unopened = Vec::new();
         let mut handled = 0;
         let mut overdue_since: Option<Instant> = None;
-        let mut freeze = None;
+        let mut freezes = Vec::new();
         while overdue_since.is_none_or(|since| since.elapsed() < CONVERSION_PATIENCE) {
             // Only the switch depends on the policy, so changes of users do not hinder the pages.
             let is_final = step.goal != CopyStage::Open;
@@ -132,14 +132,14 @@ impl Conversion {
             let sent = self.import.guarded_step(ImportStep::Copy(step.clone()), condition);
             let page = match sent.await {
                 Err(Error::OldPolicy) => {
-                    freeze = Some(self.space.freeze_policy(began.elapsed()).await?);
+                    freezes.push(self.space.freeze_policy(began.elapsed()).await?);
                     guard = self.copy_policy().await?;
                     continue;
                 }
                 page => page?.ok_or(Error::WrongApplication)?,
             };
             if page.stage == CopyStage::Switched {
-                if let Some(freeze) = freeze {
+                for freeze in freezes {
                     freeze.end_under(self.key.clone());
                 }
                 return Ok(Converted { entries: page.total as usize, unopened });
@@ -157,7 +157,7 @@ impl Conversion {
             });
             if has_expired {
                 // The writers get their turn, and the copy catches up before the next hold.
-                freeze = None;
+                freezes.clear();
                 tokio::time::sleep(PAUSE_AFTER_HOLD).await;
                 step.goal = CopyStage::Open;
             }

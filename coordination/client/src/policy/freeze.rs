@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::limits::{FREEZE_ATTEMPT_TIMES, FREEZE_LEASES, FREEZE_POLL_PAUSE, LONGEST_FREEZE};
 use crate::transport::Place;
-use crate::{Answer, Error, LeaseId, Refusal, Result, Space, SpaceRequest};
+use crate::{Answer, ClientError, Error, LeaseId, Refusal, Result, Space, SpaceRequest};
 
 /// Asks other clients to leave the policy as it is. It ends when it is dropped, or runs out.
 #[must_use = "the freeze ends when it is dropped"]
@@ -47,7 +47,8 @@ impl Space {
     /// the time that the refused request has taken so far. While the freeze lasts, each client that
     /// [awaits freezes](Self::await_policy_freezes) completes at most one more change.
     ///
-    /// If the service refuses the lease, the freeze has no effect.
+    /// Keep all freezes of a request until it has succeeded. Ending an earlier one would let a
+    /// further change through. If the service refuses the lease, the freeze has no effect.
     pub async fn freeze_policy(&self, attempts: Duration) -> Result<PolicyFreeze> {
         let random = getrandom::u64().map_err(|error| Error::system("random numbers", error))?;
         let offset = random % FREEZE_LEASES.end.abs_diff(FREEZE_LEASES.start);
@@ -64,9 +65,12 @@ impl Space {
     pub async fn await_policy_freezes(&self) -> Result<()> {
         let space = self.unguarded();
         let list = SpaceRequest::Leases { after: Some(FREEZE_LEASES.start - 1) };
-        let Ok(Answer::Leases { leases, .. }) = space.request(list).await?.answer else {
-            return Ok(());
+        let answer = match space.request(list).await {
+            // The servers had no room for a long list. A change that does not wait is still right.
+            Err(Error::Unanswered(ClientError::Gone(_))) => return Ok(()),
+            reply => reply?.answer,
         };
+        let Ok(Answer::Leases { leases, .. }) = answer else { return Ok(()) };
         let listed = Instant::now();
         for freeze in leases.iter().filter(|lease| FREEZE_LEASES.contains(&lease.number)) {
             let ends = listed + Duration::from_millis(freeze.left_ms).min(LONGEST_FREEZE);

@@ -32,17 +32,17 @@ use crate::{Settings, locked};
 const _: () =
     assert!(OWN_LEASES.start < FREEZE_LEASES.start && FREEZE_LEASES.end <= OWN_LEASES.end);
 
-/// A request's share in a freeze of the policy (A12). The request keeps it until it is answered.
+/// A request's share in freezes of the policy (A12). The request keeps it until it is answered.
 pub(crate) struct Freeze {
     first_attempt: Instant,
-    /// `None` until the request is refused.
-    _shared: Option<Arc<PolicyFreeze>>,
+    /// Empty until the request is refused. It gets a further one whenever the last is near its end.
+    shared: Vec<Arc<PolicyFreeze>>,
 }
 
 impl Freeze {
     /// For a request that is about to be sent for the first time.
     pub(crate) fn none() -> Freeze {
-        Freeze { first_attempt: Instant::now(), _shared: None }
+        Freeze { first_attempt: Instant::now(), shared: Vec::new() }
     }
 }
 
@@ -164,7 +164,8 @@ impl Context {
     ) -> Result<()> {
         // The first policy that it loads is no sign of a change.
         let attempts = (refused.policy.counter > 0).then(|| freeze.first_attempt.elapsed());
-        freeze._shared = self.load(refused, attempts, sent).await?;
+        freeze.shared.extend(self.load(refused, attempts, sent).await?);
+        freeze.shared.dedup_by(|a, b| Arc::ptr_eq(a, b));
         Ok(())
     }
 

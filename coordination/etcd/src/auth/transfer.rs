@@ -35,7 +35,7 @@ pub async fn reset_root(space: &Space, password: &str) -> Result<bool, UsersErro
     let cost = Settings::default().bcrypt_cost;
     let hash = passwords::hash(password.as_bytes(), cost).map_err(invalid)?;
     space.await_policy_freezes().await?;
-    let mut _freeze = None;
+    let mut freezes = Vec::new();
     for _ in 0..RESET_ATTEMPTS {
         let began = Instant::now();
         let plain = || invalid(needs_encryption(space.name()));
@@ -44,7 +44,7 @@ pub async fn reset_root(space: &Space, password: &str) -> Result<bool, UsersErro
         let mut new = old.clone();
         new.reset_root(hash.clone()).map_err(invalid)?;
         match space.replace_policy(stamp, &new.into_stored(&old).map_err(invalid)?).await {
-            Err(Error::OldPolicy) => _freeze = Some(space.freeze_policy(began.elapsed()).await?),
+            Err(Error::OldPolicy) => freezes.push(space.freeze_policy(began.elapsed()).await?),
             replaced => return Ok(replaced.map(|_| old.is_enabled)?),
         }
     }
