@@ -109,6 +109,14 @@ pub(super) struct Passwords {
     cost: u32,
     shared: Arc<Shared>,
     pub(super) hashes: Counter,
+    canary: Option<Canary>,
+}
+
+/// A way to break A13. Only tests set one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Canary {
+    ComparesWithoutRoom,
+    SkipsAbandonedGuesses,
 }
 
 impl Drop for Passwords {
@@ -122,7 +130,7 @@ impl Drop for Passwords {
 impl Passwords {
     pub(super) fn new(cost: u32) -> Passwords {
         let cost = cost.clamp(*BCRYPT_COSTS.start(), *BCRYPT_COSTS.end());
-        Passwords { cost, shared: Arc::default(), hashes: Counter::default() }
+        Passwords { cost, shared: Arc::default(), hashes: Counter::default(), canary: None }
     }
 
     pub(super) async fn hash(&self, source: Source, password: &str) -> Result<Bytes> {
@@ -153,6 +161,11 @@ impl Passwords {
         source: Source,
         attempt: Attempt<'_>,
     ) -> Result<Option<watch::Receiver<bool>>> {
+        if self.canary == Some(Canary::ComparesWithoutRoom)
+            && *locked(&attempt.remembered) == Some(attempt.mac)
+        {
+            return Ok(None);
+        }
         let mut room = self.admit(source)?;
         let remembered = *locked(&attempt.remembered);
         if remembered == Some(attempt.mac) {
@@ -160,7 +173,7 @@ impl Passwords {
         }
         let is_new = !room.state.checks.contains_key(&attempt.mac);
         let check = room.state.checks.entry(attempt.mac).or_default();
-        check.is_owed |= remembered.is_some();
+        check.is_owed |= remembered.is_some() && self.canary != Some(Canary::SkipsAbandonedGuesses);
         let fits = check.fits.subscribe();
         if is_new {
             room.push(self.check_job(attempt));

@@ -88,23 +88,29 @@ async fn a9_equal_logins_share_a_check_and_each_guess_has_its_own() {
 
 #[tokio::test]
 async fn a13_a_guess_that_the_memory_has_ruled_out_costs_a_hash_even_if_nobody_waits() {
-    let desk = Desk::new();
-    desk.log_in(1, "good").await.unwrap();
-    let released = desk.block();
-    (0..10).for_each(|guess| drop(desk.begin(1, &guess.to_string())));
-    released.wait();
-    assert_eq!(desk.hashes_after(1), 11);
+    for (canary, hashes) in [(None, 11), (Some(Canary::SkipsAbandonedGuesses), 1)] {
+        let mut desk = Desk::new();
+        desk.passwords.canary = canary;
+        desk.log_in(1, "good").await.unwrap();
+        let released = desk.block();
+        (0..10).for_each(|guess| drop(desk.begin(1, &guess.to_string())));
+        released.wait();
+        assert_eq!(desk.hashes_after(1), hashes);
+    }
 }
 
 #[tokio::test]
 async fn a13_a_full_line_refuses_the_right_password_too_but_only_at_its_address() {
-    let desk = Desk::new();
+    let mut desk = Desk::new();
     desk.log_in(1, "good").await.unwrap();
     let released = desk.block();
     (0..WAITING_PASSWORDS).for_each(|guess| drop(desk.begin(1, &guess.to_string())));
     for password in ["good", "0", "new"] {
         assert!(TOO_MANY_REQUESTS.is(&desk.log_in(1, password).await.unwrap_err()));
     }
+    desk.passwords.canary = Some(Canary::ComparesWithoutRoom);
+    assert!(desk.log_in(1, "good").await.is_ok(), "the canary survived");
+    desk.passwords.canary = None;
     assert!(TOO_MANY_REQUESTS.is(&desk.passwords.hash(at(1), "new").await.unwrap_err()));
     assert!(desk.log_in(2, "good").await.unwrap() == Verdict::Remembered);
     let other = desk.begin(2, "new");
