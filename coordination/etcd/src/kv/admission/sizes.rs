@@ -70,7 +70,8 @@ impl Shape {
                     };
                     let ends = ends.map(|end| end.map(Key::as_bytes));
                     let lists = !matches!(get.range, Range::Key(_)) && get.limit != Some(0);
-                    (ends, lists, get.limit, get.keys_only).hash(&mut self.hash);
+                    let is_filtered = get.split_filter().is_some();
+                    (ends, lists, get.limit, get.keys_only, is_filtered).hash(&mut self.hash);
                     self.limits.extend(get.limit);
                     self.lists |= lists;
                     self.is_unlimited |= lists && get.limit.is_none();
@@ -181,7 +182,7 @@ impl ReadSizes {
 
 #[cfg(test)]
 mod tests {
-    use coordination_client::{Get, key};
+    use coordination_client::{Filter, Get, key};
 
     use super::*;
 
@@ -216,6 +217,17 @@ mod tests {
         // A filter has let few entries pass.
         assert_eq!(mib(None, 1, 1_000_000), 6);
         assert_eq!(mib(None, 48, u64::MAX), MAX_READ_BYTES as usize / MIB);
+    }
+
+    #[tokio::test]
+    async fn a_filtered_read_is_not_taken_for_the_whole_list() {
+        let sizes = ReadSizes::new();
+        let whole = Get::new(Range::ALL);
+        let reads = [whole.clone(), whole.filtered(&Filter::default())];
+        let [whole, filtered] = reads.map(|get| Shape::of(&Batch::default().then(get)));
+        sizes.note(&whole, Guess::Unknown, size(None, 48, 960, Guess::Unknown));
+        assert!(matches!(sizes.guess(&whole), Guess::Large(_)));
+        assert!(sizes.guess(&filtered) == Guess::Unknown);
     }
 
     #[test]
