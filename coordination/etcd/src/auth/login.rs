@@ -63,7 +63,8 @@ pub(crate) async fn authenticate(
 async fn check_password(context: &Context, loaded: &Loaded, login: &Login) -> Result<Verdict> {
     let why = Some("the caller has not waited for the check");
     let mut failure = Failure { context, name: &login.name, why };
-    let result = verify(context, loaded, login).await;
+    // A hash is slow on purpose, and a stranger must not raise an alert by guessing.
+    let result = context.wait_on_purpose(verify(context, loaded, login)).await;
     failure.why = match &result {
         Err(error) if WRONG_PASSWORD.is(error) => Some("the name or the password is wrong"),
         Err(error) if NO_PASSWORD.is(error) => Some("the user has no password"),

@@ -76,7 +76,7 @@ async fn change(
         let turn = context.front.auth.changing.lock().await;
         context.unchecked_space().await_policy_freezes().await.map(|()| turn)
     });
-    let _turn = Box::pin(turn).await.map_err(failed)?;
+    let _turn = Box::pin(context.wait_on_purpose(turn)).await.map_err(failed)?;
     let sent = Instant::now();
     let mut freeze = Freeze::none();
     loop {

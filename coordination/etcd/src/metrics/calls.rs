@@ -1,7 +1,6 @@
 //! Counts calls by their method. As in etcd, a call in JSON counts as its method of gRPC.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use prometheus_client::encoding::EncodeMetric;
@@ -155,8 +154,12 @@ impl Calls {
     pub(crate) fn start(&self, path: &str) -> Option<Tally> {
         let counts = self.0.iter().find(|counts| counts.has(path))?.clone();
         counts.started.inc();
-        let (waits, is_untimed, code) = Default::default();
-        Some(Tally { counts, began: Instant::now(), waits, is_untimed, code })
+        Some(Tally {
+            counts,
+            began: Instant::now(),
+            waits: Waits::default(),
+            code: OnceLock::new(),
+        })
     }
 
     pub(super) fn write(&self, page: &mut Page) -> fmt::Result {
@@ -200,7 +203,6 @@ pub(crate) struct Tally {
     pub(crate) counts: Arc<Counts>,
     began: Instant,
     pub(crate) waits: Waits,
-    is_untimed: AtomicBool,
     code: OnceLock<Code>,
 }
 
@@ -209,19 +211,12 @@ impl Tally {
     pub(crate) fn end(&self, code: Code) {
         self.code.get_or_init(|| code);
     }
-
-    /// Keeps the call out of the histogram.
-    pub(crate) fn leave_untimed(&self) {
-        self.is_untimed.store(true, Ordering::Relaxed);
-    }
 }
 
 impl Drop for Tally {
     fn drop(&mut self) {
         self.counts.handled[*self.code.get().unwrap_or(&Code::Cancelled) as usize].inc();
-        if !*self.is_untimed.get_mut() {
-            let worked = self.began.elapsed().saturating_sub(self.waits.total());
-            self.counts.seconds.observe(worked.as_secs_f64());
-        }
+        let worked = self.began.elapsed().saturating_sub(self.waits.total());
+        self.counts.seconds.observe(worked.as_secs_f64());
     }
 }

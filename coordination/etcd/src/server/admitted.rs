@@ -10,7 +10,7 @@ use tonic::{Code, Status};
 use super::intake::Received;
 use crate::auth::Caller;
 use crate::encoding::{Encoded, Format};
-use crate::errors::{Messages, Result, WRONG_PASSWORD};
+use crate::errors::{Messages, Result};
 use crate::front::Front;
 use crate::locked;
 use crate::methods::{Answers, Call, Method};
@@ -52,10 +52,6 @@ impl Record {
 
     pub(super) fn fail(&self, error: &Status) {
         self.tally.end(error.code());
-        // That answer is slow on purpose, and a stranger could raise an alert with it.
-        if WRONG_PASSWORD.is(error) {
-            self.tally.leave_untimed();
-        }
         let method = self.tally.counts.name;
         // No part of a request that may have a password goes into the log.
         let request = self.request.get().filter(|_| !self.tally.counts.is_about_users());
