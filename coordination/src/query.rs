@@ -5,11 +5,20 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Batch, Get, Key, LeaseId, LimitsInfo, Operation, Reply, Request, SpaceRequest};
+use crate::{
+    Batch, Get, Key, LeaseId, LimitsInfo, Operation, Reply, Request, SpaceInfo, SpaceRequest,
+};
 
 /// Tells a space from earlier and later ones with its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpaceIdentity(pub(crate) u64);
+
+impl SpaceInfo {
+    /// What the further pages of a read name this space by.
+    pub fn identity(&self) -> SpaceIdentity {
+        SpaceIdentity(self.id)
+    }
+}
 
 impl Request {
     /// Whether it changes nothing, and its answer does not depend on the lease clock.

@@ -424,6 +424,8 @@ pub const LONGEST_POLL: Micros = Micros::from_ms(6_000);
 pub(crate) const QUERIES_COMPARED: u64 = MAX_IN_FLIGHT as u64;
 /// Q3: a query is ordered if its last answer is this much overdue.
 pub(crate) const QUERY_GRACE: Micros = Micros::from_ms(20);
+/// Q15: queries get more time for this long after a slow request.
+pub(crate) const SLOW_ORDER_COUNTS_FOR: Micros = Micros::from_ms(5_000);
 /// Q3: long results are overdue only if they travel more slowly than this.
 pub(crate) const QUERY_BYTES_PER_US: u64 = 16;
 /// Q3: a client pauses its queries if their last answers are this much overdue on average.

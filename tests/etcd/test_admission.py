@@ -389,6 +389,47 @@ class BadDays(Clients):
         found = [len(answer.result().responses[1].response_range.kvs) for answer in answers]
         self.assertEqual(found, [12_000] * 10 + [1] * 40)
 
+    def test_q15_lists_beside_slow_writes_are_queried_and_give_the_same_answers(self):
+        kv = self.kv()
+        put_tiny(kv, b"tiny/", 1_000)
+        revision = kv.Put(rpc.PutRequest(key=b"tiny/00500", value=b"new")).header.revision
+        kinds = [
+            {},
+            {"limit": 100},
+            {"limit": 300, "sort_order": "DESCEND"},
+            {"keys_only": True, "revision": revision - 1},
+            {"min_mod_revision": revision},
+            {"limit": 3, "sort_target": "MOD", "sort_order": "DESCEND"},
+            {"limit": 3, "sort_target": "VALUE", "sort_order": "DESCEND"},
+        ]
+
+        def ask(kind):
+            found = kv.Range(rpc.RangeRequest(key=b"tiny/", range_end=b"tiny0", **kind), PATIENCE_S)
+            return found.count, found.more, list(found.kvs)
+
+        def answered():
+            words = "status", "--json", "--dir", self.folder / "cluster"
+            printed = subprocess.run([os.environ["DIFATO"], *words], capture_output=True).stdout
+            return json.loads(printed)[1]["counters"]["queries_answered"]
+
+        expected = [ask(kind) for kind in kinds]
+        # Without a third server, a query that must be current fails while a write is open (Q11).
+        for process in self.processes[4:]:
+            process.close()
+        self.slow_down(200)
+        kv.Put(PUT, PATIENCE_S)
+
+        def are_queried():
+            before = answered()
+            with ThreadPoolExecutor(len(kinds)) as pool:
+                lists = [pool.submit(ask, kind) for kind in kinds]
+                while not all(it.done() for it in lists):
+                    kv.Put(PUT, PATIENCE_S)
+            self.assertEqual([it.result() for it in lists], expected)
+            return answered() >= before + len(kinds)
+
+        until(are_queried)
+
     def test_slow_disks_do_not_look_like_a_lost_quorum(self):
         renewal = self.renewal()
         channel = self.channel()

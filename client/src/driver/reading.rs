@@ -2,6 +2,7 @@
 //! must be ordered join the queue of requests (Q1, Q3, Q6).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use protocol::client_session::Ticket;
 use protocol::messages::ToServer;
@@ -11,8 +12,8 @@ use shared_registers::ids::{Micros, OrderId, ServerId};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{Driver, Request};
-use crate::{ClientConfig, Reply};
+use super::{Command, Driver, Request};
+use crate::{Client, ClientConfig, Reply};
 
 /// Where the result of a read goes.
 pub(crate) enum Reader {
@@ -55,6 +56,21 @@ fn voucher_keys(config: &ClientConfig) -> VoucherKeys {
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).expect("the kernel has random bytes, which connections need too");
     VoucherKeys::new(config.cluster, config.order_keys.clone(), &Secret::new(seed))
+}
+
+impl Client {
+    /// Tells the client that an ordered request has taken this long. For some seconds, its queries
+    /// then get as much more time, because their answers wait for the same slow syncs (Q15).
+    #[doc(hidden)]
+    pub fn note_slow_order(&self, taken: Duration) {
+        let taken = Micros(taken.as_micros() as u64);
+        let note = move |driver: &mut Driver, now| {
+            let now = driver.micros_at(now);
+            driver.reading.asker.on_slow_order(now, taken);
+        };
+        // A closed client has no queries.
+        let _ = self.commands.send(Command::Run(Box::new(note)));
+    }
 }
 
 impl Driver {

@@ -231,6 +231,14 @@ impl Coordination {
         self.0.driver.transport.client().ok()?.roll_call().await
     }
 
+    /// Gives queries more time after an ordered request that has taken this long (Q15).
+    #[doc(hidden)]
+    pub fn note_slow_order(&self, taken: Duration) {
+        if let Ok(client) = self.0.driver.transport.client() {
+            client.note_slow_order(taken);
+        }
+    }
+
     /// Which servers are absent, and the term. `None` once the connection is closed.
     #[doc(hidden)]
     pub async fn survey(&self) -> Option<client::Survey> {

@@ -23,7 +23,7 @@ use crate::budget::{Held, Share};
 use crate::context::Context;
 use crate::errors::{Result, failed};
 use crate::limits::{
-    BUNDLED_WRITES, LARGE_WRITE_BYTES, OPEN_QUERIES, ORDERED_CALLS, REPEATED_READS,
+    BUNDLED_WRITES, LARGE_WRITE_BYTES, OPEN_QUERIES, ORDERED_CALLS, REPEATED_READS, SLOW_ORDER_TIME,
 };
 use crate::locked;
 
@@ -101,6 +101,10 @@ impl Admission {
 
     pub(crate) fn order_time(&self) -> Duration {
         *locked(&self.order_time)
+    }
+
+    pub(crate) fn is_ordering_slow(&self) -> bool {
+        self.order_time() >= SLOW_ORDER_TIME
     }
 
     /// More than there are takes all.

@@ -41,11 +41,20 @@ async fn read_range(
     request: &RangeRequest,
     chunks: Option<&Chunks>,
 ) -> Result<RangeResponse> {
-    for _ in 0..READ_ATTEMPTS {
+    let began = Instant::now();
+    for attempt in 0..READ_ATTEMPTS {
         let mut admission = ReadAdmission::new(context, chunks.is_some());
         let first =
             || Ok(Batch::default().then(check::first_page(request, context.has_filters())?));
-        let read = |batch| context.read(batch, request.serializable);
+        let read = |batch| async move {
+            // Further pages need the history, which may have ended the attempt before.
+            match check::short_page(request)?.filter(|_| attempt == 0) {
+                Some(short) => {
+                    Box::pin(context.read_list((batch, short), request.serializable, began)).await
+                }
+                None => context.read(batch, request.serializable).await,
+            }
+        };
         let (reply, space) = admission.run(first, read).await?;
         let (revision, Outcome::Get(found)) = single_outcome(reply)? else { Err(UNEXPECTED)? };
         let mut reader = Reader::new(context, space, admission, chunks);

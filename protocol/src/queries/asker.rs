@@ -19,7 +19,8 @@ use crate::canary::{Canary, broken};
 use crate::client_session::slow_link::{LONG_BYTES, LinkCanary, is_broken, transfer_time};
 use crate::ignored::Ignored;
 use crate::limits::{
-    MAX_IN_FLIGHT, MAX_QUERY_BYTES, QUERY_BYTES_PER_US, QUERY_GRACE, SHORT_RESULT_BYTES,
+    MAX_IN_FLIGHT, MAX_QUERY_BYTES, QUERY_BYTES_PER_US, QUERY_GRACE, QUERY_HELD_FOR,
+    SHORT_RESULT_BYTES, SLOW_ORDER_COUNTS_FOR,
 };
 use crate::messages::Status;
 use crate::slow_servers::{RaceStart, SlowServers};
@@ -155,6 +156,8 @@ pub struct Asker {
     servers: Vec<Server>,
     /// `T_resend`.
     patience: Micros,
+    /// Q15: the time that the last slow request has taken, and until when it counts.
+    slow_order: (Micros, Micros),
     /// At most [`MAX_IN_FLIGHT`].
     reads: BTreeMap<u64, Read>,
     /// Those with [`Freshness::InOrder`]. Only the first is decided. If one is unsent, all are.
@@ -198,6 +201,7 @@ impl Asker {
         Asker {
             servers: vec![Server::Connecting; n],
             patience,
+            slow_order: (Micros(0), Micros(0)),
             reads: BTreeMap::new(),
             in_order: VecDeque::new(),
             last: None,
@@ -292,6 +296,17 @@ impl Asker {
         }
     }
 
+    /// Q15: notes that an ordered request has taken long. Answers may then wait for slow syncs too.
+    pub fn on_slow_order(&mut self, now: Micros, taken: Micros) {
+        self.slow_order = (taken.min(QUERY_HELD_FOR), now.plus(SLOW_ORDER_COUNTS_FOR));
+    }
+
+    /// Q15: how much later than usual an answer may come.
+    fn sync_allowance(&self, now: Micros) -> Micros {
+        let (taken, until) = self.slow_order;
+        if now < until { taken } else { Micros(0) }
+    }
+
     /// Says whether a part of a long frame has arrived. Call it before a tick.
     pub fn set_receiving(&mut self, is_receiving: bool) {
         self.is_receiving = is_receiving;
@@ -355,7 +370,7 @@ impl Asker {
             believed: self.believed,
             sent: None,
             due: None,
-            deadline: now.plus(self.patience),
+            deadline: now.plus(self.patience).plus(self.sync_allowance(now)),
             long_before: self.long_bytes.saturating_sub(self.expected_bytes),
         };
         self.quiet_until = self.quiet_until.min(read.deadline);
@@ -414,6 +429,7 @@ impl Asker {
         NamedAnswer { answer: AnswerFrame { number, result }, state, voucher }: NamedAnswer,
         out: &mut Vec<Output>,
     ) {
+        let sync_allowance = self.sync_allowance(now);
         let ignored = &mut self.ignored[server.index()];
         let owed = &mut self.owed[server.index()];
         let Some(left) = owed.checked_sub(1) else { return ignored.stray += 1 };
@@ -449,7 +465,8 @@ impl Asker {
             let mut missing = ServerId::all(self.servers.len()).filter(|it| read.lacks(*it));
             let lacks_only_slow = missing.all(|it| self.slow.contains(now, it));
             let ahead = if lacks_only_slow { 0 } else { self.expected_bytes };
-            let due = now.plus(Micros(2 * taken.0 + ahead / QUERY_BYTES_PER_US));
+            let due =
+                now.plus(Micros(2 * taken.0 + ahead / QUERY_BYTES_PER_US)).plus(sync_allowance);
             (read.due, read.deadline) = (Some((due, shortest)), due.plus(QUERY_GRACE));
             self.quiet_until = self.quiet_until.min(read.deadline);
         }

@@ -1,5 +1,6 @@
 mod liars;
 mod slow_servers;
+mod slow_syncs;
 mod vouched;
 
 use shared_registers::ids::{Micros, ServerId};

@@ -2,8 +2,8 @@
 //!
 //! Each kind of work has a window of bytes, which keeps the servers, the link and the front end
 //! free for small calls. A read that waits for a sync or for a distant server keeps none of them
-//! busy. So a turn is a lease: it lapses after [`TURN_TIME`] unless long messages are arriving.
-//! The memory of the read stays reserved in the budget.
+//! busy. So a turn is a lease: it lapses after [`TURN_TIME`] unless long messages are arriving,
+//! and sooner while syncs are slow. The memory of the read stays reserved in the budget.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::context::Context;
 use crate::errors::Result;
-use crate::limits::{PAGE_BYTES, TURN_TIME, TURN_WINDOW_BYTES};
+use crate::limits::{PAGE_BYTES, SHORT_TURN_TIME, TURN_TIME, TURN_WINDOW_BYTES};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
@@ -69,7 +69,9 @@ impl Context {
             let _permit = permit;
             loop {
                 let next = pin!(extended.changed());
-                if !matches!(front.before(Instant::now() + TURN_TIME, next).await, Some(Ok(()))) {
+                let is_slow = front.admission.is_ordering_slow();
+                let time = if is_slow { SHORT_TURN_TIME } else { TURN_TIME };
+                if !matches!(front.before(Instant::now() + time, next).await, Some(Ok(()))) {
                     return;
                 }
             }

@@ -6,9 +6,10 @@ use std::sync::atomic::Ordering;
 use coordination_client::limits::QUERY_IDLE_US;
 use coordination_client::{
     Answer, Batch, BatchOutcome, Capacity, ClientError, Compaction, Entry, Error, Found, Get,
-    LevelInfo, LimitsInfo, Operation, Outcome, Pages, Range, Refusal, Reply, Revision, Space,
-    SpaceIdentity, SpaceInfo, SpaceRequest, Subject,
+    LevelInfo, LimitsInfo, Operation, Outcome, Pages, QueryReply, Range, Refusal, Reply, Revision,
+    Space, SpaceIdentity, SpaceInfo, SpaceRequest, Subject,
 };
+use futures_util::future::try_join;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::level::history_holds_all;
@@ -20,7 +21,8 @@ use crate::context::Context;
 use crate::errors::{OVERTAKEN, Result, TIMED_OUT, UNEXPECTED, failed, refused, require};
 use crate::limits::{
     BULK_BYTES, LIMITS_INTERVAL, PAGE_PATIENCE, PAGE_PAUSE, PROBE_INTERVAL, QUERY_TIMEOUT,
-    REQUEST_TIMEOUT, RETRY_PAUSE, SMALL_WRITE_BYTES, UNSEEN_BYTES_PER_WRITE, WAKE_PAUSES,
+    REQUEST_TIMEOUT, RETRY_PAUSE, SLOW_ORDER_TIME, SMALL_WRITE_BYTES, UNSEEN_BYTES_PER_WRITE,
+    WAKE_PAUSES,
 };
 
 impl Context {
@@ -46,22 +48,56 @@ impl Context {
         batch: Batch,
         is_serializable: bool,
     ) -> Result<(Reply, Option<SpaceIdentity>)> {
-        let is_list =
-            matches!(&batch.then[..], [Operation::Get(get)] if !matches!(get.range, Range::Key(_)));
         let mut sent = Instant::now();
-        let is_idle = self.front.quorum.silence().as_micros() > (QUERY_IDLE_US / 2).into();
-        let loaded = self.grant().await?.loaded;
-        let query = || self.front.bundles.query(self, &loaded, &batch, is_serializable);
-        let mut result = self.in_time(&mut sent, query()).await;
-        // A query tells the length of its result, so only one server sends that. The first long
-        // reply to an ordered read comes from several (Z3).
-        if result.is_none() && is_idle && is_list && Box::pin(self.wake_servers(sent)).await? {
-            result = self.in_time(&mut sent, query()).await;
-        }
-        match result {
+        match self.query_batch(&batch, is_serializable, &mut sent).await? {
             Some(result) => Ok((result.reply, result.space)),
             None => Ok((self.order(SpaceRequest::Batch(batch), sent).await?, None)),
         }
+    }
+
+    /// Like [`Self::read`], for the first page of a list whose call `began` then. `short` reads
+    /// only the first few entries of the same range.
+    ///
+    /// Q15: a batch takes only one or two full pages of a client, so a slow cluster would order many
+    /// lists one after another. It gets a short page instead, and answers the rest as queries.
+    pub(crate) async fn read_list(
+        &self,
+        (batch, short): (Batch, Get),
+        is_serializable: bool,
+        began: Instant,
+    ) -> Result<(Reply, Option<SpaceIdentity>)> {
+        let mut sent = Instant::now();
+        if let Some(result) = self.query_batch(&batch, is_serializable, &mut sent).await? {
+            return Ok((result.reply, result.space));
+        }
+        if !self.front.admission.is_ordering_slow() && began.elapsed() < SLOW_ORDER_TIME {
+            return Ok((self.order(SpaceRequest::Batch(batch), sent).await?, None));
+        }
+        let short = Batch::default().then(short);
+        let both = try_join(self.order(SpaceRequest::Batch(short), sent), self.check_quorum());
+        let (reply, info) = Box::pin(both).await?;
+        Ok((reply, Some(info.identity())))
+    }
+
+    /// Returns nothing if the batch must be ordered. Its time-out then counts from `sent`.
+    async fn query_batch(
+        &self,
+        batch: &Batch,
+        is_serializable: bool,
+        sent: &mut Instant,
+    ) -> Result<Option<QueryReply>> {
+        let is_list =
+            matches!(&batch.then[..], [Operation::Get(get)] if !matches!(get.range, Range::Key(_)));
+        let is_idle = self.front.quorum.silence().as_micros() > (QUERY_IDLE_US / 2).into();
+        let loaded = self.grant().await?.loaded;
+        let query = || self.front.bundles.query(self, &loaded, batch, is_serializable);
+        let mut result = self.in_time(sent, query()).await;
+        // A query tells the length of its result, so only one server sends that. The first long
+        // reply to an ordered read comes from several (Z3).
+        if result.is_none() && is_idle && is_list && Box::pin(self.wake_servers(*sent)).await? {
+            result = self.in_time(sent, query()).await;
+        }
+        Ok(result)
     }
 
     /// Q5: idle servers decline queries until a request is ordered. Returns whether all answer now.
@@ -131,7 +167,7 @@ impl Context {
             _ => 0,
         };
         let credit = if writes > 0 { self.front.hub.pace(writes).await } else { None };
-        let mut freeze = Freeze::none();
+        let (ordered, mut freeze) = (Instant::now(), Freeze::none());
         let reply = loop {
             let grant = self.grant().await?;
             let space = grant.space(&request)?;
@@ -154,7 +190,10 @@ impl Context {
         self.front.hub.await_write(reply.revision, credit);
         self.front.quorum.on_reply(sent, Instant::now());
         drop(permits);
-        self.front.admission.note_order_time(sent.elapsed());
+        self.front.admission.note_order_time(ordered.elapsed());
+        if ordered.elapsed() >= SLOW_ORDER_TIME {
+            self.front.coordination().note_slow_order(ordered.elapsed());
+        }
         if matches!(reply.answer, Err(Refusal::Full(Capacity::Share, _))) {
             self.note_full_share().await;
         }

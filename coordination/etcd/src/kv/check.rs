@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use coordination_client::limits::MAX_STEPS;
 use coordination_client::{
-    Batch, Compare, Delete, Get, LeaseChange, Measure, Operation, Put, Subject, Test, key,
+    Batch, Compare, Delete, Get, LeaseChange, Measure, Operation, Put, Range, Subject, Test, key,
 };
 
 use super::filters;
@@ -14,6 +14,7 @@ use crate::errors::{
 };
 use crate::keys::Keys;
 use crate::leases;
+use crate::limits::SHORT_PAGE_ENTRIES;
 use crate::messages::sort_order::{ASCEND, DESCEND, NONE};
 use crate::messages::{
     Comparison, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
@@ -46,6 +47,16 @@ pub(super) fn range(request: &RangeRequest) -> Result<Get> {
 /// The read of a range's first page. `has_filters` says whether the servers know filters.
 pub(super) fn first_page(request: &RangeRequest, has_filters: bool) -> Result<Get> {
     range(request).map(|get| if has_filters { filters::add(request, get, &[]) } else { get })
+}
+
+/// A first page that is light work for the servers (Q15). `None` if the whole read is.
+pub(super) fn short_page(request: &RangeRequest) -> Result<Option<Get>> {
+    let get = range(request)?;
+    let is_light = matches!(get.range, Range::Key(_))
+        || get.limit.is_some_and(|limit| limit <= SHORT_PAGE_ENTRIES);
+    // It has no filter, so its entries would mostly cross the network in vain.
+    let limit = if filters::would_shorten(request, &get) { 1 } else { SHORT_PAGE_ENTRIES };
+    Ok((!is_light).then_some(Get { limit: Some(limit), ..get }))
 }
 
 pub(super) fn put(request: &PutRequest) -> Result<Put> {

@@ -89,6 +89,12 @@ pub(crate) const REPEATED_READS: usize = 4;
 pub(crate) const TURN_WINDOW_BYTES: usize = 12 << 20;
 /// How long one keeps its turn while nothing long arrives. The cluster is then slow, not busy.
 pub(crate) const TURN_TIME: Duration = Duration::from_millis(200);
+/// An ordered request that takes this long shows slow syncs or a long queue (Q15).
+pub(crate) const SLOW_ORDER_TIME: Duration = Duration::from_millis(200);
+/// How long a read then keeps its turn. The servers need less than that for its page.
+pub(crate) const SHORT_TURN_TIME: Duration = Duration::from_millis(40);
+/// The most entries of a list that are then ordered. So many are light work for the servers (P1).
+pub(crate) const SHORT_PAGE_ENTRIES: u64 = 100;
 /// The first pause before the servers are asked again for a page. It doubles each time.
 pub(crate) const PAGE_PAUSE: Duration = Duration::from_millis(20);
 /// How long a page is asked for again, however slow ordering is.

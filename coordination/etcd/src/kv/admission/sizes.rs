@@ -9,8 +9,8 @@ use coordination_client::{Batch, BatchOutcome, Entry, Found, Key, Operation, Out
 use tokio::time::Instant;
 
 use crate::limits::{
-    BULK_BYTES, FULL_PAGE_BYTES, KNOWN_READS, MAX_READ_BYTES, PAGE_BYTES, SMALL_LIST_MEMORY,
-    TURN_WINDOW_BYTES, UNKNOWN_LISTS,
+    BULK_BYTES, FULL_PAGE_BYTES, KNOWN_READS, MAX_READ_BYTES, PAGE_BYTES, SHORT_PAGE_ENTRIES,
+    SMALL_LIST_MEMORY, TURN_WINDOW_BYTES, UNKNOWN_LISTS,
 };
 use crate::locked;
 
@@ -118,8 +118,9 @@ impl Shape {
     fn extrapolate(&self, first: &Found, bytes: usize) -> usize {
         let most = self.limits.iter().max().filter(|_| !self.is_unlimited);
         let count = most.map_or(first.count, |limit| first.count.min(*limit));
-        // A page with few bytes has ended because it had examined many entries.
-        let passed = if bytes < FULL_PAGE_BYTES { EXAMINED_PER_READ } else { first.entries.len() };
+        // Any other page has ended because it had examined many entries.
+        let is_cut = bytes >= FULL_PAGE_BYTES || first.entries.len() as u64 == SHORT_PAGE_ENTRIES;
+        let passed = if is_cut { first.entries.len() } else { EXAMINED_PER_READ };
         let all = (bytes as u64).saturating_mul(count) / passed.max(1) as u64;
         bytes.max(all.min(MAX_READ_BYTES) as usize)
     }
