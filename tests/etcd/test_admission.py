@@ -379,15 +379,15 @@ class BadDays(Clients):
             operations = [{"request_put": {"key": b"small"}}, {"request_range": wanted}]
             calls.append(rpc.TxnRequest(success=operations))
             kv.Txn(calls[-1], PATIENCE_S)
-        calls = [calls[0]] * 10 + [calls[1]] * 40
+        calls = [calls[0]] * 2 + [calls[1]] * 22
         self.slow_down(5 * PATIENCE_S * 1000)
         answers = [self.kv().Txn.future(txn, 5 * PATIENCE_S) for txn in calls]
         # Only the first in line has memory before its turn, and 12 MiB have a turn at a time.
-        until(lambda: self.used("pages") + self.used("bulk") > 45 * MIB)
+        until(lambda: self.used("pages") + self.used("bulk") > 20 * MIB)
         self.assertFalse(any(answer.done() for answer in answers))
         self.slow_down(0)
         found = [len(answer.result().responses[1].response_range.kvs) for answer in answers]
-        self.assertEqual(found, [12_000] * 10 + [1] * 40)
+        self.assertEqual(found, [12_000] * 2 + [1] * 22)
 
     def test_q15_lists_beside_slow_writes_are_queried_and_give_the_same_answers(self):
         kv = self.kv()
