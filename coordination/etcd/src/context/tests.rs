@@ -49,6 +49,7 @@ fn only_the_listed_places_skip_the_check_of_a_caller() {
     let unchecked = [
         "auth/loaded.rs",  // Reading the policy.
         "auth/loaded.rs",  // The key for tokens.
+        "auth/service.rs", // The wait for freezes, after the caller's check.
         "auth/service.rs", // Replacing the policy, under the stamp that has allowed it.
         "leases.rs",       // The keys of a lease, which are checked before the answer.
     ];
@@ -57,15 +58,17 @@ fn only_the_listed_places_skip_the_check_of_a_caller() {
     assert_eq!(uses_of("with_need(Need::Nothing)"), ["front/requests.rs"]);
     assert_eq!(uses_of("current().space"), ["watch/follower.rs", "watch/polling.rs"]);
     let whole_connection = [
-        "front/requests.rs", // Which servers are reached.
-        "front/requests.rs", // The level.
-        "front/requests.rs", // The size of replies.
-        "leases.rs",         // The request that ends expired leases.
-        "maintenance.rs",    // The client's id.
-        "metrics.rs",        // The counts of wrong answers.
-        "server.rs",         // The first request.
-        "server.rs",         // The program that runs the front end.
-        "watch/polling.rs",  // The requests that end leases on time.
+        "front/requests.rs",  // Which servers are reached.
+        "front/requests.rs",  // The time that ordering takes.
+        "front/requests.rs",  // The level.
+        "front/requests.rs",  // The size of replies.
+        "leases.rs",          // The request that ends expired leases.
+        "maintenance.rs",     // The client's id.
+        "metrics.rs",         // The counts of wrong answers.
+        "metrics/servers.rs", // Which servers are absent.
+        "server.rs",          // The first request.
+        "server.rs",          // The program that runs the front end.
+        "watch/polling.rs",   // The requests that end leases on time.
     ];
     assert_eq!(uses_of("front.coordination()"), whole_connection);
 }
