@@ -105,7 +105,7 @@ reboot_machine() {
 
 # Runs the shell commands $1 as the operator, in the home folder. A failure or a time-out ends them.
 operator() {
-    as_root operator runuser --user user -- env PATH=/usr/bin timeout 240 \
+    as_root operator runuser --user user -- env PATH=/usr/bin timeout "${operator_limit_s:-240}" \
         bash -c "$(declare -f difato); set -euo pipefail; cd; $1"
 }
 

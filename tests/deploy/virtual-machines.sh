@@ -5,6 +5,8 @@
 
 give_kvm() {
     local name drop_in=/etc/systemd/system/difato-server.service.d/emulator.conf
+    # One command can install QEMU, and boot nine emulated machines.
+    operator_limit_s=900
     for name; do
         as_root "$name" install /dev/stdin /usr/local/bin/qemu-system-x86_64 <"$top/tests/vm/qemu-without-kvm"
         as_root "$name" install -D -m 0644 /dev/stdin $drop_in <<<$'[Service]\nMemoryDenyWriteExecute=no'
