@@ -30,6 +30,7 @@ use nix::sys::signalfd::SignalFd;
 use nix::time::ClockId;
 use shared_registers::cluster::Paths;
 use shared_registers::ids::{Micros, ServerId};
+use shared_registers::layout::{OUTDATED, read};
 
 use self::doorbell::Bell;
 pub use self::error::AgentError;
@@ -63,7 +64,12 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     let me = setup.me;
     let lock = files::lock(&setup.paths, me, log)?;
     let (mut agent, read_file) = Agent::start(setup, log)?;
-    agent.serve(&read_file, log)?;
+    let served = agent.serve(&read_file, log);
+    if agent.host.registers().header(read::RECOVERING) == OUTDATED {
+        // The error that names the cause matters more than one of this sync.
+        let _ = read_file.sync_all();
+    }
+    served?;
     agent.close(&read_file)?;
     drop(lock);
     log(Level::Info, &format!("host agent {me} stopped"));
@@ -108,6 +114,8 @@ struct Agent {
     waits_logged: Option<(u64, Micros)>,
     /// What was logged last about R10.
     missed_a_peer: bool,
+    /// R12: the peers with another history that were last logged.
+    differing: u32,
     /// The last value of `read::LOST_AT` that was logged.
     lost_at: u64,
     /// When to look for retired servers.
@@ -155,6 +163,7 @@ impl Agent {
             // K2: before the peers get the notice. A full disk must not stop the host, and `difato
             // client` reports a list that does not appear.
             let _ = clients::publish(&mut self.net, &self.host, read_file);
+            self.log_histories(log);
             self.log_recovery(now.mono, log);
             self.log_sync_mode(now.mono, log);
             if now.mono >= self.tick_at {
@@ -301,7 +310,12 @@ impl Agent {
     }
 
     fn read_peer(&mut self, token: u64, now: Now, log: &mut Log<'_>) -> Result<(), AgentError> {
-        match self.net.read(token, now, &mut self.host, log) {
+        let result = self.net.read(token, now, &mut self.host, log);
+        if result.is_err() {
+            // R13: the next start might meet only peers that do not know this.
+            self.host.registers().set_header(read::RECOVERING, OUTDATED);
+        }
+        match result {
             Ok(turn) => self.log_full(turn, log),
             Err((peer, PeerFault::Rollback { theirs, ours })) => {
                 let path = self.paths.read_file(self.me);

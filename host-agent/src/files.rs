@@ -25,7 +25,7 @@ use shared_registers::crypto::Digest;
 use shared_registers::host_side::{HostRegisters, ReopenError, Tags};
 use shared_registers::ids::ServerId;
 use shared_registers::layout::{
-    Geometry, HEADER_BYTES, LayoutError, SET, SYNC_FAILED, read, sync_failure_mark,
+    Geometry, HEADER_BYTES, LayoutError, OUTDATED, SET, SYNC_FAILED, read, sync_failure_mark,
 };
 use shared_registers::words::{MappedReadOnly, MappedReadWrite, Words, WordsMut};
 
@@ -273,6 +273,10 @@ fn recover(
     };
     let (words, read) = open().map_err(AgentError::file(path))?;
     let word = |which| words.load(which, Ordering::Relaxed);
+    if word(read::RECOVERING) == OUTDATED {
+        let folder = path.parent().unwrap_or(path).to_owned();
+        return Err(AgentError::Over { id: geometry.server, folder });
+    }
     if word(read::RECOVERING) == SYNC_FAILED && word(read::BOOT) == boot {
         let why = "its disk failed while it was in use, so records may be missing on disk; repair \
             the disk, then remove the folder that the file is in";

@@ -6,24 +6,31 @@
 //! each peer's outgoing frames from [`Host::next_frame`], one at a time, while the link has room.
 //! The registers are the only queue of records.
 
+mod histories;
 mod keys;
+mod lengths;
+mod outdated;
 mod syncing;
 
-use shared_registers::canary::{Canary, broken};
+use shared_registers::canary::{Canary, HostCanary, broken};
 use shared_registers::codec::Malformed;
-use shared_registers::host_side::{Counter, Frame, HostRegisters, StreamFull, Sync, Taken};
+use shared_registers::host_side::{
+    Counter, Fingerprint, Frame, HostRegisters, StreamFull, Sync, Taken,
+};
 use shared_registers::ids::{Micros, Seq, ServerId, Term};
-use shared_registers::layout::{DropReason, is_retired, read};
+use shared_registers::layout::{DropReason, read};
 use shared_registers::limits::MAX_FRAMES_PER_TURN;
 use shared_registers::order::OrderKey;
 use shared_registers::record::{ACCEPT, Checkpoint, Record, proposes};
 use shared_registers::words::{News, Words, WordsMut};
 
+use self::histories::PeerHistory;
+use self::outdated::Start;
 use crate::admission::{Admission, Moment, Refusal};
 use crate::checkpoints::Checkpoints;
 use crate::limits::MAX_BYTES_PER_TURN;
-use crate::peers::{Jump, Lengths, Owed, OwnLengths, PeerFrame, Peers, RECORD};
-use crate::recovery::{Recovery, Step};
+use crate::peers::{Jump, Owed, OwnLengths, PeerFrame, Peers, RECORD};
+use crate::recovery::Recovery;
 use crate::sync_first::SyncFirst;
 
 /// The current time on each clock.
@@ -85,7 +92,8 @@ pub enum PeerFault {
     /// The peer sent a malformed frame. Close the link.
     #[error("sent a malformed frame")]
     Malformed(#[from] Malformed),
-    /// This host has lost records of its own stream. It must stop, or its history would fork (R3).
+    /// This host has lost records of its own stream, and cannot compare the rest with a peer of an
+    /// older release. It must stop (R13).
     #[error("holds {theirs} records of this server's stream, but this host has only {ours}")]
     Rollback {
         /// The peer's record count.
@@ -109,6 +117,9 @@ pub struct Host<R: WordsMut, W: Words> {
     admission: Admission,
     checkpoints: Checkpoints,
     peers: Peers,
+    /// By peer (R12).
+    histories: Vec<PeerHistory>,
+    start: Start,
     /// Present while the host is recovering (R6).
     recovery: Option<Recovery>,
     /// The guest's frame, copied out.
@@ -150,6 +161,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             admission: Admission::new(registers.geometry(), config.order_keys),
             checkpoints: Checkpoints::new(n),
             peers: Peers::new(me, n, config.exchange, now.mono),
+            histories: vec![PeerHistory::default(); n],
+            start: Start::new(registers.exposed_all(), registers.floor(me)),
             recovery: registers.recovering().then(|| Recovery::new(me, n, keeps)),
             registers,
             body: Vec::new(),
@@ -185,6 +198,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             Input::Guest => return Ok(self.admit_frames(now)),
             Input::PeerUp(peer) => {
                 self.peers.up(peer, now.mono);
+                self.histories[peer.index()] = PeerHistory::default();
                 self.registers.count(Counter::LinkUps, 1);
                 self.news |= News::ELSE;
             }
@@ -243,6 +257,14 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         }
         let owed = self.peers.owed(peer, held, stable.map(|stable| &stable.cut[..]));
         let Some(owed) = owed else { return false };
+        // R12: since the peer named its last records, a third host may have sent other ones.
+        if owed != Owed::Lengths
+            && !HostCanary::R12SendsUnchecked.is_broken()
+            && self.contradicts_peer(peer)
+        {
+            self.note_difference(peer);
+            return self.next_frame(peer, out);
+        }
         // R10: an own record is synced, with all that it has seen. Other frames may tell of copies.
         // Those are exposed already, so this commit changes nothing but the disk.
         let is_own = matches!(owed, Owed::Record(writer, _) if writer == self.me);
@@ -262,6 +284,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 let oriented = self.recovery.as_ref().is_none_or(Recovery::knows_floors);
                 let full: Vec<bool> = self.full.iter().map(|full| *full || !oriented).collect();
                 self.peers.encode_lengths(peer, &own, &full, out);
+                self.encode_comparison(peer, &held, out);
             }
             Owed::Record(writer, seq) => {
                 out.push(RECORD);
@@ -293,7 +316,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     }
 
     /// Whether guest frames must wait, because the ring is full until the next stable checkpoint
-    /// (R7) or because the end of the stream is unknown (R6, R10).
+    /// (R7) or because the end of the stream is unknown (R6, R13).
     fn guest_must_wait(&self) -> bool {
         let recovers = self.recovery.is_some() && !broken(Canary::R6Early);
         self.full[self.me.index()] || recovers || self.is_unconfirmed()
@@ -411,6 +434,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 Record::encode(&record.stamp, record.body, &mut self.bytes);
                 self.registers.check_room_with_tags(self.bytes.len())?;
                 self.registers.append(&record, &self.bytes)?;
+                self.start.has_admitted = true;
                 if timed || record.change().is_some() {
                     self.proposed_at = timed.then_some(now.raw);
                 }
@@ -456,104 +480,6 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         Ok(done?)
     }
 
-    fn on_lengths(&mut self, now: Now, peer: ServerId, said: &Lengths) -> Result<Turn, PeerFault> {
-        for (server, floor) in ServerId::all(self.n).zip(&said.floors) {
-            self.raise_floor(server, *floor)?;
-        }
-        let theirs = Seq(said.counts[self.me.index()]);
-        let ours = self.registers.copied(self.me);
-        let floor = self.registers.floor(peer);
-        let lives = self.peers.note_incarnation(peer, said, floor);
-        // A retired host that comes back with its old files may hold what this one lost since.
-        let lacks_records = theirs > ours && said.floors[peer.index()] >= floor;
-        if lacks_records && self.is_unconfirmed() {
-            self.recover_after_all(now);
-        }
-        match &mut self.recovery {
-            Some(recovery) => {
-                let before = recovery.knows_floors();
-                recovery.answer(peer, said, now.wall);
-                if recovery.knows_floors() != before {
-                    self.peers.announce();
-                }
-            }
-            None if lacks_records => return Err(PeerFault::Rollback { theirs, ours }),
-            None => {}
-        }
-        self.apply_retirements()?;
-        if lives {
-            self.registers.hint_held(peer, theirs);
-            self.peers.note_activity(peer, now.mono);
-            let before = self.peers.hint(peer, now.mono).0;
-            self.peers.lengths(peer, said, self.registers.exposed_all(), now.mono);
-            if self.peers.hint(peer, now.mono).0 != before {
-                self.publish_hints(now);
-                self.news |= News::ELSE;
-            }
-        }
-        self.advance_recovery();
-        self.confirm_stream();
-        self.check_sync_mode(now);
-        Ok(self.take_resumed())
-    }
-
-    /// R6: adopts a higher floor and announces it to all peers.
-    fn raise_floor(&mut self, server: ServerId, floor: u32) -> Result<(), PeerFault> {
-        if floor <= self.registers.floor(server) {
-            return Ok(());
-        }
-        // What a retired host kept may differ from what others have by now.
-        let keeps = |recovery: &Recovery| recovery.keeps && is_retired(floor);
-        if server == self.me && self.recovery.as_ref().is_none_or(keeps) {
-            return Err(PeerFault::Over { floor });
-        }
-        // What was appended and not synced yet counts first.
-        self.commit();
-        self.forget_unexposed();
-        // The floor is synced before it is announced. That sync also covers the forgotten records.
-        self.registers.set_floor(server, floor);
-        self.peers.announce();
-        Ok(())
-    }
-
-    /// R6: an answer counts exposed records only. No other lost record may be accepted later.
-    fn forget_unexposed(&mut self) {
-        for writer in self.registers.forget_unexposed() {
-            self.peers.refuse(writer);
-        }
-    }
-
-    /// R6: applies the operator's retirements, once the host can tell whether they are current.
-    fn apply_retirements(&mut self) -> Result<(), PeerFault> {
-        let retired = self.recovery.as_mut().map(Recovery::take_retired).unwrap_or_default();
-        retired.into_iter().try_for_each(|(server, floor)| self.raise_floor(server, floor))
-    }
-
-    /// R6: advances the recovery, if there is one.
-    fn advance_recovery(&mut self) {
-        let registers = &self.registers;
-        let me = self.me;
-        let Some(recovery) = &mut self.recovery else { return };
-        match recovery.step(&registers.floors(), registers.copied(me), &registers.exposed_all()) {
-            Step::Wait(hosts) => self.registers.set_waits(hosts),
-            Step::Ask(incarnation) => {
-                self.registers.set_floor(me, incarnation);
-                self.peers.reset_sessions();
-                // A host that the simulator has killed stores nothing, and would ask without end.
-                if self.registers.floor(me) == incarnation {
-                    self.advance_recovery();
-                }
-            }
-            Step::Done(incarnation) => {
-                self.registers.recovered(incarnation, recovery.lost_at(&registers.floors()));
-                self.recovery = None;
-                self.peers.announce();
-                self.resumed = true;
-                self.news |= News::ELSE;
-            }
-        }
-    }
-
     /// Handles a record from a peer. It may belong to any stream.
     fn on_record(&mut self, now: Now, peer: ServerId, bytes: &[u8]) -> Result<Turn, Malformed> {
         let record = Record::decode(bytes, self.n)?;
@@ -564,6 +490,10 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let next = self.registers.appended(writer).next();
         if seq < next {
             self.registers.count(Counter::RecordsDuplicate, 1);
+            let differs = self.registers.contradicts(writer, seq, Fingerprint::of(&record, bytes));
+            if differs && !HostCanary::R12Duplicate.is_broken() {
+                self.note_difference(peer);
+            }
         } else if seq > next || (writer == self.me && self.recovery.is_none()) {
             // Outside recovery, this host's stream grows only by admission (R6).
             self.registers.count(Counter::RecordsOutOfOrder, 1);
@@ -592,9 +522,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.commit();
         let cut = &jump.checkpoint.cut;
         let theirs = Seq(cut[self.me.index()]);
-        let ours = self.registers.copied(self.me);
-        if theirs > ours && self.recovery.is_none() {
-            return Err(PeerFault::Rollback { theirs, ours });
+        if theirs > self.registers.copied(self.me) && self.recovery.is_none() {
+            self.on_missing_records(now, peer, theirs)?;
+            return Ok(Turn::default());
         }
         let jumped = self.registers.jump(cut, &jump.changes);
         if jumped {

@@ -18,6 +18,7 @@
 //! | `admission` | R1 in one function: a frame becomes an admitted record, or is dropped |
 //! | `checkpoints` | section 6: finds the stable checkpoint, for reclaiming |
 //! | `clients` | K2: follows changes of the clients' keys |
+//! | `comparison` | R12: what hosts tell each other to compare their histories |
 //! | `peers` | R5 and R8: what each peer has, and what it is owed |
 //! | `recovery` | R6: finds the end of the host's stream after data loss |
 //! | `silence` | R8: how long a peer may be silent |
@@ -39,6 +40,7 @@ mod admission;
 pub mod agent;
 mod checkpoints;
 mod clients;
+mod comparison;
 mod files;
 pub mod host;
 mod limits;

@@ -46,6 +46,10 @@ pub(crate) type Log<'a> = dyn FnMut(Level, &str) + 'a;
 /// Connections' tokens in the event loop begin here.
 pub(crate) const FIRST_TOKEN: u64 = 16;
 
+/// R12: a host that compares histories begins its nonces with this, as TLS 1.3 marks its version.
+/// Older hosts take it for random bytes, whereas they would refuse any new frame.
+const COMPARES: [u8; 4] = *b"R12\0";
+
 /// The configuration of a [`Net`].
 pub(crate) struct NetConfig {
     pub(crate) me: ServerId,
@@ -279,6 +283,9 @@ impl Net {
             && let Some(id) = peer
         {
             conn.peer = Some(id);
+            if !conn.link.peer_nonce().starts_with(&COMPARES) {
+                host.note_older_peer(id);
+            }
             let remote = &mut self.remotes[id.index()];
             remote.backoff = Micros::from_ms(REDIAL_MIN_MS);
             // The newer connection is the link; the host knows it as such already.
@@ -444,5 +451,6 @@ fn connect(from: SocketAddr, to: SocketAddr) -> io::Result<TcpStream> {
 fn nonce() -> io::Result<[u8; NONCE_BYTES]> {
     let mut nonce = [0; NONCE_BYTES];
     getrandom::fill(&mut nonce).map_err(io::Error::other)?;
+    nonce[..COMPARES.len()].copy_from_slice(&COMPARES);
     Ok(nonce)
 }

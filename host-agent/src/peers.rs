@@ -15,6 +15,7 @@
 //!               incarnation yet either (R6)
 //!               | n x (its records u64 | the lowest accepted incarnation u32; for the sender,
 //!               its own incarnation)
+//!               | fingerprints (R12, see `comparison`)
 //! RECORD   2 u8 | a record
 //! JUMP     3 u8 | a stable checkpoint: term u64 | batch u64 | digest 32 u8
 //!               | n x (cut u64 | term + 1 of the last CHANGE at the cut u64, 0 for none)
@@ -40,6 +41,7 @@ use shared_registers::layout::LinkState;
 use shared_registers::limits::MAX_RECORDS;
 use shared_registers::record::Checkpoint;
 
+use crate::comparison::Comparison;
 use crate::limits::MAX_INCARNATION;
 
 const LENGTHS: u8 = 1;
@@ -64,6 +66,8 @@ pub(crate) struct Lengths {
     pub(crate) recovering: bool,
     /// R6: the peer has not chosen its incarnation yet.
     pub(crate) unnamed: bool,
+    /// R12. A host up to release 0.5 sends none.
+    pub(crate) comparison: Option<Comparison>,
     /// One bit per host that it is connected to, and its own if its guest has left.
     linked: u32,
     /// One bit per stream whose ring is full at the peer.
@@ -138,6 +142,8 @@ impl<'a> PeerFrame<'a> {
                 let each = (0..n).map(|_| Ok((from.u64()?, from.u32()?)));
                 let (counts, floors): (Vec<u64>, Vec<u32>) =
                     each.collect::<Result<Vec<_>, Malformed>>()?.into_iter().unzip();
+                let comparison = (from.left() > 0).then(|| Comparison::decode(&mut from, n));
+                let comparison = comparison.transpose()?;
                 from.end()?;
                 if (linked | full) >> n != 0 || recovering > 2 || !floors.iter().all(in_range) {
                     return Err(Malformed);
@@ -146,7 +152,8 @@ impl<'a> PeerFrame<'a> {
                 let floors = floors.into();
                 let unnamed = recovering > 1;
                 let recovering = recovering > 0;
-                let lengths = Lengths { counts, floors, recovering, unnamed, linked, full };
+                let lengths =
+                    Lengths { counts, floors, recovering, unnamed, comparison, linked, full };
                 Ok(PeerFrame::Lengths(lengths))
             }
             RECORD => Ok(PeerFrame::Record(&bytes[1..])),
@@ -204,7 +211,8 @@ struct Session {
 struct Peer {
     state: LinkState,
     heard: Micros,
-    /// R8: the peer reports that its guest has disconnected from the doorbell.
+    /// R8: the peer reports that its guest has disconnected from the doorbell, or it has another
+    /// history (R12).
     deserted: bool,
     owes_lengths: bool,
     /// One bit per stream in which this host refused a record since its last LENGTHS to the peer.
@@ -332,9 +340,12 @@ impl Peers {
         }
     }
 
-    /// How many peers have sent LENGTHS since this host started.
-    pub(crate) fn heard_from(&self) -> usize {
-        self.peers.iter().filter(|peer| peer.recovering.is_some()).count()
+    /// R12: only LENGTHS pass between this host and the peer, and the guest sees it as lost.
+    pub(crate) fn separate(&mut self, peer: ServerId) {
+        let entry = &mut self.peers[peer.index()];
+        entry.incarnation = None;
+        entry.session = None;
+        entry.deserted = true;
     }
 
     /// Handles a peer's LENGTHS. `held` holds this host's record counts.
@@ -504,7 +515,8 @@ mod tests {
             let recovering = false;
             let unnamed = false;
             let linked = 0b101;
-            let lengths = Lengths { counts, floors, recovering, unnamed, linked, full };
+            let lengths =
+                Lengths { counts, floors, recovering, unnamed, comparison: None, linked, full };
             peers.lengths(peer, &lengths, [9, 0, 0].into(), Micros(0));
             let mut sent = Vec::new();
             while let Some(owed) = peers.owed(peer, |w| (Seq(0), Seq([9, 0, 0][w.index()])), None) {
@@ -536,7 +548,8 @@ mod tests {
                 let recovering = false;
                 let unnamed = false;
                 let linked = 0b101;
-                let lengths = Lengths { counts, floors, recovering, unnamed, linked, full };
+                let lengths =
+                    Lengths { counts, floors, recovering, unnamed, comparison: None, linked, full };
                 peers.lengths(peer, &lengths, [9, 0, 0].into(), Micros(i * exchange.0));
                 let held = |w: ServerId| (Seq(0), Seq([9, 0, 0][w.index()]));
                 while let Some(owed) = peers.owed(peer, held, Some(&[2, 0, 0])) {

@@ -134,13 +134,19 @@ impl Recovery {
     }
 
     /// The next step, given the floors, this host's own record count, and each stream's exposed
-    /// count.
-    pub(crate) fn step(&mut self, floors: &[u32], copied: Seq, exposed: &[u64]) -> Step {
+    /// count. The peers in the bit mask `differing` have another history, and are left out (R12).
+    pub(crate) fn step(
+        &mut self,
+        floors: &[u32],
+        differing: u32,
+        copied: Seq,
+        exposed: &[u64],
+    ) -> Step {
         let own = self.me.index();
         let mut silent = 0_u64;
         let mut longer = 0;
         for (k, answer) in self.answers.iter().enumerate() {
-            if k == self.me.index() || is_retired(floors[k]) {
+            if k == self.me.index() || is_retired(floors[k]) || differing >> k & 1 == 1 {
                 continue;
             }
             let knows = |answer: &&Answer| {

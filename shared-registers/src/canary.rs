@@ -119,10 +119,50 @@ pub enum Canary {
     R10CountsCopy,
 }
 
+/// More such ways. Released programs may match all variants of [`Canary`], so it cannot grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum HostCanary {
+    /// R12: a host ignores the fingerprints in `LENGTHS`.
+    R12Unchecked,
+    /// R12: a host compares nothing with the records that it has reclaimed.
+    R12Reclaimed,
+    /// R12: a record that comes a second time is not compared.
+    R12Duplicate,
+    /// R12: a host does not compare again before it sends a record.
+    R12SendsUnchecked,
+    /// R12: a difference ends with the connection on which it was found.
+    R12Forgets,
+    /// R12: a host adopts floors from a peer that has not compared yet.
+    R12EarlyFloors,
+    /// R12: a recovery waits for a peer that has another history.
+    R12WaitsForAll,
+    /// R13: a recovering peer confirms a stream.
+    R13CountsRecovering,
+    /// R13: a peer that lacks its own records confirms a stream.
+    R13CountsOutdated,
+    /// R13: an outdated host recovers although it has admitted records.
+    R13AfterAdmitting,
+}
+
+impl HostCanary {
+    /// Whether this is the rule that is broken now.
+    #[inline]
+    pub fn is_broken(self) -> bool {
+        #[cfg(feature = "canaries")]
+        return HOST_BROKEN.get() == Some(self);
+        #[cfg(not(feature = "canaries"))]
+        false
+    }
+}
+
 #[cfg(feature = "canaries")]
 std::thread_local! {
     /// The rule that is broken now, in this thread.
     pub static BROKEN: std::cell::Cell<Option<Canary>> = const { std::cell::Cell::new(None) };
+    /// The same for a [`HostCanary`].
+    pub static HOST_BROKEN: std::cell::Cell<Option<HostCanary>> =
+        const { std::cell::Cell::new(None) };
 }
 
 /// Whether this is the rule that is broken now.

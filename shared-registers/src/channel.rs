@@ -116,6 +116,8 @@ pub struct Channel {
     peer: Option<Party>,
     cluster: ClusterId,
     nonce: [u8; NONCE_BYTES],
+    /// Zeros until the handshake has proved it.
+    pub(crate) peer_nonce: [u8; NONCE_BYTES],
     max_frame: usize,
     state: State,
     sending: Option<(FrameKey, u64)>,
@@ -163,6 +165,7 @@ impl Channel {
             peer: None,
             cluster,
             nonce,
+            peer_nonce: [0; NONCE_BYTES],
             max_frame,
             state,
             sending: None,
@@ -302,6 +305,8 @@ impl Channel {
         let forth = key.derive(&[b"difato forth\0", &self.cluster.0, hello, nonce]);
         let back = key.derive(&[b"difato back\0", &self.cluster.0, hello, nonce]);
         let (send, receive) = if dialer { (forth, back) } else { (back, forth) };
+        let peer_nonce = if dialer { nonce } else { &hello[HELLO_BYTES - NONCE_BYTES..] };
+        self.peer_nonce.copy_from_slice(peer_nonce);
         self.sending = Some((send, 0));
         self.receiving = Some((receive, 0));
         self.state = State::Open;

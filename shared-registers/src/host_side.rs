@@ -2,6 +2,7 @@
 //! Streams (`streams`), drop notices, hints and counters go out through the read file. The
 //! `host-agent` crate decides what may enter a stream.
 
+mod fingerprints;
 mod streams;
 mod syncing;
 mod tags;
@@ -18,6 +19,7 @@ use crate::layout::{
 };
 use crate::limits::MAX_ORDERS_PER_BATCH;
 use crate::words::{Doorbell, News, Words, WordsMut, padded};
+pub use fingerprints::Fingerprint;
 use streams::Stream;
 pub use syncing::Sync;
 pub use tags::{TRAILER_BYTES, Tags, Trailer};
@@ -290,10 +292,12 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     /// Notes that the file is in use in this `boot` of the machine.
     pub fn begin_use(&mut self, boot: u64) {
-        if self.header(read::BOOT) != boot && self.durable && !self.recovering() {
+        if self.header(read::BOOT) != boot && !self.recovering() {
             self.set_header(read::UNCONFIRMED, SET);
-            // The write file is never synced, so its frames may be torn.
-            self.skip_frames();
+            if self.durable {
+                // The write file is never synced, so its frames may be torn.
+                self.skip_frames();
+            }
         }
         self.set_header(read::CLEAN, 0);
         self.set_header(read::BOOT, boot);

@@ -8,6 +8,7 @@
 //! Both files are padded to a power of two, because a virtual machine sees them as devices. Each
 //! side's doorbell word is in the file that it writes.
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 use crate::crypto::ClusterId;
@@ -30,6 +31,8 @@ pub const VERSION: u64 = 9;
 pub const SYNC_FAILED: u64 = u64::from_le_bytes(*b"syncfail");
 /// R11: the same if the disk was only full. The host writes the file anew, and then recovers.
 pub const DISK_FULL: u64 = u64::from_le_bytes(*b"diskfull");
+/// R13: the value of [`read::RECOVERING`] in a file that must not be continued.
+pub const OUTDATED: u64 = u64::from_le_bytes(*b"outdated");
 
 /// The value of [`read::RECOVERING`] after a sync has failed with this error.
 pub fn sync_failure_mark(error: &std::io::Error) -> u64 {
@@ -91,7 +94,7 @@ pub mod read {
     pub const DROP_SEQ: usize = 25;
     /// The notice: a [`super::DropReason`].
     pub const DROP_REASON: usize = 26;
-    /// R10: [`super::SET`] from a reboot with [`DURABLE`] until `f` peers have been heard.
+    /// R13: [`super::SET`] from a reboot until `f` peers have confirmed the own stream.
     pub const UNCONFIRMED: usize = 27;
     /// The notice: one bit per request of the frame that failed; 16 words.
     pub const DROP_ORDERS: usize = 28;
@@ -108,6 +111,8 @@ pub mod read {
     pub const MENDED: usize = 56;
     /// When that last happened: microseconds since 1970, or 0 for never.
     pub const MENDED_AT: usize = 57;
+    /// R12: one bit per peer that has another history. It is encoded like one of [`FLOORS`].
+    pub const DIFFERING: usize = 58;
     /// The host's counters: see [`crate::host_side::Counter`].
     pub const COUNTERS: usize = 64;
     /// Room for this many counters.
@@ -129,7 +134,7 @@ pub mod read {
     /// Hint: the offset after those records. Later records count against the window (R7). It is
     /// lower by the trailers that those lack (T3), so that all guests see the same room (U1).
     pub const STABLE_AT: usize = 3;
-    /// Per stream: its state.
+    /// Per stream: its state. The summaries of reclaimed records (R12) fill the rest of the header.
     pub const STREAMS: usize = 256;
     /// Words per stream there.
     pub const STREAM_WORDS: usize = 8;
@@ -353,6 +358,14 @@ impl Geometry {
     /// void once a host of an earlier release has taken over.
     pub fn held_word(&self, peer: ServerId) -> usize {
         self.synced_word(peer) + MAX_SERVERS
+    }
+
+    /// R12: the words of the read file's header that summarise a stream's reclaimed records.
+    pub(crate) fn summary_words(&self, writer: ServerId) -> Range<usize> {
+        let free = read::STREAMS + self.n * read::STREAM_WORDS..(HEADER_BYTES / 8) as usize;
+        let each = free.len() / self.n;
+        let start = free.start + writer.index() * each;
+        start..start + each
     }
 
     /// E2: the first word of a slot for an answer, in the read file's page that is never synced.

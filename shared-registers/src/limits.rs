@@ -34,6 +34,10 @@ pub const SLOW_SYNC_MS: u64 = 500;
 pub const HUNG_SYNC_MS: u64 = 5_000;
 /// A tag covers the digest of a payload of this size or more, and the bytes of a shorter one (T1).
 pub(crate) const DIGESTED_BYTES: usize = 1 << 10;
+/// R12: no machine comes back from a snapshot in less than this time.
+pub(crate) const SHORTEST_PAUSE_MS: u64 = 100;
+/// R12: a pause of a stream gives way to shorter ones after this time.
+pub(crate) const PAUSE_KEPT_MS: u64 = 30 * 24 * 3_600_000;
 /// Checkpoint claims of one writer that are counted at a time: the newest (section 6).
 pub const CLAIMS_HELD: usize = 16;
 /// The pages of a mapped file are populated in chunks of this size, on first use. So a process maps

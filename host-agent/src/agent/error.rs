@@ -8,9 +8,9 @@ use shared_registers::cluster::ConfigError;
 use shared_registers::host_side::ReopenError;
 use shared_registers::ids::{Seq, ServerId};
 
-/// A caution for errors that advise removing files. All servers may print that advice at once.
-const REMOVE_FEW: &str =
-    "do this on at most f servers at a time, with all others serving, or messages are lost";
+/// The advice for files that cannot be continued. Several servers may print it at once.
+const MOVE_ASIDE: &str = "move that folder aside and start the server again; it recovers as soon \
+    as all other hosts run; keep the folder, which may hold answered requests that they lack";
 
 /// Why a host agent cannot run. Each message says what happened, where, and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -61,10 +61,11 @@ pub enum AgentError {
         /// What is wrong.
         why: ReopenError,
     },
-    /// The server was retired, or now runs with other files (R6).
+    /// The server was retired, or now runs with other files (R6), or an earlier start has found its
+    /// files outdated (R13).
     #[error(
-        "server {id} was retired or now runs with other files, so the other hosts ignore the files \
-         in {}; to bring it back, remove that folder and start it again ({REMOVE_FEW})",
+        "server {id} was retired or now runs with other files, or {} is an outdated copy; to bring \
+         the server back, {MOVE_ASIDE}",
         folder.display()
     )]
     Over {
@@ -93,9 +94,8 @@ pub enum AgentError {
     /// replaced.
     #[error(
         "host {peer} holds {theirs} records of server {id}, but {} holds only {ours}, so it is an \
-         outdated copy; remove its folder and start again to recover from the other hosts \
-         ({REMOVE_FEW})",
-        path.display()
+         outdated copy; {MOVE_ASIDE}",
+        path.parent().unwrap_or(path).display()
     )]
     Rollback {
         /// The peer that holds more records.

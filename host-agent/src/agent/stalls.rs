@@ -1,5 +1,5 @@
-//! Logs why a server does not take part or is slow: its host is recovering or syncs first, or a
-//! ring is full.
+//! Logs why a server does not take part or is slow: its host is recovering, has another history or
+//! syncs first, or a ring is full.
 
 use shared_registers::advice::start_or_retire;
 use shared_registers::host_side::StreamFull;
@@ -16,6 +16,32 @@ const MAY_BE_GONE: &str = "more than f servers lost their unsynced records; requ
     answered in the last seconds before that failure may be missing";
 
 impl Agent {
+    /// R12, R13: logs what the peers have shown about this host's records.
+    pub(super) fn log_histories(&mut self, log: &mut Log<'_>) {
+        let me = self.me;
+        if let Some(peer) = self.host.take_outdated_by() {
+            let line = format!(
+                "host {peer} knows a later state of server {me} than {} has, as after a snapshot \
+                 was put back; this host recovers from the others",
+                self.paths.read_file(me).display()
+            );
+            log(Level::Error, &line);
+        }
+        let differing = self.host.registers().differing();
+        if std::mem::replace(&mut self.differing, differing) == differing {
+            return;
+        }
+        if differing == 0 {
+            return log(Level::Info, &format!("host agent {me}: no history differs any more"));
+        }
+        let line = format!(
+            "the history of host {me} differs from that of {}, so they exchange no records, and \
+             answered writes may be missing; keep all files, and follow the steps of `difato status`",
+            waits_in_words(differing.into())
+        );
+        log(Level::Error, &line);
+    }
+
     /// R6: logs which hosts a recovery waits for, and when it is complete.
     pub(super) fn log_recovery(&mut self, now: Micros, log: &mut Log<'_>) {
         let me = self.me;

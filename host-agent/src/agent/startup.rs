@@ -187,6 +187,7 @@ impl Agent {
             full_logged: None,
             waits_logged: None,
             missed_a_peer: false,
+            differing: 0,
             retired_at: Micros(0),
             clients,
             clients_at: Micros(0),
@@ -295,7 +296,7 @@ fn apply_settings(
     }
     if host.is_unconfirmed() {
         let line = format!("all records were synced before the reboot; continuing with {f} of the");
-        log(Level::Info, &format!("{line} other hosts, as soon as they answer"));
+        log(Level::Info, &format!("{line} other hosts, as soon as they confirm its stream"));
     }
 }
 

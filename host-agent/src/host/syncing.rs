@@ -4,11 +4,10 @@
 use shared_registers::canary::{Canary, broken};
 use shared_registers::host_side::Sync;
 use shared_registers::ids::{Micros, ServerId};
-use shared_registers::layout::{is_retired, read};
+use shared_registers::layout::is_retired;
 use shared_registers::words::{News, Words, WordsMut};
 
 use super::{Host, Input, Now};
-use crate::recovery::Recovery;
 
 impl<R: WordsMut, W: Words> Host<R, W> {
     /// R10: with durability `disk`, the host never leaves sync-first mode.
@@ -19,11 +18,6 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// R10: how long the host goes on syncing first after a peer's failure has ended.
     pub fn keep_syncing_first_for(&mut self, time: Micros) {
         self.sync_first.linger = time;
-    }
-
-    /// R10: whether the machine has rebooted, and fewer than `f` peers have been heard since.
-    pub fn is_unconfirmed(&self) -> bool {
-        self.registers.header(read::UNCONFIRMED) != 0
     }
 
     /// R10: whether the host syncs first because a peer is away, or has been lately.
@@ -55,7 +49,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let counts = |peer: &ServerId| *peer != self.me && !is_retired(self.registers.floor(*peer));
         let peers = ServerId::all(self.n).filter(counts);
         let peers = peers.map(|peer| self.peers.presence(peer, now.mono, patience));
-        if !self.sync_first.is_needed(now.mono, peers) {
+        if !self.sync_first.is_needed(now.mono, peers) && self.recovery.is_none() {
             if self.registers.poll_opt_in() {
                 self.expose();
             }
@@ -70,25 +64,6 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             }
         }
         self.registers.show_copies();
-    }
-
-    /// R10: lets the guest write again once `f` peers have found nothing missing in its stream.
-    pub(super) fn confirm_stream(&mut self) {
-        if self.is_unconfirmed() && self.peers.heard_from() >= self.n / 2 {
-            self.registers.set_header(read::UNCONFIRMED, 0);
-            self.resumed = true;
-        }
-    }
-
-    /// R10: the disk has dropped writes that it reported as synced. Nothing was admitted since the
-    /// reboot, so a recovery can still repair that.
-    pub(super) fn recover_after_all(&mut self, now: Now) {
-        self.commit();
-        self.registers.note_damage(now.wall);
-        self.registers.begin_recovery();
-        self.forget_unexposed();
-        self.recovery = Some(Recovery::new(self.me, self.n, true));
-        self.news |= News::ELSE;
     }
 
     /// R10: commits, unless only copies are pending and the guest does not wait for their sync.

@@ -1,6 +1,8 @@
 //! Tests random power failures (which lose unsynced pages), lost files, killed hosts and link
 //! failures. No position may ever hold two different records, and every host must recover by itself
-//! (R6).
+//! (R6). If disks also go back to earlier states, each difference must be reported (R12, R13).
+
+mod put_back;
 
 use std::collections::BTreeMap;
 
@@ -28,11 +30,17 @@ enum Act {
     Blackout(u64),
     /// Its files are gone.
     Lose(usize),
+    /// Its guest claims a false checkpoint, and writes these bytes as a frame.
+    Lie(usize, Vec<u8>),
 }
 
 fn acts(losses: bool) -> impl Strategy<Value = Vec<Act>> {
+    proptest::collection::vec(act(losses), 0..80)
+}
+
+fn act(losses: bool) -> impl Strategy<Value = Act> {
     let server = || 0..N;
-    let act = prop_oneof![
+    prop_oneof![
         8 => (server(), 1..4_usize).prop_map(|(i, count)| Act::Write(i, count)),
         8 => (server(), server(), 1..6_usize).prop_map(|(a, b, most)| Act::Send(a, b, most)),
         4 => (server(), server(), any::<bool>()).prop_map(|(a, b, up)| Act::Link(a, b, up)),
@@ -41,8 +49,8 @@ fn acts(losses: bool) -> impl Strategy<Value = Vec<Act>> {
         2 => (server(), any::<u64>()).prop_map(|(i, bits)| Act::Power(i, bits)),
         1 => any::<u64>().prop_map(Act::Blackout),
         1 => server().prop_map(move |i| if losses { Act::Lose(i) } else { Act::Tick }),
-    ];
-    proptest::collection::vec(act, 0..80)
+        1 => any::<Vec<u8>>().prop_map(|bytes| Act::Lie(N - 1, bytes)),
+    ]
 }
 
 /// Bits without end.
@@ -66,34 +74,8 @@ struct Model {
 
 impl Model {
     fn act(&mut self, act: &Act) {
-        let world = &mut self.world;
-        match *act {
-            Act::Write(i, count) => {
-                for _ in 0..count {
-                    write(world, i);
-                }
-            }
-            Act::Send(a, b, most) if a != b => {
-                for _ in 0..most {
-                    world.send(a, b);
-                }
-            }
-            Act::Link(a, b, true) if a != b => world.connect(a, b),
-            Act::Link(a, b, false) if a != b => world.cut(a, b),
-            Act::Send(..) | Act::Link(..) => {}
-            Act::Tick => world.tick(),
-            Act::Kill(i) => {
-                let recovering = world.waits(i).is_some();
-                world.crash(i);
-                if recovering { world.recover(i) } else { world.restart(i) }
-            }
-            Act::Power(i, seed) => power(world, i, seed),
-            Act::Blackout(seed) => (0..N).for_each(|i| power(world, i, seed.rotate_left(i as u32))),
-            Act::Lose(i) => {
-                world.crash(i);
-                world.lose(i);
-            }
-        }
+        perform(&mut self.world, act);
+        assert_no_difference(&self.world);
         assert_one_history(&self.world);
         if self.keeps {
             self.look();
@@ -109,6 +91,45 @@ impl Model {
             }
         }
     }
+}
+
+fn perform(world: &mut Hosts, act: &Act) {
+    match *act {
+        Act::Write(i, count) => {
+            for _ in 0..count {
+                write(world, i);
+            }
+        }
+        Act::Send(a, b, most) if a != b => {
+            for _ in 0..most {
+                world.send(a, b);
+            }
+        }
+        Act::Link(a, b, true) if a != b => world.connect(a, b),
+        Act::Link(a, b, false) if a != b => world.cut(a, b),
+        Act::Send(..) | Act::Link(..) => {}
+        Act::Lie(i, ref bytes) => {
+            world.restart_guest(i);
+            world.write(i, &claim(9, 9, &world.exposed(i)));
+            world.write(i, bytes);
+        }
+        Act::Tick => world.tick(),
+        Act::Kill(i) => {
+            let recovering = world.waits(i).is_some();
+            world.crash(i);
+            if recovering { world.recover(i) } else { world.restart(i) }
+        }
+        Act::Power(i, seed) => power(world, i, seed),
+        Act::Blackout(seed) => (0..N).for_each(|i| power(world, i, seed.rotate_left(i as u32))),
+        Act::Lose(i) => {
+            world.crash(i);
+            world.lose(i);
+        }
+    }
+}
+
+fn assert_no_difference(world: &Hosts) {
+    (0..N).for_each(|i| assert_eq!(world.differing(i), [0; 0], "host {i} reports a difference"));
 }
 
 /// A new guest writes behind what its host holds (P6).
@@ -155,6 +176,7 @@ fn run(durable: bool, keeps: bool, acts: &[Act]) {
     }
     world.exchanges(10);
     assert_one_history(&world);
+    assert_no_difference(&world);
     let ends = world.exposed(0);
     for i in 0..N {
         assert_eq!((i, world.waits(i), world.exposed(i)), (i, None, ends.clone()));

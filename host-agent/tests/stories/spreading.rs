@@ -288,13 +288,14 @@ fn r8_a_host_whose_guest_has_left_is_shown_as_lost_until_one_is_there_again() {
 }
 
 #[test]
-fn a_host_that_lost_its_own_records_stops_rather_than_fork_its_history() {
+fn a_host_that_lost_its_own_records_stops_if_an_older_peer_cannot_compare_the_rest() {
     let mut world = Hosts::new(3);
     world.write(0, &change(0));
     world.settle();
     world.crash(0);
     world.servers[0] = world.server(0);
     world.connect(0, 1);
+    world.host(1).note_older_peer(ServerId(0));
     let now = world.now;
     let mut frame = Vec::new();
     assert!(world.host(1).next_frame(ServerId(0), &mut frame));

@@ -29,7 +29,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
-use super::{HostRegisters, ReopenError, StreamFull, TRAILER_BYTES};
+use super::{Fingerprint, HostRegisters, ReopenError, StreamFull, TRAILER_BYTES};
 use crate::canary::{Canary, broken};
 use crate::ids::{Seq, ServerId, Term};
 use crate::layout::{hint_word, read, stream_word};
@@ -42,6 +42,8 @@ pub(super) struct Stream {
     /// The offset of each stored record, followed by the end offset of the last one. A record's
     /// trailer (T1) counts as a part of it.
     pub(super) places: VecDeque<u64>,
+    /// R12: one for each stored record. Later damage to the file cannot change them.
+    pub(super) fingerprints: VecDeque<Fingerprint>,
     first: u64,
     copied: u64,
     /// How many of the copied records count: all except those that wait for a sync (R6).
@@ -66,6 +68,7 @@ impl Stream {
     pub(super) fn empty(first: u64, at: u64, changed: Option<Term>) -> Stream {
         Stream {
             places: VecDeque::from([at]),
+            fingerprints: VecDeque::new(),
             first,
             copied: first,
             counted: first,
@@ -101,7 +104,8 @@ impl Stream {
     }
 
     /// Adds the next record, which ends at offset `end`.
-    fn push(&mut self, record: &Record<'_>, end: u64) {
+    fn push(&mut self, record: &Record<'_>, fingerprint: Fingerprint, end: u64) {
+        self.fingerprints.push_back(fingerprint);
         self.places.push_back(end);
         if let Some(term) = record.change() {
             let highest = self.last_change(self.copied).max(Some(term)).unwrap_or(term);
@@ -113,6 +117,7 @@ impl Stream {
     /// Removes all records after the first `upto`.
     fn truncate(&mut self, upto: u64) {
         self.places.truncate((upto - self.first) as usize + 1);
+        self.fingerprints.truncate((upto - self.first) as usize);
         self.changes.retain(|(seq, _)| *seq <= upto);
         self.waiting.truncate((upto - self.exposed) as usize);
         self.copied = upto;
@@ -122,6 +127,7 @@ impl Stream {
     /// Removes the oldest stored record.
     fn pop(&mut self) {
         self.places.pop_front();
+        self.fingerprints.pop_front();
         self.first += 1;
         // Terms only rise from one to the next.
         if let Some((_, term)) = self.changes.front().filter(|(seq, _)| *seq <= self.first) {
@@ -292,7 +298,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
                     break;
                 }
             };
-            stream.push(&record, behind);
+            let first_word = ring.get_word(&self.read, at).to_le_bytes();
+            stream.push(&record, Fingerprint::of(&record, &first_word), behind);
             if seq > exposed {
                 stream.waiting.push_back(record.stamp.seen);
             }
@@ -442,7 +449,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
         ring.put(&self.read, at, bytes);
         let stream = &mut self.streams[writer.index()];
-        stream.push(record, at + len);
+        stream.push(record, Fingerprint::of(record, bytes), at + len);
         stream.waiting.push_back(record.stamp.seen.clone());
         self.mark_end(writer, trailer);
         let shows = self.shows_copies || broken(Canary::R10ShowsToAll);
@@ -490,11 +497,12 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     pub(super) fn reclaim(&mut self, writer: ServerId, len: u64) {
         let ring = self.geometry.stream_ring(writer);
         let waits = self.syncs_later();
-        let stream = &mut self.streams[writer.index()];
+        let stream = &self.streams[writer.index()];
         let upto = if waits { stream.released } else { stream.stable };
-        while stream.end() + len - stream.places[0] > ring.bytes && stream.first < upto {
-            stream.pop();
-        }
+        let in_the_way = stream.records_before((stream.end() + len).saturating_sub(ring.bytes));
+        let count = in_the_way.min(upto).saturating_sub(stream.first) as usize;
+        self.summarise(writer, count);
+        (0..count).for_each(|_| self.streams[writer.index()].pop());
         self.publish_first(writer);
         self.header_changed = true;
         self.read.fence();

@@ -370,6 +370,7 @@ impl Sim {
                 self.break_link(host, peer, Micros(0));
             }
         }
+        self.check_no_difference(host);
         let queues = self.servers[host.index()].host.as_ref().map(Host::queues);
         queues.into_iter().flatten().for_each(|queue| self.measure(host, queue));
         if !self.servers[host.index()].recovering {
@@ -382,6 +383,15 @@ impl Sim {
         }
         self.check_mark(host);
         self.after_host_step(host);
+    }
+
+    /// R12: no disk goes back here, so no liar and no other fault may separate two hosts.
+    fn check_no_difference(&mut self, host: ServerId) {
+        let Some(process) = &self.servers[host.index()].host else { return };
+        if let Some(peer) = ServerId::all(self.plan.n).find(|peer| process.differs_from(*peer)) {
+            let what = "is taken to have another history (R12)".to_owned();
+            self.history.push(self.now, Happened::HostFault { host, peer, what });
+        }
     }
 
     /// Ends a host that was killed, or `lost_power`, during its last step.
@@ -510,7 +520,7 @@ impl Sim {
             if !host.next_frame(to, &mut bytes) {
                 return;
             }
-            if counts_more(&bytes, |writer| host.registers().exposed(writer)) {
+            if counts_more(&bytes, self.plan.n, |writer| host.registers().exposed(writer)) {
                 let what = "counts unexposed records in its LENGTHS (R6)".to_owned();
                 self.history.push(self.now, Happened::HostFault { host: to, peer: from, what });
             }
@@ -573,10 +583,10 @@ fn forked_frame(frame: Vec<u8>, n: usize) -> Vec<u8> {
 }
 
 /// Whether `frame` is a LENGTHS frame that counts more records of a stream than `exposed` says.
-fn counts_more(frame: &[u8], exposed: impl Fn(ServerId) -> Seq) -> bool {
+fn counts_more(frame: &[u8], n: usize, exposed: impl Fn(ServerId) -> Seq) -> bool {
     // The kind (1) and nine bytes of flags come first. Each stream then has a count and a floor.
     let Some(([1, ..], streams)) = frame.split_first_chunk::<10>() else { return false };
-    let counts = streams.chunks(12).filter_map(|stream| stream.first_chunk());
+    let counts = streams.chunks(12).take(n).filter_map(|stream| stream.first_chunk());
     (0..).zip(counts).any(|(k, count)| u64::from_le_bytes(*count) > exposed(ServerId(k)).0)
 }
 

@@ -16,6 +16,7 @@
 //! | `hosts`, `servers`, `network`, `crowd` | hosts and links, guests, payload network, clients |
 //! | `faults`, `recovery`, [`phases`] | fault injection and the phases of a run |
 //! | `tampering`, `sync_first` | damage that a CRC misses; power failures of single hosts |
+//! | [`put_back`] | disks that go back to an earlier state, in scenes of hosts |
 //! | [`guest`] | correct and Byzantine guests |
 //! | [`service`] | clients and faults for the coordination service |
 //! | [`queries`] | clients and lies for reads without ordering |
@@ -69,6 +70,7 @@ pub mod pace;
 pub mod phases;
 mod pipe;
 pub mod plan;
+pub mod put_back;
 pub mod queries;
 pub mod recorded;
 mod records;

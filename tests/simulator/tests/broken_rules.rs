@@ -1,6 +1,7 @@
 //! Tests the mechanism with which `canaries.rs` breaks one rule at a time, and that runs with a new
 //! cluster's defaults notice broken rules too.
 
+use shared_registers::canary::HOST_BROKEN;
 use simulator::canary::{Canary, broken, with};
 use simulator::defaults::Defaults;
 use simulator::plan::Overrides;
@@ -52,5 +53,16 @@ fn ordinary_runs_notice_a_server_that_never_votes_again_and_a_guest_that_stays()
         let seed = (1..=300).find(notices).unwrap_or_else(|| panic!("{canary:?} survived"));
         println!("seed {seed} notices {canary:?}");
         assert_eq!(run(seed, &options).failures, [""; 0]);
+    }
+}
+
+#[test]
+fn the_scenes_with_disks_that_were_put_back_notice_their_canaries() {
+    for (scene, canary) in simulator::put_back::SCENES {
+        scene();
+        HOST_BROKEN.set(Some(canary));
+        let result = std::panic::catch_unwind(scene);
+        HOST_BROKEN.set(None);
+        assert!(result.is_err(), "{canary:?} survived");
     }
 }

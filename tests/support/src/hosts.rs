@@ -273,6 +273,11 @@ impl Hosts {
         here.map(move |seq| (seq, self.record(i, writer, seq).expect("it is here")))
     }
 
+    /// The hosts that have another history, as host `i` reports them (R12).
+    pub fn differing(&self, i: usize) -> Vec<usize> {
+        (0..self.shape.n).filter(|k| self.registers(i).differing() >> k & 1 == 1).collect()
+    }
+
     /// For which hosts it waits, if it recovers (R6).
     pub fn waits(&self, i: usize) -> Option<Vec<usize>> {
         let hosts = self.servers[i].host.as_ref().expect("the host is down").waits_for()?;
@@ -476,6 +481,22 @@ impl Hosts {
         });
         registers.begin_use(boot);
         self.start(i, registers);
+    }
+
+    /// The read file of host `i`, as a snapshot of its paused machine has it.
+    pub fn copy_disk(&self, i: usize) -> Vec<u64> {
+        let words = self.shape.geometry(i).read_bytes() as usize / 8;
+        (0..words).map(|word| self.peek(i, word)).collect()
+    }
+
+    /// Puts such a copy back, and starts the host in another boot, without links (R13).
+    pub fn put_back(&mut self, i: usize, copy: &[u64]) {
+        self.crash(i);
+        self.pass(Micros::from_ms(1_000));
+        self.servers[i] = self.server(i);
+        copy.iter().enumerate().for_each(|(word, value)| self.poke(i, word, |_| *value));
+        self.start_in_boot(i, self.now.mono.0);
+        self.restart_guest(i);
     }
 
     fn reopen(&self, i: usize, (read, write): (Memory, Memory)) -> HostRegisters<Memory, Memory> {

@@ -269,7 +269,7 @@ impl World {
                 return;
             }
             match frame.first() {
-                Some(&LENGTHS) => assert_eq!(frame.len(), 10 + 12 * N),
+                Some(&LENGTHS) => assert!([10 + 12 * N, 13 + 20 * N].contains(&frame.len())),
                 Some(&JUMP) => assert_eq!(frame.len(), 49 + 16 * N),
                 Some(&RECORD) => {
                     let record = Record::decode(&frame[1..], N).expect("a host sends records");

@@ -281,3 +281,8 @@ fn encrypted_spaces_pass_and_meet_each_rare_event() {
     // Nine lies, a stale verdict, a grant, two things that hold up a conversion, and two of a hold.
     assert_eq!(events.len(), 15, "{events:?}");
 }
+
+#[test]
+fn hosts_notice_disks_that_were_put_back() {
+    simulator::put_back::SCENES.iter().for_each(|(scene, _)| scene());
+}

@@ -1,0 +1,34 @@
+//! The end of a LENGTHS frame, with which two hosts compare their histories (R12). Hosts up to
+//! release 0.5 neither send nor get it.
+//!
+//! ```text
+//! has_compared u8 | found u8 | remembers u8 | n x fingerprint of the last counted record u64
+//! ```
+
+use shared_registers::codec::{Malformed, Put, Reader};
+use shared_registers::host_side::Fingerprint;
+
+/// What a host tells one peer about their histories.
+pub(crate) struct Comparison {
+    /// The sender has had the receiver's fingerprints on this connection.
+    pub(crate) has_compared: bool,
+    /// The sender has found a difference on this connection.
+    pub(crate) found: bool,
+    /// The sender's file notes a difference from the receiver.
+    pub(crate) remembers: bool,
+    /// By stream.
+    pub(crate) last: Vec<Fingerprint>,
+}
+
+impl Comparison {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        out.extend([self.has_compared, self.found, self.remembers].map(u8::from));
+        self.last.iter().for_each(|fingerprint| out.put_u64(fingerprint.0));
+    }
+
+    pub(crate) fn decode(from: &mut Reader<'_>, n: usize) -> Result<Comparison, Malformed> {
+        let [has_compared, found, remembers] = from.array()?.map(|flag| flag != 0);
+        let last = (0..n).map(|_| from.u64().map(Fingerprint)).collect::<Result<_, _>>()?;
+        Ok(Comparison { has_compared, found, remembers, last })
+    }
+}

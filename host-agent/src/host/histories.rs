@@ -1,0 +1,109 @@
+//! Keeps hosts with different histories apart (R12). It works like Raft's log matching: hosts name
+//! their last records, and a copy is continued only if it is a prefix of the sender's.
+//!
+//! Without this, a disk that went back to an earlier state would let hosts join pieces of two
+//! histories, and nobody would learn that answered writes are missing.
+
+use shared_registers::canary::HostCanary;
+use shared_registers::host_side::Fingerprint;
+use shared_registers::ids::{Seq, ServerId};
+use shared_registers::layout::is_retired;
+use shared_registers::words::{News, Words, WordsMut};
+
+use super::Host;
+use crate::comparison::Comparison;
+use crate::peers::Lengths;
+
+/// What the present connection has shown of a peer's history.
+#[derive(Clone, Default)]
+pub(super) struct PeerHistory {
+    /// The peer's release does not compare.
+    pub(super) is_older: bool,
+    /// This host has evidence of a difference.
+    found: bool,
+    /// By stream, the last record in the peer's last LENGTHS.
+    last: Vec<(Seq, Fingerprint)>,
+}
+
+impl<R: WordsMut, W: Words> Host<R, W> {
+    /// Call this after [`Input::PeerUp`](super::Input::PeerUp) for a host up to release 0.5, which
+    /// would take fingerprints for a malformed frame.
+    pub fn note_older_peer(&mut self, peer: ServerId) {
+        self.histories[peer.index()] = PeerHistory { is_older: true, ..PeerHistory::default() };
+    }
+
+    /// Whether this host and `peer` have different histories.
+    pub fn differs_from(&self, peer: ServerId) -> bool {
+        self.registers.differing() >> peer.0 & 1 == 1
+    }
+
+    /// Completes a LENGTHS frame that has these `counts`.
+    pub(super) fn encode_comparison(&self, peer: ServerId, counts: &[u64], out: &mut Vec<u8>) {
+        let known = &self.histories[peer.index()];
+        if known.is_older {
+            return;
+        }
+        let fingerprint =
+            |(writer, count): (_, &u64)| self.registers.fingerprint(writer, Seq(*count));
+        let comparison = Comparison {
+            has_compared: !known.last.is_empty(),
+            found: known.found,
+            remembers: self.differs_from(peer),
+            last: ServerId::all(self.n).zip(counts).map(fingerprint).collect(),
+        };
+        comparison.encode(out);
+    }
+
+    /// Decides by a peer's LENGTHS whether it has another history.
+    pub(super) fn compare_histories(&mut self, peer: ServerId, said: &Lengths) {
+        // A retired host may rightly hold records that the others have replaced (R6).
+        let floor = |host: ServerId| self.registers.floor(host).max(said.floors[host.index()]);
+        let one_is_retired = is_retired(floor(self.me)) || is_retired(floor(peer));
+        let known = &mut self.histories[peer.index()];
+        known.is_older = said.comparison.is_none();
+        if std::mem::take(&mut known.last).is_empty() && *said.floors != *self.registers.floors() {
+            // The peer may wait for this comparison, and ignores records until it has the result.
+            self.peers.announce();
+        }
+        let Some(theirs) = &said.comparison else { return self.set_differs(peer, false) };
+        let last =
+            theirs.last.iter().map(|it| if one_is_retired { Fingerprint::UNKNOWN } else { *it });
+        known.last = said.counts.iter().copied().map(Seq).zip(last).collect();
+        if self.contradicts_peer(peer) {
+            self.note_difference(peer);
+        }
+        let found = self.histories[peer.index()].found || theirs.found;
+        // The evidence may be reclaimed by now. A host with other files remembers nothing.
+        let both_remember = self.differs_from(peer) && theirs.remembers;
+        self.set_differs(peer, found || both_remember && !HostCanary::R12Forgets.is_broken());
+    }
+
+    /// Whether one of the peer's last records differs from what this host has now.
+    pub(super) fn contradicts_peer(&self, peer: ServerId) -> bool {
+        let mut last = ServerId::all(self.n).zip(&self.histories[peer.index()].last);
+        last.any(|(writer, (seq, theirs))| self.registers.contradicts(writer, *seq, *theirs))
+            && !is_retired(self.registers.floor(peer))
+            && !HostCanary::R12Unchecked.is_broken()
+    }
+
+    /// This host has evidence that the peer has another history.
+    pub(super) fn note_difference(&mut self, peer: ServerId) {
+        let known = &mut self.histories[peer.index()];
+        if known.found || known.is_older {
+            return;
+        }
+        known.found = true;
+        self.peers.announce();
+        self.set_differs(peer, true);
+    }
+
+    fn set_differs(&mut self, peer: ServerId, differs: bool) {
+        if differs {
+            self.peers.separate(peer);
+        }
+        if differs != self.differs_from(peer) {
+            self.registers.set_differing(self.registers.differing() ^ 1 << peer.0);
+            self.news |= News::ELSE;
+        }
+    }
+}

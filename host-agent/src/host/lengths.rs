@@ -1,0 +1,132 @@
+//! Handles a peer's LENGTHS, which are the hosts' gossip. They carry the floors and the answers that
+//! a recovery needs (R6), and they show whether the two hosts may exchange records (R12, R13).
+
+use shared_registers::canary::HostCanary;
+use shared_registers::ids::{Seq, ServerId};
+use shared_registers::layout::is_retired;
+use shared_registers::words::{News, Words, WordsMut};
+
+use super::{Host, Now, PeerFault, Turn};
+use crate::peers::Lengths;
+use crate::recovery::{Recovery, Step};
+
+impl<R: WordsMut, W: Words> Host<R, W> {
+    pub(super) fn on_lengths(
+        &mut self,
+        now: Now,
+        peer: ServerId,
+        said: &Lengths,
+    ) -> Result<Turn, PeerFault> {
+        let before = self.peers.hint(peer, now.mono).0;
+        self.compare_histories(peer, said);
+        self.check_outdated(now, peer, said)?;
+        if !self.differs_from(peer) && !self.must_await_comparison(peer, said) {
+            self.adopt_lengths(now, peer, said)?;
+        }
+        if self.peers.hint(peer, now.mono).0 != before {
+            self.publish_hints(now);
+            self.news |= News::ELSE;
+        }
+        self.advance_recovery();
+        self.confirm_stream();
+        self.check_sync_mode(now);
+        Ok(self.take_resumed())
+    }
+
+    /// R12: an incarnation from another history would stop a host of this one. The peer may be the
+    /// only one who can see the difference, and its next LENGTHS will tell.
+    fn must_await_comparison(&self, peer: ServerId, said: &Lengths) -> bool {
+        let is_early = said.comparison.as_ref().is_some_and(|it| !it.has_compared);
+        let has_records =
+            ServerId::all(self.n).any(|writer| self.registers.exposed(writer) > Seq(0));
+        let ends_an_incarnation = |(server, floor): (ServerId, &u32)| {
+            server != peer && *floor > self.registers.floor(server) && !is_retired(*floor)
+        };
+        is_early
+            && has_records
+            && ServerId::all(self.n).zip(&said.floors).any(ends_an_incarnation)
+            && !HostCanary::R12EarlyFloors.is_broken()
+    }
+
+    fn adopt_lengths(&mut self, now: Now, peer: ServerId, said: &Lengths) -> Result<(), PeerFault> {
+        for (server, floor) in ServerId::all(self.n).zip(&said.floors) {
+            self.raise_floor(server, *floor)?;
+        }
+        let lives = self.peers.note_incarnation(peer, said, self.registers.floor(peer));
+        if let Some(recovery) = &mut self.recovery {
+            let before = recovery.knows_floors();
+            recovery.answer(peer, said, now.wall);
+            if recovery.knows_floors() != before {
+                self.peers.announce();
+            }
+        }
+        self.apply_retirements()?;
+        if lives {
+            self.registers.hint_held(peer, Seq(said.counts[self.me.index()]));
+            self.peers.note_activity(peer, now.mono);
+            self.peers.lengths(peer, said, self.registers.exposed_all(), now.mono);
+            self.note_confirmation(peer, said);
+        }
+        Ok(())
+    }
+
+    /// R6: adopts a higher floor and announces it to all peers.
+    pub(super) fn raise_floor(&mut self, server: ServerId, floor: u32) -> Result<(), PeerFault> {
+        if floor <= self.registers.floor(server) {
+            return Ok(());
+        }
+        // What a retired host kept may differ from what others have by now.
+        let keeps = |recovery: &Recovery| recovery.keeps && is_retired(floor);
+        if server == self.me && self.recovery.as_ref().is_none_or(keeps) {
+            return Err(PeerFault::Over { floor });
+        }
+        // What was appended and not synced yet counts first.
+        self.commit();
+        self.forget_unexposed();
+        // The floor is synced before it is announced. That sync also covers the forgotten records.
+        self.registers.set_floor(server, floor);
+        self.peers.announce();
+        Ok(())
+    }
+
+    /// R6: an answer counts exposed records only. No other lost record may be accepted later.
+    fn forget_unexposed(&mut self) {
+        for writer in self.registers.forget_unexposed() {
+            self.peers.refuse(writer);
+        }
+    }
+
+    /// R6: applies the operator's retirements, once the host can tell whether they are current.
+    pub(super) fn apply_retirements(&mut self) -> Result<(), PeerFault> {
+        let retired = self.recovery.as_mut().map(Recovery::take_retired).unwrap_or_default();
+        retired.into_iter().try_for_each(|(server, floor)| self.raise_floor(server, floor))
+    }
+
+    /// R6: advances the recovery, if there is one.
+    pub(super) fn advance_recovery(&mut self) {
+        let registers = &self.registers;
+        let me = self.me;
+        let Some(recovery) = &mut self.recovery else { return };
+        let differing =
+            if HostCanary::R12WaitsForAll.is_broken() { 0 } else { registers.differing() };
+        let exposed = registers.exposed_all();
+        match recovery.step(&registers.floors(), differing, registers.copied(me), &exposed) {
+            Step::Wait(hosts) => self.registers.set_waits(hosts),
+            Step::Ask(incarnation) => {
+                self.registers.set_floor(me, incarnation);
+                self.peers.reset_sessions();
+                // A host that the simulator has killed stores nothing, and would ask without end.
+                if self.registers.floor(me) == incarnation {
+                    self.advance_recovery();
+                }
+            }
+            Step::Done(incarnation) => {
+                self.registers.recovered(incarnation, recovery.lost_at(&registers.floors()));
+                self.recovery = None;
+                self.peers.announce();
+                self.resumed = true;
+                self.news |= News::ELSE;
+            }
+        }
+    }
+}
