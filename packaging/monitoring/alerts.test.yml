@@ -292,3 +292,18 @@ tests:
           - {labels: '{alertname="DifatoBackupIsOld", instance="none"}', value: 1}
           - {labels: '{alertname="DifatoBackupIsOld", instance="old"}', value: 1}
           - {labels: '{alertname="DifatoBackupFails", server="1"}', value: 1}
+
+  - name: a server has another history until it is rebuilt
+    interval: 1m
+    input_series:
+      - {series: 'up{job="difato"}', values: 1x30}
+      - {series: 'difato_server_history_differs{server="0"}', values: 0x30}
+      - {series: 'difato_server_history_differs{server="1"}', values: 1x10 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, server) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="DifatoHistoriesDiffer", server="1"}', value: 1}
+      - expr: ALERTS
+        eval_time: 20m
+        exp_samples: []

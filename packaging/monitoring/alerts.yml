@@ -13,6 +13,17 @@ groups:
           summary: The cluster cannot order requests.
           description: Clients get no answers. /readyz and `difato status` give the reason.
 
+      - alert: DifatoHistoriesDiffer
+        expr: difato_server_history_differs == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Server {{ $labels.server }} has another history. Answered writes may be missing.
+          description: >-
+            A machine was probably put back from a snapshot. While all other servers run, stop this
+            one, move its registers and snapshots aside, keep them, and start it again.
+            `difato status` prints the commands.
+
       - alert: DifatoExporterDown
         expr: up{job="difato"} == 0 or absent(up{job="difato"})
         for: 2m
@@ -40,7 +51,7 @@ groups:
         annotations:
           summary: Server {{ $labels.server }} is not healthy.
           description: >-
-            It is down, cut off or does not vote, and has not come back by itself yet.
+            It is down, cut off, stuck or does not vote, and has not come back by itself yet.
             `difato status` gives the reason.
 
       - alert: DifatoNoSpareServer

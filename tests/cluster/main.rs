@@ -54,6 +54,7 @@ mod no_spare;
 mod noise;
 mod outcomes;
 mod power;
+mod put_back;
 mod queries;
 mod recovery;
 mod rejoin;

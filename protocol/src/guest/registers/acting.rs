@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 
 use shared_registers::ids::{ClientId, Micros, Seq, ServerId};
 use shared_registers::layout::{
-    DropReason, FRAME_HEADER_BYTES, FRAME_MAGIC, Geometry, hint_word, question_word, read, write,
+    DropReason, FRAME_HEADER_BYTES, FRAME_MAGIC, Geometry, floor_from_word, hint_word,
+    question_word, read, write,
 };
 use shared_registers::limits::MAX_CLIENTS;
 use shared_registers::limits::MAX_ORDERS_PER_BATCH;
@@ -54,6 +55,11 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
     pub fn recovering(&self) -> Option<u64> {
         let recovering = self.read.load(read::RECOVERING, Ordering::Acquire) != 0;
         recovering.then(|| self.read.load(read::WAITS, Ordering::Relaxed))
+    }
+
+    /// R12: a bit mask of the hosts that have another history than the local one.
+    pub fn differing(&self) -> u32 {
+        floor_from_word(self.read.load(read::DIFFERING, Ordering::Acquire)).unwrap_or(0)
     }
 
     /// R6: the last time that the local host recovered together with enough others that answered

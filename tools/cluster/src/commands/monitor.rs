@@ -30,6 +30,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use self::limits::{RELOAD_INTERVAL, ROUND_WAIT};
 use crate::health::outdated::Outdated;
+use crate::health::progress::Progress;
 use crate::health::snapshot::Snapshot;
 use crate::health::{STATUS_TIMEOUT, StatusReport, Verdicts, repairs, walls};
 use crate::{health, output};
@@ -72,6 +73,7 @@ struct Monitor {
     /// The last result, by server id.
     reports: Vec<StatusReport>,
     verdicts: Verdicts,
+    progress: Progress,
     was_outdated: bool,
     round_began: Instant,
 }
@@ -89,6 +91,7 @@ impl Monitor {
             queries: reports.iter().map(|_| None).collect(),
             reports,
             verdicts: Verdicts::default(),
+            progress: Progress::default(),
             was_outdated: false,
             round_began,
         };
@@ -132,6 +135,7 @@ impl Monitor {
             // No result of a query with the old files may count against the new generation.
             if self.was_outdated || identity(cluster) != identity(&self.settings.cluster) {
                 self.reports = client::query_status(cluster, keys, STATUS_TIMEOUT).await;
+                self.progress = Progress::default();
                 self.queries = self.reports.iter().map(|_| None).collect();
             }
             self.settings = Arc::new(settings);
@@ -142,9 +146,12 @@ impl Monitor {
         let outdated = Outdated::find(&self.settings.cluster, &self.reports).await;
         self.was_outdated = outdated.is_some();
         let now = health::can_order(self.settings.cluster.f, &self.reports);
+        self.progress.update(self.round_began.into_std(), &self.reports);
+        let now = now.and(self.progress.can_order());
         let orders = self.verdicts.settle(self.round_began.into_std(), now);
         let Settings { retired, enforced, durability_unset, .. } = &*self.settings;
         Snapshot::new(self.reports.clone(), orders, retired.clone(), enforced, *durability_unset)
+            .with_progress(&self.progress)
             .with_crashes(&self.settings.crashes)
             .unless(outdated.as_ref())
     }

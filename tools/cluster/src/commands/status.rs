@@ -31,7 +31,9 @@ use crate::health::outdated::Outdated;
 use crate::health::own_server::OwnServer;
 use crate::health::snapshot::Snapshot;
 use crate::health::warnings::Warning;
-use crate::health::{STATUS_TIMEOUT, level, operator_folder, repairs, usage, versions, walls};
+use crate::health::{
+    STATUS_TIMEOUT, attention, level, operator_folder, repairs, usage, versions, walls,
+};
 use crate::local::fitting::fit_if_due;
 use crate::remote::unit;
 use crate::session::Operator;
@@ -128,21 +130,25 @@ impl Check {
         health::backups::describe(&self.now.reports[self.asked.clone()])
     }
 
-    /// The warnings, and the verdict as the last line.
-    fn verdict(&self) -> String {
+    /// The steps that end a difference of histories, the warnings, and the verdict as the last line.
+    fn verdict(&self, dir: &Path) -> String {
+        let steps = attention::other_histories(&self.now, dir, &self.cluster.servers);
+        let steps = steps.filter(|_| self.own_verdict.is_none()).map(|it| brief::item(&it));
         let notes = self.notes.iter().filter(|_| self.now.outdated.is_none());
         let warnings = notes.chain(&self.now.warnings).map(ToString::to_string);
         let verdict = self.own_verdict.clone().unwrap_or_else(|| self.now.verdict());
-        Vec::from_iter(self.now.loss().into_iter().chain(warnings).chain([verdict])).join("\n")
+        let lines = steps.into_iter().chain(self.now.loss()).chain(warnings).chain([verdict]);
+        Vec::from_iter(lines).join("\n")
     }
 
     /// The text for people, without its last line break.
     fn text(&self, args: &StatusArgs) -> String {
         if self.now.outdated.is_some() {
-            return self.verdict();
+            return self.verdict(&args.dir);
         }
         let is_terminal = io::stdout().is_terminal();
-        let end = if is_terminal { brief::render(self, &args.dir) } else { self.verdict() };
+        let end =
+            if is_terminal { brief::render(self, &args.dir) } else { self.verdict(&args.dir) };
         if is_terminal && !args.verbose {
             return end;
         }
@@ -167,12 +173,12 @@ impl Check {
 }
 
 async fn ask_all(dir: &Path, operator: &Operator) -> Snapshot {
-    let (reports, orders) = health::check(operator, STATUS_TIMEOUT).await;
+    let (reports, orders, progress) = health::check_with_progress(operator, STATUS_TIMEOUT).await;
     let (paths, n) = (Paths::new(dir), reports.len());
     let retired = ServerId::all(n).map(|id| retired::is_retired(&paths, &operator.cluster, id));
     let unset = unset_durability(&paths, &operator.cluster).is_some();
     let now = Snapshot::new(reports, orders, retired.collect(), &walls::enforced(&paths, n), unset);
-    let mut now = now.with_crashes(&repairs::noted_crashes(&paths, n));
+    let mut now = now.with_progress(&progress).with_crashes(&repairs::noted_crashes(&paths, n));
     now.warnings.splice(..0, health::full_disk::behind(&now.problems, &paths));
     now
 }
@@ -191,7 +197,7 @@ pub fn run(args: StatusArgs) -> Result<()> {
     }
     let check = session::runtime()?.block_on(Check::run(&args.dir, &source));
     let printed = if args.json {
-        output::eprint(&check.verdict());
+        output::eprint(&check.verdict(&args.dir));
         output::print(&serde_json::to_string_pretty(&check.json()).context("cannot write JSON")?)
     } else {
         output::print(&check.text(&args))

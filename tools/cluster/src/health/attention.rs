@@ -1,6 +1,8 @@
 //! What is wrong with a cluster, and what to type. A [`Snapshot`] goes in, and [`Item`]s come out,
 //! the most urgent first. `difato status` and the dashboard both show them.
 
+mod rebuild;
+
 use std::path::Path;
 
 use cluster_folder::Folder;
@@ -9,6 +11,7 @@ use serde::Serialize;
 use shared_registers::cluster::{Paths, ServerAddresses};
 use shared_registers::ids::ServerId;
 
+pub(crate) use self::rebuild::other_histories;
 use crate::addresses;
 use crate::health::finding::{self, Finding, group_by, inflect};
 use crate::health::liars::Lie;
@@ -73,7 +76,9 @@ pub(crate) fn find(
     let mut all =
         Vec::from_iter(nothing_runs_here(now, dir, servers).or_else(|| not_set_up(now, dir)));
     if all.is_empty() {
-        for alike in group_by(&now.problems, |problem| (problem.cause, problem.why.kind())) {
+        all.extend(other_histories(now, dir, servers));
+        let others = now.problems.iter().filter(|problem| problem.cause != Cause::OtherHistory);
+        for alike in group_by(others, |problem| (problem.cause, problem.why.kind())) {
             let machines = Vec::from_iter(alike.iter().map(|problem| machine(problem.server)));
             let what = finding::line(alike.iter().map(|problem| &problem.why));
             let (advice, steps) = remedy(now, alike[0].cause, machines[0].runner);
@@ -190,7 +195,12 @@ fn remedy(now: &Snapshot, cause: Cause, runner: Runner) -> (&'static str, &'stat
              read its log",
             &[Log],
         ),
-        Cause::Retired => ("", &[]),
+        Cause::Stuck => (
+            "read <the|each> server's log, and check its processor and its network; if a restart \
+             does not help, see \"A server is stuck\" in docs/tasks/disk-snapshots.md",
+            &[Log, Restart],
+        ),
+        Cause::Retired | Cause::OtherHistory => ("", &[]),
     }
 }
 
@@ -246,7 +256,7 @@ impl Machine {
     }
 
     fn command(&self, step: Step) -> Option<String> {
-        let Machine { id, runner, host, dir } = self;
+        let Machine { id, runner, dir, .. } = self;
         let command = match (step, runner) {
             (Step::Run(command), _) => command.to_owned(),
             (Step::Log, Runner::ClusterUp) => format!("tail {dir}/logs/*-{id}.log"),
@@ -260,7 +270,14 @@ impl Machine {
             // `cluster up` restarts its processes by itself.
             (Step::Log, Runner::ByHand) | (Step::Restart, Runner::ClusterUp) => return None,
         };
-        Some(if *runner == Runner::Unit { format!("ssh {host} sudo {command}") } else { command })
+        Some(self.on_host(command))
+    }
+
+    fn on_host(&self, command: String) -> String {
+        match self.runner {
+            Runner::Unit => format!("ssh {} sudo {command}", self.host),
+            _ => command,
+        }
     }
 }
 
@@ -305,6 +322,28 @@ mod tests {
         let two = items("10.0.0", [up(), down(), down()]);
         assert!(two[0].advice.starts_with("read each server's log, and start"), "{two:?}");
         assert!(two[1].what.starts_with("you need a restore only if"), "{two:?}");
+    }
+
+    #[test]
+    fn the_steps_for_another_history_keep_its_files_and_wait_for_absent_servers() {
+        let naming = |hosts| Ok(reporting(&[("wall", 1), ("host_differs_from", hosts)]));
+        let steps = commands("10.0.0", [naming(0b010), naming(0b101), naming(0b010)]);
+        let starts = [
+            "systemctl stop difato-server",
+            "mkdir -p -m 700 /var/lib/difato-server/kept-",
+            "mv /var/lib/difato-server/registers/1 /var/lib/difato-server/kept-",
+            "mv -n /var/lib/difato-server/snapshots/1.disk /var/lib/difato-server/kept-",
+            "systemctl restart difato-server",
+        ];
+        assert_eq!(steps.len(), starts.len());
+        for (step, start) in steps.iter().zip(starts) {
+            assert!(step.starts_with(&format!("ssh 10.0.0.2 sudo {start}")), "{step}");
+        }
+        let all = items("10.0.0", [naming(0b010), naming(0b001), Err(StatusError::TimedOut)]);
+        assert!(
+            all[0].commands.is_empty() && all[0].advice.contains("start the servers"),
+            "{all:?}"
+        );
     }
 
     #[test]

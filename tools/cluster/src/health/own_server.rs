@@ -13,7 +13,7 @@ use super::snapshot::Snapshot;
 use super::{STATUS_TIMEOUT, describe_links, orders_nothing};
 use crate::health;
 use crate::health::counters::Counters;
-use crate::health::{Trouble, full_disk, reaches, repairs, walls};
+use crate::health::{Cause, Problem, Trouble, full_disk, histories, reaches, repairs, walls};
 
 /// Asks the server of a host's folder.
 pub(crate) struct OwnServer {
@@ -46,9 +46,16 @@ impl OwnServer {
             None => problem.why.to_string(),
         });
         let why = why.or_else(|| self.why_alone(report.as_ref().ok()?));
-        let orders = why.map_or(Ok(()), |why| Err(Trouble { why, transient: false }));
         let mut reports = vec![Err(StatusError::NoKey); n];
         reports[id.index()] = report;
+        let differing = histories::named_by(id, &reports);
+        let is_odd = differing.len() > cluster.f;
+        if is_odd {
+            let why = histories::finding(id, &differing);
+            problems = vec![Problem { server: id, cause: Cause::OtherHistory, why }];
+        }
+        let why = if is_odd { Some(health::describe(&problems)) } else { why };
+        let orders = why.map_or(Ok(()), |why| Err(Trouble { why, transient: false }));
         let now = Snapshot::new(reports, orders, vec![false; n], &walls::enforced(paths, n), false);
         Snapshot { problems, ..now }.with_crashes(&repairs::noted_crashes(paths, n))
     }
@@ -70,10 +77,14 @@ impl OwnServer {
     pub(crate) fn verdict(&self, now: &Snapshot) -> String {
         let status = now.reports[self.id.index()].as_ref();
         let links = status.map(|it| describe_links(self.id, it, now.reports.len()).to_string());
-        let own = match &now.orders {
+        let mut own = match &now.orders {
             Ok(()) => format!("this server is healthy: {}", links.unwrap_or_default()),
             Err(why) => format!("this server is not healthy: {why}"),
         };
+        let differing = histories::named_by(self.id, &now.reports);
+        if (1..=now.f()).contains(&differing.len()) {
+            own += &format!("; {}", histories::finding(self.id, &differing));
+        }
         format!("{own}; for the whole cluster, run `difato status` on the operator's machine")
     }
 }

@@ -11,6 +11,7 @@ use crate::health;
 use crate::health::counters::by_name;
 use crate::health::finding::inflect;
 use crate::health::outdated::Outdated;
+use crate::health::progress::Progress;
 use crate::health::repairs::Replacement;
 use crate::health::walls::ServerWall;
 use crate::health::warnings::Warning;
@@ -63,6 +64,18 @@ impl Snapshot {
             }
         }
         self.warnings.splice(..0, repairs::crash_warnings(&self.crashes));
+        self
+    }
+
+    /// Adds the servers that are stuck, unless they have a problem that explains it.
+    pub(crate) fn with_progress(mut self, progress: &Progress) -> Snapshot {
+        for stuck in progress.problems() {
+            match self.problems.binary_search_by_key(&stuck.server, |problem| problem.server) {
+                Ok(at) if self.problems[at].cause == Cause::NotVoting => self.problems[at] = stuck,
+                Ok(_) => {}
+                Err(at) => self.problems.insert(at, stuck),
+            }
+        }
         self
     }
 
@@ -199,6 +212,8 @@ impl Snapshot {
             Cause::CutOff => "cut off",
             Cause::NoSnapshots => "disk full",
             Cause::NotVoting => "not voting",
+            Cause::OtherHistory => "other history",
+            Cause::Stuck => "stuck",
             Cause::Retired => "retired",
         }
     }

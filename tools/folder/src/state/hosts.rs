@@ -106,6 +106,11 @@ fn local_hosts(paths: &Paths, cluster: &Cluster) -> Result<Vec<LocalHost>> {
     if hosts.iter().any(|host| host.word(read::BOOT) != 0) {
         hosts.retain(|host| host.word(read::BOOT) != 0);
     }
+    // R12: a history that most hosts do not share is not the cluster's, however long it is.
+    let is_shared = |host: &LocalHost| host.streams.differing().count_ones() as usize <= cluster.f;
+    if hosts.iter().any(is_shared) {
+        hosts.retain(is_shared);
+    }
     if hosts.is_empty() {
         return Err(failure.unwrap_or_else(|| {
             bad_input(format!(

@@ -20,7 +20,7 @@ use crate::health::fit;
 use crate::health::level::Level;
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::ServerWall;
-use crate::health::{backups, is_verified, usage};
+use crate::health::{Cause, backups, is_verified, usage};
 
 type Labels = Vec<(&'static str, String)>;
 
@@ -156,6 +156,8 @@ fn add_spaces(to: &mut Scope, of: &Snapshot) {
 fn add_server(to: &mut Scope, of: &Snapshot, id: ServerId) {
     to.flag("guest_up", of.reports[id.index()].is_ok(), "1 if the guest answers");
     to.flag("server_healthy", of.problem(id).is_none(), "1 if the server takes part in ordering");
+    let differs = of.problem(id).is_some_and(|problem| problem.cause == Cause::OtherHistory);
+    to.flag("server_history_differs", differs, "1 if the server has another history than the rest");
     to.flag("server_retired", of.retired[id.index()], "1 if the server was retired");
     to.flag("server_is_sequencer", of.sequencer() == Some(id), "1 if the server is the sequencer");
     let ServerWall { kind, source } = of.walls[id.index()];

@@ -56,7 +56,7 @@ pub(super) fn render(check: &Check, dir: &Path) -> String {
     parts.join("\n\n")
 }
 
-fn item(Item { what, advice, commands }: &Item) -> String {
+pub(super) fn item(Item { what, advice, commands }: &Item) -> String {
     let advice = (!advice.is_empty()).then(|| wrap("  ", "  ", advice));
     let commands = commands.iter().map(|command| format!("    {command}"));
     Vec::from_iter([wrap("* ", "  ", what)].into_iter().chain(advice).chain(commands)).join("\n")

@@ -37,7 +37,7 @@ async fn repeat(args: &StatusArgs, mut source: Source) -> Result<()> {
         ticks.tick().await;
         let check = Check::run(&args.dir, &source).await;
         if args.json {
-            let verdict = check.verdict();
+            let verdict = check.verdict(&args.dir);
             if verdict != last_verdict {
                 output::eprint(&verdict);
             }
