@@ -7,7 +7,24 @@ it gets SIGCONT. The kernel stops it as its write returns, so a fast command can
 import fcntl
 import os
 import signal
+import struct
 import sys
+from pathlib import Path
+
+F_SETOWN_EX = 15
+F_OWNER_TID = 0
+
+
+def signal_the_writer(reader: int, child: int) -> None:
+    """A signal for the process goes to its main thread, and the writer runs until that wakes.
+
+    The steps run in the command's first further thread that has no name of its own.
+    """
+    tasks = Path(f"/proc/{child}/task").glob("*")
+    names = {int(task.name): (task / "comm").read_text() for task in tasks}
+    unnamed = [tid for tid, name in names.items() if tid != child and name == names[child]]
+    if unnamed:
+        fcntl.fcntl(reader, F_SETOWN_EX, struct.pack("ii", F_OWNER_TID, min(unnamed)))
 
 
 def main(text: bytes, command: list[str]) -> None:
@@ -32,6 +49,7 @@ def main(text: bytes, command: list[str]) -> None:
             if is_found:
                 fcntl.fcntl(reader, fcntl.F_SETFL, 0)
             else:
+                signal_the_writer(reader, child)
                 os.kill(child, signal.SIGCONT)
         os.write(sys.stdout.fileno(), output)
 
