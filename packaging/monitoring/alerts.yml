@@ -20,9 +20,9 @@ groups:
         annotations:
           summary: Server {{ $labels.server }} has another history. Answered writes may be missing.
           description: >-
-            A machine was probably put back from a snapshot. While all other servers run, stop this
-            one, move its registers and snapshots aside, keep them, and start it again.
-            `difato status` prints the commands.
+            A machine was probably put back from a snapshot. `difato status` prints the commands:
+            stop all servers that it names, move their registers and snapshots aside, keep those,
+            and only then start the servers again.
 
       - alert: DifatoExporterDown
         expr: up{job="difato"} == 0 or absent(up{job="difato"})

@@ -137,6 +137,8 @@ pub enum HostCanary {
     R12EarlyFloors,
     /// R12: a recovery waits for a peer that has another history.
     R12WaitsForAll,
+    /// R12: a retired host is compared like any other.
+    R12ComparesRetired,
     /// R13: a recovering peer confirms a stream.
     R13CountsRecovering,
     /// R13: a peer that lacks its own records confirms a stream.

@@ -299,3 +299,19 @@ fn a_server_that_stays_behind_is_not_healthy_and_no_part_of_a_majority() {
     await_verdict(&cluster.folder, 1, |verdict| verdict.contains(stuck));
     exporter.await_answer("/readyz", 503, "fewer than 2 servers agree");
 }
+
+#[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
+fn the_operator_can_keep_the_history_of_the_odd_server_instead() {
+    let mut servers = one_is_put_back(Servers::new(), [0, 2, 1]);
+    await_verdict(&servers.folder, 0, |verdict| verdict.contains(DIFFERS));
+    servers.stop(&[0, 2]);
+    for id in [0, 2].map(ServerId) {
+        fs::remove_dir_all(servers.folder.paths().registers(id)).unwrap();
+        fs::remove_file(servers.folder.paths().snapshot_disk(id)).unwrap();
+    }
+    [0, 2].into_iter().for_each(|id| servers.start(id));
+    servers.put_on_all("after");
+    servers.await_healthy();
+    assert!(servers.has("lost") && !servers.has("later"));
+}

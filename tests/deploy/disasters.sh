@@ -164,3 +164,29 @@ fixed() {
     needs_nothing 3
     expect hello operator 'ssh app difato get greeting'
 }
+
+# Server 0 goes back to before a write that server 2 has missed, and both start without server 1.
+put_a_machine_back() {
+    local registers=/var/lib/difato-server/registers/0
+    say "a machine is put back from a snapshot"
+    as_root server2 systemctl stop difato-server
+    as_root server0 systemctl stop difato-server
+    as_root server0 cp --archive --sparse=always $registers /root/snapshot
+    as_root server0 systemctl start difato-server
+    expect '' operator 'difato put --dir c lost yes'
+    as_root server1 systemctl stop difato-server
+    as_root server0 systemctl stop difato-server
+    as_root server0 sh -c "rm -r $registers && mv /root/snapshot $registers"
+    reboot_machine server0
+    as_root server2 systemctl start difato-server
+    expect '' operator 'difato put --dir c later yes'
+    as_root server1 systemctl start difato-server
+    await expect_failure 'another history than servers 0, 2' operator 'ssh 10.0.0.2 sudo difato status'
+    expect 'server 1 has another history' operator 'script -qec "difato status --dir c" /dev/null'
+    echo "$said"
+    run_printed 'ssh 10.0.0.2 sudo'
+    all_active 3
+    expect yes operator 'difato get --dir c later'
+    expect '' as_root server1 sh -ec 'cd /var/lib/difato-server/kept-*; cp -r ../cluster.toml ../keys .
+        difato backup --dir . --allow-stale --no-keys odd.backup; rm -r ../kept-*'
+}

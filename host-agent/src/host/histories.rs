@@ -19,6 +19,8 @@ use crate::peers::Lengths;
 pub(super) struct PeerHistory {
     /// The peer's release does not compare.
     pub(super) is_older: bool,
+    /// LENGTHS have come.
+    has_compared: bool,
     /// This host has evidence of a difference.
     found: bool,
     /// By stream, the last record in the peer's last LENGTHS.
@@ -46,7 +48,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let fingerprint =
             |(writer, count): (_, &u64)| self.registers.fingerprint(writer, Seq(*count));
         let comparison = Comparison {
-            has_compared: !known.last.is_empty(),
+            has_compared: known.has_compared,
             found: known.found,
             remembers: self.differs_from(peer),
             last: ServerId::all(self.n).zip(counts).map(fingerprint).collect(),
@@ -61,14 +63,16 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let one_is_retired = is_retired(floor(self.me)) || is_retired(floor(peer));
         let known = &mut self.histories[peer.index()];
         known.is_older = said.comparison.is_none();
-        if std::mem::take(&mut known.last).is_empty() && *said.floors != *self.registers.floors() {
+        let is_first = !std::mem::replace(&mut known.has_compared, true);
+        if is_first && *said.floors != *self.registers.floors() {
             // The peer may wait for this comparison, and ignores records until it has the result.
             self.peers.announce();
         }
-        let Some(theirs) = &said.comparison else { return self.set_differs(peer, false) };
-        let last =
-            theirs.last.iter().map(|it| if one_is_retired { Fingerprint::UNKNOWN } else { *it });
-        known.last = said.counts.iter().copied().map(Seq).zip(last).collect();
+        let Some(theirs) = &said.comparison else { return self.end_comparison(peer) };
+        if one_is_retired && !HostCanary::R12ComparesRetired.is_broken() {
+            return self.end_comparison(peer);
+        }
+        known.last = said.counts.iter().copied().map(Seq).zip(theirs.last.clone()).collect();
         if self.contradicts_peer(peer) {
             self.note_difference(peer);
         }
@@ -78,11 +82,18 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.set_differs(peer, found || both_remember && !HostCanary::R12Forgets.is_broken());
     }
 
+    /// Forgets what is known of the history of a peer that is retired or does not compare.
+    pub(super) fn end_comparison(&mut self, peer: ServerId) {
+        let known = &mut self.histories[peer.index()];
+        known.found = false;
+        known.last.clear();
+        self.set_differs(peer, false);
+    }
+
     /// Whether one of the peer's last records differs from what this host has now.
     pub(super) fn contradicts_peer(&self, peer: ServerId) -> bool {
         let mut last = ServerId::all(self.n).zip(&self.histories[peer.index()].last);
         last.any(|(writer, (seq, theirs))| self.registers.contradicts(writer, *seq, *theirs))
-            && !is_retired(self.registers.floor(peer))
             && !HostCanary::R12Unchecked.is_broken()
     }
 

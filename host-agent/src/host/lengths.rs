@@ -37,12 +37,14 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// only one who can see the difference, and its next LENGTHS will tell.
     fn must_await_comparison(&self, peer: ServerId, said: &Lengths) -> bool {
         let is_early = said.comparison.as_ref().is_some_and(|it| !it.has_compared);
+        let is_never_compared =
+            is_retired(self.registers.floor(peer).max(said.floors[peer.index()]));
         let has_records =
             ServerId::all(self.n).any(|writer| self.registers.exposed(writer) > Seq(0));
         let ends_an_incarnation = |(server, floor): (ServerId, &u32)| {
             server != peer && *floor > self.registers.floor(server) && !is_retired(*floor)
         };
-        is_early
+        (is_early || is_never_compared)
             && has_records
             && ServerId::all(self.n).zip(&said.floors).any(ends_an_incarnation)
             && !HostCanary::R12EarlyFloors.is_broken()
@@ -85,6 +87,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.forget_unexposed();
         // The floor is synced before it is announced. That sync also covers the forgotten records.
         self.registers.set_floor(server, floor);
+        if is_retired(floor) {
+            self.end_comparison(server);
+        }
         self.peers.announce();
         Ok(())
     }

@@ -2,12 +2,13 @@
 //! hosts by hand, because each rule matters in only a few orders of events. A scene that fails
 //! panics.
 
+use host_agent::{Input, PeerFault};
 use shared_registers::canary::HostCanary;
 use testing::bodies::{accept, claim};
 use testing::hosts::{Hosts, Shape, id};
 
 /// Each scene, with the broken rule that it must notice.
-pub const SCENES: [(fn(), HostCanary); 11] = [
+pub const SCENES: [(fn(), HostCanary); 12] = [
     (two_histories, HostCanary::R12Unchecked),
     (the_new_history_is_far_ahead, HostCanary::R12Reclaimed),
     (the_old_history_is_far_ahead, HostCanary::R12Reclaimed),
@@ -17,6 +18,7 @@ pub const SCENES: [(fn(), HostCanary); 11] = [
     (only_the_writer_has_evidence, HostCanary::R13AfterAdmitting),
     (only_the_writer_has_evidence, HostCanary::R12Forgets),
     (the_old_history_has_a_later_incarnation, HostCanary::R12EarlyFloors),
+    (the_odd_host_is_retired, HostCanary::R12ComparesRetired),
     (all_are_put_back, HostCanary::R13CountsOutdated),
     (all_are_put_back, HostCanary::R13CountsRecovering),
 ];
@@ -125,11 +127,15 @@ fn undecided() -> Hosts {
 
 fn two_peers_send_one_position() {
     let mut world = undecided();
+    // So host 1 forwards at once.
+    world.cut(0, 2);
     world.send_all(2, 1);
     world.send(1, 2);
+    world.connect(0, 2);
+    world.send_all(2, 0);
     world.send_all(0, 2);
     world.send_all(1, 2);
-    assert_eq!((world.copied(2, 0), world.differing(2)), (2, vec![1]));
+    assert_eq!((world.registers(2).appended(id(0)).0, world.differing(2)), (2, vec![1]));
 }
 
 fn a_copy_changes_after_the_comparison() {
@@ -139,7 +145,7 @@ fn a_copy_changes_after_the_comparison() {
     (0..2).for_each(|_| world.write(0, &accept(2)));
     world.send_all(0, 2);
     world.send_all(2, 1);
-    assert_eq!((world.copied(1, 0), world.differing(1)), (3, vec![2]));
+    assert_eq!((world.registers(1).appended(id(0)).0, world.differing(1)), (3, vec![2]));
 }
 
 /// Host 1 has jumped over the records that differ.
@@ -169,6 +175,22 @@ fn the_old_history_has_a_later_incarnation() {
     world.send(1, 2);
     assert_eq!(world.registers(2).floor(id(0)), 0);
     assert_host_1_is_apart(world);
+}
+
+fn the_odd_host_is_retired() {
+    let mut world = put_back_after(|world| write(world, &[0]));
+    write(&mut world, &[0]);
+    world.join(1);
+    world.exchanges(2);
+    assert_eq!(world.differing(0), [1]);
+    world.step(0, Input::Floor(id(1), 1));
+    world.send_all(0, 2);
+    assert!(world.differing(0).is_empty() && world.differing(2).is_empty());
+    let now = world.now;
+    let mut frame = Vec::new();
+    assert!(world.host(0).next_frame(id(1), &mut frame));
+    let told = world.host(1).step(now, Input::PeerFrame(id(0), &frame));
+    assert_eq!(told, Err(PeerFault::Over { floor: 1 }));
 }
 
 /// The copies are made in the order 0, 1, 2, and host 2 starts last. In the second round, hosts 0

@@ -37,12 +37,13 @@ fn send(world: &mut Hosts, from: usize, to: usize) -> bool {
         return false;
     }
     let now = world.now;
-    let apart = world.differing(to).contains(&from).then(|| world.copied_all(to));
+    let appended = |world: &Hosts| [0, 1, 2].map(|writer| world.registers(to).appended(id(writer)));
+    let apart = world.differing(to).contains(&from).then(|| appended(world));
     if let Err(fault) = world.host(to).step(now, Input::PeerFrame(id(from), &frame)) {
         assert!(matches!(fault, PeerFault::Over { .. }), "{fault}");
         world.replace(to);
     } else if let Some(before) = apart.filter(|_| frame[0] != LENGTHS) {
-        assert_eq!(world.copied_all(to), before, "a record came from another history");
+        assert_eq!(appended(world), before, "a record came from another history");
     }
     true
 }

@@ -32,7 +32,7 @@ use crate::question::confirm;
 use crate::remote::ssh;
 use crate::session::Operator;
 use crate::units::mebibytes;
-use crate::{health, output, remote, session};
+use crate::{output, remote, session};
 
 /// How long servers may take to notice that a client has left its fixed keys.
 const NOTICE_PATIENCE: Duration = Duration::from_secs(5);
@@ -129,8 +129,7 @@ fn restart(args: &FinishUpgradeArgs, servers: &[ServerAddresses]) -> Result<()> 
         let name = ssh::name(server);
         let stopped =
             |why: String| anyhow!("stopped at {name}: {why}; correct that, and run this again");
-        let (before, _) = runtime.block_on(health::check(&operator, STATUS_TIMEOUT));
-        restarts::trouble(operator.cluster.f, &before).map_or(Ok(()), Err).map_err(stopped)?;
+        let before = runtime.block_on(restarts::check(&operator)).map_err(stopped)?;
         remote::server::complete_settings(server).map_err(|why| stopped(format!("{why:#}")))?;
         let serving =
             restarts::await_serving(&operator, ServerId(server.id), &before, args.timeout);

@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn the_steps_for_another_history_keep_its_files_and_wait_for_absent_servers() {
+    fn the_steps_for_another_history_keep_its_files_and_begin_with_absent_servers() {
         let naming = |hosts| Ok(reporting(&[("wall", 1), ("host_differs_from", hosts)]));
         let steps = commands("10.0.0", [naming(0b010), naming(0b101), naming(0b010)]);
         let starts = [
@@ -340,10 +340,7 @@ mod tests {
             assert!(step.starts_with(&format!("ssh 10.0.0.2 sudo {start}")), "{step}");
         }
         let all = items("10.0.0", [naming(0b010), naming(0b001), Err(StatusError::TimedOut)]);
-        assert!(
-            all[0].commands.is_empty() && all[0].advice.contains("start the servers"),
-            "{all:?}"
-        );
+        assert!(all[0].advice.starts_with("start the servers"), "{all:?}");
     }
 
     #[test]

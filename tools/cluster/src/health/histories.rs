@@ -27,8 +27,12 @@ pub(super) fn finding(id: ServerId, others: &[ServerId]) -> Finding {
 /// What to say about server `id`, if it is one of those without which all others agree.
 pub(super) fn why_odd(id: ServerId, reports: &[StatusReport]) -> Option<Finding> {
     let all = || ServerId::all(reports.len());
-    let named = Vec::from_iter(all().map(|server| named_by(server, reports)));
+    let mut named = Vec::from_iter(all().map(|server| named_by(server, reports)));
     let mut pairs = credible_pairs(&named);
+    let witnesses = all().filter(|server| pairs.iter().any(|[witness, _]| witness == server));
+    if witnesses.count() <= reports.len() / 2 {
+        return None;
+    }
     while !pairs.is_empty() {
         let opponents = |server: ServerId| {
             let differs =
@@ -38,33 +42,33 @@ pub(super) fn why_odd(id: ServerId, reports: &[StatusReport]) -> Option<Finding>
         // Without a majority, the longest history stays.
         let oddness = |server: &ServerId| {
             let delivered = reports[server.index()].as_ref().map_or(0, |it| it.delivered.0);
-            (opponents(*server).len(), named[server.index()].len(), Reverse(delivered))
+            let admits_it = named[server.index()].len() > reports.len() / 2;
+            (admits_it, opponents(*server).len(), Reverse(delivered))
         };
-        let odd = all().max_by_key(oddness)?;
+        let odd = pairs.iter().flatten().copied().max_by_key(oddness)?;
         if odd == id {
             return Some(finding(id, &opponents(id)));
         }
-        pairs.retain(|pair| !pair.contains(&odd));
+        // Its word says nothing about the differences among the rest.
+        named[odd.index()].clear();
+        let credible = credible_pairs(&named);
+        pairs.retain(|pair| !pair.contains(&odd) && credible.contains(pair));
     }
     None
 }
 
 /// Each witness with a server that it names, if that server admits it or `f + 1` name that server.
-/// There are none unless there are `f + 1` such witnesses.
 fn credible_pairs(named: &[Vec<ServerId>]) -> Vec<[ServerId; 2]> {
     let f = named.len() / 2;
     let mut pairs = Vec::new();
-    let mut witnesses = 0;
     for (witness, others) in ServerId::all(named.len()).zip(named) {
         let is_borne_out = |other: &&ServerId| {
             named[other.index()].contains(&witness)
                 || named.iter().filter(|names| names.contains(other)).count() > f
         };
-        let before = pairs.len();
         pairs.extend(others.iter().filter(is_borne_out).map(|other| [witness, *other]));
-        witnesses += usize::from(pairs.len() > before);
     }
-    if witnesses > f { pairs } else { Vec::new() }
+    pairs
 }
 
 #[cfg(test)]
@@ -92,7 +96,7 @@ mod tests {
     #[test]
     fn a_liar_neither_hides_the_odd_server_nor_shifts_the_blame() {
         for lie in 0..8 {
-            assert_eq!(odd(&[0b010, 0b101, lie]), [1]);
+            assert!(matches!(odd(&[0b010, 0b101, lie])[..], [1] | [1, 2]));
             assert_eq!(odd(&[0b010, lie, 0b010]), [1]);
         }
     }

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use client::StatusError;
 use protocol::messages::Status;
 use shared_registers::ids::ServerId;
 use tokio::task::JoinSet;
@@ -15,7 +14,7 @@ use tokio::time::sleep;
 use super::counters::Counters;
 use super::finding::{self, Finding};
 use super::{Cause, POLL_INTERVAL, Problem, STALLED_LAGS, StatusReport, Trouble};
-use super::{answers, not_serving, why_inactive};
+use super::{answers, is_verified, not_serving, why_inactive};
 use crate::session::Operator;
 
 /// A server that is behind must gain within this time.
@@ -74,11 +73,12 @@ impl Progress {
     ) -> Progress {
         let start = Instant::now();
         let mut progress = Progress::default();
-        progress.update(start, first);
+        let mut reports = first.to_vec();
+        progress.update(start, &reports);
         while progress.gaps.values().any(|gap| gap.since == start && !gap.has_lasted) {
             sleep(POLL_INTERVAL).await;
             let asked_at = Instant::now();
-            let reports = ask_only(operator, &progress.servers, time_limit).await;
+            refresh(operator, &progress.servers, time_limit, &mut reports).await;
             progress.update(asked_at, &reports);
         }
         progress
@@ -150,23 +150,31 @@ impl Progress {
     }
 }
 
-/// Leaves the other servers out, because a silent one would delay each round.
-async fn ask_only(operator: &Operator, servers: &[ServerId], limit: Duration) -> Vec<StatusReport> {
+/// Asks only these servers, because a silent one would delay each round. A server that misses the
+/// round keeps its last report.
+async fn refresh(
+    operator: &Operator,
+    servers: &[ServerId],
+    limit: Duration,
+    reports: &mut [StatusReport],
+) {
     let mut queries = JoinSet::new();
     for id in servers.iter().copied() {
         let cluster = operator.cluster.clone();
         let keys = operator.keys().clone();
         queries.spawn(async move { (id, client::query_server(&cluster, &keys, id, limit).await) });
     }
-    let mut reports = vec![Err(StatusError::TimedOut); operator.cluster.n()];
     for (id, report) in queries.join_all().await {
-        reports[id.index()] = report;
+        if report.as_ref().is_ok_and(is_verified) {
+            reports[id.index()] = report;
+        }
     }
-    reports
 }
 
 #[cfg(test)]
 mod tests {
+    use client::StatusError;
+
     use super::*;
     use crate::health::walls::tests::reporting;
 

@@ -10,7 +10,7 @@ use protocol::messages::Status;
 use shared_registers::cluster::{Paths, Retired};
 
 use crate::error::bad_input;
-use crate::health::{STATUS_TIMEOUT, check, finding, is_verified, not_serving};
+use crate::health::{STATUS_TIMEOUT, check_with_progress, finding, is_verified, not_serving};
 use crate::session::Operator;
 
 /// Asks all servers, and returns whether all have switched already. `has_switched` says that of one
@@ -38,8 +38,11 @@ pub(crate) async fn all_have_switched(
 
 /// Fails unless the cluster in `dir` orders requests. Returns clauses on the servers that are out.
 pub async fn check_ready(dir: &Path) -> Result<Vec<String>> {
-    let (reports, orders) = check(&Operator::load(dir)?, STATUS_TIMEOUT).await;
+    let (reports, orders, progress) =
+        check_with_progress(&Operator::load(dir)?, STATUS_TIMEOUT).await;
     orders
         .map_err(|why| anyhow!("nothing was changed, because the cluster is not ready: {why}"))?;
-    Ok(finding::clauses(not_serving(&reports).iter().map(|problem| &problem.why)))
+    let mut problems = not_serving(&reports);
+    problems.extend(progress.problems());
+    Ok(finding::clauses(problems.iter().map(|problem| &problem.why)))
 }

@@ -22,6 +22,13 @@ pub(crate) fn trouble(f: usize, reports: &[StatusReport]) -> Option<String> {
     health::can_order(f, reports).err().map(|why| why.to_string())
 }
 
+/// Asks all servers. Fails with the reason if none may be stopped now, also if one is stuck.
+pub(crate) async fn check(operator: &Operator) -> Result<Vec<StatusReport>, String> {
+    let (reports, _, progress) = health::check_with_progress(operator, STATUS_TIMEOUT).await;
+    let stuck = Some(health::describe(&progress.problems())).filter(|line| !line.is_empty());
+    trouble(operator.cluster.f, &reports).or(stuck).map_or(Ok(reports), Err)
+}
+
 /// Waits until all servers serve, and server `id` has delivered as much as before its restart.
 pub(crate) async fn await_serving(
     operator: &Operator,

@@ -9,8 +9,8 @@ use shared_registers::ids::ServerId;
 
 use crate::commands::server::args::UpgradeArgs;
 use crate::health::counters::Counters;
-use crate::health::restarts::{await_serving, trouble};
-use crate::health::{STATUS_TIMEOUT, level};
+use crate::health::level;
+use crate::health::restarts::{self, await_serving};
 use crate::remote::client::Start;
 use crate::remote::machines::Visit;
 use crate::remote::upgrade::Upgrade;
@@ -22,10 +22,9 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
     package::check(&args.package)?;
     let (operator, runtime) = (Operator::load(&args.dir)?, session::runtime()?);
     let cluster = &operator.cluster;
-    let (mut reports, _) = runtime.block_on(health::check(&operator, STATUS_TIMEOUT));
-    if let Some(why) = trouble(cluster.f, &reports) {
-        return Err(anyhow!("nothing was upgraded, because not all servers serve: {why}"));
-    }
+    let mut reports = runtime
+        .block_on(restarts::check(&operator))
+        .map_err(|why| anyhow!("nothing was upgraded, because not all servers serve: {why}"))?;
     ssh::check_sudo(&cluster.servers)?;
     let plans = cluster.servers.iter().map(|server| Upgrade::plan(server, &args.package));
     for upgrade in plans.collect::<Result<Vec<_>>>().context("nothing was upgraded")? {

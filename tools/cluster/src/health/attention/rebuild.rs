@@ -16,11 +16,11 @@ use crate::remote::unit;
 /// The cluster's folder on a host whose guest the scripts in `vm/` run.
 const SCRIPTS_DIR: &str = "/var/lib/difato";
 
-const START_OTHERS: &str = "keep all files; start the servers that are down, or retire one that is \
-    gone for good; `difato status` then shows which history stays, and the steps";
-const REBUILD: &str = "a machine was probably put back from a snapshot; these steps keep the files \
-    of <servers>, and give <it|them> the history of the rest; to read the missing writes, or to \
-    choose the other history, see docs/tasks/disk-snapshots.md";
+const START_OTHERS: &str = "start the servers that are down, and run this command again, because \
+    they may change the steps; only if one is gone for good, retire it and go on: ";
+const REBUILD: &str = "these steps keep the files of <servers>, and give <it|them> the history of \
+    the rest; to read the missing writes, or to choose the other history, see \
+    docs/tasks/disk-snapshots.md";
 
 /// One item for all servers with another history, if there are any.
 pub(crate) fn other_histories(
@@ -36,9 +36,7 @@ pub(crate) fn other_histories(
     let what = finding::line(odd.iter().map(|problem| &problem.why));
     // An absent host may have either history, and a recovery would wait for it.
     let is_down = |it: &Problem| matches!(it.cause, Cause::Silent | Cause::HostStopped);
-    if now.problems.iter().any(is_down) {
-        return Some(Item::without_commands(&what, START_OTHERS));
-    }
+    let first = if now.problems.iter().any(is_down) { START_OTHERS } else { "" };
     let how = match runner {
         Runner::ClusterUp => "; first stop `difato cluster up`",
         Runner::ByHand => "; first stop <servers>",
@@ -52,7 +50,7 @@ pub(crate) fn other_histories(
     if runner == Runner::ClusterUp {
         commands.push(format!("difato cluster up {}", machines[0].dir));
     }
-    Some(Item { what, advice: inflect(&format!("{REBUILD}{how}"), &ids), commands })
+    Some(Item { what, advice: inflect(&format!("{first}{REBUILD}{how}"), &ids), commands })
 }
 
 fn stop(machine: &Machine) -> Option<String> {
