@@ -238,7 +238,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Server {{ $labels.server }} has mended damaged files.
-          description: Unless it lost power, its disk may be dying. Check `dmesg` and `smartctl -a`.
+          description: >-
+            Unless it lost power or was put back from a snapshot, its disk may be dying.
+            Check `dmesg` and `smartctl -a`.
 
       - alert: DifatoGuestWritesNoise
         expr: >-

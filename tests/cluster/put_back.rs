@@ -205,6 +205,9 @@ fn two_histories_are_reported_until_the_printed_steps_end_them() {
     await_line(servers.server(1), "the history of host 1 differs from that of hosts 0, 2");
     let exporter = Web::start(&servers.folder, "exporter");
     exporter.await_answer("/metrics", 200, "difato_server_history_differs{server=\"1\"} 1");
+    let backup = servers.folder.beside().join("majority.backup");
+    let said = servers.folder.command("backup", &[path(&backup)]);
+    assert!(said.code == Some(0) && said.stderr.contains("histories differ"), "{said}");
     servers.put("beside");
     assert!(servers.records(1)[0] < servers.records(0)[0]);
     servers.stop(&[2]);

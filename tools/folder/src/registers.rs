@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 pub use guard::read_file::attach;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
-use shared_registers::layout::{read, stream_word};
+use shared_registers::layout::{floor_from_word, read, stream_word};
 use shared_registers::words::{MappedReadOnly, Words};
 
 use crate::files::open_regular;
@@ -22,4 +22,10 @@ pub fn has_written_records(paths: &Paths, cluster: &Cluster, server: ServerId) -
     let word = stream_word(server, read::COPIED_SEQ);
     let mut files = ServerId::all(cluster.n()).filter_map(|host| open(paths, cluster, host));
     files.any(|words| words.load(word, Ordering::Relaxed) > 0)
+}
+
+/// R12: whether a host on this machine has another history than one of its peers.
+pub fn histories_differ(paths: &Paths, cluster: &Cluster) -> bool {
+    let mut files = ServerId::all(cluster.n()).filter_map(|host| open(paths, cluster, host));
+    files.any(|words| floor_from_word(words.load(read::DIFFERING, Ordering::Relaxed)) > Some(0))
 }

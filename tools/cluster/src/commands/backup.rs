@@ -14,7 +14,7 @@ use anyhow::{Context, Result};
 use cluster_folder::state::archive::Archive;
 pub use cluster_folder::state::decoding::use_decoders;
 use cluster_folder::state::{cannot_create, date, exists, parent_of, save};
-use cluster_folder::{Folder, state};
+use cluster_folder::{Folder, registers, state};
 use nix::sys::signal::{SigSet, Signal};
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
@@ -67,6 +67,11 @@ pub fn run(args: &BackupArgs) -> Result<()> {
 fn collect(dir: &Path, args: &BackupArgs) -> Result<(Archive, Folder)> {
     let paths = Paths::new(dir);
     let cluster = Cluster::load(&paths)?;
+    if registers::histories_differ(&paths, &cluster) {
+        output::eprint(
+            "the servers' histories differ, and a backup holds only one; see `difato status`",
+        );
+    }
     let mut archive = if args.ssh {
         remote::backup::fetch(&cluster, args.timeout, args.allow_stale)?
     } else {

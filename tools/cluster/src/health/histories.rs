@@ -18,9 +18,12 @@ pub(super) fn named_by(id: ServerId, reports: &[StatusReport]) -> Vec<ServerId> 
     ServerId::all(reports.len()).filter(|other| *other != id && has(hosts, *other)).collect()
 }
 
-pub(super) fn finding(id: ServerId, others: &[ServerId]) -> Finding {
+pub(super) fn finding(id: ServerId, others: &[ServerId], reports: &[StatusReport]) -> Finding {
     let others = inflect("<servers>", others);
-    let what = "<servers> <has|have> another history than";
+    let what = match reports[id.index()] {
+        Ok(_) => "<servers> <has|have> another history than",
+        Err(_) => "<servers> <does|do> not answer, and last had another history than",
+    };
     Finding::new(id, format!("{what} {others}, so answered writes may be missing"))
 }
 
@@ -47,7 +50,7 @@ pub(super) fn why_odd(id: ServerId, reports: &[StatusReport]) -> Option<Finding>
         };
         let odd = pairs.iter().flatten().copied().max_by_key(oddness)?;
         if odd == id {
-            return Some(finding(id, &opponents(id)));
+            return Some(finding(id, &opponents(id), reports));
         }
         // Its word says nothing about the differences among the rest.
         named[odd.index()].clear();

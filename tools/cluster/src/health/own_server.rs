@@ -51,7 +51,7 @@ impl OwnServer {
         let differing = histories::named_by(id, &reports);
         let is_odd = differing.len() > cluster.f;
         if is_odd {
-            let why = histories::finding(id, &differing);
+            let why = histories::finding(id, &differing, &reports);
             problems = vec![Problem { server: id, cause: Cause::OtherHistory, why }];
         }
         let why = if is_odd { Some(health::describe(&problems)) } else { why };
@@ -83,7 +83,7 @@ impl OwnServer {
         };
         let differing = histories::named_by(self.id, &now.reports);
         if (1..=now.f()).contains(&differing.len()) {
-            own += &format!("; {}", histories::finding(self.id, &differing));
+            own += &format!("; {}", histories::finding(self.id, &differing, &now.reports));
         }
         format!("{own}; for the whole cluster, run `difato status` on the operator's machine")
     }

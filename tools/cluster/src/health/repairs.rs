@@ -145,8 +145,9 @@ impl Mended {
             return None;
         }
         let found = Finding::new(id, "<servers> <has|have> mended damaged files").advice(
-            "so far <figure>, the last <figure>; unless the power failed then, \
-             <its disk|their disks> may be dying: check `dmesg` and `smartctl -a` there",
+            "so far <figure>, the last <figure>; unless the power failed then, or a machine was \
+             put back from a snapshot, <its disk|their disks> may be dying: check `dmesg` and \
+             `smartctl -a` there",
         );
         let files = format!(
             "{} of snapshots and {} of registers",

@@ -38,10 +38,10 @@ pub(crate) fn other_histories(
     let is_down = |it: &Problem| matches!(it.cause, Cause::Silent | Cause::HostStopped);
     let first = if now.problems.iter().any(is_down) { START_OTHERS } else { "" };
     let how = match runner {
-        Runner::ClusterUp => "; first stop `difato cluster up`",
-        Runner::ByHand => "; first stop <servers>",
+        Runner::ClusterUp => "first stop `difato cluster up`; ",
+        Runner::ByHand => "first stop <servers>; ",
         Runner::Unit => "",
-        Runner::VirtualMachine => "; type this as root on <its host|the host that it concerns>",
+        Runner::VirtualMachine => "type this as root on <its host|the host that it concerns>; ",
     };
     // All must be empty before one starts, or it could fetch the odd history again.
     let mut commands = Vec::from_iter(machines.iter().filter_map(stop));
@@ -50,7 +50,7 @@ pub(crate) fn other_histories(
     if runner == Runner::ClusterUp {
         commands.push(format!("difato cluster up {}", machines[0].dir));
     }
-    Some(Item { what, advice: inflect(&format!("{first}{REBUILD}{how}"), &ids), commands })
+    Some(Item { what, advice: inflect(&format!("{first}{how}{REBUILD}"), &ids), commands })
 }
 
 fn stop(machine: &Machine) -> Option<String> {
@@ -75,9 +75,9 @@ fn move_files(machine: &Machine, now: &Snapshot) -> [String; 3] {
     let disk = if has_folder { "" } else { ".disk" };
     let time = humantime::format_rfc3339(SystemTime::now()).to_string();
     let minute = time[.."2000-01-01T00:00".len()].replace(':', "");
-    let kept = format!("{dir}/kept-{minute}");
+    let kept = format!("{dir}/kept-{id}-{minute}");
     let commands = [
-        format!("mkdir -p -m 700 {kept}/registers {kept}/snapshots"),
+        format!("mkdir -p -m 700 {kept} {kept}/registers {kept}/snapshots"),
         format!("mv {dir}/registers/{id} {kept}/registers/"),
         format!("mv -n {dir}/snapshots/{id}{disk} {kept}/snapshots/"),
     ];
