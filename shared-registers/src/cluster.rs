@@ -574,7 +574,7 @@ impl Paths {
         self.0.join("server.toml")
     }
 
-    /// One of the [`marks`].
+    /// One of the `marks`.
     pub fn had(&self, key: &str) -> PathBuf {
         self.0.join(format!(".had-{key}"))
     }
