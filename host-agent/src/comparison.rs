@@ -7,6 +7,7 @@
 
 use shared_registers::codec::{Malformed, Put, Reader};
 use shared_registers::host_side::Fingerprint;
+use shared_registers::limits::MAX_SERVERS;
 
 /// What a host tells one peer about their histories.
 pub(crate) struct Comparison {
@@ -16,19 +17,22 @@ pub(crate) struct Comparison {
     pub(crate) found: bool,
     /// The sender's file notes a difference from the receiver.
     pub(crate) remembers: bool,
-    /// By stream.
-    pub(crate) last: Vec<Fingerprint>,
+    /// By stream. An array spares each frame an allocation.
+    pub(crate) last: [Fingerprint; MAX_SERVERS],
 }
 
 impl Comparison {
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, n: usize, out: &mut Vec<u8>) {
         out.extend([self.has_compared, self.found, self.remembers].map(u8::from));
-        self.last.iter().for_each(|fingerprint| out.put_u64(fingerprint.0));
+        self.last[..n].iter().for_each(|fingerprint| out.put_u64(fingerprint.0));
     }
 
     pub(crate) fn decode(from: &mut Reader<'_>, n: usize) -> Result<Comparison, Malformed> {
         let [has_compared, found, remembers] = from.array()?.map(|flag| flag != 0);
-        let last = (0..n).map(|_| from.u64().map(Fingerprint)).collect::<Result<_, _>>()?;
+        let mut last = [Fingerprint::UNKNOWN; MAX_SERVERS];
+        for fingerprint in &mut last[..n] {
+            *fingerprint = Fingerprint(from.u64()?);
+        }
         Ok(Comparison { has_compared, found, remembers, last })
     }
 }

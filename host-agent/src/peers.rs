@@ -124,6 +124,7 @@ impl Jump {
 }
 
 /// A frame from a peer.
+#[expect(clippy::large_enum_variant, reason = "it lives on the stack for one step")]
 pub(crate) enum PeerFrame<'a> {
     Lengths(Lengths),
     /// Not decoded yet.

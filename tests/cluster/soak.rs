@@ -22,9 +22,9 @@ const MIB: f64 = (1 << 20) as f64;
 /// The allowed growth, as a fraction of the baseline.
 const GROWTH: f64 = 0.05;
 
-/// A host stores each record's offset in a buffer that doubles, and that grows until the ring first
-/// wraps. No record of this load is smaller than a vote.
-const PLACE_BYTES: f64 = 2.0 * 8.0;
+/// A host stores each record's offset and fingerprint in buffers that double, and that grow until
+/// the ring first wraps. No record of this load is smaller than a vote.
+const PLACE_BYTES: f64 = 2.0 * 16.0;
 const RECORD_BYTES: f64 = 114.0;
 
 /// The parts of a process's memory, as they are printed; see `Memory`.

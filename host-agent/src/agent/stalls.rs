@@ -36,7 +36,7 @@ impl Agent {
         }
         let line = format!(
             "the history of host {me} differs from that of {}, so they exchange no records, and \
-             answered writes may be missing; keep all files, and follow the steps of `difato status`",
+             answered writes may be missing; keep all files, and run `difato status`",
             waits_in_words(differing.into())
         );
         log(Level::Error, &line);

@@ -8,6 +8,7 @@ use shared_registers::canary::HostCanary;
 use shared_registers::host_side::Fingerprint;
 use shared_registers::ids::{Seq, ServerId};
 use shared_registers::layout::is_retired;
+use shared_registers::limits::MAX_SERVERS;
 use shared_registers::words::{News, Words, WordsMut};
 
 use super::Host;
@@ -45,15 +46,17 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         if known.is_older {
             return;
         }
-        let fingerprint =
-            |(writer, count): (_, &u64)| self.registers.fingerprint(writer, Seq(*count));
+        let mut last = [Fingerprint::UNKNOWN; MAX_SERVERS];
+        for (writer, count) in ServerId::all(self.n).zip(counts) {
+            last[writer.index()] = self.registers.fingerprint(writer, Seq(*count));
+        }
         let comparison = Comparison {
             has_compared: known.has_compared,
             found: known.found,
             remembers: self.differs_from(peer),
-            last: ServerId::all(self.n).zip(counts).map(fingerprint).collect(),
+            last,
         };
-        comparison.encode(out);
+        comparison.encode(self.n, out);
     }
 
     /// Decides by a peer's LENGTHS whether it has another history.
@@ -72,7 +75,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         if one_is_retired && !HostCanary::R12ComparesRetired.is_broken() {
             return self.end_comparison(peer);
         }
-        known.last = said.counts.iter().copied().map(Seq).zip(theirs.last.clone()).collect();
+        known.last.clear();
+        known.last.extend(said.counts.iter().copied().map(Seq).zip(theirs.last));
         if self.contradicts_peer(peer) {
             self.note_difference(peer);
         }

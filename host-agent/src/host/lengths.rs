@@ -1,5 +1,5 @@
-//! Handles a peer's LENGTHS, which are the hosts' gossip. They carry the floors and the answers that
-//! a recovery needs (R6), and they show whether the two hosts may exchange records (R12, R13).
+//! Handles a peer's LENGTHS, which are the hosts' gossip. They carry the floors and the answers
+//! that a recovery needs (R6), and show whether the two hosts may exchange records (R12, R13).
 
 use shared_registers::canary::HostCanary;
 use shared_registers::ids::{Seq, ServerId};

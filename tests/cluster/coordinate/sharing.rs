@@ -278,6 +278,6 @@ fn a_hundred_thousand_short_commands_leave_nothing_in_the_coordination_service()
     let [guest, snapshot, host] = peaks_over_100_000(&cluster, "lease list");
     assert!(is_flat(guest) && is_flat(snapshot), "{guest:?} {snapshot:?}");
     // These rings do not fill. A command makes three requests, and each request at most one record
-    // in each of three streams. A record costs a host 8 bytes.
-    assert!(host.1 <= host.0 + 50_000 * 3 * 3 * 8, "{host:?}");
+    // in each of three streams. A record costs a host 16 bytes: its offset and its fingerprint.
+    assert!(host.1 <= host.0 + 50_000 * 3 * 3 * 16, "{host:?}");
 }

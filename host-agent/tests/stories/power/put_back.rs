@@ -114,7 +114,8 @@ fn run(durable: bool, events: &[Event]) -> bool {
 fn all_hold_one_history_or_report_the_difference_until_the_odd_hosts_are_rebuilt() {
     let cases = testing::setting("PROPTEST_CASES", 1000);
     let reported = Cell::new(0);
-    proptest!(ProptestConfig::with_cases(cases), |(durable in prop::bool::weighted(0.8), events in events())| {
+    let mostly = prop::bool::weighted(0.8);
+    proptest!(ProptestConfig::with_cases(cases), |(durable in mostly, events in events())| {
         reported.set(reported.get() + u32::from(run(durable, &events)));
     });
     println!("{} of {cases} runs had two histories", reported.get());

@@ -130,7 +130,7 @@ impl Check {
         health::backups::describe(&self.now.reports[self.asked.clone()])
     }
 
-    /// The steps that end a difference of histories, the warnings, and the verdict as the last line.
+    /// The steps for other histories, the warnings, and the verdict as the last line.
     fn verdict(&self, dir: &Path) -> String {
         let steps = attention::other_histories(&self.now, dir, &self.cluster.servers);
         let steps = steps.filter(|_| self.own_verdict.is_none()).map(|it| brief::item(&it));
