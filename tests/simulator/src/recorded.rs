@@ -252,10 +252,9 @@ impl Replay {
                 self.note_orders(bytes);
                 self.read(host, bytes);
             } else if jumped(host, seq.0) {
-                if !jumped(host, seq.0 + 1) {
-                    let (to, change) = (seq.0, self.changes[writer.index()]);
-                    self.events.push(Event::Jumped { host, writer, to, change });
-                }
+                // The gap may begin with records that the host held, and that its own have seen.
+                let (to, change) = (seq.0, self.changes[writer.index()]);
+                self.events.push(Event::Jumped { host, writer, to, change });
                 self.read(host, first);
             }
         }

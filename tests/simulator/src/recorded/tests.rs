@@ -316,6 +316,8 @@ fn a_host_that_was_away_may_jump_but_not_in_its_own_stream_nor_back() {
         r.streams[2][1][0] = Bytes::default();
     });
     assert_eq!(jumped, [""; 0]);
+    // Host 1 has voted for a record, and has jumped before the test could read that record.
+    assert_eq!(tampered(|r| r.streams[1][0].fill(Bytes::default())), [""; 0]);
     assert_rejected("registers: host 1 jumps", |r| r.streams[1][1][0] = Bytes::default());
 }
 

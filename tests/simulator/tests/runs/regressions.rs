@@ -125,3 +125,9 @@ fn a_lost_name_of_a_lane_ends_its_connection() {
 fn a_damaged_first_record_cannot_correct_a_count() {
     passes(7_204_608, &Options::default());
 }
+
+/// L8: a tick ended a lease, and the history dropped that change before the checker had read it.
+#[test]
+fn the_replay_reads_the_changes_of_a_tick() {
+    passes(2_701_271_301, &Options::default());
+}

@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordination::{
-    Answer, DEFAULT_SPACE, Event as Change, Key, LeaseId, Position, Range, Reply, Request,
-    Revision, Service, SpaceRequest, Ticket,
+    Answer, DEFAULT_SPACE, Event as Change, Key, LeaseId, Position, QueryReply, Range, Reply,
+    Request, Revision, Service, SpaceRequest, Ticket,
 };
-use protocol::application::{Application, Delivered};
+use protocol::application::{Application, Delivered, Query};
 use shared_registers::ids::{ClientId, Micros, OrderNumber};
 
 use super::order::{self, Ordered};
@@ -51,6 +51,8 @@ pub(super) struct Truth {
     pub(super) order: BTreeMap<OrderNumber, Ordered>,
     /// Every change of the space, oldest first.
     pub(super) changes: Vec<(OrderNumber, Change)>,
+    /// L8: the changes of ticks. They count for the next request, but may not last until then.
+    unnoted: Vec<Change>,
     /// The leases that exist, with their ends by the lease clock.
     alive: BTreeMap<LeaseId, u64>,
     pub(super) ended: BTreeMap<LeaseId, LeaseEnd>,
@@ -76,6 +78,10 @@ impl Truth {
                 // A tick can drop history, and so change a preview without changing its number.
                 if !is_past_end {
                     truth.note_news(&service, &recipients);
+                    truth.read_changes(facts, |payload| {
+                        let result = service.query(&Query::new(ClientId(0), payload, Micros(0)))?;
+                        Some(QueryReply::decode(&result)?.reply)
+                    })?;
                 }
                 continue;
             };
@@ -149,37 +155,53 @@ impl Truth {
         }
     }
 
-    /// Reads the new part of the space's history. That request changes nothing.
-    fn note_changes(
+    /// Adds the new part of the space's history to `unnoted`. `ask` gets the reply to a request.
+    fn read_changes(
         &mut self,
-        service: &mut Service,
-        last: Delivered<'_>,
         facts: &Facts,
+        mut ask: impl FnMut(&[u8]) -> Option<Reply>,
     ) -> Result<(), String> {
-        let mut from = Position::after(self.changes.last().map_or(1, |(_, last)| last.at.revision));
+        let last = self.unnoted.last().or(self.changes.last().map(|(_, change)| change));
+        let mut from = Position::after(last.map_or(1, |change| change.at.revision));
         loop {
             let request = SpaceRequest::Changes { range: Range::ALL, from, old: true };
             let payload = &mut Request::Space(DEFAULT_SPACE.to_owned(), request).encode();
             if coordination::has_large_mark(&facts.cluster.0) {
                 Request::mark(payload);
             }
-            let reply = Reply::decode(&service.execute(&Delivered { payload, ..last }));
-            let Ok(Reply { answer: Ok(Answer::Changes(page)), .. }) = reply else {
+            // A declined query leaves its changes to the next request.
+            let Some(reply) = ask(payload) else { return Ok(()) };
+            let Ok(Answer::Changes(page)) = reply.answer else {
                 return Err(format!("the changes from {from:?} on are unreadable: {reply:?}"));
             };
-            for change in page.events {
-                if let Some(ticket) = change.new.as_ref().and_then(ticket_in) {
-                    let wait = self.tickets.get_mut(&ticket).filter(|wait| wait.served.is_none());
-                    let wait = wait.ok_or(format!("{ticket:?} was served, but did not wait"))?;
-                    wait.served = Some((last.order, change.at.revision, change.key.clone()));
-                }
-                self.changes.push((last.order, change));
-            }
+            self.unnoted.extend(page.events);
             if !page.more {
                 return Ok(());
             }
             from = page.next;
         }
+    }
+
+    /// Reads the changes up to the `last` request. The request for that changes nothing.
+    fn note_changes(
+        &mut self,
+        service: &mut Service,
+        last: Delivered<'_>,
+        facts: &Facts,
+    ) -> Result<(), String> {
+        self.read_changes(facts, |payload| {
+            let reply = Reply::decode(&service.execute(&Delivered { payload, ..last }));
+            Some(reply.expect("the service has encoded it"))
+        })?;
+        for change in std::mem::take(&mut self.unnoted) {
+            if let Some(ticket) = change.new.as_ref().and_then(ticket_in) {
+                let wait = self.tickets.get_mut(&ticket).filter(|wait| wait.served.is_none());
+                let wait = wait.ok_or(format!("{ticket:?} was served, but did not wait"))?;
+                wait.served = Some((last.order, change.at.revision, change.key.clone()));
+            }
+            self.changes.push((last.order, change));
+        }
+        Ok(())
     }
 
     fn note_news(&mut self, service: &Service, recipients: &BTreeSet<ClientId>) {
