@@ -23,7 +23,7 @@ use testing::keys::{CLUSTER, order_keys, signing_key};
 const N: usize = 3;
 const CLIENT: ClientId = ClientId(0);
 /// Requests before the count, during which queues reach their sizes.
-const WARM_UP: u64 = 512;
+const WARM_UP: u64 = 576;
 const COUNTED: u64 = 256;
 
 #[derive(Clone, Copy, Default)]
