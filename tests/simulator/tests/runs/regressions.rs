@@ -131,3 +131,9 @@ fn a_damaged_first_record_cannot_correct_a_count() {
 fn the_replay_reads_the_changes_of_a_tick() {
     passes(2_701_271_301, &Options::default());
 }
+
+/// L8: one tick served a wait, and another ended its lease, before the next request.
+#[test]
+fn the_replay_knows_that_a_tick_served_a_wait_in_time() {
+    passes(1_704_070_875, &Options::default());
+}

@@ -52,7 +52,8 @@ pub(super) fn check_clock(truth: &Truth, _: &Beliefs) -> Result<(), String> {
 pub(super) fn check_grants(truth: &Truth, beliefs: &Beliefs) -> Result<(), String> {
     for (ticket, wait) in &truth.tickets {
         if let (Some((served, ..)), Some(end)) = (&wait.served, truth.ended.get(&wait.lease))
-            && (end.order < *served || end.order == *served && end.expired)
+            && (end.order < *served
+                || end.order == *served && end.expired && !wait.is_served_by_tick)
         {
             return Err(format!("{ticket:?} was served after the end of lease {}", wait.lease));
         }

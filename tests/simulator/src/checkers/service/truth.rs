@@ -34,6 +34,8 @@ pub(super) struct Accepted {
     pub(super) lease: LeaseId,
     /// When the wait was served, with which revision, and which entry it wrote.
     pub(super) served: Option<(OrderNumber, Revision, Key)>,
+    /// L8: a tick served it while its lease had time left. A later tick may have ended the lease.
+    pub(super) is_served_by_tick: bool,
     /// The last collect whose reply had the grant.
     collected: Option<u64>,
     /// What the wait has deleted must not return.
@@ -73,7 +75,11 @@ impl Truth {
         let (mut service, mut replies) = (first_state(&facts.cluster), BTreeMap::new());
         let mut recipients = BTreeSet::from_iter((0..facts.lying.len() as u32).map(ClientId));
         let mut is_past_end = false;
+        let mut lease_clock = 0;
         for step in &steps {
+            if let steps::Step::Advance(micros) = step {
+                lease_clock += micros;
+            }
             let Some((execution, reply)) = step.apply(&mut service) else {
                 // A tick can drop history, and so change a preview without changing its number.
                 if !is_past_end {
@@ -82,6 +88,7 @@ impl Truth {
                         let result = service.query(&Query::new(ClientId(0), payload, Micros(0)))?;
                         Some(QueryReply::decode(&result)?.reply)
                     })?;
+                    truth.note_grants_of_ticks(lease_clock);
                 }
                 continue;
             };
@@ -134,7 +141,15 @@ impl Truth {
             (Request::Space(_, SpaceRequest::Wait { ticket, lease, .. }), answer)
             | (Request::Space(_, SpaceRequest::Watch { ticket, lease, .. }), answer) => {
                 let (served, collected, is_final) = (None, None, answer != Answer::Pending);
-                let accepted = Accepted { order, revision, lease, served, collected, is_final };
+                let accepted = Accepted {
+                    order,
+                    revision,
+                    lease,
+                    served,
+                    is_served_by_tick: false,
+                    collected,
+                    is_final,
+                };
                 self.tickets.insert(ticket, accepted);
             }
             (Request::Cancel { ticket, give_back }, Answer::Cancelled(Some(_))) => {
@@ -202,6 +217,14 @@ impl Truth {
             self.changes.push((last.order, change));
         }
         Ok(())
+    }
+
+    fn note_grants_of_ticks(&mut self, clock: u64) {
+        for ticket in self.unnoted.iter().filter_map(|change| ticket_in(change.new.as_ref()?)) {
+            if let Some(wait) = self.tickets.get_mut(&ticket) {
+                wait.is_served_by_tick |= self.alive.get(&wait.lease) > Some(&clock);
+            }
+        }
     }
 
     fn note_news(&mut self, service: &Service, recipients: &BTreeSet<ClientId>) {
