@@ -137,3 +137,15 @@ fn the_replay_reads_the_changes_of_a_tick() {
 fn the_replay_knows_that_a_tick_served_a_wait_in_time() {
     passes(1_704_070_875, &Options::default());
 }
+
+/// A client learned of a tick's grant before the next request.
+#[test]
+fn the_replay_knows_that_a_preview_shows_a_ticks_grant() {
+    [1_862_508_648, 1_862_508_868].into_iter().for_each(|seed| passes(seed, &Options::default()));
+}
+
+/// A lying client copied a wait, and the checker took its grant for that of the original.
+#[test]
+fn the_replay_tells_a_copied_wait_from_its_original() {
+    passes(1_862_508_602, &Options::default());
+}

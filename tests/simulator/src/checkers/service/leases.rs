@@ -1,6 +1,7 @@
 //! Checks the lease clock, the holders' trust in their leases, and the leases of grants.
 
 use coordination::session::Stop;
+use shared_registers::ids::OrderNumber;
 
 use super::{Beliefs, Truth};
 use crate::service::plan::MAX_DRIFT_PPM;
@@ -62,10 +63,13 @@ pub(super) fn check_grants(truth: &Truth, beliefs: &Beliefs) -> Result<(), Strin
         for (id, (at, result)) in &process.results {
             let ticket = process.ticket(*id);
             let served = truth.tickets.get(&ticket).and_then(|wait| wait.served.as_ref());
+            let by_tick = truth.tickets.get(&ticket).is_some_and(|wait| wait.is_served_by_tick);
             let is_true = match result {
                 Ok(done) | Err(Stop::Late(done) | Stop::GivenBack(done)) => {
                     served.is_some_and(|(order, r, _)| {
-                        *r == done.revision && truth.time_of(*order) <= *at
+                        // A preview can show a tick's grant before the next request (N1).
+                        let last_request = OrderNumber(order.0 - u64::from(by_tick));
+                        *r == done.revision && truth.time_of(last_request) <= *at
                     })
                 }
                 Err(Stop::Refused(_) | Stop::NotOrdered) => served.is_none(),

@@ -63,6 +63,10 @@ pub(super) struct Truth {
     pub(super) news: BTreeMap<(ClientId, OrderNumber), BTreeSet<Vec<u8>>>,
 }
 
+fn is_lying(client: u32, facts: &Facts) -> bool {
+    facts.lying.get(client as usize) == Some(&true)
+}
+
 impl Truth {
     pub(super) fn replay(events: &Events, facts: &Facts) -> Result<Truth, String> {
         let survived = surviving::of(events);
@@ -98,7 +102,7 @@ impl Truth {
             let message = Delivered { order, id, time, payload };
             is_past_end = request.executed > end;
             if !is_past_end {
-                truth.note_request(&message, clock, &reply);
+                truth.note_request(&message, clock, &reply, facts);
                 truth.note_changes(&mut service, message, facts)?;
                 truth.note_news(&service, &recipients);
                 truth.compare_leases(&service, order)?;
@@ -123,7 +127,7 @@ impl Truth {
         self.news.range((client, from)..=(client, OrderNumber(u64::MAX))).map(|(key, _)| key.1)
     }
 
-    fn note_request(&mut self, message: &Delivered<'_>, clock: u64, reply: &[u8]) {
+    fn note_request(&mut self, message: &Delivered<'_>, clock: u64, reply: &[u8], facts: &Facts) {
         let order = message.order;
         let over = self.alive.iter().filter(|(_, end)| **end <= clock);
         self.ended.extend(over.map(|(lease, _)| (*lease, LeaseEnd { order, expired: true })));
@@ -138,6 +142,8 @@ impl Truth {
                 self.alive.remove(&lease);
                 self.ended.insert(lease, LeaseEnd { order, expired: false });
             }
+            // A liar may copy a request. Its ticket then looks the same, but is its own.
+            _ if is_lying(message.id.client.0, facts) => {}
             (Request::Space(_, SpaceRequest::Wait { ticket, lease, .. }), answer)
             | (Request::Space(_, SpaceRequest::Watch { ticket, lease, .. }), answer) => {
                 let (served, collected, is_final) = (None, None, answer != Answer::Pending);
@@ -209,7 +215,8 @@ impl Truth {
             Some(reply.expect("the service has encoded it"))
         })?;
         for change in std::mem::take(&mut self.unnoted) {
-            if let Some(ticket) = change.new.as_ref().and_then(ticket_in) {
+            let entry = change.new.as_ref().filter(|entry| !is_lying(entry.owner, facts));
+            if let Some(ticket) = entry.and_then(ticket_in) {
                 let wait = self.tickets.get_mut(&ticket).filter(|wait| wait.served.is_none());
                 let wait = wait.ok_or(format!("{ticket:?} was served, but did not wait"))?;
                 wait.served = Some((last.order, change.at.revision, change.key.clone()));
