@@ -331,8 +331,8 @@ mod tests {
         let starts = [
             "systemctl stop difato-server",
             "mkdir -p -m 700 /var/lib/difato-server/kept-",
-            "mv /var/lib/difato-server/registers/1 /var/lib/difato-server/kept-",
-            "mv -n /var/lib/difato-server/snapshots/1.disk /var/lib/difato-server/kept-",
+            "mv --backup=t /var/lib/difato-server/registers/1 /var/lib/difato-server/kept-",
+            "mv --backup=t /var/lib/difato-server/snapshots/1.disk /var/lib/difato-server/kept-",
             "systemctl restart difato-server",
         ];
         assert_eq!(steps.len(), starts.len());

@@ -74,12 +74,13 @@ fn move_files(machine: &Machine, now: &Snapshot) -> [String; 3] {
     let has_folder = walls.find(|kind| *kind != WallKind::Unknown) == Some(WallKind::None);
     let disk = if has_folder { "" } else { ".disk" };
     let time = humantime::format_rfc3339(SystemTime::now()).to_string();
-    let minute = time[.."2000-01-01T00:00".len()].replace(':', "");
-    let kept = format!("{dir}/kept-{id}-{minute}");
+    // A finer time would change on the dashboard, between one command and the next.
+    let date = &time[.."2000-01-01".len()];
+    let kept = format!("{dir}/kept-{id}-{date}");
     let commands = [
         format!("mkdir -p -m 700 {kept} {kept}/registers {kept}/snapshots"),
-        format!("mv {dir}/registers/{id} {kept}/registers/"),
-        format!("mv -n {dir}/snapshots/{id}{disk} {kept}/snapshots/"),
+        format!("mv --backup=t {dir}/registers/{id} {kept}/registers/"),
+        format!("mv --backup=t {dir}/snapshots/{id}{disk} {kept}/snapshots/"),
     ];
     commands.map(|command| machine.on_host(command))
 }
