@@ -68,7 +68,7 @@ fn keeps_up(folder: &Folder, before: &Cell<u64>) -> bool {
 }
 
 #[test]
-#[ignore = "needs 16 GiB of memory and minutes: .ci/run large-state"]
+#[ignore = "needs 16 GiB of memory, 70 GiB of free disk and minutes: .ci/run large-state"]
 fn a_guest_without_snapshots_catches_up_with_2_gib_under_load() {
     let value = Bytes::from(vec![7; setting("LARGE_VALUE_BYTES", 16 << 10) as usize]);
     let keys = (setting("LARGE_MIB", 2048) << 20) / (value.len() as u64 + 100);
