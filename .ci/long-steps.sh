@@ -113,7 +113,7 @@ step_kubernetes_long() { build; CI_LONG=1 .ci/kubernetes; }
 step_operator_long() {
     build
     need strace strace || true # The script says so.
-    .ci/random-operator 1-40 "$seed-$((seed + 19))"
+    .ci/random-operator 1-39 3836511981 "$seed-$((seed + 19))"
 }
 
 # the container image

@@ -190,10 +190,16 @@ def prove_backups(world: World) -> None:
     del world.servers[1:]
     for backup in world.backups:
         for keys in backup.approved or [newest]:
-            bring_back(world, backup, keys, loses_folder=True)
+            plan = bring_back(world, backup, keys, loses_folder=True)
             (listing,) = world.operator.must("difato client list --json").objects()
             revoked = {it["id"] for it in listing["clients"] if it["state"] == "revoked"}
             world.clients = keys.clients - revoked
+            keyless = {it["id"] for it in listing["clients"] if it["key_file"] is None}
+            for client in sorted(world.clients & keyless):
+                plan.expect(f"rotation of client {client};" in plan.stderr, "a lost key is not named")
+                export = world.operator.run(f"difato client export --id {client} >bundle")
+                export.expect(not export.ok, "a key from before a rotation is exported")
+            world.clients -= keyless
             daily.audit(world)
 
 

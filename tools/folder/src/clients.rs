@@ -9,7 +9,8 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use client::directory;
-use protocol::roster::{GuestPublics, Roster};
+use coordination_client::sealing_key;
+use protocol::roster::{Directory, GuestPublics, Roster};
 use protocol::signing::SigningKey;
 use shared_registers::cluster::{
     ClientKeys, Cluster, HostKeys, OperatorKeys, Paths, decode, load_keys, parse_keys,
@@ -21,6 +22,7 @@ use zeroize::Zeroizing;
 
 use crate::clients::list::ClientList;
 use crate::error::bad_input;
+use crate::shell::quote_path;
 use crate::{Folder, LockedFolder};
 
 /// The path of the signed list.
@@ -40,6 +42,28 @@ pub(crate) fn check_list(paths: &Paths) -> Result<()> {
             folder.list_path().display()
         ))),
     }
+}
+
+/// Whether a client's key file is from before a rotation, as after a restore with older saved keys.
+pub fn has_outdated_key(folder: &Folder, directory: &Directory, client: ClientId) -> bool {
+    let later = directory.sealing.iter().filter(|it| it.client == client.0).map(|it| &it.key);
+    let mut all = Vec::from_iter(folder.cluster.sealing_keys.get(client.index()));
+    all.extend(later);
+    let [former @ .., _] = &all[..] else { return false };
+    !former.is_empty()
+        && load_keys::<ClientKeys>(&folder.paths.client_keys(client))
+            .is_ok_and(|keys| former.contains(&&sealing_key(&keys.signing)))
+}
+
+/// Says what to do about such a file.
+pub fn outdated_key_advice(paths: &Paths, client: ClientId) -> String {
+    format!(
+        "{} is from before the last rotation of client {client}; copy that file and \
+         client-{client}.former.key from the client's machine, or make a new key with `difato \
+         client rotate {client} --dir {} --lose-secrets`",
+        paths.client_keys(client).display(),
+        quote_path(paths.dir())
+    )
 }
 
 /// The public keys of the clients with which the cluster was created, from any server's key file.

@@ -338,3 +338,27 @@ fn a_space_gets_a_new_key_and_no_crash_loses_one() {
     site.survives_crashes(|| saved.complete(&mut site.lock()));
     assert!(tree(&paths.keys()) == whole);
 }
+
+#[test]
+fn folders_that_link_to_the_same_keys_take_turns() {
+    let site = Site::new(true);
+    let (other, keys) = (site.top.path().join("other"), site.dir.join("keys"));
+    fs::create_dir(&other).unwrap();
+    symlink(&keys, other.join("keys")).unwrap();
+    for dir in [&site.dir, &other] {
+        let _locked = Folder::lock_host(dir).unwrap();
+        assert!(crate::folder::is_locked(&keys));
+    }
+}
+
+#[test]
+fn a_key_from_before_a_rotation_is_not_handed_out() {
+    let site = Site::new(true);
+    let (file, ids) = (site.dir.join("keys/client-1.key"), BTreeSet::from([1]));
+    let check = || clients::install::check_keys(&Paths::new(&site.dir), &ids);
+    let old = fs::read(&file).unwrap();
+    site.change_of_clients()().unwrap();
+    check().unwrap();
+    fs::write(&file, old).unwrap();
+    assert!(check().unwrap_err().to_string().contains("before the last rotation of client 1"));
+}

@@ -38,7 +38,7 @@ pub struct Folder {
 /// `LockedFolder<Paths>`.
 pub struct LockedFolder<T = Folder> {
     folder: T,
-    _lock: Lock,
+    _locks: Vec<Lock>,
 }
 
 /// A lock that lasts until it is dropped.
@@ -63,7 +63,7 @@ impl Folder {
         let locked = Folder::lock_host(dir);
         // If there is no folder, this error says more.
         let folder = Folder::open(dir)?;
-        let folder = LockedFolder { folder, _lock: locked?._lock };
+        let folder = LockedFolder { folder, _locks: locked?._locks };
         // The folder may be read-only.
         let _ = kept::update(&folder.paths);
         Ok(folder)
@@ -87,10 +87,16 @@ impl Folder {
 
     /// Locks a folder that may have no `cluster.toml`.
     pub fn lock_host(dir: &Path) -> Result<LockedFolder<Paths>> {
+        let paths = Paths::new(dir);
         let lock = |dir| Flock::lock(dir, FlockArg::LockExclusive).map_err(|(_, why)| why.into());
-        let lock = File::open(dir.join(".")).and_then(lock);
-        let lock = lock.with_context(|| format!("cannot lock {}", dir.display()))?;
-        Ok(LockedFolder { folder: Paths::new(dir), _lock: Lock(lock) })
+        let own = File::open(dir.join(".")).and_then(lock);
+        let mut locks = vec![Lock(own.with_context(|| format!("cannot lock {}", dir.display()))?)];
+        // Several folders may link to the same keys. A user who cannot open those changes none.
+        let keys = paths.keys().canonicalize().ok();
+        let keys =
+            keys.filter(|keys| keys.is_dir() && dir.canonicalize().is_ok_and(|it| it != *keys));
+        locks.extend(keys.and_then(|keys| File::open(keys).and_then(lock).ok()).map(Lock));
+        Ok(LockedFolder { folder: paths, _locks: locks })
     }
 
     /// Locks the cluster. Two sets of processes on the same files would corrupt each other's

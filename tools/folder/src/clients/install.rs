@@ -28,13 +28,16 @@ use crate::{Folder, LockedFolder, kept, new_folder};
 /// look for these words, also on machines with another release.
 pub const INSTALLED_ALREADY: &str = "installed already";
 
-/// Fails unless the folder has the keys of these clients, and none is revoked.
+/// Fails unless the folder has the present keys of these clients, and none is revoked.
 pub fn check_keys(paths: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
     directory::check_present(paths)?;
-    let (cluster, changes) = (Cluster::load(paths)?, directory::load(paths)?);
+    let (folder, changes) = (Folder::open(paths.dir())?, directory::load(paths)?);
     for id in ids {
-        let client = directory::find(paths, &cluster, &changes, *id)?;
+        let client = directory::find(paths, &folder.cluster, &changes, *id)?;
         load_keys::<ClientKeys>(&paths.client_keys(client))?;
+        if super::has_outdated_key(&folder, &changes, client) {
+            return Err(bad_input(super::outdated_key_advice(paths, client)));
+        }
     }
     Ok(())
 }

@@ -12,9 +12,10 @@ use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::plan_file::replaces;
 use cluster_folder::saved_keys::SavedKeys;
 use cluster_folder::state::backup::Backup;
-use cluster_folder::{Folder, LockedFolder};
+use cluster_folder::{Folder, LockedFolder, clients};
 use protocol::generation::SignedPlan;
 use shared_registers::cluster::Paths;
+use shared_registers::ids::ClientId;
 
 use crate::commands::generation::sealing;
 use crate::error::bad_input;
@@ -64,11 +65,22 @@ pub(super) fn open(
     keys.complete(&mut folder)?;
     backup.map_or(Ok(()), |backup| folder.take_clients_of(backup))?;
     let folder = folder.unlock();
+    warn_of_outdated_keys(&folder)?;
     if folder.servers().next().is_none() && !plan_path(&folder.paths).exists() {
         backup.map_or(Ok(()), |backup| follow_backup(&Admin::open(dir, saved)?, backup))?;
         follow_servers(&Admin::open(dir, saved)?)?;
     }
     Admin::open(dir, saved)
+}
+
+fn warn_of_outdated_keys(folder: &Folder) -> Result<()> {
+    let directory = directory::load(&folder.paths)?;
+    let active = (0..directory.clients).filter(|id| !directory.revoked.contains(id)).map(ClientId);
+    for client in active.filter(|it| clients::has_outdated_key(folder, &directory, *it)) {
+        let advice = clients::outdated_key_advice(&folder.paths, client);
+        output::eprint(&format!("once the cluster serves, mend this: {advice}"));
+    }
+    Ok(())
 }
 
 /// A folder of `difato restore` has the version of the backup's client list, but may lack it.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use client::directory;
 use client::directory::Directory;
+use cluster_folder::clients::has_outdated_key;
 use cluster_folder::clients::list::ClientList;
 use cluster_folder::machines::Machines;
 use cluster_folder::shell::quote_path;
@@ -55,7 +56,9 @@ impl Report {
         let client = |id| {
             let (active, path) =
                 (!directory.revoked.contains(&id), folder.paths.client_keys(ClientId(id)));
-            let key_file = (active && path.exists()).then(|| path.display().to_string());
+            let works =
+                active && path.exists() && !has_outdated_key(folder, directory, ClientId(id));
+            let key_file = works.then(|| path.display().to_string());
             let machine = machines.of_client(id).map(|it| it.name.clone());
             ClientRow { id, state: if active { "active" } else { "revoked" }, key_file, machine }
         };
