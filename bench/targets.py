@@ -44,7 +44,11 @@ class Row(NamedTuple):
 ROWS = {
     "write": Row("write", "write", 1.0),
     "watched": Row("write beside three watches", "write", 1.15, watches=3),
-    "slow-write": Row("write, syncs of 5 ms", "write", sync_ms=5),
+    "slow-write": Row("write, syncs of 5 ms", "write", 1.1, sync_ms=5),
+    "slow-pair": Row("write and then read, syncs of 5 ms", "write-get", 1.1, sync_ms=5),
+    "slow-write-down": Row(
+        "write, one server down, syncs of 5 ms", "write", 1.15, one_down=True, sync_ms=5
+    ),
     "slow-watched": Row(
         "write beside three watches, syncs of 5 ms",
         "write",
@@ -53,11 +57,14 @@ ROWS = {
         watches=3,
         sync_ms=5,
     ),
-    "slow-five": Row("write, five servers, syncs of 5 ms", "write", sync_ms=5, servers=5),
-    "slow-event": Row(
-        "write of 5 KB to its watcher, syncs of 5 ms", "watch", 1.8, value_bytes=5000, sync_ms=5
+    "slow-five": Row("write, five servers, syncs of 5 ms", "write", 1.15, sync_ms=5, servers=5),
+    "slow-writers": Row(
+        "write, 64 outstanding, five servers, syncs of 5 ms", "write-64", sync_ms=5, servers=5
     ),
-    "list": Row("list of 1,000 values of 1 KiB", "list", 1.4, value_bytes=1024),
+    "slow-event": Row(
+        "write of 5 KB to its watcher, syncs of 5 ms", "watch", 1.25, value_bytes=5000, sync_ms=5
+    ),
+    "list": Row("list of 1,000 values of 1 KiB", "list", 1.7, value_bytes=1024),
     "down": Row("read, one server down, plain space", "get", 1.0, one_down=True, encrypted=False),
     "slow-down": Row("read, one server down, syncs of 5 ms", "get", 1.0, one_down=True, sync_ms=5),
     "processor": Row(

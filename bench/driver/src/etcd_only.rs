@@ -1,5 +1,5 @@
-//! Adds what is measured only through the etcd API: the workloads `list` and `compare-40`, and idle
-//! watches beside any workload.
+//! Adds what is measured only through the etcd API: the workloads `list`, `write-get` and
+//! `compare-40`, and idle watches beside any workload.
 
 use std::time::Duration;
 
@@ -17,6 +17,8 @@ const LIST: &str = "list";
 const LISTED_PREFIX: &str = "/listed/";
 const LISTED_KEYS: usize = 1000;
 const PUTS_PER_TRANSACTION: usize = 100;
+const PAIR: &str = "write-get";
+const PAIR_KEY: &str = "/pair";
 const COMPARE: &str = "compare-40";
 const COMPARED_KEY: &str = "/usage";
 const WORKERS: usize = 40;
@@ -32,6 +34,10 @@ pub(crate) async fn measure(job: &Job, plan: &Plan) -> Result<Vec<Report>> {
     if plan.workloads.iter().any(|name| name == COMPARE) {
         let report = timeout(PATIENCE + 2 * plan.time, compare(job, plan.time)).await;
         reports.push(report.context("the workload compare-40 did not finish")??);
+    }
+    if plan.workloads.iter().any(|name| name == PAIR) {
+        let report = timeout(PATIENCE + 2 * plan.time, write_and_get(job, plan.time)).await;
+        reports.push(report.context("the workload write-get did not finish")??);
     }
     if !watches.is_empty() {
         timeout(PATIENCE, check_watches(job, watches)).await.context("a watch is silent")??;
@@ -54,6 +60,21 @@ async fn check_watches(job: &Job, watches: Vec<WatchStream>) -> Result<()> {
         await_change(&mut watch).await?;
     }
     Ok(())
+}
+
+/// Times a write and a read of its key together, because a sync after the write may delay either
+/// the read or the next write.
+async fn write_and_get(job: &Job, time: Duration) -> Result<Report> {
+    let client = connect(job, job.address).await?;
+    let pair = async move |_lane: usize| {
+        let written = client.kv_client().put(PAIR_KEY, VALUE, None).await?;
+        let found = client.kv_client().get(PAIR_KEY, None).await?;
+        let revision = found.kvs().first().map(|entry| entry.mod_revision());
+        ensure!(revision == written.header().map(|it| it.revision()), "a read missed its write");
+        Ok(())
+    };
+    warm_up_and_report(PAIR, &job.pids, time, async |time| repeat(1, time, pair.clone()).await)
+        .await
 }
 
 /// Measures workers that all write one key if its value is below a limit.
