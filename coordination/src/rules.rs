@@ -35,6 +35,8 @@ pub(crate) struct Rules {
     pub(crate) knows_filters: bool,
     /// A lease ends when the clock reaches its end, even if no request follows.
     pub(crate) expires_without_request: bool,
+    /// Y9: the hosts may use records that release 0.5 cannot read.
+    pub(crate) allows_marks: bool,
 
     /// The most bytes that the service stores.
     pub(crate) total_bytes: u64,
@@ -88,6 +90,7 @@ pub(crate) const SMALL: Rules = Rules {
     keeps_receipts: false,
     knows_filters: false,
     expires_without_request: false,
+    allows_marks: false,
     total_bytes: TOTAL_BYTES,
     total_includes_history: true,
     space_bytes: TOTAL_BYTES,
@@ -153,6 +156,7 @@ const LEVEL_4: Rules = Rules {
     keeps_receipts: true,
     knows_filters: true,
     expires_without_request: true,
+    allows_marks: true,
     spares_recent_history: true,
     ..LEVEL_3
 };

@@ -343,6 +343,10 @@ impl Application for Service {
         self.defragment();
     }
 
+    fn allows_marks(&self) -> bool {
+        self.rules.allows_marks
+    }
+
     fn has_upkeep(&self) -> bool {
         self.spaces.with_garbage().is_some()
             || self.exceeds_capacity()

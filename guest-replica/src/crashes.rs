@@ -168,6 +168,10 @@ impl<W: WordsMut + Send> Application for Noting<W> {
         self.inner.waits_for_lease_clock()
     }
 
+    fn allows_marks(&self) -> bool {
+        self.inner.allows_marks()
+    }
+
     fn has_upkeep(&self) -> bool {
         self.inner.has_upkeep()
     }

@@ -1,8 +1,9 @@
-//! The end of a LENGTHS frame, with which two hosts compare their histories (R12). Hosts up to
-//! release 0.5 neither send nor get it.
+//! The end of a LENGTHS frame, with which two hosts compare their histories (R12), and agree to mark
+//! votes (Y9). Hosts up to release 0.5 neither send nor get it.
 //!
 //! ```text
-//! has_compared u8 | found u8 | remembers u8 | n x fingerprint of the last counted record u64
+//! has_compared u8 | found u8 | remembers u8 | allows_marks u8 | marks_votes u8 |
+//! n x fingerprint of the last counted record u64
 //! ```
 
 use shared_registers::codec::{Malformed, Put, Reader};
@@ -17,6 +18,10 @@ pub(crate) struct Comparison {
     pub(crate) found: bool,
     /// The sender's file notes a difference from the receiver.
     pub(crate) remembers: bool,
+    /// The sender and its guest are ready for marked records.
+    pub(crate) allows_marks: bool,
+    /// The sender's file has the format for them.
+    pub(crate) marks_votes: bool,
     /// By stream. An array spares each frame an allocation.
     pub(crate) last: [Fingerprint; MAX_SERVERS],
 }
@@ -24,15 +29,17 @@ pub(crate) struct Comparison {
 impl Comparison {
     pub(crate) fn encode(&self, n: usize, out: &mut Vec<u8>) {
         out.extend([self.has_compared, self.found, self.remembers].map(u8::from));
+        out.extend([self.allows_marks, self.marks_votes].map(u8::from));
         self.last[..n].iter().for_each(|fingerprint| out.put_u64(fingerprint.0));
     }
 
     pub(crate) fn decode(from: &mut Reader<'_>, n: usize) -> Result<Comparison, Malformed> {
         let [has_compared, found, remembers] = from.array()?.map(|flag| flag != 0);
+        let [allows_marks, marks_votes] = from.array()?.map(|flag| flag != 0);
         let mut last = [Fingerprint::UNKNOWN; MAX_SERVERS];
         for fingerprint in &mut last[..n] {
             *fingerprint = Fingerprint(from.u64()?);
         }
-        Ok(Comparison { has_compared, found, remembers, last })
+        Ok(Comparison { has_compared, found, remembers, allows_marks, marks_votes, last })
     }
 }

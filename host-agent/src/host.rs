@@ -9,6 +9,7 @@
 mod histories;
 mod keys;
 mod lengths;
+mod marking;
 mod outdated;
 mod syncing;
 
@@ -240,6 +241,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     pub fn next_frame(&mut self, peer: ServerId, out: &mut Vec<u8>) -> bool {
         self.commit_if_due();
         out.clear();
+        if self.shuts_out(peer) {
+            return false;
+        }
         // R6: an unexposed record may depend on lost ones, so it is neither counted nor forwarded.
         let held = |writer| {
             let exposed = match broken(Canary::R6Unexposed) {
@@ -420,6 +424,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             elapsed: u32::try_from(elapsed).unwrap_or(u32::MAX),
             incarnation: self.registers.floor(self.me),
         };
+        self.mark_proposal();
         let frame = Frame { seq, drops, body: &self.body };
         let exposed = |writer| {
             let upto = if writer == self.me { own } else { self.registers.exposed(writer) };
@@ -507,7 +512,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         } else {
             // R10: with two of three servers, each vote commits, and the guest would ask at once.
             let is_vote = record.body.first() == Some(&ACCEPT);
-            self.commit_due |= is_vote && self.n == 3 && self.sync_first.lingers(now.mono);
+            let is_needed = is_vote && !self.registers.marks_votes();
+            self.commit_due |= is_needed && self.n == 3 && self.sync_first.lingers(now.mono);
             self.expose();
             self.advance_recovery();
         }

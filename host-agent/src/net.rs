@@ -293,6 +293,9 @@ impl Net {
                 self.conns.remove(&older);
             }
             log(Level::Info, &format!("link to host {id} up"));
+            if host.shuts_out(id) {
+                log(Level::Error, &format!("host {id} is too old for these records; upgrade it"));
+            }
         }
         match (fault, read, peer) {
             (Some(fault @ (PeerFault::Rollback { .. } | PeerFault::Over { .. })), _, Some(id)) => {

@@ -179,6 +179,13 @@ pub trait Application: Send {
         false
     }
 
+    /// Whether the operator has given up the way back to release 0.5 (Y9). If all guests say so,
+    /// the hosts change the format of their files for good. Only the coordination service does.
+    #[doc(hidden)]
+    fn allows_marks(&self) -> bool {
+        false
+    }
+
     /// The size of the state, if the application measures it. It must be quick.
     fn footprint(&self) -> Option<Footprint> {
         None

@@ -509,6 +509,40 @@ canaries! {
     L4AnyLease,
 }
 
+/// More such ways. Released programs may match all variants of [`Canary`], so it cannot grow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum GuestCanary {
+    /// Y6: a base counts only the cited writers' own votes.
+    Y6OldBase,
+    /// Y7: a guest answers before the marked vote is synced.
+    Y7Unsynced,
+    /// Y7: a guest takes any vote for a marked one.
+    Y7Unmarked,
+    /// Y7: a marked vote of another term will do.
+    Y7AnyTerm,
+    /// Y8: a starting guest answers queries at once.
+    Y8NoGate,
+}
+
+impl GuestCanary {
+    /// Whether this is the rule that is broken now.
+    #[inline]
+    pub fn is_broken(self) -> bool {
+        #[cfg(feature = "canaries")]
+        return GUEST_BROKEN.get() == Some(self);
+        #[cfg(not(feature = "canaries"))]
+        false
+    }
+}
+
+#[cfg(feature = "canaries")]
+std::thread_local! {
+    /// The [`GuestCanary`] that is broken now, in this thread.
+    pub static GUEST_BROKEN: std::cell::Cell<Option<GuestCanary>> =
+        const { std::cell::Cell::new(None) };
+}
+
 #[cfg(not(feature = "canaries"))]
 /// Whether `canary` is the rule that is broken now: never, in this build.
 pub const fn broken(_: Canary) -> bool {

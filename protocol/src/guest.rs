@@ -29,6 +29,7 @@
 //! | R7 | keep room in the ring | `replica/room`, `replica/sequencing` |
 //! | R8 | use hints about other hosts | `guest/acting`, `replica/suspicion` |
 //! | R9 | hold answers until the disk sync | `guest/held` |
+//! | Y4-Y9 | save syncs with marked votes | `reader/marked`, `replica/marks` |
 //! | V0 | read in causal order | `guest/reading`, `reader` |
 //! | V1-V3, B1, C1 | validate records, commit batches | `reader` |
 //! | C2 | deliver each request once | `ledger` |
@@ -383,7 +384,13 @@ impl<'a> Guest<'a> {
     pub fn wanted(&self) -> News {
         match &self.core {
             Core::Replica { replica, .. } if replica.is_paused() => News::ELSE,
-            Core::Replica { replica, active: true } if self.frames.is_empty() => replica.wanted(),
+            Core::Replica { replica, active: true } if self.frames.is_empty() => {
+                let mut wanted = replica.wanted();
+                if replica.expects_sync() && !self.held.covers(replica.reader().taken().0) {
+                    wanted |= News::of(self.config.replica.me);
+                }
+                wanted
+            }
             Core::Replica { .. } | Core::CatchingUp(_) => News::ALL,
         }
     }

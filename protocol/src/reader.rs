@@ -10,6 +10,7 @@
 //! The module `start` starts a reader from a checkpoint, and prunes a running reader to one
 //! (section 6).
 
+mod marked;
 mod start;
 mod term;
 mod writer;
@@ -29,7 +30,7 @@ use term::{LiveBatch, Opening};
 pub use term::{Mark, TermState};
 use writer::{ChangeAt, Writer};
 
-use crate::canary::{Canary, broken};
+use crate::canary::{Canary, GuestCanary, broken};
 use crate::generation::seal;
 use crate::limits::SHARED_PAYLOAD_BYTES;
 
@@ -185,6 +186,7 @@ impl Reader {
             // Hosts admit only well-formed bodies (R1). Anything else has no effect.
             Err(_) => RecordEffect::Nothing,
         };
+        self.note_mark(record);
         self.said
     }
 
@@ -195,11 +197,12 @@ impl Reader {
 
     // V1: a CHANGE closes its writer's segments up to its term.
     fn read_change(&mut self, stamp: &Stamp, term: Term) -> RecordEffect {
+        let marked = self.marked_within(term, &stamp.seen);
         let writer = &mut self.writers[stamp.writer.index()];
         if term < writer.segment {
             return RecordEffect::Nothing; // R1 does not admit it.
         }
-        let highest = writer.highest();
+        let highest = writer.highest().max(marked.filter(|_| !GuestCanary::Y6OldBase.is_broken()));
         writer.changes.insert(term, ChangeAt { seq: stamp.seq, highest });
         writer.segment = match broken(Canary::V1Jump) {
             false => term.next(),

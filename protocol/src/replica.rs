@@ -18,6 +18,7 @@
 //! | `reading` | reads records and executes deliveries | V0, C2, P5, L2 |
 //! | `checkpoints` | takes snapshots, claims and prunes | section 6, U14 |
 //! | `frames` | tracks frames in flight and handles drops | R1, P8 |
+//! | `marks` | saves syncs with marked votes | Y7 to Y9 |
 //! | `sequencing` | builds batches and openings | P1, P4 |
 //! | `heavy` | lets light requests pass heavy ones | P1, P7 |
 //! | `room` | reserves space in the own ring | R7 |
@@ -37,6 +38,7 @@ mod heavy;
 mod intake;
 mod lag;
 mod lanes;
+mod marks;
 mod news;
 mod pace;
 mod probation;
@@ -73,6 +75,7 @@ use crate::signing::CheckedOrder;
 use checkpoints::Checkpoints;
 use frames::{FrameSummary, Frames};
 use heavy::HeavyTurns;
+pub(crate) use marks::HostMarks;
 use pace::Pace;
 use probation::Probation;
 pub use queues::Queue;
@@ -191,6 +194,9 @@ pub struct Replica {
     paused: Option<reading::Running>,
     /// P6: the old records are replayed.
     has_started: bool,
+    /// Y8: the highest marked vote among those, until a commit has passed it.
+    found_at_start: Option<(Term, Batch)>,
+    host_marks: HostMarks,
     news: news::NewsSchedule,
     unasked: answers::UnaskedBudget,
     checkpoints: Checkpoints,
@@ -238,6 +244,8 @@ impl Replica {
             repair: Repair::new(&config),
             paused: None,
             has_started: false,
+            found_at_start: None,
+            host_marks: HostMarks::default(),
             news: news::NewsSchedule::default(),
             unasked: answers::UnaskedBudget::new(config.clients),
             checkpoints: Checkpoints::default(),
@@ -270,6 +278,7 @@ impl Replica {
     /// P6: the guest has read all that was there at its start, and begins to act.
     pub(crate) fn on_start(&mut self) {
         self.has_started = true;
+        self.found_at_start = self.reader.highest_marked();
         let is_deserted = self.is_sequencer() && self.some_server_has_left();
         self.deserted = (is_deserted && !broken(Canary::P6Stays)).then_some(self.term);
     }

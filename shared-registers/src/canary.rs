@@ -145,6 +145,14 @@ pub enum HostCanary {
     R13CountsOutdated,
     /// R13: an outdated host recovers although it has admitted records.
     R13AfterAdmitting,
+    /// Y9: a host begins to mark without asking its peers.
+    Y9Alone,
+    /// Y9: a host does not learn from its peers that marking has begun.
+    Y9Forgets,
+    /// Y9: a host does not sync the raised format.
+    Y9Unsynced,
+    /// Y9: a host of an earlier release is sent marked records.
+    Y9SendsToOlder,
 }
 
 impl HostCanary {

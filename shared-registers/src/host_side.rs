@@ -3,6 +3,7 @@
 //! `host-agent` crate decides what may enter a stream.
 
 mod fingerprints;
+mod marking;
 mod streams;
 mod syncing;
 mod tags;

@@ -25,6 +25,8 @@ pub const READ_MAGIC: u64 = u64::from_le_bytes(*b"DifATo_R");
 pub const WRITE_MAGIC: u64 = u64::from_le_bytes(*b"DifATo_W");
 /// Version of both layouts and of the record format.
 pub const VERSION: u64 = 9;
+/// Y9: the version of a read file that may hold marked records.
+pub const MARKED_VERSION: u64 = 10;
 
 /// The value of [`read::RECOVERING`] after a failed sync. Memory and disk may differ, and later
 /// syncs would not report it.
@@ -43,7 +45,7 @@ pub fn sync_failure_mark(error: &std::io::Error) -> u64 {
 pub mod read {
     /// [`super::READ_MAGIC`].
     pub const MAGIC: usize = 0;
-    /// [`super::VERSION`].
+    /// [`super::VERSION`] or [`super::MARKED_VERSION`].
     pub const VERSION: usize = 1;
     /// `server id | n << 16`.
     pub const SERVER: usize = 2;
@@ -199,6 +201,8 @@ pub mod write {
     pub const BACKUP_NOTICE: usize = 32;
     /// The length of that notice.
     pub const BACKUP_NOTICE_WORDS: usize = 4;
+    /// Y9: a copy of [`HEEDS`], if the guest allows marked records.
+    pub const ALLOWS_MARKS: usize = 36;
     /// E2: the slots for the guest's [questions](super::question_word).
     pub const QUESTIONS: usize = 64;
     /// E6: a bit for each client that last used a fixed key. The host does not read them.
@@ -221,6 +225,7 @@ pub mod write {
         words(ENDED_IN, 1),
         words(GUARD_NOTICE, GUARD_NOTICE_WORDS),
         words(BACKUP_NOTICE, BACKUP_NOTICE_WORDS),
+        words(ALLOWS_MARKS, 1),
         words(QUESTIONS, ticket::SLOTS * ticket::QUESTION_BYTES / 8),
         words(FIXED_CLIENTS, MAX_CLIENTS / 64),
     ];
@@ -329,7 +334,7 @@ pub enum LayoutError {
     #[error("has no valid register file header")]
     Magic,
     /// It was written by another version of this program.
-    #[error("has layout version {0}, but this program needs version {VERSION}")]
+    #[error("has layout version {0}, but this program needs version {VERSION} or {MARKED_VERSION}")]
     Version(u64),
     /// It belongs to another server or cluster, or has other ring sizes.
     #[error("belongs to another server, cluster or configuration")]
@@ -472,7 +477,7 @@ impl Geometry {
             return Err(LayoutError::Magic);
         }
         match words.load(read::VERSION, Ordering::Relaxed) {
-            VERSION => {}
+            VERSION | MARKED_VERSION => {}
             other => return Err(LayoutError::Version(other)),
         }
         let cluster = self

@@ -10,7 +10,8 @@
 //! elapsed u32 | seen n x u64 | body
 //! ```
 //!
-//! `len` counts the whole record, `crc` (CRC-32) covers all that follows it.
+//! `len` counts the whole record, `crc` (CRC-32) covers all that follows it. The top bit of `n` is
+//! set if the body is [marked](is_marked), so that a reader which does not know that body stops.
 
 use crate::codec::{Malformed, Put, Reader};
 use crate::crypto::Digest;
@@ -118,6 +119,8 @@ pub const PROPOSE: u8 = 1;
 pub const ACCEPT: u8 = 2;
 /// The first byte of a CHANGE.
 pub const CHANGE: u8 = 3;
+/// Y1: the second byte of a PROPOSE that its host has marked.
+pub const MARKED: u8 = 1;
 /// Set in the second byte of an ACCEPT with a vote.
 pub const HAS_VOTE: u8 = 1;
 /// Set in the second byte of an ACCEPT with a checkpoint.
@@ -130,6 +133,16 @@ pub fn claims(first: [u8; 2]) -> bool {
     first[0] == ACCEPT && first[1] & HAS_CHECKPOINT != 0
 }
 
+/// Y1: whether a body is a vote that carries its batch, and that every later base counts (Y6).
+pub fn is_marked(body: &[u8]) -> bool {
+    matches!(body, [PROPOSE, MARKED, ..])
+}
+
+/// The header's field `n`.
+fn servers_field(n: usize, body: &[u8]) -> u16 {
+    n as u16 | u16::from(is_marked(body)) << 15
+}
+
 /// Whether a body, if it is well-formed, is a PROPOSE of `term`.
 pub fn proposes(body: &[u8], term: Term) -> bool {
     body.first() == Some(&PROPOSE) && body.get(8..16) == Some(&term.0.to_le_bytes())
@@ -137,7 +150,7 @@ pub fn proposes(body: &[u8], term: Term) -> bool {
 
 impl<'a> Body<'a> {
     /// Reads a body of a cluster of `n` servers: the shape that R1 calls well-formed. There is one
-    /// encoding of each body, and all bytes must be used.
+    /// encoding of each body, apart from the mark, and all bytes must be used.
     pub fn decode(bytes: &'a [u8], n: usize) -> Result<Body<'a>, Malformed> {
         let (body, rest) = Body::decode_front(bytes, n)?;
         rest.is_empty().then_some(body).ok_or(Malformed)
@@ -147,7 +160,7 @@ impl<'a> Body<'a> {
     pub fn decode_front(bytes: &'a [u8], n: usize) -> Result<(Body<'a>, &'a [u8]), Malformed> {
         let mut from = Reader::new(bytes);
         let body = match (from.u8()?, from.u8()?) {
-            (PROPOSE, 0) => Body::Propose(decode_propose(&mut from, n)?),
+            (PROPOSE, 0 | MARKED) => Body::Propose(decode_propose(&mut from, n)?),
             (ACCEPT, flags) => Body::Accept(decode_accept(&mut from, flags, n)?),
             (CHANGE, code) => Body::Change(decode_change(&mut from, code)?),
             _ => return Err(Malformed),
@@ -270,7 +283,7 @@ impl<'a> Record<'a> {
         out.put_u64(stamp.time.0);
         out.put_u32(stamp.incarnation);
         out.put_u16(stamp.writer.0);
-        out.put_u16(stamp.seen.len() as u16);
+        out.put_u16(servers_field(stamp.seen.len(), body));
         out.put_u32(body.len() as u32);
         out.put_u32(stamp.elapsed);
         for count in &stamp.seen {
@@ -294,16 +307,16 @@ impl<'a> Record<'a> {
         let time = Micros(from.u64()?);
         let incarnation = from.u32()?;
         let writer = ServerId(from.u16()?);
-        let servers = usize::from(from.u16()?);
+        let servers = from.u16()?;
         let body_len = from.u32()? as usize;
         let elapsed = from.u32()?;
-        if servers != n || n > MAX_SERVERS || writer.index() >= n {
+        if n > MAX_SERVERS || writer.index() >= n {
             return Err(Malformed);
         }
         let seen = (0..n).map(|_| from.u64()).collect::<Result<Box<[u64]>, _>>()?;
         let body = from.bytes(body_len)?;
         from.end()?;
-        if seq.0 == 0 || seen[writer.index()] != seq.0 - 1 {
+        if servers != servers_field(n, body) || seq.0 == 0 || seen[writer.index()] != seq.0 - 1 {
             return Err(Malformed);
         }
         Ok(Record { stamp: Stamp { writer, seq, time, elapsed, incarnation, seen }, body })
@@ -313,6 +326,21 @@ impl<'a> Record<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_marked_record_with_an_unknown_body_is_refused() {
+        let (writer, seen) = (ServerId(0), Box::from([0; 3]));
+        let stamp =
+            Stamp { writer, seq: Seq(1), time: Micros(0), elapsed: 0, incarnation: 0, seen };
+        let mut bytes = Vec::new();
+        Record::encode(&stamp, &[PROPOSE, MARKED], &mut bytes);
+        assert_eq!(bytes[30..32], [3, 0x80]);
+        assert!(Record::decode(&bytes, 3).is_ok());
+        bytes[HEADER_BYTES + 24] = 99;
+        let crc = crc32fast::hash(&bytes[8..]);
+        bytes[4..8].copy_from_slice(&crc.to_le_bytes());
+        assert!(Record::decode(&bytes, 3).is_err());
+    }
 
     #[test]
     fn a_flipped_bit_of_a_record_is_seen() {

@@ -20,6 +20,8 @@ use crate::peers::Lengths;
 pub(super) struct PeerHistory {
     /// The peer's release does not compare.
     pub(super) is_older: bool,
+    /// Y9: the peer is ready for marked records.
+    pub(super) allows_marks: bool,
     /// LENGTHS have come.
     has_compared: bool,
     /// This host has evidence of a difference.
@@ -54,6 +56,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             has_compared: known.has_compared,
             found: known.found,
             remembers: self.differs_from(peer),
+            allows_marks: self.allows_marks(),
+            marks_votes: self.registers.marks_votes(),
             last,
         };
         comparison.encode(self.n, out);

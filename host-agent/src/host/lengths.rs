@@ -20,6 +20,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let before = self.peers.hint(peer, now.mono).0;
         self.compare_histories(peer, said);
         self.check_outdated(now, peer, said)?;
+        self.agree_on_marks(peer, said);
         if !self.differs_from(peer) && !self.must_await_comparison(peer, said) {
             self.adopt_lengths(now, peer, said)?;
         }

@@ -360,6 +360,8 @@ counters! {
             "Bit mask of the hosts that the recovery waits for";
         host_differs_from: StatusGauge, Host, "0.6",
             "Bit mask of the hosts that have another history";
+        host_marks_votes: StatusGauge, Host, "0.6",
+            "1 once the hosts use marked records, which save syncs";
         host_has_reclaimed: StatusGauge, Host, "0.5",
             "1 if a stream has lost its first record, so a new guest needs a snapshot";
         host_stream_full: Flag, Host, "0.1",

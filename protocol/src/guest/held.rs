@@ -5,8 +5,8 @@
 //!
 //! With durability `disk`, the host exposes records before it syncs them. The guest reads, executes
 //! and votes as usual. An answer that depends on a delivery leaves only when the local disk has the
-//! `f + 1` committing votes and their causal past. Each answer thus vouches for its server's disk,
-//! and a client needs only `f + 1` equal answers.
+//! `f + 1` committing votes and their causal past, or one marked vote (Y7). Each answer thus
+//! vouches for its server's disk, and a client needs only `f + 1` equal answers.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -94,7 +94,7 @@ impl HeldAnswers {
             }
             // If all counts are `SET`, the host has synced every record before exposing it.
             synced if self.waits && synced.iter().any(|records| *records != SET) => {
-                reader.committed_upto(synced)
+                reader.durable_upto(synced)
             }
             _ => taken,
         };
@@ -161,11 +161,11 @@ impl HeldAnswers {
             self.wanted = self.wanted.min(self.synced);
         }
         self.measure_sync(now);
-        if !self.waits || taken <= self.synced.max(self.wanted) {
+        if !self.waits || taken <= self.synced.max(self.wanted) || replica.expects_sync() {
             self.want_at = None;
             return false;
         }
-        let patience = match replica.is_followed() {
+        let patience = match replica.is_followed() && !replica.host_marks_votes() {
             true => SYNC_PATIENCE.plus(self.sync_time),
             false => Micros(0),
         };

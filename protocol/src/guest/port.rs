@@ -195,9 +195,19 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
             }
         }
         self.guest.ticks.admitted = self.registers.takes_ticks();
+        self.exchange_marks();
         self.step(Event::Idle);
         self.step(Event::MaySync);
         self.run_commands();
+    }
+
+    fn exchange_marks(&mut self) {
+        let Some(replica) = self.guest.core.active_replica() else { return };
+        let marks = self.registers.host_marks();
+        replica.set_host_marks(marks);
+        if !marks.are_on && replica.allows_marks() {
+            self.registers.allow_marks();
+        }
     }
 
     /// Writes the frame of an [`Action::Write`], or returns it to the guest if it must wait.

@@ -1,5 +1,5 @@
 //! The guest's access to its two register files. This module reads records and hints, which is all
-//! that a guard needs. `acting`, `for_guard` and `stable` have the rest.
+//! that a guard needs. `acting`, `for_guard`, `marks` and `stable` have the rest.
 //!
 //! The host reclaims records that a stable checkpoint covers (section 6), even while the guest
 //! copies one. The guest therefore checks the mark FIRST_AT after each copy, and may get
@@ -8,6 +8,7 @@
 
 mod acting;
 mod for_guard;
+mod marks;
 mod stable;
 
 use std::sync::atomic::Ordering;

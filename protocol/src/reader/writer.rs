@@ -18,7 +18,7 @@ pub(super) struct VoteAt {
     pub(super) upto: Batch,
 }
 
-/// A CHANGE, its position, and its writer's highest vote before it (B1).
+/// A CHANGE, its position, and the highest vote that it brings into a base (B1, Y6).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ChangeAt {
     pub(super) seq: Seq,
@@ -34,6 +34,8 @@ pub(super) struct Writer {
     pub(super) segment: Term,
     /// Votes; rising by position, by term, and within a term by batch.
     pub(super) votes: Vec<VoteAt>,
+    /// Those of the votes that are marked (Y1).
+    pub(super) marked: Vec<VoteAt>,
     pub(super) changes: BTreeMap<Term, ChangeAt>,
 }
 
@@ -62,11 +64,12 @@ impl Writer {
 
     /// The highest vote of `term` within the first `read` records.
     pub(super) fn vote_within(&self, term: Term, read: u64) -> Option<Batch> {
-        let is_within = |vote: &VoteAt| vote.seq.0 <= read && vote.term <= term;
-        // It is nearly always one of the last, and a search of all would miss the cache.
-        let recent = self.votes.iter().rev().take(RECENT_VOTES).find(|vote| is_within(vote));
-        let within = recent.or_else(|| self.votes[..self.votes.partition_point(is_within)].last());
-        within.filter(|vote| vote.term == term).map(|vote| vote.upto)
+        last_within(&self.votes, term, read).filter(|vote| vote.0 == term).map(|vote| vote.1)
+    }
+
+    /// The highest marked vote of `term` or an earlier one, within the first `read` records.
+    pub(super) fn marked_within(&self, term: Term, read: u64) -> Option<(Term, Batch)> {
+        last_within(&self.marked, term, read)
     }
 
     /// The last CHANGE within the first `read` records, and its term.
@@ -85,5 +88,15 @@ impl Writer {
         let within = self.votes.partition_point(|v| v.seq.0 <= read && v.term <= term);
         self.votes.drain(..within.saturating_sub(1));
         self.votes.retain(|vote| vote.term >= term);
+        // Those within the cut are below the checkpoint, and so below every later base.
+        self.marked.retain(|vote| vote.term >= term && vote.seq.0 > read);
     }
+}
+
+fn last_within(votes: &[VoteAt], term: Term, read: u64) -> Option<(Term, Batch)> {
+    let is_within = |vote: &VoteAt| vote.seq.0 <= read && vote.term <= term;
+    // It is nearly always one of the last, and a search of all would miss the cache.
+    let recent = votes.iter().rev().take(RECENT_VOTES).find(|vote| is_within(vote));
+    let within = recent.or_else(|| votes[..votes.partition_point(is_within)].last());
+    within.map(|vote| (vote.term, vote.upto))
 }

@@ -77,6 +77,7 @@ impl Replica {
             self.end_batch(now, &running, out);
         }
         self.pace.time_votes(now, &self.reader, &self.config, self.term);
+        self.found_at_start.take_if(|vote| self.reader.has_passed(*vote));
         self.prune_to_stable(now);
         self.suspicion.on_committed(self.reader.committed());
     }

@@ -145,6 +145,10 @@ impl Application for Liar {
         self.honest.advance(micros);
     }
 
+    fn allows_marks(&self) -> bool {
+        self.honest.allows_marks()
+    }
+
     fn has_upkeep(&self) -> bool {
         self.honest.has_upkeep()
     }

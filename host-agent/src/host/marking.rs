@@ -1,0 +1,58 @@
+//! Decides when a cluster begins to use marked records (Y9), and which proposals are marked (Y1).
+//! Such a record lets a guest answer without a further sync for the votes (Y7).
+
+use shared_registers::canary::HostCanary;
+use shared_registers::ids::ServerId;
+use shared_registers::layout::is_retired;
+use shared_registers::record::{MARKED, PROPOSE};
+use shared_registers::words::{News, Words, WordsMut};
+
+use super::Host;
+use crate::peers::Lengths;
+
+impl<R: WordsMut, W: Words> Host<R, W> {
+    pub(super) fn allows_marks(&self) -> bool {
+        self.registers.guest_allows_marks() && !self.may_lack_records()
+    }
+
+    fn may_lack_records(&self) -> bool {
+        self.recovery.is_some() || self.is_unconfirmed()
+    }
+
+    /// Begins to mark if all servers allow it, or if this peer has begun.
+    pub(super) fn agree_on_marks(&mut self, peer: ServerId, said: &Lengths) {
+        let Some(theirs) = &said.comparison else { return };
+        if self.registers.marks_votes() {
+            return;
+        }
+        self.histories[peer.index()].allows_marks = theirs.allows_marks;
+        let allows = |peer: ServerId| {
+            self.histories[peer.index()].allows_marks
+                || is_retired(self.registers.floor(peer))
+                || HostCanary::Y9Alone.is_broken()
+        };
+        let mut peers = ServerId::all(self.n).filter(|peer| *peer != self.me);
+        let has_begun = theirs.marks_votes && !HostCanary::Y9Forgets.is_broken();
+        if has_begun || self.allows_marks() && peers.all(allows) {
+            self.registers.begin_marking();
+            // So each peer learns of it before it gets a marked record.
+            self.peers.announce();
+            self.news |= News::ELSE;
+        }
+    }
+
+    /// Whether the peer's release would take a marked record for damage. It then gets nothing.
+    pub(crate) fn shuts_out(&self, peer: ServerId) -> bool {
+        self.registers.marks_votes()
+            && self.histories[peer.index()].is_older
+            && !HostCanary::Y9SendsToOlder.is_broken()
+    }
+
+    /// Sets or clears the mark in the copy of the guest's frame. The guest has no say in that.
+    pub(super) fn mark_proposal(&mut self) {
+        if let [PROPOSE, mark @ (0 | MARKED), cited, ..] = &mut self.body[..] {
+            let is_due = self.registers.marks_votes() && self.registers.syncs_first();
+            *mark = if is_due && *cited == 0 { MARKED } else { 0 };
+        }
+    }
+}
