@@ -33,7 +33,7 @@ step_lints_long() {
     need_component clippy clippy
     # With --workspace, third-party crates keep their features and are checked once.
     clippy --workspace --no-default-features --features difato/faulty-guest --bin difato
-    clippy --workspace --features simulator/canaries --test={broken_rules,canaries,models,runs}
+    clippy --workspace --features simulator/canaries --test={broken_rules,canaries,disks,models,runs}
     clippy --package client --features guest
 }
 

@@ -26,6 +26,10 @@ pub(crate) struct Moment {
     pub(crate) elapsed: u32,
     /// The host's incarnation (R6).
     pub(crate) incarnation: u32,
+    /// Y2: no PROPOSE may enter.
+    pub(crate) is_fenced: bool,
+    /// Y3: the frame is an ECHO, and the host has supplied its contents.
+    pub(crate) is_echo: bool,
 }
 
 /// R1: whether `writer` may write `CHANGE(term)`. `exposed` holds, per server, the term of the last
@@ -65,6 +69,8 @@ pub(crate) enum Refusal {
     Stale,
     /// It follows a drop and does not acknowledge it.
     Unacknowledged,
+    /// Y2: it is a PROPOSE, and a CHANGE is due.
+    Fenced,
     /// The frame is dropped, and the guest must be notified.
     Drop {
         /// The reason. If several requests failed, this is the reason of the first.
@@ -124,11 +130,19 @@ impl Admission {
         if frame.seq > seq && !broken(Canary::R1Unacknowledged) {
             return Err(DropReason::Number.into());
         }
+        let Moment { seen, time, elapsed, incarnation, .. } = moment;
+        let stamp = Stamp { writer: self.me, seq, time, elapsed, incarnation, seen };
+        if moment.is_echo {
+            return Ok((Record { stamp, body: frame.body }, Counter::Accepts));
+        }
         let (body, paths) =
             Body::decode_front(frame.body, self.n).or(Err(DropReason::Malformed))?;
         let counter = match body {
             Body::Propose(propose) => {
                 self.check_orders(&propose.orders, paths)?;
+                if moment.is_fenced {
+                    return Err(Refusal::Fenced);
+                }
                 Counter::Proposes
             }
             _ if !paths.is_empty() => return Err(DropReason::Malformed.into()),
@@ -140,8 +154,6 @@ impl Admission {
                 Counter::Changes
             }
         };
-        let Moment { seen, time, elapsed, incarnation, .. } = moment;
-        let stamp = Stamp { writer: self.me, seq, time, elapsed, incarnation, seen };
         Ok((Record { stamp, body: &frame.body[..frame.body.len() - paths.len()] }, counter))
     }
 

@@ -219,6 +219,7 @@ impl Agent {
     /// Returns whether there may be more to send.
     fn ring_and_send(&mut self, now: Now, log: &mut Log<'_>) -> bool {
         let began = self.mono();
+        self.net.send_ahead(&mut self.host);
         self.ring();
         let mut more = self.net.send(now, &mut self.host, log);
         self.ring();

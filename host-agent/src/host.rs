@@ -6,6 +6,7 @@
 //! each peer's outgoing frames from [`Host::next_frame`], one at a time, while the link has room.
 //! The registers are the only queue of records.
 
+mod ahead;
 mod histories;
 mod keys;
 mod lengths;
@@ -22,9 +23,10 @@ use shared_registers::ids::{Micros, Seq, ServerId, Term};
 use shared_registers::layout::{DropReason, read};
 use shared_registers::limits::MAX_FRAMES_PER_TURN;
 use shared_registers::order::OrderKey;
-use shared_registers::record::{ACCEPT, Checkpoint, Record, proposes};
+use shared_registers::record::{ACCEPT, Checkpoint, Record, is_marked, proposes};
 use shared_registers::words::{News, Words, WordsMut};
 
+use self::ahead::Offer;
 use self::histories::PeerHistory;
 use self::outdated::Start;
 use crate::admission::{Admission, Moment, Refusal};
@@ -121,6 +123,12 @@ pub struct Host<R: WordsMut, W: Words> {
     /// By peer (R12).
     histories: Vec<PeerHistory>,
     start: Start,
+    /// Y1: the frame that may go ahead of the next sync.
+    ahead: Option<Vec<u8>>,
+    /// Y2: PROPOSEs are dropped until a CHANGE is admitted.
+    is_fenced: bool,
+    /// By peer (Y3).
+    offers: Vec<Option<Offer>>,
     /// Present while the host is recovering (R6).
     recovery: Option<Recovery>,
     /// The guest's frame, copied out.
@@ -164,6 +172,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             peers: Peers::new(me, n, config.exchange, now.mono),
             histories: vec![PeerHistory::default(); n],
             start: Start::new(registers.exposed_all(), registers.floor(me)),
+            ahead: None,
+            is_fenced: false,
+            offers: vec![None; n],
             recovery: registers.recovering().then(|| Recovery::new(me, n, keeps)),
             registers,
             body: Vec::new(),
@@ -182,6 +193,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         };
         this.registers.set_stream_full(false);
         this.registers.set_header(read::TAKES_TICKS, 1);
+        this.set_fenced(!HostCanary::Y2AfterStart.is_broken());
         // What is here was exposed and counted before, or could have been.
         this.registers.expose();
         this.checkpoints.scan(&this.registers);
@@ -423,6 +435,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             time: now.wall,
             elapsed: u32::try_from(elapsed).unwrap_or(u32::MAX),
             incarnation: self.registers.floor(self.me),
+            is_fenced: self.is_fenced,
+            is_echo: self.fill_echo(),
         };
         self.mark_proposal();
         let frame = Frame { seq, drops, body: &self.body };
@@ -443,6 +457,11 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 if timed || record.change().is_some() {
                     self.proposed_at = timed.then_some(now.raw);
                 }
+                match counter {
+                    Counter::Proposes if is_marked(record.body) => self.note_proposal(own.next()),
+                    Counter::Changes => self.set_fenced(false),
+                    _ => {}
+                }
                 self.registers.count(counter, 1);
                 self.registers.count(Counter::AdmittedBytes, self.bytes.len() as u64);
                 self.expose();
@@ -450,6 +469,10 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             Err(Refusal::Stale) => self.registers.count(Counter::DroppedStale, 1),
             Err(Refusal::Unacknowledged) => {
                 self.registers.count(Counter::DroppedUnacknowledged, 1);
+            }
+            Err(Refusal::Fenced) => {
+                self.registers.notify_without_blame(own.next(), DropReason::Change, &[]);
+                self.news |= News::ELSE;
             }
             Err(Refusal::Drop { reason, orders, bad_macs }) => {
                 self.registers.count(Counter::OrderMacFailed, bad_macs);
@@ -477,6 +500,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             }
             Ok(PeerFrame::Jump(jump)) => return self.on_jump(now, peer, &jump),
             Ok(PeerFrame::Record(bytes)) => self.on_record(now, peer, bytes),
+            Ok(PeerFrame::Ahead(bytes)) => self.on_ahead(peer, bytes),
             Err(error) => Err(error),
         };
         if done.is_err() {
@@ -490,6 +514,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let record = Record::decode(bytes, self.n)?;
         self.peers.note_activity(peer, now.mono);
         self.registers.count(Counter::RecordFramesReceived, 1);
+        self.compare_with_offer(&record, bytes);
         let writer = record.stamp.writer;
         let seq = record.stamp.seq;
         let next = self.registers.appended(writer).next();
@@ -551,6 +576,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     fn expose(&mut self) {
         let exposed = self.registers.expose();
         self.news |= exposed;
+        self.show_offers();
         let stable = self.checkpoints.scan(&self.registers);
         if stable > 0 {
             self.registers.count(Counter::Checkpoints, stable);

@@ -369,6 +369,21 @@ impl Net {
         more
     }
 
+    /// Y1: sends a proposal ahead of its sync, on each link that has nothing else to send.
+    pub(crate) fn send_ahead(&mut self, host: &mut MappedHost) {
+        let Some(frame) = host.take_ahead() else { return };
+        for Conn { peer, link, .. } in self.conns.values_mut() {
+            if peer.is_some_and(|peer| host.takes_ahead(peer))
+                && !link.wants_write()
+                && link.send(|out| out.extend_from_slice(&frame))
+            {
+                // A broken link fails again in `send`, which closes it.
+                let bytes = link.flush().unwrap_or(0);
+                host.registers().count(Counter::LinkBytesSent, bytes as u64);
+            }
+        }
+    }
+
     /// Closes what is past its deadline. An unfinished handshake is no refusal: a pause of either
     /// host or a lost packet causes one too.
     pub(crate) fn expire(&mut self, now: Now, host: &mut MappedHost, log: &mut Log<'_>) {

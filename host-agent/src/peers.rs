@@ -5,7 +5,7 @@
 //! was sent on this connection. The next record is looked up when the link has room. So a slow peer
 //! delays only itself.
 //!
-//! Three kinds of frames pass between hosts:
+//! Four kinds of frames pass between hosts:
 //!
 //! ```text
 //! LENGTHS  1 u8 | linked u32, one bit per host the sender is connected to; its own bit says that
@@ -19,6 +19,7 @@
 //! RECORD   2 u8 | a record
 //! JUMP     3 u8 | a stable checkpoint: term u64 | batch u64 | digest 32 u8
 //!               | n x (cut u64 | term + 1 of the last CHANGE at the cut u64, 0 for none)
+//! AHEAD    5 u8 | an own PROPOSE that is not synced yet (Y1)
 //! ```
 //!
 //! A host sends its own records to every peer at once. It forwards a third host's records only if
@@ -50,6 +51,8 @@ pub(crate) const RECORD: u8 = 2;
 const JUMP: u8 = 3;
 /// A notice about clients (K2). The agent sends and takes these frames, not the core.
 pub(crate) const NOTICE: u8 = 4;
+/// First byte of an AHEAD frame.
+pub(crate) const AHEAD: u8 = 5;
 /// A peer whose ring stays full for this many exchanges is sent the stable checkpoint.
 const FULL_FOR: u32 = 8;
 /// No limit: send every record of the stream.
@@ -130,6 +133,8 @@ pub(crate) enum PeerFrame<'a> {
     /// Not decoded yet.
     Record(&'a [u8]),
     Jump(Jump),
+    /// Not decoded yet.
+    Ahead(&'a [u8]),
 }
 
 impl<'a> PeerFrame<'a> {
@@ -158,6 +163,7 @@ impl<'a> PeerFrame<'a> {
                 Ok(PeerFrame::Lengths(lengths))
             }
             RECORD => Ok(PeerFrame::Record(&bytes[1..])),
+            AHEAD => Ok(PeerFrame::Ahead(&bytes[1..])),
             JUMP => {
                 let jump = Jump::decode(&mut from, n)?;
                 from.end()?;
@@ -395,6 +401,12 @@ impl Peers {
             session.judged = now;
             session.held = held;
         }
+    }
+
+    /// Y1: whether the peer was sent so many of this host's records.
+    pub(crate) fn was_sent(&self, peer: ServerId, records: Seq) -> bool {
+        let session = self.peers[peer.index()].session.as_ref();
+        session.is_some_and(|session| session.has[self.me.index()] >= records.0)
     }
 
     /// Whether [`Self::owed`] begins with LENGTHS.

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::{self, Relaxed};
 use std::time::{Duration, Instant};
 
 use shared_registers::layout::read;
-use shared_registers::limits::SLOW_SYNC_MS;
+use shared_registers::limits::{AHEAD_FROM_US, SLOW_SYNC_MS};
 use shared_registers::words::{MappedReadWrite, Words, WordsMut};
 
 /// Runs `sync`. `word` is the calling thread's word of [`read::SYNCING`].
@@ -46,7 +46,18 @@ impl WordsMut for TimedFile {
         timed(&self.0, read::SYNCING[0], || self.0.sync())
     }
     fn sync_part(&self, from: u64, to: u64) -> io::Result<()> {
-        timed(&self.0, read::SYNCING[0], || self.0.sync_range(from, to))
+        let began = Instant::now();
+        let result = timed(&self.0, read::SYNCING[0], || self.0.sync_range(from, to));
+        // Small steps make this follow the median, whatever a single sync takes.
+        let usual = self.0.load(read::USUAL_SYNC, Relaxed).min(u32::MAX.into());
+        let step = usual / 8 + AHEAD_FROM_US / 16;
+        let took = began.elapsed().as_micros() as u64;
+        self.0.store(
+            read::USUAL_SYNC,
+            took.clamp(usual.saturating_sub(step), usual + step),
+            Relaxed,
+        );
+        result
     }
     fn clear(&self, start: usize, count: usize) {
         self.0.clear(start, count);

@@ -3,10 +3,24 @@
 
 use shared_registers::codec::Put;
 use shared_registers::crypto::{DIGEST_BYTES, Digest};
+use shared_registers::ids::ServerId;
 use shared_registers::order::{ORDER_HEADER_BYTES, OrderView, Proof, SIGNED};
-use shared_registers::record::{ACCEPT, Body, CHANGE, HAS_CHECKPOINT, HAS_VOTE, PROPOSE, Reason};
+use shared_registers::record::{
+    ACCEPT, Body, CHANGE, ECHO, ECHO_BYTES, HAS_CHECKPOINT, HAS_VOTE, PROPOSE, Reason, Record,
+};
 
 use crate::messages::PathNode;
+
+/// Y3: the frame with which a guest echoes what its host offers of `peer`.
+pub fn encode_echo(peer: ServerId, offer: u64) -> Vec<u8> {
+    [&[ECHO, peer.0 as u8][..], &offer.to_le_bytes()].concat()
+}
+
+/// Y3: the proposal that a record carries, if it is an ECHO and is not empty.
+pub fn echoed<'a>(record: &Record<'a>) -> Option<Record<'a>> {
+    let (head, proposal) = record.body.split_first_chunk::<ECHO_BYTES>()?;
+    (head[0] == ECHO).then(|| Record::decode(proposal, record.stamp.seen.len()).ok())?
+}
 
 /// Adds the encoder to [`Body`] and to its requests.
 pub trait EncodeBody {

@@ -513,6 +513,16 @@ canaries! {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum GuestCanary {
+    /// Y4: an ECHO counts in any segment.
+    Y4AnySegment,
+    /// Y4: an echoed proposal is judged by the segment that its writer is in by now.
+    Y4PresentSegment,
+    /// Y4: an ACCEPT needs only the position of its proposal within its `seen`.
+    Y4ByPosition,
+    /// Y4: Q11 overlooks a batch that only an ECHO holds.
+    Y4QueriesSkipEchoes,
+    /// Y5: `f + 1` ECHOs commit a batch.
+    Y5EchoesCommit,
     /// Y6: a base counts only the cited writers' own votes.
     Y6OldBase,
     /// Y7: a guest answers before the marked vote is synced.

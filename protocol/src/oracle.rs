@@ -14,7 +14,7 @@ use shared_registers::ids::{Batch, Micros, ServerId, Term};
 use shared_registers::record::{Accept, Body, Record};
 
 use crate::application::Application;
-use crate::bodies::EncodeBody;
+use crate::bodies::{EncodeBody, echoed};
 use crate::reader::{Reader, RecordEffect, Start};
 use crate::replica::{Config, Input, Replica};
 use crate::snapshot::{Content, Manifest, Snapshot};
@@ -101,8 +101,8 @@ fn without_claim(body: &[u8], n: usize) -> Vec<u8> {
             Body::Accept(Accept { checkpoint: None, ..accept }).encode(&mut out);
         }
         // An ACCEPT with only a claim becomes an empty body.
-        Ok(Body::Accept(_)) | Err(_) => {}
-        Ok(_) => out.extend_from_slice(body),
+        Ok(Body::Accept(_)) => {}
+        Ok(_) | Err(_) => out.extend_from_slice(body),
     }
     out
 }
@@ -110,7 +110,11 @@ fn without_claim(body: &[u8], n: usize) -> Vec<u8> {
 /// Whether the checkpoint has settled a record's effect. A reader that starts at `start` may then
 /// judge the record differently.
 fn settled(start: &Start, record: &Record<'_>) -> bool {
-    match Body::decode(record.body, start.writers.len()) {
+    let n = start.writers.len();
+    if let Some(Ok(Body::Propose(carried))) = echoed(record).map(|it| Body::decode(it.body, n)) {
+        return (carried.term, carried.batch) < (start.term, start.floor.0);
+    }
+    match Body::decode(record.body, n) {
         Ok(Body::Propose(propose)) => propose.term < start.term,
         Ok(Body::Accept(Accept { term, vote: Some(vote), .. })) => {
             term < start.term || term == start.term && vote.upto < start.floor.0

@@ -10,6 +10,7 @@
 //! The module `start` starts a reader from a checkpoint, and prunes a running reader to one
 //! (section 6).
 
+mod echoes;
 mod marked;
 mod start;
 mod term;
@@ -183,8 +184,8 @@ impl Reader {
                 said
             }
             Ok(Body::Change(change)) => self.read_change(stamp, change.term),
-            // Hosts admit only well-formed bodies (R1). Anything else has no effect.
-            Err(_) => RecordEffect::Nothing,
+            // Hosts admit only well-formed bodies (R1), and ECHOs.
+            Err(_) => self.read_echo(record).unwrap_or(RecordEffect::Nothing),
         };
         self.note_mark(record);
         self.said
@@ -239,7 +240,7 @@ impl Reader {
             return RecordEffect::Nothing;
         }
         let empty_opening = opens && propose.orders.is_empty();
-        if !empty_opening && !self.extend(stamp, propose) {
+        if !empty_opening && !self.take_original(stamp, term) && !self.extend(stamp, propose) {
             if opens {
                 // An opening whose own batch breaks the rule opens nothing.
                 self.terms.insert(term, TermState::dead(stamp.seq));
@@ -371,8 +372,23 @@ impl Reader {
 
     /// The last batch that `term`'s own votes commit within the causal past `seen`.
     fn committed_within(&self, term: Term, seen: &[u64]) -> Option<Batch> {
-        let votes = self.writers.iter().zip(seen).map(|(w, seen)| w.vote_within(term, *seen));
-        quorum(votes, self.f)
+        self.committed_by(term, self.f, |k| self.writers[k].vote_within(term, seen[k]))
+    }
+
+    /// C1, Y5: the last batch that `f + 1` writers reach, one of which is the sequencer. `vote`
+    /// gives each writer's highest vote of `term`.
+    fn committed_by(
+        &self,
+        term: Term,
+        f: usize,
+        vote: impl Fn(usize) -> Option<Batch>,
+    ) -> Option<Batch> {
+        let reached = quorum((0..self.n).map(&vote), f)?;
+        if GuestCanary::Y5EchoesCommit.is_broken() || broken(Canary::R9OwnVote) {
+            return Some(reached);
+        }
+        let base = || self.terms.get(&term).map(|state| state.base().batch);
+        Some(vote(term.sequencer(self.n).index()).or_else(base)?.min(reached))
     }
 
     /// The last batch that is committed by votes among the first `upto` records of each stream.
@@ -383,19 +399,17 @@ impl Reader {
             true => 0,
         };
         let committed = |term: &Term| {
-            let votes = self.writers.iter().zip(upto).map(|(w, upto)| w.vote_within(*term, *upto));
-            quorum(votes, f)
+            self.committed_by(*term, f, |k| self.writers[k].vote_within(*term, *upto.get(k)?))
         };
         self.terms.keys().rev().find_map(committed).unwrap_or_default()
     }
 
     /// The last batch that a term's own votes commit, if `writer` votes for it up to this batch.
     pub fn committed_with(&self, (voter, term, upto): (ServerId, Term, Batch)) -> Option<Batch> {
-        let votes = ServerId::all(self.n).map(|writer| match writer == voter {
+        self.committed_by(term, self.f, |k| match k == voter.index() {
             true => Some(upto),
-            false => self.vote(writer, term),
-        });
-        quorum(votes, self.f)
+            false => self.writers[k].vote_within(term, u64::MAX),
+        })
     }
 
     // V3: whether an ACCEPT is a vote.
@@ -417,7 +431,10 @@ impl Reader {
         let chain = state.chain_at(vote.upto) == Some(vote.chain) || broken(Canary::V3Chain);
         let rising =
             writer.vote_within(term, stamp.seq.0) <= Some(vote.upto) || broken(Canary::V3Falling);
-        if !(stands && chain && rising) {
+        // Y4: the position of a lost proposal is used again.
+        let has_original =
+            vote.upto <= state.last_original() || GuestCanary::Y4ByPosition.is_broken();
+        if !(stands && has_original && chain && rising) {
             return RecordEffect::Nothing;
         }
         self.count_vote(stamp, term, vote.upto);
@@ -439,11 +456,11 @@ impl Reader {
     }
 
     fn commit(&mut self, term: Term) {
-        let votes = ServerId::all(self.n).map(|writer| {
-            let foreseen = self.foreseen.filter(|vote| (vote.0, vote.1) == (writer, term));
-            self.vote(writer, term).max(foreseen.map(|vote| vote.2))
-        });
-        let Some(batch) = quorum(votes, self.f) else { return };
+        let vote = |k: usize| {
+            let foreseen = self.foreseen.filter(|vote| (vote.0.index(), vote.1) == (k, term));
+            self.writers[k].vote_within(term, u64::MAX).max(foreseen.map(|vote| vote.2))
+        };
+        let Some(batch) = self.committed_by(term, self.f, vote) else { return };
         if let Some(state) = self.terms.get_mut(&term) {
             state.commit(batch);
         }
@@ -526,7 +543,10 @@ impl Reader {
     pub(crate) fn last_live(&self) -> Batch {
         let from = if broken(Canary::Q11EnteredTerm) { self.entered } else { Term(0) };
         let highest = self.terms.range(from..).rfind(|(_, term)| term.is_open());
-        highest.map_or(Batch(0), |(_, term)| term.last())
+        highest.map_or(Batch(0), |(_, term)| match GuestCanary::Y4QueriesSkipEchoes.is_broken() {
+            false => term.last(),
+            true => term.last_original(),
+        })
     }
 
     /// The last committed batch (C1).

@@ -18,7 +18,7 @@
 //! | `reading` | reads records and executes deliveries | V0, C2, P5, L2 |
 //! | `checkpoints` | takes snapshots, claims and prunes | section 6, U14 |
 //! | `frames` | tracks frames in flight and handles drops | R1, P8 |
-//! | `marks` | saves syncs with marked votes | Y7 to Y9 |
+//! | `marks` | saves syncs with marked votes | Y1 to Y9 |
 //! | `sequencing` | builds batches and openings | P1, P4 |
 //! | `heavy` | lets light requests pass heavy ones | P1, P7 |
 //! | `room` | reserves space in the own ring | R7 |
@@ -76,6 +76,7 @@ use checkpoints::Checkpoints;
 use frames::{FrameSummary, Frames};
 use heavy::HeavyTurns;
 pub(crate) use marks::HostMarks;
+use marks::Marks;
 use pace::Pace;
 use probation::Probation;
 pub use queues::Queue;
@@ -194,9 +195,7 @@ pub struct Replica {
     paused: Option<reading::Running>,
     /// P6: the old records are replayed.
     has_started: bool,
-    /// Y8: the highest marked vote among those, until a commit has passed it.
-    found_at_start: Option<(Term, Batch)>,
-    host_marks: HostMarks,
+    marks: Marks,
     news: news::NewsSchedule,
     unasked: answers::UnaskedBudget,
     checkpoints: Checkpoints,
@@ -244,8 +243,7 @@ impl Replica {
             repair: Repair::new(&config),
             paused: None,
             has_started: false,
-            found_at_start: None,
-            host_marks: HostMarks::default(),
+            marks: Marks::default(),
             news: news::NewsSchedule::default(),
             unasked: answers::UnaskedBudget::new(config.clients),
             checkpoints: Checkpoints::default(),
@@ -278,7 +276,7 @@ impl Replica {
     /// P6: the guest has read all that was there at its start, and begins to act.
     pub(crate) fn on_start(&mut self) {
         self.has_started = true;
-        self.found_at_start = self.reader.highest_marked();
+        self.marks.on_start(&self.reader);
         let is_deserted = self.is_sequencer() && self.some_server_has_left();
         self.deserted = (is_deserted && !broken(Canary::P6Stays)).then_some(self.term);
     }
@@ -292,6 +290,23 @@ impl Replica {
     /// Sets the free bytes in the fullest ring of any server.
     pub(crate) fn on_least_room(&mut self, free: u64) {
         self.room.set_least(free);
+    }
+
+    /// Takes what the host says, given the sequencer. Returns whether the guest has yet to allow
+    /// marked records (Y9).
+    pub(crate) fn on_host_marks(&mut self, read: impl FnOnce(ServerId) -> HostMarks) -> bool {
+        self.marks.host = read(self.term.sequencer(self.config.n));
+        !self.marks.host.are_on && self.application.allows_marks()
+    }
+
+    pub(crate) fn marks(&self) -> &Marks {
+        &self.marks
+    }
+
+    /// Y7: whether a sync is coming anyway, for a frame in flight. A request for another one could
+    /// reach the host after it, and delay the next write.
+    pub(crate) fn expects_sync(&self) -> bool {
+        self.marks.host_marks_votes() && self.frames.in_flight() > 0
     }
 
     /// Whether a record may be passed in now (V0). If not, other streams must be read first.
@@ -324,7 +339,9 @@ impl Replica {
             }
             return;
         }
-        let follows = self.deserted == Some(self.term) || self.repair_wants_new_term(now);
+        let follows = self.deserted == Some(self.term)
+            || self.is_term_fenced()
+            || self.repair_wants_new_term(now);
         if let Some(reason) = self.suspects(now).or(follows.then_some(Reason::Follow)) {
             self.write_change(self.term, reason, out);
             return self.probation.ask_to_sign(out);
@@ -333,6 +350,7 @@ impl Replica {
             self.propose(out);
         } else {
             self.forward_signed_again(now, out);
+            self.echo(now, out);
             self.vote(out);
         }
         self.tick_if_due(now, out);
@@ -351,6 +369,14 @@ impl Replica {
 
     fn is_sequencer(&self) -> bool {
         self.term.sequencer(self.config.n) == self.config.me
+    }
+
+    /// Y2: whether no further proposal can come in this term.
+    fn is_term_fenced(&self) -> bool {
+        match self.is_sequencer() {
+            true => self.marks.is_fenced(&self.frames),
+            false => self.marks.host.are_on && self.sequencer_has_left(),
+        }
     }
 
     fn some_server_has_left(&self) -> bool {
@@ -380,12 +406,29 @@ impl Replica {
         self.write(FrameSummary::Change { term }, &Body::Change(Change { term, reason }), out);
     }
 
+    // Y4: votes for the term's next batch while the sequencer's host still syncs it.
+    fn echo(&mut self, now: Micros, out: &mut Vec<Action>) {
+        let (term, sequencer) = (self.term, self.term.sequencer(self.config.n));
+        let Some(upto) = self.marks.offered(&self.reader, term, sequencer) else { return };
+        let has_voted = self.reader.vote(self.config.me, term) >= Some(upto);
+        let has_room = !self.frames.full() && self.room.fits_echo(&self.frames);
+        // P9: on a slow link, the copies would hold up the votes.
+        if has_voted || !has_room || self.suspicion.lags() {
+            return;
+        }
+        self.counters.votes_written += 1;
+        self.counters.votes_echoed += 1;
+        self.pace.on_proposal(now, upto);
+        let frame = self.marks.take_offer(sequencer);
+        self.write_bytes(FrameSummary::Echo { term, upto }, frame, out);
+    }
+
     // P2: one ACCEPT for all live proposals of the term that are not voted for yet; for an empty
     // opening too (P4).
     fn vote(&mut self, out: &mut Vec<Action>) {
         let term = self.term;
         let Some(state) = self.reader.term(term).filter(|state| state.is_open()) else { return };
-        let upto = state.last();
+        let upto = state.last_original();
         let nothing_yet =
             (term == Term(0) || broken(Canary::P4BaseVote)) && upto == state.base().batch;
         let voted = self.reader.vote(self.config.me, term).max(self.frames.voted(term));
@@ -395,7 +438,8 @@ impl Replica {
         if !self.room.fits_vote(&self.frames, voted.is_some()) {
             return;
         }
-        let vote = Some(Vote { upto, chain: state.chain() });
+        let Some(chain) = state.chain_at(upto) else { return };
+        let vote = Some(Vote { upto, chain });
         self.counters.votes_written += 1;
         let checkpoint = self.due_claim();
         self.counters.checkpoints_claimed += u64::from(checkpoint.is_some());
@@ -435,9 +479,12 @@ impl Replica {
         let wants = |writer: &ServerId| match (sequencer, idle) {
             (true, true) => false,
             // A server that is alone commits with its own proposal.
-            (true, false) => *writer != me || n == 1,
+            (true, false) => {
+                *writer != me || n == 1 || self.marks.gathers_requests(&self.frames, term)
+            }
             (false, true) => *writer == term.sequencer(n),
-            (false, false) => *writer != me || decides(),
+            // An ECHO may come back empty, and an ACCEPT must then follow.
+            (false, false) => *writer != me || decides() || self.frames.echoes() > 0,
         };
         let mut wanted = News::ELSE;
         ServerId::all(n).filter(wants).for_each(|writer| wanted |= News::of(writer));

@@ -145,6 +145,20 @@ pub enum HostCanary {
     R13CountsOutdated,
     /// R13: an outdated host recovers although it has admitted records.
     R13AfterAdmitting,
+    /// Y1: a host sends a proposal ahead behind an unsynced record.
+    Y1BehindUnsynced,
+    /// Y2: a term goes on after a power failure of its sequencer.
+    Y2AfterStart,
+    /// Y2: it goes on after a lost disk.
+    Y2AfterRecovery,
+    /// Y3: a host offers a proposal whose causal past it has not exposed.
+    Y3UnseenPast,
+    /// Y3: a host offers the proposal of an earlier incarnation.
+    Y3OldIncarnation,
+    /// Y3: a guest may supply the contents of its ECHO.
+    Y3GuestsContent,
+    /// Y3: a host does not compare a proposal with the offer for its position.
+    Y3Uncompared,
     /// Y9: a host begins to mark without asking its peers.
     Y9Alone,
     /// Y9: a host does not learn from its peers that marking has begun.

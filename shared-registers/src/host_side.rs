@@ -479,6 +479,12 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// Notifies the guest that its frame for record `seq` was dropped. `orders` holds the indexes
     /// of the failed requests, each below [`MAX_ORDERS_PER_BATCH`]. Returns the new drop count.
     pub fn notify_drop(&mut self, seq: Seq, reason: DropReason, orders: &[usize]) -> u64 {
+        self.add(Counter::dropped(reason), 1);
+        self.notify_without_blame(seq, reason, orders)
+    }
+
+    /// The same for a frame that a correct guest may have written, so that no counter accuses it.
+    pub fn notify_without_blame(&mut self, seq: Seq, reason: DropReason, orders: &[usize]) -> u64 {
         let mut bits = [0u64; MAX_ORDERS_PER_BATCH / 64];
         for order in orders {
             bits[order / 64] |= 1 << (order % 64);
@@ -490,7 +496,6 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.read.store(read::DROP_REASON, reason as u64, Ordering::Relaxed);
         self.drops = self.drops.wrapping_add(1);
         self.read.store(read::DROPS, self.drops, Ordering::Release);
-        self.add(Counter::dropped(reason), 1);
         self.drops
     }
 

@@ -100,6 +100,10 @@ pub mod read {
     pub const UNCONFIRMED: usize = 27;
     /// The notice: one bit per request of the frame that failed; 16 words.
     pub const DROP_ORDERS: usize = 28;
+    /// Y2: nonzero while the host drops PROPOSEs, until it has admitted a CHANGE.
+    pub const FENCED: usize = 44;
+    /// Y1: how many microseconds a sync of records usually takes.
+    pub const USUAL_SYNC: usize = 45;
     /// Two words: for syncs that the host waits for, and for those in the background. Each is odd
     /// while a sync runs, and new for each sync. An older release leaves them as they are.
     pub const SYNCING: [usize; 2] = [48, 49];
@@ -376,6 +380,11 @@ impl Geometry {
     /// E2: the first word of a slot for an answer, in the read file's page that is never synced.
     pub fn answer_word(&self, slot: usize) -> usize {
         (self.kept_bytes() / 8) as usize + 64 + slot * ticket::ANSWER_BYTES / 8
+    }
+
+    /// Y3: the word with the [offer](crate::record::offer) of a peer's proposal, or 0.
+    pub fn offer_word(&self, peer: ServerId) -> usize {
+        self.answer_word(ticket::SLOTS) + peer.index()
     }
 
     /// K2: the offset of a slot in the read file's padding, which is nearly a ring long. Slot `i`

@@ -46,6 +46,12 @@ pub const CLAIMS_HELD: usize = 16;
 pub const POPULATED_BYTES: usize = 1 << 20;
 /// R10: a host that syncs first includes the header in one of this many syncs of records.
 pub const SYNCS_PER_HEADER: u64 = 16;
+/// Y1: the largest record that a host sends ahead of its sync.
+pub const AHEAD_BYTES: usize = 32 << 10;
+/// Y1: a host sends ahead while its syncs take this long. Below that, the copies cost more time.
+pub const AHEAD_FROM_US: u64 = 1_000;
+/// Y1: a record goes ahead only if a link of 64 Mbit/s carries it during one sync.
+pub const AHEAD_BYTES_PER_US: u64 = 8;
 /// Frames that a host takes from its guest in one step. It looks at its peers after two steps.
 pub const MAX_FRAMES_PER_TURN: usize = 64;
 /// Bytes that wait in a link's send buffer before its sender holds back.

@@ -119,6 +119,11 @@ pub const PROPOSE: u8 = 1;
 pub const ACCEPT: u8 = 2;
 /// The first byte of a CHANGE.
 pub const CHANGE: u8 = 3;
+/// Y3: the first byte of an ECHO. The guest adds a peer's id in one byte, and an [`offer`]. Its host
+/// appends that peer's record, if it still offers it.
+pub const ECHO: u8 = 4;
+/// The bytes of an ECHO before that record.
+pub const ECHO_BYTES: usize = 10;
 /// Y1: the second byte of a PROPOSE that its host has marked.
 pub const MARKED: u8 = 1;
 /// Set in the second byte of an ACCEPT with a vote.
@@ -135,7 +140,12 @@ pub fn claims(first: [u8; 2]) -> bool {
 
 /// Y1: whether a body is a vote that carries its batch, and that every later base counts (Y6).
 pub fn is_marked(body: &[u8]) -> bool {
-    matches!(body, [PROPOSE, MARKED, ..])
+    matches!(body, [PROPOSE, MARKED, ..] | [ECHO, ..])
+}
+
+/// Y3: names a proposal in one word, which is never 0.
+pub fn offer(term: Term, batch: Batch, seq: Seq) -> u64 {
+    term.0 << 49 | (batch.0 & 0xff_ffff) << 25 | (seq.0 & 0xff_ffff) << 1 | 1
 }
 
 /// The header's field `n`.

@@ -35,6 +35,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let has_begun = theirs.marks_votes && !HostCanary::Y9Forgets.is_broken();
         if has_begun || self.allows_marks() && peers.all(allows) {
             self.registers.begin_marking();
+            self.set_fenced(self.may_lack_records() && !HostCanary::Y2AfterRecovery.is_broken());
             // So each peer learns of it before it gets a marked record.
             self.peers.announce();
             self.news |= News::ELSE;

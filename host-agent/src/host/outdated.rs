@@ -116,6 +116,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.registers.note_damage(now.wall);
         self.registers.begin_recovery();
         self.deferred = None;
+        self.set_fenced(true);
         self.registers.forget_unexposed();
         // A recovery begins by ignoring records, so the peers must send those again.
         ServerId::all(self.n).for_each(|writer| self.peers.refuse(writer));

@@ -45,6 +45,8 @@ counters! {
             "Batches that this guest proposed";
         votes_written: Event, Ordering, "0.1",
             "Votes that the guest wrote";
+        votes_echoed: Event, Ordering, "0.6",
+            "Those of the votes that did not wait for the sequencer's sync";
         changes_written: Event, Ordering, "0.1",
             "CHANGE records that the guest wrote to leave a term";
         changes_as_slow: Event, Ordering, "0.1",
@@ -320,7 +322,7 @@ counters! {
         host_records_propose: Record("propose"), Frames, "0.1",
             "PROPOSE records admitted";
         host_records_accept: Record("accept"), Frames, "0.1",
-            "ACCEPT records admitted";
+            "ACCEPT and ECHO records admitted";
         host_records_change: Record("change"), Frames, "0.1",
             "CHANGE records admitted";
         host_admitted_bytes: Event, Frames, "0.1",

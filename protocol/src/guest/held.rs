@@ -165,7 +165,7 @@ impl HeldAnswers {
             self.want_at = None;
             return false;
         }
-        let patience = match replica.is_followed() && !replica.host_marks_votes() {
+        let patience = match replica.is_followed() && !replica.marks().host_marks_votes() {
             true => SYNC_PATIENCE.plus(self.sync_time),
             false => Micros(0),
         };

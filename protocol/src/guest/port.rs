@@ -202,10 +202,10 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
     }
 
     fn exchange_marks(&mut self) {
-        let Some(replica) = self.guest.core.active_replica() else { return };
-        let marks = self.registers.host_marks();
-        replica.set_host_marks(marks);
-        if !marks.are_on && replica.allows_marks() {
+        let Some(replica) = self.guest.core.active_replica() else {
+            return self.registers.ignore_offers();
+        };
+        if replica.on_host_marks(|sequencer| self.registers.host_marks(sequencer)) {
             self.registers.allow_marks();
         }
     }

@@ -68,6 +68,8 @@ pub struct GuestRegisters<R: Words, W: WordsMut> {
     drops: u64,
     /// R9: how many records of each stream were synced when this guest last looked.
     synced: Vec<u64>,
+    /// Y3: the sequencer, and its offer when this guest last looked.
+    last_offer: Option<(ServerId, u64)>,
     /// The guest has written a frame without ringing, so the host may not have seen it.
     unrung: bool,
     bell: Doorbell,
@@ -102,6 +104,7 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
             head,
             drops,
             synced: Vec::new(),
+            last_offer: None,
             unrung: false,
             bell: Doorbell::resume(&write, write::GUEST_NAP),
             copy: Vec::new(),

@@ -55,6 +55,8 @@ pub struct TermState {
     /// batch that the term's own votes have committed.
     floor: (Batch, Mark),
     batches: VecDeque<LiveBatch>,
+    /// Y4: the last batch was read only in ECHOs.
+    pub(super) lacks_original: bool,
     dead: bool,
     /// What the term's own votes commit (C1).
     committed: Option<Batch>,
@@ -70,6 +72,7 @@ impl TermState {
             base,
             floor,
             batches: VecDeque::new(),
+            lacks_original: false,
             dead: false,
             committed: None,
         }
@@ -179,6 +182,11 @@ impl TermState {
     /// Its last live batch, or the base.
     pub fn last(&self) -> Batch {
         Batch(self.floor.0.0 + self.batches.len() as u64)
+    }
+
+    /// The same without a batch that was read only in ECHOs (Y4).
+    pub fn last_original(&self) -> Batch {
+        Batch(self.last().0 - u64::from(self.lacks_original))
     }
 
     /// Its chain after the last live batch.

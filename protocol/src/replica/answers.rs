@@ -81,7 +81,7 @@ impl Replica {
         }
         let is_lane = self.ledger.sender(id).lane().is_some();
         let asks_for_last = id.session == 0 || is_lane && id.count == lanes::LAST;
-        if asks_for_last && self.may_have_gone_back() {
+        if asks_for_last && self.marks.may_have_gone_back() {
             return;
         }
         if self.answer(id, true, out) {
@@ -99,7 +99,7 @@ impl Replica {
 
     /// The result of a query, unless it must be ordered. K3 applies as to a request.
     pub(crate) fn query(&self, now: Micros, client: ClientId, payload: &[u8]) -> Option<Bytes> {
-        if !self.may_read(client, payload) || self.may_have_gone_back() {
+        if !self.may_read(client, payload) || self.marks.may_have_gone_back() {
             return None;
         }
         let query = Query::new(client, payload, now.since(self.executed_at));

@@ -25,6 +25,7 @@ pub(super) const SMALL_FRAME_BYTES: usize = 256;
 pub(super) enum FrameSummary {
     Propose { term: Term, orders: Vec<(Source, OrderId)>, weight: u64 },
     Vote { term: Term, upto: Batch, claim: Option<(Term, Batch)> },
+    Echo { term: Term, upto: Batch },
     Claim { at: (Term, Batch) },
     Change { term: Term },
     Beat,
@@ -52,7 +53,11 @@ impl Frames {
     /// The highest vote of a term in flight.
     pub(super) fn voted(&self, in_term: Term) -> Option<Batch> {
         let votes = self.in_flight.iter().filter_map(|(_, what, _)| match what {
-            FrameSummary::Vote { term, upto, .. } if *term == in_term => Some(*upto),
+            FrameSummary::Vote { term, upto, .. } | FrameSummary::Echo { term, upto }
+                if *term == in_term =>
+            {
+                Some(*upto)
+            }
             _ => None,
         });
         votes.max()
@@ -89,6 +94,13 @@ impl Frames {
         self.in_flight.iter().any(|(_, what, _)| matches!(what, FrameSummary::Beat))
     }
 
+    pub(super) fn echoes(&self) -> usize {
+        self.in_flight
+            .iter()
+            .filter(|(_, what, _)| matches!(what, FrameSummary::Echo { .. }))
+            .count()
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         self.in_flight.iter().map(|(_, _, bytes)| bytes).sum()
     }
@@ -109,7 +121,7 @@ impl Frames {
         for (seq, what, _) in self.in_flight.iter().take_while(|(seq, ..)| *seq <= written) {
             match what {
                 FrameSummary::Vote { term, upto, .. } => last = Some((*seq, (*term, *upto))),
-                FrameSummary::Claim { .. } | FrameSummary::Beat => {}
+                FrameSummary::Echo { .. } | FrameSummary::Claim { .. } | FrameSummary::Beat => {}
                 FrameSummary::Propose { .. } | FrameSummary::Change { .. }
                     if broken(Canary::P8Behind) => {}
                 FrameSummary::Propose { .. } | FrameSummary::Change { .. } => break,

@@ -223,6 +223,11 @@ impl Pace {
     }
 
     pub(super) fn on_proposal(&mut self, now: Micros, batch: Batch) {
+        // Y4: the batch was offered before. Its original may take a round longer without a charge.
+        if let Some(offered) = self.proposals.back_mut().filter(|last| last.batch == batch) {
+            offered.read = offered.read.max(now.since(Micros(self.round.unwrap_or(0))));
+            return;
+        }
         self.unacted += 1;
         let late = self.unacted > PIPELINE;
         if self.unacted == PIPELINE + 1 {

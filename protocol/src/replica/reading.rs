@@ -3,7 +3,7 @@
 
 use shared_registers::ids::{Micros, OrderNumber};
 use shared_registers::order::TICK;
-use shared_registers::record::{Body, Change, Reason, Record};
+use shared_registers::record::{Body, Change, Reason, Record, is_marked};
 
 use super::pace::WorkTotals;
 use super::{Action, Replica};
@@ -49,19 +49,28 @@ impl Replica {
                 self.pace.on_term(now);
                 self.ticks.restart(now);
             }
-            RecordEffect::Proposed(term) if term == self.term => {
-                self.ticks.restart(now);
-                if let Some(last) = self.reader.term(term).map(|state| state.last()) {
-                    self.suspicion.on_proposal(now, last);
-                    if !self.is_sequencer() {
-                        self.pace.on_proposal(now, last);
-                    }
+            RecordEffect::Proposed(term) if term == self.term => self.note_proposal(now),
+            // Y4: an ECHO may be the first record that has the batch.
+            RecordEffect::Voted(term) if term == self.term && is_marked(record.body) => {
+                if self.reader.term(term).is_some_and(|it| it.last() > it.last_original()) {
+                    self.note_proposal(now);
                 }
             }
             RecordEffect::Nothing => self.read_beat(now, record),
             _ => {}
         }
         self.deliver_committed(now, out);
+    }
+
+    /// Starts the timers for the term's last batch, unless they run already.
+    fn note_proposal(&mut self, now: Micros) {
+        self.ticks.restart(now);
+        if let Some(last) = self.reader.term(self.term).map(|state| state.last()) {
+            self.suspicion.on_proposal(now, last);
+            if !self.is_sequencer() {
+                self.pace.on_proposal(now, last);
+            }
+        }
     }
 
     pub(super) fn deliver_committed(&mut self, now: Micros, out: &mut Vec<Action>) {
@@ -77,7 +86,7 @@ impl Replica {
             self.end_batch(now, &running, out);
         }
         self.pace.time_votes(now, &self.reader, &self.config, self.term);
-        self.found_at_start.take_if(|vote| self.reader.has_passed(*vote));
+        self.marks.on_executed(&self.reader);
         self.prune_to_stable(now);
         self.suspicion.on_committed(self.reader.committed());
     }

@@ -10,7 +10,7 @@
 //! frees space.
 
 use shared_registers::host_side::TRAILER_BYTES;
-use shared_registers::limits::{MAX_ORDERS_PER_BATCH, RegisterLimits};
+use shared_registers::limits::{AHEAD_BYTES, MAX_ORDERS_PER_BATCH, RegisterLimits};
 use shared_registers::order::ORDER_HEADER_BYTES;
 use shared_registers::record::HEADER_BYTES;
 
@@ -71,7 +71,8 @@ impl Room {
     /// Whether the last part of the ring stays free after the frames in flight, and `more` bytes.
     fn fits(&self, frames: &Frames, more: u64) -> bool {
         let in_flight = frames.bytes() + frames.in_flight() as u64 * self.stamp_bytes;
-        self.own.is_none_or(|own| own.free >= in_flight + more + own.last_part)
+        let echoed = frames.echoes() as u64 * self.largest_echoed();
+        self.own.is_none_or(|own| own.free >= in_flight + echoed + more + own.last_part)
     }
 
     /// U4: whether the last part stays free after a beat.
@@ -82,6 +83,16 @@ impl Room {
     /// Whether the last part stays free if one more batch is proposed, of any size.
     pub(super) fn fits_batch(&self, frames: &Frames) -> bool {
         broken(Canary::R7Room) || self.own.is_none_or(|own| self.fits(frames, own.largest))
+    }
+
+    /// Y4: whether half of the ring is free. The rest is for a term as the sequencer.
+    pub(super) fn fits_echo(&self, frames: &Frames) -> bool {
+        let half = self.own.map_or(0, |own| own.last_part * (LAST_PART / 2 - 1));
+        self.fits(frames, half.max(self.largest_echoed() + 2 * self.stamp_bytes))
+    }
+
+    fn largest_echoed(&self) -> u64 {
+        self.own.map_or(0, |own| own.largest.min(AHEAD_BYTES as u64))
     }
 
     /// Whether another vote may be written in a term. The last part allows only the first.

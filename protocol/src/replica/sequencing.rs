@@ -122,6 +122,9 @@ impl BatchBuilder {
 impl Replica {
     // P1, P4: opens the term if it must be, then proposes what waits, several batches in flight.
     pub(super) fn propose(&mut self, out: &mut Vec<Action>) {
+        if self.marks.gathers_requests(&self.frames, self.term) {
+            return;
+        }
         self.refresh();
         if self.needs_opening() {
             self.open_term(out);
@@ -193,7 +196,7 @@ impl Replica {
     pub(super) fn next_batch_number(&self) -> Option<Batch> {
         let state = self.reader.term(self.term).filter(|state| state.is_open())?;
         let in_flight = self.frames.proposals(self.term).count() as u64;
-        let next = Batch(state.last().0 + in_flight + 1);
+        let next = Batch(state.last_original().0 + in_flight + 1);
         // P9: small batches would fill the pipeline during one slow sync.
         if self.suspicion.lags() && self.frames.proposals(self.term).next().is_some() {
             return None;

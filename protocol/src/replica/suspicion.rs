@@ -170,7 +170,9 @@ impl Suspicion {
     }
 
     pub(super) fn on_proposal(&mut self, now: Micros, last: Batch) {
-        self.uncommitted.push_back((last, now));
+        if self.uncommitted.back().is_none_or(|(batch, _)| *batch != last) {
+            self.uncommitted.push_back((last, now));
+        }
     }
 
     pub(super) fn on_committed(&mut self, committed: Batch) {

@@ -61,7 +61,7 @@ impl Replica {
         (follows || self.is_sequencer() && admitted).then(|| last.plus(every))
     }
 
-    fn sequencer_has_left(&self) -> bool {
+    pub(super) fn sequencer_has_left(&self) -> bool {
         self.reader.segment(self.term.sequencer(self.config.n)) > self.term
     }
 

@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use super::HostRegisters;
 use crate::canary::HostCanary;
+use crate::ids::ServerId;
 use crate::layout::{MARKED_VERSION, read, write};
 use crate::words::{Words, WordsMut};
 
@@ -26,5 +27,15 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if !HostCanary::Y9Unsynced.is_broken() {
             self.must_sync();
         }
+    }
+
+    /// Y2: says whether the host drops PROPOSEs.
+    pub fn set_fenced(&self, is_fenced: bool) {
+        self.read.store(read::FENCED, is_fenced.into(), Ordering::Release);
+    }
+
+    /// Y3: shows the guest what it may echo of a peer.
+    pub fn set_offer(&self, peer: ServerId, offer: u64) {
+        self.read.store(self.geometry.offer_word(peer), offer, Ordering::Release);
     }
 }

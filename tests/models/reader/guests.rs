@@ -2,19 +2,23 @@
 //! Each leaves terms, votes and cites as it likes, and the hosts keep R1 to R4.
 //!
 //! A record has seen only what it needs. A valid PROPOSE may also have seen everything, because its
-//! `seen` decides the window (V2) and the cut (section 6). No record has two flaws.
+//! `seen` decides the window (V2) and the cut (section 6). With marks, so may a CHANGE (Y6). No
+//! record has two flaws.
 
 use protocol::reader::Reader;
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, ServerId, Term};
 
-use crate::streams::{Cut, Entry, Flaw, Kind, LAST_BATCH, N, Streams, TERMS, WINDOW, covers};
+use crate::streams::{
+    Cut, Entry, Fate, Flaw, Kind, LAST_BATCH, N, Streams, TERMS, WINDOW, covers, join,
+};
 
 /// All records that may follow. `reader` has read the streams, and supplies bases, chains and cuts.
-pub(crate) fn next_records(streams: &Streams, reader: &Reader) -> Vec<Entry> {
+pub(crate) fn next_records(streams: &Streams, reader: &Reader, marks: bool) -> Vec<Entry> {
     let mut records = Vec::new();
     for me in ServerId::all(N) {
-        let mut guest = Guest { me, streams, reader, records: &mut records };
+        let mut guest = Guest { me, streams, reader, marks, records: &mut records };
+        guest.echo();
         for term in TERMS {
             guest.change(term);
             guest.open(term);
@@ -30,6 +34,8 @@ struct Guest<'a> {
     me: ServerId,
     streams: &'a Streams,
     reader: &'a Reader,
+    /// Whether the hosts mark proposals, and send them ahead.
+    marks: bool,
     records: &'a mut Vec<Entry>,
 }
 
@@ -38,6 +44,9 @@ impl<'a> Guest<'a> {
     fn change(&mut self, term: Term) {
         if term < self.streams.segment(self.me) || !TERMS.contains(&term.next()) {
             return;
+        }
+        if self.marks && self.reader.entered() >= term {
+            self.offer(Kind::Change(term), self.streams.ends(), None);
         }
         if term == Term(0) {
             return self.offer(Kind::Change(term), self.seen(&[]), None);
@@ -77,8 +86,13 @@ impl<'a> Guest<'a> {
 
     /// V2, steps 1, 5 and 6.
     fn propose(&mut self, term: Term) {
-        let Some(state) = self.reader.term(term).filter(|state| state.is_open()) else { return };
         let proposal = |batch| Kind::Propose { term, batch, is_empty: false, evidence: [None; 2] };
+        if self.marks && self.reader.term(term).is_none() && term.sequencer(N) == self.me {
+            // An ECHO may bring this one back after the term has opened.
+            let flaw = (self.streams.segment(self.me) == term).then_some(Flaw::Evidence);
+            self.offer(proposal(Batch(1)), self.seen(&[]), flaw);
+        }
+        let Some(state) = self.reader.term(term).filter(|state| state.is_open()) else { return };
         let next = state.last().next();
         let least = self.seen(&[]);
         if term.sequencer(N) != self.me {
@@ -99,6 +113,10 @@ impl<'a> Guest<'a> {
     fn vote(&mut self, term: Term) {
         let Some(state) = self.reader.term(term) else { return };
         let last = self.streams.of(self.me).iter().filter_map(|entry| entry.vote_in(term)).max();
+        if state.last() > state.last_original() && Some(state.last()) > last {
+            let for_lost = Kind::Vote { term, upto: state.last(), chain: state.chain() };
+            self.offer(for_lost, self.streams.ends(), Some(Flaw::Unseen));
+        }
         for upto in (u64::from(term == Term(0))..=LAST_BATCH.0).map(Batch) {
             let proposal = self.streams.first_vote(term.sequencer(N), term, upto);
             let Some((proposal, chain)) = proposal.zip(state.chain_at(upto)) else { continue };
@@ -110,6 +128,22 @@ impl<'a> Guest<'a> {
                 self.offer_unseen(vote(chain), seen);
             } else if Some(upto) < last {
                 self.offer(vote(chain), seen, Some(Flaw::Falling));
+            }
+        }
+    }
+
+    /// Y3, Y4: a guest may echo any proposal that another host has sent ahead, at any later time.
+    fn echo(&mut self) {
+        let (me, streams) = (self.me, self.streams);
+        let all = streams.entries().chain(&streams.lost);
+        for ahead in all.filter(|it| it.fate != Fate::Unmarked && it.writer != me) {
+            let Kind::Propose { term, batch, .. } = ahead.kind else { continue };
+            let kind = Kind::Echo { term, batch, proposer: ahead.writer, past: ahead.seen };
+            let last = streams.of(me).iter().filter_map(|entry| entry.vote_in(term)).max();
+            let falls = (Some(batch) < last).then_some(Flaw::Falling);
+            if streams.of(me).iter().all(|entry| entry.kind != kind) {
+                let flaw = ahead.flaw.map(|_| Flaw::Carried).or(falls);
+                self.offer(kind, join(self.seen(&[]), ahead.seen), flaw);
             }
         }
     }
@@ -129,7 +163,8 @@ impl<'a> Guest<'a> {
                 continue;
             }
             let votes = ServerId::all(N).filter_map(|voter| streams.first_vote(voter, term, batch));
-            let seen = self.seen(&Vec::from_iter(votes.take(N / 2 + 1)));
+            let proposal = streams.first_vote(term.sequencer(N), term, batch);
+            let seen = self.seen(&Vec::from_iter(votes.take(N / 2 + 1).chain(proposal)));
             let claim = Kind::Claim { term, batch, cut };
             self.offer(claim, seen, None);
             self.offer(claim, seen, Some(Flaw::Snapshot));
@@ -166,14 +201,25 @@ impl<'a> Guest<'a> {
         let segment = self.streams.segment(self.me);
         let misplaced = match kind {
             Kind::Propose { batch, .. } if batch > LAST_BATCH => return,
-            Kind::Propose { term, .. } | Kind::Vote { term, .. } if term != segment => {
+            Kind::Propose { .. } if self.streams.is_fenced(self.me) => return,
+            Kind::Propose { term, .. } | Kind::Vote { term, .. } | Kind::Echo { term, .. }
+                if term != segment =>
+            {
                 Some(Flaw::Segment)
             }
             Kind::Propose { term, .. } if self.has_killed(term) => Some(Flaw::DeadTerm),
             _ => None,
         };
-        if flaw.is_none() || misplaced.is_none() {
-            self.records.push(Entry { writer: self.me, seen, kind, flaw: flaw.or(misplaced) });
+        if flaw.is_some() && misplaced.is_some() {
+            return;
+        }
+        let goes_ahead = self.marks && matches!(kind, Kind::Propose { evidence: [None, None], .. });
+        let is_marked = goes_ahead || matches!(kind, Kind::Echo { .. });
+        let fate = if is_marked { Fate::Marked } else { Fate::Unmarked };
+        let entry = Entry { writer: self.me, seen, kind, flaw: flaw.or(misplaced), fate };
+        self.records.push(entry);
+        if goes_ahead && self.streams.lost.is_none() {
+            self.records.push(Entry { fate: Fate::Lost, ..entry });
         }
     }
 

@@ -14,12 +14,15 @@ use std::fmt::Debug;
 use std::hash::Hash;
 use std::process::ExitCode;
 
-use protocol::canary::Canary;
+use protocol::canary::{Canary, GuestCanary};
 use stateright::{Checker, HasDiscoveries, Model};
 
 use crate::delivery::Delivery;
 use crate::promises::Promise;
-use crate::search::{ABANDONED, FLAWED, STABLE, Scene, Search, VALID};
+use crate::search::{
+    ABANDONED, ABANDONED_ECHOES, ECHOES, FLAWED, FLAWED_ECHOES, Rule, STABLE, STABLE_ECHOES, Scene,
+    Search, VALID,
+};
 
 /// Each canary of the reader, the promise that it must violate, and the search that shows it.
 const READER_CANARIES: &[(Canary, Promise, Scene)] = &[
@@ -49,6 +52,17 @@ const READER_CANARIES: &[(Canary, Promise, Scene)] = &[
     (Canary::S6Votes, Promise::StartsAgree, VALID),
     (Canary::S6Quorum, Promise::ClaimsStabilise, FLAWED),
     (Canary::S6Seen, Promise::ClaimsStabilise, FLAWED),
+];
+
+const MARK_CANARIES: &[(GuestCanary, Promise, Scene)] = &[
+    (GuestCanary::Y4AnySegment, Promise::CommitsLast, FLAWED_ECHOES),
+    (GuestCanary::Y4PresentSegment, Promise::ReadersAgree, ECHOES),
+    (GuestCanary::Y4ByPosition, Promise::ValidRecordsCount, FLAWED_ECHOES),
+    (GuestCanary::Y5EchoesCommit, Promise::VotesCommit, ECHOES),
+    (GuestCanary::Y6OldBase, Promise::MarksCount, ECHOES),
+    (GuestCanary::Y7Unsynced, Promise::DisksSuffice, ECHOES),
+    (GuestCanary::Y7Unmarked, Promise::DisksSuffice, ECHOES),
+    (GuestCanary::Y7AnyTerm, Promise::DisksSuffice, ECHOES),
 ];
 
 const LEDGER_CANARIES: &[(Canary, &str)] = &[
@@ -98,7 +112,9 @@ fn must_hold(name: &str, outcome: &Outcome) -> bool {
 fn rules_hold() -> bool {
     let extra = usize::from(std::env::var_os("CI_LONG").is_some_and(|value| !value.is_empty()));
     let mut passed = true;
-    for mut scene in [VALID, FLAWED, ABANDONED, STABLE] {
+    for mut scene in
+        [VALID, FLAWED, ABANDONED, STABLE, ECHOES, FLAWED_ECHOES, ABANDONED_ECHOES, STABLE_ECHOES]
+    {
         scene.records += extra;
         let name = format!("reader, {}, {} records", scene.name, scene.records);
         passed &= must_hold(&name, &explore(Search { scene, broken: None }, Search::violation));
@@ -109,9 +125,19 @@ fn rules_hold() -> bool {
 }
 
 /// Searches with a broken rule. Returns `None` for a canary that no table lists.
-fn explore_broken(canary: Canary) -> Option<Outcome> {
+fn explore_broken(rule: Rule) -> Option<Outcome> {
+    let search = |promise, scene| {
+        explore(Search { scene, broken: Some((rule, promise)) }, Search::violation)
+    };
+    let canary = match rule {
+        Rule::Core(canary) => canary,
+        Rule::Marks(canary) => {
+            let &(_, promise, scene) = MARK_CANARIES.iter().find(|row| row.0 == canary)?;
+            return Some(search(promise, scene));
+        }
+    };
     if let Some(&(_, promise, scene)) = READER_CANARIES.iter().find(|row| row.0 == canary) {
-        return Some(explore(Search { scene, broken: Some((canary, promise)) }, Search::violation));
+        return Some(search(promise, scene));
     }
     let row = LEDGER_CANARIES.iter().find(|row| row.0 == canary)?;
     Some(explore(Delivery { requests: REQUESTS, broken: Some(*row) }, |_, _| None))
@@ -123,21 +149,23 @@ fn is_covered(canary: Canary) -> bool {
         || READER_CANARIES.iter().any(|row| row.0 == canary)
 }
 
-fn must_fail(canary: Canary) -> Option<Violation> {
+fn must_fail(rule: Rule) -> Option<Violation> {
+    let canary = rule.name();
     // A broken reader panics in many states.
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
-    let violation = explore_broken(canary).and_then(|outcome| outcome.violation);
+    let violation = explore_broken(rule).and_then(|outcome| outcome.violation);
     std::panic::set_hook(hook);
     match &violation {
-        Some(violation) => println!("ok      {canary:?}: {}", violation.what),
-        None => println!("FAILED  {canary:?}: no search shows the expected violation"),
+        Some(violation) => println!("ok      {canary}: {}", violation.what),
+        None => println!("FAILED  {canary}: no search shows the expected violation"),
     }
     violation
 }
 
 fn main() -> ExitCode {
-    let mut canaries = Canary::ALL.iter().copied().filter(|canary| is_covered(*canary));
+    let core = Canary::ALL.iter().copied().filter(|canary| is_covered(*canary)).map(Rule::Core);
+    let mut canaries = core.chain(MARK_CANARIES.iter().map(|row| Rule::Marks(row.0)));
     let passed = match std::env::args().nth(1) {
         None => {
             let holds = rules_hold();
@@ -145,7 +173,7 @@ fn main() -> ExitCode {
             holds && missed == 0
         }
         Some(name) => {
-            let Some(canary) = canaries.find(|canary| format!("{canary:?}") == name) else {
+            let Some(canary) = canaries.find(|canary| canary.name() == name) else {
                 eprintln!("no search covers a canary named {name}");
                 return ExitCode::FAILURE;
             };

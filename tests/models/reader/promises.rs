@@ -6,7 +6,7 @@ use shared_registers::ids::{Batch, Term};
 use shared_registers::record::Checkpoint;
 
 use crate::reading::{Reading, TRUE_SNAPSHOT};
-use crate::streams::{Kind, LAST_BATCH, N, Streams, TERMS};
+use crate::streams::{Cut, Entry, Kind, LAST_BATCH, N, Streams, TERMS};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Promise {
@@ -22,16 +22,22 @@ pub(crate) enum Promise {
     StartsAgree,
     /// Section 6: the highest checkpoint with `f + 1` valid claims is the stable one.
     ClaimsStabilise,
+    /// Y6: a base is no lower than any marked vote that its evidence has seen.
+    MarksCount,
+    /// R9, Y7: a disk allows an answer only with a term's `f + 1` votes, or with a marked one.
+    DisksSuffice,
 }
 
 impl Promise {
-    pub(crate) const ALL: [Promise; 6] = [
+    pub(crate) const ALL: [Promise; 8] = [
         Promise::CommitsLast,
         Promise::ValidRecordsCount,
         Promise::VotesCommit,
         Promise::ReadersAgree,
         Promise::StartsAgree,
         Promise::ClaimsStabilise,
+        Promise::MarksCount,
+        Promise::DisksSuffice,
     ];
 
     pub(crate) fn holds(self, streams: &Streams, reading: &Reading) -> bool {
@@ -50,8 +56,33 @@ impl Promise {
                 .filter_map(|(term, batch)| full.start_at(term, batch))
                 .all(|start| agree(full, &Reading::from_start(streams, &start).reader)),
             Promise::ClaimsStabilise => full.stable() == highest_with_quorum(streams).as_ref(),
+            Promise::MarksCount => streams.entries().all(|it| counts_marks(streams, full, it)),
+            Promise::DisksSuffice => streams
+                .entries()
+                .all(|last| full.durable_upto(&last.past()) == kept_by(streams, last.past())),
         }
     }
+}
+
+fn counts_marks(streams: &Streams, reader: &Reader, entry: &Entry) -> bool {
+    let (Kind::Propose { term, evidence, .. }, None) = (entry.kind, entry.flaw) else {
+        return true;
+    };
+    let base = reader.term(term).and_then(|it| Some((it.base().parent?, it.base().batch)));
+    let cited = streams.entries().filter(|it| evidence.contains(&Some(it.position())));
+    let marked = |change: &Entry| {
+        let earlier = (0..term.0).map(Term);
+        earlier.filter_map(|term| Some((term, streams.marked(term, change.seen)?))).max()
+    };
+    cited.filter_map(marked).max() <= base
+}
+
+fn kept_by(streams: &Streams, disk: Cut) -> Batch {
+    let in_term = |term| {
+        let by_mark = streams.marked(term, disk).min(streams.committed(term, streams.ends()));
+        streams.committed(term, disk).max(by_mark)
+    };
+    TERMS.into_iter().filter_map(in_term).max().unwrap_or_default()
 }
 
 /// Wherever a checkpoint can be.

@@ -1,15 +1,15 @@
 //! Encodes the streams of a state, and feeds them to the real [`Reader`].
 
-use protocol::bodies::EncodeBody;
+use protocol::bodies::{EncodeBody, encode_echo};
 use protocol::reader::{Reader, RecordEffect, Start};
 use shared_registers::crypto::{ClusterId, Digest};
 use shared_registers::ids::{Batch, ClientId, Micros, OrderId, ServerId};
 use shared_registers::order::{OrderView, Proof};
 use shared_registers::record::{
-    Accept, Body, Change, Checkpoint, Propose, Reason, Record, Stamp, Vote,
+    Accept, Body, Change, Checkpoint, MARKED, Propose, Reason, Record, Stamp, Vote,
 };
 
-use crate::streams::{Entry, Flaw, Kind, N, Streams, WINDOW};
+use crate::streams::{Entry, Fate, Flaw, Kind, N, Streams, WINDOW};
 
 const CLUSTER: ClusterId = ClusterId([1; 32]);
 /// `K` of section 6: a checkpoint is due at every batch.
@@ -64,7 +64,7 @@ fn read(
             return Reading { reader, has_misjudged };
         };
         bytes.clear();
-        body(entry).encode(&mut bytes);
+        encode(entry, &mut bytes);
         has_misjudged |= reader.read(&Record { stamp, body: &bytes }) != due_effect(entry);
         while reader.take_committed().is_some() {}
         after_record(&mut reader);
@@ -75,7 +75,7 @@ fn due_effect(entry: &Entry) -> RecordEffect {
     match (entry.kind, entry.flaw) {
         (_, Some(_)) | (Kind::Claim { .. }, None) => RecordEffect::Nothing,
         (Kind::Propose { term, .. }, None) => RecordEffect::Proposed(term),
-        (Kind::Vote { term, .. }, None) => RecordEffect::Voted(term),
+        (Kind::Vote { term, .. } | Kind::Echo { term, .. }, None) => RecordEffect::Voted(term),
         (Kind::Change(term), None) => RecordEffect::Changed(term),
     }
 }
@@ -86,8 +86,17 @@ fn stamp(entry: &Entry) -> Stamp {
     Stamp { writer: entry.writer, seq, time: Micros(0), elapsed: 0, incarnation: 0, seen }
 }
 
-fn body(entry: &Entry) -> Body<'static> {
-    match entry.kind {
+/// Writes a record's body into the empty `out`.
+fn encode(entry: &Entry, out: &mut Vec<u8>) {
+    let body = match entry.kind {
+        Kind::Echo { term, batch, proposer, past } => {
+            let kind = Kind::Propose { term, batch, is_empty: false, evidence: [None; 2] };
+            let original = Entry { writer: proposer, seen: past, kind, ..*entry };
+            let mut carried = Vec::new();
+            encode(&original, &mut carried);
+            out.extend(encode_echo(proposer, 0));
+            return Record::encode(&stamp(&original), &carried, out);
+        }
         Kind::Propose { term, batch, is_empty, evidence } => Body::Propose(Propose {
             term,
             batch: if is_empty { Batch(0) } else { batch },
@@ -104,6 +113,10 @@ fn body(entry: &Entry) -> Body<'static> {
             let checkpoint = Some(Checkpoint { term, batch, digest, cut: cut.into() });
             Body::Accept(Accept { term, vote: None, checkpoint })
         }
+    };
+    body.encode(out);
+    if entry.fate != Fate::Unmarked {
+        out[1] = MARKED;
     }
 }
 

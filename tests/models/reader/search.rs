@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use protocol::canary::{self, Canary};
+use protocol::canary::{self, Canary, GUEST_BROKEN, GuestCanary};
 use shared_registers::ids::{Batch, Term};
 use stateright::{Model, Property};
 
@@ -22,8 +22,11 @@ pub(crate) struct Scene {
     prefix: &'static [Step],
     /// The most records in all streams together.
     pub(crate) records: usize,
-    /// The most records with a flaw. One proposal in a dead term comes on top.
+    /// The most records with a flaw. One proposal in a dead term comes on top, and so do
+    /// the ECHOs of a flawed proposal.
     flaws: usize,
+    /// Whether the hosts mark proposals and send them ahead. One of these may be lost.
+    marks: bool,
 }
 
 const PROPOSES: fn(Kind) -> bool = |kind| matches!(kind, Kind::Propose { .. });
@@ -31,14 +34,17 @@ const LEAVES: fn(Kind) -> bool = |kind| kind == Kind::Change(Term(0));
 const VOTES: fn(Kind) -> bool = |kind| matches!(kind, Kind::Vote { upto: Batch(2), .. });
 const CLAIMS: fn(Kind) -> bool = |kind| matches!(kind, Kind::Claim { .. });
 
-pub(crate) const VALID: Scene = Scene { name: "valid records", prefix: &[], records: 8, flaws: 0 };
-pub(crate) const FLAWED: Scene = Scene { name: "one flaw", prefix: &[], records: 6, flaws: 1 };
+pub(crate) const VALID: Scene =
+    Scene { name: "valid records", prefix: &[], records: 8, flaws: 0, marks: false };
+pub(crate) const FLAWED: Scene =
+    Scene { name: "one flaw", prefix: &[], records: 6, flaws: 1, marks: false };
 /// Both backups have left term 0, in which two batches lack their votes.
 pub(crate) const ABANDONED: Scene = Scene {
     name: "after two open batches",
     prefix: &[(0, PROPOSES), (0, PROPOSES), (1, LEAVES), (2, LEAVES)],
     records: 9,
     flaws: 1,
+    marks: false,
 };
 /// The checkpoint at batch 2 is stable.
 pub(crate) const STABLE: Scene = Scene {
@@ -46,19 +52,52 @@ pub(crate) const STABLE: Scene = Scene {
     prefix: &[(0, PROPOSES), (0, PROPOSES), (1, VOTES), (0, CLAIMS), (1, CLAIMS)],
     records: 10,
     flaws: 1,
+    marks: false,
 };
+
+pub(crate) const ECHOES: Scene = Scene { name: "echoes", records: 6, marks: true, ..VALID };
+pub(crate) const FLAWED_ECHOES: Scene =
+    Scene { name: "echoes and one flaw", records: 5, marks: true, ..FLAWED };
+pub(crate) const ABANDONED_ECHOES: Scene =
+    Scene { name: "echoes after two open batches", records: 8, marks: true, ..ABANDONED };
+pub(crate) const STABLE_ECHOES: Scene =
+    Scene { name: "echoes after a stable checkpoint", records: 9, marks: true, ..STABLE };
+
+/// A canary of either type.
+#[derive(Clone, Copy)]
+pub(crate) enum Rule {
+    Core(Canary),
+    Marks(GuestCanary),
+}
+
+impl Rule {
+    pub(crate) fn name(self) -> String {
+        match self {
+            Rule::Core(canary) => format!("{canary:?}"),
+            Rule::Marks(canary) => format!("{canary:?}"),
+        }
+    }
+}
 
 pub(crate) struct Search {
     pub(crate) scene: Scene,
     /// The rule that the reader breaks, and the only promise that is checked then.
-    pub(crate) broken: Option<(Canary, Promise)>,
+    pub(crate) broken: Option<(Rule, Promise)>,
 }
 
 impl Search {
     /// Reads the streams, and passes the result to `then`. Returns `None` if that panics.
     fn read<T>(&self, streams: &Streams, then: impl FnOnce(Reading) -> T) -> Option<T> {
         let read = AssertUnwindSafe(|| then(Reading::full(streams)));
-        canary::with(self.broken.map(|(canary, _)| canary), || catch_unwind(read).ok())
+        let (core, marks) = match self.broken {
+            Some((Rule::Core(canary), _)) => (Some(canary), None),
+            Some((Rule::Marks(canary), _)) => (None, Some(canary)),
+            None => (None, None),
+        };
+        GUEST_BROKEN.set(marks);
+        let result = canary::with(core, || catch_unwind(read).ok());
+        GUEST_BROKEN.set(None);
+        result
     }
 
     /// What is wrong in this state. A panic is not the failure that a canary must show.
@@ -81,7 +120,7 @@ impl Model for Search {
     fn init_states(&self) -> Vec<Streams> {
         let mut streams = Streams::default();
         for (writer, is_wanted) in self.scene.prefix {
-            let next = next_records(&streams, &Reading::full(&streams).reader);
+            let next = next_records(&streams, &Reading::full(&streams).reader, self.scene.marks);
             let mut valid =
                 next.into_iter().filter(|it| it.writer.0 == *writer && it.flaw.is_none());
             streams.push(valid.find(|it| is_wanted(it.kind)).expect("the prefix is possible"));
@@ -93,13 +132,14 @@ impl Model for Search {
         if streams.entries().count() >= self.scene.records {
             return;
         }
-        let flaws = streams.entries().filter(|entry| entry.flaw.is_some()).count();
+        let all = streams.entries().chain(&streams.lost);
+        let flaws = all.filter(|it| !matches!(it.flaw, None | Some(Flaw::Carried))).count();
         let is_allowed = |entry: &Entry| match entry.flaw {
-            None => true,
+            None | Some(Flaw::Carried) => true,
             Some(Flaw::DeadTerm) => flaws <= self.scene.flaws,
             Some(_) => flaws < self.scene.flaws,
         };
-        let next = self.read(streams, |full| next_records(streams, &full.reader));
+        let next = self.read(streams, |full| next_records(streams, &full.reader, self.scene.marks));
         assert!(next.is_some() || self.broken.is_some(), "a panic has cut the search short");
         actions.extend(next.into_iter().flatten().filter(is_allowed));
     }

@@ -437,6 +437,15 @@ pub enum Statement {
     },
     /// The writer leaves this term.
     Change(Term),
+    /// A vote that carries its batch (Y4).
+    Echo {
+        /// The term.
+        term: Term,
+        /// The batch's number.
+        batch: Batch,
+        /// As in a proposal.
+        content: Digest,
+    },
     /// Nothing that counts.
     Nothing,
 }

@@ -5,6 +5,7 @@
 //! flight are lost, and each end notices at a different time. A link holds a limited number of
 //! frames, so a crashing host may have sent its newest records to only some peers.
 
+mod ahead;
 mod observing;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -18,7 +19,7 @@ use shared_registers::crypto::{ClusterId, Digest, Secret};
 use shared_registers::host_side::{Counter, HostRegisters, Sync};
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::layout::read;
-use shared_registers::limits::{LINK_SEND_BYTES, MAX_FRAMES_PER_TURN};
+use shared_registers::limits::{AHEAD_FROM_US, LINK_SEND_BYTES, MAX_FRAMES_PER_TURN};
 use shared_registers::record::Record;
 use shared_registers::words::{Words, WordsMut};
 use testing::memory::Memory;
@@ -112,6 +113,13 @@ impl Sim {
         let has = |hosts: u32| hosts >> host.0 & 1 == 1;
         let key = has(self.plan.hosts.tagged).then(|| Secret::new(self.disk_rng.random()));
         self.servers[host.index()].tags = found.registers.tag_records(key).cloned();
+        if has(self.plan.hosts.sending_ahead) {
+            self.servers[host.index()].read.store(
+                read::USUAL_SYNC,
+                AHEAD_FROM_US,
+                Ordering::Relaxed,
+            );
+        }
         let registers = found.registers.durable(self.plan.hosts.durable);
         self.servers[host.index()].read.sync().expect("memory");
         // Capture the state of the file before the host's first step changes it.
@@ -324,6 +332,7 @@ impl Sim {
     }
 
     pub(crate) fn step_host(&mut self, host: ServerId, input: Input<'_>) {
+        self.allow_marks_as_planned(host);
         let (now, before) = (self.host_now(host), self.admitted(host));
         let server = &mut self.servers[host.index()];
         let Some(process) = &mut server.host else { return };
@@ -431,6 +440,7 @@ impl Sim {
 
     /// Does what the agent does after a step: sends frames, rings the doorbell and sleeps.
     fn after_host_step(&mut self, host: ServerId) {
+        self.send_ahead(host);
         for peer in ServerId::all(self.plan.n).filter(|peer| *peer != host) {
             self.pump_link(host, peer);
         }
@@ -503,6 +513,7 @@ impl Sim {
 
     /// Gives a link as many frames as it holds.
     fn pump_link(&mut self, from: ServerId, to: ServerId) {
+        self.allow_marks_as_planned(from);
         let link = self.trusted.link(from, to);
         let generation = link.generation;
         if link.up

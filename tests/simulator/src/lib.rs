@@ -64,6 +64,7 @@ mod hosts;
 pub mod key_changes;
 pub mod leftovers;
 mod liar;
+pub mod marks;
 mod mode;
 mod network;
 pub mod pace;
@@ -146,6 +147,9 @@ impl Options {
             Defaults::Never if self.overrides.is_plain() => command.push_str(" --no-defaults"),
             Defaults::Never | Defaults::Mostly => {}
         }
+        if !self.overrides.marks {
+            command.push_str(" --no-marks");
+        }
         match self.overrides.blackouts {
             Some(Durability::Disk) => command.push_str(" --blackouts disk"),
             Some(Durability::Process) => command.push_str(" --blackouts process"),
@@ -161,7 +165,8 @@ pub const DEFAULT_STEPS: u64 = 30_000;
 impl Default for Options {
     /// The options of the command without any flag.
     fn default() -> Options {
-        let overrides = Overrides { defaults: Defaults::Mostly, ..Overrides::default() };
+        let overrides =
+            Overrides { defaults: Defaults::Mostly, marks: true, ..Overrides::default() };
         Options { overrides, steps: DEFAULT_STEPS, verbose: false }
     }
 }
@@ -264,7 +269,10 @@ fn guarded(seed: u64, run: impl FnOnce() -> Report) -> Report {
 fn run_unguarded(seed: u64, options: &Options) -> Report {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     let defaults = options.overrides.defaults.for_seed(seed);
-    let plan = Plan::draw(&mut rng, &Overrides { defaults, ..options.overrides.clone() });
+    let mut plan = Plan::draw(&mut rng, &Overrides { defaults, ..options.overrides.clone() });
+    if options.overrides.marks {
+        plan.draw_marks(seed);
+    }
     if options.verbose {
         println!("{plan:#?}");
     }

@@ -56,6 +56,9 @@ struct Args {
     /// Give no seed those defaults
     #[arg(long)]
     no_defaults: bool,
+    /// Use no marked records, as before an upgrade is finished
+    #[arg(long)]
+    no_marks: bool,
     /// Use rings large enough for a whole run, so that no record is reclaimed
     #[arg(long)]
     large_rings: bool,
@@ -141,6 +144,7 @@ impl Args {
             queries,
             key_changes,
             defaults: Defaults::Never,
+            marks: !self.no_marks,
         };
         if self.defaults {
             overrides.defaults = Defaults::Always;

@@ -41,6 +41,9 @@ pub struct Overrides {
     pub key_changes: bool,
     /// Which seeds have a new cluster's defaults. They heed only `f`, `calm` and `blackouts`.
     pub defaults: Defaults,
+    /// Most runs with durability `disk` use marked records. Seeds that were recorded without them
+    /// would take another course.
+    pub marks: bool,
 }
 
 impl Overrides {
@@ -124,6 +127,10 @@ pub struct HostPlan {
     pub linger: Micros,
     /// Mean time between power failures of single hosts, and the maximum downtime (R10).
     pub power_every: Option<(Micros, Micros)>,
+    /// From when on the guests allow marked records (Y9).
+    pub marks_from: Option<Micros>,
+    /// The hosts that send proposals ahead (Y1), one bit each.
+    pub sending_ahead: u32,
     /// The seed of these faults, and of damage that a CRC misses.
     pub seed: u64,
 }

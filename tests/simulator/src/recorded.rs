@@ -263,7 +263,7 @@ impl Replay {
 
     fn note_orders(&mut self, bytes: &Bytes) {
         let Ok(record) = Record::decode(bytes, self.n) else { return };
-        if let Ok(Body::Propose(propose)) = Body::decode(record.body, self.n) {
+        if let Ok(Body::Propose(propose)) = Body::decode(records::carried(&record), self.n) {
             for order in propose.orders {
                 let digest =
                     shared_registers::order::digest(&self.cluster, order.id, order.payload);

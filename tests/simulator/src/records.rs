@@ -1,10 +1,11 @@
 //! Decodes record bytes into the descriptions that the checkers read.
 
 use protocol::beat::Beat;
+use protocol::bodies::echoed;
 use shared_registers::crypto::{ClusterId, Digest};
-use shared_registers::ids::{Seq, ServerId};
+use shared_registers::ids::{Batch, Seq, ServerId};
 use shared_registers::order;
-use shared_registers::record::{Body, Checkpoint, Record};
+use shared_registers::record::{Body, Checkpoint, ECHO, ECHO_BYTES, Record, is_marked};
 
 use crate::history::{BodySummary, RecordSeen, Statement};
 
@@ -21,7 +22,7 @@ pub(crate) fn describe(
     cluster: &ClusterId,
 ) -> RecordSeen {
     let record = Record::decode(bytes, n).expect("hosts keep records only");
-    let said = match Body::decode(record.body, n) {
+    let said = match Body::decode(carried(&record), n) {
         Ok(Body::Propose(propose)) => {
             let orders = propose.orders.iter();
             let named = orders.map(|o| (o.id, order::digest(cluster, o.id, o.payload)));
@@ -29,6 +30,7 @@ pub(crate) fn describe(
         }
         Ok(Body::Accept(_)) => BodySummary::Accept,
         Ok(Body::Change(change)) => BodySummary::Change(change.term),
+        Err(_) if record.body.len() == ECHO_BYTES && record.body[0] == ECHO => BodySummary::Accept,
         Err(_) => BodySummary::Malformed,
     };
     let (stamped, seen) = (record.stamp.writer, record.stamp.seen.into_vec());
@@ -43,13 +45,16 @@ pub(crate) fn describe(
 /// If the bytes are not a record.
 pub(crate) fn statement(bytes: &[u8], n: usize, cluster: &ClusterId) -> Statement {
     let record = Record::decode(bytes, n).expect("hosts keep records only");
-    match Body::decode(record.body, n) {
+    match Body::decode(carried(&record), n) {
         Ok(Body::Propose(propose)) => {
             let digests = propose.orders.iter();
             let digests = digests.flat_map(|o| order::digest(cluster, o.id, o.payload).0);
             let (term, batch, opens) = (propose.term, propose.batch, !propose.evidence.is_empty());
             let content = Digest::of(&[&digests.collect::<Vec<u8>>()]);
-            Statement::Propose { term, batch, opens, content }
+            match record.body[0] {
+                ECHO => Statement::Echo { term, batch, content },
+                _ => Statement::Propose { term, batch, opens, content },
+            }
         }
         Ok(Body::Accept(accept)) => {
             match accept.vote.filter(|vote| Beat::in_vote(vote).is_none()) {
@@ -69,6 +74,20 @@ pub(crate) fn claim(bytes: &[u8], n: usize) -> Option<Checkpoint> {
     let record = Record::decode(bytes, n).ok()?;
     match Body::decode(record.body, n) {
         Ok(Body::Accept(accept)) => accept.checkpoint,
+        _ => None,
+    }
+}
+
+/// A record's body, or that of the proposal which it echoes.
+pub(crate) fn carried<'a>(record: &Record<'a>) -> &'a [u8] {
+    echoed(record).map_or(record.body, |original| original.body)
+}
+
+/// The batch that a marked record holds.
+pub(crate) fn marked_batch(bytes: &[u8], n: usize) -> Option<Batch> {
+    let record = Record::decode(bytes, n).ok().filter(|record| is_marked(record.body))?;
+    match Body::decode(carried(&record), n) {
+        Ok(Body::Propose(propose)) => Some(propose.batch),
         _ => None,
     }
 }

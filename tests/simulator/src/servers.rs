@@ -52,6 +52,8 @@ pub(crate) struct Server {
     pub(crate) dies_after: Option<u64>,
     /// The crash must happen in a step that takes a frame from the guest.
     pub(crate) dies_admitting: bool,
+    /// Until when the power fails after sending a proposal ahead, and for how long.
+    pub(crate) loses_proposal: Option<(Micros, Micros)>,
     /// The damage to a host's files before it restarts (R6).
     pub(crate) loss: Option<Loss>,
     /// Names the boot of its machine.
@@ -139,6 +141,7 @@ impl Server {
             wall: EPOCH.plus(Micros(rng.random_range(0..5_000_000))),
             dies_after: None,
             dies_admitting: false,
+            loses_proposal: None,
             loss: None,
             boot: 0,
             crashed_with_all: false,

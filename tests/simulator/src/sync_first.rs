@@ -57,6 +57,11 @@ impl Sim {
     /// Cuts a host's power now, during its next change of the mode, or during the sync of its
     /// next own record.
     pub(crate) fn cut_power(&mut self, host: ServerId, back: Micros) {
+        if self.sends_ahead(host) && self.disk_rng.random_bool(0.5) {
+            // Only the sequencer will propose that soon.
+            let until = self.now.plus(Micros::from_ms(50)).min(self.plan.duration);
+            return self.servers.iter_mut().for_each(|it| it.loses_proposal = Some((until, back)));
+        }
         let server = &mut self.servers[host.index()];
         if server.host.is_none() || server.loss.is_some() || server.dies_after.is_some() {
             return;
@@ -148,7 +153,8 @@ impl Sim {
     }
 
     /// R9, R10: whether a guest's step answers a request that it has just delivered, although its
-    /// disk has no `f + 1` votes for any batch after those that it had `taken` before.
+    /// disk has neither `f + 1` votes nor a marked one (Y7) for any batch after those that it had
+    /// `taken` before.
     pub(crate) fn answers_early(
         &self,
         me: ServerId,
@@ -170,10 +176,17 @@ impl Sim {
             let synced = server.said_synced(*writer) as usize;
             self.trusted.streams[writer.index()].iter().take(synced).rev().any(may_be_a_vote)
         };
+        let has_marked = |writer: ServerId| {
+            let synced = server.said_synced(writer) as usize;
+            let mut records = self.trusted.streams[writer.index()].iter().take(synced).rev();
+            records.any(|record| crate::records::marked_batch(record, n) > Some(taken))
+        };
         // The streams here lack what a host has exposed in the step in which it died.
         let is_known = server.host.is_some() && !server.has_forgotten();
         let answers = self.plan.hosts.durable && is_known && out.iter().any(is_new);
-        answers && ServerId::all(n).filter(has_voted).count() <= self.plan.f
+        answers
+            && ServerId::all(n).filter(has_voted).count() <= self.plan.f
+            && !ServerId::all(n).any(has_marked)
     }
 
     /// Only for [`Canary::R10TimeOut`]: a recovering host gives up on the peers that are down.

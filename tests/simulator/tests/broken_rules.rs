@@ -1,9 +1,11 @@
 //! Tests the mechanism with which `canaries.rs` breaks one rule at a time, and that runs with a new
 //! cluster's defaults notice broken rules too.
 
-use shared_registers::canary::HOST_BROKEN;
+use protocol::canary::GUEST_BROKEN;
+use shared_registers::canary::{HOST_BROKEN, HostCanary};
 use simulator::canary::{Canary, broken, with};
 use simulator::defaults::Defaults;
+use simulator::marks::scenes;
 use simulator::plan::Overrides;
 use simulator::{Options, run};
 
@@ -57,12 +59,35 @@ fn ordinary_runs_notice_a_server_that_never_votes_again_and_a_guest_that_stays()
 }
 
 #[test]
-fn the_scenes_with_disks_that_were_put_back_notice_their_canaries() {
-    for (scene, canary) in simulator::put_back::SCENES {
+fn the_scenes_of_hosts_notice_their_canaries() {
+    for (scene, canary) in simulator::put_back::SCENES.into_iter().chain(scenes::OF_HOSTS) {
         scene();
         HOST_BROKEN.set(Some(canary));
         let result = std::panic::catch_unwind(scene);
         HOST_BROKEN.set(None);
         assert!(result.is_err(), "{canary:?} survived");
+    }
+}
+
+#[test]
+fn the_scenes_of_guests_notice_their_canaries() {
+    for (scene, canary) in scenes::OF_GUESTS {
+        scene();
+        GUEST_BROKEN.set(Some(canary));
+        let result = std::panic::catch_unwind(scene);
+        GUEST_BROKEN.set(None);
+        assert!(result.is_err(), "{canary:?} survived");
+    }
+}
+
+#[test]
+fn ordinary_runs_notice_a_forged_echo_and_a_missing_fence() {
+    for canary in [HostCanary::Y3GuestsContent, HostCanary::Y2AfterStart] {
+        HOST_BROKEN.set(Some(canary));
+        let seed = (1..=1000).find(|seed| !run(*seed, &Options::default()).failures.is_empty());
+        HOST_BROKEN.set(None);
+        let seed = seed.unwrap_or_else(|| panic!("{canary:?} survived"));
+        println!("seed {seed} notices {canary:?}");
+        assert_eq!(run(seed, &Options::default()).failures, [""; 0]);
     }
 }

@@ -289,6 +289,7 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
             self.read.load(self.geometry.synced_word(writer), Ordering::Acquire) != *known
         };
         self.read.load(read::DROPS, Ordering::Acquire) != self.drops
+            || self.has_new_offer()
             || ServerId::all(self.geometry.n).zip(&self.synced).any(synced)
             || ServerId::all(self.geometry.n).zip(&self.cursors).any(news)
     }

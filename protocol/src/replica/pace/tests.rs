@@ -243,3 +243,15 @@ fn p7_nothing_counts_that_waited_while_nobody_could_propose() {
     story.pace.on_sent(story.now, ClientId(0), OrderNumber(1), ago);
     assert_eq!(story.pace.waits.len(), before);
 }
+
+#[test]
+fn y4_the_wait_ends_with_the_offer_unless_the_original_is_over_a_round_later() {
+    for (sync, charged) in [(ROUND, Micros(0)), (LONG, LONG.since(ROUND))] {
+        let Story { mut pace, now } = Story::new();
+        pace.on_proposal(now, Batch(1));
+        pace.on_votes(now.plus(ROUND), Batch(1));
+        pace.on_proposal(now.plus(sync), Batch(1));
+        assert_eq!(pace.round, Some(ROUND.0));
+        assert_eq!(Vec::from_iter(pace.proposals.iter().map(|it| it.read)), [now.plus(charged)]);
+    }
+}

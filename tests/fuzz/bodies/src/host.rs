@@ -29,6 +29,7 @@ const ME: ServerId = ServerId(0);
 const LENGTHS: u8 = 1;
 const RECORD: u8 = 2;
 const JUMP: u8 = 3;
+const AHEAD: u8 = 5;
 const FRAME_MAGIC: u64 = 0x4472_4146 << 32;
 
 #[derive(Arbitrary, Debug)]
@@ -99,7 +100,7 @@ pub(crate) fn peer_frame(bytes: &[u8]) {
     world.lengths(1, 0, 0, [0; N]);
     world.lengths(2, 0, 0, [0; N]);
     let mut frame = bytes.to_vec();
-    if first & 1 == 1 && frame.len() > 9 && frame[0] == RECORD {
+    if first & 1 == 1 && frame.len() > 9 && [RECORD, AHEAD].contains(&frame[0]) {
         let (len, crc) = (frame.len() as u32 - 1, crc32fast::hash(&frame[9..]));
         frame[1..5].copy_from_slice(&len.to_le_bytes());
         frame[5..9].copy_from_slice(&crc.to_le_bytes());
@@ -269,7 +270,7 @@ impl World {
                 return;
             }
             match frame.first() {
-                Some(&LENGTHS) => assert!([10 + 12 * N, 13 + 20 * N].contains(&frame.len())),
+                Some(&LENGTHS) => assert!([10 + 12 * N, 15 + 20 * N].contains(&frame.len())),
                 Some(&JUMP) => assert_eq!(frame.len(), 49 + 16 * N),
                 Some(&RECORD) => {
                     let record = Record::decode(&frame[1..], N).expect("a host sends records");
@@ -342,7 +343,11 @@ impl StreamChecker {
         // R2, R3
         assert_eq!((record.stamp.writer, record.stamp.seq), (writer, seq));
         let body = Body::decode(record.body, N);
-        if writer == ME {
+        if writer == ME && record.body[0] == shared_registers::record::ECHO {
+            let is_empty = record.body.len() == shared_registers::record::ECHO_BYTES;
+            let carried = protocol::bodies::echoed(&record).map(|it| it.stamp.writer);
+            assert!(is_empty || carried.is_some_and(|peer| peer != ME), "Y3: a forged ECHO");
+        } else if writer == ME {
             match body.as_ref().expect("R1: only well-formed bodies") {
                 Body::Propose(propose) => {
                     let right = propose.orders.iter().all(|order| verifies(ME.index(), order));

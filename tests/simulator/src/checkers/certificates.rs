@@ -61,14 +61,7 @@ impl State {
         let segment = self.segments.get(&writer).copied().unwrap_or_default();
         match says {
             Statement::Propose { term, batch, content, .. } if *batch > Batch(0) => {
-                let before = Batch(batch.0 - 1);
-                let own = self.made.get(&(*term, before)).cloned();
-                // The first batch of a term continues whatever its base is.
-                let any = || self.chains.get(&before).into_iter().flat_map(|all| all.keys());
-                let parents = own.unwrap_or_else(|| any().copied().collect());
-                for chain in parents {
-                    let next = Digest::of(&[&chain.0, &content.0]);
-                    self.chains.entry(*batch).or_default().insert(next, chain);
+                for next in self.extend(*term, *batch, content) {
                     // V1: a proposal outside its term's segment is void, and nothing extends it.
                     if *term == segment {
                         self.made.entry((*term, *batch)).or_default().insert(next);
@@ -76,9 +69,14 @@ impl State {
                         named.entry(writer).or_default().insert((*batch, next), seq.0);
                     }
                 }
-                self.too_many |= self.chains.get(batch).is_some_and(|all| all.len() > FORKS);
                 if *term == segment {
                     self.proposals.entry((*term, *batch)).or_insert(seq);
+                }
+            }
+            Statement::Echo { term, batch, content } if *term == segment && *batch > Batch(0) => {
+                for next in self.extend(*term, *batch, content) {
+                    let named = self.named.entry(*term).or_default();
+                    named.entry(writer).or_default().insert((*batch, next), u64::MAX);
                 }
             }
             Statement::Propose { term, opens: true, .. } if *term == segment => {
@@ -96,6 +94,20 @@ impl State {
             }
             _ => {}
         }
+    }
+
+    /// Notes and returns the chain values that a batch can have made.
+    fn extend(&mut self, term: Term, batch: Batch, content: &Digest) -> Vec<Digest> {
+        let before = Batch(batch.0 - 1);
+        let own = self.made.get(&(term, before)).cloned();
+        // The first batch of a term continues whatever its base is.
+        let any = || self.chains.get(&before).into_iter().flat_map(|all| all.keys());
+        let parents = own.unwrap_or_else(|| any().copied().collect());
+        let made = Vec::from_iter(parents.iter().map(|chain| Digest::of(&[&chain.0, &content.0])));
+        let all = self.chains.entry(batch).or_default();
+        all.extend(made.iter().copied().zip(parents));
+        self.too_many |= all.len() > FORKS;
+        made
     }
 
     /// Whether the history that ends in `later` contains the one that ends in `earlier`.

@@ -53,7 +53,10 @@ impl Writer {
                 }
             }
             Statement::Change(term) => self.segment = self.segment.max(term.next()),
-            Statement::Nothing => {}
+            Statement::Echo { term, .. } if *term != self.segment => {
+                return Err(format!("ECHO in term {term} while in term {}", self.segment));
+            }
+            Statement::Echo { .. } | Statement::Nothing => {}
         }
         Ok(())
     }

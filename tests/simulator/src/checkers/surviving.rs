@@ -4,6 +4,9 @@
 //! guest that saw the old record belongs to a faulty server and has restarted, so its conclusions
 //! since that record do not count. All checkers except `registers` read the filtered history.
 //!
+//! A marked vote can keep a batch although a vote that committed it is lost (Y6). So such a delivery
+//! still counts if a surviving one repeats it, with the same order number and time.
+//!
 //! With durability `process`, a power failure of all machines can lose results that clients have
 //! received. Such a result counts only if some server has delivered it at the end.
 
@@ -210,6 +213,14 @@ pub fn of(events: &Events) -> Cow<'_, Events> {
         !seen.vanished.contains(&at) && !concluding_server(event).is_some_and(void)
     };
     let mut places = Deliveries::of(events, stays);
+    let delivery = |event: &Event| match event {
+        Event::Delivered { order, id, time, .. } => Some((*order, *id, *time)),
+        _ => None,
+    };
+    let surviving = events.iter().enumerate().filter(|(at, (_, event))| stays(*at, event));
+    let repeated = BTreeSet::from_iter(surviving.filter_map(|(_, (_, event))| delivery(event)));
+    let is_kept =
+        |event: &Event| !seen.blackout && delivery(event).is_some_and(|it| repeated.contains(&it));
     // By listener, its last message if that was lost. The next one is then lost too, even if the
     // same request later gets the same order number and time by chance.
     let mut lost_upto = BTreeMap::<_, OrderNumber>::new();
@@ -232,7 +243,7 @@ pub fn of(events: &Events) -> Cow<'_, Events> {
             Event::Answered { client, ticket, .. } if places.is_lost(at, event) => {
                 Some((*now, Event::Lost { client: *client, ticket: *ticket }))
             }
-            _ if !stays(at, event) => None,
+            _ if !stays(at, event) && !is_kept(event) => None,
             _ => Some((*now, event.clone())),
         }
     };

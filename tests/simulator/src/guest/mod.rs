@@ -23,6 +23,7 @@
 mod abuse;
 mod byzantine;
 mod driver;
+mod echoes;
 mod lies;
 mod network;
 mod openings;

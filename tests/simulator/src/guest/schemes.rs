@@ -16,6 +16,7 @@ const AT_ONCE: usize = 16;
 impl Byzantine {
     /// Runs every scheme that has an occasion.
     pub(super) fn run_schemes(&mut self) {
+        self.echo_schemes();
         self.vote_schemes();
         self.propose_schemes();
         self.opening_schemes();

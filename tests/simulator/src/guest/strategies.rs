@@ -196,6 +196,12 @@ pub enum Attack {
     Claim(ClaimLie),
     /// Serves false snapshots.
     Source(SourceLie),
+    /// Echoes whatever its host offers of any peer, whichever term it is in.
+    EchoAnything,
+    /// Echoes an offer once another server has left the term, and again in each later term.
+    EchoLate,
+    /// Puts a proposal of its own making into an ECHO.
+    ForgeEcho,
     /// Forwards requests altered.
     Garble,
     /// Refuses client connections, so it receives only forwarded requests.

@@ -106,6 +106,9 @@ impl Sim {
         let (seen, says) =
             (record.seen.clone(), records::statement(bytes, n, &self.plan.cluster()));
         let proposes = matches!(says, Statement::Propose { batch, .. } if batch != Batch(0));
+        if matches!(says, Statement::Echo { .. }) {
+            self.count("vote before the proposal's sync");
+        }
         self.history.push(now, Happened::Admitted { host, seq, seen, says });
         self.measure_ring(host, seq, proposes);
         if let Some(claim) = records::claim(bytes, n) {

@@ -7,7 +7,14 @@
 use simulator::plan::{Durability, Overrides};
 use simulator::{Options, run};
 
-/// The options of `--no-defaults`.
+/// The options of `--no-marks`.
+fn without_marks() -> Options {
+    let mut options = Options::default();
+    options.overrides.marks = false;
+    options
+}
+
+/// The options of `--no-defaults --no-marks`.
 fn without_defaults() -> Options {
     Options { overrides: Overrides::default(), ..Options::default() }
 }
@@ -109,43 +116,49 @@ fn a_returning_host_keeps_no_record_that_a_recovery_gave_up() {
 /// sent the shorter preview, and the checker knew only the longer one.
 #[test]
 fn a_preview_may_change_between_two_requests() {
-    passes(771_373, &Options::default());
+    passes(771_373, &without_marks());
 }
 
 /// The network lost the frame that names a lane, and left its connection open. That server then
 /// sent no news.
 #[test]
 fn a_lost_name_of_a_lane_ends_its_connection() {
-    passes(7_201_507, &Options::default());
+    passes(7_201_507, &without_marks());
 }
 
 /// T4: one loss damaged both a stream's first record and its count of reclaimed records. The
 /// checker blamed the host for giving up that record.
 #[test]
 fn a_damaged_first_record_cannot_correct_a_count() {
-    passes(7_204_608, &Options::default());
+    passes(7_204_608, &without_marks());
 }
 
 /// L8: a tick ended a lease, and the history dropped that change before the checker had read it.
 #[test]
 fn the_replay_reads_the_changes_of_a_tick() {
-    passes(2_701_271_301, &Options::default());
+    passes(2_701_271_301, &without_marks());
 }
 
 /// L8: one tick served a wait, and another ended its lease, before the next request.
 #[test]
 fn the_replay_knows_that_a_tick_served_a_wait_in_time() {
-    passes(1_704_070_875, &Options::default());
+    passes(1_704_070_875, &without_marks());
 }
 
 /// A client learned of a tick's grant before the next request.
 #[test]
 fn the_replay_knows_that_a_preview_shows_a_ticks_grant() {
-    [1_862_508_648, 1_862_508_868].into_iter().for_each(|seed| passes(seed, &Options::default()));
+    [1_862_508_648, 1_862_508_868].into_iter().for_each(|seed| passes(seed, &without_marks()));
 }
 
 /// A lying client copied a wait, and the checker took its grant for that of the original.
 #[test]
 fn the_replay_tells_a_copied_wait_from_its_original() {
-    passes(1_862_508_602, &Options::default());
+    passes(1_862_508_602, &without_marks());
+}
+
+/// All servers answer, the power fails, and the sequencer loses its disk. Only ECHOs have the batch.
+#[test]
+fn an_answered_batch_outlives_its_proposal() {
+    passes(418, &Options::default());
 }

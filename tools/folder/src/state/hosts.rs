@@ -1,8 +1,8 @@
 //! Chooses the read file to back up, and decides whether it holds every answered request.
 //!
 //! A request is answered only after `f + 1` guests have voted for its PROPOSE. So any `f + 1`
-//! hosts include one that has this record. It is enough to read the files of `f + 1` hosts, or the
-//! file of one that has caught up with `f` others. No guest is asked.
+//! hosts include one that has this record, or an ECHO of it. It is enough to read the files of
+//! `f + 1` hosts, or the file of one that has caught up with `f` others. No guest is asked.
 
 use std::fs::File;
 use std::sync::Arc;

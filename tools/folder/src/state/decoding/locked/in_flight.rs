@@ -41,12 +41,35 @@ fn write(replica: &mut Replica, n: usize, writer: ServerId, body: &Body<'_>) -> 
 #[cfg(test)]
 mod tests {
     use protocol::application::Log;
+    use protocol::bodies::encode_echo;
     use shared_registers::cluster::Cluster;
     use shared_registers::crypto::{ClusterId, Digest};
-    use shared_registers::ids::{ClientId, OrderId, Term};
+    use shared_registers::ids::{ClientId, OrderId, Seq, Term};
     use shared_registers::order::{OrderView, Proof};
 
     use super::*;
+
+    #[test]
+    fn a_batch_that_only_an_echo_holds_is_delivered() {
+        let cluster = Cluster::new(ClusterId([1; 32]), 1, 1, "log", Vec::new());
+        let config = guest_replica::replica_config(&cluster, ServerId(0));
+        let mut replica = Replica::new(config, Box::new(Log));
+        let first_of = |writer| {
+            let (seq, seen) = (Seq(1), Box::from([0; 3]));
+            Stamp { writer, seq, time: Micros(0), elapsed: 0, incarnation: 0, seen }
+        };
+        let id = OrderId { client: ClientId(0), session: 1, count: 1 };
+        let (digest, proof) = (Digest::default(), Proof::Mac(&[0; 32]));
+        let orders = vec![OrderView { id, digest, proof, payload: b"" }];
+        let (mut lost, mut echo) = (Vec::new(), encode_echo(ServerId(0), 0));
+        Body::Propose(Propose { term: Term(0), batch: Batch(1), evidence: Vec::new(), orders })
+            .encode(&mut lost);
+        Record::encode(&first_of(ServerId(0)), &lost, &mut echo);
+        let record = Record { stamp: first_of(ServerId(2)), body: &echo };
+        replica.step(Micros(0), Input::Record(record), &mut Vec::new());
+        assert_eq!(commit(&mut replica, 3).unwrap().batch, Batch(1));
+        assert_eq!(replica.last_delivered().0, 1);
+    }
 
     #[test]
     fn a_proposal_without_votes_is_delivered_whoever_is_the_sequencer() {
