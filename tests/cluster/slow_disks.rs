@@ -1,6 +1,8 @@
 //! Tests that logs, `difato status` and the metrics name a disk that is slow or does not respond,
 //! and that a cluster with slow disks serves. `slow_disks.c` delays the servers' syncs.
 
+mod ahead;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;

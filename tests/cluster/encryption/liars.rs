@@ -72,6 +72,10 @@ impl Application for Liar {
         self.service.application_name()
     }
 
+    fn allows_marks(&self) -> bool {
+        self.service.allows_marks()
+    }
+
     fn execute(&mut self, message: &Delivered<'_>) -> Vec<u8> {
         let payload = &Liar::falsify(message.payload, &mut self.first);
         self.service.execute(&Delivered { payload, ..*message })

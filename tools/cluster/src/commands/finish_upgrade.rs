@@ -17,7 +17,7 @@ use cluster_folder::Folder;
 use coordination::level::LEVEL;
 use coordination_client::Coordination;
 use protocol::messages::Status;
-use shared_registers::cluster::ServerAddresses;
+use shared_registers::cluster::{Durability, ServerAddresses};
 use shared_registers::ids::ServerId;
 use tokio::time::{sleep, timeout};
 
@@ -36,6 +36,8 @@ use crate::{output, remote, session};
 
 /// How long servers may take to notice that a client has left its fixed keys.
 const NOTICE_PATIENCE: Duration = Duration::from_secs(5);
+/// How long hosts with slow disks may take to agree on marked records.
+const MARKS_PATIENCE: Duration = Duration::from_secs(15);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// Runs `difato cluster finish-upgrade`.
@@ -44,7 +46,8 @@ pub fn run(args: &FinishUpgradeArgs) -> Result<()> {
     let (folder, operator) = (Folder::open(dir)?, Operator::load(dir)?);
     ClientConfig::load(dir, 0)?;
     runtime.block_on(readiness::all_have_switched(&operator, dir, is_upgraded))?;
-    let plan = Plan::new(args, &folder, &runtime.block_on(operator.query_status(STATUS_TIMEOUT)))?;
+    let mut plan =
+        Plan::new(args, &folder, &runtime.block_on(operator.query_status(STATUS_TIMEOUT)))?;
     if !plan.restarts.is_empty() {
         folder.check_owner()?;
     }
@@ -71,6 +74,7 @@ pub fn run(args: &FinishUpgradeArgs) -> Result<()> {
     if !plan.is_blocked && folder.cluster.application == coordination::NAME {
         runtime.block_on(checkpoint::shut_out_earlier_releases(&operator, dir, args.timeout))?;
         say(&format!("A stable checkpoint has level {LEVEL}."));
+        plan.left.extend(runtime.block_on(await_marks(&operator, args.timeout)));
     }
     if plan.expire_keys {
         expire_keys(args, &folder)?;
@@ -149,6 +153,27 @@ async fn raise_level(operator: &Operator, dir: &Path, capacity: u64) -> Result<(
     service.close().await;
     say(&format!("The level is {}, and the capacity {}.", now.level, mebibytes(now.capacity)));
     Ok(())
+}
+
+/// Y9: the hosts switch by themselves, unless one is of an earlier release. Returns what is left.
+async fn await_marks(operator: &Operator, patience: Duration) -> Option<String> {
+    let f = operator.cluster.f;
+    if f == 0 || operator.cluster.limits.durability != Durability::Disk {
+        return None;
+    }
+    let have_switched = async || {
+        let reports = operator.query_status(STATUS_TIMEOUT).await;
+        reports.iter().flatten().filter(|it| it.host_marks_votes() == Some(1)).count() > f
+    };
+    let switched = async {
+        while !have_switched().await {
+            sleep(LOOK_EVERY).await;
+        }
+    };
+    timeout(patience.min(MARKS_PATIENCE), switched).await.err().map(|_| {
+        "Writes take fewer syncs as soon as all host agents run this release and reach each other."
+            .to_owned()
+    })
 }
 
 /// Refuses while a server names a client that uses fixed keys.
