@@ -431,7 +431,8 @@ impl Application for Service {
 
     fn gauges(&self) -> Vec<(String, u64)> {
         let waits = crate::waiters::to_gauges(self.waits_for_locks());
-        self.level_gauges().chain(self.spaces.gauges()).chain(waits).collect()
+        let keys = crate::usage::keys_to_gauges(self.encrypted_spaces());
+        self.level_gauges().chain(self.spaces.gauges()).chain(waits).chain(keys).collect()
     }
 
     fn order_is_public(&self) -> bool {

@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::limits::REPORTED_SPACES;
+use crate::KeyId;
+use crate::limits::{MAX_SPACES, REPORTED_SPACES};
 use crate::validation::name;
 
 /// The gauge with the bytes that count against [`TOTAL_BYTES`](crate::limits::TOTAL_BYTES), or
@@ -24,6 +25,26 @@ pub const DATA_BYTES: &str = "data_bytes";
 
 /// The gauges of a space are named `space:FIGURE:NAME`.
 const FIGURES: [&str; 5] = ["used", "limit", "share_used", "share_limit", "drops_oldest"];
+
+/// Each encrypted space has a gauge `space_key:ID:NAME`, which is 1.
+const KEY_PREFIX: &str = "space_key:";
+
+pub(crate) fn keys_to_gauges(keys: Vec<(String, KeyId)>) -> impl Iterator<Item = (String, u64)> {
+    keys.into_iter().map(|(space, id)| (format!("{KEY_PREFIX}{id}:{space}"), 1))
+}
+
+/// The key of each encrypted space in one server's gauges. Skips invalid names, and returns at most
+/// [`MAX_SPACES`].
+pub fn keys_from_gauges<'a>(
+    gauges: impl Iterator<Item = (&'a str, u64)>,
+) -> BTreeMap<&'a str, KeyId> {
+    let parse = |(gauge, _): (&'a str, u64)| {
+        let (id, space) = gauge.strip_prefix(KEY_PREFIX)?.split_once(':')?;
+        name(space).ok()?;
+        Some((space, id.parse().ok()?))
+    };
+    gauges.filter_map(parse).take(MAX_SPACES).collect()
+}
 
 /// Bytes in use, and their limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -22,6 +22,8 @@ pub(crate) struct Clients<'a> {
     /// [`read::CLIENT_SLOTS`] at the last look.
     seen: u64,
     table: Table,
+    /// That of the table's list.
+    fingerprint: u64,
     others: BTreeMap<ServerId, Notice>,
     /// By client, the public key with which it may connect.
     admitted: Vec<Option<PublicKey>>,
@@ -31,11 +33,13 @@ impl<'a> Clients<'a> {
     /// The clients with which the cluster was created.
     pub(crate) fn new(setup: &'a Setup) -> Clients<'a> {
         let others = ServerId::all(setup.cluster.n()).filter(|server| *server != setup.me);
+        let roster = Roster::new(setup.publics[0]);
         Clients {
             setup,
             geometry: setup.cluster.geometry(setup.me),
             seen: 0,
-            table: Table { roster: Roster::new(setup.publics[0]), replies: BTreeMap::new() },
+            fingerprint: roster.fingerprint(),
+            table: Table { roster, replies: BTreeMap::new() },
             others: others.map(|server| (server, Notice::default())).collect(),
             admitted: setup.publics.iter().copied().map(Some).collect(),
         }
@@ -44,6 +48,11 @@ impl<'a> Clients<'a> {
     /// The version of the list in use.
     pub(crate) fn version(&self) -> u32 {
         self.table.roster.version
+    }
+
+    /// Tells that list from another with the same version.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        self.fingerprint
     }
 
     /// If the host has written a slot, updates the connections and returns the new standings. A
@@ -82,6 +91,7 @@ impl<'a> Clients<'a> {
         let (new, old) = (&table.roster, &self.table.roster);
         if new.version > old.version && new.is_signed_by(&old.first_signer) {
             tracing::info!("using version {} of the client list", new.version);
+            self.fingerprint = new.fingerprint();
             self.table = table;
         } else if new != old {
             tracing::error!(

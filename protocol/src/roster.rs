@@ -14,6 +14,7 @@ use shared_registers::crypto::{Digest, PublicKey, SIGNATURE_BYTES, Secret};
 use shared_registers::limits::MAX_CLIENTS;
 
 use crate::canary::{Canary, broken};
+use crate::generation::fingerprint;
 use crate::limits::MAX_ROTATIONS;
 use crate::messages::encode;
 use crate::signing::SigningKey;
@@ -113,6 +114,11 @@ impl Roster {
     pub fn digest(&self) -> Digest {
         let Roster { version, members, attachment, first_signer, handovers, signature: _ } = self;
         Digest::of(&[&encode(&(version, members, attachment, first_signer, handovers))])
+    }
+
+    /// Names the list in a counter of a status.
+    pub fn fingerprint(&self) -> u64 {
+        fingerprint(&self.digest().0)
     }
 
     fn to_sign(&self) -> Vec<u8> {

@@ -207,6 +207,10 @@ pub mod write {
     pub const BACKUP_NOTICE_WORDS: usize = 4;
     /// Y9: a copy of [`HEEDS`], if the guest allows marked records.
     pub const ALLOWS_MARKS: usize = 36;
+    /// F4: what `difato server catalog` writes for the guest's status.
+    pub const CATALOG_NOTICE: usize = 37;
+    /// The length of that notice.
+    pub const CATALOG_NOTICE_WORDS: usize = 2;
     /// E2: the slots for the guest's [questions](super::question_word).
     pub const QUESTIONS: usize = 64;
     /// E6: a bit for each client that last used a fixed key. The host does not read them.
@@ -230,6 +234,7 @@ pub mod write {
         words(GUARD_NOTICE, GUARD_NOTICE_WORDS),
         words(BACKUP_NOTICE, BACKUP_NOTICE_WORDS),
         words(ALLOWS_MARKS, 1),
+        words(CATALOG_NOTICE, CATALOG_NOTICE_WORDS),
         words(QUESTIONS, ticket::SLOTS * ticket::QUESTION_BYTES / 8),
         words(FIXED_CLIENTS, MAX_CLIENTS / 64),
     ];

@@ -94,17 +94,32 @@ impl Conversion {
     /// Like [`Self::finish`], but calls `check` just before the switch, and ends with its error.
     pub async fn finish_if(
         mut self,
+        progress: impl FnMut(usize, usize),
+        check: impl Fn() -> Result<()>,
+    ) -> Result<Converted> {
+        let result = self.run(progress, check).await;
+        if result.as_ref().is_err_and(|error| !error.is_transient()) {
+            self.abort().await;
+        }
+        result
+    }
+
+    /// Like [`Self::finish_if`], but leaves it to the caller to [abort](Self::abort) after an
+    /// error, or after it has dropped this future. Call it only once.
+    pub async fn run(
+        &mut self,
         mut progress: impl FnMut(usize, usize),
         check: impl Fn() -> Result<()>,
     ) -> Result<Converted> {
-        let result = match self.is_live {
+        match self.is_live {
             true => self.copy_live(&mut progress, check).await,
             false => self.copy_in_rounds(&mut progress, check).await,
-        };
-        if result.as_ref().is_err_and(|error| !error.is_transient()) {
-            self.import.abort().await;
         }
-        result
+    }
+
+    /// Frees the copy, unless the space has switched to it. Otherwise that takes a minute.
+    pub async fn abort(self) {
+        self.import.abort().await;
     }
 
     async fn copy_live(

@@ -11,7 +11,7 @@ use protocol::replica::Replica;
 use protocol::tickets::fixed_clients;
 use protocol::transfer::Progress;
 use shared_registers::ids::{Micros, ServerId, Term};
-use shared_registers::layout::read;
+use shared_registers::layout::{read, write};
 use shared_registers::limits::SLOW_SYNC_MS;
 use shared_registers::record::Reason;
 use shared_registers::words::Words;
@@ -116,7 +116,13 @@ impl Guest<'_> {
         let left = self.core.replica().is_some_and(|own| has_left(own.reader(), self.setup.me));
         // A guest that is replaced reads `cluster.toml` again, but its host agent does not.
         let host_payload = self.registers.header.load(read::MAX_PAYLOAD, Ordering::Relaxed);
+        let catalog_word = |index: usize| {
+            self.registers.write_header.load(write::CATALOG_NOTICE + index, Ordering::Relaxed)
+        };
         let observed = [
+            ("client_list_id", self.clients.fingerprint()),
+            ("catalog", catalog_word(0)),
+            ("catalog_id", catalog_word(1)),
             ("max_payload_bytes", self.setup.cluster.limits.max_payload_bytes as u64),
             ("host_max_payload_bytes", host_payload),
             ("host_sync_ms", host_disk.longest_ms()),

@@ -173,6 +173,12 @@ counters! {
         client_list: Gauge, Ordering, "0.2",
             "The version of the client list that this guest uses",
             "See [client keys](../tasks/client-keys.md).";
+        client_list_id: StatusGauge, Ordering, "0.6",
+            "A fingerprint of that client list";
+        catalog: StatusGauge, Ordering, "0.6",
+            "The version of the [catalog](../tasks/team.md) that this server's host keeps, or 0";
+        catalog_id: StatusGauge, Ordering, "0.6",
+            "A fingerprint of that catalog, or 0";
         admin_key: StatusGauge, Ordering, "0.3",
             "A fingerprint of the admin key that this guest has, or 0";
         sealed_for: StatusGauge, Ordering, "0.3",
