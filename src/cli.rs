@@ -144,6 +144,8 @@ pub(crate) enum ClusterCommand {
     Backups(cluster_tools::daily_backups::BackupsArgs),
     /// Put lost or damaged key files back into the operator's folder.
     RestoreKeys(cluster_tools::restore_keys::RestoreKeysArgs),
+    /// Replace the admin key and all other keys over ssh, as when an operator has left.
+    ReplaceKeys(cluster_tools::replace_keys::ReplaceKeysArgs),
     /// Plan a change of servers without ssh, from each host's output of `difato server prepare`.
     Plan(generation::args::PlanArgs),
     /// Make the present servers stop ordering for good, so that the planned ones take over.

@@ -79,6 +79,9 @@ fn run(command: Command) -> Result<()> {
         Command::Cluster(ClusterCommand::RestoreKeys(args)) => {
             cluster_tools::restore_keys::run(&args)
         }
+        Command::Cluster(ClusterCommand::ReplaceKeys(args)) => {
+            cluster_tools::replace_keys::run(&args)
+        }
         Command::Cluster(ClusterCommand::Backups(args)) => cluster_tools::daily_backups::run(&args),
         Command::Cluster(ClusterCommand::FinishUpgrade(args)) => finish_upgrade::run(&args),
         Command::Cluster(ClusterCommand::Fit(args)) => cluster_tools::fit::run(&args),

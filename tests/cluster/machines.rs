@@ -48,6 +48,11 @@ const SYSTEMCTL: &str = r#"
             while [ -e "$MACHINE.pid" ]; do kill "$(cat "$MACHINE.pid")" 2>&-; sleep 0.05; done ;;
     esac
     [ "$1" = restart ] || exit 0
+    if old=$(cat "$MACHINE.pid" 2>&-); then
+        kill "$old"
+        while [ "$(cat "$MACHINE.pid" 2>&-)" = "$old" ]; do sleep 0.02; done
+        exit
+    fi
     touch "$MACHINE.restart"
     while [ -e "$MACHINE.restart" ]; do sleep 0.02; done
 "#;

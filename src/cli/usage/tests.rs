@@ -90,6 +90,7 @@ fn every_command_with_results_has_json() {
         "cluster finish-upgrade",
         "cluster fit",
         "cluster plan",
+        "cluster replace-keys",
         "cluster restore",
         "cluster restore-keys",
         "cluster save-keys",

@@ -1,15 +1,17 @@
 //! `difato space encrypt` (S8, S11, S12).
 
 use std::fs;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use cluster_folder::Folder;
 use coordination_client::key_file::{self, KeyFile};
 use coordination_client::limits::PLAIN_SPACE_TIME;
 use coordination_client::{Batch, Entry, Error, Put, Range, key};
+use nix::sys::signal::Signal;
+use protocol::counters::by_name;
 use shared_registers::cluster::Paths;
 use testing::processes::clients::runtime;
-use testing::processes::{Builder, Cluster, until};
+use testing::processes::{Builder, Cluster, poll, until};
 
 use super::{PASSWORD, User, builder};
 
@@ -165,6 +167,23 @@ fn a_killed_conversion_leaves_the_old_space_or_the_new_one() {
     assert_eq!(user.json(ENCRYPT)["key_id"], new.id.to_string());
     assert!(entries(&user).unwrap() == before);
     assert!(key_file::spare_path(&Paths::new(&user.dir), "s", old).exists());
+}
+
+#[test]
+fn ctrl_c_frees_the_copy_at_once() {
+    let (cluster, user) = filled(builder(), 1000);
+    let stored = || by_name(&cluster.status(0), "application_data_bytes").unwrap();
+    let before = stored();
+    // A run may end before the test has seen its copy.
+    until("a run is interrupted", || {
+        let mut running = user.command(ENCRYPT).spawn();
+        until("the copy grows", || running.has_ended() || stored() > before + before / 20);
+        !running.has_ended() && running.stop(Signal::SIGINT).stderr.contains("interrupted")
+    });
+    // The service would drop an idle copy after a minute.
+    let (patience, every) = (Duration::from_secs(30), Duration::from_millis(50));
+    poll("the copy is gone", patience, every, || (stored() < before + before / 20).then_some(()));
+    user.ok(ENCRYPT);
 }
 
 #[test]

@@ -7,9 +7,11 @@ mod daily_backups;
 mod decoders;
 mod disasters;
 mod lagging;
+mod replace_keys;
 mod serving;
 mod small_machines;
 mod steps;
+mod team;
 mod watchers;
 
 use std::collections::BTreeMap;

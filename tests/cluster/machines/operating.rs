@@ -31,7 +31,9 @@ fn the_clients_of_exported_servers_change_over_ssh() {
         added.stderr.contains("server 0 (127.") && added.stderr.contains("no route"),
         "{added}"
     );
-    assert_eq!(site.read("sudo.log").trim(), site.machines[2], "root needs no sudo");
+    let with_sudo = site.read("sudo.log");
+    assert!(with_sudo.contains(&site.machines[2]), "{with_sudo}");
+    assert!(!with_sudo.contains(&site.machines[1]), "root needs no sudo");
     let advice = added.stderr.rsplit('`').nth(1).unwrap();
     let applied = site.run(&format!("rm $M0.down; {advice} --json")).done();
     let applied: Value = serde_json::from_str(&applied).unwrap();

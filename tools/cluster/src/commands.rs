@@ -13,6 +13,7 @@ pub mod init;
 pub mod listen;
 pub mod members;
 pub mod monitor;
+pub mod replace_keys;
 pub mod restore_keys;
 pub mod retire;
 pub mod save_keys;

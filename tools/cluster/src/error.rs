@@ -8,6 +8,9 @@ use std::fmt;
 use client::ClientError;
 pub use cluster_folder::error::{BadInput, bad_input};
 
+/// Ends a warning of `space encrypt` that `cluster replace-keys` passes on.
+pub const BREAK_IN: &str = "suspect a break-in";
+
 /// The reader closed stdout, as in `difato listen | head`. This is not a failure.
 #[derive(Debug)]
 pub struct OutputClosed;

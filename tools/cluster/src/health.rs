@@ -15,6 +15,7 @@ pub(crate) mod attention;
 pub(crate) mod backups;
 pub mod capacity;
 pub(crate) mod clean;
+pub(crate) mod comparison;
 pub(crate) mod counters;
 pub(crate) mod finding;
 pub(crate) mod fit;

@@ -5,10 +5,11 @@ use std::fs;
 use std::path::Path;
 
 /// From the top. All other modules are below these.
-const LAYERS: [&str; 4] = ["commands", "local", "health", "remote"];
+const LAYERS: [&str; 5] = ["commands", "local", "catch_up", "health", "remote"];
 /// These may use other commands.
-const DISPATCHERS: [&str; 5] = [
+const DISPATCHERS: [&str; 6] = [
     "commands/demo",
+    "commands/replace_keys",
     "commands/finish_upgrade.rs",
     "commands/server.rs",
     "commands/server/args.rs",

@@ -5,13 +5,14 @@
 //! `RUSTDOCFLAGS="--cfg internals" cargo doc` shows them.
 //!
 //! Imports point only downwards in this table. No command imports another, except for `demo`,
-//! `finish_upgrade` and the dispatchers. The crate `cluster-folder` owns a cluster's files. The
-//! tests in `layers` check all that.
+//! `finish_upgrade`, `replace_keys` and the dispatchers. The crate `cluster-folder` owns a
+//! cluster's files. The tests in `layers` check all that.
 //!
 //! | module | job |
 //! |---|---|
 //! | `commands` | arguments, the order of the steps, and what is printed |
 //! | `local` | a cluster on this machine |
+//! | [`catch_up`] | compares the operator's folder with the cluster, and brings it up to date |
 //! | `health` | status reports go in; the verdict, warnings and advice come out |
 //! | `remote` | ssh, the unit, and every command line that is sent to a host |
 //! | [`session`], `addresses` | the runtime, connections and Ctrl-C; machines and their addresses |
@@ -23,6 +24,8 @@
 #![allow(rustdoc::private_intra_doc_links)]
 
 mod addresses;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod catch_up;
 mod commands;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod environment;
@@ -48,7 +51,7 @@ pub use cluster_folder::registers;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub use commands::{
     backup, daily_backups, demo, finish_upgrade, fit, generation, init, listen, members, monitor,
-    restore_keys, retire, save_keys, send, server, status, trial_boot, up,
+    replace_keys, restore_keys, retire, save_keys, send, server, status, trial_boot, up,
 };
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub use health::readiness::check_ready;

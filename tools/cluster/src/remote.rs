@@ -1,6 +1,7 @@
 //! Other machines: ssh, the unit, and every command line that is sent to a host.
 
 pub(crate) mod backup;
+pub(crate) mod catalog;
 pub(crate) mod client;
 pub(crate) mod daily_backups;
 pub(crate) mod everywhere;

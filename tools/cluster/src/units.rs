@@ -7,6 +7,8 @@ use coordination::limits::{MAX_CAPACITY, MIN_CAPACITY};
 use coordination_client::Who;
 use coordination_client::limits::MAX_TTL_MS;
 pub use guard::units::size;
+use hex::FromHex;
+use shared_registers::crypto::PublicKey;
 use shared_registers::ids::OrderNumber;
 use shared_registers::limits::MAX_CLIENTS;
 
@@ -23,6 +25,28 @@ pub fn time(text: &str) -> Result<Duration, &'static str> {
         time if time > Duration::from_millis(MAX_TTL_MS) => Err("the longest time is 285 years"),
         time => Ok(time),
     }
+}
+
+/// Reads the public half of the admin key.
+pub(crate) fn admin_key(text: &str) -> Result<PublicKey, &'static str> {
+    let bytes = FromHex::from_hex(text.trim().trim_matches('"')).ok();
+    bytes.and_then(PublicKey::new).ok_or("expected the 64 digits of `admin_key` in cluster.toml")
+}
+
+/// Writes client ids as [`who`] reads them, such as `1,4-6`.
+pub(crate) fn list_clients(ids: &BTreeSet<u32>) -> String {
+    let ids = Vec::from_iter(ids.iter().copied());
+    let runs = ids.chunk_by(|one, next| one + 1 == *next).map(|run| match run {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => run[0].to_string(),
+    });
+    Vec::from_iter(runs).join(",")
+}
+
+/// The same for a sentence.
+pub(crate) fn name_clients(ids: &BTreeSet<u32>) -> String {
+    let noun = if ids.len() == 1 { "client" } else { "clients" };
+    format!("{noun} {}", list_clients(ids))
 }
 
 /// Writes a time in seconds, to the millisecond.

@@ -31,11 +31,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use client::generation::SignedPlan;
 use client::name_liars;
+use cluster_folder::served_space;
 use cluster_tools::error::bad_input;
 use cluster_tools::machines::ready_line;
 use cluster_tools::session::Interrupt;
 use cluster_tools::{outages, output};
-use coordination_client::{Config, Coordination};
+use coordination_client::{Config, Coordination, ETCD_SPACE};
 use coordination_etcd::{Address, Options, Ports, Server, Tls};
 use guard::sandbox::machine_memory;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -61,6 +62,15 @@ fn history_id(cluster: &Cluster) -> Result<Vec<u8>> {
     Ok(oldest.unwrap_or(cluster.id()).0.to_vec())
 }
 
+/// The commands that run on etcd's machines have no folder.
+fn space_of(args: &EtcdArgs) -> Result<String> {
+    match (&args.space, &args.target.dir) {
+        (Some(space), _) => Ok(space.clone()),
+        (None, Some(dir)) => served_space::load(&Paths::new(dir)),
+        (None, None) => Ok(ETCD_SPACE.to_owned()),
+    }
+}
+
 pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     if let Some(command) = &args.command {
         return run_subcommand(args, command).await;
@@ -79,8 +89,9 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     let ports = open_ports(&mut settings)?;
     let (urls, metrics_urls) = (texts(ports.addresses()), texts(ports.monitoring_addresses()));
     let tls = ports.tls();
+    let space = &space_of(args)?;
     let options = Options {
-        space: args.space.clone(),
+        space: space.clone(),
         cluster_id: history_id(&Cluster::load(&Paths::new(&dir))?)?,
         progress_interval: settings.progress_interval,
         warn: output::eprint_nonblocking,
@@ -91,7 +102,7 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
         server = Server::start_with(config, ports, options, settings.front.clone()) => server?,
         () = interrupt.wait() => return Ok(()),
     };
-    let (space, client) = (&args.space, server.coordination().client_id());
+    let client = server.coordination().client_id();
     if args.require_auth && !server.coordination().space_unchecked(space).is_encrypted()? {
         server.stop().await;
         return Err(bad_input(format!(
@@ -146,12 +157,14 @@ async fn run_subcommand(args: &EtcdArgs, command: &Subcommands) -> Result<()> {
     match (command, flag) {
         (Subcommands::Moving(_), Some(flag)) => refuse("an import", flag),
         (Subcommands::Machines(_), Some(flag)) => refuse("this command", flag),
-        (Subcommands::Machines(command), None) => takeover::run(&args.target, &args.space, command),
+        (Subcommands::Machines(command), None) => {
+            takeover::run(&args.target, &space_of(args)?, command)
+        }
         (Subcommands::ResetRoot, Some(flag)) => refuse("reset-root", flag),
         (Subcommands::Moving(import::EtcdCommand::Import(import)), None) => {
-            import::run(&args.target, &args.space, import).await
+            import::run(&args.target, &space_of(args)?, import).await
         }
-        (Subcommands::ResetRoot, None) => reset_root::run(&args.target, &args.space).await,
+        (Subcommands::ResetRoot, None) => reset_root::run(&args.target, &space_of(args)?).await,
     }
 }
 

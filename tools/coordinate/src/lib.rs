@@ -57,6 +57,8 @@ use crate::args::{CoordinateCommand, InSpace, Target};
 const NO: u8 = 1;
 /// The exit code if the cluster does not answer. It is `EX_UNAVAILABLE` of `sysexits.h`.
 const UNAVAILABLE: u8 = 69;
+/// The exit code after SIGINT or SIGTERM.
+const INTERRUPTED: u8 = 130;
 /// How long a command tries to end its leases while the cluster does not answer.
 const UNREACHED_CLOSE: Duration = Duration::from_millis(300);
 

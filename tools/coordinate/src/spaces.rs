@@ -34,6 +34,14 @@ const ENCRYPTED: &str = "encrypted";
 /// Runs `difato space`.
 pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
     let (as_json, dir) = (args.target.json, args.target.dir()?);
+    // The folder may get another generation, so this comes before the connection.
+    match &args.command {
+        SpaceCommand::Encrypt { name, force, .. } => {
+            encryption::check_folder(&dir, name, *force).await?;
+        }
+        SpaceCommand::Create { encrypted: true, .. } => drop(encryption::compare(&dir).await?),
+        _ => {}
+    }
     let make_room_and_show = async |space: &Space, info: &SpaceInfo, flags: &OptionFlags, level| {
         if let Some(level) = level {
             let free = info.options.bytes.saturating_sub(info.used_bytes);

@@ -19,7 +19,7 @@ use crate::error::bad_input;
 use crate::plan_file::PlanFile;
 use crate::saved_keys::SavedKeys;
 use crate::shell::quote_path;
-use crate::{Folder, LockedFolder, folder, host, staging};
+use crate::{Folder, LockedFolder, folder, host, staging, steps};
 
 /// `keys/admin.key`.
 #[derive(Serialize, Deserialize)]
@@ -36,6 +36,11 @@ pub(crate) fn key_path(paths: &Paths) -> PathBuf {
 /// The plan of the change that is under way.
 pub fn plan_path(paths: &Paths) -> PathBuf {
     paths.dir().join("plan.toml")
+}
+
+/// An empty file that exists while `difato cluster replace-keys` is unfinished.
+pub fn replacing_path(paths: &Paths) -> PathBuf {
+    paths.dir().join("replacing-keys")
 }
 
 fn load_key(paths: &Paths) -> Result<SigningKey> {
@@ -71,14 +76,19 @@ impl Admin {
             )));
         };
         saved.map_or(Ok(()), |saved| saved.check_cluster(&cluster, dir))?;
-        let key = match saved.and_then(SavedKeys::admin_key) {
+        let is_present = |key: &SigningKey| key.public() == public;
+        let key = match saved.and_then(SavedKeys::admin_key).filter(is_present) {
             Some(key) => key,
             None if path.exists() => load_key(&paths)?,
             None => {
+                let lacking = match saved {
+                    Some(saved) => format!("{} lacks the present admin key", saved.path.display()),
+                    None => format!("there is no {}", path.display()),
+                };
                 return Err(bad_input(format!(
-                    "there is no {}; give --keys with the newest file of `difato cluster \
-                     save-keys`, or put back the cluster's admin key",
-                    path.display()
+                    "{lacking}; give --keys with the newest file of `difato cluster save-keys`, \
+                     or put back the cluster's admin key; if that is lost, make a new one with \
+                     `difato cluster replace-keys`"
                 )));
             }
         };
@@ -113,6 +123,22 @@ impl LockedFolder {
             folder::write_toml(&self.paths, &path, &AdminKeys { admin: secret()? })?;
         }
         Ok(load_key(&self.paths)?.public())
+    }
+
+    /// F8: gives the folder a new admin key, and notes that all other keys are yet to follow.
+    pub fn begin_replacing_keys(&mut self) -> Result<()> {
+        folder::write(&self.paths, &replacing_path(&self.paths), b"")?;
+        folder::write_toml(&self.paths, &key_path(&self.paths), &AdminKeys { admin: secret()? })?;
+        self.trust_admin_key(&load_key(&self.paths)?.public())
+    }
+
+    pub fn end_replacing_keys(&self) -> Result<()> {
+        Ok(steps::remove(&replacing_path(&self.paths))?)
+    }
+
+    /// Sets `admin_key` in `cluster.toml`.
+    pub fn trust_admin_key(&mut self, public: &PublicKey) -> Result<()> {
+        self.edit(|text| text.set_admin_key(public))
     }
 
     /// Moves the operator's folder to the plan's generation, which serves. Erases what the folder

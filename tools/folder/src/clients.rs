@@ -1,16 +1,18 @@
 //! The clients of a cluster (K1): their signed list, and the files that derive from it.
 
 mod changes;
+pub mod descent;
 pub mod install;
 pub mod list;
 pub mod receive;
+mod taking;
 
 use std::path::PathBuf;
 
 use anyhow::Result;
 use client::directory;
 use coordination_client::sealing_key;
-use protocol::roster::{Directory, GuestPublics, Roster};
+use protocol::roster::{Directory, FormerKeys, GuestPublics, Roster};
 use protocol::signing::SigningKey;
 use shared_registers::cluster::{
     ClientKeys, Cluster, HostKeys, OperatorKeys, Paths, decode, load_keys, parse_keys,
@@ -20,8 +22,10 @@ use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::ticket::operator_key;
 use zeroize::Zeroizing;
 
+pub use self::changes::FORKED;
 use crate::clients::list::ClientList;
 use crate::error::bad_input;
+use crate::plan_file::PlanFile;
 use crate::shell::quote_path;
 use crate::{Folder, LockedFolder};
 
@@ -90,11 +94,25 @@ pub fn signed_list(paths: &Paths) -> Result<SignedList> {
     Ok(SignedList { version, first_signer, text })
 }
 
-/// Gives the folder of a host's next generation the newer of its present list and the plan's.
-pub(crate) fn take_newer_list(next: &Paths, present: &Paths, planned: &str) -> Result<()> {
-    let path = list_path(present);
-    let own = path.exists().then(|| ClientList::read(&path)).transpose()?;
-    let lists = ClientList::parse(planned.as_bytes()).into_iter().chain(own);
+/// Whether a host's list and that of a plan are rivals, so that either lacks changes of the other.
+pub fn is_rival(present: &Paths, file: &PlanFile) -> Result<bool> {
+    let planned = ClientList::parse(file.attachment.clients.as_bytes());
+    Ok(stored_list(present)?.zip(planned).is_some_and(|(own, it)| !own.is_related_to(&it)))
+}
+
+fn stored_list(paths: &Paths) -> Result<Option<ClientList>> {
+    let path = list_path(paths);
+    path.exists().then(|| ClientList::read(&path)).transpose()
+}
+
+/// Gives the folder of a host's next generation the newer of its present list and the plan's. Only
+/// a restore can replace the present list by a rival.
+pub(crate) fn take_newer_list(next: &Paths, present: &Paths, file: &PlanFile) -> Result<()> {
+    let mut planned = ClientList::parse(file.attachment.clients.as_bytes());
+    if file.needs_seal() && is_rival(present, file)? {
+        planned = None;
+    }
+    let lists = planned.into_iter().chain(stored_list(present)?);
     let Some(list) = lists.max_by_key(|list| list.roster.version) else { return Ok(()) };
     let folder = Folder::lock(next.dir())?;
     folder.check(&list.roster, false).and_then(|()| folder.install(&list))
@@ -165,6 +183,14 @@ pub trait KeyFiles {
 
     fn client_key(&self, id: u32) -> Option<ClientKeys> {
         parse_keys(&Zeroizing::new(decode(self.key_file(&format!("client-{id}.key"))?).ok()?)).ok()
+    }
+
+    /// The signing keys that a client had before its rotations.
+    fn former_keys(&self, id: u32) -> Vec<Secret> {
+        let bytes = self.key_file(&format!("client-{id}.former.key"));
+        let text = bytes.and_then(|bytes| decode(bytes).ok()).map(Zeroizing::new);
+        let former = text.and_then(|text| parse_keys::<FormerKeys>(&text).ok());
+        former.unwrap_or_default().signing
     }
 
     /// The signed client list among its key files.

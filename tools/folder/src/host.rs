@@ -12,6 +12,7 @@ use shared_registers::cluster::{Cluster, Paths, load_keys};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::ServerId;
 
+use crate::catalog::acceptor;
 use crate::creation::secret;
 use crate::error::bad_input;
 use crate::files::cannot_replace;
@@ -99,9 +100,9 @@ impl LockedFolder<Paths> {
 
     /// Erases a server that has left. `cluster.toml` goes first, so a second run erases the rest.
     pub fn erase_server(&self) -> Result<()> {
-        for file in
-            [self.cluster_toml(), clients::list_path(self), directory::path(self), next_path(self)]
-        {
+        let files =
+            [self.cluster_toml(), clients::list_path(self), directory::path(self), next_path(self)];
+        for file in files.into_iter().chain(acceptor::files(self)) {
             steps::remove(&file).with_context(|| format!("cannot remove {}", file.display()))?;
         }
         kept::erase(self).map_err(|error| cannot_replace(self.dir(), error))?;
@@ -122,7 +123,7 @@ impl LockedFolder<Paths> {
     /// Exchanges the server's files with the next generation's. Under this lock, no client can be
     /// revoked between the choice of the list and the exchange.
     pub fn switch(&self, next: &NextFolder<'_>, on_slow_stop: fn()) -> Result<()> {
-        clients::take_newer_list(&next.paths, self, &next.file.attachment.clients)?;
+        clients::take_newer_list(&next.paths, self, next.file)?;
         staging::commit(self, &next.paths, on_slow_stop)
     }
 }

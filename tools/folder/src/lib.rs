@@ -20,6 +20,8 @@
 //! | [`fitting`] | notes for fitting the capacity to new machines |
 //! | [`clients`] | the client list and its keys |
 //! | [`machines`], [`etcd_users`] | the client machines; whether a front end there had users |
+//! | [`served_space`] | the space of that front end |
+//! | [`catalog`] | what the hosts keep for all operators, and a folder's view of it |
 //! | `key_scheme`, `legacy` | which key files a cluster has; fixed keys, and their end |
 //! | [`space_keys`] | the keys of encrypted spaces |
 //! | [`key_claim`] | which process of a machine was the first to use a key |
@@ -39,6 +41,8 @@
 pub mod admin;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod bundle;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod catalog;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod clients;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
@@ -82,6 +86,8 @@ mod replace;
 pub mod retired;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod saved_keys;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod served_space;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod server_bundle;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{Paths, decode};
 use shared_registers::limits::MAX_CLIENTS;
 
+use crate::catalog::seen::Seen;
 use crate::error::bad_input;
 use crate::state::read_whole;
 use crate::{LockedFolder, folder};
@@ -110,7 +111,16 @@ impl Machines {
 
     /// The machines whose clients are not revoked.
     pub fn active(&self) -> impl Iterator<Item = &Machine> {
-        self.all.iter().filter(|it| !self.revoked.contains(&it.client))
+        self.all.iter().filter(|it| self.is_active(it))
+    }
+
+    pub fn is_active(&self, machine: &Machine) -> bool {
+        !self.revoked.contains(&machine.client)
+    }
+
+    /// Also those whose clients are revoked.
+    pub fn all(&self) -> &[Machine] {
+        &self.all
     }
 
     /// Whether no machine is active.
@@ -146,10 +156,20 @@ impl LockedFolder {
         folder::write_toml(&self.paths, &path(&self.paths), &machines)
     }
 
+    pub(crate) fn set_machines(&self, all: Vec<Machine>) -> Result<()> {
+        let machines = Machines { all, ..Machines::default() };
+        folder::write_toml(&self.paths, &path(&self.paths), &machines)
+    }
+
     /// Adds the machines of the saved keys that this folder does not know.
     pub(crate) fn merge_machines(&self, saved: Machines) -> Result<()> {
         let mut own = Machines::load(&self.paths)?;
-        let mut new = saved.all;
+        // An older entry of the saved keys would pass for an edit.
+        let seen = Seen::load(&self.paths).inventory.unwrap_or_default().machines;
+        let newest = |saved: Machine| {
+            seen.iter().find(|it| it.client == saved.client).cloned().unwrap_or(saved)
+        };
+        let mut new = Vec::from_iter(saved.all.into_iter().map(newest));
         new.retain(|it| own.of_client(it.client).is_none() && own.find(&it.name).is_none());
         if new.is_empty() {
             return Ok(());

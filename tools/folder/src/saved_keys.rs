@@ -7,6 +7,7 @@
 mod armor;
 mod forms;
 mod put_back;
+mod saving;
 mod short;
 #[cfg(test)]
 mod tests;
@@ -14,7 +15,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use client::directory;
 use coordination_client::key_file::FOLDER;
 use coordination_client::sealing_key;
@@ -31,6 +32,7 @@ use zeroize::Zeroizing;
 
 use self::forms::{CONFIG, Files, Form, Opened, refused};
 use crate::admin::AdminKeys;
+use crate::catalog::seen::Seen;
 use crate::clients::KeyFiles;
 use crate::clients::list::ClientList;
 use crate::cluster_text::{ClusterText, first_id};
@@ -42,12 +44,11 @@ use crate::machines::{self, Machines};
 use crate::new_folder::add_file;
 use crate::plan_file::replaces;
 use crate::replace::replace_outside;
-use crate::shell::quote_path;
 use crate::space_keys::{SpaceKeys, is_key_file};
+use crate::state::cannot_create;
 use crate::state::loaded::is_damaged;
-use crate::state::{cannot_create, parent_of, read_whole};
 use crate::steps::sync_all;
-use crate::{Folder, LockedFolder, clients, folder, kinds, new_folder, server_settings, steps};
+use crate::{Folder, LockedFolder, folder, kinds, new_folder, steps};
 
 const ADMIN_KEY: &str = "keys/admin.key";
 
@@ -115,6 +116,12 @@ impl Note {
     fn load(paths: &Paths) -> Option<Note> {
         parse_keys(&read_text(&Note::path(paths)).ok()?).ok()
     }
+}
+
+/// The key in such a file, if it is the admin key of this cluster.
+fn admin_key_in(bytes: &[u8], cluster: &Cluster) -> Option<SigningKey> {
+    let key = SigningKey::new(&forms::parse::<AdminKeys>(bytes)?.admin);
+    Some(key).filter(|key| Some(key.public()) == cluster.admin_key())
 }
 
 /// Whether a file of the saved keys has the form that its name requires.
@@ -188,8 +195,7 @@ impl SavedKeys {
 
     /// The admin key, if it is that of the saved `cluster.toml`.
     pub fn admin_key(&self) -> Option<SigningKey> {
-        let key = SigningKey::new(&self.parse::<AdminKeys>(ADMIN_KEY)?.admin);
-        Some(key).filter(|key| Some(key.public()) == self.cluster.admin_key())
+        admin_key_in(self.files.get(ADMIN_KEY)?, &self.cluster)
     }
 
     /// The first clients' public keys, if the file has a server's keys.
@@ -261,6 +267,9 @@ impl SavedKeys {
         if folder.cluster.sealing_keys != self.cluster.sealing_keys {
             folder.edit(|text| text.take_trusted_lines(&ClusterText::new(&self.config)?))?;
         }
+        if let Some(public) = self.later_admin_key(folder)? {
+            folder.trust_admin_key(&public)?;
+        }
         if ClusterText::load(&folder.paths)?.check_marks(&folder.paths).is_err() {
             folder.edit(|text| text.take_lost_lines(&self.settings()?))?;
         }
@@ -273,13 +282,45 @@ impl SavedKeys {
         let files =
             self.files.iter().filter(|(it, _)| !Kind::of(it).is(Rule::Offline) && !is_key_file(it));
         let mut files = Vec::from_iter(files.map(|(name, bytes)| (paths.dir().join(name), bytes)));
-        // A folder that is made from a backup may have that key, but never these settings.
-        let backups = settings::path(paths);
-        files.retain(|(path, _)| (!client_0.exists() || *path == backups) && !path.exists());
+        files.retain(|(path, _)| !client_0.exists() && !path.exists());
         files.sort_by_key(|(path, _)| *path == client_0);
         files.iter().try_for_each(|(path, bytes)| folder::write(paths, path, bytes))?;
         folder.take_clients_of(self)?;
+        self.complete_inventory(folder)
+    }
+
+    /// Gives the folder the machines and the settings of the backups that it lacks.
+    fn complete_inventory(&self, folder: &LockedFolder) -> Result<()> {
+        if matches!(BackupSettings::load(&folder.paths), Ok(None)) {
+            // What the folder has seen of the cluster is newer.
+            let seen = Seen::load(&folder.paths).inventory.and_then(|it| it.backups);
+            if let Some(settings) = seen.or_else(|| self.backup_settings()) {
+                folder.set_backup_settings(&settings.to_text()?)?;
+            }
+        }
         folder.merge_machines(self.machines())
+    }
+
+    fn backup_settings(&self) -> Option<BackupSettings> {
+        BackupSettings::from_bytes(self.files.get(settings::NAME)?)
+    }
+
+    /// Its admin key, if that has replaced the folder's. Client 0 has then got a new key too (F8).
+    fn later_admin_key(&self, folder: &Folder) -> Result<Option<PublicKey>> {
+        let own = folder.cluster.admin_key();
+        let other = self.cluster.admin_key().filter(|key| own.is_some_and(|own| own != *key));
+        let Some((other, saved)) = other.zip(self.signed_list()) else { return Ok(None) };
+        let is_newest = folder.list()?.is_none_or(|own| {
+            saved.follows(&own)
+                || (own.follows(&saved) && own.roster.signer() == saved.roster.signer())
+        });
+        // A folder that has lost its signed list still knows the version.
+        let version = directory::load(&folder.paths).unwrap_or_default().version;
+        let is_newest = is_newest && (folder.list()?.is_some() || saved.roster.version >= version);
+        let has_later_plan =
+            SignedPlan::of(&self.cluster)?.is_some_and(|it| replaces(&it.plan, &folder.cluster));
+        let is_later = has_later_plan || !folder.has_present_key(&saved, 0);
+        Ok((is_newest && is_later).then_some(other))
     }
 
     /// Makes this the file that the folder's messages name.
@@ -296,7 +337,7 @@ impl SavedKeys {
             self.client_list(),
             ids(&self.space_keys()),
             &self.machines(),
-            self.parse(settings::NAME).and_then(|it: BackupSettings| it.digest()),
+            self.backup_settings().and_then(|it| it.digest()),
         )
     }
 
@@ -362,103 +403,5 @@ impl Folder {
         let backups = BackupSettings::load(&self.paths).ok().flatten();
         let backups = backups.map_or(saved.backups.clone(), |it| it.digest());
         *saved != Note::new(saved.file.as_ref(), &self.cluster, version, all, &machines, backups)
-    }
-}
-
-impl LockedFolder {
-    /// Writes the file, or updates it. Then removes the [misplaced keys](Folder::misplaced_keys).
-    pub fn save_keys(&self, path: &Path) -> Result<SavedKeys> {
-        let Folder { paths, cluster } = &**self;
-        let (at, file) = (paths.dir().display(), path.display());
-        if parent_of(path)?.canonicalize()?.starts_with(paths.dir().canonicalize()?) {
-            return Err(bad_input(format!(
-                "{file} would be lost with {at}; name a file outside it"
-            )));
-        }
-        let version = clients::current_list(self)?.0.roster.version;
-        let (mut files, form) = self.earlier_files(path, version)?;
-        let mut config = ClusterText::load(paths)?;
-        if let Some(earlier) = files.remove(CONFIG) {
-            config.take_lost_lines(&ClusterText::new(&earlier)?)?;
-        }
-        if !paths.dir().join(machines::FILE).exists() {
-            self.merge_machines(machines_among(&files))?;
-        }
-        Machines::load(paths).context("nothing was saved")?;
-        let mut spaces = SpaceKeys::read(paths).context("nothing was saved")?;
-        spaces.merge(SpaceKeys::among(&files).unwrap_or_default());
-        files.retain(|name, _| !is_key_file(name));
-        let names = kinds::find(paths, Rule::Saved)?.into_iter();
-        for name in names.filter(|it| !it.starts_with(FOLDER) && paths.dir().join(it).exists()) {
-            let bytes = read_whole(&paths.dir().join(&name))?;
-            let was_whole = files.get(&name).is_some_and(|old| is_whole(&name, old));
-            if name.starts_with("keys/") && was_whole && !is_whole(&name, &bytes) {
-                return Err(bad_input(format!(
-                    "nothing was saved, because {at}/{name} is damaged; move it away, and run \
-                     `difato cluster restore-keys --dir {} {}`",
-                    quote_path(paths.dir()),
-                    quote_path(path)
-                )));
-            }
-            files.insert(name, bytes);
-        }
-        if let Some(text) = server_settings::completed(paths)? {
-            files.insert("server.toml".to_owned(), text.into_bytes().into());
-        }
-        let as_bytes =
-            |(name, text): (_, Zeroizing<String>)| (name, text.as_bytes().to_vec().into());
-        files.extend(spaces.files().into_iter().map(as_bytes));
-        let config = config.as_bytes().to_vec();
-        let saved = SavedKeys { path: path.to_owned(), cluster: cluster.clone(), config, files };
-        let lacking = match cluster.admin_key() {
-            Some(_) => saved.admin_key().is_none().then_some("this cluster's admin key is"),
-            None => (!saved.has_servers_keys()).then_some("the servers' keys are"),
-        };
-        if let Some(keys) = lacking {
-            return Err(bad_input(format!(
-                "nothing was saved, because {keys} neither in {at}/keys nor in {file}; put the \
-                 newest saved keys at that path, and run this again"
-            )));
-        }
-        saved.write(&form)?;
-        saved.note_in(self)?;
-        (self.misplaced_keys().iter().try_for_each(|name| steps::remove(&paths.dir().join(name))))
-            .and_then(|()| steps::sync(&paths.keys()))
-            .map_err(|error| cannot_replace(&paths.keys(), error))?;
-        Ok(saved)
-    }
-
-    /// What is still of use in the file that is about to be replaced, and its form.
-    fn earlier_files(&self, path: &Path, client_list: u32) -> Result<(Files, Form)> {
-        let (at, file) = (self.paths.dir(), path.display());
-        match path.metadata() {
-            Ok(found) if !found.is_file() => {
-                return Err(bad_input(format!(
-                    "{file} is not a regular file; name one, such as {USUAL_NAME}"
-                )));
-            }
-            Ok(found) if found.len() > 0 => {}
-            _ => return Ok((Files::new(), Form::Tar)),
-        }
-        let mut opened = forms::read(path).context("nothing was saved")?;
-        if let Some(name) = &opened.stranger {
-            return Err(bad_input(format!(
-                "nothing was saved, because {file} would lose {name:?}; pack it without that file"
-            )));
-        }
-        let form = std::mem::take(&mut opened.form);
-        let mut old = SavedKeys::checked(path, opened).context("nothing was saved")?;
-        old.check_cluster(&self.cluster, at).context("nothing was saved")?;
-        let plan = SignedPlan::of(&old.cluster)?;
-        if old.client_list() > client_list
-            || plan.is_some_and(|it| replaces(&it.plan, &self.cluster))
-        {
-            let at = at.display();
-            return Err(bad_input(format!("nothing was saved, because {file} is newer than {at}")));
-        }
-        if old.cluster.plan() != self.cluster.plan() {
-            old.files.retain(|name, _| !Kind::of(name).is(Rule::EndsAtSwitch));
-        }
-        Ok((old.all_files(), form))
     }
 }

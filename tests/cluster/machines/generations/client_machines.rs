@@ -6,7 +6,7 @@ const SAVE: &str = "difato cluster save-keys --dir c cluster.keys";
 
 impl Fleet {
     /// An encrypted cluster whose saved keys list the machine `a` as client 4.
-    fn with_machine() -> Fleet {
+    pub(super) fn with_machine() -> Fleet {
         let fleet = Fleet::new();
         // These machines have no user for a front end, so this answers in its place.
         fleet.site.hook(r#"case $command in *runuser*) echo '"needs_restart"'; exit; esac"#);
@@ -19,7 +19,7 @@ impl Fleet {
 
     /// Returns what the script has printed on stderr.
     #[track_caller]
-    fn ends_with(&self, script: &str, code: i32, words: &str) -> String {
+    pub(super) fn ends_with(&self, script: &str, code: i32, words: &str) -> String {
         let said = self.try_run(script);
         assert!(said.code == Some(code) && said.stderr.contains(words), "{said}");
         said.stderr

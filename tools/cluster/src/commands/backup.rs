@@ -22,7 +22,7 @@ use shared_registers::cluster::{Cluster, Paths};
 use crate::commands::backup::args::BackupArgs;
 use crate::error::bad_input;
 use crate::health::operator_folder;
-use crate::{output, remote};
+use crate::{catch_up, output, remote};
 
 /// Runs `difato backup`.
 pub fn run(args: &BackupArgs) -> Result<()> {
@@ -35,6 +35,9 @@ pub fn run(args: &BackupArgs) -> Result<()> {
         return Err(exists(&args.file));
     }
     let parent = parent_of(&args.file)?;
+    if args.ssh {
+        catch_up::try_compare(dir);
+    }
     let (mut archive, folder) = collect(dir, args)?;
     operator_folder::remind(dir);
     if piped {

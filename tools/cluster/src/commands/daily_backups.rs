@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use clap::Args;
 use cluster_folder::daily::notice::Mode;
-use cluster_folder::daily::settings::BackupSettings;
+use cluster_folder::daily::settings::{self, BackupSettings};
 use cluster_folder::{Folder, retired};
 use shared_registers::ids::ServerId;
 
 use crate::error::bad_input;
-use crate::output;
 use crate::remote::{daily_backups, next_steps, ssh};
+use crate::{catch_up, output};
 
 /// `difato cluster backups`.
 #[derive(Args)]
@@ -49,11 +49,16 @@ pub fn run(args: &BackupsArgs) -> Result<()> {
             args.dir.display()
         )));
     }
-    let Folder { paths, cluster } = &folder;
+    if is_set_up {
+        ssh::check_sudo(&folder.cluster.servers)?;
+        catch_up::compare_with_hosts(&args.dir)?;
+    }
+    let Folder { paths, cluster } = &Folder::open(&args.dir)?;
     let mut servers = cluster.servers.clone();
     servers.retain(|server| is_set_up && !retired::is_retired(paths, cluster, ServerId(server.id)));
-    ssh::check_sudo(&servers)?;
-    let done = match store(args)?.mode() {
+    let settings = store(args)?;
+    catch_up::publish(&args.dir)?;
+    let done = match settings.mode() {
         _ if !is_set_up => return output::print("The servers get this setting at their set-up."),
         Mode::Off => "makes no backups; --on changes that",
         Mode::Kept => "has made a backup, and makes one daily",
@@ -79,6 +84,14 @@ pub fn run(args: &BackupsArgs) -> Result<()> {
 fn store(args: &BackupsArgs) -> Result<BackupSettings> {
     let folder = Folder::lock(&args.dir)?;
     let old = BackupSettings::load(&folder.paths)?;
+    let is_named = args.ship.is_some() && (args.on || args.off);
+    if old.is_none() && settings::path(&folder.paths).exists() && !is_named {
+        return Err(bad_input(format!(
+            "nothing was changed, because {} is empty, and the hosts do not tell what it had; \
+             remove it, or give both --ship and --on",
+            settings::path(&folder.paths).display()
+        )));
+    }
     let mut new = old.clone().unwrap_or_default();
     new.daily = (new.daily || args.on) && !args.off;
     if let Some(command) = &args.ship {

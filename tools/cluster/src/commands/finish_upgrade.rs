@@ -23,6 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use self::args::FinishUpgradeArgs;
 use self::plan::Plan;
+use crate::catch_up::{self, confirming};
 use crate::commands::members::keys::args::ExpireArgs;
 use crate::commands::members::{keys, sharing};
 use crate::health::counters::Counters;
@@ -43,12 +44,16 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Runs `difato cluster finish-upgrade`.
 pub fn run(args: &FinishUpgradeArgs) -> Result<()> {
     let (dir, runtime) = (&args.dir, session::runtime()?);
+    catch_up::compare(dir)?;
     let (folder, operator) = (Folder::open(dir)?, Operator::load(dir)?);
     ClientConfig::load(dir, 0)?;
     runtime.block_on(readiness::all_have_switched(&operator, dir, is_upgraded))?;
     let mut plan =
         Plan::new(args, &folder, &runtime.block_on(operator.query_status(STATUS_TIMEOUT)))?;
-    if !plan.restarts.is_empty() {
+    if !confirming::is_confirmed(dir) && catch_up::compare_with_hosts(dir)?.hosts_keep_catalog {
+        plan.inventory = confirming::question(dir)?;
+    }
+    if !plan.restarts.is_empty() || !plan.inventory.is_empty() {
         folder.check_owner()?;
     }
     if let Some(text) = plan.describe() {
@@ -56,6 +61,10 @@ pub fn run(args: &FinishUpgradeArgs) -> Result<()> {
         if !args.yes {
             confirm()?;
         }
+    }
+    if !plan.inventory.is_empty() {
+        confirming::confirm(dir);
+        catch_up::publish(dir)?;
     }
     if !plan.settings.is_empty() {
         files::complete(dir)?;

@@ -20,7 +20,7 @@ mod capacity;
 pub mod change;
 mod description;
 pub(crate) mod finish;
-mod lost_folder;
+pub(crate) mod lost_folder;
 mod new_settings;
 pub(crate) mod offer;
 pub mod planning;

@@ -17,24 +17,26 @@ use std::path::Path;
 
 use anyhow::Result;
 use client::directory::former_keys_path;
-use cluster_folder::Folder;
 use cluster_folder::clients::current_list;
 use cluster_folder::clients::list::{ClientList, NewKeys};
+use cluster_folder::machines::Machines;
 use cluster_folder::shell::quote_path;
+use cluster_folder::{Folder, LockedFolder};
 use coordination_client::key_file;
 use protocol::limits::MAX_ROTATIONS;
+use shared_registers::cluster::Paths;
 use shared_registers::ids::ClientId;
 use shared_registers::limits::MAX_CLIENTS;
 
 use crate::commands::members::args::{AnyClientCommand, ChangeArgs, ClientCommand};
 use crate::error::{BadInput, bad_input};
 use crate::health::operator_folder;
-use crate::output;
 use crate::remote::everywhere::{self, Applied};
 use crate::remote::machines::{self, Visit};
+use crate::{catch_up, output};
 
 /// A change of the list.
-enum Change {
+pub(super) enum Change {
     Add(u32),
     Revoke(BTreeSet<u32>),
     Rotate { ids: BTreeSet<u32>, lose_secrets: bool },
@@ -75,21 +77,12 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
             false => why,
         })?;
     }
-    let folder = Folder::lock_as_owner(&args.folder.dir)?;
-    let (old, signer) = current_list(&folder)?;
-    let ids = chosen_ids(change, &old, folder.cluster.clients)?;
-    let mut changes = BTreeMap::new();
-    for id in ids.iter().filter(|id| !old.roster.is_revoked(**id)) {
-        let revoke = matches!(change, Change::Revoke(_));
-        changes.insert(*id, if revoke { None } else { Some(NewKeys::random()?) });
-    }
-    let new = if changes.is_empty() { old.clone() } else { old.changed(&changes, &signer) };
     if !args.force {
-        servers::check_ready(&folder, &old.roster, &new.roster)?;
+        compare(change, args)?;
     }
-    let lose_secrets = matches!(change, Change::Rotate { lose_secrets: true, .. });
+    let folder = Folder::lock_as_owner(&args.folder.dir)?;
     let prepared = key_file::spaces_with_next_key(&folder.paths);
-    folder.change_clients((&old, &new), &changes, lose_secrets)?;
+    let (ids, mut new) = store(&folder, change, args.force)?;
     for space in prepared.iter().filter(|it| !key_file::next_path(&folder.paths, it).exists()) {
         output::eprint(&format!(
             "the next key of the space {space:?} is withdrawn, because the old files of a client \
@@ -98,7 +91,12 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
             quote_path(&args.folder.dir)
         ));
     }
-    let folder = folder.unlock();
+    let mut folder = folder.unlock();
+    if args.ssh && !args.force {
+        catch_up::publish(&args.folder.dir)?;
+        folder = Folder::open(&args.folder.dir)?;
+        new = folder.list()?.unwrap_or(new);
+    }
     // Print the new key files even if a host agent does not follow.
     let followed = servers::await_local_hosts(&folder, new.roster.version);
     let remote = args.ssh.then(|| everywhere::apply(&folder));
@@ -128,6 +126,41 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     }
     both(reached, remote.map_or(Ok(()), |remote| remote.check(&folder)))?;
     printed.and(followed)
+}
+
+/// A machine refuses its new key if the bundle has an earlier key of a space than it has.
+fn compare(change: &Change, args: &ChangeArgs) -> Result<()> {
+    let dir = &args.folder.dir;
+    let comparison = match args.ssh {
+        true => catch_up::compare_with_hosts(dir)?,
+        false => catch_up::compare(dir)?,
+    };
+    let Change::Rotate { ids, .. } = change else { return Ok(()) };
+    let listed = Machines::load(&Paths::new(dir)).unwrap_or_default();
+    let rotated = listed.active().filter(|it| ids.contains(&it.client));
+    comparison.check_spaces_of(&Vec::from_iter(rotated))
+}
+
+/// Changes only the folder. Returns the clients that the change concerns, and the new list.
+pub(super) fn store(
+    folder: &LockedFolder,
+    change: &Change,
+    force: bool,
+) -> Result<(BTreeSet<u32>, ClientList)> {
+    let (old, signer) = current_list(folder)?;
+    let ids = chosen_ids(change, &old, folder.cluster.clients)?;
+    let mut changes = BTreeMap::new();
+    for id in ids.iter().filter(|id| !old.roster.is_revoked(**id)) {
+        let revoke = matches!(change, Change::Revoke(_));
+        changes.insert(*id, if revoke { None } else { Some(NewKeys::random()?) });
+    }
+    let new = if changes.is_empty() { old.clone() } else { old.changed(&changes, &signer) };
+    if !force {
+        servers::check_ready(folder, &old.roster, &new.roster)?;
+    }
+    let lose_secrets = matches!(change, Change::Rotate { lose_secrets: true, .. });
+    folder.change_clients((&old, &new), &changes, lose_secrets)?;
+    Ok((ids, new))
 }
 
 /// Takes the list to the client machines. Those of the `changed` clients come first, because they
@@ -165,7 +198,11 @@ fn both(first: Result<()>, second: Result<()>) -> Result<()> {
 }
 
 /// The clients that a change concerns, if the change is possible.
-fn chosen_ids(change: &Change, list: &ClientList, initial: u32) -> Result<BTreeSet<u32>> {
+pub(super) fn chosen_ids(
+    change: &Change,
+    list: &ClientList,
+    initial: u32,
+) -> Result<BTreeSet<u32>> {
     let clients = list.roster.clients(initial);
     let (ids, rotate) = match change {
         Change::Add(count) if (clients + count) as usize > MAX_CLIENTS => {
@@ -203,16 +240,24 @@ fn apply(file: Option<&Path>, args: &ChangeArgs) -> Result<()> {
     if args.ssh {
         everywhere::check_sudo(&args.folder.dir)?;
     }
+    if args.ssh && given.is_none() {
+        catch_up::compare_with_hosts(&args.folder.dir)?;
+    }
     let folder = Folder::lock_as_owner(&args.folder.dir)?;
-    let Some(list) = (if given.is_some() { given } else { folder.list()? }) else {
+    let Some(mut list) = (if given.is_some() { given } else { folder.list()? }) else {
         return Err(bad_input(format!(
             "there is no {}; name a copy of that file from the folder where clients were changed",
             folder.list_path().display()
         )));
     };
-    folder.check(&list.roster, args.force)?;
+    folder.check_list(&list, args.force)?;
     folder.install(&list)?;
-    let folder = folder.unlock();
+    let mut folder = folder.unlock();
+    if args.ssh {
+        catch_up::publish(&args.folder.dir)?;
+        folder = Folder::open(&args.folder.dir)?;
+        list = folder.list()?.unwrap_or(list);
+    }
     servers::await_local_hosts(&folder, list.roster.version)?;
     let remote = args.ssh.then(|| everywhere::apply(&folder));
     // A machine whose key was ever rotated may lack the new one.

@@ -5,13 +5,14 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
+use cluster_folder::clients::FORKED;
 use cluster_folder::saved_keys::{PutBack, put_back};
 use cluster_folder::shell::quote_path;
 use cluster_folder::space_keys::SpaceKeys;
 use shared_registers::cluster::Paths;
 
 use crate::health::operator_folder;
-use crate::{environment, output};
+use crate::{catch_up, environment, output};
 
 /// More files than this are only counted.
 const MAX_NAMED_FILES: usize = 6;
@@ -32,11 +33,21 @@ pub struct RestoreKeysArgs {
 
 const DETAILS: &str = "\
 It adds missing key files, and replaces damaged ones. Of two keys of a space, the newer is used, and
-the older is kept for old backups. It needs no running cluster. See docs/tasks/saving-keys.md.";
+the older is kept for old backups. It needs no running cluster, but catches up with one that runs.
+See docs/tasks/saving-keys.md.";
 
 /// Runs `difato cluster restore-keys`.
 pub fn run(args: &RestoreKeysArgs) -> Result<()> {
-    let PutBack { names, displaced, .. } = put_back(&args.dir, &args.file, args.all)?;
+    let PutBack { names, displaced, .. } =
+        put_back(&args.dir, &args.file, args.all).or_else(|why| {
+            // The cluster decides between rival client lists.
+            if !format!("{why:#}").contains(FORKED) {
+                return Err(why);
+            }
+            catch_up::try_compare(&args.dir);
+            put_back(&args.dir, &args.file, args.all)
+        })?;
+    catch_up::try_compare(&args.dir);
     operator_folder::warn_if_readable(&args.file);
     let at = args.dir.display();
     let file = args.file.display();

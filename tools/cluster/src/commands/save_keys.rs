@@ -13,7 +13,7 @@ use protocol::generation::Origin;
 use crate::error::bad_input;
 use crate::health::{STATUS_TIMEOUT, operator_folder};
 use crate::session::Operator;
-use crate::{environment, output, session};
+use crate::{catch_up, environment, output, session};
 
 /// `difato cluster save-keys`.
 #[derive(Args)]
@@ -40,9 +40,18 @@ pub fn run(args: &SaveKeysArgs) -> Result<()> {
         return Err(bad_input("the admin key moves into this file, so it needs a name, not -"));
     }
     check_is_set_up(&args.dir)?;
+    let comparison = catch_up::compare(&args.dir)?;
     let folder = Folder::lock_as_owner(&args.dir)?;
     let moved = operator_folder::name_keys(&folder.misplaced_keys());
-    let saved = folder.save_keys(&args.file)?;
+    let saved = folder.save_compared_keys(&args.file, comparison.is_current)?;
+    let keys = saved.space_keys();
+    for blocked in keys.present().filter(|it| it.key.is_none()) {
+        output::eprint(&format!(
+            "the saved keys lack the key {} of the space {:?}; save them from the folder that has \
+             made it, too",
+            blocked.id, blocked.space
+        ));
+    }
     let lacking = saved.lacking_clients();
     let (at, file) = (args.dir.display(), args.file.display());
     if let Some(first) = lacking.first() {

@@ -6,12 +6,14 @@
 //! | `export`, `install` | take a server's files to its machine, and start it there |
 //! | `upgrade` | installs a package on all machines, one at a time |
 //! | `backup` | makes and ships a host's daily backup |
+//! | `catalog` | stores the catalog, or another admin key |
 //! | `new_address` | `server move` |
 //!
 //! `prepare`, `switch` and `finish` are in [`crate::generation`].
 
 pub mod args;
 mod backup;
+mod catalog;
 mod export;
 mod install;
 mod new_address;
@@ -30,6 +32,8 @@ pub fn run_any(command: &AnyServerCommand) -> Result<()> {
         AnyServerCommand::Released(command) => run(command),
         AnyServerCommand::Backup(args) => backup::run(args),
         AnyServerCommand::ShipBackup => backup::shipping::serve(),
+        AnyServerCommand::Catalog(args) => catalog::run(args),
+        AnyServerCommand::TrustAdminKey(args) => catalog::trust_admin_key(args),
     }
 }
 

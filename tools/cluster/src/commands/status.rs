@@ -32,7 +32,7 @@ use crate::health::own_server::OwnServer;
 use crate::health::snapshot::Snapshot;
 use crate::health::warnings::Warning;
 use crate::health::{
-    STATUS_TIMEOUT, attention, level, operator_folder, repairs, usage, versions, walls,
+    STATUS_TIMEOUT, attention, comparison, level, operator_folder, repairs, usage, versions, walls,
 };
 use crate::local::fitting::fit_if_due;
 use crate::remote::unit;
@@ -107,6 +107,7 @@ impl Check {
         let now = ask_all(dir, operator).await;
         let outdated = Outdated::find(&operator.cluster, &now.reports).await;
         let mut notes = operator_folder::warnings(dir, outdated.as_ref());
+        notes.extend(comparison::warning(dir, &now.reports));
         notes.extend(level::ignored_first_settings(dir, &now.reports));
         notes.extend(level::unfinished(dir, &now.reports));
         notes.extend(health::backups::not_applied(dir, &now.reports));

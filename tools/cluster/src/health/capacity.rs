@@ -7,10 +7,12 @@
 use std::path::Path;
 
 use anyhow::Result;
+use cluster_folder::shell::quote_path;
 use coordination::LevelInfo;
 use coordination::level::capacity_for_data;
 use coordination::limits::{DEFAULT_SPACE_BYTES, HISTORY_BYTES, MAX_CAPACITY};
 use coordination_client::Coordination;
+use coordination_client::limits::data_limit;
 use guard::limits::BASE_MEMORY;
 use shared_registers::ids::ServerId;
 
@@ -25,6 +27,8 @@ use crate::units::mebibytes;
 
 /// A guest needs this much memory for the entries and the history that it stores.
 const MEMORY_PERCENT: u64 = 140;
+/// The advised capacity leaves one of so many parts for what programs add during a copy.
+const GROWTH_PART: u64 = 8;
 /// Every guest can hold a space of the default size with its history.
 pub const ALWAYS_HELD: u64 = 2 * DEFAULT_SPACE_BYTES;
 
@@ -41,6 +45,21 @@ pub async fn set(service: &Coordination, dir: &Path, capacity: u64) -> Result<()
     }
     service.set_capacity(fit::as_chosen(capacity, fit::first_settings(dir).as_ref())).await?;
     Ok(())
+}
+
+/// Fails unless the cluster can hold a copy of a space. `with_copy` has the data at the copy's end.
+pub fn check_copy(dir: &Path, space: &str, with_copy: LevelInfo) -> Result<()> {
+    let LevelInfo { capacity, data_bytes, .. } = with_copy;
+    if data_bytes <= data_limit(capacity) {
+        return Ok(());
+    }
+    let needed = capacity_for_data(data_bytes.saturating_add(data_bytes / GROWTH_PART));
+    Err(bad_input(format!(
+        "nothing was changed, because the cluster cannot hold the space {space:?} twice; delete \
+         entries, or run `difato settings --capacity {}MiB --dir {} --client 0`",
+        needed.min(MAX_CAPACITY).div_ceil(1 << 20),
+        quote_path(dir)
+    )))
 }
 
 /// Raises the capacity for a space that has grown, if all guests can hold that. Otherwise warns.

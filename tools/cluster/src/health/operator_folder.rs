@@ -5,7 +5,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use cluster_folder::Folder;
-use cluster_folder::admin::plan_path;
+use cluster_folder::admin::{plan_path, replacing_path};
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::saved_keys::{SavedKeys, USUAL_NAME};
@@ -13,6 +13,7 @@ use cluster_folder::shell::quote_path;
 use coordination_client::key_file::{self, KeyFile};
 use nix::unistd::{AccessFlags, access};
 use shared_registers::cluster::marks;
+use shared_registers::ids::ClientId;
 
 use crate::health::outdated::Outdated;
 use crate::health::warnings::Warning;
@@ -23,10 +24,16 @@ use crate::{addresses, output};
 pub(crate) fn warnings(dir: &Path, outdated: Option<&Outdated>) -> Vec<Warning> {
     let Ok(folder) = Folder::open(dir) else { return Vec::new() };
     let mut outdated = outdated.map(Outdated::warning);
-    if let Some(warning) = outdated.as_mut().filter(|_| plan_path(&folder.paths).exists()) {
-        warning.advice = "that change was interrupted; run the same command again".to_owned();
+    if let Some(warning) = &mut outdated {
+        if plan_path(&folder.paths).exists() || replacing_path(&folder.paths).exists() {
+            warning.advice = "that change was interrupted; run the same command again".to_owned();
+        } else if folder.paths.client_keys(ClientId(0)).exists() {
+            let command = next_steps::restore_keys(dir);
+            warning.advice = format!("fetch the newest saved keys, and run `{command}`");
+        }
     }
     outdated
+        .or_else(|| unfinished_replacement(&folder))
         .or_else(|| unfinished_change(&folder))
         .or_else(|| unusable_space_key(&folder))
         .or_else(|| misplaced_keys(&folder))
@@ -52,6 +59,13 @@ pub(crate) fn lost_line(folder: &Folder) -> Option<Warning> {
     let file = folder.paths.cluster_toml();
     let what = format!("the line of the first settings in {} is lost or changed", file.display());
     Some(Warning { what, advice })
+}
+
+fn unfinished_replacement(folder: &Folder) -> Option<Warning> {
+    replacing_path(&folder.paths).exists().then(|| Warning {
+        what: "the replacement of all keys is unfinished, so old keys may still work".to_owned(),
+        advice: "repeat `difato cluster replace-keys`".to_owned(),
+    })
 }
 
 /// The new generation serves, and the last steps are missing.

@@ -72,7 +72,7 @@ pub(crate) fn waits(reports: &[StatusReport]) -> Waits {
     said.into_iter().filter_map(believe).collect()
 }
 
-fn gauges(status: &Status) -> impl Iterator<Item = (&str, u64)> {
+pub(super) fn gauges(status: &Status) -> impl Iterator<Item = (&str, u64)> {
     let counters = status.counters.iter();
     counters.filter_map(|(name, value)| Some((name.strip_prefix(GAUGE_PREFIX)?, *value)))
 }

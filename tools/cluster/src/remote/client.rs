@@ -21,6 +21,8 @@ const FRONT_END_DIR: &str = "/var/lib/difato-etcd";
 /// The subcommand of `difato client` that takes a bundle. A release without it quotes this name in
 /// its error.
 pub(crate) const RECEIVE: &str = "receive";
+/// The same holds for this flag of it.
+const SERVE: &str = "--serve";
 /// A machine that hangs must not hold up the others for longer.
 const STEP_SECONDS: &str = "60";
 /// The exit code of `timeout`.
@@ -75,18 +77,27 @@ pub(crate) fn installed(machine: &str, account: Account) -> Result<Option<Instal
     receive(machine, account, &["--describe".to_owned()], Stdio::null())
 }
 
-/// Offers a bundle to a listed machine. A front end of a `guarded` space gets `--require-auth`.
+/// Offers a bundle to a listed machine. A front end of a `guarded` space gets `--require-auth`. It
+/// may also be told which space to `serve`.
 pub(super) fn send(
     machine: &str,
     account: Account,
     bundle: Zeroizing<Vec<u8>>,
     restore_is_confirmed: bool,
     guarded: &[String],
+    serve: Option<&str>,
 ) -> Result<Received> {
     let input = ssh::feed(move |mut pipe| pipe.write_all(&bundle))?;
     let mut flags = Vec::from_iter(guarded.iter().map(|space| format!("--guarded={space}")));
     flags.extend(restore_is_confirmed.then(|| "--confirm-restore".to_owned()));
+    flags.extend(serve.map(|space| format!("{SERVE}={space}")));
     receive(machine, account, &flags, input)
+}
+
+/// Whether its front end has replaced a member of etcd. Its unit then names the space.
+pub(crate) fn was_taken_over(machine: &str) -> Result<bool> {
+    let words = ["sh", "-c", "[ -e /etc/difato/etcd-taken-over.conf ] && echo true || echo false"];
+    ssh::converse_as_root(machine, &words, Stdio::null(), read_answer)
 }
 
 /// Returns whether the front end runs.
@@ -129,11 +140,15 @@ fn receive<T: DeserializeOwned>(
     answer.map_err(|error| match ssh::exit_code(&error) {
         Some(TIMED_OUT) => anyhow!("{} is still busy after {STEP_SECONDS} s", account.folder()),
         Some(127) => anyhow!("it lacks difato, so add --package with the file difato.deb"),
-        Some(2) if error.to_string().contains(&format!("'{RECEIVE}'")) => {
+        Some(2) if is_unknown(&error, RECEIVE) || is_unknown(&error, SERVE) => {
             anyhow!("its release is too old, so add --package with the file difato.deb")
         }
         _ => error,
     })
+}
+
+fn is_unknown(error: &anyhow::Error, word: &str) -> bool {
+    error.to_string().contains(&format!("'{word}'"))
 }
 
 fn read_answer<T: DeserializeOwned>(output: &mut dyn Read) -> Result<T> {

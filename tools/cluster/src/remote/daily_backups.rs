@@ -3,7 +3,8 @@
 use std::path::Path;
 
 use anyhow::{Result, bail};
-use cluster_folder::daily::settings;
+use cluster_folder::catalog::seen::Seen;
+use cluster_folder::daily::settings::{self, BackupSettings};
 use cluster_folder::files::open_regular;
 use cluster_folder::shell::quote_path;
 use shared_registers::cluster::{Paths, ServerAddresses};
@@ -28,7 +29,10 @@ pub(crate) fn apply(server: &ServerAddresses, paths: &Paths) -> Result<()> {
 
 /// Gives the servers of a new generation the settings, if the folder has any. It only warns.
 pub(crate) fn begin(servers: &[ServerAddresses], paths: &Paths) {
-    for server in servers.iter().filter(|_| settings::path(paths).exists()) {
+    if matches!(BackupSettings::load(paths), Ok(None)) {
+        return;
+    }
+    for server in servers {
         if let Err(why) = store_and_start(server, paths, false) {
             output::eprint(&format!(
                 "could not copy backups.toml to {}: {why:#}; correct that, and run `{}`",
@@ -40,7 +44,8 @@ pub(crate) fn begin(servers: &[ServerAddresses], paths: &Paths) {
 }
 
 fn store_and_start(server: &ServerAddresses, paths: &Paths, wait: bool) -> Result<()> {
-    let words = scripts::command(APPLY_BACKUP_SETTINGS, &[&DIR, &wait, &TOO_OLD]);
+    let catalog = Seen::load(paths).catalog.version;
+    let words = scripts::command(APPLY_BACKUP_SETTINGS, &[&DIR, &wait, &TOO_OLD, &catalog]);
     let file = open_regular(&settings::path(paths))?;
     match ssh::run(server, &words, file) {
         Err(error) if ssh::exit_code(&error) == Some(TOO_OLD) => {

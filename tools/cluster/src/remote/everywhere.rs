@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use cluster_folder::Folder;
 use cluster_folder::clients::list::ClientList;
 use cluster_folder::shell::quote_path;
-use shared_registers::cluster::{Paths, Retired};
+use shared_registers::cluster::{Paths, Retired, ServerAddresses};
 use shared_registers::crypto::PublicKey;
 
 use crate::output;
@@ -24,27 +24,34 @@ pub(crate) struct Applied {
 
 /// Applies the folder's client list.
 pub(crate) fn apply(folder: &Folder) -> Applied {
+    apply_on(folder, &folder.cluster.servers)
+}
+
+/// The same for some of the servers.
+pub(crate) fn apply_on(folder: &Folder, servers: &[ServerAddresses]) -> Applied {
     let list = || File::open(folder.list_path()).context("cannot read the list");
-    run_everywhere(folder, ["client", "apply"], &["-"], list)
+    run_everywhere(folder, servers, ["client", "apply"], &["-"], list)
 }
 
 /// Turns the fixed keys off, and sets the admin key.
 pub(crate) fn expire_keys(folder: &Folder, force: bool, admin_key: Option<PublicKey>) -> Applied {
     let admin_key = admin_key.map(|key| format!("--admin-key={}", hex::encode(key.bytes())));
     let flags = Vec::from_iter(force.then_some("--force").into_iter().chain(admin_key.as_deref()));
-    run_everywhere(folder, ["keys", "expire"], &flags, || Ok(File::open("/dev/null")?))
+    let no_input = || Ok(File::open("/dev/null")?);
+    run_everywhere(folder, &folder.cluster.servers, ["keys", "expire"], &flags, no_input)
 }
 
 /// Tries every server, also after a failure: a revocation takes effect with the first.
 fn run_everywhere(
     folder: &Folder,
+    servers: &[ServerAddresses],
     command: [&'static str; 2],
     last_words: &[&str],
     input: impl Fn() -> Result<File>,
 ) -> Applied {
     let retired = Retired::load(&folder.paths).unwrap_or_default().retired;
     let mut applied = Applied { servers: Vec::new(), missed: Vec::new(), command };
-    for server in &folder.cluster.servers {
+    for server in servers {
         let mut words = vec!["difato", command[0], command[1], "--dir", unit::DIR];
         words.extend(last_words);
         let Err(error) = input().and_then(|input| ssh::run(server, &words, input)) else {

@@ -39,6 +39,8 @@ pub(crate) struct Visit<'a> {
     pub(crate) skips_files: bool,
     pub(crate) restart: Option<Start>,
     pub(crate) restore_is_confirmed: bool,
+    /// The space that the front end serves from now on.
+    pub(crate) serve: Option<&'a str>,
     /// It prints no progress, because another visit follows.
     pub(crate) is_quiet: bool,
 }
@@ -87,7 +89,8 @@ pub fn block_space(dir: &Path, space: &str) -> Result<Missed> {
     Visit::default().make(dir, |machine| !gets_key(machine, space))
 }
 
-fn gets_key(machine: &Machine, space: &str) -> bool {
+/// Whether an account of the machine gets the key of this space.
+pub fn gets_key(machine: &Machine, space: &str) -> bool {
     accounts(machine).any(|(_, spaces)| spaces.is_none_or(|all| all.iter().any(|it| it == space)))
 }
 
@@ -207,7 +210,9 @@ impl Visit<'_> {
         guarded: &[String],
     ) -> Result<bool, Miss> {
         let bundle = bundle(dir, machine.client, spaces)?;
-        match client::send(&machine.name, account, bundle, self.restore_is_confirmed, guarded)? {
+        let serve = self.serve.filter(|_| matches!(account, Account::FrontEnd));
+        let is_confirmed = self.restore_is_confirmed;
+        match client::send(&machine.name, account, bundle, is_confirmed, guarded, serve)? {
             Received::Unconfirmed => Err(Miss::Unconfirmed),
             received => Ok(received == Received::NeedsRestart),
         }

@@ -96,3 +96,8 @@ pub(crate) fn export_client(dir: &Path, cluster: &Cluster) -> String {
 pub(crate) fn save_keys(dir: &Path, file: &Path) -> String {
     format!("difato cluster save-keys --dir {} {}", quote_path(dir), quote_path(file))
 }
+
+/// The command that gives a folder the keys which it lacks.
+pub(crate) fn restore_keys(dir: &Path) -> String {
+    format!("difato cluster restore-keys --dir {} {USUAL_NAME}", quote_path(dir))
+}

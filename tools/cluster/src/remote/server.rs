@@ -1,4 +1,5 @@
-//! The command lines that change a server over ssh. Hosts of earlier releases understand them too.
+//! The command lines that change a server over ssh. Hosts of earlier releases understand all but
+//! the last.
 
 use std::io::Read;
 use std::process::Stdio;
@@ -7,6 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use cluster_folder::files::MAX_FILE_BYTES;
 use shared_registers::cluster::{ServerAddresses, decode, names};
+use shared_registers::crypto::PublicKey;
 use shared_registers::ids::OrderNumber;
 
 use crate::remote::unit::{DIR, UNIT};
@@ -17,6 +19,7 @@ const COMPLETE_SETTINGS: &str = include_str!("scripts/complete-settings.sh");
 const ERASE_SERVER: &str = include_str!("scripts/erase-server.sh");
 const RESTORE_SERVER: &str = include_str!("scripts/restore-server.sh");
 const SWITCH_SERVER: &str = include_str!("scripts/switch-server.sh");
+const TRUST_ADMIN_KEY: &str = include_str!("scripts/trust-admin-key.sh");
 
 /// Lets a host make its next key. Returns the text of its offer.
 pub(crate) fn prepare(server: &ServerAddresses) -> Result<String> {
@@ -88,4 +91,16 @@ pub(crate) fn lacks_settings(server: &ServerAddresses) -> Result<bool> {
 /// Completes a server's settings after an upgrade, and restarts it.
 pub(crate) fn complete_settings(server: &ServerAddresses) -> Result<()> {
     ssh::run_plain(server, &scripts::command(COMPLETE_SETTINGS, &[&DIR, &UNIT]))
+}
+
+/// Replaces the admin key that a server trusts from its next start on.
+pub(crate) fn set_admin_key(server: &ServerAddresses, key: &PublicKey) -> Result<()> {
+    let key = hex::encode(key.bytes());
+    ssh::run_plain(server, &["difato", "server", "trust-admin-key", "--dir", DIR, &key])
+}
+
+/// The same, and restarts the server.
+pub(crate) fn trust_admin_key(server: &ServerAddresses, key: &PublicKey) -> Result<()> {
+    let key = hex::encode(key.bytes());
+    ssh::run_plain(server, &scripts::command(TRUST_ADMIN_KEY, &[&DIR, &UNIT, &key]))
 }

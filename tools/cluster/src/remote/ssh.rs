@@ -28,6 +28,8 @@ const OPTIONS: [&str; 5] = [
 const CONNECT_SECONDS: u32 = 20;
 /// A machine that is down must not delay a revocation for long.
 const PROBE_SECONDS: u32 = 3;
+/// The same for each of the short questions that a command asks all hosts.
+const ASK_SECONDS: u32 = 5;
 /// What comes before this line, on stdout or stderr, is from a banner or from the login shell.
 const MARK: &str = "difato-output-follows";
 const AS_ROOT: &str = include_str!("scripts/as-root.sh");
@@ -93,6 +95,25 @@ pub(super) fn exchange<T>(
     converse_as_root(&addresses::machine(&server.trusted), words, input, read)
 }
 
+/// Whether ssh may ask for a password, or about an unknown host key.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Prompts {
+    Allowed,
+    Refused,
+}
+
+/// Like [`exchange`], but gives up soon on a machine that is down.
+pub(super) fn ask<T>(
+    server: &ServerAddresses,
+    prompts: Prompts,
+    words: &[impl AsRef<str>],
+    input: Stdio,
+    read: impl FnOnce(&mut dyn Read) -> Result<T>,
+) -> Result<T> {
+    let machine = addresses::machine(&server.trusted);
+    call(&machine, (Login::Root, ASK_SECONDS, prompts), words, input, read)
+}
+
 /// Runs a command as root on any machine. It reads `input`, and `read` takes its output.
 pub fn converse<T>(
     machine: &str,
@@ -110,7 +131,7 @@ pub(super) fn converse_as_root<T>(
     input: Stdio,
     read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
-    call(machine, (Login::Root, CONNECT_SECONDS), words, input, read)
+    call(machine, (Login::Root, CONNECT_SECONDS, Prompts::Allowed), words, input, read)
 }
 
 /// The same as the user who logs in.
@@ -120,7 +141,7 @@ pub(super) fn converse_as_user<T>(
     input: Stdio,
     read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
-    call(machine, (Login::User, CONNECT_SECONDS), words, input, read)
+    call(machine, (Login::User, CONNECT_SECONDS, Prompts::Allowed), words, input, read)
 }
 
 /// Runs a command as the user who logs in. Returns the start of its output.
@@ -141,7 +162,8 @@ pub(super) fn run_as_user(
 pub(crate) fn check_sudo(servers: &[ServerAddresses]) -> Result<()> {
     for machine in servers.iter().map(|server| addresses::machine(&server.trusted)) {
         let words = ["difato", "--version"];
-        let probe = call(&machine, (Login::Root, PROBE_SECONDS), &words, Stdio::null(), drain);
+        let how = (Login::Root, PROBE_SECONDS, Prompts::Allowed);
+        let probe = call(&machine, how, &words, Stdio::null(), drain);
         if let Some(why) = probe.err().filter(|error| error.is::<BadInput>()) {
             return Err(bad_input(format!("the cluster was not changed, because {why}")));
         }
@@ -179,14 +201,15 @@ pub(super) fn command_line(login: Login, words: &[impl AsRef<str>]) -> String {
 
 fn call<T>(
     machine: &str,
-    (login, connect_seconds): (Login, u32),
+    (login, connect_seconds, prompts): (Login, u32, Prompts),
     words: &[impl AsRef<str>],
     input: Stdio,
     read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
     let mut errors = tempfile::tempfile().context("cannot create a temporary file")?;
+    let batch_mode = (prompts == Prompts::Refused).then_some("BatchMode=yes");
     let mut child = Command::new("ssh")
-        .args(OPTIONS.into_iter().flat_map(|option| ["-o", option]))
+        .args(OPTIONS.into_iter().chain(batch_mode).flat_map(|option| ["-o", option]))
         .args(["-o", &format!("ConnectTimeout={connect_seconds}"), "--", machine])
         .arg(command_line(login, words))
         .stdin(input)

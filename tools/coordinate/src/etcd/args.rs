@@ -2,7 +2,6 @@
 
 use clap::{Args, Subcommand};
 use cluster_tools::units::size;
-use coordination_client::ETCD_SPACE;
 use coordination_etcd::{EtcdVersion, MIN_MEMORY_BUDGET};
 
 use super::command_line::EtcdFlags;
@@ -25,10 +24,10 @@ pub struct EtcdArgs {
     pub(crate) target: Target,
     #[command(subcommand)]
     pub(crate) command: Option<Subcommands>,
-    /// The space that holds the keys.
-    #[arg(long, value_name = "NAME", default_value = ETCD_SPACE, display_order = 102)]
+    /// The space that holds the keys [default: that of `client setup --serve`, or etcd].
+    #[arg(long, value_name = "NAME", overrides_with = "space", display_order = 102)]
     #[arg(global = true)]
-    pub(crate) space: String,
+    pub(crate) space: Option<String>,
     /// Serve no keys while etcd's authentication is off, as it may be after a restore.
     #[arg(long, overrides_with = "require_auth", display_order = 50)]
     pub(crate) require_auth: bool,

@@ -26,12 +26,10 @@ use tokio::time::timeout;
 
 pub(super) use self::checks::untested_release;
 use self::checks::{Contents, Room};
-use crate::UNAVAILABLE;
 use crate::args::Target;
 use crate::progress::Progress;
+use crate::{INTERRUPTED, UNAVAILABLE};
 
-/// The exit code after SIGINT or SIGTERM.
-pub(super) const INTERRUPTED: u8 = 130;
 /// What messages call a snapshot whose file has no name.
 pub(super) const UNNAMED: &str = "etcd's snapshot";
 /// How long the cluster is asked to drop an import. It also does so by itself, after a minute.

@@ -36,7 +36,7 @@ use anyhow::{Context, Error, Result, anyhow, bail};
 use cluster_folder::Folder;
 use cluster_folder::machines::Machines;
 use cluster_tools::error::{BadInput, Exit, bad_input};
-use cluster_tools::{operator_folder, output};
+use cluster_tools::{catch_up, operator_folder, output};
 use coordination_client::Coordination;
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
@@ -78,6 +78,8 @@ fn dispatch(target: &Target, space: &str, command: &Command) -> Result<()> {
         let at = dir.display();
         return Err(bad_input(format!("{at} is not the operator's folder; name that with --dir")));
     }
+    // Whatever this finds, an unfinished run must get to its end. A new one compares again.
+    catch_up::try_compare(&dir);
     let machines = match named.is_empty() {
         true => find_machines(&dir, space)?,
         false => checks::machines(named)?,
@@ -148,7 +150,7 @@ fn connect(runtime: &Handle, dir: &Path, space: &str) -> Result<Destination> {
                 // Without the password, no roll-back could call etcd either.
                 if data::leave_prompt() {
                     output::eprint("interrupted; if writes are paused, run this command again");
-                    std::process::exit(super::import::INTERRUPTED.into());
+                    std::process::exit(crate::INTERRUPTED.into());
                 }
                 interrupt.send_replace(true);
                 output::eprint("interrupted; wait until etcd or the front ends serve");
@@ -161,6 +163,12 @@ fn connect(runtime: &Handle, dir: &Path, space: &str) -> Result<Destination> {
 fn carry_out(options: &Options, cluster: &Destination) -> Result<()> {
     let mut world = RealWorld::new(options, cluster);
     let result = order::run(&mut world, options.direction);
+    // The hosts get the list of machines only now, so that no pause waits for them.
+    if world.has_stored()
+        && let Err(why) = catch_up::publish(&cluster.dir)
+    {
+        output::eprint(&format!("{why:#}"));
+    }
     result.map_err(|failure| explain(failure, options.direction, world.serves()))?;
     if world.has_stored() {
         operator_folder::remind(&cluster.dir);

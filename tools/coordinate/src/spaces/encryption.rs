@@ -8,6 +8,7 @@ use std::path::Path;
 use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::shell::quote_path;
+use cluster_tools::catch_up::{self, Comparison};
 use cluster_tools::error::bad_input;
 use cluster_tools::machines::{self, Missed};
 use cluster_tools::{operator_folder, output};
@@ -66,6 +67,22 @@ pub(super) async fn create(
         Err(error) if error.may_have_happened() => Err(error.into()),
         Err(error) => folder.remove_unused_key(&new).and(Err(error.into())),
     }
+}
+
+/// Compares the folder with the cluster, while any connection to the cluster stays alive.
+pub(super) async fn compare(dir: &Path) -> Result<Comparison> {
+    let dir = dir.to_owned();
+    spawn_blocking(move || catch_up::compare(&dir)).await?
+}
+
+/// Fails unless the folder can give the space's machines a new key, or `force` passes them over.
+pub(super) async fn check_folder(dir: &Path, space: &str, force: bool) -> Result<()> {
+    let comparison = compare(dir).await?;
+    comparison.check_spaces(|it| it == space)?;
+    if force {
+        return Ok(());
+    }
+    comparison.check_machines(|machine| machines::gets_key(machine, space))
 }
 
 /// Runs a visit of the client machines, while the connection to the cluster stays alive.

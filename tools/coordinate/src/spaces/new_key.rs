@@ -6,26 +6,31 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use cluster_folder::Folder;
 use cluster_folder::shell::quote_path;
-use cluster_tools::error::bad_input;
-use cluster_tools::{machines, output};
+use cluster_tools::error::{BREAK_IN, Exit, bad_input};
+use cluster_tools::session::Interrupt;
+use cluster_tools::{capacity, machines, output};
 use coordination_client::admin::Converted;
 use coordination_client::key_file::{self, KeyFile};
-use coordination_client::limits::{MAX_CAPACITY, PLAIN_SPACE_TIME, capacity_for_data, data_limit};
-use coordination_client::{Action, Error, KeyId, LevelInfo, Refusal, Space, SpaceKey};
+use coordination_client::limits::PLAIN_SPACE_TIME;
+use coordination_client::{Action, Error, KeyId, Refusal, Space, SpaceKey};
 use serde_json::json;
 use shared_registers::cluster::Paths;
+use tokio::time::timeout;
 
 use super::args::Source;
-use super::encryption::{check_level, spread_key, tell_of_new_key, visit};
-use crate::print;
+use super::encryption::{check_level, compare, spread_key, tell_of_new_key, visit};
 use crate::progress::Progress;
+use crate::{INTERRUPTED, print};
 
-/// The advised capacity leaves one of so many parts for what programs add during the copy.
-const GROWTH_PART: u64 = 8;
+/// How long the cluster is asked to drop the copy. It also does so by itself, after a minute.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+const UNSURE: &str = "the space has its old key or the new one; run this again";
 
 const WITHDRAWN: Error = Error::Usage(
     "the space keeps its key, because the next one was withdrawn during the copy; run this again",
@@ -79,24 +84,28 @@ impl NewKey {
         }
         let old = self.source(named, from)?;
         let level = self.space.check_conversion(old.clone()).await?;
-        level.map_or(Ok(()), |level| self.check_capacity(level))?;
+        level.map_or(Ok(()), |level| capacity::check_copy(dir, name, level))?;
         let (new, was_prepared) = self.store_next_key(&old)?;
         if only_prepares {
             self.report_prepared(new.id, level.is_some())?;
             return visit(machines::bring_key, dir, name).await?.check("the next key");
         }
         self.bring_next_key(force).await?;
-        let converted = self.convert(old.clone(), &new).await.map_err(|it| self.explain(it))?;
+        // Another folder may have revoked a client meanwhile. That withdraws the next key.
+        compare(dir).await?;
+        let converted = self.convert(old.clone(), &new).await?;
         if old.is_none() {
             // For so long, a client relies on an answer that the space is plain. The files change
             // afterwards, so that the run after a kill waits too.
             tokio::time::sleep(PLAIN_SPACE_TIME).await;
         }
+        let compared = compare(dir).await;
         let is_final = self.install(&new)?;
+        compared.context("the space has its new key, which its machines may lack")?;
         for key in &converted.unopened {
             output::eprint(&format!(
                 "the value of {key} did not open with the old key, and stays unreadable; it is \
-                 damaged or forged, so suspect a break-in"
+                 damaged or forged, so {BREAK_IN}"
             ));
         }
         if !is_final {
@@ -203,20 +212,6 @@ impl NewKey {
         ))
     }
 
-    fn check_capacity(&self, LevelInfo { capacity, data_bytes, .. }: LevelInfo) -> Result<()> {
-        if data_bytes <= data_limit(capacity) {
-            return Ok(());
-        }
-        let needed = capacity_for_data(data_bytes.saturating_add(data_bytes / GROWTH_PART));
-        Err(bad_input(format!(
-            "nothing was changed, because the cluster cannot hold the space {:?} twice; delete \
-             entries, or run `difato settings --capacity {}MiB --dir {} --client 0`",
-            self.space.name(),
-            needed.min(MAX_CAPACITY).div_ceil(1 << 20),
-            quote_path(self.paths.dir())
-        )))
-    }
-
     /// Returns the next key, and whether the folder had it already.
     fn store_next_key(&self, old: &OldKey) -> Result<(KeyFile, bool)> {
         let folder = Folder::lock_as_owner(self.paths.dir())?;
@@ -241,17 +236,33 @@ impl NewKey {
         files.flatten().filter_map(counter).max().unwrap_or(0)
     }
 
-    async fn convert(&self, old: OldKey, new: &KeyFile) -> Result<Converted, Error> {
+    async fn convert(&self, old: OldKey, new: &KeyFile) -> Result<Converted> {
         let key = new.key.clone().expect("a next key is never only an id");
-        let conversion = self.space.begin_conversion(old, key).await?;
+        let begun = self.space.begin_conversion(old, key).await;
+        let mut conversion = begun.map_err(|it| self.explain(it))?;
+        let mut interrupt = Interrupt::new()?;
         let progress = Progress::new();
         progress.begin("encrypting", 100);
         let show = |done: usize, all: usize| {
             progress.set((done.saturating_mul(100) / all.max(1)) as u64);
         };
         let is_still_next = || self.next()?.filter(|it| it.id == new.id).map(drop).ok_or(WITHDRAWN);
-        let converted = conversion.finish_if(show, is_still_next).await;
+        let converted = tokio::select! {
+            converted = conversion.run(show, is_still_next) => {
+                converted.map_err(|it| self.explain(it))
+            }
+            () = interrupt.wait() => Err(Exit::with(INTERRUPTED, format!("interrupted; {UNSURE}"))),
+        };
         progress.end();
+        // The handlers stay installed, so a later signal would be ignored.
+        tokio::spawn(async move {
+            interrupt.wait().await;
+            std::process::exit(INTERRUPTED.into());
+        });
+        // The copy takes room that writers may need.
+        if converted.is_err() {
+            let _ = timeout(ABORT_TIMEOUT, conversion.abort()).await;
+        }
         converted
     }
 
@@ -268,8 +279,7 @@ impl NewKey {
                 ))
             }
             Error::Forged { .. } => error.into(),
-            _ if error.may_have_happened() => anyhow::Error::from(error)
-                .context("the space has its old key or the new one; run this again"),
+            _ if error.may_have_happened() => anyhow::Error::from(error).context(UNSURE),
             _ => error.into(),
         }
     }

@@ -25,12 +25,14 @@ use zeroize::Zeroizing;
 
 use super::list::{ClientList, roster_in_host_file};
 use crate::clients::list::NewKeys;
-use crate::clients::{KeyFiles, operator_keys};
+use crate::clients::operator_keys;
 use crate::error::bad_input;
 use crate::files::cannot_replace;
 use crate::replace::{move_into_place, replace};
 use crate::steps::{sync, sync_all};
 use crate::{Folder, KeyScheme, LockedFolder, host, kept, steps};
+
+pub const FORKED: &str = "clients were changed in two folders; see docs/tasks/client-keys.md";
 
 impl Folder {
     pub fn list_path(&self) -> PathBuf {
@@ -47,8 +49,22 @@ impl Folder {
 
     /// The folder's list, if it has one.
     pub fn list(&self) -> Result<Option<ClientList>> {
-        let path = self.list_path();
-        path.exists().then(|| ClientList::read(&path)).transpose()
+        super::stored_list(&self.paths)
+    }
+
+    /// Like [`Folder::check`]. It also notices a client that two folders have added with other keys.
+    pub fn check_list(&self, new: &ClientList, allow_fork: bool) -> Result<()> {
+        self.check(&new.roster, allow_fork)?;
+        match self.list().ok().flatten().filter(|old| !allow_fork && !new.follows(old)) {
+            Some(old) => Err(bad_input(format!(
+                "version {} of the client list cannot replace version {} in {}: it has other keys, \
+                 because {FORKED}",
+                new.roster.version,
+                old.roster.version,
+                self.paths.dir().display()
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// K1: checks that a list is this cluster's, and follows every list of which there is a trace.
@@ -86,15 +102,14 @@ impl Folder {
     }
 
     fn conflict(&self, conflict: Conflict, new: u32, old: u32) -> anyhow::Error {
-        let forked = "clients were changed in two folders; see docs/tasks/client-keys.md";
         let why = match conflict {
-            Conflict::NotNewer if new == old => format!("they differ, because {forked}"),
+            Conflict::NotNewer if new == old => format!("they differ, because {FORKED}"),
             Conflict::NotNewer => {
                 "it is older; run `difato client apply` with the newest keys/clients.key".to_owned()
             }
             Conflict::FormerSigner => "it is signed with a former key of client 0".to_owned(),
-            Conflict::Revives(id) => format!("it does not revoke client {id}, because {forked}"),
-            Conflict::Forked(id) => format!("it has other keys for client {id}, because {forked}"),
+            Conflict::Revives(id) => format!("it does not revoke client {id}, because {FORKED}"),
+            Conflict::Forked(id) => format!("it has other keys for client {id}, because {FORKED}"),
         };
         bad_input(format!(
             "version {new} of the client list cannot replace version {old} in {}: {why}",
@@ -127,35 +142,6 @@ impl LockedFolder {
             self.stage(client, &keys.client_file(self.cluster.n()))?;
         }
         self.install(new)
-    }
-
-    /// Takes over a newer client list, with the keys that it names. Client 0 has signed the list,
-    /// so its source need not be trusted.
-    pub fn take_clients_of(&self, source: &impl KeyFiles) -> Result<()> {
-        // The folder may already have the key of client 0 that only the newer list names.
-        let own = match self.list()? {
-            Some(list) => {
-                self.check(&list.roster, false)?;
-                self.install(&list).map(|()| list)?
-            }
-            None => super::current_list(self)?.0,
-        };
-        let is_newer = |it: &ClientList| {
-            it.roster.first_signer == own.roster.first_signer
-                && it.roster.version > own.roster.version
-        };
-        let Some(list) = source.signed_list().filter(is_newer) else { return Ok(()) };
-        self.check(&list.roster, false)?;
-        for (id, member) in &list.roster.members {
-            let is_listed =
-                |it: &ClientKeys| Some(SigningKey::new(&it.signing).public()) == member.key;
-            let Some(keys) = source.client_key(*id).filter(is_listed) else { continue };
-            if let Some(former) = source.key_file(&format!("client-{id}.former.key")) {
-                self.write_keys(&directory::former_keys_path(&self.paths, ClientId(*id)), former)?;
-            }
-            self.stage(ClientId(*id), &keys)?;
-        }
-        self.install(&list)
     }
 
     /// Removes `clients.toml`, so that an older list than its version can take effect.
@@ -202,7 +188,8 @@ impl LockedFolder {
             _ => {
                 return Err(bad_input(format!(
                     "client {client} needs its present key to open its secrets after a rotation; \
-                     copy its key file to {}, or give --lose-secrets",
+                     get it with `difato cluster restore-keys` from the newest saved keys, copy \
+                     its key file to {}, or give --lose-secrets",
                     path.display()
                 )));
             }
@@ -227,7 +214,7 @@ impl LockedFolder {
     }
 
     /// Step 1.
-    fn stage(&self, client: ClientId, keys: &ClientKeys) -> Result<()> {
+    pub(super) fn stage(&self, client: ClientId, keys: &ClientKeys) -> Result<()> {
         let (folder, text) = (self.staging(), Zeroizing::new(toml::to_string(keys)?));
         let new = folder.join(client.to_string());
         steps::create_folder(&folder)

@@ -13,6 +13,7 @@ use shared_registers::cluster::{ClientKeys, Cluster, Paths, load_keys};
 use shared_registers::crypto::ClusterId;
 use zeroize::Zeroizing;
 
+use super::descent;
 use super::receive::set_lost_keys_aside;
 use crate::bundle::Bundle;
 use crate::cluster_text::first_id;
@@ -76,7 +77,8 @@ pub(super) fn update(
     let is_later = is_confirmed_restore || is_later_generation(folder, &bundle.cluster)?;
     if folder.cluster.id() != bundle.cluster.id() && !is_later {
         let admin_key = bundle.cluster.admin_key();
-        let is_same = admin_key.is_some() && admin_key == folder.cluster.admin_key();
+        let is_same = (admin_key.is_some() && admin_key == folder.cluster.admin_key())
+            || first_id(&bundle.cluster) == first_id(&folder.cluster);
         let time = |cluster| SignedPlan::of(cluster).map(|it| it.map(|signed| signed.plan.time));
         if is_same && time(&bundle.cluster)? < time(&folder.cluster)? {
             return Err(bad_input(format!(
@@ -91,9 +93,12 @@ pub(super) fn update(
     }
     let cannot = |error| cannot_replace(paths.dir(), error);
     let hidden = new_folder::hidden_in(paths.dir()).map_err(cannot)?;
+    let has_other_admin_key = folder.cluster.admin_key().is_some()
+        && bundle.cluster.admin_key().is_some_and(|key| Some(key) != folder.cluster.admin_key());
     let (new, party) = (Paths::new(hidden.path()), bundle.party.clone());
     unpack(bundle, &new, ids)?;
-    let is_older = directory::load(&new)?.version < directory::load(paths)?.version;
+    let (offered_list, own_list) = (directory::load(&new)?, directory::load(paths)?);
+    let is_older = offered_list.version < own_list.version;
     if is_older && !is_confirmed_restore {
         let advice = match is_later {
             true => "if a restore has lost the newer ones, move that folder away, and keep it",
@@ -101,6 +106,13 @@ pub(super) fn update(
         };
         return Err(bad_input(format!(
             "the bundle is older than the keys in {at}, which were not changed; {advice}"
+        )));
+    }
+    if !descent::continues(&offered_list, &own_list) && !is_confirmed_restore {
+        return Err(bad_input(format!(
+            "the bundle lacks changes of clients that {at} knows, so that folder was not changed; \
+             export it again from a folder that is up to date, or if those changes were undone, \
+             move {at} away, and keep it"
         )));
     }
     let offered = SpaceKeys::read(&new)?;
@@ -117,6 +129,11 @@ pub(super) fn update(
     }
     let read = |path: &Path| fs::read(path).ok().map(Zeroizing::new);
     let mut files = Vec::from_iter(party.files(&new).into_iter().zip(party.files(paths)));
+    // F8: the admin key changes together with that of client 0. It comes first, because a second
+    // run could not tell that the list is newer.
+    if has_other_admin_key && offered_list.version > own_list.version && !is_later {
+        files.insert(0, (new.cluster_toml(), paths.cluster_toml()));
+    }
     files.extend(is_later.then(|| (new.cluster_toml(), paths.cluster_toml())));
     files.retain(|(new, old)| new.exists() && read(new) != read(old));
     if files.is_empty() && spaces.is_empty() && next.is_empty() {

@@ -153,6 +153,12 @@ impl ClientList {
         self.attachment.sealing.get(&client).map_or(&[], Vec::as_slice)
     }
 
+    /// The key file of an added or rotated client that has this signing key.
+    pub(crate) fn client_file(&self, client: u32, signing: Secret, n: usize) -> Option<ClientKeys> {
+        let seed = self.attachment.seeds.get(&client)?.clone();
+        Some(NewKeys { signing, seed }.client_file(n))
+    }
+
     /// The contents of `clients.toml`.
     pub fn directory(&self, cluster: &Cluster) -> Directory {
         let clients = self.roster.clients(cluster.clients);

@@ -41,6 +41,9 @@ pub struct Installed {
     /// The public sealing key of each key file.
     clients: BTreeMap<u32, PublicKey>,
     pub users: Option<EtcdUsers>,
+    /// Whether its release can get another admin key (F8).
+    #[serde(default)]
+    pub takes_admin_key: bool,
 }
 
 impl Installed {
@@ -56,6 +59,7 @@ impl Installed {
             first_id: first_id(&cluster),
             admin_key: cluster.admin_key(),
             clients,
+            takes_admin_key: true,
         }))
     }
 

@@ -44,8 +44,19 @@ impl Notice {
         let mode = self.mode.map_or(0, |mode| mode as u64);
         let words: [u64; COUNTERS.len()] =
             [mode, ms(self.newest), ms(self.shipped), self.failure.into()];
-        let mut how = OpenOptions::new();
-        let file = how.write(true).custom_flags(O_NOFOLLOW | O_NONBLOCK).open(paths.write_file(id));
-        file?.write_all_at(words.map(u64::to_le_bytes).as_flattened(), 8 * FIRST_WORD as u64)
+        write_words(paths, id, FIRST_WORD, &words)
     }
+}
+
+/// Writes into the header of a server's write file, from the word `first` on.
+pub(crate) fn write_words(
+    paths: &Paths,
+    id: ServerId,
+    first: usize,
+    words: &[u64],
+) -> io::Result<()> {
+    let bytes = Vec::from_iter(words.iter().flat_map(|word| word.to_le_bytes()));
+    let mut how = OpenOptions::new();
+    let file = how.write(true).custom_flags(O_NOFOLLOW | O_NONBLOCK).open(paths.write_file(id));
+    file?.write_all_at(&bytes, 8 * first as u64)
 }

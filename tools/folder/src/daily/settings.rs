@@ -1,11 +1,11 @@
-//! `backups.toml`. The operator's folder has the original, and each host a copy. Without the file,
+//! `backups.toml`. The catalog has the settings, and each folder and host a copy. Without the file,
 //! no backup is made. It is no part of `server.toml`, because earlier releases refuse unknown keys.
 
 use std::path::PathBuf;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{Paths, parse_keys};
+use shared_registers::cluster::{Paths, decode, parse_keys};
 use shared_registers::crypto::Digest;
 
 use super::notice::Mode;
@@ -37,23 +37,60 @@ pub fn path(paths: &Paths) -> PathBuf {
     paths.dir().join(NAME)
 }
 
-impl BackupSettings {
-    /// `None` if the folder has no such file.
-    pub fn load(paths: &Paths) -> Result<Option<BackupSettings>> {
+/// The settings that a file names. An empty file, as after a full disk, names none.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NamedSettings {
+    pub(crate) daily: Option<bool>,
+    pub(crate) ship: Option<String>,
+}
+
+impl NamedSettings {
+    pub(crate) fn load(paths: &Paths) -> Result<NamedSettings> {
         let path = path(paths);
         if matches!(path.try_exists(), Ok(false)) {
-            return Ok(None);
+            return Ok(NamedSettings::default());
         }
-        let parsed = BackupSettings::parse(&read_text(&path)?);
-        parsed.map(Some).map_err(|why| bad_input(format!("{}: {why}", path.display())))
+        let parsed = NamedSettings::parse(&read_text(&path)?);
+        parsed.map_err(|why| bad_input(format!("{}: {why}", path.display())))
     }
 
-    fn parse(text: &str) -> Result<BackupSettings, String> {
-        let settings: BackupSettings = parse_keys(text)?;
-        if settings.ship.len() > MAX_COMMAND_BYTES {
+    fn parse(text: &str) -> Result<NamedSettings, String> {
+        let named: NamedSettings = parse_keys(text)?;
+        if named.ship.as_ref().is_some_and(|command| command.len() > MAX_COMMAND_BYTES) {
             return Err(format!("`ship` has over {MAX_COMMAND_BYTES} bytes; put it into a script"));
         }
-        Ok(settings)
+        Ok(named)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.daily.is_none() && self.ship.is_none()
+    }
+
+    /// What it does not name stays as it is in `base`, or else has its default.
+    pub(crate) fn over(&self, base: Option<&BackupSettings>) -> Option<BackupSettings> {
+        if self.is_empty() {
+            return base.cloned();
+        }
+        let BackupSettings { daily, ship } = base.cloned().unwrap_or_default();
+        let ship = self.ship.clone().unwrap_or(ship);
+        Some(BackupSettings { daily: self.daily.unwrap_or(daily), ship })
+    }
+}
+
+impl BackupSettings {
+    /// `None` if the folder has no such file, or an empty one.
+    pub fn load(paths: &Paths) -> Result<Option<BackupSettings>> {
+        Ok(NamedSettings::load(paths)?.over(None))
+    }
+
+    /// The same for the bytes of a file. It is also `None` for a damaged one.
+    pub fn from_bytes(bytes: &[u8]) -> Option<BackupSettings> {
+        NamedSettings::parse(&decode(bytes).ok()?).ok()?.over(None)
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<BackupSettings, String> {
+        NamedSettings::parse(text)?.over(None).ok_or_else(|| "it has no settings".to_owned())
     }
 
     pub fn to_text(&self) -> Result<String> {
@@ -84,7 +121,7 @@ impl LockedFolder {
 
     /// Switches the backups of a new or restored cluster on, unless the folder has settings.
     pub fn begin_backups(&self) -> Result<()> {
-        if path(&self.paths).exists() {
+        if !NamedSettings::load(&self.paths).is_ok_and(|named| named.is_empty()) {
             return Ok(());
         }
         self.set_backup_settings(&BackupSettings::default().to_text()?)

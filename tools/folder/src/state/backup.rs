@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
+use client::directory::Directory;
 use coordination::KeyId;
 use coordination::first_settings::{ClusterOrigin, FirstSettingsError, PREFIX};
 use guest_replica::offline;
@@ -17,7 +18,7 @@ use shared_registers::crypto::{Digest, PublicKey};
 use shared_registers::ids::{Micros, OrderNumber};
 
 use super::archive::DAMAGED;
-use crate::clients::KeyFiles;
+use crate::clients::{KeyFiles, descent};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::saved_keys::SavedKeys;
@@ -181,6 +182,19 @@ impl Backup {
     pub fn has_lost_clients(&self, saved: &SavedKeys) -> bool {
         let own = self.signed_list().map_or(0, |list| list.roster.version);
         self.archive.client_list() > own.max(saved.client_list())
+    }
+
+    /// Whether the two have rival client lists, so that a restore would lose changes of clients.
+    pub fn has_rival_clients(&self, saved: &SavedKeys) -> bool {
+        let own = self.archive.header.clients.as_deref().map(toml::from_str::<Directory>);
+        let Some((own, list)) = own.and_then(Result::ok).zip(saved.signed_list()) else {
+            return false;
+        };
+        let theirs = list.directory(&saved.cluster);
+        match own.version > theirs.version {
+            true => !descent::continues(&own, &theirs),
+            false => !descent::continues(&theirs, &own),
+        }
     }
 
     /// The clients that were added or rotated after `saved`, and whose keys it lacks too.

@@ -9,6 +9,7 @@ use coordination_client::key_file::KeyFile;
 use shared_registers::cluster::Paths;
 
 use crate::LockedFolder;
+use crate::catalog::seen::Seen;
 use crate::saved_keys::USUAL_NAME;
 use crate::shell::quote_path;
 use crate::space_keys::SpaceKeys;
@@ -77,5 +78,16 @@ impl LockedFolder {
             keys.find(space, *id).cloned().unwrap_or_else(|| KeyFile::blocking(space, *id))
         };
         self.merge_space_keys(SpaceKeys::of(encrypted.iter().map(file)))
+    }
+
+    /// The same for a restore. The keys that are missing may be lost for good, and the operator has
+    /// been told. So commands do not wait for them (F4).
+    pub fn restore_spaces(&self, encrypted: &[(String, KeyId)]) -> Result<()> {
+        self.expect_spaces(encrypted)?;
+        let keys = SpaceKeys::read(&self.paths)?;
+        let closed = encrypted.iter().filter(|(space, id)| keys.find(space, *id).is_none());
+        let mut seen = Seen::load(&self.paths);
+        seen.closed_spaces = closed.map(|(space, id)| (space.clone(), id.to_string())).collect();
+        self.set_seen(&seen)
     }
 }

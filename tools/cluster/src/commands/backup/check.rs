@@ -92,7 +92,9 @@ fn check_keys(saved: &SavedKeys, backup: &Backup, closed: &[&str]) -> Result<()>
     let without_key = backup.clients_without_key(saved);
     let lacks = if backup.has_lost_clients(saved) {
         "the newest client list"
-    } else if without_key.contains(&0) {
+    } else if backup.has_rival_clients(saved) {
+        "changes of clients that the backup has"
+    } else if without_key.contains(&0) || saved.lacking_clients().contains(&0) {
         "the newest key of client 0"
     } else if saved.admin_key().is_none()
         && (backup.settings().cluster()?.admin_key().is_some() || !saved.has_servers_keys())

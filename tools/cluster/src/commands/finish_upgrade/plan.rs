@@ -25,6 +25,8 @@ use crate::{addresses, remote};
 /// The steps, in their order.
 #[derive(Default)]
 pub(super) struct Plan {
+    /// The question about the first list of machines that the hosts keep, or nothing.
+    pub(super) inventory: String,
     /// The settings that this folder gets.
     pub(super) settings: Vec<&'static str>,
     /// The servers that get theirs over ssh, and restart.
@@ -138,6 +140,9 @@ impl Plan {
     /// The text for the operator, unless there is no step.
     pub(super) fn describe(&self) -> Option<String> {
         let mut steps = Vec::new();
+        if !self.inventory.is_empty() {
+            steps.push("give the hosts this folder's list of client machines".to_owned());
+        }
         if !self.settings.is_empty() {
             steps.push(format!("set {} in this folder", self.settings.join(", ")));
         }
@@ -158,7 +163,7 @@ impl Plan {
                     .to_owned(),
             );
         }
-        (!steps.is_empty()).then(|| format!("Plan:\n  {}", steps.join("\n  ")))
+        (!steps.is_empty()).then(|| format!("Plan:\n  {}{}", steps.join("\n  "), self.inventory))
     }
 }
 

@@ -52,6 +52,9 @@ pub struct ChangeArgs {
     /// How long each step may take.
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = units::time)]
     pub(crate) timeout: Duration,
+    /// `cluster replace-keys` has its own plan, and its own last words.
+    #[arg(skip)]
+    pub(crate) is_a_step: bool,
 }
 
 const CHANGE: &str = "\
@@ -65,7 +68,7 @@ command again. See docs/tasks/new-keys.md.";
 pub(crate) struct KeysArg {
     /// The file of `difato cluster save-keys` [default: use keys/admin.key in the folder].
     #[arg(long, env = "DIFATO_KEYS", value_name = "FILE")]
-    keys: Option<PathBuf>,
+    pub(crate) keys: Option<PathBuf>,
 }
 
 impl KeysArg {

@@ -7,9 +7,11 @@ mod clients;
 mod earlier_keys;
 mod switching;
 
+use std::path::Path;
+
 use anyhow::{Context, Result, anyhow};
 use cluster_folder::Folder;
-use cluster_folder::admin::{Admin, plan_path};
+use cluster_folder::admin::{Admin, plan_path, replacing_path};
 use cluster_folder::daily::settings::BackupSettings;
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::saved_keys::SavedKeys;
@@ -23,6 +25,7 @@ use shared_registers::cluster::{Paths, ServerAddresses};
 use super::args::ChangeArgs;
 use super::offer::Offer;
 use super::{capacity, planning, replaced, restoring, sealing};
+use crate::catch_up::{self, confirming};
 use crate::commands::generation::description::describe;
 use crate::commands::generation::lost_folder;
 use crate::error::bad_input;
@@ -39,8 +42,13 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
     let saved = args.keys.read()?;
     let read_backup = |file| restoring::load(&args.dir, file, args.before, saved.as_ref());
     let backup = args.backup.as_deref().map(read_backup).transpose()?;
-    let admin =
-        lost_folder::open(&args.dir, saved.as_ref(), backup.as_deref(), args.older_clients)?;
+    let admin = lost_folder::open(
+        &args.dir,
+        saved.as_ref(),
+        backup.as_deref(),
+        args.older_clients,
+        catch_up::compare_with_hosts,
+    )?;
     admin.check_owner()?;
     let servers = args.machines.as_deref().map(|words| servers(&admin, words)).transpose()?;
     let mut closed = restoring::closed_spaces(&admin, backup.as_ref())?;
@@ -61,6 +69,9 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
     // The hosts refuse a backup that is not that of an unfinished plan.
     let planned = backup.as_ref().filter(|it| file.plan().origin == Origin::Backup(it.digest()));
     restoring::block_spaces(&admin, planned)?;
+    if planned.is_some() {
+        finish_new_admin_key(&admin, &file);
+    }
     carry_out(&admin, &file, backup.as_deref(), args).map_err(|error| {
         clients::name_waiting(args, &file);
         anyhow!(
@@ -73,17 +84,32 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
         to_encrypt = earlier_keys::replace(&args.dir, to_encrypt);
     }
     closed.with_earlier_key.extend(to_encrypt);
-    let folder = Folder::lock(&args.dir)?;
-    lost_folder::update_saved_keys(&folder, saved.as_ref());
-    drop(folder);
+    if !args.is_a_step {
+        lost_folder::update_saved_keys(&Folder::lock(&args.dir)?, saved.as_ref());
+    }
     // While the plan is there, the same command goes on after an interruption.
     let reached = clients::reach(args);
     Folder::lock(&args.dir)?.remove_plan()?;
+    if args.is_a_step {
+        remind_of_shipping(&admin.paths, &file);
+        return reached;
+    }
     say(&format!("The change is done. {}", sealing::next_steps(&args.dir, &file)));
     closed.describe(&args.dir).lines().for_each(say);
     remind_of_shipping(&admin.paths, &file);
     operator_folder::remind(&args.dir);
     reached
+}
+
+/// F8: the cluster has stopped during `cluster replace-keys`, so hosts may trust the earlier key.
+fn finish_new_admin_key(admin: &Admin, file: &PlanFile) {
+    let Some(key) = admin.cluster.admin_key() else { return };
+    if replacing_path(&admin.paths).exists() {
+        // A new machine has no key to replace. The switch names any other host that lacks this one.
+        for server in &file.new.servers {
+            let _ = remote::server::set_admin_key(server, &key);
+        }
+    }
 }
 
 /// Neither a backup nor the saved keys have the credentials of the command that ships.
@@ -116,7 +142,7 @@ fn say(line: &str) {
 }
 
 /// The servers of `--machines`. A machine that has a server keeps its ports.
-fn servers(admin: &Admin, words: &[String]) -> Result<Vec<ServerAddresses>> {
+pub(crate) fn servers(admin: &Folder, words: &[String]) -> Result<Vec<ServerAddresses>> {
     let machines = addresses::of_machines(words)?;
     planning::check_count(machines.len())?;
     let server = |(id, (trusted, payload)): (u16, (std::net::SocketAddr, _))| {
@@ -188,10 +214,16 @@ fn plan(
         ssh::check_sudo(&replaced::to_disable(admin, &file))?;
     }
     let steps = describe(&file, admin, &offers) + &replaced::announce(admin, &file);
-    output::print(&(restored + &steps + &clients::question(args)?))?;
+    // A new cluster has nothing but what this folder says.
+    let is_new = file.plan().origin == Origin::Nothing;
+    let inventory = if is_new { String::new() } else { confirming::question(&args.dir)? };
+    if !args.is_a_step {
+        output::print(&(restored + &steps + &inventory + &clients::question(args)?))?;
+    }
     if !args.yes {
         confirm()?;
     }
+    confirming::confirm(&args.dir);
     provide_wall(&file, args)?;
     // This needs the plan that is about to be overwritten.
     if args.backup.is_some() {
@@ -238,6 +270,7 @@ fn carry_out(
     }
     switched.check().and(started)?;
     capacity::fit(admin, file)?;
+    share_catalog(&args.dir, backup.is_some())?;
     everywhere::apply_if_changed(&admin.paths, &file.attachment.clients)?;
     sealing::await_servers(&new, file.new.n(), args.timeout)?;
     for server in &file.new.servers {
@@ -247,9 +280,6 @@ fn carry_out(
         Origin::Nothing => "All servers serve.",
         _ => "All servers serve, and have erased their old keys.",
     });
-    if backup.is_some() {
-        Folder::lock(admin.paths.dir())?.begin_backups()?;
-    }
     remote::daily_backups::begin(&file.new.servers, &admin.paths);
     match file.plan().origin {
         Origin::Seal { .. } => dismiss(admin, file)?,
@@ -263,6 +293,20 @@ fn carry_out(
             }
         }
         Origin::Nothing => {}
+    }
+    Ok(())
+}
+
+/// New hosts get the catalog. Those that a restore has kept may have a newer one than the folder.
+fn share_catalog(dir: &Path, restores: bool) -> Result<()> {
+    let compared = catch_up::compare_with_hosts(dir);
+    if restores {
+        Folder::lock(dir)?.begin_backups()?;
+    }
+    match compared.and_then(|_| catch_up::publish(dir)) {
+        // The restored cluster must serve in any case.
+        Err(why) if restores => output::eprint(&format!("{why:#}")),
+        published => drop(published?),
     }
     Ok(())
 }

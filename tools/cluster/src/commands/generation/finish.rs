@@ -1,6 +1,7 @@
 //! `difato server finish`: erases the keys and the data that a host has of an ended generation.
 
 use anyhow::{Result, bail};
+use cluster_folder::catalog::acceptor;
 use cluster_folder::next::SwitchLock;
 use cluster_folder::state::decoding;
 use cluster_folder::state::planned::StableSnapshots;
@@ -47,6 +48,8 @@ fn check_serving(paths: &Paths) -> Result<()> {
     if !report.is_ok_and(|status| health::is_verified(&status) && is_active(&status)) {
         bail!("nothing was erased, because server {me} does not serve yet; see `difato status`");
     }
+    // The new generation has a new write file. The daily backup announces the catalog too.
+    let _ = acceptor::announce(paths, me);
     Ok(())
 }
 

@@ -4,7 +4,6 @@
 //! the running cluster.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::Result;
 use client::directory;
@@ -17,11 +16,11 @@ use protocol::generation::SignedPlan;
 use shared_registers::cluster::Paths;
 use shared_registers::ids::ClientId;
 
+use crate::catch_up::{self, Comparison};
 use crate::commands::generation::sealing;
 use crate::error::bad_input;
-use crate::health::outdated::Outdated;
+use crate::output;
 use crate::session::Operator;
-use crate::{output, session};
 
 /// Updates the saved keys after a change. For a pipe, the later reminder says what to do.
 pub(super) fn update_saved_keys(folder: &LockedFolder, saved: Option<&SavedKeys>) {
@@ -34,13 +33,38 @@ pub(super) fn update_saved_keys(folder: &LockedFolder, saved: Option<&SavedKeys>
     }
 }
 
-/// The folder in `dir`, ready for a plan.
+/// The folder in `dir`, ready for a plan. Only a restore does without a comparison with the cluster.
 pub(super) fn open(
     dir: &Path,
     saved: Option<&SavedKeys>,
     backup: Option<&Backup>,
     older_clients: bool,
+    compare: fn(&Path) -> Result<Comparison>,
 ) -> Result<Admin> {
+    complete(dir, saved, backup, older_clients)?;
+    let folder = Folder::open(dir)?;
+    if let Some(backup) = backup {
+        catch_up::recall(dir)?;
+        if saved.is_some()
+            && folder.servers().next().is_none()
+            && !plan_path(&folder.paths).exists()
+        {
+            follow_backup(&Admin::open(dir, saved)?, backup)?;
+            follow_servers(&Admin::open(dir, saved)?)?;
+        }
+    } else if !folder.has_never_run() {
+        compare(dir)?;
+    }
+    Admin::open(dir, saved)
+}
+
+/// Makes the folder from the saved keys, or gives it what it lacks of them.
+pub(crate) fn complete(
+    dir: &Path,
+    saved: Option<&SavedKeys>,
+    backup: Option<&Backup>,
+    older_clients: bool,
+) -> Result<()> {
     let is_lost = matches!(Paths::new(dir).cluster_toml().try_exists(), Ok(false));
     if is_lost && saved.is_none() {
         return Err(bad_input(format!(
@@ -49,7 +73,7 @@ pub(super) fn open(
             dir.display()
         )));
     }
-    let Some(keys) = saved else { return Admin::open(dir, None) };
+    let Some(keys) = saved else { return Ok(()) };
     if is_lost {
         keys.create_folder(dir)?;
         output::print(&format!("Made {} from {}.", dir.display(), keys.path.display()))?;
@@ -64,13 +88,7 @@ pub(super) fn open(
     }
     keys.complete(&mut folder)?;
     backup.map_or(Ok(()), |backup| folder.take_clients_of(backup))?;
-    let folder = folder.unlock();
-    warn_of_outdated_keys(&folder)?;
-    if folder.servers().next().is_none() && !plan_path(&folder.paths).exists() {
-        backup.map_or(Ok(()), |backup| follow_backup(&Admin::open(dir, saved)?, backup))?;
-        follow_servers(&Admin::open(dir, saved)?)?;
-    }
-    Admin::open(dir, saved)
+    warn_of_outdated_keys(&folder)
 }
 
 fn warn_of_outdated_keys(folder: &Folder) -> Result<()> {
@@ -109,11 +127,5 @@ fn follow_backup(admin: &Admin, backup: &Backup) -> Result<()> {
 
 fn follow_servers(admin: &Admin) -> Result<()> {
     let reports = sealing::query(&Operator::of_client_0(&admin.cluster, &admin.client_0)?)?;
-    let outdated = session::runtime()?.block_on(Outdated::find(&admin.cluster, &reports));
-    let Some(Outdated::Generation(signed)) = outdated else { return Ok(()) };
-    let newer = Operator::of_plan(admin.paths.dir(), &signed)?;
-    match sealing::await_servers(&newer, newer.cluster.f + 1, Duration::ZERO) {
-        Ok(()) => admin.lock()?.follow(&signed),
-        Err(_) => Ok(()),
-    }
+    catch_up::generation::follow_guests(admin.paths.dir(), &reports).map(drop)
 }

@@ -27,7 +27,7 @@ use crate::commands::generation::{lost_folder, new_settings};
 use crate::error::bad_input;
 use crate::remote::{ssh, unit};
 use crate::session::Operator;
-use crate::{addresses, output};
+use crate::{addresses, catch_up, output};
 
 /// Runs `difato cluster plan`.
 pub fn run(args: &PlanArgs) -> Result<()> {
@@ -37,8 +37,13 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let read_backup = |file| restoring::load(&args.dir, file, args.before, saved.as_ref());
     let backup = args.backup.as_deref().map(read_backup).transpose()?;
     let restored = backup.as_deref().map(Backup::describe).unwrap_or_default();
-    let admin =
-        lost_folder::open(&args.dir, saved.as_ref(), backup.as_deref(), args.older_clients)?;
+    let admin = lost_folder::open(
+        &args.dir,
+        saved.as_ref(),
+        backup.as_deref(),
+        args.older_clients,
+        catch_up::compare,
+    )?;
     Folder::become_owner(&args.dir)?;
     let closed = restoring::closed_spaces(&admin, backup.as_ref())?.describe(admin.paths.dir());
     sealing::check_replaceable(&admin, backup.is_some())?;

@@ -43,5 +43,5 @@ pub(super) fn closed_spaces(admin: &Admin, backup: Option<&LoadedBackup>) -> Res
 
 /// Blocks those spaces. Call it only when the plan has passed all checks, and is confirmed.
 pub(super) fn block_spaces(admin: &Admin, backup: Option<&LoadedBackup>) -> Result<()> {
-    backup.map_or(Ok(()), |backup| admin.lock()?.expect_spaces(&backup.facts.encrypted))
+    backup.map_or(Ok(()), |backup| admin.lock()?.restore_spaces(&backup.facts.encrypted))
 }

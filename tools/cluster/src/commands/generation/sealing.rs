@@ -155,9 +155,8 @@ pub(super) fn check_sealable(admin: &Admin, file: &PlanFile) -> Result<()> {
         let why = match known.map(|status| status.admin_key()) {
             Some(None) => "runs a release that cannot be sealed; upgrade it",
             Some(Some(found)) if found != key => {
-                "does not have this admin key; run `difato keys expire --ssh`, and then \
-                 restart the \
-                 servers one at a time"
+                "does not have this admin key; finish `difato cluster replace-keys`, or after an \
+                 upgrade run `difato keys expire --ssh`, and then restart the servers one at a time"
             }
             // It is dead or unplugged, and counts as faulty. Its replacement may have its address.
             None | Some(Some(_)) => continue,

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use client::generation::HostSecret;
+use cluster_folder::clients::FORKED;
 use cluster_folder::cluster_text::{ClusterText, first_id};
 use cluster_folder::next::{NextFolder, SwitchLock};
 use cluster_folder::plan_file::PlanFile;
@@ -18,7 +19,7 @@ use cluster_folder::state::backup::Backup;
 use cluster_folder::state::decoding::{self, Failure};
 use cluster_folder::state::planned;
 use cluster_folder::state::planned::StableSnapshots;
-use cluster_folder::{Folder, host};
+use cluster_folder::{Folder, clients, host};
 use guest_replica::offline::StoreWriter;
 use protocol::generation::Origin;
 use protocol::snapshot::{Content, Kind, NotContinued, Snapshot};
@@ -208,6 +209,9 @@ impl<'a> Next<'a> {
             }
             if cluster.admin_key().is_some_and(|key| !file.signed.is_signed_by(&key)) {
                 return refuse("the plan is not signed with this cluster's admin key");
+            }
+            if file.needs_seal() && clients::is_rival(paths, file)? {
+                return refuse(&format!("the plan has another client list: {FORKED}"));
             }
         }
         let with_id = |secret: HostSecret| {

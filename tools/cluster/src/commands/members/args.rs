@@ -103,11 +103,15 @@ pub struct SetupArgs {
     /// Also run a front end for the etcd API there, as the unit difato-etcd.
     #[arg(long)]
     pub(crate) etcd: bool,
+    /// Let that front end serve this space in place of `etcd`. A new machine then gets no other
+    /// space key, unless --spaces names some.
+    #[arg(long, value_name = "SPACE", requires = "etcd")]
+    pub(crate) serve: Option<String>,
     /// Use this client id, as for a machine that has its key already [default: add a client].
     #[arg(long)]
     pub(crate) id: Option<u32>,
     /// Give the machine the keys of only these encrypted spaces. With --etcd, it also gets the key
-    /// of the space `etcd` [default: all].
+    /// of the space that it serves [default: all].
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub(crate) spaces: Option<Vec<String>>,
 }
@@ -146,13 +150,16 @@ pub struct ReceiveArgs {
     /// Other front ends of this space require authentication.
     #[arg(long, value_name = "SPACE")]
     pub(crate) guarded: Vec<String>,
+    /// The space that the front end serves.
+    #[arg(long, value_name = "SPACE")]
+    pub(crate) serve: Option<String>,
     /// Accept the bundle of a restored cluster.
     #[arg(long)]
     pub(crate) confirm_restore: bool,
 }
 
 const WHERE: &str = "\
-Make changes in one folder that has cluster.toml and keys/client-0.key. Servers that use this folder
+Make changes in a folder that has cluster.toml and keys/client-0.key. Servers that use this folder
 follow without a restart. For servers on other machines, give --ssh, or run `difato client apply`
 there with a copy of keys/clients.key. See docs/tasks/client-keys.md.";
 
@@ -203,7 +210,8 @@ pub struct FolderArgs {
 pub struct ChangeArgs {
     #[command(flatten)]
     pub(crate) folder: FolderArgs,
-    /// Go on although a server seems to run an older release, has a newer list, or refuses sudo.
+    /// Do not compare the folder with the cluster. Go on although a server seems to run an older
+    /// release, has a newer list, or refuses sudo.
     #[arg(long)]
     pub(crate) force: bool,
     /// Also take the change to every server and every listed client machine, over ssh.

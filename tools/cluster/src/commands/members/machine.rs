@@ -11,26 +11,32 @@ use cluster_folder::clients::receive::Installed;
 use cluster_folder::files::cannot_replace;
 use cluster_folder::shell::quote_path;
 use cluster_folder::space_keys::SpaceKeys;
-use cluster_folder::{Folder, KeyScheme, clients};
+use cluster_folder::{Folder, clients};
 use coordination_client::key_file::{self, KeyFile};
 use nix::unistd::{Uid, User};
 use shared_registers::cluster::Paths;
 use zeroize::Zeroizing;
 
-use crate::addresses::is_local;
 use crate::commands::members::args::{ExportArgs, InstallArgs, ReceiveArgs};
 use crate::error::bad_input;
 use crate::local::fitting::fit_if_due;
 use crate::session::runtime;
-use crate::{environment, output, remote};
+use crate::{catch_up, environment, output, remote};
 
 pub(super) fn export(args: &ExportArgs) -> Result<()> {
     runtime()?.block_on(fit_if_due(&args.dir));
     let paths = Paths::new(&args.dir);
+    let named = args.spaces.as_deref().map(space_names);
+    if !Folder::open(&args.dir)?.has_never_run() {
+        let comparison = catch_up::compare(&args.dir)?;
+        comparison.check_clients(args.id.iter().copied())?;
+        comparison
+            .check_spaces(|space| named.as_ref().is_none_or(|it| it.contains(&space.into())))?;
+    }
     check_keys(&paths, &args.id)?;
     let party = Party::Clients(args.id.clone());
     let keys = SpaceKeys::read(&paths)?;
-    let spaces = keys.for_client(args.spaces.as_deref().map(space_names).as_deref())?;
+    let spaces = keys.for_client(named.as_deref())?;
     for space in keys.unfinished() {
         output::eprint(&format!(
             "the change of the key of the space {space:?} is unfinished; if this bundle does not \
@@ -39,7 +45,7 @@ pub(super) fn export(args: &ExportArgs) -> Result<()> {
             quote_path(&args.dir)
         ));
     }
-    if Folder::open(&args.dir).is_ok_and(|it| awaits_set_up(&it)) {
+    if Folder::open(&args.dir).is_ok_and(|it| catch_up::awaits_set_up(&it)) {
         output::eprint(
             "if this cluster's servers do not run yet, their set-up may give it a new id; in that \
              case, export this bundle again afterwards",
@@ -57,13 +63,6 @@ pub(super) fn export(args: &ExportArgs) -> Result<()> {
 /// The names in `--spaces`.
 pub(super) fn space_names(words: &[String]) -> Vec<String> {
     words.iter().map(|it| it.trim().to_owned()).filter(|it| !it.is_empty()).collect()
-}
-
-/// A trial cluster starts as it is. Its hosts and guests have loopback addresses of their own.
-pub(super) fn awaits_set_up(folder: &Folder) -> bool {
-    let mut servers = folder.cluster.servers.iter();
-    let is_trial = servers.all(|it| is_local(&it.trusted) && it.trusted.ip() != it.payload.ip());
-    folder.has_never_run() && KeyScheme::of(&folder.cluster) == KeyScheme::Expiring && !is_trial
 }
 
 pub(super) fn install(args: &InstallArgs) -> Result<()> {
@@ -111,7 +110,9 @@ pub(super) fn receive(args: &ReceiveArgs) -> Result<()> {
     }
     let received = clients::receive::receive(&dir, bundle, &ids, args.confirm_restore)?;
     if args.front_end {
-        Folder::lock(&dir)?.begin_noting_users(&args.guarded)?;
+        let folder = Folder::lock(&dir)?;
+        folder.begin_noting_users(&args.guarded)?;
+        args.serve.iter().try_for_each(|space| folder.set_served_space(space))?;
     }
     output::print(&serde_json::to_string(&received)?)
 }

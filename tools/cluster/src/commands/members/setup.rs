@@ -3,22 +3,20 @@
 //!
 //! Each step skips what is done, so a second run finishes an interrupted one.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use cluster_folder::clients::current_list;
+use cluster_folder::Folder;
 use cluster_folder::clients::install::check_keys;
-use cluster_folder::clients::list::NewKeys;
 use cluster_folder::machines::{FrontEnd, Machine, Machines, parse_name};
 use cluster_folder::shell::{quote, quote_path};
 use cluster_folder::space_keys::SpaceKeys;
-use cluster_folder::{Folder, LockedFolder};
 use coordination_client::ETCD_SPACE;
 
 use super::args::{SetupArgs, UpdateArgs};
-use super::machine::{awaits_set_up, space_names};
-use super::{Change, both, chosen_ids, servers};
+use super::machine::space_names;
+use super::{Change, both, servers, store};
+use crate::catch_up::{self, Comparison};
 use crate::error::bad_input;
 use crate::health::operator_folder;
 use crate::local::fitting::fit_if_due;
@@ -31,9 +29,11 @@ use crate::{output, session};
 const NO_ID: u32 = 0;
 
 pub(super) fn run(args: &SetupArgs) -> Result<()> {
-    let folder = open(&args.dir)?;
-    let wanted = wanted_machine(&folder, args)?;
-    if args.etcd {
+    let (folder, comparison) = open(&args.dir)?;
+    let wanted = wanted_machine(&folder, args, &comparison)?;
+    if args.serve.is_some() {
+        admission::check_exists(&args.dir, &wanted)?;
+    } else if args.etcd {
         admission::check(&args.dir, &wanted)?;
     }
     let gets_new_id = wanted.client == NO_ID;
@@ -49,17 +49,34 @@ pub(super) fn run(args: &SetupArgs) -> Result<()> {
     if started.is_err() {
         return both(told, started);
     }
-    let front_end = match args.etcd.then(|| client::front_end_addresses(&machine.name)) {
-        Some(Some(at)) => format!(" Its unit difato-etcd serves the etcd API on {at}."),
-        Some(None) => " Its unit difato-etcd serves the etcd API.".to_owned(),
-        None => String::new(),
-    };
+    let front_end = if args.etcd { describe_front_end(&machine, args) } else { String::new() };
     output::print(&format!("{} is set up as client {}.{front_end}", machine.name, machine.client))?;
     told
 }
 
+fn describe_front_end(machine: &Machine, args: &SetupArgs) -> String {
+    let space = served_space(machine);
+    let named = args.spaces.as_deref().map(space_names).unwrap_or_default();
+    if args.serve.is_none() && !named.is_empty() && !named.iter().any(|it| it == space) {
+        output::eprint(&format!(
+            "the front end serves the space {space}, and has its key; --serve names another space"
+        ));
+    }
+    let what = match space {
+        ETCD_SPACE => "the etcd API".to_owned(),
+        other => format!("the etcd API for the space {other}"),
+    };
+    let at = client::front_end_addresses(&machine.name).map(|at| format!(" on {at}"));
+    format!(" Its unit difato-etcd serves {what}{}.", at.unwrap_or_default())
+}
+
+fn served_space(machine: &Machine) -> &str {
+    machine.front_end_spaces.first().map_or(ETCD_SPACE, String::as_str)
+}
+
 pub(super) fn update(args: &UpdateArgs) -> Result<()> {
     args.package.as_deref().map_or(Ok(()), package::check)?;
+    let comparison = catch_up::compare(&args.dir)?;
     let machines = Machines::load(&Folder::open(&args.dir)?.paths)?;
     let id = |name: &String| {
         machines.find(name).map(|it| it.client).ok_or_else(|| unlisted(&args.dir, name))
@@ -68,6 +85,9 @@ pub(super) fn update(args: &UpdateArgs) -> Result<()> {
     if machines.is_empty() {
         return output::print("This folder lists no client machines.");
     }
+    let is_chosen = |machine: &Machine| ids.is_empty() || ids.contains(&machine.client);
+    comparison.check_machines(is_chosen)?;
+    comparison.check_spaces_of(&Vec::from_iter(machines.active().filter(|it| is_chosen(it))))?;
     let visit = Visit {
         package: args.package.as_deref(),
         // An interrupted command may have brought the files, and not the restart.
@@ -75,7 +95,7 @@ pub(super) fn update(args: &UpdateArgs) -> Result<()> {
         restore_is_confirmed: args.confirm_restore,
         ..Visit::default()
     };
-    visit.make(&args.dir, |it| ids.is_empty() || ids.contains(&it.client))?.check("the update")
+    visit.make(&args.dir, is_chosen)?.check("the update")
 }
 
 /// Installs the package on a machine that lacks difato, or whose release is too old to be listed.
@@ -95,19 +115,23 @@ pub fn prepare_front_end(
     package: Option<&Path>,
     space: &str,
 ) -> Result<u32> {
-    let folder = open(dir)?;
+    let (folder, comparison) = open(dir)?;
     let mut wanted = listed_or_new(&folder, &parse_name(machine).map_err(bad_input)?)?;
     if wanted.front_end != Some(FrontEnd::Serving) {
         wanted.front_end = Some(FrontEnd::Held);
     }
     wanted.front_end_spaces = vec![space.to_owned()];
+    // The other machines of a take-over would each fail in turn.
+    let is_held = |it: &Machine| it.front_end == Some(FrontEnd::Held);
+    comparison.check_machines(|it| it.client == wanted.client || is_held(it))?;
+    comparison.check_spaces_of(&[&wanted])?;
     let machine = enrol(&folder, wanted, package)?;
     tell_servers(&folder, &machine)?;
     Visit::default().make(dir, |it| it.client == machine.client)?.check("the set-up")?;
     Ok(machine.client)
 }
 
-/// Notes whether later commands may start the front end of a machine. It changes only the list.
+/// Notes whether later commands may start the front end of a machine. It changes only the folder.
 pub fn mark_serving(dir: &Path, machine: &str, serves: bool) -> Result<()> {
     let folder = Folder::lock(dir)?;
     let listed = Machines::load(&folder.paths)?.find(machine).cloned();
@@ -127,17 +151,18 @@ fn unlisted(dir: &Path, name: &str) -> anyhow::Error {
     ))
 }
 
-fn open(dir: &Path) -> Result<Folder> {
+fn open(dir: &Path) -> Result<(Folder, Comparison)> {
     session::runtime()?.block_on(fit_if_due(dir));
     let folder = Folder::open(dir)?;
     folder.check_owner()?;
-    if awaits_set_up(&folder) && !servers::any_answers(&folder)? {
+    if catch_up::awaits_set_up(&folder) && !servers::any_answers(&folder)? {
         return Err(bad_input(format!(
             "nothing was changed, because the servers are not set up yet; first run `{}`",
             next_steps::start_servers(dir)
         )));
     }
-    Ok(folder)
+    let comparison = catch_up::compare_with_hosts(dir)?;
+    Ok((Folder::open(dir)?, comparison))
 }
 
 fn listed_or_new(folder: &Folder, name: &str) -> Result<Machine> {
@@ -148,8 +173,12 @@ fn listed_or_new(folder: &Folder, name: &str) -> Result<Machine> {
 }
 
 /// The flags add to what the list says of the machine.
-fn wanted_machine(folder: &Folder, args: &SetupArgs) -> Result<Machine> {
+fn wanted_machine(folder: &Folder, args: &SetupArgs, comparison: &Comparison) -> Result<Machine> {
     let mut machine = listed_or_new(folder, &args.machine)?;
+    comparison.check_clients(args.id.or(Some(machine.client).filter(|id| *id != NO_ID)))?;
+    if machine.client == NO_ID {
+        machine.spaces = args.serve.as_ref().map(|space| vec![space.trim().to_owned()]);
+    }
     // After a take-over, only the front end has the keys.
     machine.user |= !args.etcd || machine.client == NO_ID;
     if let Some(id) = args.id {
@@ -160,12 +189,18 @@ fn wanted_machine(folder: &Folder, args: &SetupArgs) -> Result<Machine> {
         machine.client = id;
     }
     if let Some(spaces) = args.spaces.as_deref().map(space_names) {
+        comparison.check_spaces(|space| spaces.iter().any(|it| it == space))?;
         SpaceKeys::read(&folder.paths)?.for_client(Some(&spaces))?;
         machine.spaces = Some(spaces);
     }
-    if !args.etcd {
-        return Ok(machine);
+    if args.etcd {
+        add_front_end(&mut machine, args)?;
     }
+    comparison.check_spaces_of(&[&machine])?;
+    Ok(machine)
+}
+
+fn add_front_end(machine: &mut Machine, args: &SetupArgs) -> Result<()> {
     if machine.front_end == Some(FrontEnd::Held) {
         return Err(bad_input(format!(
             "nothing was changed, because etcd has replaced the front end on {}; run `difato etcd \
@@ -176,14 +211,24 @@ fn wanted_machine(folder: &Folder, args: &SetupArgs) -> Result<Machine> {
             machine.client
         )));
     }
-    if machine.front_end.is_none() {
-        machine.front_end_spaces = vec![ETCD_SPACE.to_owned()];
+    let served = args.serve.as_deref().map_or(served_space(machine), str::trim).to_owned();
+    let is_other = machine.front_end.is_some() && served != served_space(machine);
+    if is_other && client::was_taken_over(&machine.name)? {
+        return Err(bad_input(format!(
+            "nothing was changed, because the front end on {} has replaced etcd, and serves the \
+             space {}; set up another machine for {served}",
+            machine.name,
+            served_space(machine)
+        )));
+    }
+    if machine.front_end_spaces.first() != Some(&served) {
+        machine.front_end_spaces = vec![served];
     }
     let mut named = args.spaces.as_deref().map(space_names).unwrap_or_default();
     named.retain(|space| !machine.front_end_spaces.contains(space));
     machine.front_end_spaces.extend(named);
     machine.front_end = Some(FrontEnd::Serving);
-    Ok(machine)
+    Ok(())
 }
 
 /// Checks the machine, gives it an id if it has none, and lists it.
@@ -198,9 +243,12 @@ fn enrol(folder: &Folder, mut machine: Machine, package: Option<&Path>) -> Resul
     // Another command may have listed it meanwhile.
     check_id(&folder, &machine)?;
     if machine.client == NO_ID {
-        machine.client = add_client(&folder)?;
+        // Any existing id may have been given to a machine by hand.
+        let (ids, _) = store(&folder, &Change::Add(1), false)?;
+        machine.client = *ids.first().expect("one was asked for");
     }
     folder.list_machine(&machine)?;
+    catch_up::publish(folder.unlock().paths.dir())?;
     Ok(machine)
 }
 
@@ -267,18 +315,6 @@ fn has_two_ids(name: &str, front_end: u32, user: u32) -> anyhow::Error {
     ))
 }
 
-/// Any existing id may have been given to a machine by hand, so only a new one is surely unused.
-fn add_client(folder: &LockedFolder) -> Result<u32> {
-    let (old, signer) = current_list(folder)?;
-    let ids = chosen_ids(&Change::Add(1), &old, folder.cluster.clients)?;
-    let id = *ids.first().expect("one was asked for");
-    let changes = BTreeMap::from([(id, Some(NewKeys::random()?))]);
-    let new = old.changed(&changes, &signer);
-    servers::check_ready(folder, &old.roster, &new.roster)?;
-    folder.change_clients((&old, &new), &changes, false)?;
-    Ok(id)
-}
-
 fn tell_servers(folder: &Folder, machine: &Machine) -> Result<()> {
     let Some(list) = folder.list()?.filter(|_| machine.client >= folder.cluster.clients) else {
         return Ok(());
@@ -295,7 +331,11 @@ fn start(dir: &Path, machine: &Machine, args: &SetupArgs) -> Result<()> {
         let admitted = admission::admit(dir, machine);
         admitted.context("the set-up is unfinished, so run it again")?;
     }
-    let visit = Visit { restart: args.etcd.then_some(Start::Enable), ..Visit::default() };
+    // Machines of release 0.5 refuse this, so it goes only to one that needs it.
+    let space = served_space(machine);
+    let is_unusual = args.etcd && space != ETCD_SPACE && !client::was_taken_over(&machine.name)?;
+    let serve = (args.serve.is_some() || is_unusual).then_some(space);
+    let visit = Visit { restart: args.etcd.then_some(Start::Enable), serve, ..Visit::default() };
     let missed = visit.make(dir, |it| it.client == machine.client)?;
     match missed.causes() {
         Some(causes) if missed.awaits_confirmation() => {

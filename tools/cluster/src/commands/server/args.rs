@@ -8,6 +8,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use shared_registers::cluster::names;
 
 use super::backup::DailyBackupArgs;
+use super::catalog::{CatalogArgs, TrustAdminKeyArgs};
 use super::run::RunArgs;
 use crate::commands::finish_upgrade::args::CompleteSettingsArgs;
 use crate::commands::generation::args::{FinishArgs, PrepareArgs, SwitchArgs};
@@ -48,6 +49,12 @@ pub enum AnyServerCommand {
     /// Run the command that ships one backup.
     #[command(hide = true)]
     ShipBackup,
+    /// Keep the catalog for the operators' folders.
+    #[command(hide = true)]
+    Catalog(CatalogArgs),
+    /// One host's part of `difato cluster replace-keys`.
+    #[command(hide = true)]
+    TrustAdminKey(TrustAdminKeyArgs),
 }
 
 /// `difato server export`.

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use cluster_folder::catalog::acceptor;
 use cluster_folder::daily::name::BackupName;
 use cluster_folder::daily::notice::{Failure, Mode, Notice};
 use cluster_folder::daily::settings::BackupSettings;
@@ -41,6 +42,9 @@ pub struct DailyBackupArgs {
     /// Only store this file as backups.toml, and make a backup due.
     #[arg(long, hide = true)]
     settings: Option<PathBuf>,
+    /// The version of the catalog from which those settings come.
+    #[arg(long, hide = true, env = "DIFATO_CATALOG_VERSION")]
+    catalog_version: Option<u32>,
     /// The socket behind which `difato server ship-backup` runs.
     #[arg(long, hide = true, default_value = shipping::SOCKET)]
     shipper: PathBuf,
@@ -50,6 +54,9 @@ pub(super) fn run(args: &DailyBackupArgs) -> Result<()> {
     if let Some(file) = &args.settings {
         let text = read_text(file)?;
         let folder = Folder::lock_as_owner(&args.dir)?;
+        if let Some(version) = args.catalog_version {
+            folder.check_backup_settings(&text, version)?;
+        }
         folder.set_backup_settings(&text)?;
         return daily::want_backup(&folder.paths);
     }
@@ -80,7 +87,8 @@ impl Run {
         let settings = settings.inspect_err(|_| self.note(Some(Failure::NotMade)))?;
         let settings = settings.ok_or_else(|| {
             bad_input(format!(
-                "{} has no backups.toml; run `difato cluster backups` on the operator's machine",
+                "{} has no backups.toml, or an empty one; run `difato cluster backups` on the \
+                 operator's machine",
                 args.dir.display()
             ))
         })?;
@@ -148,6 +156,7 @@ impl Run {
         };
         // A server without a write file has no status either.
         let _ = notice.publish(&self.folder.paths, self.id);
+        let _ = acceptor::announce(&self.folder.paths, self.id);
     }
 }
 

@@ -6,9 +6,13 @@ use shared_registers::cluster::Cluster;
 use shared_registers::ids::ServerId;
 
 use crate::commands::server::args::ExportArgs;
-use crate::output;
+use crate::{catch_up, output};
 
 pub(super) fn run(args: &ExportArgs) -> Result<()> {
+    // The servers that are still in the folder have never started.
+    if Folder::open(&args.dir)?.servers().next().is_none() {
+        catch_up::compare(&args.dir)?;
+    }
     let folder = Folder::lock(&args.dir)?;
     let (id, _) = folder.cluster.server(args.id)?;
     let is_first = folder.export_server(id, output::for_bundle("sudo difato server install")?)?;

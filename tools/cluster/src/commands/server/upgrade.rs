@@ -16,10 +16,11 @@ use crate::remote::machines::Visit;
 use crate::remote::upgrade::Upgrade;
 use crate::remote::{package, ssh};
 use crate::session::Operator;
-use crate::{health, output, session};
+use crate::{catch_up, health, output, session};
 
 pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
     package::check(&args.package)?;
+    catch_up::try_compare(&args.dir);
     let (operator, runtime) = (Operator::load(&args.dir)?, session::runtime()?);
     let cluster = &operator.cluster;
     let mut reports = runtime

@@ -15,6 +15,17 @@ pub(crate) fn check(dir: &Path, machine: &Machine) -> Result<()> {
     with_space(dir, machine, async |space| options(space, dir).await.map(drop))
 }
 
+/// Fails unless the cluster has the machine's space.
+pub(crate) fn check_exists(dir: &Path, machine: &Machine) -> Result<()> {
+    with_space(dir, machine, async |space| match options(space, dir).await? {
+        Some(_) => Ok(()),
+        None => Err(bad_input(format!(
+            "there is no space {:?}; first make it with `difato space create`",
+            space.name()
+        ))),
+    })
+}
+
 /// Gives the client its rights, unless the operator has chosen some for it.
 pub(crate) fn admit(dir: &Path, machine: &Machine) -> Result<()> {
     let id = machine.client;

@@ -1,10 +1,11 @@
 # shellcheck shell=sh
 # Stores the settings on stdin, and starts a backup. If `wait` is true, it waits for the result.
 set -eu
-dir=$1 wait=$2 exit_too_old=$3
+dir=$1 wait=$2 exit_too_old=$3 catalog_version=$4
 
 difato server backup --help >/dev/null 2>&1 || exit "$exit_too_old"
-difato server backup --dir "$dir" --settings -
+# Earlier releases would refuse a flag, and ignore the variable.
+DIFATO_CATALOG_VERSION=$catalog_version difato server backup --dir "$dir" --settings -
 
 # A run that is under way has the old settings, so the unit is restarted in both cases.
 if [ "$wait" = false ]; then

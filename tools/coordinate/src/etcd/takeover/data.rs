@@ -37,7 +37,7 @@ pub(crate) use self::space::{empty_space, end_writes, fit_space, keep_leases};
 pub(crate) use self::steps::{Step, serve};
 use super::operator::Destination;
 use super::types::Found;
-use crate::etcd::import::INTERRUPTED;
+use crate::INTERRUPTED;
 use crate::etcd::wanted_space::WantedSpace;
 
 /// What a trial of the move has shown.

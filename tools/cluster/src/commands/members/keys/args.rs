@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use hex::FromHex;
 use shared_registers::crypto::PublicKey;
 
 use crate::environment;
@@ -40,7 +39,7 @@ pub struct PrepareArgs {
     #[arg(long, env = environment::DIR)]
     pub(super) dir: Option<PathBuf>,
     /// Set `admin_key` in cluster.toml. `difato keys prepare` prints it in the operator's folder.
-    #[arg(long, value_name = "KEY", value_parser = public_key)]
+    #[arg(long, value_name = "KEY", value_parser = crate::units::admin_key)]
     pub(super) admin_key: Option<PublicKey>,
 }
 
@@ -57,7 +56,7 @@ pub struct ExpireArgs {
     #[arg(long)]
     pub(crate) force: bool,
     /// Set `admin_key` in cluster.toml. `difato keys prepare` prints it in the operator's folder.
-    #[arg(long, value_name = "KEY", value_parser = public_key)]
+    #[arg(long, value_name = "KEY", value_parser = crate::units::admin_key)]
     pub(crate) admin_key: Option<PublicKey>,
 }
 
@@ -67,9 +66,4 @@ pub struct ShareArgs {
     /// The operator's folder, with the operator's key and that of client 0.
     #[arg(long, env = environment::DIR)]
     pub(super) dir: PathBuf,
-}
-
-fn public_key(text: &str) -> Result<PublicKey, &'static str> {
-    let bytes = FromHex::from_hex(text.trim().trim_matches('"')).ok();
-    bytes.and_then(PublicKey::new).ok_or("expected the 64 digits of `admin_key` in cluster.toml")
 }

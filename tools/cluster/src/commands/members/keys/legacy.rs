@@ -21,8 +21,9 @@ use crate::error::bad_input;
 use crate::health::counters::Counters;
 use crate::health::legacy::fixed_keys;
 use crate::health::{STATUS_TIMEOUT, StatusReport, is_verified};
-use crate::remote::everywhere;
-use crate::{output, session};
+use crate::remote::ssh::{self, Prompts};
+use crate::remote::{catalog, everywhere};
+use crate::{catch_up, output, session};
 
 pub(crate) fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
     let (mut folder, at) = (Folder::lock_as_owner(dir)?, dir.display());
@@ -66,6 +67,10 @@ pub(crate) fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
 pub(crate) fn expire(args: &ExpireArgs) -> Result<()> {
     if args.ssh {
         everywhere::check_sudo(&args.dir)?;
+        catch_up::compare_with_hosts(&args.dir)?;
+        if args.admin_key.is_none() {
+            check_admin_key(&Folder::open(&args.dir)?)?;
+        }
     }
     let (mut folder, at) = (Folder::lock_as_owner(&args.dir)?, args.dir.display());
     if !args.ssh && folder.servers().next().is_none() {
@@ -93,6 +98,23 @@ pub(crate) fn expire(args: &ExpireArgs) -> Result<()> {
     output::print(&format!(
         "{which} are set to accept only keys that expire. `difato status` warns of any that does not."
     ))
+}
+
+/// The hosts are about to get the folder's admin key. That must not replace a colleague's.
+fn check_admin_key(Folder { paths, cluster }: &Folder) -> Result<()> {
+    // The command itself names a host that does not answer.
+    let hosts = cluster.servers.iter().flat_map(|it| catalog::read(it, None, Prompts::Allowed));
+    for host in hosts {
+        if host.cluster.admin_key().is_some_and(|key| Some(key) != cluster.admin_key()) {
+            return Err(bad_input(format!(
+                "nothing was changed, because {} has an admin key that {} lacks; run this in the \
+                 folder that has made it, or give --admin-key",
+                ssh::name(&host.server),
+                paths.dir().display()
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The operator's keys for tickets, if this is a folder of the operator.

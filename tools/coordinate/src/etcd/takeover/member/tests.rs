@@ -99,7 +99,7 @@ fn the_front_end_advertises_its_own_url_first_and_each_other_once() {
 #[test]
 fn the_front_end_reports_no_lower_version_than_etcd() {
     let settings = read("", "").unwrap();
-    for (version, flags) in [("3.5.30", ""), ("3.7.1", ""), ("3.7.10", "--etcd-version=3.7.10")] {
+    for (version, flags) in [("3.5.30", ""), ("3.7.1", ""), ("3.7.10", " --etcd-version=3.7.10")] {
         let front_end = FrontEnd {
             space: "etcd".into(),
             requires_auth: false,
@@ -107,7 +107,7 @@ fn the_front_end_reports_no_lower_version_than_etcd() {
             etcd_version: Some(version.into()),
         };
         let text = variables::text(&settings, &front_end);
-        assert!(text.contains(&format!("TAKEN_OVER_ARGS=\"{flags}\"")), "{text}");
+        assert!(text.contains(&format!("TAKEN_OVER_ARGS=\"--space=etcd{flags}\"")), "{text}");
     }
 }
 

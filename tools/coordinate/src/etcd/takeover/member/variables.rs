@@ -5,7 +5,6 @@ use std::fs;
 use std::net::ToSocketAddrs;
 
 use anyhow::{Error, Result};
-use coordination_client::ETCD_SPACE;
 use coordination_etcd::{Address, EtcdVersion, Ports};
 
 use super::certificates::{self, ORIGINAL};
@@ -47,9 +46,7 @@ fn passed(settings: &Effective) -> Vec<(&'static str, String)> {
 /// The text of an `EnvironmentFile` of systemd.
 pub(super) fn text(settings: &Effective, front_end: &FrontEnd) -> String {
     let mut words = Vec::new();
-    if front_end.space != ETCD_SPACE {
-        words.push(format!("--space={}", front_end.space));
-    }
+    words.push(format!("--space={}", front_end.space));
     if front_end.requires_auth {
         words.push("--require-auth".into());
     }

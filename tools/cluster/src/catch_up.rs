@@ -1,0 +1,221 @@
+//! The cluster is the truth, and the operator's folder is a copy (F1 to F6). Each command that
+//! changes or hands out something calls this module first.
+//!
+//! The guests are asked first, because that needs no ssh. Unless all of them agree with the folder,
+//! the hosts are asked, and the folder takes what it has missed.
+//!
+//! | module | job |
+//! |---|---|
+//! | `generation` | follows the cluster to its present servers |
+//! | `hosts` | reads the hosts, and stores a catalog on a majority |
+//! | `merging` | brings the folder up to what the hosts have |
+//! | `secrets` | refuses a command whose keys the folder lacks |
+//! | `confirming` | the question about the first list of machines |
+
+pub(crate) mod confirming;
+pub(crate) mod generation;
+mod hosts;
+mod merging;
+mod secrets;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use cluster_folder::admin::plan_path;
+use cluster_folder::catalog::seen::Seen;
+use cluster_folder::machines::Machines;
+use cluster_folder::shell::quote_path;
+use cluster_folder::{Folder, KeyScheme};
+use shared_registers::ids::ClientId;
+
+use self::hosts::Outcome;
+use crate::addresses::is_local;
+use crate::error::bad_input;
+use crate::health::comparison::{Guests, LaterKeys, Verdict, own_list};
+use crate::health::{STATUS_TIMEOUT, StatusReport};
+use crate::remote::next_steps;
+use crate::session::Operator;
+use crate::{output, session};
+
+/// How far a command goes.
+#[derive(Clone, Copy, PartialEq)]
+enum Goal {
+    /// The guests' word may suffice.
+    Compare,
+    AskHosts,
+    /// The hosts also get the folder's changes.
+    Publish,
+}
+
+/// A folder that was compared with its cluster, as far as that was possible.
+pub struct Comparison {
+    dir: PathBuf,
+    /// Whether the cluster is known to have no change of clients that the folder lacks.
+    pub is_current: bool,
+    /// Whether a majority of the hosts has answered, and can keep a catalog.
+    pub(crate) hosts_keep_catalog: bool,
+    /// Whether one of them uses an earlier client list than the folder has.
+    pub(crate) hosts_lag: bool,
+    later_keys: LaterKeys,
+}
+
+/// Brings the folder up to date. Only warns if neither guests nor hosts can tell.
+///
+/// # Errors
+///
+/// The folder is behind and cannot catch up, or its own changes of clients had to be undone.
+pub fn compare(dir: &Path) -> Result<Comparison> {
+    run(dir, Goal::Compare)
+}
+
+/// The same for a command that must go on in any case, such as a backup.
+pub fn try_compare(dir: &Path) {
+    if let Err(why) = compare(dir) {
+        output::eprint(&format!("{why:#}"));
+    }
+}
+
+/// Like [`compare`], for a command that uses ssh to the hosts anyway.
+pub fn compare_with_hosts(dir: &Path) -> Result<Comparison> {
+    run(dir, Goal::AskHosts)
+}
+
+/// Gives the hosts a catalog with the folder's changes. Call it before anything depends on them.
+///
+/// # Errors
+///
+/// Another command has won, and the folder now has that one's changes.
+pub fn publish(dir: &Path) -> Result<Comparison> {
+    run(dir, Goal::Publish)
+}
+
+/// Puts back what `machines.toml` and `backups.toml` have lost, without asking the cluster.
+pub(crate) fn recall(dir: &Path) -> Result<()> {
+    merging::recall(dir).map(drop)
+}
+
+/// A trial cluster starts as it is. Its hosts and guests have loopback addresses of their own.
+pub(crate) fn awaits_set_up(folder: &Folder) -> bool {
+    let mut servers = folder.cluster.servers.iter();
+    let is_trial = servers.all(|it| is_local(&it.trusted) && it.trusted.ip() != it.payload.ip());
+    folder.has_never_run() && KeyScheme::of(&folder.cluster) == KeyScheme::Expiring && !is_trial
+}
+
+fn run(dir: &Path, goal: Goal) -> Result<Comparison> {
+    let folder = Folder::open(dir)?;
+    let mut comparison = Comparison {
+        dir: dir.to_owned(),
+        is_current: false,
+        hosts_keep_catalog: false,
+        hosts_lag: false,
+        later_keys: LaterKeys::default(),
+    };
+    // A folder in which a server runs is no copy.
+    let is_original = folder.servers().any(|id| Folder::host_runs(&folder.paths, id));
+    if is_original || !folder.paths.client_keys(ClientId(0)).exists() {
+        return Ok(comparison);
+    }
+    if folder.has_never_run() {
+        if goal == Goal::Compare && awaits_set_up(&folder) {
+            warn_uncompared("the servers are not set up yet");
+        }
+        return Ok(comparison);
+    }
+    // The command itself names a damaged key or list.
+    if own_list(&folder).is_err() {
+        return Ok(comparison);
+    }
+    let mut reports = ask_guests(dir)?;
+    if generation::follow_guests(dir, &reports)? {
+        reports = ask_guests(dir)?;
+    }
+    let has_edits = merging::recall(dir)?;
+    let folder = Folder::open(dir)?;
+    let (list, seen) = (own_list(&folder)?, Seen::load(&folder.paths));
+    let guests = Guests { reports: &reports, list: &list, seen: &seen };
+    // A machine must get no list that may still be undone.
+    let has_machines = Machines::load(&folder.paths).is_ok_and(|it| !it.is_empty());
+    let has_news = has_edits || (has_machines && !guests.use_own_list());
+    let needs_hosts = goal != Goal::Compare || has_news || !guests.all_agree();
+    let outcome = match needs_hosts && folder.servers().next().is_none() {
+        true => hosts::settle(dir, goal)?,
+        false => Outcome::NotAsked,
+    };
+    if let Outcome::Compared { keep_catalog, lag } = outcome {
+        comparison.is_current = true;
+        comparison.hosts_keep_catalog = keep_catalog;
+        comparison.hosts_lag = lag;
+        // The folder may have got another generation, and with it another operator's key.
+        if Folder::open(dir)?.cluster.id() != folder.cluster.id() {
+            reports = ask_guests(dir)?;
+        }
+    } else {
+        comparison.is_current = judge_by_guests(&folder, &guests, &outcome, goal)?;
+    }
+    comparison.later_keys = merging::note_space_keys(dir, &reports)?;
+    Ok(comparison)
+}
+
+/// Without the operator's key, no guest answers.
+fn ask_guests(dir: &Path) -> Result<Vec<StatusReport>> {
+    let Ok(operator) = Operator::load_or_derive(dir) else {
+        return Ok(vec![Err(client::StatusError::Ended); Folder::open(dir)?.cluster.n()]);
+    };
+    Ok(session::runtime()?.block_on(operator.query_status(STATUS_TIMEOUT)))
+}
+
+/// Returns whether the folder is known to be current.
+fn judge_by_guests(folder: &Folder, guests: &Guests, hosts: &Outcome, goal: Goal) -> Result<bool> {
+    let dir = folder.paths.dir();
+    let why = match hosts {
+        Outcome::TooFew(why) => why.as_str(),
+        _ => "this folder has servers of its own",
+    };
+    let is_changing = plan_path(&folder.paths).exists();
+    // The hosts may be yet to get this folder's own new key of client 0.
+    let is_ahead =
+        guests.seen.cluster_list.is_some_and(|it| it != guests.list.roster.fingerprint());
+    let refuse = |what: &str, advice: String| {
+        Err(bad_input(format!(
+            "nothing was changed, because {what}, and {} cannot catch up: {why}; {advice}",
+            dir.display()
+        )))
+    };
+    match guests.verdict() {
+        Verdict::Current => {
+            if goal == Goal::Publish && matches!(hosts, Outcome::TooFew(_)) {
+                output::eprint(&format!("other folders do not see this change yet, because {why}"));
+            }
+            merging::note_current(dir, guests.use_own_list());
+            Ok(true)
+        }
+        Verdict::OtherClients => refuse(
+            "the servers have a client list that this folder does not know",
+            format!(
+                "correct that, or run `difato client apply --dir {} FILE` with a host's \
+                 keys/clients.key",
+                quote_path(dir)
+            ),
+        ),
+        Verdict::OtherInventory => refuse(
+            "the client machines or the backups were changed from another folder",
+            "correct that, and run this again".to_owned(),
+        ),
+        Verdict::OtherKeys if matches!(hosts, Outcome::TooFew(_)) && !is_changing && !is_ahead => {
+            refuse(
+                "the servers refuse this folder's keys",
+                format!("fetch the newest saved keys, and run `{}`", next_steps::restore_keys(dir)),
+            )
+        }
+        Verdict::OtherKeys | Verdict::Unknown => {
+            if matches!(hosts, Outcome::TooFew(_)) && !is_changing {
+                warn_uncompared(why);
+            }
+            Ok(false)
+        }
+    }
+}
+
+fn warn_uncompared(why: &str) {
+    output::eprint(&format!("this folder was not compared with the cluster, because {why}"));
+}

@@ -1,0 +1,178 @@
+//! Reads the hosts, and makes a majority of them store the folder's catalog. This is the proposer of
+//! Paxos (F3). Each attempt merges the newest catalog first, so none overwrites another's change.
+
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use cluster_folder::cluster_text::first_id;
+use cluster_folder::{Folder, retired};
+use shared_registers::cluster::ServerAddresses;
+use shared_registers::ids::ServerId;
+
+use super::{Goal, confirming, generation, merging};
+use crate::remote::catalog::{self, HostFiles};
+use crate::remote::ssh::{self, Prompts};
+
+const ATTEMPTS: u32 = 6;
+/// Rivals pause for a random part of this, times the number of their attempts.
+const PAUSE: Duration = Duration::from_millis(700);
+/// A ballot that is further above those of `f + 1` hosts is ignored, so none uses up the numbers.
+const MAX_BALLOT_LEAD: u64 = 1 << 20;
+
+pub(super) enum Outcome {
+    NotAsked,
+    /// No majority has answered, for this reason.
+    TooFew(String),
+    Compared {
+        keep_catalog: bool,
+        lag: bool,
+    },
+}
+
+/// The hosts that have answered, and the trouble with the others.
+#[derive(Default)]
+struct Round {
+    hosts: Vec<HostFiles>,
+    failures: Vec<String>,
+}
+
+impl Round {
+    fn ask(folder: &Folder, servers: &[ServerAddresses], ballot: Option<u64>, goal: Goal) -> Round {
+        let mut round = Round::default();
+        for server in servers {
+            match catalog::read(server, ballot, prompts(goal)) {
+                Ok(host) if first_id(&host.cluster) == first_id(&folder.cluster) => {
+                    round.hosts.push(host);
+                }
+                Ok(_) => round.fail(server, "it belongs to another cluster"),
+                Err(why) => round.fail(server, &format!("{why:#}")),
+            }
+        }
+        round
+    }
+
+    fn fail(&mut self, server: &ServerAddresses, why: &str) {
+        self.failures.push(format!("{}: {why}", ssh::name(server)));
+    }
+
+    fn keep_generation_of(&mut self, folder: &Folder) {
+        for host in std::mem::take(&mut self.hosts) {
+            match host.cluster.id() == folder.cluster.id() {
+                true => self.hosts.push(host),
+                false => self.fail(&host.server, "it runs another generation"),
+            }
+        }
+    }
+
+    fn first_failure(&self) -> &str {
+        self.failures.first().map_or("the others are retired", String::as_str)
+    }
+}
+
+/// A command that has needed no ssh so far must not wait for a password.
+fn prompts(goal: Goal) -> Prompts {
+    if goal == Goal::Compare { Prompts::Refused } else { Prompts::Allowed }
+}
+
+pub(super) fn settle(dir: &Path, goal: Goal) -> Result<Outcome> {
+    let (mut trouble, mut last_ballot) = (String::new(), None);
+    for attempt in 1..=ATTEMPTS {
+        let folder = Folder::open(dir)?;
+        let Folder { paths, cluster } = &folder;
+        let mut servers = cluster.servers.clone();
+        servers.retain(|server| !retired::is_retired(paths, cluster, ServerId(server.id)));
+        let mut round = Round::ask(&folder, &servers, None, goal);
+        if generation::follow_hosts(&folder, &round.hosts)? {
+            continue;
+        }
+        round.keep_generation_of(&folder);
+        if round.hosts.len() <= cluster.f {
+            merging::take_installed_list(dir, &round.hosts)?;
+            let why = format!("too few hosts answer over ssh ({})", round.first_failure());
+            return Ok(Outcome::TooFew(why));
+        }
+        let proposal = merging::merge(dir, &round.hosts, goal)?;
+        let version = |host: &HostFiles| host.list.as_ref().map_or(0, |it| it.roster.version);
+        let lag = round.hosts.iter().any(|host| version(host) < proposal.list_version);
+        round.hosts.retain(|host| host.keeps_catalog);
+        let keep_catalog = round.hosts.len() > cluster.f;
+        let is_due = keep_catalog && proposal.is_due(&round.hosts, goal);
+        let promised = round.hosts.iter().map(|host| host.ballot).collect();
+        let stored = match is_due {
+            true => {
+                let ballot = next_ballot(cluster.f, promised, proposal.ballot);
+                // No rival has overtaken the last ballot, so a host cannot write.
+                if attempt == ATTEMPTS && last_ballot.is_some_and(|last| ballot - 1 <= last) {
+                    return Ok(Outcome::TooFew(format!("too few hosts can store ({trouble})")));
+                }
+                last_ballot = Some(ballot);
+                store(&folder, &round.hosts, ballot, goal)?
+            }
+            false => Ok(()),
+        };
+        match stored {
+            Ok(()) => {
+                if keep_catalog && goal == Goal::Publish {
+                    confirming::remind(dir);
+                }
+                return Ok(Outcome::Compared { keep_catalog, lag });
+            }
+            Err(why) => trouble = why,
+        }
+        let part = f64::from(getrandom::u32().unwrap_or_default()) / f64::from(u32::MAX);
+        thread::sleep((PAUSE * attempt).mul_f64(part));
+    }
+    bail!("no majority of the hosts has stored the catalog ({trouble}); run this again")
+}
+
+/// One ballot. The inner error says why it has found no majority.
+fn store(
+    folder: &Folder,
+    hosts: &[HostFiles],
+    ballot: u64,
+    goal: Goal,
+) -> Result<Result<(), String>> {
+    let (dir, f) = (folder.paths.dir(), folder.cluster.f);
+    let servers = Vec::from_iter(hosts.iter().map(|host| host.server));
+    let mut round = Round::ask(folder, &servers, Some(ballot), goal);
+    round.keep_generation_of(folder);
+    if round.hosts.len() <= f {
+        return Ok(Err(round.first_failure().to_owned()));
+    }
+    let proposal = merging::merge(dir, &round.hosts, goal)?;
+    let signed = proposal.catalog.sign(ballot, &proposal.key);
+    let mut stored = 0;
+    for host in std::mem::take(&mut round.hosts) {
+        match catalog::store(&host.server, &signed, prompts(goal)) {
+            Ok(()) => stored += 1,
+            Err(why) => round.fail(&host.server, &format!("{why:#}")),
+        }
+    }
+    if stored <= f {
+        return Ok(Err(round.first_failure().to_owned()));
+    }
+    merging::note_stored(dir, &signed);
+    Ok(Ok(()))
+}
+
+/// `ballots` are those of more than `f` hosts. `known` is that of the newest signed catalog.
+fn next_ballot(f: usize, mut ballots: Vec<u64>, known: u64) -> u64 {
+    ballots.sort_unstable();
+    let limit = ballots[ballots.len() - 1 - f].max(known).saturating_add(MAX_BALLOT_LEAD);
+    ballots.into_iter().filter(|it| *it <= limit).fold(known, Ord::max).saturating_add(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn f3_a_ballot_passes_all_others_but_an_absurd_one() {
+        assert_eq!(next_ballot(1, vec![3, 9, 0], 0), 10);
+        assert_eq!(next_ballot(1, vec![0, 0], 7), 8);
+        assert_eq!(next_ballot(1, vec![3, u64::MAX, 4], 2), 5);
+        assert_eq!(next_ballot(1, vec![3, u64::MAX], 2), 4);
+    }
+}

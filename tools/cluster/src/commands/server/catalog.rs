@@ -1,0 +1,60 @@
+//! The hidden commands through which an operator's folder changes a host's trust: `server catalog`
+//! (F3) and `server trust-admin-key` (F8). Their authority is root on the host.
+
+use std::io::{self, Read};
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use clap::Args;
+use cluster_folder::Folder;
+use cluster_folder::catalog::acceptor;
+use cluster_folder::files::MAX_FILE_BYTES;
+use shared_registers::crypto::PublicKey;
+use zeroize::Zeroizing;
+
+use crate::units;
+
+/// `difato server catalog`.
+#[derive(Args)]
+pub struct CatalogArgs {
+    /// The server's folder.
+    #[arg(long)]
+    dir: PathBuf,
+    /// Store no catalog with a lower ballot from now on.
+    #[arg(long, value_name = "BALLOT", required_unless_present = "accept")]
+    promise: Option<u64>,
+    /// Store the signed catalog on stdin.
+    #[arg(long, conflicts_with = "promise")]
+    accept: bool,
+}
+
+/// `difato server trust-admin-key`.
+#[derive(Args)]
+pub struct TrustAdminKeyArgs {
+    /// The server's folder.
+    #[arg(long)]
+    dir: PathBuf,
+    /// The new value of `admin_key` in cluster.toml.
+    #[arg(value_parser = units::admin_key)]
+    key: PublicKey,
+}
+
+pub(super) fn run(args: &CatalogArgs) -> Result<()> {
+    if let Some(ballot) = args.promise {
+        return Folder::lock_as_owner(&args.dir)?.promise(ballot);
+    }
+    // A sender that stalls must not hold the lock.
+    let mut bytes = Zeroizing::new(Vec::new());
+    io::stdin().take(MAX_FILE_BYTES).read_to_end(&mut bytes).context("cannot read stdin")?;
+    let folder = Folder::lock_as_owner(&args.dir)?;
+    folder.accept_catalog(&bytes)?;
+    // A server without a write file has no status either.
+    let _ = acceptor::announce(&folder.paths, folder.only_server()?);
+    Ok(())
+}
+
+pub(super) fn trust_admin_key(args: &TrustAdminKeyArgs) -> Result<()> {
+    let mut folder = Folder::lock_as_owner(&args.dir)?;
+    folder.only_server()?;
+    folder.trust_admin_key(&args.key)
+}
