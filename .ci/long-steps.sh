@@ -108,12 +108,14 @@ step_patroni_long() { build; CI_LONG=1 .ci/etcd patroni; }
 # covers: .ci/kubernetes
 step_kubernetes_long() { build; CI_LONG=1 .ci/kubernetes; }
 
-# 60 seeds of the random operator
+# 60 seeds of the random operator, and 20 with several folders
+# covers: tools/cluster/src/catch_up
 # covers: tools/cluster/src/commands/ tools/folder/ tests/random-operator/ .ci/random-operator
 step_operator_long() {
     build
     need strace strace || true # The script says so.
     .ci/random-operator 1-39 3836511981 "$seed-$((seed + 19))"
+    .ci/random-operator --team "$seed-$((seed + 19))"
 }
 
 # the container image
@@ -141,10 +143,10 @@ step_kubeadm() {
     CI_LONG=1 install_parts kubeadm
 }
 
-# on machines: listed clients, daily backups, fixed keys, Ansible, and other servers under load
+# on machines: listed clients, new keys, backups, fixed keys, Ansible, and other servers under load
 # covers: tools/cluster/src/commands/ tools/cluster/src/remote tools/folder/ packaging/ansible/
-# covers: packaging/difato/ docs/tasks/ tests/deploy/ .ci/install
-step_deploy() { install_parts machines backups fixed ansible generations; }
+# covers: tools/cluster/src/catch_up packaging/difato/ docs/tasks/ tests/deploy/ .ci/install
+step_deploy() { install_parts machines team backups fixed ansible generations; }
 
 # on machines: the data of 0.3, and the upgrades from 0.2 and 0.4.0
 # covers: tools/cluster/src/commands/finish_upgrade tools/cluster/src/commands/server

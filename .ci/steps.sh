@@ -197,6 +197,7 @@ step_random_operator() {
     build
     need strace strace || true # The script says so.
     .ci/random-operator 18 22
+    .ci/random-operator --team 1 2
 }
 
 # replicated SQLite

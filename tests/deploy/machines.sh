@@ -117,7 +117,7 @@ page() {
 
 # In the operator's shell, a command that asks gets a terminal, and the answer yes.
 difato() {
-    if [[ $* =~ ^(cluster (change|restore)|etcd (take-over|hand-back)) && $* != *--yes* ]]; then
+    if [[ $* =~ ^(cluster (change|restore|replace-keys)|etcd (take-over|hand-back)) && $* != *--yes* ]]; then
         script -qec "difato ${*@Q}" /dev/null <<<y
     else
         command difato "$@"

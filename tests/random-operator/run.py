@@ -14,8 +14,11 @@ from pathlib import Path
 sys.path.append(str(Path(__file__).resolve().parents[1] / "support/python"))
 
 import sequence
+import team
 
 MAX_DEFAULT_JOBS = 8
+STEPS = 30
+TEAM_STEPS = 20
 
 
 def seeds(text: str) -> range:
@@ -28,21 +31,28 @@ def seeds(text: str) -> range:
 
 def parse_arguments() -> argparse.Namespace:
     names = [step.__name__ for step in sequence.WEIGHTS]
+    team_names = [step.__name__ for step in team.WEIGHTS]
     jobs = min(3 * len(os.sched_getaffinity(0)), MAX_DEFAULT_JOBS)
     parser = argparse.ArgumentParser(prog=".ci/random-operator", description=__doc__)
     parser.add_argument("seeds", type=seeds, nargs="+", help="such as 7 or 1-200")
-    parser.add_argument("--steps", type=int, default=30, help="the length of a sequence")
+    parser.add_argument("--team", action="store_true", help="several folders, and ssh")
+    parser.add_argument("--steps", type=int, help=f"default: {STEPS}, or {TEAM_STEPS} with --team")
     parser.add_argument("--jobs", type=int, default=jobs, help="how many run side by side")
-    parser.add_argument(
-        "--only", nargs="+", default=[], choices=names, metavar="STEP", help="of %(choices)s"
-    )
-    return parser.parse_args()
+    parser.add_argument("--only", nargs="+", default=[], metavar="STEP", help="kinds of steps")
+    arguments = parser.parse_args()
+    known = team_names if arguments.team else names
+    if not set(arguments.only) <= set(known):
+        parser.error(f"--only takes some of {', '.join(known)}")
+    if arguments.steps is None:
+        arguments.steps = TEAM_STEPS if arguments.team else STEPS
+    return arguments
 
 
 def main() -> int:
     arguments = parse_arguments()
     difato = Path(os.environ["DIFATO"])
-    flags = f"--steps {arguments.steps}"
+    flags = f"--steps {arguments.steps}" + " --team" * arguments.team
+    run_sequence = sequence.run_team if arguments.team else sequence.run
     if arguments.only:
         flags += f" --only {' '.join(arguments.only)}"
     began = time.monotonic()
@@ -51,7 +61,7 @@ def main() -> int:
     pool = ProcessPoolExecutor(arguments.jobs)
     try:
         runs = [
-            pool.submit(sequence.run, difato, seed, arguments.steps, arguments.only)
+            pool.submit(run_sequence, difato, seed, arguments.steps, arguments.only)
             for some in arguments.seeds
             for seed in some
         ]

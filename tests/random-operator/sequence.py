@@ -7,19 +7,24 @@ import shutil
 import tempfile
 import traceback
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
+from typing import TypeVar
 
 import advice
 import daily
 import disasters
 import generations
+import team
 from machines import Fault, install_programs, record
+from team_world import TeamWorld
 from world import World
 
 Step = Callable[[World], None]
+S = TypeVar("S", bound=Callable[..., None])
+W = TypeVar("W", World, TeamWorld)
 
 WEIGHTS: dict[Step, float] = {
     daily.put: 8,
@@ -63,34 +68,48 @@ class Outcome:
     fault: str | None = None
 
 
-def draw(seed: int, length: int, only: list[str]) -> list[Step]:
+def draw(weights: Mapping[S, float], seed: int, length: int, only: list[str]) -> list[S]:
     """A shorter sequence of a seed is the beginning of a longer one."""
-    steps = [step for step in WEIGHTS if not only or step.__name__ in only]
+    steps = [step for step in weights if not only or step.__name__ in only]
     random = Random(f"{seed}/steps")
     # Each seed favours some kinds, so that rare ones meet too.
-    weights = [WEIGHTS[step] * random.choice([1, 1, 4]) for step in steps]
-    return random.choices(steps, weights, k=length)
+    favoured = [weights[step] * random.choice([1, 1, 4]) for step in steps]
+    return random.choices(steps, favoured, k=length)
+
+
+def new_root(difato: Path, seed: int) -> Path:
+    root = Path(tempfile.mkdtemp(prefix=f"difato-operator-{seed}-"))
+    install_programs(root, difato)
+    return root
 
 
 def run(difato: Path, seed: int, length: int, only: list[str]) -> Outcome:
-    root = Path(tempfile.mkdtemp(prefix=f"difato-operator-{seed}-"))
-    install_programs(root, difato)
-    world = World(root, seed)
+    steps = [generations.set_up, *draw(WEIGHTS, seed, length, only), *LAST_STEPS]
+    return play(World(new_root(difato, seed), seed), steps, World.check_markers)
+
+
+def run_team(difato: Path, seed: int, length: int, only: list[str]) -> Outcome:
+    steps = [team.set_up, *draw(team.WEIGHTS, seed, length, only), team.lose_all_folders]
+    return play(TeamWorld(new_root(difato, seed), seed), steps, TeamWorld.check)
+
+
+def play(world: W, steps: Sequence[Callable[[W], None]], check: Callable[[W], None]) -> Outcome:
+    root = world.root
     with contextlib.ExitStack() as stack:
         for server in world.servers:
             # The rings take most of a gigabyte, so not even a failure keeps them.
             for folder in ("registers", "ended", "next"):
                 stack.callback(shutil.rmtree, server.folder / folder, ignore_errors=True)
             stack.callback(server.stop)
-        for step in [generations.set_up, *draw(seed, length, only), *LAST_STEPS]:
+        for step in steps:
             title = f"step {world.time}, {step.__name__}"
             record(root, f"\n## {title}")
             try:
                 step(world)
-                world.check_markers()
+                check(world)
             except Exception as error:
                 why = str(error) if isinstance(error, Fault) else traceback.format_exc()
-                return Outcome(seed, world.counts, f"{title}: {why}\nSee {root}/transcript")
+                return Outcome(world.seed, world.counts, f"{title}: {why}\nSee {root}/transcript")
             world.next_step()
     shutil.rmtree(root)
-    return Outcome(seed, world.counts)
+    return Outcome(world.seed, world.counts)

@@ -23,10 +23,10 @@ FIRST_PORT = 7700
 class Server(Machine):
     def __init__(self, root: Path, number: int) -> None:
         super().__init__(root, f"server-{number}", "s")
-        # With a loopback address for each process, nobody takes a stopped server's ports.
-        address = IPv4Address("127.64.0.0") + os.getpid()
-        self.trusted = f"{address}:{FIRST_PORT + 2 * number}"
-        self.payload = f"{address}:{FIRST_PORT + 2 * number + 1}"
+        # With loopback addresses for each process, nobody takes a stopped server's ports.
+        self.address = str(IPv4Address(f"127.{64 * (number + 1)}.0.0") + os.getpid())
+        self.trusted = f"{self.address}:{FIRST_PORT}"
+        self.payload = f"{self.address}:{FIRST_PORT + 1}"
         self.process: LoggedProcess | None = None
 
     def boot(self) -> None:
