@@ -28,7 +28,7 @@ report_writes() {
         END {printf "writes on %s paused for at most %.1f s\n", machine, gap}' "$answers"
 }
 
-lock_holder() { etcdctl_on web get nightly --prefix --write-out fields | grep -E 'Key|CreateRev'; }
+lock_entry() { etcdctl_on web get nightly --prefix --write-out fields | grep -E 'Key|CreateRev'; }
 
 a_front_end_serves_one_space() {
     say "a front end serves only the space of --serve"
@@ -50,15 +50,15 @@ all_keys_are_replaced() {
     expect '' operator 'difato backup --dir c --ssh --no-keys before.backup
         cp cluster.keys old.keys; difato cluster restore-keys --dir old old.keys --all'
     as_root app systemd-run --quiet --unit holder etcdctl lock nightly
-    await expect nightly lock_holder
-    holder=$(lock_holder)
+    await expect nightly lock_entry
+    holder=$(lock_entry)
     for name in "${front_ends[@]}"; do keep_writing "$name"; done
     expect 'All keys are replaced' page '3. Replace all keys'
     echo "$said"
     [[ $said == *'client 32, on app, whose front end restarts'* ]]
     for name in "${front_ends[@]}"; do report_writes "$name"; done
     as_root app systemctl is-active --quiet holder
-    [[ $(lock_holder) == "$holder" ]]
+    [[ $(lock_entry) == "$holder" ]]
     expect plum etcdctl_on server3 get fruit
     needs_nothing 3
     as_root app systemctl stop holder

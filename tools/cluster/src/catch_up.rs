@@ -71,7 +71,9 @@ pub fn compare(dir: &Path) -> Result<Comparison> {
 /// The same for a command that must go on in any case, such as a backup.
 pub fn try_compare(dir: &Path) {
     if let Err(why) = compare(dir) {
-        output::eprint(&format!("{why:#}"));
+        // The command goes on, so it may change something.
+        let why = format!("{why:#}");
+        output::eprint(why.strip_prefix("nothing was changed, because ").unwrap_or(&why));
     }
 }
 

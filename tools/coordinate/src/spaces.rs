@@ -39,7 +39,9 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
         SpaceCommand::Encrypt { name, force, .. } => {
             encryption::check_folder(&dir, name, *force).await?;
         }
-        SpaceCommand::Create { encrypted: true, .. } => drop(encryption::compare(&dir).await?),
+        SpaceCommand::Create { name, encrypted: true, .. } => {
+            encryption::check_folder(&dir, name, false).await?;
+        }
         _ => {}
     }
     let make_room_and_show = async |space: &Space, info: &SpaceInfo, flags: &OptionFlags, level| {

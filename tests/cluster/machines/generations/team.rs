@@ -92,6 +92,8 @@ fn f2_a_new_space_key_follows_the_clusters_list_of_machines() {
     let status = fleet.run("difato status --dir d");
     assert!(status.contains("this folder is behind the cluster"), "{status}");
 
+    let create = "difato space create vault --encrypted --dir d --client 0";
+    fleet.ends_with(create, 2, "lacks the present key of client 6");
     let encrypt = "difato space encrypt default --dir d --client 0";
     let said = fleet.ends_with(encrypt, 2, "lacks the present key of client 6");
     fleet.run(&format!("cmp {{c,d}}/keys/spaces/default.key; {SAVE}"));
@@ -260,6 +262,16 @@ fn f7_shared_saved_keys_lose_no_key() {
         "lacks changes of clients",
     );
     fleet.run("difato backup --check backup --keys cluster.keys");
+}
+
+#[test]
+fn f7_the_last_key_of_a_revoked_client_stays_saved() {
+    let fleet = Fleet::with_two_folders();
+    fleet.run(&format!(
+        "difato client rotate --dir c --ssh 4; {SAVE}; cp c/keys/client-4.key last.key
+         difato client revoke --dir c --ssh 4; difato cluster save-keys --dir d cluster.keys
+         tar -xOf cluster.keys keys/client-4.key | cmp - last.key"
+    ));
 }
 
 #[test]

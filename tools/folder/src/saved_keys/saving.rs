@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use coordination_client::key_file::FOLDER;
 use coordination_client::sealing_key;
 use protocol::generation::SignedPlan;
+use shared_registers::cluster::ClientKeys;
 use zeroize::Zeroizing;
 
 use super::forms::{self, CONFIG, Files, Form};
@@ -81,7 +82,7 @@ impl LockedFolder {
     }
 
     fn add_own_files(&self, files: &mut Files, path: &Path) -> Result<()> {
-        let paths = &self.paths;
+        let (paths, (list, _)) = (&self.paths, clients::current_list(self)?);
         let mut spaces = SpaceKeys::read(paths).context("nothing was saved")?;
         spaces.merge(SpaceKeys::among(files).unwrap_or_default());
         files.retain(|name, _| !is_key_file(name));
@@ -101,7 +102,11 @@ impl LockedFolder {
             // A copy of the folder from before `cluster replace-keys` may have the earlier one.
             let is_replaced =
                 name == ADMIN_KEY && super::admin_key_in(&bytes, &self.cluster).is_none();
-            if !is_replaced {
+            let is_earlier = |saved| {
+                self.place_in_history(&list, &name, &bytes)
+                    < self.place_in_history(&list, &name, saved)
+            };
+            if !is_replaced && !files.get(&name).is_some_and(|saved| is_earlier(saved)) {
                 files.insert(name, bytes);
             }
         }
@@ -112,6 +117,14 @@ impl LockedFolder {
             |(name, text): (_, Zeroizing<String>)| (name, text.as_bytes().to_vec().into());
         files.extend(spaces.files().into_iter().map(as_bytes));
         Ok(())
+    }
+
+    /// Which of its client's keys this file has. A folder never takes the last key of a revoked
+    /// client, but that key opens secrets in earlier backups.
+    fn place_in_history(&self, list: &ClientList, name: &str, bytes: &[u8]) -> Option<usize> {
+        let id = Kind::of(name).id.filter(|id| name == format!("keys/client-{id}.key"))?;
+        let key = sealing_key(&forms::parse::<ClientKeys>(bytes)?.signing);
+        self.key_history(list, id).iter().position(|it| *it == key)
     }
 
     /// What is still of use in the file that is about to be replaced, and its form.
