@@ -19,6 +19,7 @@ mod merging;
 mod secrets;
 
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 use anyhow::Result;
 use cluster_folder::admin::plan_path;
@@ -218,6 +219,10 @@ fn judge_by_guests(folder: &Folder, guests: &Guests, hosts: &Outcome, goal: Goal
     }
 }
 
+/// A command may compare several times, but warns only once.
 fn warn_uncompared(why: &str) {
-    output::eprint(&format!("this folder was not compared with the cluster, because {why}"));
+    static WARNING: Once = Once::new();
+    WARNING.call_once(|| {
+        output::eprint(&format!("this folder was not compared with the cluster, because {why}"));
+    });
 }

@@ -269,6 +269,8 @@ impl SavedKeys {
         }
         if let Some(public) = self.later_admin_key(folder)? {
             folder.trust_admin_key(&public)?;
+            // Another folder's run has taken the place of this one's.
+            folder.end_replacing_keys()?;
         }
         if ClusterText::load(&folder.paths)?.check_marks(&folder.paths).is_err() {
             folder.edit(|text| text.take_lost_lines(&self.settings()?))?;

@@ -59,7 +59,10 @@ fn f8_no_old_key_works_and_an_earlier_backup_restores() {
 
     // A colleague's folder follows with the new file, and can change the servers.
     fleet.ends_with("difato client add --dir d --ssh", 2, "keys were replaced");
-    fleet.run(&format!("{FETCH}; difato cluster change --dir d --keys cluster.keys --yes"));
+    let status = fleet.try_run("difato status --dir d");
+    assert!(status.to_string().contains("difato cluster restore-keys --dir d"), "{status}");
+    assert!(!fleet.ends_with(FETCH, 0, "").contains("outdated"));
+    fleet.run("difato cluster change --dir d --keys cluster.keys --yes");
     fleet.works("a");
 
     fleet.run("difato backup --check backup --keys cluster.keys");

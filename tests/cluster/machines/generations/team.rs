@@ -232,6 +232,16 @@ fn f6_a_setting_that_no_command_names_stays() {
 }
 
 #[test]
+fn f6_a_lost_line_gives_a_machine_no_other_space_key() {
+    let fleet = Fleet::with_two_folders();
+    fleet.run(
+        "difato client setup --dir c e --spaces default; cp c/machines.toml whole
+         sed -i /^spaces/d c/machines.toml; difato client update --dir c e
+         cmp c/machines.toml whole; ! grep -q ^key e.home/.config/difato/keys/spaces/etcd.key",
+    );
+}
+
+#[test]
 fn f7_shared_saved_keys_lose_no_key() {
     let fleet = Fleet::with_two_folders();
     let bobs_save = "difato cluster save-keys --dir d cluster.keys";

@@ -73,7 +73,10 @@ pub(super) fn recall(dir: &Path) -> Result<bool> {
     let (Some(base), Ok(own)) = (&seen.inventory, OwnFiles::read(&folder.paths)) else {
         return Ok(false);
     };
-    let merged = own.merge(Some(base), base).inventory;
+    let Merged { inventory: merged, overruled } = own.merge(Some(base), base);
+    for entry in overruled {
+        output::eprint(&format!("{entry} is undone, because another client has that machine"));
+    }
     if !own.have(&merged) {
         Folder::become_owner(dir)?;
         folder.set_inventory(&merged)?;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
+use cluster_folder::Folder;
 use cluster_folder::clients::FORKED;
 use cluster_folder::saved_keys::{PutBack, put_back};
 use cluster_folder::shell::quote_path;
@@ -48,6 +49,10 @@ pub fn run(args: &RestoreKeysArgs) -> Result<()> {
             put_back(&args.dir, &args.file, args.all)
         })?;
     catch_up::try_compare(&args.dir);
+    // Only now may the folder be as new as the file, and note that as its saved keys.
+    if args.file.is_file() && Folder::open(&args.dir)?.saved_keys_are_outdated() {
+        put_back(&args.dir, &args.file, args.all)?;
+    }
     operator_folder::warn_if_readable(&args.file);
     let at = args.dir.display();
     let file = args.file.display();

@@ -57,7 +57,7 @@ pub fn run(args: &SaveKeysArgs) -> Result<()> {
     if let Some(first) = lacking.first() {
         output::eprint(&format!(
             "{at} lacks the present keys of {} client(s), such as client {first}; keep those files \
-             too, because only they open their secrets",
+             too, because only they open their secrets, or save from the folder that has them",
             lacking.len()
         ));
     }

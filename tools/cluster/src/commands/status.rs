@@ -107,7 +107,7 @@ impl Check {
         let now = ask_all(dir, operator).await;
         let outdated = Outdated::find(&operator.cluster, &now.reports).await;
         let mut notes = operator_folder::warnings(dir, outdated.as_ref());
-        notes.extend(comparison::warning(dir, &now.reports));
+        notes.extend(comparison::warning(dir, &now.reports, outdated.is_some()));
         notes.extend(level::ignored_first_settings(dir, &now.reports));
         notes.extend(level::unfinished(dir, &now.reports));
         notes.extend(health::backups::not_applied(dir, &now.reports));

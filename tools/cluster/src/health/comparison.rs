@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::Result;
 use client::StatusError;
 use cluster_folder::Folder;
+use cluster_folder::admin::plan_path;
 use cluster_folder::catalog::seen::Seen;
 use cluster_folder::clients::list::ClientList;
 use cluster_folder::space_keys::SpaceKeys;
@@ -149,16 +150,22 @@ impl LaterKeys {
 }
 
 /// The warning of `difato status` for an operator's folder that is behind.
-pub(crate) fn warning(dir: &Path, reports: &[StatusReport]) -> Option<Warning> {
+/// If the folder `is_outdated`, another warning has named the cause of refused keys.
+pub(crate) fn warning(dir: &Path, reports: &[StatusReport], is_outdated: bool) -> Option<Warning> {
     let folder = Folder::open(dir).ok()?;
     folder.signing_key(0).ok()?;
     let (list, seen) = (own_list(&folder).ok()?, Seen::load(&folder.paths));
     let lacking = LaterKeys::find(&folder, reports).lacking;
     let lacking = Vec::from_iter(lacking.into_iter().map(|(space, _)| space));
+    let was_current =
+        seen.cluster_list == Some(list.roster.fingerprint()) && !plan_path(&folder.paths).exists();
     let why = match (Guests { reports, list: &list, seen: &seen }).verdict() {
         Verdict::OtherClients => "clients were changed from another folder".to_owned(),
         Verdict::OtherInventory => {
             "client machines or backups were changed from another folder".to_owned()
+        }
+        Verdict::OtherKeys if was_current && !is_outdated => {
+            "the servers refuse its keys".to_owned()
         }
         _ if lacking.is_empty() => return None,
         _ => format!("it lacks the key of {}", name_spaces(&lacking)),

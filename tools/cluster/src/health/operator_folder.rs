@@ -64,7 +64,7 @@ pub(crate) fn lost_line(folder: &Folder) -> Option<Warning> {
 fn unfinished_replacement(folder: &Folder) -> Option<Warning> {
     replacing_path(&folder.paths).exists().then(|| Warning {
         what: "the replacement of all keys is unfinished, so old keys may still work".to_owned(),
-        advice: "repeat `difato cluster replace-keys`".to_owned(),
+        advice: "run the same `difato cluster replace-keys` again".to_owned(),
     })
 }
 

@@ -18,11 +18,12 @@ use cluster_folder::machines::{FrontEnd, Machine, Machines};
 use cluster_folder::shell::{quote, quote_path};
 use cluster_folder::space_keys::SpaceKeys;
 use shared_registers::cluster::Paths;
+use shared_registers::ids::ClientId;
 use zeroize::Zeroizing;
 
 use crate::output;
 use crate::remote::client::{self, Account, Start};
-use crate::remote::{package, ssh};
+use crate::remote::{next_steps, package, ssh};
 
 /// What the operator confirms before a restore reaches a machine (G9, A11).
 pub(crate) const RESTORE_CONDITIONS: &str = "the old servers and all programs that held locks are \
@@ -240,6 +241,13 @@ impl Visit<'_> {
 fn bundle(dir: &Path, client: u32, spaces: Option<&[String]>) -> Result<Zeroizing<Vec<u8>>> {
     let folder = Folder::lock(dir)?;
     let ids = [client].into();
+    if !folder.paths.client_keys(ClientId(client)).exists() {
+        bail!(
+            "{} lacks the key of client {client}, so fetch the newest saved keys, and run `{}`",
+            dir.display(),
+            next_steps::restore_keys(dir)
+        );
+    }
     check_keys(&folder.paths, &ids)?;
     let keys = SpaceKeys::read(&folder.paths)?.for_machine(spaces);
     let mut bundle = Zeroizing::new(Vec::new());

@@ -40,6 +40,18 @@ fn choose<T: PartialEq + Clone>(base: Option<&T>, own: &T, theirs: &T) -> (T, bo
     }
 }
 
+/// Without its line `spaces`, a machine would get the keys of all spaces.
+fn with_lost_lines(own: &Machine, base: Option<&Machine>) -> Machine {
+    let mut whole = own.clone();
+    let Some(base) = base else { return whole };
+    whole.spaces = whole.spaces.or_else(|| base.spaces.clone());
+    whole.front_end = whole.front_end.or(base.front_end);
+    if whole.front_end_spaces.is_empty() {
+        whole.front_end_spaces.clone_from(&base.front_end_spaces);
+    }
+    whole
+}
+
 impl OwnFiles {
     pub fn read(paths: &Paths) -> Result<OwnFiles> {
         Ok(OwnFiles { machines: Machines::load(paths)?, backups: NamedSettings::load(paths)? })
@@ -65,6 +77,7 @@ impl OwnFiles {
         for own in self.machines.all() {
             let index = all.iter().position(|it| it.client == own.client);
             let base = base.iter().find(|it| it.client == own.client);
+            let own = &with_lost_lines(own, base);
             let (chosen, has_lost) = match index {
                 Some(index) => choose(base, own, &all[index]),
                 None => (own.clone(), false),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use cluster_folder::admin::{plan_path, replacing_path};
 use cluster_folder::machines::{FrontEnd, Machine, Machines};
 use cluster_folder::shell::{quote, quote_path};
@@ -20,7 +20,7 @@ use crate::error::bad_input;
 use crate::health::comparison::own_list;
 use crate::health::{STATUS_TIMEOUT, capacity, level};
 use crate::remote::ssh::Prompts;
-use crate::remote::{catalog, client, machines, next_steps, ssh};
+use crate::remote::{catalog, client, machines, ssh};
 use crate::session::{self, Operator};
 use crate::units::name_clients;
 
@@ -113,12 +113,19 @@ impl Plan {
         for space in &self.spaces {
             text += &format!("\n  the space {space}, which loses its history");
         }
+        let file = args.keys.display();
+        text += &match args.keys.exists() {
+            true => format!("\nThe new keys go into {file}."),
+            false => format!("\nThere is no file {file}, so the new keys go into a new one."),
+        };
         text += &format!(
             "\nA thief may have added a client or a machine. If you do not know one, stop here, \
              and run\n  difato client revoke --dir {} --ssh ID\n\
              Whoever still has ssh to one of these machines gets new keys too.\n\
              Programs on a listed front end keep running. Others stop working until they have the \
-             new key and restart.",
+             new key and restart.\n\
+             If the command is interrupted, the cluster may stop until you run it again from this \
+             folder.",
             quote_path(&args.dir)
         );
         Ok(text + &confirming::question(&args.dir)?)
@@ -129,7 +136,7 @@ impl Plan {
         let (dir, file) = (quote_path(&args.dir), args.keys.display());
         let mut steps = vec![
             format!("Replace all copies of {file}. Only this one has the new keys."),
-            format!("Each colleague runs `{}` with it.", next_steps::restore_keys(&args.dir)),
+            "Each colleague gives it to `difato cluster restore-keys`.".to_owned(),
         ];
         let with_login = self.machines.iter().filter(|it| it.user).map(|it| it.name.as_str());
         let with_login = Vec::from_iter(with_login).join(", ");
@@ -171,8 +178,11 @@ fn staying_servers(folder: &Folder, args: &ReplaceKeysArgs) -> Result<Vec<Server
     }
     for server in &servers {
         let name = ssh::name(server);
-        let host = catalog::read(server, None, Prompts::Allowed).with_context(|| {
-            format!("nothing was changed; if {name} is dead, replace it with --machines")
+        let host = catalog::read(server, None, Prompts::Allowed).map_err(|why| {
+            anyhow!(
+                "nothing was changed, because {name} does not answer ({why:#}); correct that, or \
+                 if it is dead, replace it with --machines"
+            )
         })?;
         if !host.keeps_catalog {
             bail!("nothing was changed, because {name} needs `difato server upgrade` first");
@@ -181,7 +191,10 @@ fn staying_servers(folder: &Folder, args: &ReplaceKeysArgs) -> Result<Vec<Server
     let operator = Operator::load(&args.dir)?;
     let reports = session::runtime()?.block_on(operator.query_status(STATUS_TIMEOUT));
     match steps::trouble(&reports, &servers) {
-        Some(why) => bail!("nothing was changed, because servers must restart, but {why}"),
+        Some(why) => bail!(
+            "nothing was changed, because the cluster must serve on all its servers, but {why}; a \
+             change that a colleague has begun can be finished only from that folder"
+        ),
         None => Ok(servers),
     }
 }
@@ -211,10 +224,10 @@ fn check_client_keys(folder: &Folder, ids: &BTreeSet<u32>) -> Result<()> {
 fn check_machine(args: &ReplaceKeysArgs, machine: &Machine) -> Result<()> {
     let (name, dir) = (&machine.name, quote_path(&args.dir));
     for (account, _) in machines::accounts(machine) {
-        let installed = client::installed(name, account).with_context(|| {
-            format!(
-                "nothing was changed; if {name} is gone or unknown, run `difato client revoke \
-                 --dir {dir} --ssh {}`",
+        let installed = client::installed(name, account).map_err(|why| {
+            anyhow!(
+                "nothing was changed, because {name} does not answer ({why:#}); correct that, or \
+                 if {name} is gone or unknown, run `difato client revoke --dir {dir} --ssh {}`",
                 machine.client
             )
         })?;
