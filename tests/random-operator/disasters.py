@@ -196,7 +196,8 @@ def prove_backups(world: World) -> None:
             world.clients = keys.clients - revoked
             keyless = {it["id"] for it in listing["clients"] if it["key_file"] is None}
             for client in sorted(world.clients & keyless):
-                plan.expect(f"rotation of client {client};" in plan.stderr, "a lost key is not named")
+                is_named = f"rotation of client {client};" in plan.stderr
+                plan.expect(is_named, "a lost key is not named")
                 export = world.operator.run(f"difato client export --id {client} >bundle")
                 export.expect(not export.ok, "a key from before a rotation is exported")
             world.clients -= keyless

@@ -52,7 +52,8 @@ impl Replica {
             RecordEffect::Proposed(term) if term == self.term => self.note_proposal(now),
             // Y4: an ECHO may be the first record that has the batch.
             RecordEffect::Voted(term) if term == self.term && is_marked(record.body) => {
-                if self.reader.term(term).is_some_and(|it| it.last() > it.last_original()) {
+                let state = self.reader.term(term);
+                if state.is_some_and(|it| it.last() > it.last_original()) {
                     self.note_proposal(now);
                 }
             }
