@@ -50,7 +50,7 @@ class Running(NamedTuple):
 
     client: str
     folder: Path
-    servers: costs.Servers
+    supervisor: int
 
 
 def measures_running_service(program: str) -> bool:
@@ -79,7 +79,7 @@ def start(program: str, client: str, application: str, parent: Path) -> Iterator
         # It stops its servers before the group kills it.
         stack.callback(stop, up)
         group.wait_until(is_up)
-        yield Running(client, folder, costs.find_servers(up.pid))
+        yield Running(client, folder, up.pid)
 
 
 def send(
@@ -104,10 +104,12 @@ def send(
             int(requests * WARM_UP),
         ]
     command = [cluster.client, "bench", *flags, "--dir", cluster.folder, "--json", out]
+    # A cluster is up with a majority, while the last guest may still be starting.
+    servers = costs.find_servers(cluster.supervisor)
     if count_calls:
-        spent = costs.system_calls(command, cluster.servers, out.parent)
+        spent = costs.system_calls(command, servers, out.parent)
     else:
-        spent = costs.time_and_switches(command, cluster.servers)
+        spent = costs.time_and_switches(command, servers)
     row = json.loads(out.read_text())[0]
     sent = row.get("operations", requests) * (1 + WARM_UP)
     result = {

@@ -45,6 +45,7 @@ fn f8_no_old_key_works_and_an_earlier_backup_restores() {
     fleet.run("ssh a difato put s secret --secret --readers 4");
     fleet.run(&format!("difato client add --dir c --ssh; {SAVE}"));
     fleet.run("difato backup --dir c --ssh --no-keys backup");
+    fleet.run("cp -a d fork; difato client add --dir fork --force");
     fleet.steal_everything();
 
     let asked = fleet.try_run(REPLACE);
@@ -56,6 +57,9 @@ fn f8_no_old_key_works_and_an_earlier_backup_restores() {
     let said = fleet.run(&format!("{REPLACE} --yes"));
     assert!(said.contains("exported clients 1-3,6 by hand") && said.contains("on a, b."), "{said}");
     fleet.the_stolen_keys_are_worthless();
+
+    // A rival list does not keep a folder from the new keys.
+    fleet.run("difato cluster restore-keys --dir fork cluster.keys; difato status --dir fork");
 
     // A colleague's folder follows with the new file, and can change the servers.
     fleet.ends_with("difato client add --dir d --ssh", 2, "keys were replaced");

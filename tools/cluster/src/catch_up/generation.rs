@@ -9,6 +9,7 @@ use cluster_folder::admin::plan_path;
 use cluster_folder::plan_file::{PlanFile, replaces};
 use protocol::generation::{SignedPlan, serves};
 
+use super::merging;
 use crate::error::bad_input;
 use crate::health::outdated::Outdated;
 use crate::health::{STATUS_TIMEOUT, StatusReport, is_verified};
@@ -42,6 +43,8 @@ pub(super) fn follow_hosts(folder: &Folder, hosts: &[HostFiles]) -> Result<bool>
         return follow(folder, &signed);
     }
     let dir = folder.paths.dir();
+    // With a rival list, the folder could not take the new saved keys.
+    merging::take_installed_list(dir, hosts)?;
     Err(bad_input(format!(
         "nothing was changed, because the cluster's keys were replaced, and {} has the old ones; \
          fetch the newest saved keys, and run `{}`",
