@@ -8,7 +8,7 @@ seed=$((16#$(git rev-parse --short=8 HEAD 2>/dev/null || echo 1)))
 export DIFATO_FAULTY=$target/debug/examples/faulty-guest
 etcd_suites=(etcdctl python node tls settings failover moving large monitoring
     details differential users rights revocation policy leases catching_up admission
-    bundles feeds access_log answers version alerts steady_change sorting)
+    bundles feeds access_log answers version steady_change sorting)
 # Whether the sandbox, virtual machines and packages get programs of the profile dist.
 dist='' image=$target/test-image
 
@@ -137,7 +137,7 @@ step_build() { once cargo test --workspace --locked --no-run --quiet; build; }
 step_tools() {
     .ci/debian-packages
     .ci/go --install || true # The steps that need it say so.
-    .ci/etcd --build "${etcd_suites[@]}" patroni
+    .ci/etcd --build "${etcd_suites[@]}" alerts patroni
     .ci/kubernetes --install
 }
 
@@ -181,7 +181,12 @@ step_stored_data() { step_build; repeat_panics .ci/ignored-tests stored-data; }
 step_privileged() { step_build; repeat_panics .ci/privileged; }
 
 # the etcd API with real clients
-step_etcd() { build; .ci/etcd "${etcd_suites[@]}"; }
+step_etcd() {
+    build
+    .ci/etcd "${etcd_suites[@]}"
+    # Beside the other suites, every call may be slow enough to raise etcd's alert.
+    .ci/etcd alerts
+}
 
 # the data of a take-over, with real members of etcd 3.5
 step_take_over_data() { take_over_data "$target/newer-etcd/usr/bin"; }
