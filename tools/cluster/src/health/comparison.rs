@@ -157,16 +157,16 @@ pub(crate) fn warning(dir: &Path, reports: &[StatusReport], is_outdated: bool) -
     let (list, seen) = (own_list(&folder).ok()?, Seen::load(&folder.paths));
     let lacking = LaterKeys::find(&folder, reports).lacking;
     let lacking = Vec::from_iter(lacking.into_iter().map(|(space, _)| space));
-    let was_current =
-        seen.cluster_list == Some(list.roster.fingerprint()) && !plan_path(&folder.paths).exists();
+    // The servers may be yet to get a key that this folder has made.
+    let has_own_change =
+        seen.cluster_list != Some(list.roster.fingerprint()) && folder.has_present_key(&list, 0);
+    let is_explained = is_outdated || has_own_change || plan_path(&folder.paths).exists();
     let why = match (Guests { reports, list: &list, seen: &seen }).verdict() {
         Verdict::OtherClients => "clients were changed from another folder".to_owned(),
         Verdict::OtherInventory => {
             "client machines or backups were changed from another folder".to_owned()
         }
-        Verdict::OtherKeys if was_current && !is_outdated => {
-            "the servers refuse its keys".to_owned()
-        }
+        Verdict::OtherKeys if !is_explained => "the servers refuse its keys".to_owned(),
         _ if lacking.is_empty() => return None,
         _ => format!("it lacks the key of {}", name_spaces(&lacking)),
     };
