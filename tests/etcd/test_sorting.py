@@ -7,6 +7,7 @@ import base64
 import random
 import re
 from functools import partial
+from statistics import median
 
 from accounts import Accounts, difato, keys, only_difato
 from callers import Caller, message_type, prefix, to_protobuf
@@ -197,6 +198,13 @@ class Queues(Accounts):
             self.assertNotIn(keys(ahead), [[], [key]])
             self.other.DeleteRange(key=key)
 
+        def ratio(calls):
+            """Medians, because a call returns before the slowest server's bytes have arrived."""
+            queues = b"short", b"longs"
+            rounds = [[cost(self.a, partial(calls, queue)) for queue in queues] for _ in range(9)]
+            short, long = map(median, zip(*rounds, strict=True))
+            return long / short
+
         for name, calls in {
             "Lock": partial(by_service, "Lock"),
             "Campaign": partial(by_service, "Campaign"),
@@ -204,9 +212,7 @@ class Queues(Accounts):
             "Leader": lambda name: self.root.Leader(name=name),
         }.items():
             with self.subTest(name):
-                short = min(cost(self.a, partial(calls, b"short")) for _ in range(3))
-                long = partial(cost, self.a, partial(calls, b"longs"))
-                until(lambda short=short, long=long: long() < 1.1 * short)
+                until(lambda calls=calls: ratio(calls) < 1.1)
 
     def test_a_repeated_call_keeps_its_place_in_a_long_queue(self):
         ahead = [b"q/ahead-%02d" % number for number in range(25)]
