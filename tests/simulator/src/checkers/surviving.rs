@@ -5,7 +5,8 @@
 //! since that record do not count. All checkers except `registers` read the filtered history.
 //!
 //! A marked vote can keep a batch although a vote that committed it is lost (Y6). So such a delivery
-//! still counts if a surviving one repeats it, with the same order number and time.
+//! still counts if a surviving one repeats it, with the same order number and time. So does the
+//! snapshot that it has followed.
 //!
 //! With durability `process`, a power failure of all machines can lose results that clients have
 //! received. Such a result counts only if some server has delivered it at the end.
@@ -198,6 +199,22 @@ impl Deliveries {
     }
 }
 
+/// The indices of the starts from a snapshot whose first delivery is kept.
+fn starts_before(events: &Events, is_kept: impl Fn(&Event) -> bool) -> BTreeSet<usize> {
+    let (mut open, mut kept) = (BTreeMap::new(), BTreeSet::new());
+    for (at, (_, event)) in events.iter().enumerate() {
+        match event {
+            Event::Restored { server, .. } => _ = open.insert(*server, at),
+            Event::GuestStarted { server, .. } => _ = open.remove(server),
+            Event::Delivered { server, .. } => {
+                kept.extend(open.remove(server).filter(|_| is_kept(event)));
+            }
+            _ => {}
+        }
+    }
+    kept
+}
+
 /// Returns the surviving events. See the [module](self) documentation.
 pub fn of(events: &Events) -> Cow<'_, Events> {
     let lost = |event: &Event| matches!(event, Event::HostStarted { recovers: true, .. });
@@ -221,6 +238,7 @@ pub fn of(events: &Events) -> Cow<'_, Events> {
     let repeated = BTreeSet::from_iter(surviving.filter_map(|(_, (_, event))| delivery(event)));
     let is_kept =
         |event: &Event| !seen.blackout && delivery(event).is_some_and(|it| repeated.contains(&it));
+    let kept_starts = starts_before(events, is_kept);
     // By listener, its last message if that was lost. The next one is then lost too, even if the
     // same request later gets the same order number and time by chance.
     let mut lost_upto = BTreeMap::<_, OrderNumber>::new();
@@ -243,7 +261,7 @@ pub fn of(events: &Events) -> Cow<'_, Events> {
             Event::Answered { client, ticket, .. } if places.is_lost(at, event) => {
                 Some((*now, Event::Lost { client: *client, ticket: *ticket }))
             }
-            _ if !stays(at, event) && !is_kept(event) => None,
+            _ if !stays(at, event) && !is_kept(event) && !kept_starts.contains(&at) => None,
             _ => Some((*now, event.clone())),
         }
     };
@@ -253,7 +271,7 @@ pub fn of(events: &Events) -> Cow<'_, Events> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers::made_up::{admitted, answered, committed, delivered, id};
+    use crate::checkers::made_up::{admitted, answered, committed, delivered, id, restored};
     use crate::history::Statement;
     use shared_registers::crypto::Digest;
     use shared_registers::ids::ClientId;
@@ -300,6 +318,17 @@ mod tests {
         let conclude = |server| committed(server, 1, Digest::default());
         let events = [conclude(1), crashed, conclude(1), conclude(0), started(1, [0; 3])];
         assert_eq!(left(&events), [0, 1, 3, 4]);
+    }
+
+    #[test]
+    fn a_delivery_that_is_repeated_keeps_the_snapshot_before_it() {
+        let crashed = Event::HostCrashed { host: ServerId(1) };
+        let void = [crashed, restored(1, 1, 4, Digest::default()), delivered(1, 5, id(0, 1), b"a")];
+        let with = |count| {
+            [&void[..], &[started(1, [0; 3]), delivered(0, 5, id(0, count), b"a")]].concat()
+        };
+        assert_eq!(left(&with(1)), [0, 1, 2, 3, 4]);
+        assert_eq!(left(&with(2)), [0, 3, 4]);
     }
 
     #[test]
