@@ -79,12 +79,13 @@ a_full_disk_keeps_the_last_good_backup() {
     as_root server1 umount $backups_dir
 }
 
-# A cluster of an earlier release has no backups.toml.
+# A cluster of an earlier release has no backups.toml, and no catalog.
 an_upgrade_only_tells_of_backups() {
     local name
-    operator 'rm c/backups.toml'
+    operator 'rm -f c/{backups.toml,catalog.json,seen.json}'
     for name in "${servers[@]}"; do
-        as_root "$name" sh -ec "rm $backups_dir.toml; systemctl --quiet stop difato-backup; rm -r $backups_dir
+        as_root "$name" sh -ec "rm $backups_dir.toml /var/lib/difato-server/catalog.*
+            systemctl --quiet stop difato-backup; rm -r $backups_dir
             dd if=/dev/zero of=\$(echo /var/lib/difato-server/registers/*/write) bs=8 seek=32 count=4 conv=notrunc status=none"
     done
     expect 'this cluster makes no daily backups' page Upgrade
