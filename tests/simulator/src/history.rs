@@ -302,6 +302,11 @@ pub enum Event {
         /// The server.
         server: ServerId,
     },
+    /// A correct guest has caught up, and begins to act (P6).
+    GuestActive {
+        /// The server.
+        server: ServerId,
+    },
     /// A correct guest starts from a snapshot, and reads on from its cut.
     Restored {
         /// The server.

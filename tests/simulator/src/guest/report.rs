@@ -81,6 +81,7 @@ impl Reporter {
             Note::FellBehind { .. } => {
                 out.push(GuestOutput::Note(Event::FellBehind { server }));
             }
+            Note::Active { .. } => out.push(GuestOutput::Note(Event::GuestActive { server })),
             Note::Restored { checkpoint, delivered: order } => {
                 let replica = core.replica().expect("it was restored just now");
                 let (batch, chain) = (replica.reader().committed(), replica.reader().taken().1);

@@ -91,7 +91,11 @@ fn note_spread(
     for (at, event) in events {
         match event {
             Event::Healed { .. } => settled = at.plus(facts.held_up),
-            Event::HostRecovered { .. } | Event::GuestStarted { .. } | Event::Restored { .. } => {
+            // N1: a server owes no news before it has caught up.
+            Event::HostRecovered { .. }
+            | Event::GuestStarted { .. }
+            | Event::GuestActive { .. }
+            | Event::Restored { .. } => {
                 settled = settled.max(*at);
             }
             Event::Delivered { order, .. } => drop(last.insert(*order, *at)),
