@@ -132,6 +132,10 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if !self.may_show_unsynced() {
             return false;
         }
+        // Without the mark, an exposed copy beyond the count would be taken for damage.
+        if self.unsynced_copies {
+            self.commit();
+        }
         // Without this mark, a file that was in use when the machine went down is recovered.
         self.set_header(read::DURABLE, 0);
         if !broken(Canary::R10LeavesEarly) {

@@ -106,3 +106,19 @@ fn old_bytes_after_the_last_record_are_not_taken_for_the_next() {
     machine.sync();
     assert_eq!(machine.after_power_failure(false), [0, 1, 0]);
 }
+
+#[test]
+fn r10_a_kill_while_the_host_leaves_sync_first_mode_is_no_damage() {
+    for stores in 0..8 {
+        let mut machine = Machine::new();
+        machine.host.sync_first();
+        machine.host.show_copies();
+        machine.append(&record(1, [0, 0, 0], b"shown before its sync"));
+        let (read, write) = machine.files;
+        read.kill_at_word(read::DURABLE, stores);
+        assert!(machine.host.poll_opt_in());
+        read.revive();
+        let reopened = HostRegisters::reopen(*machine.host.geometry(), read, write);
+        assert_eq!(reopened.map(|host| host.exposed_all().into_vec()), Ok(vec![0, 1, 0]));
+    }
+}
