@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::{BUNDLED_STEPS, LARGE_ENTRY_BYTES, MAX_SPACE_BYTES, MIN_ENTRY_BYTES};
 use crate::validation::{at_most, require};
-use crate::{Batch, Error, ImportStep, Key, LeaseId, Measure, Mistake, Operation, Range};
+use crate::{Batch, Error, ImportStep, Key, LeaseId, Measure, Mistake, MoveStep, Operation, Range};
 
 /// These bytes of a cluster's id say that it has the large limits from its start. The first state
 /// must never change, because requests are replayed on it. So no setting selects it.
@@ -158,6 +158,16 @@ pub enum LargeRequest {
         session: u64,
         /// Its count in that session.
         count: u64,
+    },
+    /// From level 4 on: one step of a move. Only [`MoveStep::Import`] needs an envelope. Answer:
+    /// `Done`, with the space's [latest move](crate::MoveInfo) if it has had one.
+    Move {
+        /// The space's name.
+        space: String,
+        /// The random number of the move.
+        id: u64,
+        /// The step.
+        step: MoveStep,
     },
 }
 

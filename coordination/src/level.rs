@@ -17,6 +17,8 @@ pub const MANY_LEASES_LEVEL: u32 = 3;
 pub const LIVE_CONVERSION_LEVEL: u32 = 3;
 /// From this level on, a write with a long reply leaves a receipt, and ticks end leases.
 pub const RECEIPT_LEVEL: u32 = 4;
+/// From this level on, the service decides the outcome of a take-over or a hand-back.
+pub const MOVE_LEVEL: u32 = 4;
 
 /// The level of the service, and how much of its capacity is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,6 +9,7 @@
 //! | `batch`, `request`, `options` | what a client asks |
 //! | `filter` | reads that servers filter and sort |
 //! | `large`, `import` | the options and requests of a cluster with large limits |
+//! | `moves` | the steps that move a space's data from etcd, or back |
 //! | `envelope`, `copy` | what servers see of an encrypted space, and of its new key |
 //! | [`encryption`] | what clients do in an encrypted space |
 //! | `query` | the reads that need no ordering |
@@ -40,6 +41,7 @@ mod key;
 mod large;
 pub mod level;
 pub mod limits;
+mod moves;
 mod options;
 mod query;
 mod range;
@@ -68,6 +70,7 @@ pub use large::{
     Compaction, LargeRequest, LimitsInfo, SpaceLimits, has_large_mark, with_large_mark,
 };
 pub use level::LevelInfo;
+pub use moves::{MoveDirection, MoveInfo, MoveOutcome, MoveStep};
 pub use options::{SpaceOptions, Who};
 pub use query::{QueryReply, SpaceIdentity, StaleQuery, StaleRead};
 pub use range::{FieldPattern, Range};

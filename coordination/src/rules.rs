@@ -33,6 +33,8 @@ pub(crate) struct Rules {
     pub(crate) keeps_receipts: bool,
     /// A read can have a [`Filter`](crate::Filter).
     pub(crate) knows_filters: bool,
+    /// The steps of a move exist.
+    pub(crate) knows_moves: bool,
     /// A lease ends when the clock reaches its end, even if no request follows.
     pub(crate) expires_without_request: bool,
     /// Y9: the hosts may use records that release 0.5 cannot read.
@@ -89,6 +91,7 @@ pub(crate) const SMALL: Rules = Rules {
     converts_live: false,
     keeps_receipts: false,
     knows_filters: false,
+    knows_moves: false,
     expires_without_request: false,
     allows_marks: false,
     total_bytes: TOTAL_BYTES,
@@ -155,6 +158,7 @@ const LEVEL_4: Rules = Rules {
     level: 4,
     keeps_receipts: true,
     knows_filters: true,
+    knows_moves: true,
     expires_without_request: true,
     allows_marks: true,
     spares_recent_history: true,

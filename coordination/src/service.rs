@@ -20,6 +20,7 @@
 //! | `tickets`, `waits`, `watches`, `interest` | clients that wait for something |
 //! | `collecting`, `lanes` | how they get it, and which of their processes does |
 //! | `restoring`, `importing` | a restored backup, and entries from elsewhere |
+//! | `moving` | who decides whether a space's data has moved from etcd, or back |
 //! | `protection`, `converting` | encrypted spaces, and how a space gets a new key |
 //! | `copying`, `switching` | how it gets one while programs run |
 
@@ -45,6 +46,7 @@ mod lanes;
 mod large;
 mod leases;
 mod levels;
+mod moving;
 mod protection;
 mod querying;
 mod reading;
@@ -77,6 +79,7 @@ use self::budget::Budget;
 pub(crate) use self::items::Version;
 use self::lanes::Lanes;
 use self::leases::Leases;
+use self::moving::Moves;
 use self::protection::Caller;
 use self::reading::View;
 use self::receipts::Receipts;
@@ -152,6 +155,7 @@ pub struct Service {
     queues: Queues,
     lanes: Lanes,
     receipts: Receipts,
+    moves: Moves,
     /// L8: the tickets that have had news since the last request.
     unannounced: BTreeSet<Handle>,
     /// Set while leases end without a request. Not part of the state.
@@ -206,6 +210,7 @@ impl Service {
             queues: Queues::default(),
             lanes: Lanes::default(),
             receipts: Receipts::default(),
+            moves: Moves::new(),
             unannounced: BTreeSet::new(),
             is_between_requests: false,
             returned_items: Vec::new(),
@@ -432,7 +437,8 @@ impl Application for Service {
     fn gauges(&self) -> Vec<(String, u64)> {
         let waits = crate::waiters::to_gauges(self.waits_for_locks());
         let keys = crate::usage::keys_to_gauges(self.encrypted_spaces());
-        self.level_gauges().chain(self.spaces.gauges()).chain(waits).chain(keys).collect()
+        let of_spaces = self.spaces.gauges().chain(waits).chain(keys).chain(self.move_gauges());
+        self.level_gauges().chain(of_spaces).collect()
     }
 
     fn order_is_public(&self) -> bool {

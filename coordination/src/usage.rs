@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::KeyId;
 use crate::limits::{MAX_SPACES, REPORTED_SPACES};
 use crate::validation::name;
+use crate::{KeyId, MoveDirection, MoveInfo};
 
 /// The gauge with the bytes that count against [`TOTAL_BYTES`](crate::limits::TOTAL_BYTES), or
 /// against [`LARGE_TOTAL_BYTES`](crate::limits::LARGE_TOTAL_BYTES).
@@ -44,6 +44,68 @@ pub fn keys_from_gauges<'a>(
         Some((space, id.parse().ok()?))
     };
     gauges.filter_map(parse).take(MAX_SPACES).collect()
+}
+
+/// A move with steps left. Its gauge is `move:DIRECTION:STAGE:NAME`, which is 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Unfinished {
+    /// Whether the data goes into the space.
+    pub is_inward: bool,
+    /// What it waits for.
+    pub awaits: Awaited,
+}
+
+/// What an unfinished move waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Awaited {
+    /// It is undecided.
+    Decision,
+    /// Some members have not followed the outcome.
+    Members,
+    /// Only the operator's last steps are left.
+    Operator,
+}
+
+impl Unfinished {
+    const DIRECTIONS: [&str; 2] = ["outward", "inward"];
+    const STAGES: [(&str, Awaited); 3] = [
+        ("decision", Awaited::Decision),
+        ("members", Awaited::Members),
+        ("operator", Awaited::Operator),
+    ];
+
+    pub(crate) fn of(info: &MoveInfo) -> Option<Unfinished> {
+        let awaits = match (info.outcome, info.unsettled.last()) {
+            (None, _) => Awaited::Decision,
+            (_, Some(0)) => Awaited::Operator,
+            (_, Some(_)) => Awaited::Members,
+            (_, None) => return None,
+        };
+        Some(Unfinished { is_inward: info.direction == MoveDirection::Inward, awaits })
+    }
+
+    /// The gauge for the space with this name.
+    pub fn to_gauge(self, space: &str) -> (String, u64) {
+        let direction = Self::DIRECTIONS[usize::from(self.is_inward)];
+        let (stage, _) = Self::STAGES[self.awaits as usize];
+        (format!("move:{direction}:{stage}:{space}"), 1)
+    }
+
+    /// The moves in one server's gauges, by their spaces. Skips invalid names, and returns at most
+    /// [`REPORTED_SPACES`].
+    pub fn from_gauges<'a>(
+        gauges: impl Iterator<Item = (&'a str, u64)>,
+    ) -> BTreeMap<&'a str, Unfinished> {
+        let parse = |(gauge, _): (&'a str, u64)| {
+            let (direction, rest) = gauge.strip_prefix("move:")?.split_once(':')?;
+            let (stage, space) = rest.split_once(':')?;
+            name(space).ok()?;
+            let is_inward = Self::DIRECTIONS.iter().position(|it| *it == direction)? == 1;
+            let (_, awaits) = Self::STAGES.into_iter().find(|(it, _)| *it == stage)?;
+            Some((space, Unfinished { is_inward, awaits }))
+        };
+        gauges.filter_map(parse).take(REPORTED_SPACES).collect()
+    }
 }
 
 /// Bytes in use, and their limit.

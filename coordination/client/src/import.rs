@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use coordination::encryption::Nonces;
 use coordination::limits::{LEASES_PER_CLIENT, MAX_STEPS};
-use coordination::{CopyPage, Guard, ImportStep, LargeRequest};
+use coordination::{CopyPage, Guard, ImportStep, LargeRequest, MoveStep};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 
 use crate::encrypting::nonces;
@@ -42,11 +42,20 @@ impl Space {
     pub async fn import(&self, oldest: Revision) -> Result<Import> {
         Import::begin(self, ImportStep::Begin { oldest }).await
     }
+
+    /// The same within the move `id` (O8). If that is over, all steps of the import fail.
+    #[doc(hidden)]
+    pub async fn import_in_move(&self, id: u64, oldest: Revision) -> Result<Import> {
+        let import = Import { next_index: 1, ..Import::new(self)? };
+        let step = MoveStep::Import { run: import.run, oldest };
+        let request = LargeRequest::Move { space: self.name().into(), id, step };
+        ask(import.space.clone(), request).await.map(|_| import)
+    }
 }
 
 impl Import {
-    pub(crate) async fn begin(space: &Space, first: ImportStep) -> Result<Import> {
-        let mut import = Import {
+    fn new(space: &Space) -> Result<Import> {
+        Ok(Import {
             space: space.pinned()?,
             nonces: nonces()?,
             run: getrandom::u64().map_err(|error| Error::system("random numbers", error))?,
@@ -55,7 +64,11 @@ impl Import {
             unsent_bytes: 0,
             sent: FuturesOrdered::new(),
             last_step: Instant::now(),
-        };
+        })
+    }
+
+    pub(crate) async fn begin(space: &Space, first: ImportStep) -> Result<Import> {
+        let mut import = Import::new(space)?;
         import.send(first, 0).await?;
         Ok(import)
     }
@@ -133,6 +146,12 @@ impl Import {
         // The service refuses an envelope before it counts the step.
         self.next_index -= u64::from(matches!(result, Err(Error::OldPolicy)));
         result
+    }
+
+    /// Waits until the cluster has all that was added, and starts the minute anew.
+    #[doc(hidden)]
+    pub async fn sync(&mut self) -> Result<()> {
+        self.step(ImportStep::Changes(Vec::new())).await
     }
 
     /// Sends a step after all that was added, and waits for its answer.

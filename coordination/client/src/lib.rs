@@ -152,6 +152,7 @@ mod lease;
 mod level;
 pub mod limits;
 mod lock;
+mod moves;
 mod open_calls;
 mod pages;
 mod plain_spaces;
@@ -257,6 +258,8 @@ pub mod raw {
         Answer, Filter, Guard, QueryReply, Reply, Request, SortBy, SpaceIdentity, SpaceRequest,
         Stamp,
     };
+    #[doc(hidden)]
+    pub use coordination::{MoveDirection, MoveInfo, MoveOutcome, MoveStep, level::MOVE_LEVEL};
 
     pub use crate::feed::Feed;
     pub use crate::pages::Pages;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::{Client, ClientConfig, ClientError, Freshness, News, NoLane, Read};
-use coordination::{CopyPage, Envelope, ImportStep, LargeRequest, Protection};
+use coordination::{CopyPage, Envelope, ImportStep, LargeRequest, MoveInfo, Protection};
 use protocol::limits::MAX_IN_FLIGHT;
 use shared_registers::ids::OrderNumber;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -152,6 +152,7 @@ pub(crate) struct Replied {
     pub(crate) space: Option<SpaceIdentity>,
     pub(crate) protection: Option<Protection>,
     pub(crate) copy: Option<Box<CopyPage>>,
+    pub(crate) latest_move: Option<Box<MoveInfo>>,
     /// The replies to the writes of a bundle.
     pub(crate) bundled: Vec<Option<Reply>>,
 }
@@ -166,6 +167,7 @@ impl Replied {
             space: None,
             protection: None,
             copy: None,
+            latest_move: None,
             bundled: Vec::new(),
         }
     }
@@ -378,6 +380,9 @@ impl Transport {
         }
         if let Ok((reply, page)) = Reply::decode_with_copy(&bytes) {
             return Ok(Replied { copy: Some(Box::new(page)), ..Replied::new(order, reply) });
+        }
+        if let Ok((reply, info)) = Reply::decode_with_move(&bytes) {
+            return Ok(Replied { latest_move: Some(Box::new(info)), ..Replied::new(order, reply) });
         }
         let (reply, level) =
             Reply::decode_with_level(&bytes).map_err(|_| Error::WrongApplication)?;

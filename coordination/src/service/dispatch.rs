@@ -167,6 +167,10 @@ impl Service {
                 self.replace_policy(id, caller, &policy)?;
                 (id, Answer::Done, None)
             }
+            LargeRequest::Move { space, id, step } => {
+                let appendix = self.move_step(caller, (&space, id), step)?.map(Appendix::Move);
+                return Ok(Response { answer: Ok(Answer::Done), revision: 0, appendix });
+            }
             LargeRequest::Bundle(writes) => return self.run_bundle(client, &writes),
             LargeRequest::Recall { session, count } => {
                 let response = self.recall(client, session, count).ok_or(Error::Expired(0))?;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::leases::Lease;
+use super::moving::Move;
 use super::space::SpaceId;
 use super::store::{ItemId, Store};
 use super::tickets::{Handle, Pending};
@@ -29,6 +30,8 @@ pub(super) enum Item<'a> {
     Protection(SpaceId, KeyId, #[serde(with = "serde_bytes")] &'a [u8]),
     /// From level 3 on: a space takes no writes until the lease clock reaches this.
     Hold(SpaceId, u64),
+    /// From level 4 on: the latest move of the space with this name.
+    Move(&'a str, Cow<'a, Move>),
 }
 
 /// The entries of a mass deletion, among those that are current before it.

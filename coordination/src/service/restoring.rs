@@ -56,6 +56,7 @@ impl Service {
             space.forget(&mut self.store, space.head.revision);
             self.spaces.note_upkeep(id);
         }
+        self.forget_moves();
         self.head.news.clear();
         self.lanes = Lanes::default();
         self.announced.clear();

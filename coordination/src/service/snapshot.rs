@@ -201,6 +201,12 @@ impl Service {
             Item::Hold(space, ends_us) => {
                 self.spaces.try_get_mut(space)?.hold = Some(Hold { item: id, ends_us });
             }
+            Item::Move(name, latest) => {
+                self.moves
+                    .insert(name.to_owned(), (id, latest.into_owned()))
+                    .is_none()
+                    .then_some(())?;
+            }
             Item::Ticket(handle, pending) => {
                 self.spaces.try_get_mut(pending.space)?;
                 self.index_ticket(handle, id, pending.into_owned());

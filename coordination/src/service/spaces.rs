@@ -13,7 +13,8 @@ use super::rights::require;
 use super::space::{Space, SpaceHead, SpaceId};
 use crate::limits::{MAX_SPACES, REPORTED_SPACES};
 use crate::{
-    Action, Answer, Capacity, Error, LeaseId, Position, Revision, SpaceOptions, Taken, Who, codec,
+    Action, Answer, Capacity, Error, LeaseId, Position, Revision, SpaceInfo, SpaceOptions, Taken,
+    Who, codec,
 };
 
 #[derive(Default)]
@@ -174,6 +175,15 @@ impl Service {
         if new > old {
             self.admit_bytes(new - old)?;
         }
+        Ok(Answer::Space(self.apply_options((id, name), options)))
+    }
+
+    /// Replaces the options, and tells the waits and watches that they concern.
+    pub(super) fn apply_options(
+        &mut self,
+        (id, name): (SpaceId, &str),
+        options: SpaceOptions,
+    ) -> SpaceInfo {
         self.replace_options((id, name), options);
         let space = self.spaces.get(id);
         // Clients that have lost a right learn it now, not with the next change.
@@ -184,7 +194,7 @@ impl Service {
                 self.alert(watch, now);
             }
         }
-        Ok(Answer::Space(info))
+        info
     }
 
     pub(super) fn replace_options(&mut self, (id, name): (SpaceId, &str), options: SpaceOptions) {

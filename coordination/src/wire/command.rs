@@ -80,6 +80,7 @@ fn is_known(request: &LargeRequest, client: u32, rules: &Rules) -> bool {
         LargeRequest::Bundle(_) => rules.knows_bundled_writes,
         LargeRequest::LevelWithCopy(_) => rules.converts_live,
         LargeRequest::Recall { .. } => rules.keeps_receipts,
+        LargeRequest::Move { .. } => rules.knows_moves,
         LargeRequest::Import { step, .. } => match step {
             ImportStep::Begin { .. }
             | ImportStep::Changes(_)

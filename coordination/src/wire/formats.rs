@@ -27,6 +27,8 @@ pub(super) const PROTECTION_MARK: u8 = 0xfe;
 pub(super) const BUNDLE_MARK: u8 = 0xfd;
 /// Precedes a [`CopyPage`](crate::CopyPage) after a reply.
 pub(super) const COPY_MARK: u8 = 0xfc;
+/// Precedes a [`MoveInfo`](crate::MoveInfo) after a reply.
+pub(super) const MOVE_MARK: u8 = 0xfb;
 
 pub(super) fn encode(format: u8, value: &impl Serialize) -> Vec<u8> {
     let mut out = Vec::with_capacity(1 + codec::size(value));

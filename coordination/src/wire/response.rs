@@ -1,8 +1,9 @@
 //! The result of an ordered command goes in, and bytes come out. Clients decode them here too.
 
-use super::formats::{self, BUNDLE_MARK, COPY_MARK, LEVEL_MARK, PLAIN, PROTECTION_MARK};
+use super::formats::{self, BUNDLE_MARK, COPY_MARK, LEVEL_MARK, MOVE_MARK, PLAIN, PROTECTION_MARK};
 use crate::{
-    Answer, CopyPage, Error, LevelInfo, LimitsInfo, Mistake, Protection, Reply, Revision, codec,
+    Answer, CopyPage, Error, LevelInfo, LimitsInfo, Mistake, MoveInfo, Protection, Reply, Revision,
+    codec,
 };
 
 /// What follows a reply, because [`Answer`] cannot get a new variant.
@@ -13,6 +14,7 @@ pub(crate) enum Appendix {
     Protection(Protection),
     Bundle(Vec<BundledResult>),
     Copy(CopyPage),
+    Move(MoveInfo),
 }
 
 /// The result of a write in a bundle, or `None` if it has not run.
@@ -46,6 +48,7 @@ impl Response {
             Some(Appendix::Protection(info)) => codec::append(&(PROTECTION_MARK, info), &mut out),
             Some(Appendix::Bundle(all)) => codec::append(&(BUNDLE_MARK, all), &mut out),
             Some(Appendix::Copy(page)) => codec::append(&(COPY_MARK, page), &mut out),
+            Some(Appendix::Move(info)) => codec::append(&(MOVE_MARK, info), &mut out),
             None => {}
         }
         out
@@ -89,6 +92,19 @@ impl Reply {
     pub fn decode_with_copy(bytes: &[u8]) -> Result<(Reply, CopyPage), Error> {
         match formats::decode(PLAIN, bytes) {
             Some((reply, COPY_MARK, page)) => Ok((reply, page)),
+            _ => Err(Mistake::Encoding.into()),
+        }
+    }
+
+    /// Decodes the reply to [`LargeRequest::Move`](crate::LargeRequest::Move) for a space that has
+    /// had a move.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Malformed`] for any other reply.
+    pub fn decode_with_move(bytes: &[u8]) -> Result<(Reply, MoveInfo), Error> {
+        match formats::decode(PLAIN, bytes) {
+            Some((reply, MOVE_MARK, info)) => Ok((reply, info)),
             _ => Err(Mistake::Encoding.into()),
         }
     }

@@ -26,6 +26,7 @@ mod leases;
 mod lists;
 mod mass_deletions;
 mod model;
+mod moves;
 mod queries;
 mod random;
 mod ranges;

@@ -18,7 +18,9 @@ use crate::health::finding::{self, Finding};
 use crate::health::legacy::fixed_keys;
 use crate::health::level::Level;
 use crate::health::walls::{Resource, ServerWall, WallKind, has_wall_vm};
-use crate::health::{StatusReport, backups, clean, fit, large_limits, level, repairs, usage};
+use crate::health::{
+    StatusReport, backups, clean, fit, large_limits, level, moves, repairs, usage,
+};
 use crate::units::mebibytes;
 
 /// A space, or a guest's memory or disk, is reported from this percentage on.
@@ -88,6 +90,7 @@ pub(crate) fn find(
         };
         all.push(Warning { what, advice });
     }
+    all.extend(moves::warnings(reports));
     all.extend(accepts_fixed_keys(reports));
     all.extend((reports.len() == 1).then(alone));
     let unset = answers().filter(|(_, status)| status.durability_unset());

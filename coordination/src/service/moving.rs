@@ -1,0 +1,190 @@
+//! Runs the steps of a move, and keeps the latest move of each space (O8).
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::Service;
+use super::items::Item;
+use super::protection::Caller;
+use super::retention::Retention;
+use super::rights::require;
+use super::space::SpaceId;
+use super::store::ItemId;
+use crate::limits::{MAX_LISTED_CLIENTS, MAX_SPACES, REPORTED_SPACES};
+use crate::usage::Unfinished;
+use crate::validation::{self, at_most};
+use crate::{
+    Action, Capacity, Error, ImportStep, Measure, MoveInfo, MoveOutcome, MoveStep, Request,
+    SpaceOptions, SpaceRequest, Who,
+};
+
+/// The latest move of a space. It belongs to the name, because a move replaces the space.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Move {
+    info: MoveInfo,
+    if_undone: SpaceOptions,
+    /// The shown id of its space. One that was made anew under that name is not the move's.
+    space: SpaceId,
+    /// Whether all that the space holds is from this move.
+    has_cleared: bool,
+}
+
+/// At most [`MAX_SPACES`], each with its item.
+pub(super) type Moves = BTreeMap<String, (ItemId, Move)>;
+
+impl Service {
+    /// Returns the latest move afterwards, from which the sender sees whether the step had effect.
+    pub(super) fn move_step(
+        &mut self,
+        caller: Caller<'_>,
+        (name, id): (&str, u64),
+        step: MoveStep,
+    ) -> Result<Option<MoveInfo>, Error> {
+        validation::name(name)?;
+        let client = caller.client;
+        let latest = self.moves.get(name).map(|(_, it)| it.clone());
+        let is_member = latest.as_ref().is_some_and(|it| it.info.members.contains(&client));
+        let is_for_members = matches!(step, MoveStep::Show | MoveStep::Undo | MoveStep::Settled);
+        require(client, client == 0 || (is_member && is_for_members), Action::Administer)?;
+        match (step, latest) {
+            (MoveStep::Show, _) => {}
+            (MoveStep::Begin { after, direction, members, if_undone }, latest) => {
+                let is_next = latest.as_ref().map(|it| it.info.id) == after
+                    && latest.is_none_or(|it| it.info.outcome.is_some());
+                if is_next {
+                    let unsettled = members.clone();
+                    let info = MoveInfo { id, direction, outcome: None, members, unsettled };
+                    let space = self.spaces.get(self.visible_space(0, name)?).shown_id();
+                    self.begin_move(name, Move { info, if_undone, space, has_cleared: false })?;
+                }
+            }
+            (step, Some(mut own)) if own.info.id == id => {
+                self.continue_move(caller, name, &mut own, step)?;
+                self.keep_move(name, own);
+            }
+            _ => {}
+        }
+        Ok(self.moves.get(name).map(|(_, it)| it.info.clone()))
+    }
+
+    /// It needs no room, because the data must be able to leave a service that is full.
+    fn begin_move(&mut self, name: &str, new: Move) -> Result<(), Error> {
+        at_most(new.info.members.len() as u64, MAX_LISTED_CLIENTS as u64, Measure::Clients)?;
+        self.validate_options(name, &new.if_undone)?;
+        if self.moves.len() >= MAX_SPACES && !self.moves.contains_key(name) {
+            return Err(Error::Full(Capacity::Spaces, MAX_SPACES as u64));
+        }
+        self.keep_move(name, new);
+        Ok(())
+    }
+
+    fn continue_move(
+        &mut self,
+        caller: Caller<'_>,
+        name: &str,
+        own: &mut Move,
+        step: MoveStep,
+    ) -> Result<(), Error> {
+        let space =
+            self.spaces.find(name).filter(|id| self.spaces.get(*id).shown_id() == own.space);
+        let space = space.ok_or_else(|| Error::NoSpace(name.to_owned()));
+        let is_decided = own.info.outcome.is_some();
+        match step {
+            MoveStep::Settled if is_decided => {
+                own.info.unsettled.retain(|other| caller.client != 0 && *other != caller.client);
+            }
+            _ if is_decided => {}
+            MoveStep::Change(options) => {
+                self.validate_options(name, &options)?;
+                self.apply_options((space?, name), options);
+            }
+            MoveStep::Limit(limits) => self.change_limits(0, space?, limits)?,
+            MoveStep::Clear => {
+                let empty = self.clear_space((space?, name))?;
+                own.space = self.spaces.get(empty).shown_id();
+                own.has_cleared = true;
+            }
+            MoveStep::Import { run, oldest } => {
+                let id = space?;
+                self.check_envelope(id, caller)?;
+                self.import_step(0, (id, name), (run, 0), ImportStep::Begin { oldest })?;
+            }
+            MoveStep::Commit(rights) => {
+                self.validate_options(name, &rights)?;
+                self.give_rights((space?, name), rights);
+                own.info.outcome = Some(MoveOutcome::Committed);
+                own.info.unsettled.insert(0);
+            }
+            MoveStep::Undo => {
+                space.into_iter().for_each(|id| self.undo_move((id, name), own));
+                own.info.outcome = Some(MoveOutcome::Undone);
+            }
+            MoveStep::Show | MoveStep::Begin { .. } | MoveStep::Settled => {}
+        }
+        Ok(())
+    }
+
+    /// Nobody may use an outdated copy, so a space that cannot be cleared stays closed. One that
+    /// somebody has opened by hand is no copy any more, and stays as it is.
+    fn undo_move(&mut self, (mut id, name): (SpaceId, &str), own: &Move) {
+        if own.has_cleared {
+            let is_closed = self.spaces.get(id).options.take == Who::NOBODY;
+            let Some(Ok(empty)) = is_closed.then(|| self.clear_space((id, name))) else { return };
+            id = empty;
+        }
+        self.give_rights((id, name), own.if_undone.clone());
+    }
+
+    fn give_rights(&mut self, (id, name): (SpaceId, &str), rights: SpaceOptions) {
+        let SpaceOptions { read, add, take, administer, .. } = rights;
+        let old = self.spaces.get(id).options.clone();
+        self.apply_options((id, name), SpaceOptions { read, add, take, administer, ..old });
+    }
+
+    /// Only a new space takes the revisions of an import as they are, so a used one is replaced.
+    fn clear_space(&mut self, (id, name): (SpaceId, &str)) -> Result<SpaceId, Error> {
+        let import = self.spaces.all().find(|space| space.is_import_into(id));
+        if let Some(hidden) = import.map(|space| space.head.id) {
+            self.abandon(hidden);
+        }
+        let old = self.spaces.get(id);
+        let has_leases = self.leases.of_space(id, None).next().is_some();
+        if old.head.revision == 1 && !has_leases && self.policy(id).is_empty() {
+            return Ok(id);
+        }
+        let (options, key) = (old.options.clone(), old.protected.map(|it| it.key));
+        let retention = Retention { limits: old.limits(), ..Retention::default() };
+        let new = self.add_space(name, options, Some(retention))?;
+        key.inspect(|&key| self.protect(new, key, &[]));
+        self.delete_space(id, name);
+        self.spaces.reveal(name, new);
+        Ok(new)
+    }
+
+    fn validate_options(&self, name: &str, options: &SpaceOptions) -> Result<(), Error> {
+        self.validate(&Request::Space(name.to_owned(), SpaceRequest::Change(options.clone())))
+    }
+
+    fn keep_move(&mut self, name: &str, new: Move) {
+        let item = self.store.insert(&Item::Move(name, Cow::Borrowed(&new)));
+        if let Some((old, _)) = self.moves.insert(name.to_owned(), (item, new)) {
+            self.store.remove(old);
+        }
+    }
+
+    /// A backup does not know how its moves have ended.
+    pub(super) fn forget_moves(&mut self) {
+        for (item, _) in std::mem::take(&mut self.moves).into_values() {
+            self.store.remove(item);
+        }
+    }
+
+    pub(super) fn move_gauges(&self) -> impl Iterator<Item = (String, u64)> {
+        let unfinished = self.moves.iter().filter_map(|(name, (_, it))| {
+            Unfinished::of(&it.info).map(|state| state.to_gauge(name))
+        });
+        unfinished.take(REPORTED_SPACES)
+    }
+}
