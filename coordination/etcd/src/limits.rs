@@ -127,7 +127,7 @@ pub(crate) const WAKE_PAUSES: [Duration; 3] =
 
 /// How long a member of a real etcd may be silent. Its own requests time out after 7 s.
 pub(crate) const MEMBER_PATIENCE: Duration = Duration::from_secs(15);
-/// Bytes of one message from it.
-pub(crate) const MAX_MEMBER_ANSWER_BYTES: usize = 4 << 20;
+/// Bytes of one message from it. A watch fills them up to etcd's `--max-request-bytes`.
+pub(crate) const MAX_MEMBER_ANSWER_BYTES: usize = 64 << 20;
 /// Bytes that it may send ahead.
 pub(crate) const MEMBER_WINDOW_BYTES: u32 = 1 << 20;

@@ -1,10 +1,12 @@
 //! What `difato etcd take-over` and `hand-back` need of this crate. It is no stable interface.
 
+mod changes;
 mod channel;
 mod member;
 
 use coordination_client::{LeaseInfo, Result, Space};
 
+pub use self::changes::next_change;
 pub use self::channel::{Endpoint, MemberError};
 pub use self::member::{ALARM_MEMBER, ListedMember, MemberClient, MemberStatus};
 pub use crate::auth::transfer::users_of;

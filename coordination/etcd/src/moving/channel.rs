@@ -9,7 +9,7 @@ use h2::RecvStream;
 use h2::client::{Builder, SendRequest};
 use hyper::{HeaderMap, Request};
 use prost::Message;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -54,7 +54,7 @@ impl MemberError {
     }
 }
 
-fn unanswered(why: impl Display) -> MemberError {
+pub(super) fn unanswered(why: impl Display) -> MemberError {
     MemberError::Unanswered(why.to_string())
 }
 
@@ -80,7 +80,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    async fn open(&self) -> Result<Box<dyn Stream>> {
+    async fn open(&self, protocol: &str) -> Result<Box<dyn Stream>> {
         let Address { secure, host, port } = self.url.parse().map_err(unanswered)?;
         let socket = in_time(TcpStream::connect((&host[..], port))).await?;
         socket.set_nodelay(true).map_err(unanswered)?;
@@ -90,9 +90,25 @@ impl Endpoint {
         let unknown = || unanswered("the file with its certificate is unknown");
         let server = self.server_certificate.as_ref().ok_or_else(unknown)?;
         let mut config = pinned_client(server, self.identity.as_ref()).map_err(unanswered)?;
-        config.alpn_protocols = vec!["h2".into()];
+        config.alpn_protocols = vec![protocol.into()];
         let name = ServerName::try_from(host).map_err(unanswered)?;
         Ok(Box::new(in_time(TlsConnector::from(Arc::new(config)).connect(name, socket)).await?))
+    }
+
+    /// Fetches a page such as `/health`. Returns the HTTP status, and the start of the body.
+    pub async fn get(&self, path: &str) -> Result<(u16, String)> {
+        let mut stream = self.open("http/1.1").await?;
+        // HTTP/1.0 has no chunks, and ends the connection after the body.
+        in_time(stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())).await?;
+        let mut bytes = Vec::new();
+        let mut answer = stream.take(MAX_MEMBER_ANSWER_BYTES as u64);
+        let ended = in_time(answer.read_to_end(&mut bytes)).await;
+        let text = String::from_utf8_lossy(&bytes);
+        let status = text.split(' ').nth(1).and_then(|status| status.parse().ok());
+        match status.zip(text.split_once("\r\n\r\n")) {
+            Some((status, (_, body))) => Ok((status, body.to_owned())),
+            None => Err(ended.err().unwrap_or_else(|| unanswered("its answer is not HTTP"))),
+        }
     }
 }
 
@@ -109,7 +125,7 @@ impl Channel {
             .initial_window_size(MEMBER_WINDOW_BYTES)
             .initial_connection_window_size(MEMBER_WINDOW_BYTES)
             .max_frame_size(MEMBER_WINDOW_BYTES)
-            .handshake(endpoint.open().await?);
+            .handshake(endpoint.open("h2").await?);
         let (sender, connection) = in_time(handshake).await?;
         // It ends with the last call, and the calls report its errors.
         tokio::spawn(connection);

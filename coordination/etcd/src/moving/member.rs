@@ -67,12 +67,14 @@ pub struct MemberStatus {
     pub version: String,
     /// The size of its database.
     pub db_bytes: u64,
+    /// The revision of its keys.
+    pub revision: u64,
     /// It has applied the log at least up to this entry.
     pub applied_index: u64,
 }
 
 /// A connection to a member.
-pub struct MemberClient(Channel);
+pub struct MemberClient(pub(super) Channel);
 
 impl MemberClient {
     /// A certificate that the member refuses may show only at the first call.
@@ -136,6 +138,7 @@ impl MemberClient {
             leader: status.leader,
             version: status.version,
             db_bytes: status.db_size,
+            revision: header.revision as u64,
             applied_index: status.raft_applied_index,
         })
     }

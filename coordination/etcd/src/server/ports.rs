@@ -1,5 +1,5 @@
-//! Addresses go in, and open ports come out. Only a port on loopback, or one for monitoring, may be
-//! without TLS.
+//! Addresses go in, and open ports come out. By default, only a port on loopback, or one for
+//! monitoring, may be without TLS.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -32,6 +32,8 @@ pub struct PortSettings {
     pub allowed_hosts: Vec<String>,
     /// It applies to all addresses with TLS.
     pub tls: TlsPolicy,
+    /// Whether programs may connect without TLS beyond loopback.
+    pub allows_plain_http: bool,
 }
 
 /// The open ports of a front end.
@@ -44,6 +46,8 @@ pub struct Ports {
     tls: Option<Arc<Tls>>,
     warnings: Vec<String>,
     public: bool,
+    public_plain: bool,
+    allows_plain_http: bool,
 }
 
 /// One open socket.
@@ -87,7 +91,11 @@ impl Ports {
         settings: &PortSettings,
         files: Option<&TlsFiles>,
     ) -> Result<Ports, SetupError> {
-        let mut ports = Ports { member_name: settings.name.clone(), ..Ports::default() };
+        let mut ports = Ports {
+            member_name: settings.name.clone(),
+            allows_plain_http: settings.allows_plain_http,
+            ..Ports::default()
+        };
         if let Some(files) = files {
             ports.tls = Some(Arc::new(Tls::load(files, &settings.tls, &mut ports.warnings)?));
         }
@@ -140,13 +148,13 @@ impl Ports {
         let all: BTreeSet<_> = all.map_err(|why| format!("{why}; check the host name"))?.collect();
         let is_local = all.iter().all(|one| one.ip().to_canonical().is_loopback());
         let public = !is_local && !monitoring_only;
-        if tls.is_none() && public {
-            Err(
-                "beyond loopback, TLS is required; give --cert-file and --key-file, and no http://",
-            )?;
+        if tls.is_none() && public && !self.allows_plain_http {
+            Err("beyond loopback, TLS is required; give --cert-file and --key-file, and no \
+                 http://, or on a network that you trust, give --allow-plain-http")?;
         } else if tls.is_none() && address.secure == Some(true) {
             Err("https:// needs a certificate; give --cert-file and --key-file")?;
         }
+        self.public_plain |= public && tls.is_none();
         self.public |= public;
         let mut bound = Err(io::Error::from(ErrorKind::AddrNotAvailable));
         for one in all {
@@ -179,6 +187,11 @@ impl Ports {
     /// Whether any port for programs is open beyond loopback.
     pub fn is_public(&self) -> bool {
         self.public
+    }
+
+    /// Whether one of those has no TLS.
+    pub fn has_public_plain_port(&self) -> bool {
+        self.public_plain
     }
 
     /// The TLS settings, through which the files can be read again.
