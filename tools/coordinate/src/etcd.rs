@@ -85,6 +85,7 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     settings.notes.extend(requirement);
     settings.front.memory_budget = args.memory_budget.unwrap_or_else(|| machine_memory() / 2);
     settings.front.etcd_version = args.etcd_version.unwrap_or_default();
+    settings.ports.allows_plain_http = args.allow_plain_http;
     allow_all_files();
     let ports = open_ports(&mut settings)?;
     let (urls, metrics_urls) = (texts(ports.addresses()), texts(ports.monitoring_addresses()));
@@ -98,8 +99,12 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     };
     config.transport = config.transport.with_full_window();
     let mut interrupt = Interrupt::new()?;
+    let start = async {
+        takeover::await_release(&dir, args.target.client, space).await?;
+        anyhow::Ok(Server::start_with(config, ports, options, settings.front.clone()).await?)
+    };
     let server = tokio::select! {
-        server = Server::start_with(config, ports, options, settings.front.clone()) => server?,
+        server = start => server?,
         () = interrupt.wait() => return Ok(()),
     };
     let client = server.coordination().client_id();
@@ -150,6 +155,7 @@ fn allow_all_files() {
 async fn run_subcommand(args: &EtcdArgs, command: &Subcommands) -> Result<()> {
     let flag = args.flags.0.first().map(|(flag, _)| flag.name);
     let flag = flag.or(args.require_auth.then_some("require-auth"));
+    let flag = flag.or(args.allow_plain_http.then_some("allow-plain-http"));
     let flag = flag.or(args.memory_budget.map(|_| "memory-budget"));
     let flag = flag.or(args.etcd_version.map(|_| "etcd-version"));
     let refuse =
@@ -199,8 +205,14 @@ fn open_ports(settings: &mut Settings) -> Result<Ports> {
     let ports = Ports::with_settings(&settings.ports, settings.tls.as_ref());
     let ports = ports.map_err(|why| bad_input(why.to_string()))?;
     settings.notes.extend_from_slice(ports.warnings());
+    if ports.has_public_plain_port() {
+        let warning = "a port beyond loopback has no TLS, so whoever can listen on that network \
+                       sees keys, values and passwords, and can change them";
+        settings.notes.push(warning.into());
+    }
     let is_open = ports.is_public() && !settings.front.requires_auth;
-    if is_open && settings.tls.as_ref().is_none_or(|files| files.trusted.is_none()) {
+    let checks_certificates = settings.tls.as_ref().is_some_and(|files| files.trusted.is_some());
+    if is_open && (!checks_certificates || ports.has_public_plain_port()) {
         let warning = "everyone who reaches the port can use the space while authentication is \
                        off; give --require-auth, or --trusted-ca-file to require client certificates";
         settings.notes.push(warning.into());

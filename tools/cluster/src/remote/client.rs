@@ -7,6 +7,7 @@ use anyhow::{Context, Result, anyhow};
 use cluster_folder::clients::install::INSTALLED_ALREADY;
 use cluster_folder::clients::receive::{Installed, Received};
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use zeroize::Zeroizing;
 
 use crate::error::bad_input;
@@ -97,6 +98,12 @@ pub(super) fn send(
 /// Whether its front end has replaced a member of etcd. Its unit then names the space.
 pub(crate) fn was_taken_over(machine: &str) -> Result<bool> {
     let words = ["sh", "-c", "[ -e /etc/difato/etcd-taken-over.conf ] && echo true || echo false"];
+    ssh::converse_as_root(machine, &words, Stdio::null(), read_answer)
+}
+
+/// Its record of a take-over, or null.
+pub(super) fn take_over_record(machine: &str) -> Result<Value> {
+    let words = ["sh", "-c", "cat /var/lib/difato-take-over/record.json 2>/dev/null || echo null"];
     ssh::converse_as_root(machine, &words, Stdio::null(), read_answer)
 }
 

@@ -5,6 +5,7 @@
 //! machine itself refuses those of a restore that is not confirmed (G9).
 
 pub(crate) mod admission;
+pub(crate) mod handed_back;
 pub mod ready_line;
 
 use std::path::{Path, PathBuf};
@@ -129,6 +130,9 @@ impl Visit<'_> {
         let mut missed = Vec::new();
         let mut has_broken_one = false;
         let machines = Machines::load(&Paths::new(dir))?;
+        if self.restore_is_confirmed {
+            handed_back::close_spaces(dir)?;
+        }
         let guarded = self.guarded_spaces(&machines);
         for machine in machines.active().filter(|it| is_chosen(it)) {
             // What stops one front end must not stop them all. After a restore, none serves anyway.

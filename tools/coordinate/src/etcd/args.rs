@@ -10,8 +10,8 @@ use crate::args::Target;
 
 const ACCESS: &str = "\
 Until `etcdctl auth enable`, whoever can connect has this client's rights in the space. Beyond
-loopback, TLS is required. The front end stores nothing: run several, which may share a key. See
-docs/reference/etcd.md.
+loopback, TLS is required unless you give --allow-plain-http. The front end stores nothing: run
+several, which may share a key. See docs/reference/etcd.md.
 
 It takes all flags and ETCD_ variables of etcd 3.4 to 3.7, and names those that have no meaning
 here. See docs/reference/etcd-settings.md.";
@@ -31,6 +31,10 @@ pub struct EtcdArgs {
     /// Serve no keys while etcd's authentication is off, as it may be after a restore.
     #[arg(long, overrides_with = "require_auth", display_order = 50)]
     pub(crate) require_auth: bool,
+    /// Serve other machines without TLS. Whoever can listen on the network then sees and can change
+    /// keys, values and passwords.
+    #[arg(long, overrides_with = "allow_plain_http", display_order = 50)]
+    pub(crate) allow_plain_http: bool,
     /// The most memory that the front end uses for its callers [default: half of the machine's
     /// memory, or of the systemd unit's limit].
     #[arg(long, value_name = "SIZE", value_parser = memory_budget, display_order = 51)]

@@ -113,7 +113,11 @@ pub(super) async fn run(target: &Target, space: &str, args: &ImportArgs) -> Resu
         let space = service.space_unchecked(space);
         let (guarded, policy) = users::prepare(&input, space.clone(), args.ignore_users).await?;
         let mut interrupt = Interrupt::new()?;
-        let contents = import(&input, &guarded, policy, interrupt.wait()).await?;
+        let begin = async |space: &Space, oldest| Ok(space.import(oldest).await?);
+        let (import, contents) =
+            send_all(&input, &guarded, policy, begin, interrupt.wait()).await?;
+        // No signal ends this short step, so that the outcome is known.
+        finish(import, contents.revision, &contents.leases, &guarded).await?;
         // The import has taken effect, whatever becomes of this request.
         let revision = space.info().await.map_or(contents.revision, |info| info.revision);
         Ok(Contents { revision, ..contents })
@@ -142,36 +146,71 @@ pub(super) async fn run(target: &Target, space: &str, args: &ImportArgs) -> Resu
     })
 }
 
-/// Imports a snapshot with its users into a space of the cluster in `dir`, and returns its leases.
-pub(super) async fn fill(
+/// An import that has a snapshot with its users, and takes later changes.
+pub(super) struct OpenImport {
+    import: Import,
+    space: Space,
+    revision: u64,
+}
+
+/// Sends a snapshot to a space of the cluster in `dir`. `begin` starts the import at a revision.
+pub(super) async fn open(
     file: File,
     space: &Space,
     dir: &Path,
+    begin: impl AsyncFnOnce(&Space, u64) -> Result<Import>,
     interrupted: impl Future,
-) -> Result<Vec<Lease>> {
+) -> Result<OpenImport> {
     let flags = format!(" --dir {}", quote_path(dir));
     let input = Arc::new(Input { flags, ..Input::new(UNNAMED.as_ref(), file)? });
-    let (guarded, policy) = users::prepare(&input, space.clone(), false).await?;
-    Ok(import(&input, &guarded, policy, interrupted).await?.leases)
+    let (space, policy) = users::prepare(&input, space.clone(), false).await?;
+    let (import, contents) = send_all(&input, &space, policy, begin, interrupted).await?;
+    Ok(OpenImport { import, space, revision: contents.revision })
+}
+
+impl OpenImport {
+    /// The revision up to which it has etcd's changes.
+    pub(super) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Returns when the cluster has these changes. The import ends after a minute without a call.
+    pub(super) async fn add_all(
+        &mut self,
+        mut next_change: impl FnMut() -> Result<Option<Change>>,
+    ) -> Result<()> {
+        let explain = |error: Error| checks::explain(error.into(), &self.space);
+        while let Some(change) = next_change()? {
+            self.revision = change.revision;
+            self.import.add(imported(change)).await.map_err(explain)?;
+        }
+        self.import.sync().await.map_err(explain)
+    }
+
+    pub(super) async fn finish(self, leases: &[Lease]) -> Result<()> {
+        finish(self.import, self.revision, leases, &self.space).await
+    }
 }
 
 fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-async fn import(
+/// Checks the snapshot, and takes all steps of the import but the last.
+async fn send_all(
     input: &Arc<Input>,
     space: &Space,
     policy: Option<Vec<u8>>,
+    begin: impl AsyncFnOnce(&Space, u64) -> Result<Import>,
     interrupted: impl Future,
-) -> Result<Contents> {
+) -> Result<(Import, Contents)> {
     let progress = Arc::new(Progress::new());
     let mut running = None;
     let prepare = async {
         let room = Room::of_empty(space).await?;
         let (checked, shown) = (input.clone(), progress.clone());
         let contents = spawn_blocking(move || room.check(&checked, &shown)).await??;
-        let import = running.insert(space.import(input.snapshot.summary().compacted).await?);
+        let import = running.insert(begin(space, input.snapshot.summary().compacted).await?);
         progress.begin("importing", contents.changes);
         if let Some(policy) = policy {
             import.set_policy(&policy).await?;
@@ -195,9 +234,7 @@ async fn import(
             return Err(checks::explain(error, space));
         }
     };
-    let import = running.expect("the changes were sent with it");
-    // No signal ends this short step, so that the outcome is known.
-    finish(import, &contents, space).await.map(|()| contents)
+    Ok((running.expect("the changes were sent with it"), contents))
 }
 
 async fn send(
@@ -209,21 +246,26 @@ async fn send(
     let mut changes = input.snapshot.changes().map_err(|why| input.refuse(why))?;
     let (mut sent, mut lacks_writes) = (0, contents.deletes_at_compaction);
     while let Some(change) = changes.next_change().map_err(|why| input.refuse(why))? {
-        let Change { key, revision, new } = change;
-        if revision == input.snapshot.summary().compacted && std::mem::take(&mut lacks_writes) {
+        if change.revision == input.snapshot.summary().compacted
+            && std::mem::take(&mut lacks_writes)
+        {
             send_lost_writes(input, import).await?;
         }
-        let new = new.map(|Version { value, created, version, lease }| ImportedVersion {
-            value,
-            created,
-            version,
-            lease,
-        });
-        import.add(ImportedChange { key: key![&key[..]], revision, new }).await?;
+        import.add(imported(change)).await?;
         sent += 1;
         progress.set(sent);
     }
     Ok(())
+}
+
+fn imported(Change { key, revision, new }: Change) -> ImportedChange {
+    let new = new.map(|Version { value, created, version, lease }| ImportedVersion {
+        value,
+        created,
+        version,
+        lease,
+    });
+    ImportedChange { key: key![&key[..]], revision, new }
 }
 
 /// etcd keeps the deletions of its compacted revision for watches, without the writes that they
@@ -251,9 +293,9 @@ pub(super) fn lease_ms(lease: &Lease, space: &Space) -> u64 {
     lease.ttl_s.saturating_mul(1000).max(shortest_ms).min(MAX_TTL_MS)
 }
 
-async fn finish(import: Import, contents: &Contents, space: &Space) -> Result<()> {
-    let leases = contents.leases.iter().map(|lease| (lease.id, lease_ms(lease, space))).collect();
-    import.finish(contents.revision, leases).await.map_err(|error: Error| {
+async fn finish(import: Import, revision: u64, leases: &[Lease], space: &Space) -> Result<()> {
+    let leases = leases.iter().map(|lease| (lease.id, lease_ms(lease, space))).collect();
+    import.finish(revision, leases).await.map_err(|error: Error| {
         if !error.may_have_happened() {
             return checks::explain(error.into(), space);
         }

@@ -28,3 +28,15 @@ pub(super) const EXPORTED_REVISIONS: u64 = 100_000;
 pub(super) const EXPORTED_HISTORY_BYTES: usize = 16 << 20;
 /// How often the way back begins to read the space, if compactions overtake it.
 pub(super) const EXPORT_ATTEMPTS: usize = 4;
+/// How long a machine that settles alone waits for etcd's quorum, before a run may lock it.
+pub(super) const LONE_THAW_PATIENCE: Duration = Duration::from_secs(10);
+/// A take-over pauses writes once copying the latest changes takes less than this.
+pub(super) const CAUGHT_UP: Duration = Duration::from_secs(1);
+/// It also does so after this many rounds.
+pub(super) const CATCH_UP_ROUNDS: usize = 10;
+/// The speed at which a plan expects a machine to read the copy back.
+pub(super) const READ_BACK_BYTES_PER_S: f64 = 50e6;
+/// Bytes of etcd's users and roles, when a take-over notes them.
+pub(super) const MAX_NOTED_USER_BYTES: usize = 16 << 20;
+/// How many changed users and roles a warning names.
+pub(super) const MAX_NAMED_USERS: usize = 10;

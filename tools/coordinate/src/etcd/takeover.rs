@@ -1,11 +1,12 @@
-//! `difato etcd take-over` and `difato etcd hand-back` (O1 to O7).
+//! `difato etcd take-over` and `difato etcd hand-back` (O1 to O12).
 //!
 //! | module | purpose |
 //! |---|---|
 //! | `order`, `record` | the order of the steps, and the record that says how far they are |
 //! | `operator`, `space` | what each step does from the operator's machine |
-//! | `checks`, `plan` | the checks across machines, and the text of the plans |
+//! | `checks`, `plan`, `report` | the checks across machines, and the texts before and after |
 //! | `link`, `wire`, `agent`, `types` | carry steps to etcd's machines |
+//! | `lock`, `settler`, `question` | how such a machine serves one run, and goes on without it |
 //! | `member`, `kubeadm` | find, stop and start etcd and the front end on one machine |
 //! | `data` | pauses writes, and copies and compares the data |
 
@@ -15,11 +16,15 @@ mod checks;
 mod data;
 mod kubeadm;
 mod link;
+mod lock;
 mod member;
 mod operator;
 mod order;
 mod plan;
+mod question;
 mod record;
+mod report;
+mod settler;
 mod space;
 mod types;
 mod wire;
@@ -31,32 +36,35 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::panic::resume_unwind;
 use std::path::Path;
 use std::thread;
+use std::time::Duration;
 
-use anyhow::{Context, Error, Result, anyhow, bail};
+use anyhow::{Context, Error, Result, bail};
 use cluster_folder::Folder;
 use cluster_folder::machines::Machines;
-use cluster_tools::error::{BadInput, Exit, bad_input};
+use cluster_tools::error::bad_input;
 use cluster_tools::{catch_up, operator_folder, output};
 use coordination_client::Coordination;
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
 use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use self::agent::Step;
+use self::agent::{Claim, Step};
 use self::args::Command;
 use self::link::Link;
 use self::operator::{Options, RealWorld};
-use self::order::{Direction, Failure};
-use self::record::{Phase, Stored};
+use self::order::Direction;
+use self::record::Stored;
 use self::space::Destination;
+use self::types::FRONT_END_DIR;
 use crate::UNREACHED_CLOSE;
 use crate::args::Target;
 
 /// The exit code if it takes another run. It is `EX_TEMPFAIL` of `sysexits.h`.
 const UNFINISHED: u8 = 75;
+/// How soon a front end that is held notices its release.
+const RELEASE_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(super) fn run(target: &Target, space: &str, command: &Command) -> Result<()> {
     // The steps block and use runtimes of their own, so they need a thread without one.
@@ -67,6 +75,10 @@ pub(super) fn run(target: &Target, space: &str, command: &Command) -> Result<()>
 fn dispatch(target: &Target, space: &str, command: &Command) -> Result<()> {
     let (direction, named, package, yes) = match command {
         Command::MemberSteps => return agent::run(),
+        Command::Settle(it) => return settler::settle_now(it.serve),
+        Command::SettleWhenSilent => return settler::settle_when_silent(),
+        Command::MemberQuestion { question } => return question::answer(question),
+        Command::CheckMachine { flags } => return member::check_machine(flags),
         Command::CopyCertificates => return member::copy_certificates(),
         Command::RenewKubeadmCertificates => return kubeadm::renew_certificates(),
         Command::TakeOver(it) => (Direction::TakeOver, &it.machines, it.package.clone(), it.yes),
@@ -84,8 +96,19 @@ fn dispatch(target: &Target, space: &str, command: &Command) -> Result<()> {
         true => find_machines(&dir, space)?,
         false => checks::machines(named)?,
     };
-    let quota_raised = matches!(command, Command::HandBack(it) if it.quota_raised);
-    let options = Options { direction, quota_raised, machines, package, yes, json: target.json };
+    let options = Options {
+        direction,
+        machines,
+        package,
+        yes,
+        quota_raised: matches!(command, Command::HandBack(it) if it.quota_raised),
+        allows_plain_http: matches!(command, Command::TakeOver(it) if it.allow_plain_http),
+        json: target.json,
+        claim: Claim {
+            token: getrandom::u64().context("cannot get random numbers")?.max(1),
+            identity: data::Identity::from_variables()?,
+        },
+    };
     let runtime = Runtime::new().context("cannot start the runtime")?;
     let cluster = connect(runtime.handle(), &dir, space)?;
     let result = carry_out(&options, &cluster);
@@ -141,10 +164,10 @@ fn find_machines(dir: &Path, space: &str) -> Result<Vec<String>> {
 fn connect(runtime: &Handle, dir: &Path, space: &str) -> Result<Destination> {
     let _entered = runtime.enter();
     let space = Coordination::connect(dir, Some(0))?.space_unchecked(space);
-    let interrupt = watch::Sender::new(false);
+    let cluster = Destination::new(runtime.clone(), space, dir.into());
     for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
         let mut signals = signal(kind).context("cannot listen for signals")?;
-        let interrupt = interrupt.clone();
+        let interrupt = cluster.interrupt.clone();
         runtime.spawn(async move {
             while signals.recv().await.is_some() {
                 // Without the password, no roll-back could call etcd either.
@@ -157,7 +180,7 @@ fn connect(runtime: &Handle, dir: &Path, space: &str) -> Result<Destination> {
             }
         });
     }
-    Ok(Destination { runtime: runtime.clone(), space, dir: dir.into(), interrupt })
+    Ok(cluster)
 }
 
 fn carry_out(options: &Options, cluster: &Destination) -> Result<()> {
@@ -169,56 +192,45 @@ fn carry_out(options: &Options, cluster: &Destination) -> Result<()> {
     {
         output::eprint(&format!("{why:#}"));
     }
-    result.map_err(|failure| explain(failure, options.direction, world.serves()))?;
+    result.map_err(|failure| report::explain(failure, options.direction, || world.probe()))?;
     if world.has_stored() {
         operator_folder::remind(&cluster.dir);
     }
-    let (serving, who) = match options.direction {
-        Direction::TakeOver => ("difato", "the front ends serve"),
-        Direction::HandBack => ("etcd", "etcd serves"),
-    };
-    if options.json {
-        let summary = json!({
-            "serving": serving, "machines": options.machines, "space": cluster.space.name(),
-            "pause_ms": world.pause().map(|pause| pause.as_millis() as u64),
-        });
-        return output::print(&summary.to_string());
+    let probe = world.probe();
+    if let Some(error) = report::unless_served(&probe, options.direction) {
+        return Err(error);
     }
-    let machines = options.machines.join(", ");
-    output::print(&match (world.pause().map(|it| it.as_secs_f64()), world.has_stored()) {
-        (Some(pause), _) => format!("{who} on {machines}; writes paused for {pause:.1} s"),
-        (None, true) => format!("{who} on {machines}"),
-        (None, false) => format!("nothing is left to do: by the record, {who} on {machines}"),
-    })
+    let seen = report::describe(&probe);
+    let serving = if options.direction == Direction::TakeOver { "difato" } else { "etcd" };
+    output::print(&match (world.pause(), world.has_stored()) {
+        (pause, _) if options.json => json!({
+            "serving": serving, "machines": options.machines, "space": cluster.space.name(),
+            "pause_ms": pause.map(|pause| pause.as_millis() as u64),
+        })
+        .to_string(),
+        (Some(pause), _) => format!("{seen}; writes paused for {:.1} s", pause.as_secs_f64()),
+        (None, true) => seen,
+        (None, false) => format!("nothing is left to do: {seen}"),
+    })?;
+    if options.direction == Direction::TakeOver && world.has_stored() {
+        report::MONITORING.iter().for_each(|line| world.say(line));
+    }
+    Ok(())
 }
 
-/// Adds who serves now, and what to do.
-fn explain(failure: Failure, direction: Direction, serves: bool) -> Error {
-    let (phase, why) = match (failure, direction) {
-        (Failure::Refused(why), _) => return why,
-        (Failure::Unread(why), _) if why.is::<BadInput>() => return why,
-        (Failure::Unread(why), _) => {
-            return anyhow!("{why:#}; if an earlier run was cut off, writes may still be paused");
-        }
-        (Failure::Undone(why), Direction::TakeOver) => {
-            return Exit::with(1, format!("{why:#}; the take-over was undone, and etcd serves"));
-        }
-        (Failure::Undone(why), Direction::HandBack) => {
-            let text = format!("{why:#}; the hand-back was undone, and the front ends serve");
-            return Exit::with(1, text);
-        }
-        (Failure::Unsettled(phase, why), _) => (phase, why),
-    };
-    let is_in_space = |phase| matches!(phase, Phase::Switched | Phase::Serving | Phase::Returning);
-    let state = match (phase.map(is_in_space), serves) {
-        (None, _) => "writes may still be paused",
-        (Some(true), true) => "the front ends serve, but steps are left",
-        (Some(true), false) => "the switch is recorded, but not all front ends may serve",
-        (Some(false), true) => "etcd serves, but steps are left",
-        (Some(false), false) => "etcd has the data, but may not take writes yet",
-    };
-    Exit::with(
-        UNFINISHED,
-        format!("{why:#}; {state}; remove the cause, and run this command again"),
-    )
+/// O11: while a take-over holds this machine's front end, it shows that it reaches its space, and
+/// then waits. Connections queue at its open ports meanwhile.
+pub(super) async fn await_release(dir: &Path, client: Option<u32>, space: &str) -> Result<()> {
+    if dir != Path::new(FRONT_END_DIR) || !member::is_held() {
+        return Ok(());
+    }
+    let service = Coordination::connect(dir, client)?;
+    let read = service.space_unchecked(space).info().await;
+    let _ = timeout(UNREACHED_CLOSE, service.close()).await;
+    read?;
+    guard::notify_systemd("waiting for the decision of the take-over")?;
+    while member::is_held() {
+        sleep(RELEASE_INTERVAL).await;
+    }
+    Ok(())
 }

@@ -1,57 +1,91 @@
 //! `difato etcd member-steps`: runs the operator's steps on a machine of etcd, one at a time.
 //!
 //! It holds the machine's lock until it ends (O2). If the operator's command goes away, the step in
-//! progress still ends first.
+//! progress still ends first. The command of release 0.5.0 may drive it too, so the steps of that
+//! release keep their form.
 
-use std::fs::{DirBuilder, File};
+mod silence;
+
+use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
-use std::{process, thread};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
-use cluster_tools::error::BadInput;
+use anyhow::{Context, Result, bail, ensure};
+use cluster_tools::error::{BadInput, bad_input};
 use cluster_tools::output;
-use nix::errno::Errno;
-use nix::fcntl::{Flock, FlockArg};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, to_value};
 
+pub(super) use self::silence::MAX_SILENCE;
+use self::silence::Watched;
+use super::data::Identity;
 use super::kubeadm::Pod;
+use super::lock::{self, Lock};
+use super::member::Trial;
 use super::record::Stored;
-use super::types::{Found, FrontEnd, NewEtcd, STATE_DIR};
+use super::types::{FRONT_END_DIR, Found, FrontEnd, NewEtcd, STATE_DIR};
 use super::wire::{self, StepError, Stream};
-use super::{cluster_id, data, member};
-
-/// A connection that is silent for this long counts as lost, so that the lock becomes free.
-pub(super) const MAX_SILENCE: Duration = Duration::from_secs(30);
-const LOCK_INTERVAL: Duration = Duration::from_millis(50);
-const FRONT_END_DIR: &str = "/var/lib/difato-etcd";
+use super::{cluster_id, data, member, question, settler};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Step {
     /// Waits this long for the lock.
     Lock(Duration),
+    /// Answers with a [`Loaded`].
     Load,
+    /// Names the run that has the lock.
+    Claim(Claim),
+    /// Waits this long for the lock, and fails if anybody has had it since this claim (O10).
+    Resume(Claim, Duration),
     Store(Stored),
     /// Answers with the id of the cluster that this machine's front end belongs to.
     ClusterId,
+    /// Answers with the front end's client id.
+    Client,
     Inspect,
+    InspectAllowingPlainHttp,
     Prepare(Found, FrontEnd),
+    CheckV2(Found),
     StopEtcd(Found),
     ResumeEtcd(Found),
+    /// Answers with the fingerprint of this space.
+    ReadSpace(String),
+    TryFrontEnd,
+    /// Lets a front end serve that is held. Answers whether there was one, and it serves now.
+    ReleaseFrontEnd(Found),
     StartFrontEnd(Found),
     StopFrontEnd(Found),
     CheckWayBack(Found, u64),
+    /// Starts etcd on throwaway data. Answers whether this machine can try that.
+    StartTrial(Found, NewEtcd),
+    AwaitTrial,
+    EndTrial,
     Restore(Found, NewEtcd),
     DiscardRestored(Found, NewEtcd),
     StartRestored(Found, NewEtcd),
     FinishTakeOver(Pod),
     PreparePod(Pod),
     FinishHandBack(Pod),
+    Probe(Found),
     Data(data::Step),
+}
+
+/// What a run gives each machine. It has no `Debug`, because it can hold a key.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Claim {
+    /// A random number.
+    pub(super) token: u64,
+    pub(super) identity: Option<Identity>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Loaded {
+    #[serde(flatten)]
+    pub(super) stored: Stored,
+    /// It is false on a machine with release 0.5.0, which ends at a step that it does not know.
+    #[serde(default)]
+    pub(super) knows_moves: bool,
 }
 
 impl From<data::Step> for Step {
@@ -63,129 +97,134 @@ impl From<data::Step> for Step {
 pub(super) fn run() -> Result<()> {
     let mut to = Watched(File::from(output::divert_to_stderr()?));
     let mut from = Watched(io::stdin());
-    thread::spawn(exit_after_silence);
-    let mut lock = None;
-    loop {
-        let step = match wire::receive_message(&mut from) {
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
-            step => step?,
-        };
-        let result = wire::send_stream(&mut to, |output| {
-            let mut input = Stream::new(&mut from);
-            let result = serve(step, &mut lock, &mut input, output);
-            io::copy(&mut input, &mut io::sink()).map(|_| result)
-        })?;
-        let answer = result.map_err(|error| StepError {
-            text: format!("{error:#}"),
-            is_bad_input: error.is::<BadInput>(),
-        });
-        wire::send_message(&mut to, &answer)?;
-    }
+    silence::exit_after_silence(lock::forget_unneeded_secrets);
+    let mut agent = Agent::default();
+    let ended = agent.serve_all(&mut from, &mut to);
+    lock::forget_unneeded_secrets();
+    ended
 }
 
-fn serve(
-    step: Step,
-    lock: &mut Option<Flock<File>>,
-    input: &mut dyn Read,
-    output: &mut dyn Write,
-) -> Result<Value> {
-    let dir = Path::new(STATE_DIR);
-    match step {
-        Step::Load => return Ok(to_value(Stored::load(dir)?)?),
-        Step::ClusterId => return Ok(to_value(cluster_id(Path::new(FRONT_END_DIR))?)?),
-        Step::Lock(patience) => *lock = Some(take_lock(dir, patience)?),
-        _ if lock.is_none() => bail!("this step needs the machine's lock"),
-        Step::Inspect => return Ok(to_value(member::inspect()?)?),
-        Step::Data(step) => return data::serve(step, input, output),
-        Step::Store(stored) => stored.save(dir)?,
-        Step::Prepare(found, front_end) => member::prepare(&found, &front_end)?,
-        Step::StopEtcd(found) => member::stop_etcd(&found)?,
-        Step::ResumeEtcd(found) => member::resume_etcd(&found)?,
-        Step::StartFrontEnd(found) => member::start_front_end(&found)?,
-        Step::StopFrontEnd(found) => member::stop_front_end(&found)?,
-        Step::CheckWayBack(found, bytes) => member::check_way_back(&found, bytes)?,
-        Step::Restore(found, new) => member::restore(&found, &new, input)?,
-        Step::DiscardRestored(found, new) => member::discard_restored(&found, &new)?,
-        Step::StartRestored(found, new) => member::start_restored(&found, &new)?,
-        Step::FinishTakeOver(pod) => pod.finish_take_over()?,
-        Step::PreparePod(pod) => pod.prepare_start()?,
-        Step::FinishHandBack(pod) => pod.finish_hand_back()?,
-    }
-    Ok(Value::Null)
+#[derive(Default)]
+struct Agent {
+    lock: Option<Lock>,
+    /// The command of release 0.5.0 claims no machine.
+    is_claimed: bool,
+    trial: Option<Trial>,
 }
 
-fn take_lock(dir: &Path, patience: Duration) -> Result<Flock<File>> {
-    let cannot = || format!("cannot lock {}", dir.display());
-    DirBuilder::new().recursive(true).mode(0o700).create(dir).with_context(cannot)?;
-    let start = Instant::now();
-    loop {
-        match Flock::lock(File::open(dir).with_context(cannot)?, FlockArg::LockExclusiveNonblock) {
-            Ok(lock) => return Ok(lock),
-            Err((_, Errno::EAGAIN)) if start.elapsed() < patience => thread::sleep(LOCK_INTERVAL),
-            Err((_, Errno::EAGAIN)) => bail!(
-                "another take-over or hand-back is at work here, or --machines has two names for \
-                 this machine; an interrupted run releases the machine when its last step has ended"
-            ),
-            Err((_, error)) => return Err(error).with_context(cannot),
+impl Agent {
+    fn serve_all(&mut self, from: &mut dyn Read, to: &mut dyn Write) -> Result<()> {
+        loop {
+            let step = match wire::receive_message(from) {
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
+                step => step?,
+            };
+            let result = wire::send_stream(to, |output| {
+                let mut input = Stream::new(from);
+                let result = self.serve(step, &mut input, output);
+                io::copy(&mut input, &mut io::sink()).map(|_| result)
+            })?;
+            let answer = result.map_err(|error| StepError {
+                text: format!("{error:#}"),
+                is_bad_input: error.is::<BadInput>(),
+            });
+            wire::send_message(to, &answer)?;
         }
     }
-}
 
-/// Rises before and after each use of the connection. So it is odd while this process waits.
-static USES: AtomicU64 = AtomicU64::new(0);
-
-fn counted<T>(wait: impl FnOnce() -> T) -> T {
-    USES.fetch_add(1, Ordering::Relaxed);
-    let result = wait();
-    USES.fetch_add(1, Ordering::Relaxed);
-    result
-}
-
-fn exit_after_silence() {
-    let mut seen = 0;
-    let mut since = Instant::now();
-    while since.elapsed() < MAX_SILENCE {
-        thread::sleep(Duration::from_secs(1));
-        let uses = USES.load(Ordering::Relaxed);
-        if uses != seen || uses.is_multiple_of(2) {
-            seen = uses;
-            since = Instant::now();
+    fn serve(&mut self, step: Step, input: &mut dyn Read, output: &mut dyn Write) -> Result<Value> {
+        let dir = Path::new(STATE_DIR);
+        match step {
+            Step::Load => {
+                return Ok(to_value(Loaded { stored: Stored::load(dir)?, knows_moves: true })?);
+            }
+            Step::ClusterId => return Ok(to_value(cluster_id(Path::new(FRONT_END_DIR))?)?),
+            Step::Probe(found) => return Ok(to_value(member::probe(&found)?)?),
+            Step::Lock(patience) => self.lock = Some(Lock::take(patience)?),
+            Step::Resume(claim, patience) => {
+                self.lock = Some(Lock::resume(claim.token, patience)?);
+                self.claim(&claim)?;
+            }
+            _ if self.lock.is_none() => bail!("this step needs the machine's lock"),
+            Step::Claim(claim) => self.claim(&claim)?,
+            Step::Store(stored) => self.store(stored)?,
+            Step::Client => return Ok(question::client()?.into()),
+            Step::Inspect => return Ok(to_value(member::inspect(false)?)?),
+            Step::InspectAllowingPlainHttp => return Ok(to_value(member::inspect(true)?)?),
+            Step::ReadSpace(space) => return Ok(to_value(question::fingerprint(&space)?)?),
+            Step::Data(step) => {
+                if step.freezes() && is_in_undecided_move()? {
+                    step.keep_login(dir)?;
+                }
+                return data::serve(step, dir, input, output);
+            }
+            Step::StartTrial(found, new) => {
+                self.trial = None;
+                self.trial = Trial::start(&found, &new)?;
+                return Ok(self.trial.is_some().into());
+            }
+            Step::AwaitTrial => {
+                self.trial.as_mut().context("the trial was cut off")?.await_quorum()?
+            }
+            Step::EndTrial => self.trial = None,
+            Step::Prepare(found, front_end) => member::prepare(&found, &front_end)?,
+            Step::CheckV2(found) => member::check_v2(&found)?,
+            Step::StopEtcd(found) => member::stop_etcd(&found)?,
+            Step::ResumeEtcd(found) => member::resume_etcd(&found)?,
+            Step::ReleaseFrontEnd(found) => return Ok(member::release_front_end(&found)?.into()),
+            Step::TryFrontEnd => member::try_front_end()?,
+            Step::StartFrontEnd(_) => member::start_front_end()?,
+            Step::StopFrontEnd(_) => {
+                is_in_undecided_move().and_then(|_| member::stop_front_end())?
+            }
+            Step::CheckWayBack(found, bytes) => member::check_way_back(&found, bytes)?,
+            Step::Restore(found, new) => member::restore(&found, &new, input)?,
+            Step::DiscardRestored(found, new) => member::discard_restored(&found, &new)?,
+            // etcd may have run for weeks since, and its old data may be gone.
+            Step::StartRestored(..) if Stored::load(dir)?.has_followed_alone() => {}
+            Step::StartRestored(found, new) => member::start_restored(&found, &new)?,
+            Step::FinishTakeOver(pod) => pod.finish_take_over()?,
+            Step::PreparePod(pod) => pod.prepare_start()?,
+            Step::FinishHandBack(pod) => pod.finish_hand_back()?,
         }
+        Ok(Value::Null)
     }
-    output::eprint_nonblocking("the operator's command was silent for too long");
-    process::exit(1);
+
+    fn claim(&mut self, claim: &Claim) -> Result<()> {
+        self.is_claimed = true;
+        if let Some(identity) = &claim.identity {
+            // That unit deletes the key, even if this process is killed.
+            settler::enable()?;
+            identity.keep(Path::new(STATE_DIR))?;
+        }
+        lock::name_holder(claim.token)
+    }
+
+    fn store(&self, new: Stored) -> Result<()> {
+        let dir = Path::new(STATE_DIR);
+        let old = Stored::load(dir)?;
+        if !self.is_claimed && old.record.move_id.is_some() && !old.record.phase.is_settled() {
+            return Err(bad_input(
+                "a later release of difato has begun this move; finish it with that release",
+            ));
+        }
+        let new = old.replaced_by(new);
+        if new.is_due() && (!old.is_due() || old.record.move_id != new.record.move_id) {
+            settler::enable()?;
+        }
+        new.save(dir)?;
+        if new.record.phase.is_settled() { data::forget_users(dir) } else { Ok(()) }
+    }
 }
 
-/// One direction of the connection, whose uses count in [`USES`].
-struct Watched<T>(T);
-
-impl<T: Read> Read for Watched<T> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        counted(|| self.0.read(buffer))
+/// O10: fails if the cluster has decided the move. A run may have kept this machine's lock, and
+/// lost the others.
+fn is_in_undecided_move() -> Result<bool> {
+    let stored = Stored::load(Path::new(STATE_DIR))?;
+    if stored.record.move_id.is_none() {
+        return Ok(false);
     }
-}
-
-impl<T: Write> Write for Watched<T> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        counted(|| self.0.write(bytes))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn o2_a_machine_serves_one_run_at_a_time() {
-        let dir = tempfile::tempdir().unwrap();
-        let first = take_lock(dir.path(), Duration::ZERO).unwrap();
-        let refusal = take_lock(dir.path(), Duration::ZERO).unwrap_err();
-        assert!(refusal.to_string().contains("another take-over"));
-        drop(first);
-        take_lock(dir.path(), Duration::ZERO).unwrap();
-    }
+    let is_undecided = question::own_move(&stored.record)?.is_some_and(|it| it.outcome.is_none());
+    ensure!(is_undecided, "another run or another of etcd's machines has undone this move");
+    Ok(true)
 }

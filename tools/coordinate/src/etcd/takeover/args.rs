@@ -4,14 +4,24 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use super::record::Side;
+
 const TAKE_OVER: &str = "\
 Run it in the operator's folder. It reaches the machines with ssh and sudo, checks etcd, shows its
 plan with the expected pause, and asks. Programs need not be stopped, and etcd's data is never
-deleted. If it is interrupted, run it again. See docs/tasks/moving-from-etcd.md.";
+deleted. If it is cut off, etcd's machines finish or undo the move by themselves. Like etcdctl, it
+reads ETCDCTL_USER, ETCDCTL_PASSWORD, ETCDCTL_CERT and ETCDCTL_KEY. See
+docs/tasks/moving-from-etcd.md.";
 
 const HAND_BACK: &str = "\
 It ends all writes to the space, restores it into a fresh folder for each member, and starts etcd.
-If it is interrupted, run it again. See docs/tasks/moving-from-etcd.md.";
+If it is cut off, etcd's machines finish or undo the move by themselves. Like etcdctl, it reads
+ETCDCTL_CERT and ETCDCTL_KEY. See docs/tasks/moving-from-etcd.md.";
+
+const SETTLE: &str = "\
+Run it as root on one of etcd's machines. It needs no cluster folder. The unit difato-etcd-settle
+does the same by itself, so you need this command only if that unit's log asks for it. See
+docs/tasks/moving-from-etcd.md.";
 
 /// The subcommands of `difato etcd` that work on etcd's machines.
 #[derive(Subcommand)]
@@ -22,6 +32,21 @@ pub(crate) enum Command {
     /// Go back to etcd, with all that was written since the take-over.
     #[command(after_help = HAND_BACK)]
     HandBack(HandBackArgs),
+    /// Finish or undo, on this machine, a take-over or hand-back whose command has ended.
+    #[command(after_help = SETTLE)]
+    Settle(SettleArgs),
+    /// Do that whenever such a command has fallen silent.
+    #[command(hide = true)]
+    SettleWhenSilent,
+    /// Ask the cluster for a step of this machine, with the front end's key.
+    #[command(hide = true)]
+    MemberQuestion { question: String },
+    /// Fail if a front end with these flags would serve beside the etcd of this machine.
+    #[command(hide = true)]
+    CheckMachine {
+        #[arg(last = true)]
+        flags: Vec<String>,
+    },
     /// Run the steps that take-over and hand-back send to this machine.
     #[command(hide = true)]
     MemberSteps,
@@ -41,6 +66,9 @@ pub(crate) struct TakeOverArgs {
     /// The file difato.deb, for machines that lack it.
     #[arg(long, value_name = "FILE")]
     pub(super) package: Option<PathBuf>,
+    /// Accept members that serve other machines without TLS. Their front ends then do so too.
+    #[arg(long)]
+    pub(super) allow_plain_http: bool,
     /// Carry out the plan without asking.
     #[arg(long)]
     pub(super) yes: bool,
@@ -57,4 +85,11 @@ pub(crate) struct HandBackArgs {
     /// Carry out the plan without asking.
     #[arg(long)]
     pub(super) yes: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct SettleArgs {
+    /// Who serves if the cluster cannot tell the outcome. Choose the same on all machines.
+    #[arg(long, value_name = "SIDE")]
+    pub(super) serve: Option<Side>,
 }

@@ -10,8 +10,6 @@ use super::types::{Status, unrecognised};
 
 /// More members than any etcd should have. Each takes a connection and some threads.
 const MAX_MACHINES: usize = 15;
-/// What a front end reports if its release has no setting for that.
-const FIXED_VERSION: &str = "3.5.24";
 
 /// The names in the values of `--machines`.
 pub(super) fn machines(values: &[String]) -> Result<Vec<String>> {
@@ -87,8 +85,8 @@ pub(super) fn members(machines: &[String], all: &[Status]) -> Result<()> {
     Ok(())
 }
 
-/// The newest version among the members. Fails if a front end would report a lower one, because
-/// programs that check the version could then refuse it at their next start.
+/// The newest version among the members. Programs that check the version could refuse a lower one
+/// at their next start.
 pub(super) fn newest_version(machines: &[String], all: &[Status]) -> Result<Option<String>> {
     let mut newest = None;
     for (machine, Status { version, .. }) in machines.iter().zip(all) {
@@ -98,14 +96,7 @@ pub(super) fn newest_version(machines: &[String], all: &[Status]) -> Result<Opti
             |why| unrecognised(format!("etcd on {machine} has version {version:?}: {why}"));
         newest = newest.max(Some(release.map_err(unknown)?));
     }
-    let outdated = machines.iter().zip(all).find(|(_, status)| !status.can_keep_version);
-    match outdated.zip(newest).filter(|_| newest > FIXED_VERSION.parse().ok()) {
-        Some(((machine, _), newest)) => Err(bad_input(format!(
-            "difato on {machine} would report etcd {FIXED_VERSION}, which is older than {newest}; \
-             install this release of difato there"
-        ))),
-        None => Ok(newest.map(|version| version.to_string())),
-    }
+    Ok(newest.map(|version| version.to_string()))
 }
 
 #[cfg(test)]
@@ -123,21 +114,16 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_version_counts_and_each_machine_must_be_able_to_report_it() {
-        let newest = |versions: [&str; 2], can_keep_version| {
-            let status = |version: &str| Status {
-                version: version.into(),
-                can_keep_version,
-                ..Status::default()
-            };
+    fn the_newest_version_counts() {
+        let newest = |versions: [&str; 2]| {
+            let status = |version: &str| Status { version: version.into(), ..Status::default() };
             let machines = ["a", "b"].map(String::from);
             newest_version(&machines, &versions.map(status)).map_err(|why| why.to_string())
         };
-        assert_eq!(newest(["3.7.10", "3.7.9"], true), Ok(Some("3.7.10".into())));
-        assert_eq!(newest(["3.6.14", "3.7.0-rc.0"], true), Ok(Some("3.7.0".into())));
-        assert_eq!(newest(["3.4.23", "3.5.24"], false), Ok(Some("3.5.24".into())));
-        assert!(newest(["3.5.24", "3.5.30"], false).unwrap_err().contains("older than 3.5.30"));
-        assert!(newest(["3.5.24", "new"], true).unwrap_err().contains("on b has version"));
+        assert_eq!(newest(["3.7.10", "3.7.9"]), Ok(Some("3.7.10".into())));
+        assert_eq!(newest(["3.6.14", "3.7.0-rc.0"]), Ok(Some("3.7.0".into())));
+        assert_eq!(newest(["3.4.23", "3.5.24"]), Ok(Some("3.5.24".into())));
+        assert!(newest(["3.5.24", "new"]).unwrap_err().contains("on b has version"));
     }
 
     #[test]

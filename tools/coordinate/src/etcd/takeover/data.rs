@@ -2,10 +2,11 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `steps`, `last_state` | the work on a member's machine, while it runs and afterwards |
+//! | `steps`, `survey`, `last_state` | the work on a member's machine |
+//! | `secrets` | what that machine keeps of the operator's access to etcd |
 //! | `calls`, `login` | the operator's side of those steps |
-//! | `space` | closes, empties and sizes the space, and keeps its leases |
-//! | `inward` | from etcd into the space, with the rehearsal and the comparison |
+//! | `space` | sizes the space, and keeps its leases |
+//! | `inward` | from etcd into the space, with the comparison |
 //! | `outward` | from the space into a snapshot |
 //!
 //! A snapshot holds secrets. So its files have no name, and vanish even if the command is killed.
@@ -15,8 +16,10 @@ mod inward;
 mod last_state;
 mod login;
 mod outward;
+mod secrets;
 mod space;
 mod steps;
+mod survey;
 #[cfg(test)]
 mod tests;
 
@@ -25,17 +28,20 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
 use cluster_tools::error::Exit;
-use etcd_snapshot::Digest;
 
-pub(crate) use self::calls::{await_etcd, freeze, status, thaw};
-pub(crate) use self::inward::{Copied, confirm, copy, rehearse};
+pub(crate) use self::calls::{await_etcd, check_users, status, thaw};
+pub(crate) use self::inward::{
+    Copied, Copying, confirm, copy, freeze_and_copy, read_back, rehearse,
+};
 pub(crate) use self::login::leave_prompt;
 pub(crate) use self::outward::{
     Exported, Prepared, check_quota, confirm_export, export, measure, prepare_export,
 };
-pub(crate) use self::space::{empty_space, end_writes, fit_space, keep_leases};
-pub(crate) use self::steps::{Step, serve};
-use super::operator::Destination;
+pub(crate) use self::secrets::{Identity, forget_secrets};
+pub(crate) use self::space::{fit_space, keep_leases};
+pub(crate) use self::steps::{Step, check_quorum, get, serve, thaw_alone};
+pub(crate) use self::survey::forget_users;
+use super::space::Destination;
 use super::types::Found;
 use crate::INTERRUPTED;
 use crate::etcd::wanted_space::WantedSpace;
@@ -54,8 +60,6 @@ pub(crate) struct Rehearsal {
     pub(crate) pause: Duration,
     /// Sentences for the plan.
     pub(crate) notes: Vec<String>,
-    /// The users that etcd had before the alarm.
-    known_users: Digest,
     wanted: WantedSpace,
 }
 
@@ -79,7 +83,7 @@ fn interruptible<T>(to: &Destination, work: impl Future<Output = Result<T>>) -> 
     })
 }
 
-fn no_room(why: impl Display) -> Error {
+pub(super) fn no_room(why: impl Display) -> Error {
     anyhow!(
         "cannot keep the snapshot in {}: {why}; set TMPDIR to a folder with room for twice the \
          data",

@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use self::configuration::Sections;
+pub(crate) use self::document::parse as parse_document;
 use self::manifest::Manifest;
 use self::programs::{kubectl, processes_named, retry, run};
 pub(crate) use self::renewal::{end_of, renew_certificates};
@@ -162,6 +163,19 @@ impl Pod {
             notes.push(note.into());
         }
         Ok(notes)
+    }
+
+    /// The arguments of the stopped etcd, with the machine's paths. `None` if only the kubelet can
+    /// fill them in.
+    pub(crate) fn arguments_on_host(&self) -> Result<Option<Vec<String>>> {
+        let manifest = Manifest::read(&saved_manifest())?;
+        let on_host = |word: &&str| {
+            let (flag, value) = word.split_at(word.find('=').map_or(0, |at| at + 1));
+            let path =
+                manifest.host_path(Path::new(value)).map(|it| format!("{flag}{}", it.display()));
+            (!word.contains("$(")).then(|| path.unwrap_or((*word).into()))
+        };
+        Ok(manifest.words().iter().skip(1).map(on_host).collect())
     }
 
     /// Where [`Pod::stop`] leaves the folder `member`.

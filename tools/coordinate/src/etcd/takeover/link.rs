@@ -1,23 +1,47 @@
-//! One ssh connection to a machine of etcd. It lasts for the whole run, so that the machine stays
+//! The ssh connection to a machine of etcd. It lasts for the whole run, so that the machine stays
 //! locked, and no login lengthens the pause. Steps go in, and their answers come out.
+//!
+//! After a drop it connects again and repeats the step, unless the run has lost the machine (O10).
 
-use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read, Write};
+use std::fs::File;
+use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read, Seek, Write};
+use std::os::unix::fs::FileExt;
 use std::panic::resume_unwind;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, anyhow};
 use cluster_tools::error::bad_input;
+use cluster_tools::output;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 
-use super::agent::Step;
+use super::agent::{Claim, Loaded, MAX_SILENCE, Step};
+use super::data::no_room;
+use super::record::Stored;
+use super::settler::GRACE;
 use super::wire::{self, BEAT_INTERVAL, StepError, Stream};
+
+/// How long a run waits for a machine's lock. The machine may not have missed an earlier connection
+/// yet, or may be settling by itself.
+const LOCK_PATIENCE: Duration = MAX_SILENCE.saturating_mul(3);
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(500);
+/// How often one step is repeated on a new connection.
+const MAX_REPEATS: usize = 3;
 
 #[derive(Clone)]
 pub(crate) struct Link {
     machine: Arc<str>,
+    state: Arc<Mutex<State>>,
+}
+
+struct State {
     /// The connection, or why it has ended.
-    state: Arc<Mutex<Result<Connection, String>>>,
+    connection: Result<Connection, String>,
+    /// What a new connection resumes, unless Ctrl-C has ended the last one. A machine with release
+    /// 0.5.0 takes no claim.
+    claim: Option<(Claim, watch::Receiver<bool>)>,
 }
 
 struct Connection {
@@ -26,9 +50,158 @@ struct Connection {
     ssh: JoinHandle<Result<u64>>,
 }
 
+/// The streams of a step. They are files, so that the step can be repeated.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Streams<'a> {
+    pub(crate) input: Option<&'a File>,
+    /// What it has held before is dropped.
+    pub(crate) output: Option<&'a File>,
+}
+
 impl Link {
     /// Starts ssh. The first step shows whether that has worked.
     pub(super) fn open(machine: &str) -> Result<Link> {
+        let link = Link::with(machine, Ok(Connection::open(machine)?));
+        let (machine, watched) = (machine.to_owned(), Arc::downgrade(&link.state));
+        thread::spawn(move || beat(&machine, &watched));
+        Ok(link)
+    }
+
+    /// Locks the machine, and reads its copy of the record.
+    pub(super) fn lock(
+        machine: &str,
+        claim: &Claim,
+        interrupt: watch::Receiver<bool>,
+    ) -> Result<(Link, Stored)> {
+        let link = Link::open(machine)?;
+        if let Err(why) = link.call::<()>(Step::Lock(Duration::from_secs(1))) {
+            if !link.is_open() {
+                return Err(why);
+            }
+            output::eprint(&format!("waiting for another run to end on {machine}"));
+            link.call::<()>(Step::Lock(LOCK_PATIENCE))?;
+        }
+        let Loaded { stored, knows_moves } = link.call(Step::Load)?;
+        if knows_moves {
+            link.call::<()>(Step::Claim(claim.clone()))?;
+            link.state().claim = Some((claim.clone(), interrupt));
+        }
+        Ok((link, stored))
+    }
+
+    /// A link on which every step fails for this reason.
+    pub(super) fn failed(machine: &str, why: &Error) -> Link {
+        let why = format!("{why:#}");
+        Link::with(machine, Err(why.strip_prefix(&format!("{machine}: ")).unwrap_or(&why).into()))
+    }
+
+    fn with(machine: &str, connection: Result<Connection, String>) -> Link {
+        Link {
+            machine: machine.into(),
+            state: Arc::new(Mutex::new(State { connection, claim: None })),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn machine(&self) -> &str {
+        &self.machine
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.state().connection.is_ok()
+    }
+
+    /// Whether the machine was locked, and knows the steps that have come after release 0.5.0.
+    pub(super) fn knows_moves(&self) -> bool {
+        self.state().claim.is_some()
+    }
+
+    pub(crate) fn call<T: DeserializeOwned>(&self, step: impl Into<Step>) -> Result<T> {
+        self.exchange(step, Streams::default())
+    }
+
+    /// Sends all of the input, and then fills the output. If either fails, the connection ends.
+    pub(crate) fn exchange<T: DeserializeOwned>(
+        &self,
+        step: impl Into<Step>,
+        streams: Streams<'_>,
+    ) -> Result<T> {
+        let (machine, step) = (self.machine(), step.into());
+        let mut state = self.state();
+        let mut repeats = 0..MAX_REPEATS;
+        loop {
+            let connection =
+                state.connection.as_mut().map_err(|why| anyhow!("{machine}: {why}"))?;
+            match connection.exchange(&step, streams) {
+                Ok(answer) => return answer.map_err(|error| refusal(machine, &error)),
+                Err(error) => {
+                    let may_repeat = repeats.next().is_some();
+                    state.recover(machine, error, may_repeat).context(machine.to_owned())?;
+                }
+            }
+        }
+    }
+}
+
+fn refusal(machine: &str, StepError { text, is_bad_input }: &StepError) -> Error {
+    let text = format!("{machine}: {}", text.replace(char::is_control, " "));
+    if *is_bad_input { bad_input(text) } else { anyhow!(text) }
+}
+
+fn is_drop(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof)
+}
+
+impl State {
+    /// Replaces the connection on which this error has occurred, or notes why it has ended.
+    fn recover(&mut self, machine: &str, error: io::Error, may_resume: bool) -> Result<()> {
+        let lost = std::mem::replace(&mut self.connection, Err(String::new()));
+        let may_resume = may_resume && is_drop(&error);
+        let why = lost.expect("it was just used").close(error);
+        let resumed = match self.claim.as_ref().filter(|_| may_resume) {
+            Some((claim, interrupt)) => resume(machine, claim, interrupt, why),
+            None => Err(why),
+        };
+        let (connection, result) = match resumed {
+            Ok(connection) => (Ok(connection), Ok(())),
+            Err(why) => (Err(format!("{why:#}")), Err(why)),
+        };
+        self.connection = connection;
+        result
+    }
+}
+
+/// Tries for as long as the machine waits for this run.
+fn resume(
+    machine: &str,
+    claim: &Claim,
+    interrupt: &watch::Receiver<bool>,
+    mut why: Error,
+) -> Result<Connection> {
+    let start = Instant::now();
+    loop {
+        thread::sleep(RECONNECT_INTERVAL);
+        if *interrupt.borrow() || start.elapsed() >= GRACE {
+            return Err(why);
+        }
+        let mut connection = Connection::open(machine)?;
+        let step = Step::Resume(claim.clone(), LOCK_PATIENCE);
+        match connection.exchange::<()>(&step, Streams::default()) {
+            Ok(Ok(())) => {
+                output::eprint(&format!("connected to {machine} again"));
+                return Ok(connection);
+            }
+            Ok(Err(refused)) => return Err(anyhow!(refused.text.replace(char::is_control, " "))),
+            Err(error) => why = connection.close(error),
+        }
+    }
+}
+
+impl Connection {
+    fn open(machine: &str) -> Result<Connection> {
         let (input, to) = io::pipe().context("cannot create a pipe")?;
         let (from, mut output) = io::pipe().context("cannot create a pipe")?;
         let name = machine.to_owned();
@@ -38,74 +211,24 @@ impl Link {
                 Ok(io::copy(answers, &mut output)?)
             })
         });
-        let state = Arc::new(Mutex::new(Ok(Connection { to, from, ssh })));
-        let watched = Arc::downgrade(&state);
-        thread::spawn(move || beat(&watched));
-        Ok(Link { machine: machine.into(), state })
+        Ok(Connection { to, from, ssh })
     }
 
-    /// A link on which every step fails for this reason.
-    pub(super) fn failed(machine: &str, why: &Error) -> Link {
-        let why = format!("{why:#}");
-        let why = why.strip_prefix(&format!("{machine}: ")).unwrap_or(&why);
-        Link { machine: machine.into(), state: Arc::new(Mutex::new(Err(why.to_owned()))) }
-    }
-
-    pub(crate) fn machine(&self) -> &str {
-        &self.machine
-    }
-
-    pub(super) fn is_open(&self) -> bool {
-        self.state.lock().is_ok_and(|state| state.is_ok())
-    }
-
-    pub(crate) fn call<T: DeserializeOwned>(&self, step: impl Into<Step>) -> Result<T> {
-        self.exchange(step, &mut io::empty(), &mut io::sink())
-    }
-
-    /// Sends all of `input`, and then fills `output`. If either fails, the connection ends.
-    pub(crate) fn exchange<T: DeserializeOwned>(
-        &self,
-        step: impl Into<Step>,
-        input: &mut dyn Read,
-        output: &mut dyn Write,
-    ) -> Result<T> {
-        let machine = self.machine();
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let connection = state.as_mut().map_err(|why| anyhow!("{machine}: {why}"))?;
-        match connection.exchange(&step.into(), input, output) {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(StepError { text, is_bad_input })) => {
-                let text = format!("{machine}: {}", text.replace(char::is_control, " "));
-                Err(if is_bad_input { bad_input(text) } else { anyhow!(text) })
-            }
-            Err(error) => {
-                let connection = std::mem::replace(&mut *state, Err(String::new()));
-                let why = connection.expect("it was just used").close(error);
-                *state = Err(format!("{why:#}"));
-                Err(why.context(machine.to_owned()))
-            }
-        }
-    }
-}
-
-impl Connection {
     fn exchange<T: DeserializeOwned>(
         &mut self,
         step: &Step,
-        input: &mut dyn Read,
-        output: &mut dyn Write,
+        streams: Streams<'_>,
     ) -> io::Result<Result<T, StepError>> {
         wire::send_message(&mut self.to, step)?;
-        wire::send_stream(&mut self.to, |to| io::copy(input, to))?;
-        io::copy(&mut Stream::new(&mut self.from), output)?;
+        wire::send_stream(&mut self.to, |to| io::copy(&mut streams.reader(), to))?;
+        io::copy(&mut Stream::new(&mut self.from), &mut streams.writer()?)?;
         wire::receive_message(&mut self.from)
     }
 
     /// Returns what ssh has said, if that explains the `error`.
     fn close(self, error: io::Error) -> Error {
         drop((self.to, self.from));
-        if !matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof) {
+        if !is_drop(&error) {
             return error.into();
         }
         let ended = self.ssh.join().unwrap_or_else(|panic| resume_unwind(panic));
@@ -113,14 +236,60 @@ impl Connection {
     }
 }
 
+impl Streams<'_> {
+    /// Reads the input from its start. Several readers can work at the same time.
+    pub(crate) fn reader(&self) -> impl Read {
+        Reader { file: self.input, offset: 0 }
+    }
+
+    /// Writes the output anew.
+    pub(crate) fn writer(&self) -> io::Result<impl Write> {
+        if let Some(mut file) = self.output {
+            file.set_len(0)?;
+            file.rewind()?;
+        }
+        Ok(Writer(self.output))
+    }
+}
+
+struct Reader<'a> {
+    file: Option<&'a File>,
+    offset: u64,
+}
+
+impl Read for Reader<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let Some(file) = self.file else { return Ok(0) };
+        file.read_at(into, self.offset).inspect(|read| self.offset += *read as u64)
+    }
+}
+
+/// Its errors say what to do.
+struct Writer<'a>(Option<&'a File>);
+
+impl Write for Writer<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let Some(mut file) = self.0 else { return Ok(bytes.len()) };
+        file.write(bytes).map_err(|why| io::Error::other(no_room(why)))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
 /// Keeps an idle connection alive, as while the operator reads the plan.
-fn beat(state: &Weak<Mutex<Result<Connection, String>>>) {
+fn beat(machine: &str, state: &Weak<Mutex<State>>) {
     loop {
         thread::sleep(BEAT_INTERVAL);
         let Some(state) = state.upgrade() else { return };
-        if let Ok(Ok(connection)) = state.lock().as_deref_mut() {
+        let Ok(mut state) = state.lock() else { return };
+        let Ok(connection) = &mut state.connection else { return };
+        if let Err(error) = wire::send_beat(&mut connection.to)
+            && state.claim.is_some()
+        {
             // The next step reports a failure.
-            let _ = wire::send_beat(&mut connection.to);
+            let _ = state.recover(machine, error, true);
         }
     }
 }

@@ -12,25 +12,33 @@
 //! | `tool`, `folders` | restore a snapshot beside the old data |
 //! | `initial_check` | keeps starting members from waiting for each other |
 //! | `placement` | checks that the unit starts etcd on that data |
+//! | `launch`, `trial` | start etcd on throwaway data before a hand-back |
+//! | `probe` | asks whoever answers at the member's address |
+//! | `guard` | keeps a front end from serving beside etcd |
 //! | `system` | runs programs, and changes files durably |
 
 mod certificates;
 mod effective;
 mod folders;
 mod front_end;
+mod guard;
 mod initial_check;
+mod launch;
 mod placement;
+mod probe;
 pub(super) mod process;
 pub(super) mod system;
 #[cfg(test)]
 mod tests;
 mod tool;
+mod trial;
 mod unit;
 mod variables;
 
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
@@ -38,11 +46,24 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::certificates::copy_certificates;
 use self::effective::Effective;
 use self::folders::Folders;
+pub(crate) use self::folders::check_room;
+pub(crate) use self::front_end::{
+    is_held, start as start_front_end, start_held as try_front_end, stop as stop_front_end,
+};
+pub(crate) use self::guard::check_machine;
+use self::guard::note_stop;
 pub(crate) use self::initial_check::starts_in_turn;
+pub(crate) use self::probe::{check_v2, probe};
 use self::process::Process;
 use self::tool::Tool;
+pub(crate) use self::trial::Trial;
 use super::kubeadm;
-use super::types::{Found, FrontEnd, NewEtcd, Starter};
+use super::record::Side;
+use super::types::{Found, FrontEnd, NewEtcd, Seen, Starter};
+
+/// etcd's default for `--election-timeout`, and the most that it accepts.
+const DEFAULT_ELECTION_MS: u64 = 1000;
+const MAX_ELECTION_MS: u64 = 50_000;
 
 /// What later steps must know of a member that no longer runs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -60,7 +81,7 @@ pub(crate) struct Installed {
 }
 
 /// Describes the running member, or refuses it. Changes nothing.
-pub(crate) fn inspect() -> Result<Found> {
+pub(crate) fn inspect(allows_plain_http: bool) -> Result<Found> {
     let process = Process::find()?;
     let mut warnings = Vec::new();
     let settings = Effective::of(&process, &mut warnings)?;
@@ -83,24 +104,36 @@ pub(crate) fn inspect() -> Result<Found> {
     }
     Tool::for_running(&process, &starter, installed.owner)?;
     folders::check_layout(&settings)?;
-    warnings.extend(variables::check(&settings)?);
+    warnings.extend(variables::check(&settings, allows_plain_http)?);
     front_end::check_unused()?;
-    Ok(Found {
+    let mut access = settings.access()?;
+    access.identities.extend(process.etcdctl_identity());
+    let found = Found {
         starter,
         name: settings.name().into(),
         data_dir,
         client_urls: settings.urls("advertise-client-urls"),
-        access: settings.access()?,
+        access,
         settings: settings.into_pairs(),
         warnings,
         installed,
-    })
+    };
+    check_v2(&found).map(|()| found)
+}
+
+/// How long the members wait before they elect a leader, at the least.
+pub(crate) fn election_timeout(found: &Found) -> Duration {
+    let given =
+        Effective::recorded(found).get("election-timeout").and_then(|it| it.trim().parse().ok());
+    Duration::from_millis(given.unwrap_or(DEFAULT_ELECTION_MS).min(MAX_ELECTION_MS))
 }
 
 /// Does all that can be done while etcd serves. The front end stays stopped and disabled.
 pub(crate) fn prepare(found: &Found, front_end: &FrontEnd) -> Result<()> {
     if let Starter::StaticPod(_) = found.starter {
-        Tool::for_running(&Process::find()?, &found.starter, found.installed.owner)?.keep()?;
+        let process = Process::find()?;
+        Tool::for_running(&process, &found.starter, found.installed.owner)?.keep()?;
+        tool::keep_etcd(&process)?;
     }
     front_end::set_up(found, front_end)
 }
@@ -108,13 +141,15 @@ pub(crate) fn prepare(found: &Found, front_end: &FrontEnd) -> Result<()> {
 /// Returns when the member has ended, and nothing can start it again.
 pub(crate) fn stop_etcd(found: &Found) -> Result<()> {
     match &found.starter {
-        Starter::Unit(name) => unit::stop(name, &found.installed),
-        Starter::StaticPod(pod) => pod.stop(),
+        Starter::Unit(name) => unit::stop(name, &found.installed)?,
+        Starter::StaticPod(pod) => pod.stop()?,
     }
+    note_stop()
 }
 
 /// Undoes [`stop_etcd`] and [`prepare`]. The member starts on its old data.
 pub(crate) fn resume_etcd(found: &Found) -> Result<()> {
+    front_end::stop_if_running()?;
     match &found.starter {
         Starter::Unit(name) => unit::start(name, &found.installed)?,
         Starter::StaticPod(pod) => pod.resume()?,
@@ -124,20 +159,20 @@ pub(crate) fn resume_etcd(found: &Found) -> Result<()> {
     Ok(())
 }
 
-/// Returns when the front end serves, and is enabled.
-pub(crate) fn start_front_end(_: &Found) -> Result<()> {
-    front_end::start()
-}
-
-/// Returns when the front end has ended, and is disabled.
-pub(crate) fn stop_front_end(_: &Found) -> Result<()> {
-    front_end::stop()
+/// Returns whether a front end was held, and serves now.
+pub(crate) fn release_front_end(found: &Found) -> Result<bool> {
+    if !is_held() {
+        return Ok(false);
+    }
+    front_end::release()?;
+    Ok(probe(found)? == Seen::Healthy(Side::FrontEnds))
 }
 
 /// Checks that a snapshot of this size can be restored and served. Changes nothing.
 pub(crate) fn check_way_back(found: &Found, bytes: u64) -> Result<()> {
     match &found.starter {
         Starter::Unit(name) => {
+            launch::remove_stand_in(name)?;
             unit::check_can_start(name)?;
             placement::check_unchanged(name, found)?;
         }
@@ -150,7 +185,7 @@ pub(crate) fn check_way_back(found: &Found, bytes: u64) -> Result<()> {
     Tool::for_stopped(found)?;
     Effective::recorded(found).check_files_exist()?;
     certificates::check_not_expired(&Effective::recorded(found))?;
-    folders::check_room(&found.data_dir, bytes)
+    check_room(&found.data_dir, bytes)
 }
 
 /// Restores the snapshot into a fresh folder. The member stays fenced.
@@ -170,6 +205,7 @@ pub(crate) fn discard_restored(found: &Found, new: &NewEtcd) -> Result<()> {
 /// Starts the member on the restored data, and undoes [`prepare`].
 pub(crate) fn start_restored(found: &Found, new: &NewEtcd) -> Result<()> {
     let folders = Folders::new(found, new)?;
+    front_end::stop_if_running()?;
     match &found.starter {
         Starter::Unit(name) => {
             folders.move_into_place()?;

@@ -1,31 +1,32 @@
 //! What each action of the [order](super::order) does to the real machines and the cluster.
 
-use std::collections::BTreeSet;
-use std::io::{self, IsTerminal};
-use std::path::PathBuf;
-use std::time::{Duration, Instant, SystemTime};
+mod plans;
+mod space;
 
-use anyhow::{Context, Result, bail, ensure};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
 use cluster_folder::Folder;
 use cluster_folder::machines::{self, Machine, Machines};
-use cluster_folder::shell::{quote, quote_path};
+use cluster_folder::shell::quote;
 use cluster_tools::error::bad_input;
 use cluster_tools::members::setup;
 use cluster_tools::output;
+use coordination_client::MoveDirection;
 use shared_registers::cluster::Paths;
 
-use super::agent::{MAX_SILENCE, Step};
+use super::agent::{Claim, Loaded, Step};
 use super::link::{Link, in_parallel, on_each};
 use super::member::starts_in_turn;
 use super::order::{Action, Direction, World};
-use super::record::{Phase, Record, Rights, Stored};
-pub(crate) use super::space::Destination;
-use super::space::is_closed;
-use super::types::{Found, FrontEnd, NewEtcd, Starter, Status};
-use super::{checks, cluster_id, data, kubeadm, plan};
+use super::record::{Phase, Record, Rights, Side, Stored};
+use super::report::Probe;
+use super::space::{Destination, is_closed};
+use super::types::{Found, FrontEnd, NewEtcd, Seen, Starter, Status};
+use super::{checks, cluster_id, data, kubeadm};
 
-/// How long a run waits for a machine's lock. An earlier run may not have been missed there yet.
-const LOCK_PATIENCE: Duration = MAX_SILENCE.saturating_add(Duration::from_secs(10));
 /// The exit codes of a machine that lacks `difato`: of sudo, of an older release, and of the shell.
 const LACKS_COMMAND: [i32; 3] = [1, 2, 127];
 
@@ -43,7 +44,9 @@ pub(super) struct Options {
     pub(super) package: Option<PathBuf>,
     pub(super) yes: bool,
     pub(super) quota_raised: bool,
+    pub(super) allows_plain_http: bool,
     pub(super) json: bool,
+    pub(super) claim: Claim,
 }
 
 /// What one action leaves for later ones.
@@ -52,13 +55,17 @@ struct Progress {
     /// Whether the record is about this cluster.
     is_ours: bool,
     rehearsal: Option<data::Rehearsal>,
+    copying: Option<data::Copying>,
     copied: Option<data::Copied>,
     prepared: Option<data::Prepared>,
     exported: Option<data::Exported>,
     paused_at: Option<Instant>,
     pause: Option<Duration>,
-    /// Whether the side that has the data takes writes again.
-    serves: bool,
+    /// Whether etcd takes writes again after an undone take-over.
+    has_thawed: bool,
+    users_have_changed: bool,
+    /// The record after the latest step.
+    record: Record,
     has_stored: bool,
 }
 
@@ -73,13 +80,15 @@ pub(super) struct RealWorld<'a> {
 impl World for RealWorld<'_> {
     fn connect(&mut self) -> Vec<Result<Stored>> {
         self.cluster.interrupt.send_replace(false);
-        self.progress.serves = false;
+        self.progress.has_thawed = false;
         let machines = &self.options.machines;
+        let (claim, interrupt) = (&self.options.claim, &self.cluster.interrupt);
+        let lock = |machine: &str| Link::lock(machine, claim, interrupt.subscribe());
         let results = match self.links.is_empty() {
             // ssh may ask for a password, so the first logins take turns.
-            true => machines.iter().map(|machine| self.lock_or_install(machine)).collect(),
+            true => machines.iter().map(|machine| self.lock_or_install(machine, lock)).collect(),
             false => in_parallel(&self.links, |link| match link.call(Step::Load) {
-                Ok(stored) => Ok((link.clone(), stored)),
+                Ok(Loaded { stored, .. }) => Ok((link.clone(), stored)),
                 Err(_) => lock(link.machine()),
             }),
         };
@@ -95,6 +104,7 @@ impl World for RealWorld<'_> {
         if record.members.is_empty() && self.options.direction == Direction::HandBack {
             return Err(super::no_take_over("these machines"));
         }
+        self.progress.record = record.clone();
         // A restore changes the id, also in the folders of the front ends.
         let id = cluster_id(&self.cluster.dir)?;
         let follows = |link: &Link| link.call::<Vec<u8>>(Step::ClusterId).is_ok_and(|it| it == id);
@@ -112,7 +122,7 @@ impl World for RealWorld<'_> {
             )));
         }
         match (record.phase, self.progress.is_ours) {
-            (Phase::Taking, true) => self.cluster.check_not_opened(),
+            (Phase::Taking, true) if record.move_id.is_none() => self.cluster.check_not_opened(),
             (Phase::Taking | Phase::Returned, _) | (_, true) => Ok(()),
             _ => Err(bad_input(
                 "another cluster has taken over this etcd, or a restore has not reached its \
@@ -123,7 +133,8 @@ impl World for RealWorld<'_> {
 
     fn store(&mut self, stored: &Stored) -> Vec<Result<()>> {
         self.progress.has_stored = true;
-        in_parallel(&self.links, |link| link.call(Step::Store(stored.clone())))
+        let own = |link: &Link| Stored { machine: Some(link.machine().into()), ..stored.clone() };
+        in_parallel(&self.links, |link| link.call(Step::Store(own(link))))
     }
 
     fn act(&mut self, action: Action, record: &mut Record) -> Result<()> {
@@ -132,30 +143,31 @@ impl World for RealWorld<'_> {
             self.say(&since.map_or(line.into(), |since| format!("{line} (after {since:.1} s)")));
         }
         let result = self.carry_out(action, record);
+        self.progress.record = record.clone();
         // Ctrl-C also ends ssh, so it explains whatever has failed.
         self.cluster.check_interrupt().and(result)
     }
-}
 
-fn lock(machine: &str) -> Result<(Link, Stored)> {
-    let link = Link::open(machine)?;
-    if let Err(why) = link.call::<()>(Step::Lock(Duration::from_secs(1))) {
-        if !link.is_open() {
-            return Err(why);
-        }
-        output::eprint(&format!("waiting for another run to end on {machine}"));
-        link.call::<()>(Step::Lock(LOCK_PATIENCE))?;
+    fn undo(&mut self, record: &Record) -> Result<Side> {
+        let id = record.move_id.context("the record names no move")?;
+        let forgotten = "the cluster no longer knows this move, as after a restore";
+        let outcome = self.cluster.undo(id).and_then(|outcome| outcome.context(forgotten));
+        outcome.map(|outcome| record.side_after(outcome)).context(
+            "the outcome is unknown, and `journalctl -u difato-etcd-settle` on etcd's machines \
+             says how to go on without the cluster",
+        )
     }
-    let stored = link.call(Step::Load)?;
-    Ok((link, stored))
 }
 
 fn announcement(action: Action) -> Option<&'static str> {
     Some(match action {
-        Action::PrepareFrontEnds => "preparing the front ends",
+        Action::Begin(Direction::TakeOver) => "preparing the front ends",
+        Action::Copy => "copying the data while writes go on",
         Action::Freeze => "pausing etcd's writes",
-        Action::Copy => "copying and comparing the data",
         Action::StopEtcd => "stopping etcd",
+        Action::Confirm => "comparing the data",
+        Action::TryFrontEnds => "trying the front ends",
+        Action::Commit(_) => "committing the move",
         Action::StartFrontEnds => "starting the front ends",
         Action::ResumeEtcd => "undoing the unfinished take-over",
         Action::PrepareWayBack => "copying the space while writes go on",
@@ -189,6 +201,19 @@ fn on_pods(members: &[Member], step: fn(kubeadm::Pod) -> Step) -> Result<()> {
     Vec::from_iter(results).into_iter().collect()
 }
 
+fn probe(member: &Member, record: &Record) -> Result<Seen> {
+    let link = match &member.link {
+        link if !link.is_open() => Link::open(link.machine())?,
+        link if link.knows_moves() => link.clone(),
+        // Release 0.5.0 can only read at the member's address.
+        _ => {
+            let side = record.side().context("the side is unknown")?;
+            return data::await_etcd(std::slice::from_ref(member)).map(|()| Seen::Healthy(side));
+        }
+    };
+    link.call(Step::Probe(member.found.clone()))
+}
+
 /// The members whose machines answer.
 fn reached(members: &[Member]) -> Vec<Member> {
     members.iter().filter(|member| member.link.is_open()).cloned().collect()
@@ -204,8 +229,20 @@ impl<'a> RealWorld<'a> {
         self.progress.pause
     }
 
-    pub(super) fn serves(&self) -> bool {
-        self.progress.serves
+    /// O11: what answers at each member's address now. It needs no lock.
+    pub(super) fn probe(&self) -> Probe {
+        let record = &self.progress.record;
+        let mut seen = in_parallel(&self.members(record), |member| {
+            (member.link.machine().to_owned(), probe(member, record).unwrap_or(Seen::Unreached))
+        });
+        let serves = |seen: &Seen| *seen == Seen::Healthy(Side::FrontEnds);
+        if seen.iter().any(|(_, it)| serves(it))
+            && self.cluster.info().is_ok_and(|it| is_closed(&it))
+        {
+            let shut_out = seen.iter_mut().filter(|(_, it)| serves(it));
+            shut_out.for_each(|(_, it)| *it = Seen::Unhealthy(Side::FrontEnds));
+        }
+        seen
     }
 
     pub(super) fn has_stored(&self) -> bool {
@@ -213,14 +250,18 @@ impl<'a> RealWorld<'a> {
     }
 
     /// A closed terminal must not end a run.
-    fn say(&self, line: &str) {
+    pub(super) fn say(&self, line: &str) {
         let line = line.replace(char::is_control, " ");
         if self.options.json || output::print(&line).is_err() {
             output::eprint(&line);
         }
     }
 
-    fn lock_or_install(&self, machine: &str) -> Result<(Link, Stored)> {
+    fn lock_or_install(
+        &self,
+        machine: &str,
+        lock: impl Fn(&str) -> Result<(Link, Stored)>,
+    ) -> Result<(Link, Stored)> {
         self.cluster.check_interrupt()?;
         let lacks =
             |why| cluster_tools::exit_code(why).is_some_and(|it| LACKS_COMMAND.contains(&it));
@@ -243,58 +284,67 @@ impl<'a> RealWorld<'a> {
     fn carry_out(&mut self, action: Action, record: &mut Record) -> Result<()> {
         let cluster = self.cluster;
         let members = &self.members(record);
-        let new = NewEtcd { token: record.token.clone(), peers: record.peers.clone() };
+        let new = record.new_etcd();
         let progress = &mut self.progress;
-        let rehearsal = || progress.rehearsal.as_ref().expect("the plan comes first");
         match action {
             Action::Plan(Direction::TakeOver) => self.plan_take_over(record)?,
             Action::Plan(Direction::HandBack) => self.plan_hand_back(members, record)?,
-            Action::ReserveSpace => {
-                let reserved = cluster.reserve(record);
-                if let Err(why) = reserved.and_then(|()| data::fit_space(rehearsal(), cluster)) {
-                    return cluster.release(record).and(Err(why));
-                }
+            Action::Begin(Direction::TakeOver) => self.begin_take_over(record)?,
+            Action::Begin(Direction::HandBack) if !self.links.iter().all(Link::knows_moves) => {
+                cluster.leave_move();
+                record.move_id = None;
+            }
+            Action::Begin(Direction::HandBack) => {
+                let rights = || record.rights.clone().context("the record names no clients");
+                let (id, _) = cluster.begin(MoveDirection::Outward, || self.clients(), rights)?;
+                record.move_id = id;
             }
             Action::PrepareFrontEnds => self.prepare_front_ends(members, record)?,
+            Action::Copy => progress.copying = Some(data::copy(members, cluster)?),
             Action::Freeze => {
                 progress.paused_at = Some(Instant::now());
-                data::freeze(members)?;
+                data::freeze_and_copy(
+                    members,
+                    cluster,
+                    progress.copying.as_mut().expect("it was begun"),
+                )?;
             }
-            Action::Copy => progress.copied = Some(data::copy(members, cluster, rehearsal())?),
             Action::StopEtcd => {
-                // The alarm does not keep a member from being added.
+                // The alarm does not keep a member from being added, or the v2 store from changing.
+                // These checks also show that the run still has all machines (O10).
                 self.check_members(members)?;
+                on_all(members, Step::CheckV2)?;
                 on_all(members, Step::StopEtcd)?;
             }
             Action::Confirm => {
-                data::confirm(members, cluster, progress.copied.as_ref().expect("it was made"))?;
+                let copying = progress.copying.take().expect("it was begun");
+                progress.copied = Some(data::confirm(members, cluster, copying)?);
                 record.copy = cluster.info().map(|info| (info.id, info.entries))?;
             }
-            Action::OpenSpace => {
-                cluster.check_has_copy(record)?;
-                cluster.admit(record.rights.clone().context("the record names no clients")?)?;
+            Action::TryFrontEnds => {
+                on_all(members, |_| Step::TryFrontEnd)?;
+                progress.copied.as_ref().expect("it was made").check_leases(cluster)?;
             }
-            Action::StartFrontEnds => {
-                self.start_front_ends(members).and(self.exclude_others(record))?
+            Action::Commit(direction) => {
+                let rights = match direction {
+                    Direction::TakeOver => record.rights.clone(),
+                    Direction::HandBack => Some(Rights::closed([])),
+                };
+                let (id, rights) =
+                    record.move_id.zip(rights).context("the record names no move")?;
+                cluster.commit(id, rights)?;
             }
+            Action::OpenSpace => self.open_space(record)?,
+            Action::StartFrontEnds => self.start_front_ends(members, record)?,
             Action::ResumeEtcd => {
+                progress.copying = None;
                 progress.copied = None;
                 start_etcd(members, Step::ResumeEtcd)?;
             }
-            Action::Thaw => {
-                let reached = reached(members);
-                ensure!(!reached.is_empty(), "no machine answers");
-                data::thaw(&reached)?;
-                progress.serves = true;
-            }
-            Action::DiscardCopy | Action::ForgetFrontEnds if !progress.is_ours => {}
-            Action::DiscardCopy => {
-                cluster.discard_copy()?;
-                // A run that has to finish the undoing would refuse a space that is in use.
-                if progress.serves && reached(members).len() == members.len() {
-                    cluster.release(record)?;
-                }
-            }
+            Action::Thaw => self.thaw(members)?,
+            Action::DiscardCopy | Action::ForgetFrontEnds | Action::Conclude
+                if !progress.is_ours => {}
+            Action::DiscardCopy => self.discard_copy(members, record)?,
             Action::PrepareWayBack => {
                 on_pods(members, Step::PreparePod)?;
                 progress.prepared = Some(data::prepare_export(cluster)?);
@@ -303,13 +353,24 @@ impl<'a> RealWorld<'a> {
                 progress.paused_at = Some(Instant::now());
                 on_all(members, Step::StopFrontEnd)?;
             }
-            Action::CloseSpace => data::end_writes(cluster)?,
+            Action::CloseSpace => cluster.close()?,
             Action::Restore => self.restore(members, &new)?,
             Action::DiscardRestored => {
                 on_all(members, |it| Step::DiscardRestored(it, new.clone()))?
             }
             Action::StartRestored => self.start_restored(members, &new)?,
-            Action::ForgetFrontEnds => self.mark_serving(false).and(self.exclude_others(record))?,
+            Action::ForgetFrontEnds => {
+                self.check_has_machine()?;
+                self.mark_serving(false).and(self.exclude_others(record))?;
+            }
+            Action::Conclude => {
+                // The report rests on the probe, and `status` shows what is left.
+                if let Err(why) = self.conclude(record) {
+                    output::eprint(&format!(
+                        "cannot tell the cluster that the move is over: {why:#}"
+                    ));
+                }
+            }
         }
         Ok(())
     }
@@ -320,124 +381,50 @@ impl<'a> RealWorld<'a> {
         all.pop().context("etcd has no member")
     }
 
-    fn inspect(&self) -> Result<Vec<(String, Found)>> {
-        on_each(&self.links, |link| Ok((link.machine().to_owned(), link.call(Step::Inspect)?)))
-    }
-
-    fn plan_take_over(&mut self, record: &mut Record) -> Result<()> {
-        let cluster = self.cluster;
-        let has_copy = record.phase == Phase::HandedBack && self.progress.is_ours;
-        *record = Record {
-            cluster: cluster_id(&cluster.dir)?,
-            space: cluster.space.name().to_owned(),
-            members: self.inspect()?,
-            returned_space: record.returned_space.filter(|_| has_copy),
-            ..Record::default()
-        };
-        let members = self.members(record);
-        let status = self.check_members(&members)?;
-        record.peers = status.peers;
-        record.has_auth = status.has_auth;
-        let statuses = on_each(&members, data::status)?;
-        record.etcd_version = checks::newest_version(&self.options.machines, &statuses)?;
-        let troubles = cluster.runtime.block_on(cluster_tools::check_ready(&cluster.dir))?;
-        let outdated = cluster.check_free(record)?.map_or(0, |info| info.entries);
-        self.say(&format!("rehearsing with a snapshot of etcd {}", status.version));
-        let mut rehearsal = data::rehearse(&members, cluster)?;
-        rehearsal.notes.extend(troubles);
-        for Machine { name, .. } in self.other_front_ends(record)? {
-            rehearsal.notes.push(format!(
-                "The front end on {name} will no longer serve this space. To admit it afterwards, \
-                 run `difato client setup --dir {} {} --etcd`.",
-                quote_path(&cluster.dir),
-                quote(&name)
-            ));
-        }
-        self.ask(&plan::take_over(record, &rehearsal, outdated)?)?;
-        self.progress.rehearsal = Some(rehearsal);
-        let mut pairs = self.inspect()?.into_iter().zip(&record.members);
-        let is_same = pairs.all(|((_, now), (_, before))| now.settings == before.settings);
-        ensure!(
-            is_same && self.check_members(&members)?.has_auth == record.has_auth,
-            "etcd's settings have changed since the plan was made; run the command again"
-        );
-        Ok(())
-    }
-
-    fn plan_hand_back(&mut self, members: &[Member], record: &mut Record) -> Result<()> {
-        let cluster = self.cluster;
-        if record.phase != Phase::Serving {
-            cluster.check_has_copy(record)?;
-        }
-        let bytes = cluster.info()?.used_bytes;
-        on_all(members, |found| Step::CheckWayBack(found, bytes))?;
-        let mut rehearsal = data::measure(members, cluster)?;
-        if !self.options.quota_raised {
-            data::check_quota(members, &rehearsal)?;
-        }
-        for Machine { name, .. } in self.other_front_ends(record)? {
-            rehearsal.notes.push(format!("The front end on {name} will no longer serve."));
-        }
-        self.ask(&plan::hand_back(record, &rehearsal))?;
-        let info = cluster.info()?;
-        record.copy = (info.id, info.entries);
-        record.returned_space = Some(info.id);
-        // The operator may have admitted further clients, which a roll-back must not shut out.
-        if !is_closed(&info) {
-            record.rights = Some(Rights::of(info.options));
-        }
-        let now = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
-        record.token = now.replace([':', '.'], "-");
-        Ok(())
-    }
-
-    fn ask(&self, plan: &[String]) -> Result<()> {
-        plan.iter().for_each(|line| self.say(line));
-        if self.options.yes {
-            return Ok(());
-        }
-        if !io::stdin().is_terminal() {
-            return Err(bad_input("nothing was moved; give --yes to carry out this plan"));
-        }
-        self.say("Carry out this plan? [y/N]");
-        let line = self.cluster.runtime.spawn_blocking(|| io::stdin().lines().next()?.ok());
-        let answer = self.cluster.runtime.block_on(async {
-            tokio::select! {
-                line = line => line.ok().flatten().unwrap_or_default(),
-                () = self.cluster.interrupted() => String::new(),
-            }
-        });
-        if !["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
-            bail!("nothing was moved");
-        }
-        Ok(())
-    }
-
-    fn prepare_front_ends(&self, members: &[Member], record: &mut Record) -> Result<()> {
-        let package = self.options.package.as_deref();
-        let clients = self.options.machines.iter().map(|machine| {
-            self.cluster.check_interrupt()?;
-            setup::prepare_front_end(&self.cluster.dir, machine, package, &record.space)
-        });
-        record.rights = Some(Rights::only(clients.collect::<Result<_>>()?));
+    fn prepare_front_ends(&self, members: &[Member], record: &Record) -> Result<()> {
         let front_end = FrontEnd {
             space: record.space.clone(),
             requires_auth: record.has_auth,
             client_urls: members.iter().flat_map(|it| it.found.client_urls.clone()).collect(),
             etcd_version: record.etcd_version.clone(),
+            allows_plain_http: self.options.allows_plain_http,
         };
         on_all(members, |found| Step::Prepare(found, front_end.clone()))
     }
 
+    fn thaw(&mut self, members: &[Member]) -> Result<()> {
+        let mut reached = reached(members);
+        ensure!(!reached.is_empty(), "no machine answers");
+        data::thaw(&reached)?;
+        self.progress.has_thawed = true;
+        self.progress.paused_at = None;
+        reached.retain(|member| member.link.knows_moves());
+        if let Some(warning) = data::check_users(&reached)? {
+            self.progress.users_have_changed = true;
+            output::eprint(&warning);
+        }
+        Ok(())
+    }
+
     /// A machine that fails must not keep the others from their last steps.
-    fn start_front_ends(&mut self, members: &[Member]) -> Result<()> {
+    fn start_front_ends(&mut self, members: &[Member], record: &Record) -> Result<()> {
         self.progress.prepared = None;
         self.progress.exported = None;
         self.progress.copied = None;
         let keeper = data::keep_leases(self.cluster);
+        let release = |it: &Member| {
+            it.link.knows_moves()
+                && it.link.call(Step::ReleaseFrontEnd(it.found.clone())).unwrap_or(false)
+        };
+        // The next step reports a failure.
+        if !in_parallel(members, release).contains(&false) {
+            self.end_pause();
+        }
         let started = on_all(members, Step::StartFrontEnd).inspect(|()| self.end_pause());
         drop(keeper);
-        started.and(self.mark_serving(true)).and(on_pods(members, Step::FinishTakeOver))
+        self.check_has_machine()?;
+        let listed = self.mark_serving(true).and(self.exclude_others(record));
+        started.and(listed).and(on_pods(members, Step::FinishTakeOver))
     }
 
     fn start_restored(&mut self, members: &[Member], new: &NewEtcd) -> Result<()> {
@@ -458,14 +445,13 @@ impl<'a> RealWorld<'a> {
         let file = &*self.progress.exported.insert(file);
         let restore = |member: &Member| {
             let step = Step::Restore(member.found.clone(), new.clone());
-            member.link.exchange::<()>(step, &mut file.reader(), &mut io::sink())
+            member.link.exchange::<()>(step, file.as_input())
         };
         on_each(members, restore)?;
         data::confirm_export(self.cluster, file)
     }
 
     fn end_pause(&mut self) {
-        self.progress.serves = true;
         if let Some(start) = self.progress.paused_at.take() {
             self.progress.pause = Some(start.elapsed());
         }

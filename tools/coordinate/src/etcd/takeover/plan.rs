@@ -6,13 +6,15 @@ use anyhow::Result;
 use indicatif::HumanBytes;
 
 use super::data::Rehearsal;
+use super::member::election_timeout;
 use super::record::Record;
 use super::types::Starter;
 
-/// The allowance for stopping one side and starting the other. No rehearsal can measure that.
+/// The allowance for stopping one side and starting the other, without etcd's election. No
+/// rehearsal can measure that.
 const TO_FRONT_ENDS: Duration = Duration::from_secs(2);
-const TO_UNITS: Duration = Duration::from_secs(3);
-const TO_PODS: Duration = Duration::from_secs(5);
+const TO_UNITS: Duration = Duration::from_millis(1500);
+const TO_PODS: Duration = Duration::from_millis(3500);
 /// Above this pause, a primary of Patroni may step down.
 const PATRONI_SECONDS: u64 = 5;
 
@@ -46,12 +48,16 @@ pub(super) fn take_over(record: &Record, data: &Rehearsal, outdated: u64) -> Res
         }
     }
     lines.extend(about_pause(pause, &data.lease_ttls, data.has_patroni));
+    lines.push(format!(
+        "If the take-over must be undone after etcd's stop, etcd's election adds about {} s.",
+        election(record).as_secs_f64().ceil()
+    ));
     Ok(lines)
 }
 
 pub(super) fn hand_back(record: &Record, data: &Rehearsal) -> Vec<String> {
     let has_pod = record.members.iter().any(|(_, it)| matches!(it.starter, Starter::StaticPod(_)));
-    let pause = data.pause + if has_pod { TO_PODS } else { TO_UNITS };
+    let pause = data.pause + election(record) + if has_pod { TO_PODS } else { TO_UNITS };
     let mut lines = vec!["These members of etcd replace their front ends:".to_owned()];
     lines.extend(members(record));
     lines.push(format!("Each gets {} in a fresh folder, and keeps its old one.", contents(data)));
@@ -64,6 +70,12 @@ pub(super) fn hand_back(record: &Record, data: &Rehearsal) -> Vec<String> {
     lines.extend(data.notes.iter().map(|note| format!("note: {note}")));
     lines.extend(about_pause(pause, &data.lease_ttls, data.has_patroni));
     lines
+}
+
+/// Each member waits for a random time between one and two of its time-outs.
+fn election(record: &Record) -> Duration {
+    let timeouts = record.members.iter().map(|(_, found)| election_timeout(found));
+    timeouts.max().unwrap_or_default() * 3 / 2
 }
 
 fn members(record: &Record) -> impl Iterator<Item = String> {

@@ -2,15 +2,16 @@
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use clap::ValueEnum;
 use cluster_tools::error::bad_input;
-use coordination_client::{SpaceOptions, Who};
+use coordination_client::{MoveOutcome, SpaceOptions, Who};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::types::{Found, Peer};
+use super::types::{Found, NewEtcd, Peer};
 
 const FILE: &str = "record.json";
 const FORMAT: u64 = 1;
@@ -41,6 +42,51 @@ impl Phase {
     pub(super) fn is_left_to_etcd(self) -> bool {
         matches!(self, Phase::Etcd | Phase::HandedBack)
     }
+
+    /// Whether no step is left to do.
+    pub(super) fn is_settled(self) -> bool {
+        self.is_left_to_etcd() || self == Phase::Serving
+    }
+}
+
+/// Who has the data, and may serve it.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, ValueEnum)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Side {
+    Etcd,
+    FrontEnds,
+}
+
+/// Whether a move in the phase `taking` or `returning` may have been committed (O9).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Stage {
+    /// It has not, and whoever locks this machine next makes sure that it never is.
+    #[default]
+    Open,
+    /// Only the cluster knows.
+    Committing,
+    /// The cluster has undone it.
+    Undone,
+}
+
+/// What a machine has done about a move by itself (O9).
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Alone {
+    pub(super) side: Side,
+    /// Whether an operator has chosen the side, because the outcome was unknown.
+    pub(super) is_by_hand: bool,
+    pub(super) progress: Progress,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Progress {
+    Decided,
+    /// The side runs on this machine.
+    Followed,
+    /// The cluster knows that too.
+    Reported,
 }
 
 /// Who may use a space.
@@ -56,6 +102,12 @@ impl Rights {
     pub(super) fn only(clients: Vec<u32>) -> Rights {
         let users = Who::only(clients);
         Rights { read: users.clone(), add: users.clone(), take: users, administer: Who::only([0]) }
+    }
+
+    /// Nobody may write, and only these clients and client 0 may read.
+    pub(super) fn closed(readers: impl IntoIterator<Item = u32>) -> Rights {
+        let read = Who::only(readers.into_iter().chain([0]));
+        Rights { read, add: Who::NOBODY, take: Who::NOBODY, administer: Who::NOBODY }
     }
 
     pub(super) fn of(options: SpaceOptions) -> Rights {
@@ -92,11 +144,58 @@ pub(super) struct Record {
     pub(super) token: String,
     /// The id of the space that the latest way back has copied.
     pub(super) returned_space: Option<u64>,
+    /// The id of the latest move in the cluster (O8). Without one, the phase alone decides, and
+    /// the machines do not settle by themselves. Records of release 0.5.0 have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) move_id: Option<u64>,
+    #[serde(default)]
+    pub(super) stage: Stage,
 }
 
 impl Record {
     pub(super) fn machines(&self) -> Vec<String> {
         self.members.iter().map(|(machine, _)| machine.clone()).collect()
+    }
+
+    /// Who had the data before the move that leads to this phase, or from it.
+    pub(super) fn side_before(&self) -> Side {
+        match self.phase {
+            Phase::Etcd | Phase::Taking | Phase::Switched | Phase::Serving => Side::Etcd,
+            Phase::Returning | Phase::Returned | Phase::HandedBack => Side::FrontEnds,
+        }
+    }
+
+    /// Who has the data, for a reader who holds the machine's lock. `None` if only the cluster
+    /// knows.
+    pub(super) fn side(&self) -> Option<Side> {
+        match self.phase {
+            Phase::Taking | Phase::Returning if self.stage == Stage::Committing => None,
+            Phase::Etcd | Phase::Taking | Phase::Returned | Phase::HandedBack => Some(Side::Etcd),
+            Phase::Switched | Phase::Serving | Phase::Returning => Some(Side::FrontEnds),
+        }
+    }
+
+    /// Who has the data if the move has this outcome.
+    pub(super) fn side_after(&self, outcome: MoveOutcome) -> Side {
+        match (self.side_before(), outcome) {
+            (side, MoveOutcome::Undone) => side,
+            (Side::Etcd, _) => Side::FrontEnds,
+            (Side::FrontEnds, _) => Side::Etcd,
+        }
+    }
+
+    /// Notes the outcome of the move.
+    pub(super) fn decide(&mut self, side: Side) {
+        match (self.phase, side) {
+            (Phase::Taking, Side::FrontEnds) => self.phase = Phase::Switched,
+            (Phase::Returning, Side::Etcd) => self.phase = Phase::Returned,
+            (Phase::Taking | Phase::Returning, _) => self.stage = Stage::Undone,
+            _ => {}
+        }
+    }
+
+    pub(super) fn new_etcd(&self) -> NewEtcd {
+        NewEtcd { token: self.token.clone(), peers: self.peers.clone() }
     }
 }
 
@@ -108,18 +207,56 @@ pub(crate) struct Stored {
     /// The run that wrote the record, and a number that rises with each write.
     pub(super) version: (u64, u64),
     pub(super) record: Record,
+    /// Which of the record's machines has this copy. Release 0.5.0 does not note that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) machine: Option<String>,
+    /// Only the machine writes this. It stays until a run has settled the move.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) alone: Option<Alone>,
 }
 
 impl Stored {
+    /// Whether the machine must settle the move by itself if no run does.
+    pub(super) fn is_due(&self) -> bool {
+        let is_done = self.alone.is_some_and(|alone| alone.progress == Progress::Reported);
+        self.record.move_id.is_some() && !self.record.phase.is_settled() && !is_done
+    }
+
+    /// Whether the machine has started the right side by itself.
+    pub(super) fn has_followed_alone(&self) -> bool {
+        self.alone.is_some_and(|alone| alone.progress != Progress::Decided)
+    }
+
+    /// The copy that a run's write leaves on this machine.
+    pub(super) fn replaced_by(&self, new: Stored) -> Stored {
+        let is_same_move = new.record.move_id == self.record.move_id;
+        let alone = self.alone.filter(|_| is_same_move && !new.record.phase.is_settled());
+        Stored { alone, ..new }
+    }
+
+    /// The record, with the outcome that this machine has followed.
+    pub(super) fn own_record(&self) -> Record {
+        let mut record = self.record.clone();
+        self.alone.inspect(|alone| record.decide(alone.side));
+        record
+    }
+
+    pub(super) fn path(dir: &Path) -> PathBuf {
+        dir.join(FILE)
+    }
+
     pub(super) fn load(dir: &Path) -> Result<Stored> {
-        let path = dir.join(FILE);
+        let path = Stored::path(dir);
         let at = path.display();
         let bytes = match fs::read(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Stored::default()),
             read => read.with_context(|| format!("cannot read {at}"))?,
         };
         let damaged = |why| {
-            bad_input(format!("{at} is damaged ({why}); copy it from another of etcd's machines"))
+            bad_input(format!(
+                "{at} is damaged ({why}); copy it from another of etcd's machines, and run the \
+                 command again"
+            ))
         };
         let value: Value = serde_json::from_slice(&bytes).map_err(damaged)?;
         if value["format"].as_u64().is_some_and(|format| format > FORMAT) {
@@ -132,7 +269,7 @@ impl Stored {
     pub(super) fn save(&self, dir: &Path) -> Result<()> {
         let mut value = serde_json::to_value(self)?;
         value["format"] = json!(FORMAT);
-        let path = dir.join(FILE);
+        let path = Stored::path(dir);
         let next = path.with_extension("next");
         let replace = || {
             let mut file = File::create(&next)?;

@@ -1,17 +1,20 @@
 //! The space that takes etcd's data: whether it is free, and who may use it (O7).
 
+mod moves;
+
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cluster_folder::shell::{quote, quote_path};
 use cluster_tools::error::bad_input;
-use coordination_client::{Error, Refusal, Space, SpaceInfo, Who};
+use coordination_client::limits::ETCD_SPACE_BYTES;
+use coordination_client::{Error, Refusal, Space, SpaceInfo, SpaceOptions, Who};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::data;
 use super::record::{Record, Rights};
 
 /// How long a roll-back waits for the cluster before it lets etcd serve.
@@ -25,6 +28,8 @@ pub(crate) struct Destination {
     pub(crate) dir: PathBuf,
     /// It is true from Ctrl-C until the roll-back begins.
     pub(super) interrupt: watch::Sender<bool>,
+    /// The move within which the space is changed. Below level 4 there is none.
+    move_id: Mutex<Option<u64>>,
 }
 
 /// Client 0 gets the right `add` while it renews leases for the way back.
@@ -33,6 +38,16 @@ pub(super) fn is_closed(info: &SpaceInfo) -> bool {
 }
 
 impl Destination {
+    pub(super) fn new(runtime: Handle, space: Space, dir: PathBuf) -> Destination {
+        Destination {
+            runtime,
+            space,
+            dir,
+            interrupt: Default::default(),
+            move_id: Mutex::default(),
+        }
+    }
+
     pub(crate) async fn interrupted(&self) {
         // The sender is alive, so this cannot fail.
         let _ = self.interrupt.subscribe().wait_for(|is_set| *is_set).await;
@@ -47,7 +62,7 @@ impl Destination {
         Ok(self.runtime.block_on(self.space.info())?)
     }
 
-    fn info_if_any(&self) -> Result<Option<SpaceInfo>> {
+    pub(super) fn info_if_any(&self) -> Result<Option<SpaceInfo>> {
         match self.runtime.block_on(self.space.info()) {
             Err(Error::Refused(Refusal::NoSpace(_))) => Ok(None),
             info => Ok(Some(info?)),
@@ -98,26 +113,30 @@ impl Destination {
         format!("`difato space delete {name} --client 0 --dir {}`", quote_path(&self.dir))
     }
 
-    /// Closes and empties the space, unless somebody has begun to use it since the plan.
-    pub(super) fn reserve(&self, record: &mut Record) -> Result<()> {
-        record.earlier_rights = self.check_free(record)?.map(|info| Rights::of(info.options));
-        data::end_writes(self)?;
-        self.check_free(record)?;
-        data::empty_space(self)
-    }
-
-    /// Gives back the rights that [`reserve`](Self::reserve) has taken, unless others were set.
-    pub(super) fn release(&self, record: &Record) -> Result<()> {
-        match &record.earlier_rights {
-            Some(rights) if is_closed(&self.info()?) => self.admit(rights.clone()),
-            _ => Ok(()),
+    /// The rights of the space, which is created closed if it is missing.
+    pub(super) fn rights_or_new(&self) -> Result<Rights> {
+        if let Some(info) = self.info_if_any()? {
+            return Ok(Rights::of(info.options));
         }
+        let bytes = ETCD_SPACE_BYTES;
+        let size =
+            SpaceOptions { bytes, per_client: Some(bytes), ..SpaceOptions::open_to(Who::NOBODY) };
+        let options = Rights::closed([]).applied_to(size);
+        self.runtime
+            .block_on(self.space.coordination().create_space(self.space.name(), options))?;
+        Ok(Rights::closed([]))
     }
 
+    /// Servers check rights when they execute a request, so this also refuses the writes that are
+    /// under way.
     pub(super) fn admit(&self, rights: Rights) -> Result<()> {
         let options = rights.applied_to(self.info()?.options);
-        self.runtime.block_on(self.space.set_options(options))?;
-        Ok(())
+        self.runtime.block_on(self.set_options(options))
+    }
+
+    /// Takes all rights away, except the operator's to read and to administer.
+    pub(super) fn close(&self) -> Result<()> {
+        self.admit(Rights::closed([]))
     }
 
     /// Fails if somebody has finished a take-over by hand. A roll-back would bring back old data.
@@ -131,14 +150,6 @@ impl Destination {
                 self.delete_command()
             ))),
             _ => Ok(()),
-        }
-    }
-
-    /// Deletes what a take-over has copied. A space that is open again is somebody else's.
-    pub(super) fn discard_copy(&self) -> Result<()> {
-        match self.info_if_any()? {
-            Some(info) if !is_closed(&info) => Ok(()),
-            _ => data::empty_space(self),
         }
     }
 }

@@ -6,8 +6,12 @@ use std::path::PathBuf;
 use cluster_tools::error::bad_input;
 use serde::{Deserialize, Serialize};
 
+use super::record::Side;
+
 /// Root's folder on each of etcd's machines, for the record and for what a hand-back needs.
 pub(crate) const STATE_DIR: &str = "/var/lib/difato-take-over";
+/// The folder of the unit `difato-etcd`, with the machine's client key.
+pub(crate) const FRONT_END_DIR: &str = "/var/lib/difato-etcd";
 
 /// The error for a set-up that the take-over does not recognise.
 pub(crate) fn unrecognised(what: impl Display) -> anyhow::Error {
@@ -33,6 +37,15 @@ pub(crate) struct Access {
     pub(crate) authority: Option<PathBuf>,
     /// Certificates with their keys that the member may accept from a client, the best first.
     pub(crate) identities: Vec<(PathBuf, PathBuf)>,
+}
+
+impl Access {
+    /// What a message adds if a call has failed, and the member may have wanted a certificate.
+    pub(crate) fn certificate_hint(&self) -> &'static str {
+        let hint = "; if etcd accepts none of its own certificates from a client, name one with \
+                    ETCDCTL_CERT and ETCDCTL_KEY";
+        if self.authority.is_some() { hint } else { "" }
+    }
 }
 
 /// A member of etcd, as its machine shows it. The record keeps this until the way back.
@@ -67,9 +80,6 @@ pub(crate) struct Status {
     /// It is 0 if there is none.
     pub(crate) leader: u64,
     pub(crate) version: String,
-    /// Whether a front end on its machine can report that version. Release 0.5.0 cannot.
-    #[serde(default)]
-    pub(crate) can_keep_version: bool,
     pub(crate) peers: Vec<Peer>,
     /// Such as `NOSPACE`.
     pub(crate) alarms: Vec<String>,
@@ -86,6 +96,8 @@ pub(crate) struct FrontEnd {
     pub(crate) client_urls: Vec<String>,
     /// The newest version among the members. The front end reports no lower one.
     pub(crate) etcd_version: Option<String>,
+    #[serde(default)]
+    pub(crate) allows_plain_http: bool,
 }
 
 /// The etcd cluster that the way back makes.
@@ -94,4 +106,16 @@ pub(crate) struct NewEtcd {
     /// Letters, digits and dashes, new for each attempt. It names the folders and the cluster.
     pub(crate) token: String,
     pub(crate) peers: Vec<Peer>,
+}
+
+/// What a probe of one machine has seen.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Seen {
+    /// This side runs, and passes the health check at the member's address.
+    Healthy(Side),
+    /// It runs, and fails that check.
+    Unhealthy(Side),
+    Nobody,
+    /// The operator's command does not reach the machine.
+    Unreached,
 }

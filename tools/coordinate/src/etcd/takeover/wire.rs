@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// How often the operator's command shows that it is still there.
-pub(super) const BEAT_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const BEAT_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_FRAME_BYTES: usize = 16 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
 

@@ -50,7 +50,7 @@ pub(super) fn reach(args: &ChangeArgs) -> Result<()> {
     // A script with --yes may be older than the question.
     if args.yes && !args.confirm_restore {
         machines::after_restore(&args.dir).iter().for_each(|text| say(text));
-        return Ok(());
+        return machines::handed_back::close_spaces(&args.dir);
     }
     let visit =
         Visit { restart: Some(Start::IfEnabled), restore_is_confirmed: true, ..Visit::default() };

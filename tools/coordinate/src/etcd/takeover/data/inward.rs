@@ -1,95 +1,105 @@
-//! Copies etcd into a space: first as a rehearsal, and then for good.
+//! Copies etcd into a space. The import begins from a snapshot while etcd takes writes, and stays
+//! open. A watch feeds it, so only the last changes cross the operator's link in the pause.
 //!
-//! The space is read back and compared with the snapshot. Once the members have stopped, the
-//! snapshot is compared with the files of each. So the space has all that any of them has answered.
+//! The leases come from a stopped member. The files of all members are then compared with each
+//! other, and with what one machine reads back. So the space has all that any of them has answered.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{BufReader, Seek};
+use std::panic::resume_unwind;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, anyhow, bail};
 use cluster_folder::shell::{quote, quote_path};
 use cluster_tools::error::bad_input;
-use coordination_client::limits::{LARGE_ENTRY_BYTES, MAX_SPACE_BYTES};
-use coordination_client::{Range, Space, SpaceLimits};
-use coordination_etcd::moving::{change_of, leases_of, users_of};
-use etcd_snapshot::{Digest, Fingerprint, KeyHashes, Lease, Snapshot, Summary};
+use coordination_client::limits::{LARGE_ENTRY_BYTES, MAX_POLICY_BYTES, MAX_SPACE_BYTES};
+use coordination_client::{Range, Space};
+use coordination_etcd::moving::{change_of, leases_of, next_change, users_of};
+use etcd_snapshot::{Digest, Fingerprint, KeyHashes, Lease, Snapshot};
 use indicatif::HumanBytes;
+use serde::de::DeserializeOwned;
 
-use super::calls::{Machine, call};
+use super::calls::{Machine, call, call_each, freeze};
 use super::last_state::{LastState, Late};
-use super::space::{LeaseKeeper, closed, discard};
+use super::space::LeaseKeeper;
 use super::steps::{Call, Step};
-use super::{Rehearsal, interruptible, is_of_patroni, no_room, setting};
-use crate::etcd::import;
-use crate::etcd::takeover::link::on_each;
-use crate::etcd::takeover::operator::Destination;
+use super::survey::Survey;
+use super::{Rehearsal, interruptible, no_room, setting};
+use crate::etcd::import::{self, OpenImport};
+use crate::etcd::limits::{CATCH_UP_ROUNDS, CAUGHT_UP, READ_BACK_BYTES_PER_S};
+use crate::etcd::takeover::link::{Streams, on_each};
+use crate::etcd::takeover::space::Destination;
 use crate::etcd::takeover::types::{Found, unrecognised};
 use crate::etcd::wanted_space::WantedSpace;
 
-/// The rehearsal fills this space, and deletes it again.
-const TRIAL_SPACE: &str = "take-over-rehearsal";
-
-/// A space that matches a snapshot. Its leases are renewed until this is dropped.
-pub(crate) struct Copied {
-    fingerprint: Fingerprint,
-    /// The snapshot has etcd's log up to here.
+/// An import that lacks only etcd's latest changes, and its leases.
+pub(crate) struct Copying {
+    import: OpenImport,
+    /// The users that the import has, with the first member's hashes of their passwords.
+    passwords: Digest,
+    /// The first member had applied etcd's log up to here before the last changes were read.
     index: u64,
-    summary: Summary,
-    leases: Vec<Lease>,
-    has_patroni: bool,
-    /// How long the fingerprint took. That of a stopped member takes as long.
-    hashing: Duration,
+}
+
+/// A space that matches etcd. Its leases are renewed until this is dropped.
+pub(crate) struct Copied {
+    leases: usize,
     _keeper: LeaseKeeper,
 }
 
-/// Does all that [`copy`] does, in a space of its own, while etcd takes writes.
+/// Has the first member examine a snapshot of its own. Only the result crosses the network.
 pub(crate) fn rehearse(members: &[impl Machine], to: &Destination) -> Result<Rehearsal> {
-    let source = members.first().context("no machine is named")?;
-    let by_name = to.space.coordination().space_unchecked(TRIAL_SPACE);
-    to.runtime.block_on(discard(&by_name))?;
-    let tried = to.runtime.block_on(create_trial_space(to)).and_then(|space| {
-        let began = Instant::now();
-        let copied = transfer(source, to, &space, Call::Snapshot { is_last: false })?;
-        Ok(Rehearsal {
-            keys: copied.fingerprint.keys.count,
-            bytes: copied.summary.bytes,
-            users: copied.fingerprint.users.count,
-            lease_ttls: copied.leases.iter().map(|lease| lease.ttl_s).collect(),
-            has_patroni: copied.has_patroni,
-            pause: began.elapsed() + copied.hashing,
-            notes: notes(source.found(), &copied.summary),
-            known_users: copied.fingerprint.passwords,
-            wanted: WantedSpace::of(|name| setting(source.found(), name)),
-        })
-    });
-    let discarded = to.runtime.block_on(discard(&by_name));
-    tried.and_then(|rehearsal| discarded.map(|()| rehearsal))
-}
-
-/// It has the highest limits, because [`fit_space`](super::fit_space) raises those of the true one.
-async fn create_trial_space(to: &Destination) -> Result<Space> {
-    let service = to.space.coordination();
-    if service.level().await?.is_none() {
+    let source = first(members)?;
+    let dir = quote_path(&to.dir);
+    if to.runtime.block_on(to.space.coordination().level())?.is_none() {
         return Err(bad_input(format!(
             "this cluster still has the limits of an earlier release; first run `difato cluster \
-             finish-upgrade --dir {}`",
-            quote_path(&to.dir)
+             finish-upgrade --dir {dir}`"
         )));
     }
-    let options = closed(&to.space, MAX_SPACE_BYTES);
-    let space = match to.space.is_encrypted()? {
-        true => service.create_trial_space(TRIAL_SPACE, options).await?,
-        false => service.create_space(TRIAL_SPACE, options).await?,
-    };
-    let mut limits = SpaceLimits::default();
-    limits.max_entry_bytes = Some(LARGE_ENTRY_BYTES);
-    space.set_limits(limits).await?;
-    Ok(space)
+    let leases = spool()?;
+    let survey: Survey = call(source, Call::Survey, Some(&leases))?;
+    if survey.users + survey.roles > 0 && !to.space.is_encrypted()? {
+        return Err(bad_input(format!(
+            "etcd has users or roles, which need an encrypted space; first run `difato space \
+             encrypt {} --client 0 --dir {dir}`",
+            quote(to.space.name()),
+        )));
+    }
+    let reading_back = Duration::from_secs_f64(survey.live_bytes as f64 / READ_BACK_BYTES_PER_S);
+    Ok(Rehearsal {
+        keys: survey.keys,
+        bytes: survey.bytes,
+        users: survey.users,
+        lease_ttls: leases_in(&leases)?.iter().map(|lease| lease.ttl_s).collect(),
+        has_patroni: survey.has_patroni,
+        pause: survey.hashing + reading_back,
+        notes: notes(source.found(), &survey),
+        wanted: WantedSpace::of(|name| setting(source.found(), name)),
+    })
+}
+
+fn first<M>(members: &[M]) -> Result<&M> {
+    members.first().context("no machine is named")
+}
+
+fn spool() -> Result<File> {
+    tempfile::tempfile().map_err(no_room)
+}
+
+fn read_json<T: DeserializeOwned>(mut file: &File) -> Result<T> {
+    file.rewind()?;
+    Ok(serde_json::from_reader(BufReader::new(file))?)
+}
+
+fn leases_in(file: &File) -> Result<Vec<Lease>> {
+    let pairs: Vec<(i64, u64)> = read_json(file)?;
+    Ok(pairs.into_iter().map(|(id, ttl_s)| Lease { id, ttl_s }).collect())
 }
 
 /// Names the settings of etcd that exceed what any space allows, and an untested release.
-fn notes(found: &Found, summary: &Summary) -> Vec<String> {
+fn notes(found: &Found, survey: &Survey) -> Vec<String> {
     let note = |(flag, most): (&str, u64)| {
         let given = setting(found, flag)?.parse().ok().filter(|given| *given > most)?;
         let [given, most] = [given, most].map(HumanBytes);
@@ -97,94 +107,74 @@ fn notes(found: &Found, summary: &Summary) -> Vec<String> {
     };
     let limits =
         [("max-request-bytes", LARGE_ENTRY_BYTES), ("quota-backend-bytes", MAX_SPACE_BYTES)];
-    let release = import::untested_release(summary).map(|version| {
+    let release = survey.untested_release.as_ref().map(|version| {
         format!("This is etcd {version}, and the whole move is tested only with 3.4 and 3.5.")
     });
     limits.into_iter().filter_map(note).chain(release).collect()
 }
 
-/// Copies a frozen etcd into the space, which must be closed and empty.
-pub(crate) fn copy(
-    members: &[impl Machine],
-    to: &Destination,
-    rehearsal: &Rehearsal,
-) -> Result<Copied> {
-    let source = members.first().context("no machine is named")?;
-    let copied = transfer(source, to, &to.space, Call::Snapshot { is_last: true })?;
-    if copied.fingerprint.passwords != rehearsal.known_users {
-        return Err(changed_users());
-    }
-    Ok(copied)
-}
-
-fn changed_users() -> Error {
-    anyhow!(
-        "a program has asked etcd to change users or roles during the take-over; review them with \
-         `etcdctl user list` and `etcdctl role list`, because etcd 3.4 and 3.5 let anybody do that \
-         while the alarm is raised"
-    )
-}
-
-/// A file whose errors say what to do.
-struct Spool<'a>(&'a File);
-
-impl Write for Spool<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write(bytes).map_err(|why| io::Error::other(no_room(why)))
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-fn unreadable(why: etcd_snapshot::Error) -> Error {
+pub(super) fn unreadable(why: etcd_snapshot::Error) -> Error {
     unrecognised(format!("{} {why}", import::UNNAMED))
 }
 
-fn transfer(source: &impl Machine, to: &Destination, space: &Space, what: Call) -> Result<Copied> {
-    let file = tempfile::tempfile().map_err(no_room)?;
-    let index = call(source, what, &mut Spool(&file))?;
-    let snapshot = Snapshot::open(file.try_clone()?).map_err(unreadable)?;
-    let summary = snapshot.summary().clone();
-    if summary.users + summary.roles > 0 && !space.is_encrypted()? {
-        return Err(bad_input(format!(
-            "etcd has users or roles, which need an encrypted space; first run `difato space \
-             encrypt {} --client 0 --dir {}`",
-            quote(to.space.name()),
-            quote_path(&to.dir)
-        )));
-    }
-    let hashed = to.runtime.spawn_blocking(move || {
+/// Copies etcd while it takes writes. The space must be closed and empty.
+pub(crate) fn copy(members: &[impl Machine], to: &Destination) -> Result<Copying> {
+    let source = first(members)?;
+    call_each(members, Call::NoteUsers)?;
+    let file = spool()?;
+    let index = call(source, Call::Snapshot { is_last: false }, Some(&file))?;
+    let auth = Snapshot::open(file.try_clone()?).and_then(|it| it.auth(MAX_POLICY_BYTES));
+    let passwords = Digest::of_passwords(auth.map_err(unreadable)?);
+    let begin = async |space: &Space, oldest| to.import(space, oldest).await;
+    let opened = import::open(file, &to.space, &to.dir, begin, to.interrupted());
+    let mut copying = Copying { import: to.runtime.block_on(opened)?, passwords, index };
+    for _ in 0..CATCH_UP_ROUNDS {
         let began = Instant::now();
-        snapshot.fingerprint().map(|fingerprint| (fingerprint, began.elapsed()))
-    });
-    let leases = to.runtime.block_on(import::fill(file, space, &to.dir, to.interrupted()))?;
-    let _keeper = LeaseKeeper::start(to, space.clone());
-    let (held, has_patroni) = interruptible(to, read_back(space))?;
-    let (fingerprint, hashing) = to.runtime.block_on(hashed)?.map_err(unreadable)?;
-    let granted = |it: &Lease| Lease { ttl_s: import::lease_ms(it, space).div_ceil(1000), ..*it };
-    let expected = Fingerprint {
-        // In a restored cluster, every space begins at a high revision.
-        revision: fingerprint.revision.max(held.revision),
-        leases: Digest::of_leases(leases.iter().map(granted).collect()),
-        ..fingerprint
-    };
-    if let Some(what) = expected.difference(&held) {
-        bail!("after the import, the {what} of space {} differ from those of etcd", space.name());
+        copying.catch_up(source, to, false)?;
+        if began.elapsed() < CAUGHT_UP {
+            break;
+        }
     }
-    Ok(Copied { fingerprint, index, summary, leases, has_patroni, hashing, _keeper })
+    Ok(copying)
 }
 
-/// Also returns whether Patroni has keys there.
-pub(super) async fn read_back(space: &Space) -> Result<(Fingerprint, bool)> {
+impl Copying {
+    fn catch_up(&mut self, source: &impl Machine, to: &Destination, is_last: bool) -> Result<()> {
+        let mut file = spool()?;
+        let changes = Call::Changes { after: self.import.revision(), is_last };
+        self.index = call(source, changes, Some(&file))?;
+        file.rewind()?;
+        let mut changes = BufReader::new(file);
+        interruptible(to, self.import.add_all(|| Ok(next_change(&mut changes)?)))
+    }
+}
+
+/// Ends etcd's writes, and copies the last of them.
+pub(crate) fn freeze_and_copy(
+    members: &[impl Machine],
+    to: &Destination,
+    copying: &mut Copying,
+) -> Result<()> {
+    let source = first(members)?;
+    thread::scope(|scope| {
+        // The first member raises the alarm before it sends the changes.
+        let others = scope.spawn(|| freeze(&members[1..]));
+        let copied = copying.catch_up(source, to, true);
+        others.join().unwrap_or_else(|panic| resume_unwind(panic)).and(copied)
+    })
+}
+
+fn changed_users() -> Error {
+    anyhow!("a program has asked etcd to change users or roles during the take-over")
+}
+
+/// The state of the space, for the comparison with a member's.
+pub(crate) async fn read_back(space: &Space) -> Result<Fingerprint> {
     let revision = space.info().await?.revision;
     let mut keys = KeyHashes::default();
-    let mut has_patroni = false;
     let mut pages = space.list(Range::ALL).at(revision);
     while let Some(page) = pages.next_page().await? {
         for change in page.entries.into_iter().filter_map(change_of) {
-            has_patroni |= is_of_patroni(&change.key);
             keys.add(&change).map_err(unreadable)?;
         }
     }
@@ -192,7 +182,7 @@ pub(super) async fn read_back(space: &Space) -> Result<(Fingerprint, bool)> {
     let auth = users_of(space).await?;
     let users = Digest::of_users(auth.clone());
     let passwords = Digest::of_passwords(auth);
-    Ok((Fingerprint { revision, keys: keys.digest(), leases, users, passwords }, has_patroni))
+    Ok(Fingerprint { revision, keys: keys.digest(), leases, users, passwords })
 }
 
 pub(super) async fn read_leases(space: &Space) -> Result<Vec<Lease>> {
@@ -200,33 +190,70 @@ pub(super) async fn read_leases(space: &Space) -> Result<Vec<Lease>> {
     Ok(leases.map(|it| Lease { id: it.number, ttl_s: it.ttl_ms.div_ceil(1000) }).collect())
 }
 
-/// Fails unless all members have stopped in the state that was copied, and the space still has it.
-pub(crate) fn confirm(members: &[impl Machine], to: &Destination, copied: &Copied) -> Result<()> {
-    on_each(members, |member| confirm_member(member, copied))?;
-    // Nothing else can change in a closed space.
-    if to.runtime.block_on(leases_of(&to.space))?.len() != copied.leases.len() {
-        bail!("a lease has run out in space {}, because the cluster was slow", to.space.name());
+/// Completes the import. Fails unless all members have stopped in one state, and the space has it.
+pub(crate) fn confirm(
+    members: &[impl Machine],
+    to: &Destination,
+    copying: Copying,
+) -> Result<Copied> {
+    let (source, space) = (first(members)?, &to.space);
+    let leases = spool()?;
+    let states = on_each(members, |member| {
+        let output = Some(&leases).filter(|_| member.name() == source.name());
+        last_state(member, copying.index, output)
+    })?;
+    let etcd = states[0];
+    if etcd.passwords != copying.passwords {
+        return Err(changed_users());
     }
-    Ok(())
+    for (member, state) in members.iter().zip(states) {
+        // Members may have hashed one password with different salts.
+        if let Some(what) = etcd.difference(&Fingerprint { passwords: etcd.passwords, ..state }) {
+            return Err(unrecognised(format!(
+                "etcd's members disagree: the {what} on {} differ from those on the first machine",
+                member.name()
+            )));
+        }
+    }
+    let leases = leases_in(&leases)?;
+    to.runtime.block_on(copying.import.finish(&leases))?;
+    let copied = Copied { leases: leases.len(), _keeper: LeaseKeeper::start(to, space.clone()) };
+    let held = source.read_space(to)?;
+    let granted = |it: &Lease| Lease { ttl_s: import::lease_ms(it, space).div_ceil(1000), ..*it };
+    let expected = Fingerprint {
+        // In a restored cluster, every space begins at a high revision.
+        revision: etcd.revision.max(held.revision),
+        leases: Digest::of_leases(leases.iter().map(granted).collect()),
+        ..etcd
+    };
+    if let Some(what) = expected.difference(&held) {
+        bail!("after the import, the {what} of space {} differ from those of etcd", space.name());
+    }
+    Ok(copied)
 }
 
-fn confirm_member(member: &impl Machine, copied: &Copied) -> Result<()> {
-    let step = Step::LastState { found: member.found().clone().into(), after: copied.index };
-    let answer = member.run(step, &mut io::empty(), &mut io::sink())?;
+/// The `output` gets the member's leases.
+fn last_state(member: &impl Machine, after: u64, output: Option<&File>) -> Result<Fingerprint> {
+    let step = Step::LastState { found: member.found().clone().into(), after };
+    let answer = member.run(step, Streams { input: None, output })?;
     let LastState { database, late } = serde_json::from_value(answer)?;
-    // Members may have hashed one password with different salts. A new password shows in the log.
-    let database = Fingerprint { passwords: copied.fingerprint.passwords, ..database };
-    match (late, copied.fingerprint.difference(&database)) {
-        (None, None) => Ok(()),
-        (Some(Late::Users), _) => Err(changed_users()),
-        (Some(Late::Members), _) => bail!("etcd's members were changed during the take-over"),
-        (Some(Late::Alarms), _) => bail!(
+    match late {
+        None => Ok(database),
+        Some(Late::Users) => Err(changed_users()),
+        Some(Late::Members) => bail!("etcd's members were changed during the take-over"),
+        Some(Late::Alarms) => bail!(
             "etcd's alarms were changed during the take-over, so it may have taken writes; pause \
              any job that runs `etcdctl alarm disarm`"
         ),
-        (None, Some(what)) => Err(unrecognised(format!(
-            "etcd's members disagree: the {what} on {} differ from those on the first machine",
-            member.name()
-        ))),
+    }
+}
+
+impl Copied {
+    /// Nothing else can change in a closed space.
+    pub(crate) fn check_leases(&self, to: &Destination) -> Result<()> {
+        if to.runtime.block_on(leases_of(&to.space))?.len() != self.leases {
+            bail!("a lease has run out in space {}, because the cluster was slow", to.space.name());
+        }
+        Ok(())
     }
 }

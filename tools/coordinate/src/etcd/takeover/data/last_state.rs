@@ -1,7 +1,7 @@
 //! The files of a stopped member go in, and what it has held at its end comes out.
 
 use std::fs::{self, File};
-use std::io::BufReader;
+use std::io::{BufReader, Write};
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -12,12 +12,13 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::setting;
+use super::survey::write_leases;
 use crate::etcd::takeover::types::{Found, Starter};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct LastState {
     pub(super) database: Fingerprint,
-    /// The first request since the snapshot that the alarm has not held back.
+    /// The first request since the copy that the alarm has not held back.
     pub(super) late: Option<Late>,
 }
 
@@ -29,27 +30,29 @@ pub(super) enum Late {
     Alarms,
 }
 
-/// The snapshot has the log up to the index `after`.
-pub(super) fn read(found: &Found, after: u64) -> Result<LastState> {
+/// The copy has the log up to the index `after`. The `output` gets the leases.
+pub(super) fn read(found: &Found, after: u64, output: &mut dyn Write) -> Result<LastState> {
     let member = match &found.starter {
         Starter::StaticPod(pod) => pod.kept_member(),
         Starter::Unit(_) => found.data_dir.join("member"),
     };
-    let database = read_database(&member.join("snap/db"))?;
+    let database = read_database(&member.join("snap/db"), output)?;
     let log = setting(found, "wal-dir").map_or_else(|| member.join("wal"), Into::into);
     let late = read_log(&log, after);
     let late = late.with_context(|| format!("cannot read etcd's log in {}", log.display()))?;
     Ok(LastState { database, late })
 }
 
-fn read_database(path: &Path) -> Result<Fingerprint> {
+fn read_database(path: &Path, output: &mut dyn Write) -> Result<Fingerprint> {
     let shown = path.display();
     let file = File::open(path).with_context(|| format!("cannot read {shown}"))?;
     if flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK) {
         bail!("{shown} is locked, so etcd still runs; find out what has started it");
     }
-    let read = Snapshot::open_database(file).and_then(|database| database.fingerprint());
-    read.map_err(|why| anyhow!("{shown} {why}"))
+    let unreadable = |why| anyhow!("{shown} {why}");
+    let database = Snapshot::open_database(file).map_err(unreadable)?;
+    let fingerprint = database.fingerprint().map_err(unreadable)?;
+    write_leases(&database, output).map(|()| fingerprint)
 }
 
 fn read_log(folder: &Path, after: u64) -> Result<Option<Late>> {

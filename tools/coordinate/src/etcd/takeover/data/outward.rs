@@ -5,15 +5,14 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, BufWriter, Read};
-use std::os::unix::fs::FileExt;
+use std::io::BufWriter;
 use std::time::Instant;
 
 use anyhow::{Result, bail};
 use cluster_tools::error::bad_input;
 use coordination_client::limits::ETCD_SPACE_BYTES;
 use coordination_client::{
-    Entry, Error, Event, LeaseId, Position, Range, Refusal, Revision, Space, SpaceOptions, Who,
+    Entry, Error, Event, LeaseId, Position, Range, Refusal, Revision, Space, Who,
 };
 use coordination_etcd::moving::{change_of, users_of};
 use etcd_snapshot::{Change, Writer};
@@ -21,12 +20,12 @@ use indicatif::HumanBytes;
 
 use super::calls::Machine;
 use super::inward::read_leases;
-use super::space::{LeaseKeeper, end_writes};
+use super::space::LeaseKeeper;
 use super::steps::Step;
 use super::{Rehearsal, interruptible, is_of_patroni, no_room, setting};
 use crate::etcd::limits::{EXPORT_ATTEMPTS, EXPORTED_HISTORY_BYTES, EXPORTED_REVISIONS};
-use crate::etcd::takeover::link::on_each;
-use crate::etcd::takeover::operator::Destination;
+use crate::etcd::takeover::link::{Streams, on_each};
+use crate::etcd::takeover::space::Destination;
 use crate::etcd::takeover::types::{STATE_DIR, Starter};
 
 /// A copy that lacks only the latest changes. The leases are renewed until it is dropped.
@@ -43,28 +42,18 @@ pub(crate) struct Exported {
 }
 
 impl Exported {
-    /// Reads it from the start. Several readers can work at the same time.
-    pub(crate) fn reader(&self) -> impl Read {
-        Reader { file: &self.file, offset: 0 }
+    /// The streams of a step that reads it.
+    pub(crate) fn as_input(&self) -> Streams<'_> {
+        Streams { input: Some(&self.file), output: None }
     }
 }
 
-struct Reader<'a> {
-    file: &'a File,
-    offset: u64,
-}
-
-impl Read for Reader<'_> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        self.file.read_at(into, self.offset).inspect(|read| self.offset += *read as u64)
-    }
-}
-
-/// Tries the way back up to the start of etcd, while programs write.
+/// Tries the way back up to the start of etcd, while programs write. The operator's client gets
+/// rights.
 pub(crate) fn measure(members: &[impl Machine], to: &Destination) -> Result<Rehearsal> {
     let space = &to.space;
-    let options = to.runtime.block_on(admit_operator(space))?;
-    let tried = interruptible(to, async {
+    admit_operator(to)?;
+    let (mut rehearsal, exported) = interruptible(to, async {
         let draft = Draft::begin(space).await?;
         let rehearsal = Rehearsal {
             keys: space.info().await?.entries,
@@ -76,14 +65,11 @@ pub(crate) fn measure(members: &[impl Machine], to: &Destination) -> Result<Rehe
         let began = Instant::now();
         let exported = complete(space, draft).await?;
         Ok((Rehearsal { pause: began.elapsed(), ..rehearsal }, exported))
-    });
-    let restored = to.runtime.block_on(space.set_options(options));
-    let (mut rehearsal, exported) = tried?;
-    restored?;
+    })?;
     let began = Instant::now();
     on_each(members, |member| {
         let step = Step::TryRestore(member.found().clone().into());
-        member.run(step, &mut exported.reader(), &mut io::sink())
+        member.run(step, exported.as_input())
     })?;
     rehearsal.pause += began.elapsed();
     rehearsal.bytes = exported.file.metadata()?.len();
@@ -118,22 +104,20 @@ pub(crate) fn check_quota(members: &[impl Machine], rehearsal: &Rehearsal) -> Re
     Ok(())
 }
 
-/// Lets the operator's client read, and renew all leases. Returns the earlier options.
-async fn admit_operator(space: &Space) -> Result<SpaceOptions> {
-    let old = space.info().await?.options;
-    let mut new = old.clone();
-    for right in [&mut new.read, &mut new.add] {
+/// Lets the operator's client read, and renew all leases.
+fn admit_operator(to: &Destination) -> Result<()> {
+    let mut options = to.info()?.options;
+    for right in [&mut options.read, &mut options.add] {
         if let Who::Only(clients) = right {
-            clients.insert(space.coordination().client_id());
+            clients.insert(to.space.coordination().client_id());
         }
     }
-    space.set_options(new).await?;
-    Ok(old)
+    to.runtime.block_on(to.set_options(options))
 }
 
 /// Does the long part of [`export`] while programs write. The operator's client gets rights.
 pub(crate) fn prepare_export(to: &Destination) -> Result<Prepared> {
-    to.runtime.block_on(admit_operator(&to.space))?;
+    admit_operator(to)?;
     let draft = interruptible(to, Draft::begin(&to.space))?;
     Ok(Prepared { draft, keeper: LeaseKeeper::start(to, to.space.clone()) })
 }
@@ -141,14 +125,14 @@ pub(crate) fn prepare_export(to: &Destination) -> Result<Prepared> {
 /// The snapshot of the space, which must be closed. Renewing its leases needs the right `add`, so
 /// the operator's client has that until [`confirm_export`].
 pub(crate) fn export(to: &Destination, prepared: Prepared) -> Result<Exported> {
-    to.runtime.block_on(admit_operator(&to.space))?;
+    admit_operator(to)?;
     let exported = interruptible(to, complete(&to.space, prepared.draft))?;
     Ok(Exported { _keeper: Some(prepared.keeper), ..exported })
 }
 
 /// Closes the space to the operator's client too, and fails if it has changed since the snapshot.
 pub(crate) fn confirm_export(to: &Destination, exported: &Exported) -> Result<()> {
-    end_writes(to)?;
+    to.close()?;
     if to.runtime.block_on(to.space.info())?.revision != exported.revision {
         bail!(
             "space {} has changed after its snapshot; stop any program that uses client 0",

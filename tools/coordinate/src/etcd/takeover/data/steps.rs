@@ -1,18 +1,23 @@
 //! Runs on a member's machine. A step goes in, and what the member answers comes out.
 
-use std::io::{Read, Write};
-use std::time::Instant;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use cluster_tools::session;
 use coordination_etcd::moving::{Endpoint, ListedMember, MemberClient, MemberError};
+use etcd_snapshot::Snapshot;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::{Value, from_value, json};
 use tokio::time::sleep;
 
-use super::last_state;
+use super::inward::unreadable;
 use super::login::Login;
-use crate::etcd::limits::{MEMBER_POLL_INTERVAL, MEMBER_START_PATIENCE};
+use super::{last_state, secrets, survey};
+use crate::etcd::limits::{LONE_THAW_PATIENCE, MEMBER_POLL_INTERVAL, MEMBER_START_PATIENCE};
 use crate::etcd::takeover::member;
 use crate::etcd::takeover::types::{Access, Found, NewEtcd, Peer, Status, unrecognised};
 
@@ -20,11 +25,32 @@ use crate::etcd::takeover::types::{Access, Found, NewEtcd, Peer, Status, unrecog
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Step {
     /// The answer is a [`Called`].
-    Call { access: Access, login: Option<Login>, call: Call },
-    /// Reads a stopped member's files, and its log after this index. The answer is a `LastState`.
+    Call {
+        access: Access,
+        login: Option<Login>,
+        call: Call,
+        /// Where a snapshot is kept while it is examined.
+        #[serde(default)]
+        data_dir: PathBuf,
+    },
+    /// Reads a stopped member's files, and its log after this index. The answer is a `LastState`,
+    /// and the output gets the leases.
     LastState { found: Box<Found>, after: u64 },
     /// Restores the input as the way back does, and removes the result.
     TryRestore(Box<Found>),
+}
+
+impl Step {
+    pub(crate) fn freezes(&self) -> bool {
+        matches!(self, Step::Call { call: Call::Freeze | Call::Changes { is_last: true, .. }, .. })
+    }
+
+    pub(crate) fn keep_login(&self, dir: &Path) -> Result<()> {
+        match self {
+            Step::Call { login: Some(login), .. } => secrets::keep_login(dir, login),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// What a running member is asked for.
@@ -35,10 +61,20 @@ pub(crate) enum Call {
     Thaw,
     AwaitQuorum,
     /// The answer is an index up to which the snapshot has the log. If it is the last snapshot,
-    /// the alarm is raised after that index.
+    /// as with the command of release 0.5.0, the alarm is raised after that index.
     Snapshot {
         is_last: bool,
     },
+    /// The same for the changes after a revision.
+    Changes {
+        after: u64,
+        is_last: bool,
+    },
+    /// The answer is a `Survey`, and the output gets the leases.
+    Survey,
+    NoteUsers,
+    /// The answer names what has changed since that note.
+    ChangedUsers,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -48,13 +84,66 @@ pub(super) enum Called {
     Denied,
 }
 
-pub(crate) fn serve(step: Step, input: &mut dyn Read, output: &mut dyn Write) -> Result<Value> {
+/// `dir` is the machine's folder for the take-over.
+pub(crate) fn serve(
+    step: Step,
+    dir: &Path,
+    input: &mut dyn Read,
+    output: &mut dyn Write,
+) -> Result<Value> {
     Ok(match step {
-        Step::Call { access, login, call } => {
-            json!(session::runtime()?.block_on(run(&access, login.as_ref(), call, output))?)
+        Step::Call { access, login, call, data_dir } => {
+            let member =
+                Running { access: &access, login: login.as_ref(), data_dir: &data_dir, dir };
+            json!(member.call(call, MEMBER_START_PATIENCE, output)?)
         }
-        Step::LastState { found, after } => json!(last_state::read(&found, after)?),
+        Step::LastState { found, after } => json!(last_state::read(&found, after, output)?),
         Step::TryRestore(found) => try_restore(&found, input).map(Value::from)?,
+    })
+}
+
+/// Disarms the alarm with what the run has left here. Returns a warning if users have changed.
+pub(crate) fn thaw_alone(found: &Found, dir: &Path) -> Result<Option<String>> {
+    let login = secrets::kept_login(dir);
+    let member =
+        Running { access: &found.access, login: login.as_ref(), data_dir: &found.data_dir, dir };
+    let call = |call| member.call(call, LONE_THAW_PATIENCE, &mut io::sink());
+    match (call(Call::Thaw)?, login.is_some()) {
+        (Called::Answer(_), _) => {}
+        // The login is kept before the alarm is raised through this machine.
+        (Called::Denied, false) => return Ok(None),
+        (Called::Denied, true) => bail!(
+            "etcd refuses the user of the take-over, so somebody has changed its users; run \
+             `etcdctl alarm disarm` as a user with the role root, and review all users"
+        ),
+    }
+    match call(Call::ChangedUsers)? {
+        Called::Answer(changed) => Ok(survey::warning(&from_value(changed)?)),
+        Called::Denied => Ok(None),
+    }
+}
+
+/// Fetches a page from the member or its front end, with the first certificate that it accepts.
+pub(crate) fn get(access: &Access, dir: &Path, path: &str) -> Result<(u16, String)> {
+    session::runtime()?.block_on(async {
+        let mut errors = Vec::new();
+        for endpoint in endpoints(access, dir) {
+            match endpoint.get(path).await {
+                Ok(page) => return Ok(page),
+                Err(error) => errors.push(error),
+            }
+        }
+        bail!("cannot read {}{path}: {}{}", access.url, errors[0], access.certificate_hint())
+    })
+}
+
+/// With each certificate, and then with none.
+fn endpoints(access: &Access, dir: &Path) -> impl Iterator<Item = Endpoint> {
+    let identities = secrets::kept_identity(dir).into_iter().chain(access.identities.clone());
+    identities.map(Some).chain([None]).map(|identity| Endpoint {
+        url: access.url.clone(),
+        server_certificate: access.server_certificate.clone(),
+        identity,
     })
 }
 
@@ -68,95 +157,139 @@ fn try_restore(found: &Found, snapshot: &mut dyn Read) -> Result<()> {
     restored.and(member::discard_restored(found, &trial))
 }
 
-async fn run(
-    access: &Access,
-    login: Option<&Login>,
-    call: Call,
-    output: &mut dyn Write,
-) -> Result<Called> {
-    let began = Instant::now();
-    let may_be_starting = matches!(call, Call::Thaw | Call::AwaitQuorum);
-    loop {
-        let error = match connect(access, login, call).await {
-            Ok(client) => match answer(&client, call, output).await {
-                Ok(answer) => return Ok(Called::Answer(answer)),
-                Err(error) => error,
-            },
-            Err(error) if error.is_denial() => return Ok(Called::Denied),
-            Err(error) => error,
+/// A running member, and how this machine calls it.
+struct Running<'a> {
+    access: &'a Access,
+    login: Option<&'a Login>,
+    data_dir: &'a Path,
+    dir: &'a Path,
+}
+
+impl Running<'_> {
+    /// `patience` counts for the calls that may find the member starting.
+    fn call(&self, call: Call, patience: Duration, output: &mut dyn Write) -> Result<Called> {
+        session::runtime()?.block_on(async {
+            let began = Instant::now();
+            let may_be_starting = matches!(call, Call::Thaw | Call::AwaitQuorum);
+            loop {
+                let error = match self.connect(call).await {
+                    Ok(client) => match self.answer(&client, call, output).await {
+                        Ok(answer) => return Ok(Called::Answer(answer)),
+                        Err(error) => error.downcast::<MemberError>()?,
+                    },
+                    Err(error) if error.is_denial() => return Ok(Called::Denied),
+                    Err(error) => error,
+                };
+                if !may_be_starting || began.elapsed() >= patience {
+                    return Err(call.failure(self.access, &error));
+                }
+                sleep(MEMBER_POLL_INTERVAL).await;
+            }
+        })
+    }
+
+    /// The error is etcd's own if there is one, or the first.
+    async fn connect(&self, call: Call) -> Result<MemberClient, MemberError> {
+        let attempt = async |endpoint| {
+            let mut client = MemberClient::connect(endpoint).await?;
+            if call == Call::AwaitQuorum {
+                return client.check_quorum().await.map(|()| client);
+            }
+            if let Some(login) = self.login {
+                client.log_in(&login.name, &login.password).await?;
+            }
+            client.check_right().await.map(|()| client)
         };
-        if !may_be_starting || began.elapsed() >= MEMBER_START_PATIENCE {
-            let failure = format!("cannot {} etcd at {}: {error}", call.purpose(), access.url);
-            return Err(match call {
-                Call::Status => unrecognised(failure),
-                _ => anyhow::Error::msg(failure),
-            });
+        let mut errors = Vec::new();
+        for endpoint in endpoints(self.access, self.dir) {
+            match attempt(endpoint).await {
+                Ok(client) => return Ok(client),
+                Err(error) => errors.push(error),
+            }
         }
-        sleep(MEMBER_POLL_INTERVAL).await;
+        let refusal = errors.iter().position(|error| matches!(error, MemberError::Refused(_)));
+        Err(errors.swap_remove(refusal.unwrap_or(0)))
+    }
+
+    async fn answer(
+        &self,
+        client: &MemberClient,
+        call: Call,
+        output: &mut dyn Write,
+    ) -> Result<Value> {
+        Ok(match call {
+            Call::Status => json!(status(client).await?),
+            Call::Freeze => client.end_writes().await?.into(),
+            Call::Thaw => client.resume_writes().await?.into(),
+            Call::AwaitQuorum => Value::Null,
+            Call::Snapshot { is_last } => {
+                let index = catch_up(client, is_last).await?;
+                client.snapshot(output).await.map(|()| index.into())?
+            }
+            Call::Changes { after, is_last } => {
+                let index = catch_up(client, is_last).await?;
+                client.changes(after, output).await.map(|()| index.into())?
+            }
+            Call::Survey => json!(survey::survey(&self.snapshot(client).await?, output)?),
+            Call::NoteUsers => survey::note_users(&self.snapshot(client).await?, self.dir)?.into(),
+            Call::ChangedUsers if !survey::has_noted_users(self.dir) => {
+                json!(BTreeSet::<String>::new())
+            }
+            Call::ChangedUsers => {
+                json!(survey::changed_users(&self.snapshot(client).await?, self.dir)?)
+            }
+        })
+    }
+
+    /// A snapshot in a file without a name, beside etcd's own data.
+    async fn snapshot(&self, client: &MemberClient) -> Result<Snapshot<File>> {
+        member::check_room(self.data_dir, client.status().await?.db_bytes)?;
+        let cannot = || format!("cannot write to {}", self.data_dir.display());
+        let mut file = tempfile::tempfile_in(self.data_dir).with_context(cannot)?;
+        catch_up(client, false).await?;
+        client.snapshot(&mut file).await?;
+        Snapshot::open(file).map_err(unreadable)
     }
 }
 
+/// Afterwards the member has applied all that was answered before. Returns an earlier index.
+async fn catch_up(client: &MemberClient, ends_writes: bool) -> Result<u64, MemberError> {
+    let index = client.status().await?.applied_index;
+    match ends_writes {
+        true => client.end_writes().await?,
+        false => client.check_quorum().await?,
+    }
+    Ok(index)
+}
+
 impl Call {
-    fn purpose(self) -> &'static str {
-        match self {
+    fn failure(self, access: &Access, error: &MemberError) -> anyhow::Error {
+        let purpose = match self {
             Call::Status => "read the status of",
             Call::Freeze => "raise the alarm CORRUPT in",
             Call::Thaw => "disarm the alarm CORRUPT in",
             Call::AwaitQuorum => "read from",
-            Call::Snapshot { .. } => "take a snapshot of",
-        }
-    }
-}
-
-/// Tries each certificate, and then none. The error is etcd's own if there is one, or the first.
-async fn connect(
-    access: &Access,
-    login: Option<&Login>,
-    call: Call,
-) -> Result<MemberClient, MemberError> {
-    let attempt = async |identity| {
-        let server_certificate = access.server_certificate.clone();
-        let endpoint = Endpoint { url: access.url.clone(), server_certificate, identity };
-        let mut client = MemberClient::connect(endpoint).await?;
-        if call == Call::AwaitQuorum {
-            return client.check_quorum().await.map(|()| client);
-        }
-        if let Some(login) = login {
-            client.log_in(&login.name, &login.password).await?;
-        }
-        client.check_right().await.map(|()| client)
-    };
-    let mut errors = Vec::new();
-    for identity in access.identities.iter().cloned().map(Some).chain([None]) {
-        match attempt(identity).await {
-            Ok(client) => return Ok(client),
-            Err(error) => errors.push(error),
-        }
-    }
-    let refusal = errors.iter().position(|error| matches!(error, MemberError::Refused(_)));
-    Err(errors.swap_remove(refusal.unwrap_or(0)))
-}
-
-async fn answer(
-    client: &MemberClient,
-    call: Call,
-    output: &mut dyn Write,
-) -> Result<Value, MemberError> {
-    match call {
-        Call::Status => Ok(json!(status(client).await?)),
-        Call::Freeze => client.end_writes().await.map(Value::from),
-        Call::Thaw => client.resume_writes().await.map(Value::from),
-        Call::AwaitQuorum => Ok(Value::Null),
-        Call::Snapshot { is_last } => {
-            let index = client.status().await?.applied_index;
-            // After either call, the member has applied all that was answered before.
-            match is_last {
-                true => client.end_writes().await?,
-                false => client.check_quorum().await?,
+            Call::Changes { .. } => "follow the changes of",
+            Call::Snapshot { .. } | Call::Survey | Call::NoteUsers | Call::ChangedUsers => {
+                "take a snapshot of"
             }
-            client.snapshot(output).await.map(|()| index.into())
+        };
+        let failure = format!("cannot {purpose} etcd at {}: {error}", access.url);
+        match self {
+            Call::Status => unrecognised(failure + access.certificate_hint()),
+            Call::Changes { .. } if failure.contains("compacted") => anyhow::Error::msg(format!(
+                "{failure}; run the command nearer to etcd, so that the copy takes less time than \
+                 etcd keeps its history, or pause the compactions"
+            )),
+            _ => anyhow::Error::msg(failure),
         }
     }
+}
+
+/// Fails unless a quorum confirms a read now.
+pub(crate) fn check_quorum(access: &Access, dir: &Path) -> Result<()> {
+    let member = Running { access, login: None, data_dir: dir, dir };
+    member.call(Call::AwaitQuorum, Duration::ZERO, &mut io::sink()).map(drop)
 }
 
 async fn status(client: &MemberClient) -> Result<Status, MemberError> {
@@ -171,7 +304,6 @@ async fn status(client: &MemberClient) -> Result<Status, MemberError> {
         member_id: own.member_id,
         leader: own.leader,
         version: own.version,
-        can_keep_version: true,
         peers,
         alarms: if votes { client.other_alarms().await? } else { Vec::new() },
         has_auth: votes && client.has_auth().await?,

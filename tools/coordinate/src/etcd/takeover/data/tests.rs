@@ -6,13 +6,15 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Instant;
 
-use coordination_client::{Compaction, Key, Refusal, SpaceOptions, Who, key};
+use coordination_client::{Compaction, Key, MoveDirection, Refusal, SpaceOptions, Who, key};
 use etcd_snapshot::{Change, Version, Writer};
 use testing::processes::{Builder, until};
 
 use self::bed::{Difato, Etcd};
+use super::calls::freeze;
 use super::login::{GIVEN, Login};
 use super::*;
+use crate::etcd::takeover::record::Rights;
 
 #[track_caller]
 fn fails<T>(result: Result<T>, text: &str) {
@@ -38,13 +40,24 @@ fn filled(mebibytes: u64) -> Etcd {
     Etcd::new(Some(&mut &snapshot[..]))
 }
 
-/// The steps before the pause.
+/// The steps before the copy.
 fn plan(etcd: &Etcd, to: &Destination) -> Rehearsal {
     let rehearsal = rehearse(&etcd.members, to).unwrap();
-    end_writes(to).unwrap();
-    empty_space(to).unwrap();
+    let members = || Ok([1].into());
+    let (id, _) = to.begin(MoveDirection::Inward, members, || Ok(Rights::closed([]))).unwrap();
+    assert!(id.is_some());
+    to.close().unwrap();
+    to.clear().unwrap();
     fit_space(&rehearsal, to).unwrap();
     rehearsal
+}
+
+/// All steps until etcd is stopped.
+fn copy_frozen(etcd: &Etcd, to: &Destination) -> Copying {
+    plan(etcd, to);
+    let mut copying = copy(&etcd.members, to).unwrap();
+    freeze_and_copy(&etcd.members, to, &mut copying).unwrap();
+    copying
 }
 
 fn admit(difato: &Difato) {
@@ -119,7 +132,7 @@ fn every_answered_write_moves_into_the_space_and_back() {
     assert!(rehearsal.has_patroni && rehearsal.lease_ttls == [600]);
     println!("expected {:.2?} for {} bytes", rehearsal.pause, rehearsal.bytes);
     let answered = Mutex::new(Vec::new());
-    thread::scope(|scope| {
+    let copying = thread::scope(|scope| {
         let write = |index| {
             let names = (0..1000).map(|count| format!("w/{index}/{count}"));
             let put = |name: &String| etcd.command(index, &format!("put {name} v")).run().code;
@@ -128,22 +141,27 @@ fn every_answered_write_moves_into_the_space_and_back() {
             }
         };
         (0..3).for_each(|index| drop(scope.spawn(move || write(index))));
-        until("programs write", || answered.lock().unwrap().len() > 10);
-        timed("freeze", || freeze(&etcd.members));
+        let count = || answered.lock().unwrap().len();
+        until("programs write", || count() > 10);
+        let mut copying = timed("copy", || copy(&etcd.members, to));
+        etcd.ask("del --prefix many/10").done();
+        etcd.command(2, "txn").stdin(b"\nput both/a 1\nput both/b 2\n\n\n").run().done();
+        let copied = count();
+        until("programs write after the copy", || count() > copied + 5);
+        timed("freeze", || freeze_and_copy(&etcd.members, to, &mut copying));
+        copying
     });
-    let copied = timed("copy", || copy(&etcd.members, to, &rehearsal));
-    fails(confirm(&etcd.members, to, &copied), "etcd still runs");
+    let running = last_state::read(&etcd.members[0], 0, &mut std::io::sink());
+    fails(running, "etcd still runs");
     etcd.kill();
-    timed("confirm", || confirm(&etcd.members, to, &copied));
-    drop(copied);
+    timed("confirm", || confirm(&etcd.members, to, copying)).check_leases(to).unwrap();
 
     admit(&difato);
     let space = difato.as_client(1);
     let watched = difato.done(space.put(named("watched"), "first")).revision;
     difato.done(space.delete(named("watched")));
-    let options = difato.done(space.info()).options;
     let rehearsal = measure(&etcd.members, to).unwrap();
-    assert!(rehearsal.has_patroni && difato.done(space.info()).options == options);
+    assert!(rehearsal.has_patroni);
     assert_eq!(etcd.members[0].data_dir.read_dir().unwrap().count(), 1);
     check_quota(&etcd.members, &rehearsal).unwrap();
     etcd.members[1].settings.push(("quota-backend-bytes".into(), rehearsal.bytes.to_string()));
@@ -152,12 +170,12 @@ fn every_answered_write_moves_into_the_space_and_back() {
     let write = |index| difato.runtime.spawn(write_until_denied(space.clone(), index));
     let writers = Vec::from_iter((3..20).map(write));
     until("programs write", || difato.done(space.info()).revision > watched + 100);
-    let exported = timed("export", || end_writes(to).and_then(|()| export(to, prepared)));
+    let exported = timed("export", || to.close().and_then(|()| export(to, prepared)));
     let mut answered = answered.into_inner().unwrap();
     answered.extend(writers.into_iter().flat_map(|writer| difato.done(writer)));
     answered.sort();
 
-    let mut back = Etcd::new(Some(&mut exported.reader()));
+    let mut back = Etcd::new(Some(&mut exported.as_input().reader()));
     confirm_export(to, &exported).unwrap();
     let keys = back.ask("get --prefix --keys-only w/").done();
     assert_eq!(Vec::from_iter(keys.split_whitespace()), answered);
@@ -182,8 +200,8 @@ async fn write_until_denied(space: coordination_client::Space, writer: usize) ->
 fn assert_same(etcd: &mut Etcd, difato: &Difato) {
     freeze(&etcd.members).unwrap();
     etcd.kill();
-    let state = last_state::read(&etcd.members[0], u64::MAX).unwrap();
-    assert_eq!(state.database, difato.done(inward::read_back(&difato.to.space)).0);
+    let state = last_state::read(&etcd.members[0], u64::MAX, &mut std::io::sink()).unwrap();
+    assert_eq!(state.database, difato.done(read_back(&difato.to.space)));
 }
 
 #[test]
@@ -194,38 +212,53 @@ fn what_passes_the_alarm_fails_the_attempt_and_the_next_one_begins_afresh() {
     let to = &difato.to;
     etcd.ask("put k v").done();
     etcd.ask("user add u:old").done();
-    let rehearsal = plan(&etcd, to);
-    freeze(&etcd.members).unwrap();
-    etcd.ask("role add early").done();
-    fails(copy(&etcd.members, to, &rehearsal), "change users or roles");
-    thaw(&etcd.members).unwrap();
-    let late =
-        [("user passwd u --interactive=false", "change users"), ("alarm disarm", "alarms were")];
-    for (line, text) in late {
-        let rehearsal = plan(&etcd, to);
-        freeze(&etcd.members).unwrap();
-        let copied = copy(&etcd.members, to, &rehearsal).unwrap();
-        etcd.command(2, line).stdin(b"new\n").run().done();
+    let changes = [
+        (true, "role add early", "change users", "the role \"early\";"),
+        (false, "user passwd u --interactive=false", "change users", "the user \"u\";"),
+        (false, "alarm disarm", "alarms were", ""),
+    ];
+    for (is_early, line, text, named) in changes {
+        let change = |etcd: &Etcd| etcd.command(2, line).stdin(b"new\n").run().done();
+        plan(&etcd, to);
+        let mut copying = copy(&etcd.members, to).unwrap();
+        is_early.then(|| change(&etcd));
+        freeze_and_copy(&etcd.members, to, &mut copying).unwrap();
+        (!is_early).then(|| change(&etcd));
         etcd.kill();
-        fails(confirm(&etcd.members, to, &copied), text);
+        fails(confirm(&etcd.members, to, copying), text);
         etcd.start();
         thaw(&etcd.members).unwrap();
+        let warning = check_users(&etcd.members).unwrap().unwrap_or_default();
+        assert!(warning.contains(named) && warning.is_empty() == named.is_empty(), "{warning}");
     }
 
-    let rehearsal = plan(&etcd, to);
-    let lease = etcd.grant(5);
-    etcd.ask(&format!("put leased v --lease {lease:x}")).done();
-    freeze(&etcd.members).unwrap();
-    let copied = copy(&etcd.members, to, &rehearsal).unwrap();
-    etcd.kill();
-    outlast(&difato, lease);
-    confirm(&etcd.members, to, &copied).unwrap();
-    assert_eq!(difato.done(to.space.info()).revision, 3);
+    plan(&etcd, to);
+    let mut copying = copy(&etcd.members, to).unwrap();
+    let [.., last] = [1, 2, 3].map(|_| etcd.json("put k w")["header"]["revision"].clone());
+    etcd.ask(&format!("compact {last}")).done();
+    fails(freeze_and_copy(&etcd.members, to, &mut copying), "has been compacted");
+    thaw(&etcd.members).unwrap();
 
+    let copying = copy_frozen(&etcd, to);
     let mut stranger = Etcd::new(None);
     freeze(&stranger.members).unwrap();
     stranger.kill();
-    fails(confirm(&stranger.members, to, &copied), "members disagree: the keys on m");
+    etcd.kill();
+    let mixed = [etcd.members[0].clone(), stranger.members[1].clone()];
+    fails(confirm(&mixed, to, copying), "members disagree: the keys on m1");
+    etcd.start();
+    thaw(&etcd.members).unwrap();
+
+    plan(&etcd, to);
+    let mut copying = copy(&etcd.members, to).unwrap();
+    let lease = etcd.grant(5);
+    etcd.ask(&format!("put leased v --lease {lease:x}")).done();
+    freeze_and_copy(&etcd.members, to, &mut copying).unwrap();
+    etcd.kill();
+    let copied = confirm(&etcd.members, to, copying).unwrap();
+    outlast(&difato, lease);
+    copied.check_leases(to).unwrap();
+    assert_eq!(difato.done(to.space.info()).revision, 6);
     drop(copied);
     until("the lease ends", || difato.done(to.space.get(named("leased"))).is_none());
 }
@@ -256,15 +289,17 @@ fn users_move_with_the_password_or_the_certificate_of_root() {
     fails(log_in("app", "pw"), "etcd refuses the user \"app\"");
     assert!(log_in("root", "pä:ss").unwrap().has_auth);
 
-    let rehearsal = plan(&etcd, to);
-    assert_eq!(rehearsal.users, 3);
-    freeze(&etcd.members).unwrap();
-    let copied = copy(&etcd.members, to, &rehearsal).unwrap();
+    assert_eq!(plan(&etcd, to).users, 3);
+    let copying = copy_frozen(&etcd, to);
     etcd.ask("--user app:pw get a/1").done();
     etcd.kill();
-    confirm(&etcd.members, to, &copied).unwrap();
+    confirm(&etcd.members, to, copying).unwrap();
     etcd.start();
-    thaw(&etcd.members).unwrap();
+    let member = &etcd.members[1];
+    let dir = member.data_dir.with_extension("state");
+    secrets::keep_login(&dir, &Login::known().unwrap()).unwrap();
+    await_etcd(&etcd.members).unwrap();
+    assert_eq!(thaw_alone(member, &dir).unwrap(), None);
     etcd.ask("--user app:pw put a/2 v").done();
 
     // A compaction overtakes the first copy.
@@ -273,8 +308,8 @@ fn users_move_with_the_password_or_the_certificate_of_root() {
     let space = difato.as_client(1);
     let [.., last] = ["x", "y", "z"].map(|value| difato.done(space.put(named("a/1"), value)));
     difato.done(space.forget(last.revision));
-    end_writes(to).unwrap();
-    let mut back = Etcd::new(Some(&mut export(to, prepared).unwrap().reader()));
+    to.close().unwrap();
+    let mut back = Etcd::new(Some(&mut export(to, prepared).unwrap().as_input().reader()));
     assert_eq!(back.ask("--user app:pw get a/1").lines(), ["a/1", "z"]);
     assert!(back.ask("--user app:pw get b").stderr.contains("permission denied"));
     assert_same(&mut back, &difato);
@@ -282,33 +317,29 @@ fn users_move_with_the_password_or_the_certificate_of_root() {
 
 #[test]
 #[ignore = "needs etcd: .ci/run take-over-data"]
-fn a_rehearsal_refuses_what_does_not_fit_and_leaves_nothing() {
+fn what_does_not_fit_is_refused_before_the_pause() {
     let mut etcd = filled(26);
     let difato = Difato::new(|builder| builder.capacity("32MiB"));
     let to = &difato.to;
-    let service = to.space.coordination();
-    let before = difato.done(service.spaces());
-    fails(rehearse(&etcd.members, to), "MiB --dir ");
     etcd.ask("role add r").done();
     fails(rehearse(&etcd.members, to), "`difato space encrypt etcd --client 0 --dir ");
     etcd.ask("role delete r").done();
+    fails(copy(&etcd.members, to), "MiB --dir ");
     // This holds the data once, so each copy must be gone before the next begins.
-    difato.done(service.set_capacity(48 << 20));
-    rehearse(&etcd.members, to).unwrap();
-    assert_eq!(difato.done(service.spaces()), before);
+    difato.done(to.space.coordination().set_capacity(48 << 20));
 
     let settings = [("auto-compaction-retention", "5m"), ("max-request-bytes", "10485760")];
     etcd.members[0].settings = settings.map(|(name, value)| (name.into(), value.into())).into();
     let rehearsal = plan(&etcd, to);
     assert!(rehearsal.notes[0].contains("--max-request-bytes is 10.00 MiB"));
-    freeze(&etcd.members).unwrap();
     for _ in 0..2 {
-        copy(&etcd.members, to, &rehearsal).unwrap();
-        empty_space(to).unwrap();
+        copy(&etcd.members, to).unwrap();
+        to.clear().unwrap();
     }
     let limits = difato.done(to.space.limits()).unwrap().limits;
     assert_eq!(limits.compaction, Compaction::Periodic { ms: 300_000 });
-    difato.done(to.space.set_options(space::closed(&to.space, 1 << 20)));
+    let small = SpaceOptions { bytes: 1 << 20, ..SpaceOptions::open_to(Who::NOBODY) };
+    difato.done(to.space.set_options(small));
     fit_space(&rehearsal, to).unwrap();
     assert_eq!(difato.done(to.space.info()).options.share(), 2 << 30);
 }
@@ -323,7 +354,7 @@ fn the_way_back_keeps_the_leases_of_front_ends_and_notices_a_write_of_client_0()
     let prepared = prepare_export(to).unwrap();
     let lease = difato.done(space.grant_lease(None, Duration::from_secs(5))).number;
     difato.done(space.put(named("leader"), "v").lease(lease));
-    end_writes(to).unwrap();
+    to.close().unwrap();
     let exported = export(to, prepared).unwrap();
     outlast(&difato, lease);
     assert!(difato.done(to.space.get(named("leader"))).is_some());

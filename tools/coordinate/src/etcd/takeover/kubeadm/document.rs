@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 const MAX_DEPTH: usize = 32;
 
 /// Like the kubelet, this reads only the first document.
-pub(super) fn parse(text: &str) -> Result<Value> {
+pub(crate) fn parse(text: &str) -> Result<Value> {
     let mut parser = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
     Ok(node(&mut parser, 0)?.unwrap_or_default())
 }

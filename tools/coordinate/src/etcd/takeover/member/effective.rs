@@ -128,8 +128,8 @@ impl Effective {
         let differs = |name, usual| self.get(name).is_some_and(|value| value != usual);
         if differs("proxy", "off") {
             Some("this etcd is a proxy, and not a member")
-        } else if self.is_on("enable-v2") || self.get("experimental-enable-v2v3").is_some() {
-            Some("etcd serves the v2 API (--enable-v2), which a front end does not have")
+        } else if self.get("experimental-enable-v2v3").is_some() {
+            Some("etcd has --experimental-enable-v2v3, and a front end has no v2 API")
         } else if differs("auth-token", "simple") {
             Some("etcd gives out JWT (--auth-token), which a front end does not have")
         } else if self.is_on("auto-tls") && self.get("cert-file").is_none() {
@@ -175,12 +175,16 @@ impl Effective {
     }
 
     /// Prefers TLS, over which a certificate can name a user, and then loopback.
-    pub(super) fn access(&self) -> Result<Access> {
+    pub(super) fn local_url(&self, listener: &str) -> Option<String> {
         let reachable = |url: String| {
             url.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//127.0.0.1:")
         };
-        let urls = self.urls("listen-client-urls").into_iter().map(reachable);
-        let url = urls.min_by_key(|url| (!url.starts_with("https"), !url.contains("//127.")));
+        let urls = self.urls(listener).into_iter().map(reachable);
+        urls.min_by_key(|url| (!url.starts_with("https"), !url.contains("//127.")))
+    }
+
+    pub(super) fn access(&self) -> Result<Access> {
+        let url = self.local_url("listen-client-urls");
         let pair = |prefix: &str| {
             self.path(&format!("{prefix}cert-file")).zip(self.path(&format!("{prefix}key-file")))
         };

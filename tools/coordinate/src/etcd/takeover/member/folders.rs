@@ -47,7 +47,7 @@ pub(super) fn check_layout(settings: &Effective) -> Result<()> {
 }
 
 /// A restore holds the snapshot and the new database at the same time.
-pub(super) fn check_room(data_dir: &Path, snapshot_bytes: u64) -> Result<()> {
+pub(crate) fn check_room(data_dir: &Path, snapshot_bytes: u64) -> Result<()> {
     let name = data_dir.display();
     let disk = statvfs(data_dir).with_context(|| format!("cannot read {name}"))?;
     if disk.flags().contains(FsFlags::ST_RDONLY) {
@@ -57,12 +57,29 @@ pub(super) fn check_room(data_dir: &Path, snapshot_bytes: u64) -> Result<()> {
     let needed = snapshot_bytes.saturating_mul(2).saturating_add(LOG_BYTES);
     if free < needed {
         return Err(bad_input(format!(
-            "{name} has {} MiB free, and the restored data needs {} MiB; make room",
+            "{name} has {} MiB free, and the move needs {} MiB; make room",
             free >> 20,
             needed.div_ceil(1 << 20)
         )));
     }
     Ok(())
+}
+
+/// The settings that make this machine one member of the new cluster.
+pub(super) fn membership(found: &Found, new: &NewEtcd) -> Result<[(String, String); 4]> {
+    let name = &found.name;
+    let own = new.peers.iter().find(|peer| peer.name == *name);
+    let own = own.with_context(|| format!("etcd had no member with the name {name}"))?;
+    let mut all = Vec::new();
+    for peer in &new.peers {
+        all.extend(peer.peer_urls.iter().map(|url| format!("{}={url}", peer.name)));
+    }
+    Ok([
+        ("name".into(), name.clone()),
+        ("initial-advertise-peer-urls".into(), own.peer_urls.join(",")),
+        ("initial-cluster".into(), all.join(",")),
+        ("initial-cluster-token".into(), new.token.clone()),
+    ])
 }
 
 /// The folders of one attempt to go back.
@@ -115,30 +132,16 @@ impl<'a> Folders<'a> {
         lchown(&file, Some(owner.0), Some(owner.1))?;
         let place = work.open_to(tool.account)?;
         let mut restore = tool.restore(&place.join(SNAPSHOT));
-        restore.args(self.membership()?).arg("--data-dir").arg(place.join("data"));
+        restore.args(
+            membership(self.found, self.new)?.map(|(name, value)| format!("--{name}={value}")),
+        );
+        restore.arg("--data-dir").arg(place.join("data"));
         if let Some(log) = &log {
             restore.arg("--wal-dir").arg(log.open_to(tool.account)?.join("wal"));
         }
         run(&mut restore)?;
         system::remove(&file)?;
         log.iter().chain([&work]).try_for_each(|folder| folder.finish(tool.account, owner))
-    }
-
-    /// The flags that make this machine one member of the new cluster.
-    fn membership(&self) -> Result<[String; 4]> {
-        let name = &self.found.name;
-        let own = self.new.peers.iter().find(|peer| peer.name == *name);
-        let own = own.with_context(|| format!("etcd had no member with the name {name}"))?;
-        let mut all = Vec::new();
-        for peer in &self.new.peers {
-            all.extend(peer.peer_urls.iter().map(|url| format!("{}={url}", peer.name)));
-        }
-        Ok([
-            format!("--name={name}"),
-            format!("--initial-advertise-peer-urls={}", own.peer_urls.join(",")),
-            format!("--initial-cluster={}", all.join(",")),
-            format!("--initial-cluster-token={}", self.new.token),
-        ])
     }
 
     /// Removes only what [`Folders::restore`] has made, and etcd has never used.

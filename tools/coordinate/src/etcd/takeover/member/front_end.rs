@@ -10,13 +10,15 @@ use cluster_tools::error::bad_input;
 use super::effective::Effective;
 use super::system::{self, Properties, command, run, systemctl};
 use super::variables;
-use crate::etcd::takeover::types::{Found, FrontEnd};
+use crate::etcd::takeover::types::{FRONT_END_DIR, Found, FrontEnd};
 
 const UNIT: &str = "difato-etcd.service";
 const CERTIFICATES_UNIT: &str = "difato-etcd-certificates.service";
 const SETTINGS: &str = "/etc/difato/etcd-taken-over.conf";
 const OWN_SETTINGS: &str = "/etc/difato/etcd.conf";
 const DROP_IN: &str = "/etc/systemd/system/difato-etcd.service.d/taken-over.conf";
+/// While this file exists, the front end has its ports open, but takes no connection (O11).
+const HOLD: &str = "/run/difato-etcd-held";
 
 /// Refuses a machine whose front end has another job, or would not get etcd's settings.
 pub(super) fn check_unused() -> Result<()> {
@@ -75,7 +77,7 @@ pub(super) fn set_up(found: &Found, front_end: &FrontEnd) -> Result<()> {
 fn check_cluster_answers() -> Result<()> {
     let mut request = command("runuser");
     request.args(["--user", "difato-etcd", "--", "/usr/bin/difato"]);
-    request.args(["space", "list", "--dir", "/var/lib/difato-etcd"]);
+    request.args(["space", "list", "--dir", FRONT_END_DIR]);
     run(&mut request).map(drop).context("a front end here would not reach the cluster")
 }
 
@@ -90,16 +92,46 @@ fn launch(verb: &str, unit: &str) -> Result<()> {
     }
 }
 
-pub(super) fn start() -> Result<()> {
+pub(crate) fn is_held() -> bool {
+    Path::new(HOLD).exists()
+}
+
+pub(super) fn is_active() -> Result<bool> {
+    Ok(Properties::of(UNIT)?.get("ActiveState") == "active")
+}
+
+/// Returns when the front end has its ports, and has read the space. It stays disabled.
+pub(crate) fn start_held() -> Result<()> {
+    system::write(Path::new(HOLD), &b""[..], 0o644)?;
+    launch("start", UNIT)
+}
+
+pub(super) fn release() -> Result<()> {
+    system::remove(Path::new(HOLD))
+}
+
+/// Returns when the front end is ready, and is enabled.
+pub(crate) fn start() -> Result<()> {
+    release()?;
     system::set_enabled(UNIT, true)?;
     launch("start", UNIT)?;
     systemctl(&["daemon-reload"]).map(drop)
 }
 
-/// Units that require the front end go on running.
-pub(super) fn stop() -> Result<()> {
+/// Returns when the front end has ended, and is disabled. Units that require it go on running.
+pub(crate) fn stop() -> Result<()> {
     system::set_enabled(UNIT, false)?;
-    systemctl(&["stop", "--job-mode=ignore-dependencies", UNIT]).map(drop)
+    systemctl(&["stop", "--job-mode=ignore-dependencies", UNIT])?;
+    release()
+}
+
+/// Frees etcd's ports.
+pub(super) fn stop_if_running() -> Result<()> {
+    if Path::new(SETTINGS).exists() && (is_held() || !Properties::of(UNIT)?.is_stopped()) {
+        stop()
+    } else {
+        Ok(())
+    }
 }
 
 /// Undoes [`set_up`]. The settings go last, so a second call finishes an interrupted one.

@@ -20,10 +20,8 @@ pub(super) struct Process {
 impl Process {
     /// An etcd with a network of its own belongs to some application, and does not count.
     pub(super) fn find() -> Result<Process> {
-        let entries = fs::read_dir("/proc").context("cannot list the processes")?.flatten();
-        let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        let all = ids.map(|id| Process { id }).filter(Process::is_etcd);
-        let (mut here, elsewhere): (Vec<_>, Vec<_>) = all.partition(Process::shares_network);
+        let (mut here, elsewhere): (Vec<_>, Vec<_>) =
+            Process::all().partition(Process::shares_network);
         if here.len() > 1 {
             let ids = Vec::from_iter(here.iter().map(|it| it.id.to_string())).join(", ");
             return Err(unrecognised(format!("several etcds run here, as the processes {ids}")));
@@ -32,6 +30,46 @@ impl Process {
             true => unrecognised("no program with the name etcd runs here, so check --machines"),
             false => unrecognised("etcd runs in a container that has its own network"),
         })
+    }
+
+    /// Every etcd of this machine.
+    pub(super) fn all() -> impl Iterator<Item = Process> {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        ids.map(|id| Process { id }).filter(Process::is_etcd)
+    }
+
+    /// Whether this interpreter runs the script that the process sees at this path.
+    pub(super) fn runs(&self, interpreter: &str, script: &Path) -> bool {
+        let words = self.read("cmdline").unwrap_or_default();
+        let mut words = words.split('\0');
+        let named = words.next().filter(|it| *it == interpreter).and(words.next());
+        named.is_some_and(|named| {
+            self.entry("cwd").join(named).canonicalize().is_ok_and(|it| it == script)
+        })
+    }
+
+    /// Its user, its group, and its further groups.
+    pub(super) fn account(&self) -> Result<(u32, u32, Vec<String>)> {
+        let status = self.read("status")?;
+        let ids = |name| {
+            status
+                .lines()
+                .find_map(|line| line.strip_prefix(name))
+                .unwrap_or_default()
+                .split_whitespace()
+        };
+        let first =
+            |name| ids(name).next().and_then(|id| id.parse().ok()).context("etcd has no account");
+        Ok((first("Uid:")?, first("Gid:")?, ids("Groups:").map(Into::into).collect()))
+    }
+
+    /// Kubespray puts the variables of `etcdctl` among etcd's own.
+    pub(super) fn etcdctl_identity(&self) -> Option<(PathBuf, PathBuf)> {
+        let variables = self.variables().ok()?;
+        let path =
+            |name| self.host_path(variables.iter().find_map(|it| it.strip_prefix(name))?).ok();
+        path("ETCDCTL_CERT=").zip(path("ETCDCTL_KEY="))
     }
 
     /// A process that has ended has no program.

@@ -2,7 +2,20 @@
 
 use super::effective::Effective;
 use super::{front_end, variables};
-use crate::etcd::takeover::types::FrontEnd;
+use crate::etcd::takeover::types::{Found, FrontEnd, Starter};
+
+pub(super) fn found(data_dir: &std::path::Path) -> Found {
+    Found {
+        starter: Starter::Unit("etcd.service".into()),
+        name: "a".into(),
+        data_dir: data_dir.into(),
+        client_urls: Vec::new(),
+        access: Default::default(),
+        settings: Vec::new(),
+        warnings: Vec::new(),
+        installed: Default::default(),
+    }
+}
 
 fn read(arguments: &str, variables: &str) -> anyhow::Result<Effective> {
     let words = |text: &str| Vec::from_iter(text.split_whitespace().map(String::from));
@@ -44,7 +57,7 @@ fn a_key_in_the_wrong_section_has_no_effect() {
     assert_eq!(settings.get("client-cert-allowed-cn"), Some("x,y"));
     // Without https://, etcd ignores the settings for TLS, which a front end would refuse.
     settings.complete().unwrap();
-    assert_eq!(variables::check(&settings).unwrap(), [""; 0]);
+    assert_eq!(variables::check(&settings, false).unwrap(), [""; 0]);
 }
 
 #[test]
@@ -52,12 +65,11 @@ fn what_a_front_end_cannot_serve_is_refused() {
     for (flags, cause) in [
         ("grpc-proxy start", "not a member"),
         ("--proxy on", "proxy"),
-        ("--enable-v2", "v2 API"),
+        ("--experimental-enable-v2v3 /v2", "v2 API"),
         ("--auth-token jwt,priv-key=k", "JWT"),
         ("--force-new-cluster", "other members"),
         ("--from-the-future=1", "unknown flag --from-the-future;"),
         ("--listen-client-urls https://127.0.0.1:2379 --auto-tls", "--auto-tls"),
-        ("--listen-client-urls http://0.0.0.0:2379", "TLS beyond loopback"),
         ("--listen-client-urls unix://etcd:0", "Unix sockets"),
         ("--listen-metrics-urls http://127.0.0.1:81", "below 1024"),
         (
@@ -65,9 +77,23 @@ fn what_a_front_end_cannot_serve_is_refused() {
             "PEM",
         ),
     ] {
-        let why = read(flags, "").and_then(|it| variables::check(&it)).unwrap_err().to_string();
+        let why =
+            read(flags, "").and_then(|it| variables::check(&it, true)).unwrap_err().to_string();
         assert!(why.contains(cause) && why.contains("moving-from-etcd.md"), "{flags}: {why}");
     }
+}
+
+#[test]
+fn plain_http_beyond_loopback_needs_its_flag_and_is_named_in_the_plan() {
+    let settings =
+        read("--listen-client-urls http://127.0.0.1:2379,http://0.0.0.0:2479", "").unwrap();
+    let refusal = variables::check(&settings, false).unwrap_err().to_string();
+    assert!(
+        refusal.contains("0.0.0.0:2479") && refusal.contains("--allow-plain-http"),
+        "{refusal}"
+    );
+    let notes = variables::check(&settings, true).unwrap();
+    assert!(notes.len() == 1 && notes[0].contains("0.0.0.0:2479 has no TLS"), "{notes:?}");
 }
 
 #[test]
@@ -78,9 +104,13 @@ fn the_front_end_gets_copies_and_keeps_its_flags() {
         requires_auth: true,
         client_urls: Vec::new(),
         etcd_version: None,
+        allows_plain_http: true,
     };
     let text = variables::text(&settings.unwrap(), &front_end);
-    assert!(text.contains(r#"TAKEN_OVER_ARGS="--space=k8s --require-auth""#), "{text}");
+    assert!(
+        text.contains(r#"TAKEN_OVER_ARGS="--space=k8s --require-auth --allow-plain-http""#),
+        "{text}"
+    );
     assert!(text.contains(r#"ORIGINAL_KEY_FILE="/a\"\\b""#), "{text}");
     assert!(text.contains(r#"ETCD_KEY_FILE="/run/difato-etcd-certificates/key.pem""#), "{text}");
 }
@@ -89,8 +119,13 @@ fn the_front_end_gets_copies_and_keeps_its_flags() {
 fn the_front_end_advertises_its_own_url_first_and_each_other_once() {
     let settings = read("--advertise-client-urls http://b:2379", "").unwrap();
     let client_urls = Vec::from(["a", "b", "c", "a"].map(|host| format!("http://{host}:2379")));
-    let front_end =
-        FrontEnd { space: "etcd".into(), requires_auth: false, client_urls, etcd_version: None };
+    let front_end = FrontEnd {
+        space: "etcd".into(),
+        requires_auth: false,
+        client_urls,
+        etcd_version: None,
+        allows_plain_http: false,
+    };
     let text = variables::text(&settings, &front_end);
     let line = r#"ETCD_ADVERTISE_CLIENT_URLS="http://b:2379,http://a:2379,http://c:2379""#;
     assert!(text.contains(line), "{text}");
@@ -105,6 +140,7 @@ fn the_front_end_reports_no_lower_version_than_etcd() {
             requires_auth: false,
             client_urls: Vec::new(),
             etcd_version: Some(version.into()),
+            allows_plain_http: false,
         };
         let text = variables::text(&settings, &front_end);
         assert!(text.contains(&format!("TAKEN_OVER_ARGS=\"--space=etcd{flags}\"")), "{text}");

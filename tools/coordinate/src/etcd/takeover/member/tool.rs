@@ -93,6 +93,17 @@ impl Tool {
     }
 }
 
+/// Copies etcd's own program out of its container, for the trial before a hand-back. One that does
+/// not run outside is not kept.
+pub(super) fn keep_etcd(process: &Process) -> Result<()> {
+    system::write(&kept_etcd(), File::open(process.entry("exe"))?, 0o700)?;
+    release(&kept_etcd(), "--version", None).map(drop).or_else(|_| system::remove(&kept_etcd()))
+}
+
+pub(super) fn kept_etcd() -> PathBuf {
+    Path::new(STATE_DIR).join("etcd")
+}
+
 fn kept_path() -> PathBuf {
     Path::new(STATE_DIR).join("etcdutl")
 }

@@ -5,6 +5,7 @@ use std::fs;
 use std::net::ToSocketAddrs;
 
 use anyhow::{Error, Result};
+use cluster_tools::error::bad_input;
 use coordination_etcd::{Address, EtcdVersion, Ports};
 
 use super::certificates::{self, ORIGINAL};
@@ -50,6 +51,9 @@ pub(super) fn text(settings: &Effective, front_end: &FrontEnd) -> String {
     if front_end.requires_auth {
         words.push("--require-auth".into());
     }
+    if front_end.allows_plain_http {
+        words.push("--allow-plain-http".into());
+    }
     let version = front_end.etcd_version.as_ref().and_then(|it| it.parse::<EtcdVersion>().ok());
     if let Some(version) = version.filter(|version| *version > EtcdVersion::default()) {
         words.push(format!("--etcd-version={version}"));
@@ -83,39 +87,58 @@ fn line(name: &str, value: &str) -> String {
 }
 
 /// Refuses settings with which a front end would not start. Returns sentences for the plan.
-pub(super) fn check(settings: &Effective) -> Result<Vec<String>> {
+pub(super) fn check(settings: &Effective, allows_plain_http: bool) -> Result<Vec<String>> {
+    let mut notes = Vec::new();
     for name in LISTENERS {
         for url in settings.urls(name) {
-            if let Some(why) = obstacle(&url, name == "listen-metrics-urls") {
+            if let Some(why) = obstacle(&url) {
                 return Err(unrecognised(format!("etcd listens on {url}, but {why}")));
             }
+            if name == "listen-metrics-urls" || !is_exposed(&url) {
+                continue;
+            }
+            if !allows_plain_http {
+                return Err(bad_input(format!(
+                    "etcd listens on {url}, without TLS beyond loopback; switch TLS on, or if you \
+                     trust that network, give --allow-plain-http"
+                )));
+            }
+            notes.push(format!(
+                "As with etcd, {url} has no TLS. Whoever can listen on that network sees all keys, \
+                 values and passwords that pass, and can change them, although the space may be \
+                 encrypted. Unless etcd's authentication is on, whoever can connect may use all \
+                 keys."
+            ));
         }
     }
-    let notes = try_out(settings).map_err(|why| {
+    let warnings = try_out(settings, allows_plain_http).map_err(|why| {
         unrecognised(format!("a front end would not start with etcd's settings: {why}"))
     })?;
-    Ok(notes.iter().map(|note| format!("The front end warns: {note}.")).collect())
+    notes.extend(warnings.iter().map(|note| format!("The front end warns: {note}.")));
+    Ok(notes)
 }
 
-fn obstacle(url: &str, is_for_metrics: bool) -> Option<&'static str> {
+fn is_exposed(url: &str) -> bool {
+    let address = url.strip_prefix("http://").and_then(|rest| rest.to_socket_addrs().ok()?.next());
+    address.is_some_and(|address| !address.ip().is_loopback())
+}
+
+fn obstacle(url: &str) -> Option<&'static str> {
     let (scheme, rest) = url.split_once("://")?;
     if scheme.starts_with("unix") {
         return Some("a front end has no Unix sockets");
     }
     let address = rest.to_socket_addrs().ok()?.next()?;
-    if address.port() < FIRST_PLAIN_PORT {
-        return Some("a front end may not use a port below 1024");
-    }
-    let is_exposed = scheme == "http" && !is_for_metrics && !address.ip().is_loopback();
-    is_exposed.then_some("a front end needs TLS beyond loopback")
+    (address.port() < FIRST_PLAIN_PORT).then_some("a front end may not use a port below 1024")
 }
 
 /// Loads the files for TLS, and binds each address. It takes free ports, since etcd has its own.
-fn try_out(settings: &Effective) -> Result<Vec<String>> {
+fn try_out(settings: &Effective, allows_plain_http: bool) -> Result<Vec<String>> {
     let passed = passed(settings).into_iter();
     let variables = passed.map(|(name, value)| (variable("ETCD", name).into(), value.into()));
     let Settings { mut ports, tls, mut notes, .. } =
         Settings::new(&Sources::read(&[], variables)?)?;
+    ports.allows_plain_http = allows_plain_http;
     for address in ports.listen.iter_mut().chain(&mut ports.unlisted).chain(&mut ports.monitoring) {
         *address = with_free_port(address)?;
     }

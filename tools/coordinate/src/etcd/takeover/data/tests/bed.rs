@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 
 use anyhow::Result;
 use coordination_client::{Coordination, ETCD_SPACE, Space};
+use etcd_snapshot::Fingerprint;
 use nix::sys::signal::Signal;
 use nix::unistd::{getgid, getuid};
 use serde_json::{Value, from_value, json};
@@ -18,9 +19,10 @@ use testing::processes::{Builder, Cluster, path};
 use tokio::runtime::Runtime;
 
 use crate::etcd::takeover::data::calls::Machine;
-use crate::etcd::takeover::data::{Step, await_etcd, serve};
+use crate::etcd::takeover::data::{Step, await_etcd, read_back, serve};
+use crate::etcd::takeover::link::Streams;
 use crate::etcd::takeover::member::Installed;
-use crate::etcd::takeover::operator::Destination;
+use crate::etcd::takeover::space::Destination;
 use crate::etcd::takeover::types::{Access, Found, Starter};
 
 impl Machine for Found {
@@ -32,8 +34,14 @@ impl Machine for Found {
         self
     }
 
-    fn run(&self, step: Step, input: &mut dyn Read, output: &mut dyn Write) -> Result<Value> {
-        serve(from_value(json!(step))?, input, output)
+    /// The folder `NAME.state` stands for the machine's folder for the take-over.
+    fn run(&self, step: Step, streams: Streams<'_>) -> Result<Value> {
+        let dir = self.data_dir.with_extension("state");
+        serve(from_value(json!(step))?, &dir, &mut streams.reader(), &mut streams.writer()?)
+    }
+
+    fn read_space(&self, to: &Destination) -> Result<Fingerprint> {
+        to.runtime.block_on(read_back(&to.space))
     }
 }
 
@@ -198,12 +206,7 @@ impl Difato {
         let cluster = options(Builder::new(program).application("coordination").clients(4)).start();
         let runtime = Runtime::new().unwrap();
         let dir = cluster.folder.dir.clone();
-        let to = Destination {
-            runtime: runtime.handle().clone(),
-            space: connect(&runtime, &dir, 0),
-            dir,
-            interrupt: Default::default(),
-        };
+        let to = Destination::new(runtime.handle().clone(), connect(&runtime, &dir, 0), dir);
         Difato { to, runtime, _cluster: cluster }
     }
 

@@ -1,0 +1,173 @@
+//! The checks and rehearsals before a move, and the question to the operator.
+
+use std::io::{self, IsTerminal};
+use std::time::SystemTime;
+
+use anyhow::{Result, bail, ensure};
+use cluster_folder::machines::Machine;
+use cluster_folder::shell::{quote, quote_path};
+use cluster_tools::error::bad_input;
+use coordination_client::MoveDirection;
+
+use super::{Member, RealWorld, on_all};
+use crate::etcd::takeover::agent::Step;
+use crate::etcd::takeover::link::on_each;
+use crate::etcd::takeover::record::{Phase, Record, Rights};
+use crate::etcd::takeover::space::is_closed;
+use crate::etcd::takeover::types::{Found, NewEtcd};
+use crate::etcd::takeover::{checks, cluster_id, data, plan};
+
+impl RealWorld<'_> {
+    fn inspect(&self) -> Result<Vec<(String, Found)>> {
+        let step = || match self.options.allows_plain_http {
+            true => Step::InspectAllowingPlainHttp,
+            false => Step::Inspect,
+        };
+        on_each(&self.links, |link| Ok((link.machine().to_owned(), link.call(step())?)))
+    }
+
+    /// A machine that is not reached fails the next step anyway.
+    fn outdated_machine(&self) -> Option<&str> {
+        self.links.iter().find(|it| it.is_open() && !it.knows_moves()).map(|it| it.machine())
+    }
+
+    /// The note for a move that the machines cannot settle by themselves.
+    fn without_moves(&self) -> Result<Option<String>> {
+        let dir = quote_path(&self.cluster.dir);
+        let remedy = match self.outdated_machine() {
+            Some(_) => format!("difato client update --dir {dir} --package difato.deb"),
+            None if self.cluster.knows_moves()? => return Ok(None),
+            None => format!("difato cluster finish-upgrade --dir {dir}"),
+        };
+        Ok(Some(format!(
+            "If this command is cut off, writes stay paused until you run it again. To let etcd's \
+             machines settle that by themselves, first run `{remedy}`."
+        )))
+    }
+
+    pub(super) fn plan_take_over(&mut self, record: &mut Record) -> Result<()> {
+        let cluster = self.cluster;
+        ensure!(
+            !self.progress.users_have_changed,
+            "the earlier take-over was undone; review etcd's users, and then run this command again"
+        );
+        if let Some(machine) = self.outdated_machine() {
+            return Err(bad_input(format!(
+                "difato on {machine} is of an earlier release; install this release there"
+            )));
+        }
+        *record = Record {
+            cluster: cluster_id(&cluster.dir)?,
+            space: cluster.space.name().to_owned(),
+            members: self.inspect()?,
+            returned_space: record.returned_space.filter(|_| self.progress.is_ours),
+            ..Record::default()
+        };
+        let members = self.members(record);
+        let status = self.check_members(&members)?;
+        record.peers = status.peers;
+        record.has_auth = status.has_auth;
+        let statuses = on_each(&members, data::status)?;
+        record.etcd_version = checks::newest_version(&self.options.machines, &statuses)?;
+        let troubles = cluster.runtime.block_on(cluster_tools::check_ready(&cluster.dir))?;
+        let outdated = cluster.check_free(record)?.map_or(0, |info| info.entries);
+        self.say(&format!("examining a snapshot of etcd {}", status.version));
+        let mut rehearsal = data::rehearse(&members, cluster)?;
+        rehearsal.notes.extend(troubles);
+        rehearsal.notes.extend(self.without_moves()?);
+        for Machine { name, .. } in self.other_front_ends(record)? {
+            rehearsal.notes.push(format!(
+                "The front end on {name} will no longer serve this space. To admit it afterwards, \
+                 run `difato client setup --dir {} {} --etcd`.",
+                quote_path(&cluster.dir),
+                quote(&name)
+            ));
+        }
+        self.ask(&plan::take_over(record, &rehearsal, outdated)?)?;
+        self.progress.rehearsal = Some(rehearsal);
+        let mut pairs = self.inspect()?.into_iter().zip(&record.members);
+        let is_same = pairs.all(|((_, now), (_, before))| now.settings == before.settings);
+        ensure!(
+            is_same && self.check_members(&members)?.has_auth == record.has_auth,
+            "etcd's settings have changed since the plan was made; run the command again"
+        );
+        Ok(())
+    }
+
+    pub(super) fn plan_hand_back(&mut self, members: &[Member], record: &mut Record) -> Result<()> {
+        let cluster = self.cluster;
+        if record.phase != Phase::Serving {
+            cluster.check_has_copy(record)?;
+        }
+        let bytes = cluster.info()?.used_bytes;
+        on_all(members, |found| Step::CheckWayBack(found, bytes))?;
+        let untried = self.try_etcd(members, record)?;
+        // The operator's client needs rights to read the space.
+        let present = || Ok(Rights::of(cluster.info()?.options));
+        let trial = cluster.begin(MoveDirection::Outward, || self.clients(), present)?;
+        let measured = data::measure(members, cluster);
+        cluster.abandon(trial)?;
+        let mut rehearsal = measured?;
+        if !self.options.quota_raised {
+            data::check_quota(members, &rehearsal)?;
+        }
+        rehearsal.notes.extend(untried);
+        rehearsal.notes.extend(self.without_moves()?);
+        for Machine { name, .. } in self.other_front_ends(record)? {
+            rehearsal.notes.push(format!("The front end on {name} will no longer serve."));
+        }
+        self.ask(&plan::hand_back(record, &rehearsal))?;
+        let info = cluster.info()?;
+        record.copy = (info.id, info.entries);
+        record.returned_space = Some(info.id);
+        // The operator may have admitted further clients, which a roll-back must not shut out.
+        if !is_closed(&info) {
+            record.rights = Some(Rights::of(info.options));
+        }
+        let now = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
+        record.token = now.replace([':', '.'], "-");
+        Ok(())
+    }
+
+    /// O11: fails unless each member starts and joins a quorum. Returns a note if none was tried.
+    fn try_etcd(&self, members: &[Member], record: &Record) -> Result<Option<String>> {
+        let untried = "etcd cannot be tried beforehand, as with release 0.5.0 on its machines, or \
+                       with a program that runs only in its pod. Check its settings, and that its \
+                       peers reach each other.";
+        if self.outdated_machine().is_some() {
+            return Ok(Some(untried.into()));
+        }
+        self.say("trying etcd on throwaway data");
+        let new = NewEtcd { token: "trial".into(), ..record.new_etcd() };
+        let start = |it: &Member| it.link.call(Step::StartTrial(it.found.clone(), new.clone()));
+        let tried =
+            on_each(members, start).and_then(|started: Vec<bool>| match started.contains(&false) {
+                true => Ok(Some(untried.into())),
+                false => on_all(members, |_| Step::AwaitTrial).map(|()| None),
+            });
+        let ended = on_all(members, |_| Step::EndTrial);
+        tried.and_then(|note| ended.map(|()| note))
+    }
+
+    fn ask(&self, plan: &[String]) -> Result<()> {
+        plan.iter().for_each(|line| self.say(line));
+        if self.options.yes {
+            return Ok(());
+        }
+        if !io::stdin().is_terminal() {
+            return Err(bad_input("nothing was moved; give --yes to carry out this plan"));
+        }
+        self.say("Carry out this plan? [y/N]");
+        let line = self.cluster.runtime.spawn_blocking(|| io::stdin().lines().next()?.ok());
+        let answer = self.cluster.runtime.block_on(async {
+            tokio::select! {
+                line = line => line.ok().flatten().unwrap_or_default(),
+                () = self.cluster.interrupted() => String::new(),
+            }
+        });
+        if !["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {
+            bail!("nothing was moved");
+        }
+        Ok(())
+    }
+}
