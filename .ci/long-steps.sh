@@ -128,11 +128,14 @@ step_containers() { install_parts containers; }
 # covers: tests/manual/guide_steps.py tests/deploy/ .ci/install
 step_guide() { install_parts guide; }
 
-# take-overs from Patroni's etcd and from other units, interrupted ones, and etcd 3.4's data
+# take-overs from Patroni's etcd and from other units, cut-off ones, and etcd 3.4's data
 # covers: tools/coordinate/src/etcd tools/cluster/src/remote coordination/etcd-snapshot/
 # covers: coordination/etcd/ packaging/difato/ docs/tasks/moving-from-etcd.md tests/deploy/
 # covers: .ci/install
-step_take_over() { take_over_data /usr/bin; install_parts patroni etcd-units interruptions; }
+step_take_over() {
+    take_over_data /usr/bin
+    install_parts patroni etcd-units interruptions abandoned from-0.5
+}
 
 # the take-over from kubeadm
 # covers: tools/coordinate/src/etcd/takeover tools/cluster/src/remote docs/tasks/moving-from-etcd.md

@@ -50,13 +50,13 @@ a_used_space_and_a_no_change_nothing() {
 }
 
 ctrl_c_undoes_a_take_over() {
-    signal_at 'copying' INT "$take_over $machines"
+    signal_at 'stopping etcd' INT "$take_over $machines"
     move_ends_with 'interrupted; the take-over was undone'
     served_by etcd difato-etcd
 }
 
 a_new_user_undoes_a_take_over() {
-    signal_at 'copying' STOP "$take_over $machines"
+    signal_at 'stopping etcd' STOP "$take_over $machines"
     expect_failure 'another take-over' operator "$login $take_over $machines"
     expect created root_etcdctl user add sudden:fourth
     signal_move CONT
@@ -78,18 +78,28 @@ two_machines_let_etcd_serve_again() {
     as_root etcd2 pkill -fx '/bin/sleep 600'
     reboot_machine etcd1
     as_root etcd2 systemctl stop ssh
-    expect_failure 'etcd serves, but steps are left' operator "$login $take_over $machines"
+    expect_failure 'steps are left; etcd serves on 10.0.0.11, 10.0.0.12, and no probe has reached 10.0.0.13' operator "$login $take_over $machines"
     endpoint=${endpoints%%,*} await root_etcdctl put served etcd
     as_root etcd2 systemctl start ssh
     expect 'etcd serves' operator "$login $hand_back"
     served_by etcd difato-etcd
 }
 
-after_the_switch_a_second_run_only_finishes() {
+a_front_end_that_cannot_start_undoes_a_take_over() {
     signal_at 'pausing' STOP "$take_over $machines"
     break_unit etcd2 difato-etcd ExecStartPre=/bin/false
     signal_move CONT
-    move_ends_with 'the switch is recorded'
+    move_ends_with 'the take-over was undone; etcd serves on'
+    mend etcd2 difato-etcd
+    served_by etcd difato-etcd
+}
+
+after_the_switch_a_second_run_only_finishes() {
+    signal_at 'starting the front ends' STOP "$take_over $machines"
+    break_unit etcd2 difato-etcd ExecStartPre=/bin/false
+    as_root etcd2 systemctl stop --job-mode=ignore-dependencies difato-etcd
+    signal_move CONT
+    move_ends_with 'the space has the data, but steps are left'
     expect serving operator 'cat c/machines.toml'
     mend etcd2 difato-etcd
     expect 'the front ends serve' operator "command $take_over $machines"
@@ -113,9 +123,9 @@ a_killed_hand_back_is_finished_from_an_old_folder() {
     served_by etcd difato-etcd
 }
 
-a_silent_run_loses_its_locks() {
-    signal_at 'copying' STOP "$take_over $machines"
-    as_root etcd2 flock --wait 120 /var/lib/difato-take-over true
+a_silent_run_loses_its_machines() {
+    signal_at 'stopping etcd' STOP "$take_over $machines"
+    await root_etcdctl put served etcd
     signal_move CONT
     move_ends_with 'was undone'
     served_by etcd difato-etcd
@@ -124,7 +134,7 @@ a_silent_run_loses_its_locks() {
 # The answer takes longer than a machine waits for a silent run.
 a_slow_answer_is_no_silence() {
     expect 'writes paused for' operator ": >plan.log
-        { until grep -q y/N plan.log; do sleep 1; done; sleep 35; echo y; } |
+        { until grep -q y/N plan.log; do sleep 1; done; sleep 20; echo y; } |
             $login script -qefc '$take_over $machines' plan.log"
     served_by difato-etcd etcd
 }
@@ -143,8 +153,9 @@ interruptions() {
     start_writers 0 "ETCDCTL_ENDPOINTS=$endpoints" ETCDCTL_CACERT=/etc/etcd/ca.crt "$login"
     for check in a_used_space_and_a_no_change_nothing ctrl_c_undoes_a_take_over \
         a_new_user_undoes_a_take_over two_machines_let_etcd_serve_again \
+        a_front_end_that_cannot_start_undoes_a_take_over \
         after_the_switch_a_second_run_only_finishes a_closed_terminal_undoes_a_hand_back \
-        a_killed_hand_back_is_finished_from_an_old_folder a_silent_run_loses_its_locks \
+        a_killed_hand_back_is_finished_from_an_old_folder a_silent_run_loses_its_machines \
         a_slow_answer_is_no_silence; do
         say "${check//_/ }"
         while_writing "$check"
