@@ -4,15 +4,17 @@
 
 # 100 MiB move over an operator's link of 20 Mbit/s. It prints the pause.
 pause() {
+    local since
     start_writers "${DATA_MIB:-100}" "ETCDCTL_ENDPOINTS=$endpoints" ETCDCTL_CACERT=/etc/etcd/ca.crt "$login"
     expect_failure 'give --yes' operator "$login command $take_over $machines"
     tc qdisc add dev vb-operator root tbf rate 20mbit burst 32kb latency 100ms
     on_operator tc qdisc add dev host0 root tbf rate 20mbit burst 32kb latency 100ms
+    since=$(date +%s.%N)
     operator_limit_s=600 expect 'writes paused for' operator "$login $take_over $machines"
     echo "   ${said//$'\n'/$'\n'   }"
     tc qdisc del dev vb-operator root
     on_operator tc qdisc del dev host0 root
-    writers pause "$writers_record" 0
+    writers pause "$writers_record" "$since"
     no_write_is_lost
 }
 
