@@ -79,7 +79,7 @@ pub use reply::{
     Preview, Reply, SpaceInfo, Update,
 };
 pub use request::{LeaseId, Position, Request, Revision, Settings, SpaceRequest, Ticket};
-pub use service::{Service, Sizes};
+pub use service::{Service, Sizes, StoredSpace};
 
 /// The value of `application` in `cluster.toml` that selects this service.
 pub const NAME: &str = "coordination";

@@ -20,6 +20,7 @@
 //! | `tickets`, `waits`, `watches`, `interest` | clients that wait for something |
 //! | `collecting`, `lanes` | how they get it, and which of their processes does |
 //! | `restoring`, `importing` | a restored backup, and entries from elsewhere |
+//! | `exporting` | what a command reads from a backup |
 //! | `moving` | who decides whether a space's data has moved from etcd, or back |
 //! | `protection`, `converting` | encrypted spaces, and how a space gets a new key |
 //! | `copying`, `switching` | how it gets one while programs run |
@@ -35,6 +36,7 @@ mod defragmentation;
 mod dispatch;
 mod entries;
 mod execution;
+mod exporting;
 mod feeding;
 mod filtering;
 mod footprint;
@@ -76,6 +78,7 @@ use protocol::snapshot::Part;
 use serde::{Deserialize, Serialize};
 
 use self::budget::Budget;
+pub use self::exporting::StoredSpace;
 pub(crate) use self::items::Version;
 use self::lanes::Lanes;
 use self::leases::Leases;

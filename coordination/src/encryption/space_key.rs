@@ -105,7 +105,11 @@ impl SpaceKey {
     }
 
     /// Decrypts an entry's value. The caller has checked that it asked for this key.
-    pub(super) fn open_entry(&self, entry: &mut Entry) -> Result<(), Forgery> {
+    ///
+    /// # Errors
+    ///
+    /// [`Forgery::Value`].
+    pub fn open_entry(&self, entry: &mut Entry) -> Result<(), Forgery> {
         let stored = std::mem::take(&mut entry.value);
         let value = in_place(stored, |stored| self.open_value(entry, stored, &mut Vec::new()));
         entry.value = value.ok_or_else(|| Forgery::Value(entry.key.clone()))?;

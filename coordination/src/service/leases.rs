@@ -216,7 +216,7 @@ impl Service {
         self.lease_info((number, lease))
     }
 
-    fn lease_info(&self, (number, lease): (LeaseId, Lease)) -> LeaseInfo {
+    pub(super) fn lease_info(&self, (number, lease): (LeaseId, Lease)) -> LeaseInfo {
         let Lease { created, owner, ttl_ms, ends_us } = lease;
         let left_ms = ends_us.saturating_sub(self.head.clock_us) / 1000;
         LeaseInfo { number, created, owner, ttl_ms, left_ms, keys: Vec::new() }

@@ -74,7 +74,12 @@ pub fn imported_policy(auth: Auth, present: &[u8]) -> Result<Vec<u8>, UsersError
 /// The users and roles of a space, as a snapshot has them.
 pub async fn users_of(space: &Space) -> Result<Auth, UsersError> {
     let Some((stored, _)) = space.policy().await? else { return Ok(Auth::default()) };
-    Ok(Policy::from_stored(&stored).map_err(invalid)?.for_snapshot())
+    users_in(&stored)
+}
+
+/// The same for a decrypted policy.
+pub fn users_in(policy: &[u8]) -> Result<Auth, UsersError> {
+    Ok(Policy::from_stored(policy).map_err(invalid)?.for_snapshot())
 }
 
 impl Loaded {
