@@ -13,6 +13,9 @@ pub const FIRST_WORD: usize = write::BACKUP_NOTICE;
 pub const COUNTERS: [&str; write::BACKUP_NOTICE_WORDS] =
     ["backup_mode", "backup_at_ms", "backup_shipped_at_ms", "backup_failure"];
 
-pub(crate) fn counters(header: &impl Words) -> [(&'static str, u64); COUNTERS.len()] {
-    std::array::from_fn(|i| (COUNTERS[i], header.load(FIRST_WORD + i, Relaxed)))
+pub(crate) fn counters(header: &impl Words) -> [(&'static str, u64); COUNTERS.len() + 1] {
+    std::array::from_fn(|i| match COUNTERS.get(i) {
+        Some(name) => (*name, header.load(FIRST_WORD + i, Relaxed)),
+        None => ("backup_period_ms", header.load(write::BACKUP_PERIOD, Relaxed)),
+    })
 }

@@ -293,6 +293,35 @@ tests:
           - {labels: '{alertname="DifatoBackupIsOld", instance="old"}', value: 1}
           - {labels: '{alertname="DifatoBackupFails", server="1"}', value: 1}
 
+  - name: the alerts follow the period, and backups that stay on the hosts fire once
+    interval: 1m
+    input_series:
+      - {series: 'difato_cluster_backup_age_limit_seconds{instance="fine"}', values: 1800x40}
+      - {series: 'difato_cluster_backup_age_seconds{instance="fine"}', values: 600x40}
+      - {series: 'difato_cluster_shipped_backup_age_seconds{instance="fine"}', values: 1200x40}
+      - {series: 'difato_cluster_backup_age_limit_seconds{instance="late"}', values: 1800x40}
+      - {series: 'difato_cluster_backup_age_seconds{instance="late"}', values: 1860+60x40}
+      - {series: 'difato_cluster_shipped_backup_age_seconds{instance="late"}', values: 1860+60x40}
+      - {series: 'difato_cluster_backup_age_limit_seconds{instance="stuck"}', values: 1800x40}
+      - {series: 'difato_cluster_backup_age_seconds{instance="stuck"}', values: 600x40}
+      - {series: 'difato_cluster_shipped_backup_age_seconds{instance="stuck"}', values: 1860+60x40}
+      - {series: 'difato_cluster_backup_age_limit_seconds{instance="never"}', values: 93600x40}
+      - {series: 'difato_cluster_backup_age_seconds{instance="never"}', values: 1860+60x40}
+      - {series: 'difato_cluster_shipped_backup_age_seconds{instance="never"}', values: Inf+0x40}
+      - {series: 'difato_cluster_backup_age_limit_seconds{instance="trial"}', values: 93600x40}
+      - {series: 'difato_cluster_backup_age_seconds{instance="trial"}', values: Inf+0x40}
+      - {series: 'difato_cluster_shipped_backup_age_seconds{instance="trial"}', values: Inf+0x40}
+    promql_expr_test:
+      - expr: >-
+          count without (alertstate, severity)
+          (ALERTS{alertstate="firing", alertname=~"DifatoBackup.*"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="DifatoBackupIsOld", instance="late"}', value: 1}
+          - {labels: '{alertname="DifatoBackupIsOld", instance="trial"}', value: 1}
+          - {labels: '{alertname="DifatoBackupIsNotShipped", instance="stuck"}', value: 1}
+          - {labels: '{alertname="DifatoBackupIsNotShipped", instance="never"}', value: 1}
+
   - name: a server has another history until it is rebuilt
     interval: 1m
     input_series:

@@ -286,13 +286,26 @@ groups:
           summary: A certificate of {{ $labels.instance }} ends within a day, or has ended.
           description: Renew it in --{{ $labels.file }}, or remove it if nothing uses it.
 
+      # An exporter of release 0.5 has no limit. No period has a higher one than 26 hours.
       - alert: DifatoBackupIsOld
-        expr: difato_cluster_backup_age_seconds > 26 * 3600
+        expr: >-
+          difato_cluster_backup_age_seconds > difato_cluster_backup_age_limit_seconds
+          or difato_cluster_backup_age_seconds > 26 * 3600
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: Most servers have no backup of the last 26 hours.
+          summary: Most servers have no backup, or are late with their next one.
           description: Run `difato status`. It names the cause, or how to switch the backups on.
+
+      - alert: DifatoBackupIsNotShipped
+        expr: >-
+          difato_cluster_shipped_backup_age_seconds > difato_cluster_backup_age_limit_seconds
+          and difato_cluster_backup_age_seconds <= difato_cluster_backup_age_limit_seconds
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Most servers make backups, but have shipped no recent one.
+          description: Such backups are lost with the servers. `difato status` says what to do.
 
       - alert: DifatoBackupFails
         expr: difato_guest_backup_failure > 0

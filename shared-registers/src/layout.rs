@@ -211,6 +211,8 @@ pub mod write {
     pub const CATALOG_NOTICE: usize = 37;
     /// The length of that notice.
     pub const CATALOG_NOTICE_WORDS: usize = 2;
+    /// The time between two backups. It belongs to the [backup's notice](BACKUP_NOTICE).
+    pub const BACKUP_PERIOD: usize = 39;
     /// E2: the slots for the guest's [questions](super::question_word).
     pub const QUESTIONS: usize = 64;
     /// E6: a bit for each client that last used a fixed key. The host does not read them.
@@ -235,6 +237,7 @@ pub mod write {
         words(BACKUP_NOTICE, BACKUP_NOTICE_WORDS),
         words(ALLOWS_MARKS, 1),
         words(CATALOG_NOTICE, CATALOG_NOTICE_WORDS),
+        words(BACKUP_PERIOD, 1),
         words(QUESTIONS, ticket::SLOTS * ticket::QUESTION_BYTES / 8),
         words(FIXED_CLIENTS, MAX_CLIENTS / 64),
     ];

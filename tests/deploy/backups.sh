@@ -33,11 +33,11 @@ the_server_cannot_reach_its_backups() {
 
 the_shipper_has_no_root_and_no_keys() {
     expect '' ship_with \
-        'cat >copy; exec >seen 2>&1; id -nG; grep -E "^(CapBnd|NoNewPrivs)" /proc/self/status
+        'cat >.copy; exec >seen 2>&1; id -nG; grep -E "^(CapBnd|NoNewPrivs)" /proc/self/status
         ls /var/lib/difato-server/keys || true; echo spoiled >&0 || echo read-only'
     expect "keys': Permission denied" as_root server0 cat /var/lib/difato-ship/seen
     [[ $said == $'difato-ship\nCapBnd:\t0000000000000000\nNoNewPrivs:\t1\n'*read-only ]]
-    expect '"key_files":0' as_root server0 difato backup --check /var/lib/difato-ship/copy --json
+    expect '"key_files":0' as_root server0 difato backup --check /var/lib/difato-ship/.copy --json
 }
 
 a_failed_shipping_is_told() {
@@ -54,6 +54,33 @@ a_failed_shipping_is_told() {
     done
 }
 
+a_copy_on_the_host_is_not_shipped() {
+    status_says 'the backups are not shipped'
+    expect_failure '/var/tmp/x, which is discarded' ship_with 'cat >/var/tmp/x'
+    status_says 'servers 0, 1, 2 ship no backup'
+    # shellcheck disable=SC2016 # the host expands it
+    expect_failure 'which is discarded' ship_with 'gzip >"$(mktemp)"'
+    expect_failure 'which is lost with this host' ship_with 'cat >copy'
+}
+
+a_short_period_is_followed_and_thinned() {
+    local name
+    expect 'The hosts ship 432 backups a day' page 'Back up more often'
+    # The newest backup moves into the timer's last step, and the timer alone makes the next.
+    name=$(backups_on server2 | tail -n 1)
+    as_root server2 sh -ec "cd $backups_dir
+        mv $name ${name%%-*}-\$(date -u -d '-10 minutes' +%FT%H%M%SZ)-${name##*-}
+        systemctl restart difato-backup.timer"
+    await expect "$(printf %06d- $((10#${name%%-*} + 1)))" backups_on server2
+    # shellcheck disable=SC2016 # the operator's shell expands it
+    operator 'for hour in 1 2 3; do
+        for host in a b; do touch -d "2020-01-01 $hour:00Z" shipped/0$hour-$host.backup; done
+    done'
+    expect '' page 'Thin out the shipped backups'
+    [[ $(operator 'cd shipped; echo 0*; rm 0*') == '01-a.backup 01-b.backup' ]]
+    expect 'and does so daily' operator 'difato cluster backups --dir c --every 1d'
+}
+
 # Only the timer starts a backup here.
 a_machine_that_was_off_catches_up() {
     as_root server2 sh -ec "systemctl stop difato-server difato-backup; rm $backups_dir/*.backup"
@@ -64,7 +91,7 @@ a_machine_that_was_off_catches_up() {
 }
 
 # The backups get a small disk of their own, and the newest one is damaged.
-a_full_disk_keeps_the_last_good_backup() {
+a_full_disk_keeps_its_backups() {
     local name
     name=$(backups_on server1 | tail -n 1)
     as_root server1 sh -ec "cp -p $backups_dir/$name /root/good
@@ -72,10 +99,11 @@ a_full_disk_keeps_the_last_good_backup() {
         for number in 1 2 3; do cp -p /root/good 00000\$number-${name#*-}; done
         truncate --size -1 000003-*; fallocate --length 90m filler"
     expect_failure 'the disk lacks' operator 'difato cluster backups --dir c'
-    [[ $(backups_on server1) == "000002-${name#*-}" ]]
+    [[ $(backups_on server1 | wc -l) -eq 3 ]]
     status_says 'server 1 has no room for a backup'
-    as_root server1 sh -ec "rm $backups_dir/filler; systemctl start difato-backup"
-    [[ $(backups_on server1 | wc -l) -eq 2 ]]
+    # Now the oldest backup has the room, so only the last good one stays beside the new one.
+    as_root server1 sh -ec "cd $backups_dir; mv filler 000001-*; systemctl start difato-backup"
+    [[ $(backups_on server1 | wc -l) -eq 2 && $(backups_on server1) == "000002-${name#*-}"* ]]
     as_root server1 umount $backups_dir
 }
 
@@ -106,9 +134,10 @@ backups() {
 
     say "an upgrade, and a full disk"
     an_upgrade_only_tells_of_backups
-    a_full_disk_keeps_the_last_good_backup
+    a_full_disk_keeps_its_backups
 
     say "shipping"
+    a_copy_on_the_host_is_not_shipped
     the_shipper_has_no_root_and_no_keys
     a_failed_shipping_is_told
     operator 'difato put --dir c greeting hello' >/dev/null
@@ -118,6 +147,8 @@ backups() {
     [[ $said != *'could not'* && $said == *'the saved keys are outdated'* ]]
     expect '' page 'Save the keys'
     expect 'all that a restore needs' page 'Restore a daily backup'
+    a_short_period_is_followed_and_thinned
+    expect '' page 'Save the keys'
 
     say "a server that leaves erases its backups, and one that joins makes some"
     local change='difato cluster change --dir c --yes --keys cluster.keys --package difato.deb'

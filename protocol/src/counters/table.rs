@@ -260,7 +260,9 @@ counters! {
         backup_shipped_at_ms: Gauge, Repair, "0.5",
             "When the newest backup that the host has shipped began, or 0";
         backup_failure: Gauge, Repair, "0.5",
-            "The last daily backup: 0 fine, 1 not made, 2 no room, 3 not shipped";
+            "The last backup: 0 fine, 1 not made, 2 no room, 3 not shipped, 4 left on the host";
+        backup_period_ms: Gauge, Repair, "0.6",
+            "The time between two backups of the host, or 0 if the host does not say";
         open_claims: Gauge, Repair, "0.5",
             "A bit for each server whose stream holds a false checkpoint claim",
             "U17 calls that an open claim.";

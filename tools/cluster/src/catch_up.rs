@@ -160,7 +160,7 @@ fn run(dir: &Path, goal: Goal) -> Result<Comparison> {
 }
 
 /// Without the operator's key, no guest answers.
-fn ask_guests(dir: &Path) -> Result<Vec<StatusReport>> {
+pub(crate) fn ask_guests(dir: &Path) -> Result<Vec<StatusReport>> {
     let Ok(operator) = Operator::load_or_derive(dir) else {
         return Ok(vec![Err(client::StatusError::Ended); Folder::open(dir)?.cluster.n()]);
     };

@@ -4,13 +4,17 @@
 //! |---|---|
 //! | [`settings`] | `backups.toml` |
 //! | [`name`] | the name of a backup's file |
-//! | [`keeping`] | when a backup is due, and which ones go |
+//! | [`period`] | when a backup is due |
+//! | [`thinning`] | which backups go |
+//! | [`keeping`] | how much room they may take |
 //! | [`notice`] | what the status says |
 
 pub mod keeping;
 pub mod name;
 pub mod notice;
+pub mod period;
 pub mod settings;
+pub mod thinning;
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

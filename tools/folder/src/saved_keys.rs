@@ -36,7 +36,7 @@ use crate::catalog::seen::Seen;
 use crate::clients::KeyFiles;
 use crate::clients::list::ClientList;
 use crate::cluster_text::{ClusterText, first_id};
-use crate::daily::settings::{self, BackupSettings};
+use crate::daily::settings::{self, BackupPolicy};
 use crate::error::bad_input;
 use crate::files::{cannot_replace, read_text};
 use crate::kinds::{Kind, Rule};
@@ -293,7 +293,7 @@ impl SavedKeys {
 
     /// Gives the folder the machines and the settings of the backups that it lacks.
     fn complete_inventory(&self, folder: &LockedFolder) -> Result<()> {
-        if matches!(BackupSettings::load(&folder.paths), Ok(None)) {
+        if matches!(BackupPolicy::load(&folder.paths), Ok(None)) {
             // What the folder has seen of the cluster is newer.
             let seen = Seen::load(&folder.paths).inventory.and_then(|it| it.backups);
             if let Some(settings) = seen.or_else(|| self.backup_settings()) {
@@ -303,8 +303,8 @@ impl SavedKeys {
         folder.merge_machines(self.machines())
     }
 
-    fn backup_settings(&self) -> Option<BackupSettings> {
-        BackupSettings::from_bytes(self.files.get(settings::NAME)?)
+    fn backup_settings(&self) -> Option<BackupPolicy> {
+        BackupPolicy::from_bytes(self.files.get(settings::NAME)?)
     }
 
     /// Its admin key, if that has replaced the folder's. Client 0 has then got a new key too (F8).
@@ -402,7 +402,7 @@ impl Folder {
         let version = directory::load(&self.paths).unwrap_or_default().version;
         let all = &saved.space_keys | &ids(&SpaceKeys::read(&self.paths).unwrap_or_default());
         let machines = Machines::load(&self.paths).unwrap_or_default();
-        let backups = BackupSettings::load(&self.paths).ok().flatten();
+        let backups = BackupPolicy::load(&self.paths).ok().flatten();
         let backups = backups.map_or(saved.backups.clone(), |it| it.digest());
         *saved != Note::new(saved.file.as_ref(), &self.cluster, version, all, &machines, backups)
     }

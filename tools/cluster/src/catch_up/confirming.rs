@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::Result;
 use cluster_folder::catalog::seen::Seen;
 use cluster_folder::daily::notice::Mode;
-use cluster_folder::daily::settings::BackupSettings;
+use cluster_folder::daily::settings::BackupPolicy;
 use cluster_folder::machines::Machines;
 use shared_registers::cluster::Paths;
 
@@ -27,12 +27,14 @@ pub(crate) fn question(dir: &Path) -> Result<String> {
     let machines = Machines::load(&paths)?;
     let names = machines.active().map(|it| format!("{} (client {})", it.name, it.client));
     let names = Some(Vec::from_iter(names).join(", ")).filter(|it| !it.is_empty());
-    let backups = match BackupSettings::load(&paths)?.map(|it| (it.mode(), it.ship)) {
-        None => "not set up".to_owned(),
-        Some((Mode::Off, _)) => "off".to_owned(),
-        Some((Mode::Kept, _)) => "not shipped".to_owned(),
-        Some((Mode::Shipped, command)) => format!("shipped with {command:?}"),
-    };
+    let backups = BackupPolicy::load(&paths)?.map_or("not set up".to_owned(), |it| {
+        let every = it.every.map(|period| format!("{}, ", period.how_often())).unwrap_or_default();
+        match it.mode() {
+            Mode::Off => "off".to_owned(),
+            Mode::Kept => format!("{every}not shipped"),
+            Mode::Shipped => format!("{every}shipped with {:?}", it.ship),
+        }
+    });
     Ok(format!(
         "\nFrom now on, the hosts keep this for all operators. Check that it is up to date:\n  \
          client machines: {}\n  daily backups: {backups}",

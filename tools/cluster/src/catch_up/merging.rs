@@ -11,7 +11,7 @@ use cluster_folder::catalog::{Catalog, SignedCatalog};
 use cluster_folder::clients::FORKED;
 use cluster_folder::clients::descent::Undone;
 use cluster_folder::clients::list::ClientList;
-use cluster_folder::daily::settings::BackupSettings;
+use cluster_folder::daily::settings::BackupPolicy;
 use cluster_folder::machines::Machines;
 use cluster_folder::{Folder, LockedFolder};
 use protocol::signing::SigningKey;
@@ -273,10 +273,10 @@ fn merge_inventory(
 }
 
 /// The settings that most hosts have. They count until a catalog has some.
-fn common_backups(folder: &Folder, hosts: &[HostFiles]) -> Option<BackupSettings> {
+fn common_backups(folder: &Folder, hosts: &[HostFiles]) -> Option<BackupPolicy> {
     let all = Vec::from_iter(hosts.iter().filter_map(|host| host.backups.as_ref()));
     let is_common =
-        |one: &&&BackupSettings| all.iter().filter(|other| other == one).count() > folder.cluster.f;
+        |one: &&&BackupPolicy| all.iter().filter(|other| other == one).count() > folder.cluster.f;
     all.iter().find(is_common).map(|it| (*it).clone())
 }
 

@@ -1,17 +1,20 @@
 //! `difato cluster backups`: the settings of the daily backups go in. Each host gets them, and
 //! tries them out with a backup.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use clap::Args;
 use cluster_folder::daily::notice::Mode;
-use cluster_folder::daily::settings::{self, BackupSettings};
+use cluster_folder::daily::period::Period;
+use cluster_folder::daily::settings::{self, BackupPolicy};
 use cluster_folder::{Folder, retired};
 use shared_registers::ids::ServerId;
 
 use crate::error::bad_input;
+use crate::health::level::{self, Level};
 use crate::remote::{daily_backups, next_steps, ssh};
+use crate::units::mebibytes;
 use crate::{catch_up, output};
 
 /// `difato cluster backups`.
@@ -24,6 +27,9 @@ pub struct BackupsArgs {
     /// A shell command that gets each backup on stdin, or '' for none [default: as before].
     #[arg(long, value_name = "COMMAND")]
     ship: Option<String>,
+    /// The time between backups, from 10m to 1d in steps of 10m [default: as before, or 1d].
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
+    every: Option<Period>,
     /// Make no more backups. Those that exist stay.
     #[arg(long, conflicts_with = "on")]
     off: bool,
@@ -37,6 +43,9 @@ The settings are in DIR/backups.toml. This takes them to each host over ssh, and
 host has made and shipped a backup. The command of --ship runs there as the user difato-ship, and
 finds a name for its copy in $DIFATO_BACKUP_NAME. Keep passwords out of it. See
 docs/tasks/backups.md.";
+
+/// From this level on, no server can go back to release 0.5, which refuses the key `every`.
+const LEVEL_OF_PERIODS: u64 = 4;
 
 /// Runs `difato cluster backups`.
 pub fn run(args: &BackupsArgs) -> Result<()> {
@@ -52,22 +61,29 @@ pub fn run(args: &BackupsArgs) -> Result<()> {
     if is_set_up {
         ssh::check_sudo(&folder.cluster.servers)?;
         catch_up::compare_with_hosts(&args.dir)?;
+        if args.every.is_some_and(|period| period != Period::DAILY) {
+            check_upgrade_is_finished(&args.dir)?;
+        }
     }
     let Folder { paths, cluster } = &Folder::open(&args.dir)?;
     let mut servers = cluster.servers.clone();
     servers.retain(|server| is_set_up && !retired::is_retired(paths, cluster, ServerId(server.id)));
     let settings = store(args)?;
     catch_up::publish(&args.dir)?;
+    let how_often = settings.period().how_often();
     let done = match settings.mode() {
         _ if !is_set_up => return output::print("The servers get this setting at their set-up."),
-        Mode::Off => "makes no backups; --on changes that",
-        Mode::Kept => "has made a backup, and makes one daily",
-        Mode::Shipped => "has made and shipped a backup, and does so daily",
+        Mode::Off => "makes no backups; --on changes that".to_owned(),
+        Mode::Kept => format!("has made a backup, and makes one {how_often}"),
+        Mode::Shipped => format!("has made and shipped a backup, and does so {how_often}"),
     };
-    let mut failures = Vec::new();
+    let (mut sizes, mut failures) = (Vec::new(), Vec::new());
     for server in &servers {
         match daily_backups::apply(server, paths) {
-            Ok(()) => _ = output::print(&format!("The host of {} {done}.", ssh::name(server))),
+            Ok(bytes) => {
+                sizes.push(bytes);
+                let _ = output::print(&format!("The host of {} {done}.", ssh::name(server)));
+            }
             Err(why) => failures.push(format!("{}: {why:#}", ssh::name(server))),
         }
     }
@@ -78,12 +94,44 @@ pub fn run(args: &BackupsArgs) -> Result<()> {
             daily_backups::command(&args.dir)
         );
     }
+    let sizes = Option::<Vec<u64>>::from_iter(sizes);
+    match (settings.mode(), sizes) {
+        (Mode::Shipped, Some(sizes)) => _ = output::print(&describe_day(&sizes, settings.period())),
+        (Mode::Kept, _) => {
+            _ = output::print("No backup is shipped, so all are lost with the servers; see --ship.")
+        }
+        _ => {}
+    }
     Ok(())
 }
 
-fn store(args: &BackupsArgs) -> Result<BackupSettings> {
+/// How much the hosts ship in a day, if their backups keep these sizes.
+fn describe_day(sizes: &[u64], period: Period) -> String {
+    let backups = (sizes.len() as f64 * period.per_day()).round() as u64;
+    let bytes = sizes.iter().map(|bytes| *bytes as f64).sum::<f64>() * period.per_day();
+    let amount = match bytes / f64::from(1 << 30) {
+        gibibytes if gibibytes >= 1.0 => format!("{gibibytes:.1}GiB"),
+        _ => mebibytes(bytes as u64),
+    };
+    let noun = if backups == 1 { "backup" } else { "backups" };
+    format!("The hosts ship {backups} {noun} a day in all: {amount} at the present size.")
+}
+
+/// If the guests cannot tell, a host of release 0.5 still refuses the settings, and keeps its own.
+fn check_upgrade_is_finished(dir: &Path) -> Result<()> {
+    if Level::of(&catch_up::ask_guests(dir)?).is_some_and(|it| it.level < LEVEL_OF_PERIODS) {
+        return Err(bad_input(format!(
+            "nothing was changed, because the upgrade is unfinished, and servers of release 0.5 \
+             know only daily backups; upgrade all servers, and run `{}`",
+            level::finish_command(dir)
+        )));
+    }
+    Ok(())
+}
+
+fn store(args: &BackupsArgs) -> Result<BackupPolicy> {
     let folder = Folder::lock(&args.dir)?;
-    let old = BackupSettings::load(&folder.paths)?;
+    let old = BackupPolicy::load(&folder.paths)?;
     let is_named = args.ship.is_some() && (args.on || args.off);
     if old.is_none() && settings::path(&folder.paths).exists() && !is_named {
         return Err(bad_input(format!(
@@ -97,6 +145,9 @@ fn store(args: &BackupsArgs) -> Result<BackupSettings> {
     if let Some(command) = &args.ship {
         new.ship = command.trim().to_owned();
     }
+    if args.every.is_some_and(|period| period != new.period()) {
+        new.every = args.every;
+    }
     if old.as_ref() != Some(&new) {
         folder.set_backup_settings(&new.to_text()?)?;
         if let Some(file) = folder.saved_keys_path() {
@@ -105,4 +156,22 @@ fn store(args: &BackupsArgs) -> Result<BackupSettings> {
         }
     }
     Ok(new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_amount_of_a_day_counts_every_host() {
+        for (sizes, period, said) in [
+            (&[100 << 20; 3][..], "10m", "432 backups a day in all: 42.2GiB at"),
+            (&[10 << 20, 10 << 20, 20 << 20], "1d", "3 backups a day in all: 40MiB at"),
+            (&[10 << 20; 3], "16h", "5 backups a day in all: 45MiB at"),
+            (&[4096], "1d", "1 backup a day in all: 1MiB at"),
+        ] {
+            let line = describe_day(sizes, period.parse().unwrap());
+            assert!(line.contains(said), "{line}");
+        }
+    }
 }

@@ -110,7 +110,8 @@ impl Check {
         notes.extend(comparison::warning(dir, &now.reports, outdated.is_some()));
         notes.extend(level::ignored_first_settings(dir, &now.reports));
         notes.extend(level::unfinished(dir, &now.reports));
-        notes.extend(health::backups::not_applied(dir, &now.reports));
+        let not_shipped = || health::backups::not_shipped(dir, &now.reports);
+        notes.extend(health::backups::not_applied(dir, &now.reports).or_else(not_shipped));
         if let Some(Outdated::Generation(signed)) = &outdated
             && let Ok(newer) = Operator::of_plan(dir, signed)
         {

@@ -12,7 +12,7 @@ use cluster_folder::catalog::SignedCatalog;
 use cluster_folder::catalog::acceptor::{CATALOG, PROMISE, highest_ballot};
 use cluster_folder::clients::list::ClientList;
 use cluster_folder::cluster_text::ClusterText;
-use cluster_folder::daily::settings::BackupSettings;
+use cluster_folder::daily::settings::BackupPolicy;
 use cluster_folder::files::MAX_FILE_BYTES;
 use shared_registers::cluster::{Cluster, ServerAddresses};
 use zeroize::Zeroizing;
@@ -37,7 +37,7 @@ pub(crate) struct HostFiles {
     pub(crate) server: ServerAddresses,
     pub(crate) cluster: Cluster,
     pub(crate) list: Option<ClientList>,
-    pub(crate) backups: Option<BackupSettings>,
+    pub(crate) backups: Option<BackupPolicy>,
     pub(crate) keeps_catalog: bool,
     pub(crate) catalog: Option<SignedCatalog>,
     /// The highest that it has promised.
@@ -66,7 +66,7 @@ pub(crate) fn read(
         server: *server,
         cluster,
         list: list.transpose()?,
-        backups: files.get(BACKUPS).and_then(|bytes| BackupSettings::from_bytes(bytes)),
+        backups: files.get(BACKUPS).and_then(|bytes| BackupPolicy::from_bytes(bytes)),
         keeps_catalog: text.lines().any(|line| line == KEEPS_CATALOG),
         ballot: highest_ballot(files.get(PROMISE).map_or(&[], |it| it), catalog.as_ref()),
         catalog,

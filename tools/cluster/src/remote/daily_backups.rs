@@ -1,10 +1,11 @@
 //! Takes the operator's `backups.toml` to a host, and starts a backup there.
 
+use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Result, bail};
 use cluster_folder::catalog::seen::Seen;
-use cluster_folder::daily::settings::{self, BackupSettings};
+use cluster_folder::daily::settings::{self, BackupPolicy};
 use cluster_folder::files::open_regular;
 use cluster_folder::shell::quote_path;
 use shared_registers::cluster::{Paths, ServerAddresses};
@@ -16,20 +17,23 @@ use crate::remote::{scripts, ssh};
 const APPLY_BACKUP_SETTINGS: &str = include_str!("scripts/apply-backup-settings.sh");
 /// Its exit code on a release without daily backups.
 const TOO_OLD: i32 = 9;
+/// It prints one number.
+const MAX_ANSWER_BYTES: u64 = 64;
 
 /// The command that applies the settings.
 pub(crate) fn command(dir: &Path) -> String {
     format!("difato cluster backups --dir {}", quote_path(dir))
 }
 
-/// Returns when the host has made and shipped a backup, as far as the settings ask for that.
-pub(crate) fn apply(server: &ServerAddresses, paths: &Paths) -> Result<()> {
+/// Returns when the host has made and shipped a backup, as far as the settings ask for that. The
+/// result is the size of its newest backup.
+pub(crate) fn apply(server: &ServerAddresses, paths: &Paths) -> Result<Option<u64>> {
     store_and_start(server, paths, true)
 }
 
 /// Gives the servers of a new generation the settings, if the folder has any. It only warns.
 pub(crate) fn begin(servers: &[ServerAddresses], paths: &Paths) {
-    if matches!(BackupSettings::load(paths), Ok(None)) {
+    if matches!(BackupPolicy::load(paths), Ok(None)) {
         return;
     }
     for server in servers {
@@ -43,11 +47,17 @@ pub(crate) fn begin(servers: &[ServerAddresses], paths: &Paths) {
     }
 }
 
-fn store_and_start(server: &ServerAddresses, paths: &Paths, wait: bool) -> Result<()> {
+fn store_and_start(server: &ServerAddresses, paths: &Paths, wait: bool) -> Result<Option<u64>> {
     let catalog = Seen::load(paths).catalog.version;
     let words = scripts::command(APPLY_BACKUP_SETTINGS, &[&DIR, &wait, &TOO_OLD, &catalog]);
     let file = open_regular(&settings::path(paths))?;
-    match ssh::run(server, &words, file) {
+    let read_size = |output: &mut dyn Read| {
+        let mut said = Vec::new();
+        output.take(MAX_ANSWER_BYTES).read_to_end(&mut said)?;
+        ssh::drain(output)?;
+        Ok(String::from_utf8_lossy(&said).trim().parse().ok())
+    };
+    match ssh::exchange(server, &words, file.into(), read_size) {
         Err(error) if ssh::exit_code(&error) == Some(TOO_OLD) => {
             bail!("its release is too old for daily backups")
         }

@@ -11,7 +11,7 @@ use shared_registers::layout::write;
 
 use super::SignedCatalog;
 use crate::daily::notice::write_words;
-use crate::daily::settings::BackupSettings;
+use crate::daily::settings::BackupPolicy;
 use crate::error::bad_input;
 use crate::state::read_whole;
 use crate::{LockedFolder, clients, folder};
@@ -75,7 +75,7 @@ impl LockedFolder {
         let later = catalog.filter(|it| it.lineage().version > version);
         let Some(settings) = later.and_then(|it| it.inventory?.backups) else { return Ok(()) };
         ensure!(
-            BackupSettings::parse(text).is_ok_and(|given| given == settings),
+            BackupPolicy::parse(text).is_ok_and(|given| given == settings),
             "another command has changed the settings of the backups meanwhile"
         );
         Ok(())

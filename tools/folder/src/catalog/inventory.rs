@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 use shared_registers::cluster::Paths;
 
 use crate::LockedFolder;
-use crate::daily::settings::{BackupSettings, NamedSettings};
+use crate::daily::settings::{BackupPolicy, NamedSettings};
 use crate::machines::{Machine, Machines};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Inventory {
     pub machines: Vec<Machine>,
-    pub backups: Option<BackupSettings>,
+    pub backups: Option<BackupPolicy>,
 }
 
 /// The result of a merge.
@@ -103,10 +103,10 @@ impl OwnFiles {
 
     fn merge_backups(
         &self,
-        base: Option<&BackupSettings>,
-        theirs: Option<&BackupSettings>,
+        base: Option<&BackupPolicy>,
+        theirs: Option<&BackupPolicy>,
         overruled: &mut Vec<String>,
-    ) -> Option<BackupSettings> {
+    ) -> Option<BackupPolicy> {
         let Some(theirs) = theirs else { return self.backups.over(base) };
         let mut merged = theirs.clone();
         if let Some(daily) = &self.backups.daily {
@@ -118,6 +118,12 @@ impl OwnFiles {
             let has_lost;
             (merged.ship, has_lost) = choose(base.map(|it| &it.ship), ship, &theirs.ship);
             overruled.extend(has_lost.then(|| format!("`ship = {ship:?}` in backups.toml")));
+        }
+        if let Some(every) = self.backups.every {
+            let has_lost;
+            (merged.every, has_lost) =
+                choose(base.map(|it| &it.every), &Some(every), &theirs.every);
+            overruled.extend(has_lost.then(|| format!("`every = \"{every}\"` in backups.toml")));
         }
         Some(merged)
     }
@@ -133,7 +139,7 @@ impl OwnFiles {
 
     fn has_backups(&self, inventory: &Inventory) -> bool {
         let Some(settings) = &inventory.backups else { return true };
-        let default = BackupSettings::default();
+        let default = BackupPolicy::default();
         !self.backups.is_empty() && self.backups.over(Some(&default)).as_ref() == Some(settings)
     }
 }

@@ -6,7 +6,7 @@ use shared_registers::crypto::Secret;
 use super::inventory::OwnFiles;
 use super::*;
 use crate::clients::list::NewKeys;
-use crate::daily::settings::BackupSettings;
+use crate::daily::settings::BackupPolicy;
 use crate::machines::Machine;
 
 /// Format 1, signed with `key(1)`.
@@ -22,7 +22,7 @@ fn inventory(machines: &[(&str, u32)], ship: &str) -> Inventory {
         client,
         ..Machine::default()
     };
-    let backups = BackupSettings { daily: true, ship: ship.to_owned() };
+    let backups = BackupPolicy { daily: true, ship: ship.to_owned(), every: None };
     Inventory { machines: machines.iter().map(machine).collect(), backups: Some(backups) }
 }
 
@@ -97,6 +97,16 @@ fn f6_only_an_edit_since_the_base_beats_the_cluster() {
     assert_eq!(merge(&edited, "ship = ''", Some(&base), &base), (inventory(&[("e", 4)], ""), 0));
     assert_eq!(merge(&edited, "ship = ''", Some(&base), &later), (later.clone(), 2));
     assert_eq!(merge(&edited, "ship = ''", None, &base), (base.clone(), 2));
+    let every = |period: &str| {
+        let mut inventory = base.clone();
+        inventory.backups.as_mut().unwrap().every = period.parse().ok();
+        inventory
+    };
+    let (often, hourly) = (every("10m"), every("1h"));
+    assert_eq!(merge("", "ship = 'one'", Some(&often), &often), (often.clone(), 0));
+    assert_eq!(merge("", "every = '1d'", Some(&often), &often), (every("1d"), 0));
+    assert_eq!(merge("", "every = '10m'", Some(&often), &hourly), (hourly.clone(), 0));
+    assert_eq!(merge("", "every = '10m'", Some(&base), &hourly), (hourly.clone(), 1));
     let both = inventory(&[("a", 4), ("f", 6)], "one");
     assert_eq!(merge(&(entry("f", 6) + &entry("A", 7)), "", None, &base), (both, 1));
 }

@@ -1,7 +1,4 @@
-//! Decides when a backup is due, and which old ones go. A host's backups go in, the oldest first.
-//!
-//! A backup never goes because of its age. So neither a clock that jumps nor a long pause empties
-//! the folder.
+//! Measures the room that a host's backups may take beside its server.
 
 use std::fs;
 use std::io;
@@ -13,41 +10,20 @@ use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::ServerId;
 
 use super::Stored;
+use super::period::Period;
+pub use super::thinning::surplus;
 use crate::files::free_bytes;
 
 pub const DAY: Duration = Duration::from_secs(24 * 3600);
-/// Today's backup, and those of the seven days before.
-const KEPT: usize = 8;
 /// No backup takes the last bytes of a disk.
 const MARGIN: u64 = 32 << 20;
-/// A clock may be set back by this much without a new backup.
-const CLOCK_STEP: Duration = Duration::from_secs(60);
 /// Backups get one of so many parts of the room that they share with the guest. On a machine that
 /// meets the sizing, the rest holds the full capacity.
 const SHARE: u64 = 4;
 
-/// A restore refuses a backup from the future, so such a backup does not count.
+/// [`Period::is_due`] for the default period.
 pub fn is_due(all: &[Stored], cluster: &Cluster, now: Duration) -> bool {
-    let is_fresh = |taken| taken <= now + CLOCK_STEP && now < taken + DAY;
-    !all.last().is_some_and(|newest| newest.name.is_of(cluster) && is_fresh(newest.name.taken))
-}
-
-/// The backups that go once the last of `all` has been made and checked. Together they take
-/// `excess` bytes too many.
-pub fn surplus(all: &[Stored], excess: u64) -> Vec<Stored> {
-    let mut kept = all.to_vec();
-    let mut gone = Vec::new();
-    // Further backups within a day replace each other, and so leave the week alone.
-    if let [.., first, second, new] = all
-        && second.name.generation == new.name.generation
-        && first.name.taken.abs_diff(new.name.taken) < DAY
-    {
-        gone.push(kept.remove(all.len() - 2));
-    }
-    while kept.len() > KEPT || kept.len() > 1 && total(&gone) < excess {
-        gone.push(kept.remove(0));
-    }
-    gone
+    Period::DAILY.is_due(all, cluster, now)
 }
 
 pub fn total(backups: &[Stored]) -> u64 {
@@ -76,6 +52,11 @@ impl Disk {
         Ok(Disk { free, guest: is_shared.then_some(guest) })
     }
 
+    /// Whether the server needs this disk too.
+    pub fn is_shared(&self) -> bool {
+        self.guest.is_some()
+    }
+
     /// By how many bytes the `stored` backups and the `next` one would exceed their share.
     pub fn beyond_share(&self, stored: u64, next: u64) -> u64 {
         let share = self.guest.map_or(u64::MAX, |guest| (self.free + guest + stored) / SHARE);
@@ -98,38 +79,6 @@ impl Disk {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::daily::name::BackupName;
-
-    fn at_hours(hours: impl IntoIterator<Item = u32>) -> Vec<Stored> {
-        let stored = |(number, hour)| {
-            let name = BackupName { number, taken: DAY / 24 * hour, generation: [0; 4] };
-            Stored { name, bytes: 10 }
-        };
-        (0..).zip(hours).map(stored).collect()
-    }
-
-    fn gone(all: &[Stored], short: u64) -> Vec<u64> {
-        surplus(all, short).iter().map(|stored| stored.name.number).collect()
-    }
-
-    #[test]
-    fn a_jump_of_the_clock_costs_one_backup_and_the_newest_always_stays() {
-        let week = || (1..=8).map(|day| 24 * day);
-        for hour in [0, 216, 1_000_000] {
-            assert_eq!(gone(&at_hours(week().chain([hour])), 0), [0]);
-        }
-        assert_eq!(gone(&at_hours(week()), 10), [0]);
-        assert_eq!(gone(&at_hours(week()), 11), [0, 1]);
-        assert_eq!(gone(&at_hours([0, 24]), u64::MAX), [0]);
-    }
-
-    #[test]
-    fn a_further_backup_replaces_neither_the_days_first_nor_a_generations_last() {
-        let mut all = at_hours([0, 24, 25, 26]);
-        assert_eq!(gone(&all, 0), [2]);
-        all[3].name.generation = [1; 4];
-        assert!(gone(&all, 0).is_empty());
-    }
 
     #[test]
     fn a_guest_that_fills_the_disk_pushes_no_backup_out() {

@@ -9,6 +9,9 @@ use guest_replica::backup_notice::{COUNTERS, FIRST_WORD};
 use nix::libc::{O_NOFOLLOW, O_NONBLOCK};
 use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
+use shared_registers::layout::write;
+
+use super::period::Period;
 
 /// The counter `backup_mode`. It is 0 on a host without settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +30,9 @@ pub enum Failure {
     NotShipped,
 }
 
+/// A further value of that counter: the ship command has left the backup on the host.
+pub const LEFT_ON_HOST: u8 = 4;
+
 #[derive(Default)]
 pub struct Notice {
     pub mode: Option<Mode>,
@@ -34,7 +40,7 @@ pub struct Notice {
     pub newest: Option<Duration>,
     /// The same for the newest that was shipped.
     pub shipped: Option<Duration>,
-    /// The code of a [`Failure`], or 0.
+    /// The code of a [`Failure`], or [`LEFT_ON_HOST`], or 0.
     pub failure: u8,
 }
 
@@ -46,6 +52,11 @@ impl Notice {
             [mode, ms(self.newest), ms(self.shipped), self.failure.into()];
         write_words(paths, id, FIRST_WORD, &words)
     }
+}
+
+/// Sets the counter `backup_period_ms`.
+pub fn publish_period(paths: &Paths, id: ServerId, period: Period) -> io::Result<()> {
+    write_words(paths, id, write::BACKUP_PERIOD, &[period.time().as_millis() as u64])
 }
 
 /// Writes into the header of a server's write file, from the word `first` on.

@@ -9,6 +9,7 @@ use shared_registers::cluster::{Paths, decode, parse_keys};
 use shared_registers::crypto::Digest;
 
 use super::notice::Mode;
+use super::period::Period;
 use crate::error::bad_input;
 use crate::files::read_text;
 use crate::{LockedFolder, folder};
@@ -19,17 +20,24 @@ const COMMENT: &str =
 /// The longest command that ships a backup.
 pub const MAX_COMMAND_BYTES: usize = 8 << 10;
 
+/// All settings of the backups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct BackupSettings {
+#[non_exhaustive]
+pub struct BackupPolicy {
+    /// Whether the hosts make backups, whatever the period.
     pub daily: bool,
     /// A shell command that reads a backup from its stdin, or empty.
     pub ship: String,
+    /// It is `None` until an operator chooses a period, because release 0.5 refuses the key. Then
+    /// it stays set even for the default, because a line that a file lacks is no edit (F6).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub every: Option<Period>,
 }
 
-impl Default for BackupSettings {
-    fn default() -> BackupSettings {
-        BackupSettings { daily: true, ship: String::new() }
+impl Default for BackupPolicy {
+    fn default() -> BackupPolicy {
+        BackupPolicy { daily: true, ship: String::new(), every: None }
     }
 }
 
@@ -43,6 +51,7 @@ pub fn path(paths: &Paths) -> PathBuf {
 pub(crate) struct NamedSettings {
     pub(crate) daily: Option<bool>,
     pub(crate) ship: Option<String>,
+    pub(crate) every: Option<Period>,
 }
 
 impl NamedSettings {
@@ -64,32 +73,32 @@ impl NamedSettings {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.daily.is_none() && self.ship.is_none()
+        self.daily.is_none() && self.ship.is_none() && self.every.is_none()
     }
 
     /// What it does not name stays as it is in `base`, or else has its default.
-    pub(crate) fn over(&self, base: Option<&BackupSettings>) -> Option<BackupSettings> {
+    pub(crate) fn over(&self, base: Option<&BackupPolicy>) -> Option<BackupPolicy> {
         if self.is_empty() {
             return base.cloned();
         }
-        let BackupSettings { daily, ship } = base.cloned().unwrap_or_default();
+        let BackupPolicy { daily, ship, every } = base.cloned().unwrap_or_default();
         let ship = self.ship.clone().unwrap_or(ship);
-        Some(BackupSettings { daily: self.daily.unwrap_or(daily), ship })
+        Some(BackupPolicy { daily: self.daily.unwrap_or(daily), ship, every: self.every.or(every) })
     }
 }
 
-impl BackupSettings {
+impl BackupPolicy {
     /// `None` if the folder has no such file, or an empty one.
-    pub fn load(paths: &Paths) -> Result<Option<BackupSettings>> {
+    pub fn load(paths: &Paths) -> Result<Option<BackupPolicy>> {
         Ok(NamedSettings::load(paths)?.over(None))
     }
 
     /// The same for the bytes of a file. It is also `None` for a damaged one.
-    pub fn from_bytes(bytes: &[u8]) -> Option<BackupSettings> {
+    pub fn from_bytes(bytes: &[u8]) -> Option<BackupPolicy> {
         NamedSettings::parse(&decode(bytes).ok()?).ok()?.over(None)
     }
 
-    pub(crate) fn parse(text: &str) -> Result<BackupSettings, String> {
+    pub(crate) fn parse(text: &str) -> Result<BackupPolicy, String> {
         NamedSettings::parse(text)?.over(None).ok_or_else(|| "it has no settings".to_owned())
     }
 
@@ -99,8 +108,15 @@ impl BackupSettings {
 
     /// `None` for the default, which a restore gets by itself.
     pub(crate) fn digest(&self) -> Option<String> {
-        let digest = Digest::of(&[&[u8::from(self.daily)], self.ship.as_bytes()]);
-        (*self != BackupSettings::default()).then(|| digest.to_string())
+        // Without a period, it is the digest of release 0.5. No command has a zero byte.
+        let every = self.every.map(|period| format!("\0{period}")).unwrap_or_default();
+        let text = format!("{}{every}", self.ship);
+        let digest = Digest::of(&[&[u8::from(self.daily)], text.as_bytes()]);
+        (*self != BackupPolicy::default()).then(|| digest.to_string())
+    }
+
+    pub fn period(&self) -> Period {
+        self.every.unwrap_or(Period::DAILY)
     }
 
     pub fn mode(&self) -> Mode {
@@ -115,7 +131,7 @@ impl BackupSettings {
 impl LockedFolder {
     /// Checks and stores the text of `backups.toml`.
     pub fn set_backup_settings(&self, text: &str) -> Result<()> {
-        BackupSettings::parse(text).map_err(|why| bad_input(format!("{NAME}: {why}")))?;
+        BackupPolicy::parse(text).map_err(|why| bad_input(format!("{NAME}: {why}")))?;
         folder::write(&self.paths, &path(&self.paths), text.as_bytes())
     }
 
@@ -124,6 +140,59 @@ impl LockedFolder {
         if !NamedSettings::load(&self.paths).is_ok_and(|named| named.is_empty()) {
             return Ok(());
         }
-        self.set_backup_settings(&BackupSettings::default().to_text()?)
+        self.set_backup_settings(&BackupPolicy::default().to_text()?)
+    }
+}
+
+/// The part of a [`BackupPolicy`] that release 0.5 has offered.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct BackupSettings {
+    pub daily: bool,
+    pub ship: String,
+}
+
+impl Default for BackupSettings {
+    fn default() -> BackupSettings {
+        BackupSettings::of(BackupPolicy::default())
+    }
+}
+
+impl BackupSettings {
+    fn of(BackupPolicy { daily, ship, .. }: BackupPolicy) -> BackupSettings {
+        BackupSettings { daily, ship }
+    }
+
+    fn policy(&self) -> BackupPolicy {
+        BackupPolicy { daily: self.daily, ship: self.ship.clone(), every: None }
+    }
+
+    pub fn load(paths: &Paths) -> Result<Option<BackupSettings>> {
+        Ok(BackupPolicy::load(paths)?.map(BackupSettings::of))
+    }
+
+    pub fn to_text(&self) -> Result<String> {
+        self.policy().to_text()
+    }
+
+    pub fn mode(&self) -> Mode {
+        self.policy().mode()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_without_a_period_keep_the_text_and_the_digest_of_0_5() {
+        let text = format!("{COMMENT}daily = true\nship = \"cat\"\n");
+        let old = BackupPolicy::parse(&text).unwrap();
+        assert_eq!((old.period(), old.to_text().unwrap()), (Period::DAILY, text.clone()));
+        assert_eq!(old.digest(), Some(Digest::of(&[&[1], b"cat"]).to_string()));
+        let new = BackupPolicy::parse(&format!("{text}every = '60 min'")).unwrap();
+        assert_eq!(new.to_text().unwrap(), format!("{text}every = \"1h\"\n"));
+        assert_ne!(new.digest(), old.digest());
+        assert!(BackupPolicy::parse("every = '5m'").unwrap_err().contains("shortest period"));
     }
 }

@@ -3,6 +3,12 @@
 - name: Set up the daily backups
   when: (difato_dir ~ '/backups.toml') is file
   block:
+    # Release 0.5 refuses that key, and would then make no backup at all.
+    - name: Check that this release knows the key `every` of backups.toml
+      ansible.builtin.command: difato cluster backups --every 1d --help
+      changed_when: false
+      when: lookup('file', difato_dir ~ '/backups.toml') is search('(?m)^[ \t]*every')
+
     - name: Copy the settings of the backups
       ansible.builtin.copy:
         src: "{{ difato_dir }}/backups.toml"

@@ -12,7 +12,7 @@ use std::path::Path;
 use anyhow::{Context, Result, anyhow};
 use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path, replacing_path};
-use cluster_folder::daily::settings::BackupSettings;
+use cluster_folder::daily::settings::BackupPolicy;
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::saved_keys::SavedKeys;
 use cluster_folder::shell::quote_path;
@@ -114,7 +114,7 @@ fn finish_new_admin_key(admin: &Admin, file: &PlanFile) {
 
 /// Neither a backup nor the saved keys have the credentials of the command that ships.
 fn remind_of_shipping(paths: &Paths, file: &PlanFile) {
-    let settings = BackupSettings::load(paths).ok().flatten();
+    let settings = BackupPolicy::load(paths).ok().flatten();
     let ships = settings.is_some_and(|it| it.daily && !it.ship.is_empty());
     if ships && file.new.servers.iter().any(|server| !file.stays(server)) {
         say(&format!(

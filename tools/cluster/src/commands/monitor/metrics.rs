@@ -126,6 +126,16 @@ fn add_cluster(to: &mut Scope, of: &Snapshot) {
     to.number("cluster_order_number", of.delivered(), "Requests that f+1 servers have delivered");
     if let Some(age) = backups::age_seconds(&of.reports) {
         to.float("cluster_backup_age_seconds", age, "f+1 servers have a backup at most this old");
+        let help = "The age from which a backup is late, by the period of the backups";
+        to.number(
+            "cluster_backup_age_limit_seconds",
+            backups::age_limit_seconds(&of.reports),
+            help,
+        );
+    }
+    if let Some(age) = backups::shipped_age_seconds(&of.reports) {
+        let help = "f+1 servers have shipped a backup at most this old";
+        to.float("cluster_shipped_backup_age_seconds", age, help);
     }
 }
 

@@ -5,7 +5,9 @@
 //! |---|---|
 //! | `making` | the backup, and the room for it |
 //! | `shipping` | hands it to a command of another user |
+//! | `leftovers` | finds a copy that this command has left on the host |
 
+mod leftovers;
 mod making;
 pub(super) mod shipping;
 
@@ -16,13 +18,14 @@ use anyhow::{Context, Result};
 use clap::Args;
 use cluster_folder::catalog::acceptor;
 use cluster_folder::daily::name::BackupName;
-use cluster_folder::daily::notice::{Failure, Mode, Notice};
-use cluster_folder::daily::settings::BackupSettings;
+use cluster_folder::daily::notice::{self, Failure, LEFT_ON_HOST, Mode, Notice};
+use cluster_folder::daily::settings::BackupPolicy;
 use cluster_folder::daily::{Backups, Progress, Stored};
 use cluster_folder::files::read_text;
 use cluster_folder::{Folder, daily};
 use shared_registers::ids::ServerId;
 
+use self::shipping::LeftOnHost;
 use crate::error::bad_input;
 use crate::output;
 use crate::remote::unit;
@@ -83,8 +86,8 @@ struct Run {
 
 impl Run {
     fn make_and_ship(&mut self, args: &DailyBackupArgs) -> Result<()> {
-        let settings = BackupSettings::load(&self.folder.paths);
-        let settings = settings.inspect_err(|_| self.note(Some(Failure::NotMade)))?;
+        let settings = BackupPolicy::load(&self.folder.paths);
+        let settings = settings.inspect_err(|_| self.note(Failure::NotMade as u8))?;
         let settings = settings.ok_or_else(|| {
             bad_input(format!(
                 "{} has no backups.toml, or an empty one; run `difato cluster backups` on the \
@@ -93,27 +96,46 @@ impl Run {
             ))
         })?;
         self.mode = Some(settings.mode());
+        let _ = notice::publish_period(&self.folder.paths, self.id, settings.period());
         if !settings.daily {
-            self.note(None);
+            self.note(0);
             return Ok(());
         }
         // The last run may have been killed, or the guest may have changed the words.
         self.publish();
-        let made = making::make_if_due(self, args.timeout);
-        let shipped = self.ship(&settings, args);
-        self.note(match &made {
-            Err(error) if daily::is_lack_of_room(error) => Some(Failure::NoRoom),
-            Err(_) => Some(Failure::NotMade),
-            Ok(()) => shipped.is_err().then_some(Failure::NotShipped),
+        let before = self.newest();
+        let made = making::make_if_due(self, settings.period(), args.timeout);
+        let shipped = self.ship(&settings, args, before);
+        self.note(match (&made, &shipped) {
+            (Err(error), _) if daily::is_lack_of_room(error) => Failure::NoRoom as u8,
+            (Err(_), _) => Failure::NotMade as u8,
+            (_, Err(error)) if error.is::<LeftOnHost>() => LEFT_ON_HOST,
+            (_, Err(_)) => Failure::NotShipped as u8,
+            _ => 0,
         });
         made.context("no backup was made").and(shipped)
     }
 
-    fn ship(&mut self, settings: &BackupSettings, args: &DailyBackupArgs) -> Result<()> {
+    /// `before` was the newest backup when this run began.
+    fn ship(
+        &mut self,
+        settings: &BackupPolicy,
+        args: &DailyBackupArgs,
+        before: Option<Stored>,
+    ) -> Result<()> {
         let is_waiting = |newest: &Stored| {
             settings.mode() == Mode::Shipped && newest.name.to_string() != self.progress.shipped
         };
         let Some(newest) = self.newest().filter(is_waiting) else { return Ok(()) };
+        // Each further try could leave one more copy.
+        if self.progress.failure == LEFT_ON_HOST && before == Some(newest) {
+            return Err(LeftOnHost(format!(
+                "the ship command has left {} on this host; correct the command, and run \
+                 `difato cluster backups` on the operator's machine",
+                newest.name
+            ))
+            .into());
+        }
         self.publish();
         self.expect(Failure::NotShipped);
         let request = shipping::Request {
@@ -139,8 +161,8 @@ impl Run {
     }
 
     /// The status gets the outcome even if the disk is too full for the record.
-    fn note(&mut self, failure: Option<Failure>) {
-        self.progress.failure = failure.map_or(0, |failure| failure as u8);
+    fn note(&mut self, failure: u8) {
+        self.progress.failure = failure;
         if let Err(error) = self.backups.set_progress(&self.progress) {
             output::eprint(&format!("{error:#}"));
         }

@@ -1,5 +1,6 @@
 # shellcheck shell=sh
-# Stores the settings on stdin, and starts a backup. If `wait` is true, it waits for the result.
+# Stores the settings on stdin, and starts a backup. If `wait` is true, it waits for the result,
+# and prints the bytes of the newest backup.
 set -eu
 dir=$1 wait=$2 exit_too_old=$3 catalog_version=$4
 
@@ -19,3 +20,6 @@ if ! systemctl --quiet restart difato-backup.service 2>/dev/null; then
     journalctl --quiet --output cat --identifier difato-backup --since "@$since" | tail -n 4 >&2
     exit 1
 fi
+# The names begin with the backups' numbers.
+find -H "$dir/backups" -maxdepth 1 -name '[0-9]*Z-????????.backup' -printf '%f %s\n' |
+    sort -n | tail -n 1 | cut -d ' ' -f 2

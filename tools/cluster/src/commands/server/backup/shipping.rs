@@ -11,10 +11,12 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
+use std::{env, fmt};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use cluster_folder::daily::settings::MAX_COMMAND_BYTES;
 use cluster_folder::files::open_regular;
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use rustix::cmsg_space;
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
@@ -22,9 +24,12 @@ use rustix::net::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::leftovers::{self, Search};
 use crate::remote::ssh::one_line;
 
 pub(super) const SOCKET: &str = "/run/difato-backup-ship.socket";
+/// The unit names the folders in it whose files it discards, with colons between them.
+const PRIVATE_FOLDERS: &str = "DIFATO_PRIVATE_FOLDERS";
 /// JSON takes up to six bytes for one.
 const MAX_MESSAGE_BYTES: u64 = 8 * MAX_COMMAND_BYTES as u64;
 
@@ -35,6 +40,25 @@ pub(super) struct Request {
     pub(super) name: String,
 }
 
+#[derive(Serialize, Deserialize)]
+enum Answer {
+    Done,
+    Failed(String),
+    LeftOnHost(String),
+}
+
+/// The command has succeeded, but its copy has not left the host.
+#[derive(Debug)]
+pub(super) struct LeftOnHost(pub(super) String);
+
+impl fmt::Display for LeftOnHost {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for LeftOnHost {}
+
 /// Returns when the command has ended. Its unit bounds that time.
 pub(super) fn send(socket: &Path, request: &Request, backup: &Path) -> Result<()> {
     let mut file = open_regular(backup)?;
@@ -44,10 +68,13 @@ pub(super) fn send(socket: &Path, request: &Request, backup: &Path) -> Result<()
     send_file(&stream, &file)?;
     serde_json::to_writer(&stream, request)?;
     stream.shutdown(Shutdown::Write)?;
-    let failure: Option<String> = serde_json::from_reader(stream.take(MAX_MESSAGE_BYTES))
+    let answer = serde_json::from_reader(stream.take(MAX_MESSAGE_BYTES))
         .map_err(|_| anyhow!("the command has run out of time or memory, or was stopped"))?;
-    if let Some(why) = failure {
-        bail!(one_line(why.as_bytes()).unwrap_or_default());
+    let line = |why: String| one_line(why.as_bytes()).unwrap_or_default();
+    match answer {
+        Answer::Done => {}
+        Answer::Failed(why) => bail!(line(why)),
+        Answer::LeftOnHost(why) => bail!(LeftOnHost(line(why))),
     }
     // Both descriptors have the same position.
     let is_read = file.stream_position()? >= file.metadata()?.len();
@@ -60,19 +87,46 @@ pub(crate) fn serve() -> Result<()> {
     let stream = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let file = receive_file(&stream).context("only the unit difato-backup-ship runs this")?;
     let request: Request = serde_json::from_reader((&stream).take(MAX_MESSAGE_BYTES))?;
+    let answer = run(&request, file).unwrap_or_else(|why| Answer::Failed(format!("{why:#}")));
+    Ok(serde_json::to_writer(&stream, &answer)?)
+}
+
+fn run(request: &Request, backup: File) -> Result<Answer> {
+    // Unlike a pipe, this lets the command leave processes behind, as ssh does. It needs no disk.
+    let printed = memfd_create("printed", MFdFlags::MFD_CLOEXEC);
+    let mut printed = File::from(printed.context("cannot keep the command's output")?);
+    let private = env::var_os(PRIVATE_FOLDERS).map(|list| env::split_paths(&list).collect());
+    let search =
+        Search::begin(env::current_dir()?, private.unwrap_or_default(), &backup, &printed)?;
     // A pipeline must fail if any of its commands does.
-    let ended = Command::new("bash")
+    let status = Command::new("bash")
         .args(["-e", "-o", "pipefail", "-c", r#"eval "$DIFATO_SHIP""#])
         .env("DIFATO_SHIP", &request.command)
         .env("DIFATO_BACKUP_NAME", &request.name)
-        .stdin(file)
-        .status();
-    let failure = match ended {
-        Ok(status) if status.success() => None,
-        Ok(status) => Some(format!("the command has ended with {status}")),
-        Err(error) => Some(format!("cannot run bash: {error}")),
+        .stdin(backup)
+        .stdout(printed.try_clone()?)
+        .status()
+        .context("cannot run bash")?;
+    printed.rewind()?;
+    let has_printed_backup = leftovers::is_binary(&printed);
+    if !has_printed_backup {
+        let _ = printed.rewind().and_then(|()| io::copy(&mut printed, &mut io::stdout()));
+    }
+    ensure!(status.success(), "the command has ended with {status}");
+    let lost_in = |place| {
+        Some(format!(
+            "the command has written its copy to {place}; let it write to another machine or a \
+             mounted share"
+        ))
     };
-    Ok(serde_json::to_writer(&stream, &failure)?)
+    let why = if has_printed_backup {
+        lost_in("its standard output, which is discarded")
+    } else if leftovers::only_discards(&request.command) {
+        lost_in("/dev/null")
+    } else {
+        search.end(&request.command)
+    };
+    Ok(why.map_or(Answer::Done, Answer::LeftOnHost))
 }
 
 fn send_file(stream: &UnixStream, file: &File) -> io::Result<()> {
