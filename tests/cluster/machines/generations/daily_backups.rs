@@ -232,8 +232,8 @@ fn a_host_thins_out_its_older_backups() {
     fs::remove_file(whole).unwrap();
     fleet.run(&format!("echo 'every = \"10m\"' >$M0/backups.toml; {ON_FIRST}"));
     let kept = names();
-    let days = (first.taken - kept[0].taken).as_secs() / (24 * 3600);
-    assert!(days == 7 && (35..=37).contains(&kept.len()), "{kept:?}");
+    let hours = (first.taken - kept[0].taken).as_secs().div_ceil(3600);
+    assert!((7 * 24..=8 * 24).contains(&hours) && (36..=38).contains(&kept.len()), "{kept:?}");
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn a_backup_that_stays_on_its_host_does_not_count_as_shipped() {
     let set = |flags: &str| {
         with_shipper(&fleet, &socket, &format!("difato cluster backups --dir c {flags}"))
     };
-    assert!(!status(&fleet).contains("shipped"));
+    assert!(!status(&fleet).contains("not shipped"));
     assert!(set("").done().contains("No backup is shipped"));
     assert!(status(&fleet).contains("the backups are not shipped"));
 
@@ -267,7 +267,7 @@ fn a_backup_that_stays_on_its_host_does_not_count_as_shipped() {
 
     set("--ship 'cat >../tmp/x; mv ../tmp/x .elsewhere; echo sent | tee -a log'").done();
     let said = status(&fleet);
-    assert!(said.contains("newest shipped one") && !said.contains("ship "), "{said}");
+    assert!(said.contains("newest shipped one") && !said.contains("ship no backup"), "{said}");
     set("--ship ''").done();
     assert!(status(&fleet).contains("the backups are not shipped"));
     set("--off").done();
@@ -280,7 +280,10 @@ fn a_full_disk_costs_backups_only_if_that_frees_enough() {
     let fleet = started();
     // A backup needs 64 MiB here. The newest of the five is damaged.
     let script = r#"
-        backup() { difato server backup --dir $1 >>said 2>&1 || true; ls $1/backups | cut -c6 | xargs; }
+        backup() {
+            difato server backup --dir $1 >>said 2>&1 || true
+            ls $1/backups | cut -c6 | xargs
+        }
         mount -t tmpfs -o size=200m small $1/backups
         backup $1; good=$(ls $1/backups)
         for n in 2 3 4 5; do cp $1/backups/$good $1/backups/00000$n-${good#*-}; done

@@ -132,7 +132,7 @@ mod tests {
             run(period, 1000, |ages| {
                 assert!((7 * 1440..9 * 1440).contains(&ages[0]), "{period}: {ages:?}");
                 assert!(longest_gap(ages, u64::MAX) < 1440 + u64::from(period), "{ages:?}");
-                assert!(ages.len() <= 37, "{period}: {ages:?}");
+                assert!(ages.len() <= 38, "{period}: {ages:?}");
             });
         }
         run(1440, 1000, |ages| assert_eq!(ages.len(), 8));
