@@ -51,6 +51,8 @@ pub(crate) enum Command {
     Keys(KeysCommand),
     #[command(flatten)]
     Coordinate(CoordinateCommand),
+    /// Bring deleted or changed entries back, from an earlier revision or a backup.
+    PutBack(coordinate_tools::put_back::args::PutBackArgs),
     /// Chat with your team; the servers can neither read, forge nor reorder messages.
     #[cfg(feature = "chat")]
     Chat(chat::Arguments),

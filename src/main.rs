@@ -33,7 +33,7 @@ use cluster_tools::{
     backup, demo, finish_upgrade, generation, init, listen, members, monitor, output, retire, send,
     server, status, trial_boot, up,
 };
-use coordinate_tools::{databases, watchdog};
+use coordinate_tools::{databases, put_back, watchdog};
 
 use crate::cli::{ClusterCommand, Command};
 
@@ -88,6 +88,7 @@ fn run(command: Command) -> Result<()> {
         Command::Cluster(ClusterCommand::Plan(args)) => generation::planning::run(&args),
         Command::Cluster(ClusterCommand::Seal(args)) => generation::sealing::run(&args),
         Command::Coordinate(command) => coordinate_tools::run(command),
+        Command::PutBack(args) => put_back::run(&args),
         #[cfg(feature = "chat")]
         Command::Chat(args) => team_chat::run(&args),
         Command::Coordinator(args) => databases::run(&args),

@@ -37,7 +37,8 @@ mod layers;
 mod local;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod output;
-mod question;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod question;
 mod remote;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod session;

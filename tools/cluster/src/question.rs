@@ -1,4 +1,4 @@
-//! Asks the operator before a step that cannot be undone.
+//! Asks the operator before a plan is carried out.
 
 use std::io::{self, IsTerminal};
 
@@ -8,10 +8,15 @@ use crate::error::bad_input;
 use crate::output;
 
 pub(crate) fn confirm() -> Result<()> {
+    ask("Carry out this plan? It cannot be undone. [y/N]")
+}
+
+/// Fails unless the operator answers yes on a terminal.
+pub fn ask(question: &str) -> Result<()> {
     if !io::stdin().is_terminal() {
         return Err(bad_input("the cluster was not changed; give --yes to carry out this plan"));
     }
-    output::print("Carry out this plan? It cannot be undone. [y/N]")?;
+    output::print(question)?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).context("cannot read the answer")?;
     if !["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {

@@ -44,7 +44,7 @@ pub(crate) fn list_clients(ids: &BTreeSet<u32>) -> String {
 }
 
 /// The same for a sentence.
-pub(crate) fn name_clients(ids: &BTreeSet<u32>) -> String {
+pub fn name_clients(ids: &BTreeSet<u32>) -> String {
     let noun = if ids.len() == 1 { "client" } else { "clients" };
     format!("{noun} {}", list_clients(ids))
 }
@@ -77,7 +77,7 @@ pub(crate) fn mebibytes(bytes: u64) -> String {
 }
 
 /// Reads the order number of a request.
-pub(crate) fn order_number(text: &str) -> Result<OrderNumber, &'static str> {
+pub fn order_number(text: &str) -> Result<OrderNumber, &'static str> {
     let number = text.trim().parse().ok().filter(|number| *number > 0);
     number.map(OrderNumber).ok_or("expected the order number of a request, which is 1 or more")
 }

@@ -34,7 +34,7 @@ impl Selection {
         range.map_err(bad_input)
     }
 
-    fn etcd_key(&self) -> Option<EtcdKey> {
+    pub(super) fn etcd_key(&self) -> Option<EtcdKey> {
         EtcdKey::new(self.key.as_deref().filter(|_| !self.pattern)?, self.prefix)
     }
 

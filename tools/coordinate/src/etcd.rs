@@ -8,10 +8,11 @@
 //! | `settings` | checks the values |
 //! | `users_note` | remembers for a restore that the space had users |
 //! | `wanted_space` | compares them with the space |
-//! | [`import`], `reset_root`, `takeover` | the subcommands |
+//! | [`import`], `export`, `reset_root`, `takeover` | the subcommands |
 
 pub mod args;
 mod command_line;
+mod export;
 mod flags;
 pub mod import;
 mod limits;
@@ -162,10 +163,13 @@ async fn run_subcommand(args: &EtcdArgs, command: &Subcommands) -> Result<()> {
         |what: &str, flag| Err(bad_input(format!("{what} takes no --{flag}; leave it out")));
     match (command, flag) {
         (Subcommands::Moving(_), Some(flag)) => refuse("an import", flag),
-        (Subcommands::Machines(_), Some(flag)) => refuse("this command", flag),
+        (Subcommands::Machines(_) | Subcommands::Export(_), Some(flag)) => {
+            refuse("this command", flag)
+        }
         (Subcommands::Machines(command), None) => {
             takeover::run(&args.target, &space_of(args)?, command)
         }
+        (Subcommands::Export(export), None) => export::run(&args.target, &space_of(args)?, export),
         (Subcommands::ResetRoot, Some(flag)) => refuse("reset-root", flag),
         (Subcommands::Moving(import::EtcdCommand::Import(import)), None) => {
             import::run(&args.target, &space_of(args)?, import).await

@@ -28,9 +28,17 @@ impl EtcdKey {
         let etcd = space.coordination().space_unchecked(ETCD_SPACE);
         let elsewhere = async { space.name() == DEFAULT_SPACE && self.is_in(&etcd).await };
         match tokio::join!(self.is_in(space), elsewhere) {
-            (true, _) => Some(format!("for etcd's keys, write {self}")),
-            (_, true) => Some(format!("for etcd's keys, write --space {ETCD_SPACE} {self}")),
+            (true, _) => Some(self.hint(ETCD_SPACE)),
+            (_, true) => Some(self.hint(DEFAULT_SPACE)),
             _ => None,
+        }
+    }
+
+    /// How to name it in a command that has worked in this space.
+    pub(super) fn hint(&self, space: &str) -> String {
+        match space {
+            DEFAULT_SPACE => format!("for etcd's keys, write --space {ETCD_SPACE} {self}"),
+            _ => format!("for etcd's keys, write {self}"),
         }
     }
 

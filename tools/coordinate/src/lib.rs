@@ -11,6 +11,7 @@
 //! | `take`, `watch`, `leases` | `take`, `watch`, `lease` |
 //! | [`spaces`] | `space`, `settings` |
 //! | [`etcd`], `etcd_keys` | `etcd`, and the hint at its keys for the other commands |
+//! | [`put_back`], `from_backup` | `put-back`, and how it and `etcd export` read a backup |
 //! | [`databases`] | `coordinator` |
 //! | [`watchdog`] | the hidden `watchdog` and `watched` |
 //! | `print`, `progress` | entries as text and JSON; how far a long step is |
@@ -27,11 +28,14 @@ mod entries;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod etcd;
 mod etcd_keys;
+mod from_backup;
 mod leases;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod lock;
 mod print;
 mod progress;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod put_back;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod spaces;
 mod take;

@@ -37,6 +37,15 @@ pub(super) fn table(as_json: bool, objects: &[Value], names: &[&str]) -> Result<
     output::print(&left_aligned(&rows))
 }
 
+/// Such as "1 entry" or "2 entries".
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    match (count, noun) {
+        (1, _) => format!("1 {noun}"),
+        (_, "entry") => format!("{count} entries"),
+        _ => format!("{count} {noun}s"),
+    }
+}
+
 fn cell(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),

@@ -139,7 +139,7 @@ impl SpaceKeys {
 
     /// Adds other keys. Of two present keys of a space, the older becomes a spare. A next key stays
     /// only as a spare, so that saved keys bring back none that was withdrawn.
-    pub(crate) fn merge(&mut self, other: SpaceKeys) {
+    pub fn merge(&mut self, other: SpaceKeys) {
         self.next.clear();
         self.spares.extend(other.spares);
         for (space, mut file) in other.present {

@@ -15,6 +15,7 @@
 //! | `backup`, `restore` | a backup that is read and verified; a whole cluster from it |
 //! | `loaded` | tries out a backup's state and files |
 //! | `closed_spaces` | names and blocks the restored spaces that lack their keys |
+//! | `saved_space` | the plain entries of one space in a backup |
 //! | `planned` | the first state of a plan's generation |
 //! | `read_file` | the first read file of a restored server |
 
@@ -31,10 +32,12 @@ mod own_files;
 pub mod planned;
 mod read_file;
 pub mod restore;
+pub mod saved_space;
 mod spool_file;
 mod stores;
 pub(crate) mod streamed;
 
+use std::fs::File;
 use std::io;
 use std::io::{ErrorKind, Read};
 use std::path::Path;
@@ -88,8 +91,17 @@ pub(crate) fn read_whole(path: &Path) -> Result<Zeroizing<Vec<u8>>> {
 
 /// Creates the file atomically, with mode 0600. Returns its size.
 pub fn save(archive: &Archive, parent: &Path, path: &Path) -> io::Result<u64> {
+    save_with(parent, path, |file| archive.write(file))
+}
+
+/// The same for whatever `write` writes.
+pub fn save_with(
+    parent: &Path,
+    path: &Path,
+    write: impl FnOnce(&File) -> io::Result<()>,
+) -> io::Result<u64> {
     let file = tempfile::Builder::new().prefix(".difato-backup-").tempfile_in(parent)?;
-    archive.write(file.as_file())?;
+    write(file.as_file())?;
     file.as_file().sync_all()?;
     let bytes = file.persist_noclobber(path)?.metadata()?.len();
     sync_parent(parent).map(|()| bytes)

@@ -132,7 +132,7 @@ pub fn remind(dir: &Path) {
 }
 
 /// Reads the file of `--keys`.
-pub(crate) fn read_saved_keys(path: &Path) -> Result<SavedKeys> {
+pub fn read_saved_keys(path: &Path) -> Result<SavedKeys> {
     let saved = SavedKeys::read(path)?;
     warn_if_readable(path);
     Ok(saved)

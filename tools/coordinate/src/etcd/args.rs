@@ -58,6 +58,8 @@ pub(crate) enum Subcommands {
     Machines(super::takeover::args::Command),
     #[command(flatten)]
     Moving(super::import::EtcdCommand),
+    /// Turn a backup into a snapshot of etcd. This needs no running cluster.
+    Export(super::export::ExportArgs),
     /// Give etcd's user root a new password, from the terminal or standard input.
     ///
     /// It makes the user and its role if they are missing. It needs no password, only the space's

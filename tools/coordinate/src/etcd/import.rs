@@ -27,6 +27,7 @@ use tokio::time::timeout;
 pub(super) use self::checks::untested_release;
 use self::checks::{Contents, Room};
 use crate::args::Target;
+use crate::print::counted;
 use crate::progress::Progress;
 use crate::{INTERRUPTED, UNAVAILABLE};
 
@@ -190,10 +191,6 @@ impl OpenImport {
     pub(super) async fn finish(self, leases: &[Lease]) -> Result<()> {
         finish(self.import, self.revision, leases, &self.space).await
     }
-}
-
-fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Checks the snapshot, and takes all steps of the import but the last.

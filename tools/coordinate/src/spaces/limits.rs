@@ -8,7 +8,11 @@ use cluster_tools::error::bad_input;
 use coordination_client::limits::{
     LARGE_ENTRY_BYTES, MAX_ENTRY_BYTES, MAX_SPACE_BYTES, TOTAL_BYTES,
 };
-use coordination_client::{Compaction, Error, LimitsInfo, Measure, Refusal, Space, SpaceLimits};
+use coordination_client::{
+    Compaction, Error, LevelInfo, LimitsInfo, Measure, Refusal, Space, SpaceLimits,
+    capacity_for_data, data_limit,
+};
+use indicatif::HumanBytes;
 use serde_json::{Value, json};
 
 use super::args::{LimitFlags, SizeOrDefault};
@@ -16,6 +20,9 @@ use super::args::{LimitFlags, SizeOrDefault};
 /// The members of [`add_to_json`].
 pub(super) const NAMES: [&str; 4] =
     ["max_entry_bytes", "history_used_bytes", "history_bytes", "auto_compaction"];
+
+/// About the bytes of the numbers that the service stores with an entry or a lease.
+pub(crate) const NUMBERS_BYTES: u64 = 32;
 
 const SWITCH: &str =
     "run `difato cluster finish-upgrade`, which includes `settings --large-limits`";
@@ -66,6 +73,22 @@ pub(crate) async fn advise_on_entry<T>(space: &Space, done: Result<T>) -> Result
         ),
         Err(_) => done,
     }
+}
+
+/// The end of a sentence, if the service has no room for so many more bytes of data. The advised
+/// command gets `flags` in addition.
+pub(crate) fn lacks_capacity(level: Option<LevelInfo>, bytes: u64, flags: &str) -> Option<String> {
+    let LevelInfo { capacity, data_bytes, .. } = level?;
+    let room = data_limit(capacity).saturating_sub(data_bytes);
+    (bytes > room).then(|| {
+        format!(
+            "needs {} for its keys and their indexes, and the service has room for {}; raise its \
+             capacity with `difato settings --client 0 --capacity {}MiB{flags}`",
+            HumanBytes(bytes),
+            HumanBytes(room),
+            capacity_for_data(data_bytes + bytes + bytes / 8).div_ceil(1 << 20),
+        )
+    })
 }
 
 /// If a size in the options or settings exceeds one of the old limits, adds how to get more.

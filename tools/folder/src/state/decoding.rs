@@ -9,10 +9,12 @@
 //! | `disk` | the command | gets files from a guest's disk |
 //! | `verifier` | the command | turns a manifest and files into a snapshot |
 //! | `wire` | both | the questions, and how snapshots travel |
+//! | `space` | both | how the entries of one space travel |
 //! | `locked` | the decoder | all code that decodes |
 
 mod disk;
 mod locked;
+mod space;
 #[cfg(test)]
 mod tests;
 mod verifier;
@@ -23,8 +25,8 @@ use std::io::{self, ErrorKind};
 use std::sync::{Arc, Once, OnceLock};
 
 use anyhow::Result;
-use coordination::KeyId;
 use coordination::limits::MAX_SPACES;
+use coordination::{KeyId, Range};
 use guard::sandbox::machine_memory;
 pub use guest_replica::decoder::Failure;
 use guest_replica::decoder::{self, Budget, Channel, Decoder};
@@ -37,11 +39,12 @@ use shared_registers::ids::{Batch, Micros, OrderNumber, ServerId, Term};
 use shared_registers::memory::release_freed;
 
 pub(super) use self::disk::GuestDisk;
+pub use self::space::SpaceContents;
 pub(super) use self::verifier::{Outline, Verifier};
 pub(super) use self::wire::NotReplayed;
 use self::wire::Question;
 use super::capture::State;
-use super::limits::{ANSWER_BYTES, ANSWER_GROWTH, NAME_BYTES};
+use super::limits::{ANSWER_BYTES, ANSWER_GROWTH, ENTRIES_GROWTH, NAME_BYTES};
 use super::loaded::StateFacts;
 use crate::cluster_text::ClusterText;
 
@@ -82,7 +85,9 @@ fn ask<T>(
     bytes: u64,
     talk: impl FnOnce(&mut Channel) -> io::Result<T>,
 ) -> Result<T, Failure> {
-    let budget = Budget::new(bytes, ANSWER_BYTES + ANSWER_GROWTH * bytes);
+    let is_for_entries = matches!(question, Question::Space { .. });
+    let growth = if is_for_entries { ENTRIES_GROWTH } else { ANSWER_GROWTH };
+    let budget = Budget::new(bytes, ANSWER_BYTES + growth * bytes);
     // A few requests can make a large state, so only the machine bounds that.
     let memory = machine_memory().saturating_add(ANSWER_GROWTH * bytes);
     start(subject, file, memory)?.ask(budget, |channel| {
@@ -218,29 +223,50 @@ pub(super) fn replay(
     answer?.map_err(anyhow::Error::msg)
 }
 
-/// Loads the coordination service. Each part that nobody else holds is freed once it is sent.
-pub(super) fn service(
-    settings: &ClusterText,
+/// Has a decoder load the coordination service. Each part that nobody else holds is freed once it
+/// is sent.
+fn ask_service<T>(
     mut parts: Vec<Arc<Part>>,
-    now: Micros,
-) -> Result<Result<StateFacts, Malformed>, Failure> {
+    question: &Question,
+    read_answer: impl FnOnce(&mut Channel) -> io::Result<T>,
+) -> Result<Result<T, Malformed>, Failure> {
     parts.retain(|part| matches!(part.entry().kind, Kind::Application | Kind::Backlog));
-    let question = Question::Service { settings: settings.as_bytes().to_vec(), now };
-    ask(("the service's state", None), &question, size_of_parts(&parts, |_| true), |channel| {
+    ask(("the service's state", None), question, size_of_parts(&parts, |_| true), |channel| {
         channel.send_number(parts.len() as u64)?;
         for part in parts {
             wire::send_part(channel, &part)?;
             release_freed();
         }
-        if !channel.flag()? {
-            return Ok(Err(Malformed));
-        }
+        if channel.flag()? { read_answer(channel).map(Ok) } else { Ok(Err(Malformed)) }
+    })
+}
+
+/// What a restore needs to know of the coordination service.
+pub(super) fn service(
+    settings: &ClusterText,
+    parts: Vec<Arc<Part>>,
+    now: Micros,
+) -> Result<Result<StateFacts, Malformed>, Failure> {
+    let question = Question::Service { settings: settings.as_bytes().to_vec(), now };
+    ask_service(parts, &question, |channel| {
         let clock = Micros(channel.number()?);
         let capacity = wire::optional(channel)?;
         let spaces = (0..channel.count(MAX_SPACES)?).map(|_| encrypted_space(channel));
         let encrypted = spaces.collect::<io::Result<_>>()?;
-        Ok(Ok(StateFacts { is_loaded: true, clock, capacity, encrypted }))
+        Ok(StateFacts { is_loaded: true, clock, capacity, encrypted })
     })
+}
+
+/// One of its spaces, if that exists, with the entries in a range.
+pub(super) fn one_space(
+    settings: &ClusterText,
+    parts: Vec<Arc<Part>>,
+    now: Micros,
+    (name, range): (&str, &Range),
+) -> Result<Result<Option<SpaceContents>, Malformed>, Failure> {
+    let question =
+        Question::Space { settings: settings.as_bytes().to_vec(), now, name: name.into() };
+    ask_service(parts, &question, |channel| space::receive(channel, range))
 }
 
 /// The name is printed, and names a key file. So it must be one that a client could have chosen.
@@ -248,6 +274,5 @@ fn encrypted_space(channel: &mut Channel) -> io::Result<(String, KeyId)> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
     let name = String::from_utf8(channel.bytes(NAME_BYTES)?).ok();
     let name = name.filter(|it| !it.is_empty() && it.bytes().all(is_plain));
-    let key = String::from_utf8(channel.bytes(NAME_BYTES)?).ok().and_then(|it| it.parse().ok());
-    name.zip(key).ok_or(ErrorKind::InvalidData.into())
+    Ok((name.ok_or(ErrorKind::InvalidData)?, space::key_id(channel)?))
 }

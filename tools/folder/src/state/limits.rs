@@ -24,5 +24,7 @@ pub(super) const SPOOL_ROOM: u64 = 3;
 pub(super) const ANSWER_BYTES: u64 = 16 << 20;
 /// It may add its input so many times: a request becomes history, a call and a client's entry.
 pub(super) const ANSWER_GROWTH: u64 = 3;
+/// The same for the entries of a space. A short one is stored in far fewer bytes than it is sent.
+pub(super) const ENTRIES_GROWTH: u64 = 16;
 /// The longest name of a space, or of a key, in an answer.
 pub(super) const NAME_BYTES: u64 = 256;

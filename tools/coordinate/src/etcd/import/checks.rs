@@ -12,19 +12,17 @@ use coordination_client::limits::{
     TABLE_CHARGE, lease_limit,
 };
 use coordination_client::{
-    Action, Capacity, Error, LevelInfo, Refusal, Space, SpaceInfo, SpaceOptions, Taken, Who,
-    capacity_for_data, data_limit, key,
+    Action, Capacity, Error, LevelInfo, Refusal, Space, SpaceInfo, SpaceOptions, Taken, Who, key,
 };
 use etcd_snapshot::{Change, Lease, Sizes, Summary};
 use indicatif::HumanBytes;
 
 use super::Input;
 use crate::progress::Progress;
+use crate::spaces::limits::{NUMBERS_BYTES, lacks_capacity};
 
 /// Bytes of a key that a message shows.
 const SHOWN_KEY_BYTES: usize = 200;
-/// About the bytes of the numbers that the service stores with an entry or a lease.
-const NUMBERS_BYTES: u64 = 32;
 const SHRINK: &str = "drop the history with `etcdctl compact --physical REVISION`, and save again";
 
 /// What a snapshot has, once it is known to be intact.
@@ -164,19 +162,8 @@ impl Room {
     }
 
     fn check_capacity(&self, input: &Input, bytes: u64) -> Result<()> {
-        let Some(LevelInfo { capacity, data_bytes, .. }) = self.level else { return Ok(()) };
-        let room = data_limit(capacity).saturating_sub(data_bytes);
-        if bytes <= room {
-            return Ok(());
-        }
-        Err(input.refuse(format!(
-            "needs {} for its keys and their indexes, and the service has room for {}; raise its \
-             capacity with `difato settings --client 0 --capacity {}MiB{}`",
-            HumanBytes(bytes),
-            HumanBytes(room),
-            capacity_for_data(data_bytes + bytes + bytes / 8).div_ceil(1 << 20),
-            input.flags,
-        )))
+        let why = lacks_capacity(self.level, bytes, &input.flags);
+        why.map_or(Ok(()), |why| Err(input.refuse(why)))
     }
 
     fn check_entry(&self, input: &Input, bytes: u64, key: &[u8]) -> Result<()> {

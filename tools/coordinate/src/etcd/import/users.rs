@@ -7,8 +7,9 @@ use coordination_client::{Guard, Space};
 use coordination_etcd::{UsersError, imported_policy};
 use etcd_snapshot::Summary;
 
-use super::{Input, counted};
+use super::Input;
 use crate::etcd::reset_root::explain;
+use crate::print::counted;
 
 /// The space to import into, and its new policy. Without one, it keeps its own.
 pub(super) async fn prepare(

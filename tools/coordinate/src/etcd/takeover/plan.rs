@@ -9,6 +9,7 @@ use super::data::Rehearsal;
 use super::member::election_timeout;
 use super::record::Record;
 use super::types::Starter;
+use crate::print::counted;
 
 /// The allowance for stopping one side and starting the other, without etcd's election. No
 /// rehearsal can measure that.
@@ -92,10 +93,6 @@ fn contents(data: &Rehearsal) -> String {
     let leases = counted(data.lease_ttls.len() as u64, "lease");
     let users = counted(data.users, "user");
     format!("{} ({}), {leases} and {users}", counted(data.keys, "key"), HumanBytes(data.bytes))
-}
-
-pub(super) fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 fn about_pause(pause: Duration, lease_ttls: &[u64], has_patroni: bool) -> Vec<String> {

@@ -12,6 +12,7 @@ use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
+use coordination::Service;
 use guest_replica::decoder::Channel;
 use guest_replica::offline::StoreReader;
 use protocol::application::Application;
@@ -22,8 +23,8 @@ use shared_registers::crypto::{ClusterId, Digest};
 use shared_registers::ids::{Micros, OrderNumber, ServerId};
 use shared_registers::words::MappedReadOnly;
 
-use super::is_protocols;
 use super::wire::{self, NotReplayed, Question};
+use super::{is_protocols, space};
 use crate::cluster_text::ClusterText;
 
 /// Answers until the command closes the channel. `file` is a disk or a read file.
@@ -63,6 +64,11 @@ pub(super) fn answer_all(channel: &mut Channel, file: File) -> io::Result<()> {
                 replay(channel, MappedReadOnly::map_sized(&file, file_bytes)?, &cluster, id)
             }
             Question::Service { settings, now } => service(channel, &settings, now),
+            Question::Space { settings, now, name } => {
+                let parts = wire::parts(channel)?;
+                let service = load_service(channel, &settings, &parts)?;
+                service.map_or(Ok(()), |service| space::send(channel, &service, &name, now))
+            }
         }?;
     }
 }
@@ -153,15 +159,24 @@ fn replay(
     }
 }
 
-fn service(channel: &mut Channel, settings: &[u8], now: Micros) -> io::Result<()> {
-    let parts = wire::parts(channel)?;
+/// Loads the coordination service, and says whether that has worked.
+fn load_service(
+    channel: &mut Channel,
+    settings: &[u8],
+    parts: &[Arc<Part>],
+) -> io::Result<Option<Service>> {
     let first = ClusterText::new(settings).and_then(|settings| settings.first_state()).ok();
     // A cluster that has had no request has only its first state.
     let loaded = first.and_then(|mut it| {
-        (parts.is_empty() || restore_application(&mut it, &parts).is_ok()).then_some(it)
+        (parts.is_empty() || restore_application(&mut it, parts).is_ok()).then_some(it)
     });
     channel.send_flag(loaded.is_some())?;
-    let Some(mut service) = loaded else { return Ok(()) };
+    Ok(loaded)
+}
+
+fn service(channel: &mut Channel, settings: &[u8], now: Micros) -> io::Result<()> {
+    let parts = wire::parts(channel)?;
+    let Some(mut service) = load_service(channel, settings, &parts)? else { return Ok(()) };
     // Hosts of release 0.4 restore such a backup with the long clock, and all hosts must agree.
     let clock = if parts.is_empty() { now } else { service.restore_clock(now) };
     service.on_cluster_restored(clock);

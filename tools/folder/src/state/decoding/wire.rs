@@ -52,6 +52,11 @@ pub(super) enum Question {
         settings: Vec<u8>,
         now: Micros,
     },
+    Space {
+        settings: Vec<u8>,
+        now: Micros,
+        name: String,
+    },
 }
 
 impl Question {

@@ -1,0 +1,125 @@
+//! Reads one space from a backup, for `put-back` and `etcd export`. The flags that name the keys go
+//! in, and plain entries or one sentence come out.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use clap::Args;
+use cluster_folder::cluster_text::first_id;
+use cluster_folder::space_keys::SpaceKeys;
+use cluster_folder::state::backup::Backup;
+use cluster_folder::state::date;
+use cluster_folder::state::saved_space::{NotDecrypted, SpaceContents};
+use cluster_tools::error::{BREAK_IN, bad_input};
+use cluster_tools::operator_folder::read_saved_keys;
+use cluster_tools::{output, units};
+use coordination_client::Range;
+use shared_registers::cluster::{Cluster, Paths};
+use shared_registers::ids::OrderNumber;
+
+use crate::keys;
+use crate::print::counted;
+
+/// How a backup is opened. The command has an argument `backup`.
+#[derive(Args)]
+pub(crate) struct BackupFlags {
+    /// The file of `difato cluster save-keys`, if the folder lacks the space key of the backup.
+    #[arg(long, value_name = "FILE", requires = "backup")]
+    keys: Option<PathBuf>,
+    /// Read only the backup's requests before this order number. Use this if a request crashes
+    /// every guest.
+    #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
+    #[arg(allow_negative_numbers = true)]
+    before: Option<OrderNumber>,
+}
+
+/// A space as it was at the time of a backup.
+pub(crate) struct SavedSpace {
+    /// The values and the policy are decrypted.
+    pub(crate) contents: SpaceContents,
+    /// Such as "the backup of 2026-05-04T03:02:01Z".
+    pub(crate) origin: String,
+    /// The entries that were left out because their values do not open.
+    pub(crate) unopened: u64,
+}
+
+impl BackupFlags {
+    pub(crate) fn has_keys(&self) -> bool {
+        self.keys.is_some()
+    }
+
+    /// Reads `range` of `space`. The backup must be of the cluster in `dir`. This blocks.
+    pub(crate) fn read(
+        &self,
+        file: &Path,
+        dir: Option<&Path>,
+        (space, range): (&str, &Range),
+    ) -> Result<SavedSpace> {
+        let saved = self.keys.as_deref().map(read_saved_keys).transpose()?;
+        let mut space_keys = saved.as_ref().map(|it| it.space_keys()).unwrap_or_default();
+        let mut backup = Backup::read(file, self.before)?;
+        let cluster = backup.settings().cluster()?;
+        saved.iter().try_for_each(|saved| saved.check_cluster(&cluster, file))?;
+        let at = file.display();
+        if let Some(dir) = dir {
+            let paths = Paths::new(dir);
+            if first_id(&Cluster::load(&paths)?) != first_id(&cluster) {
+                let dir = dir.display();
+                return Err(bad_input(format!("{at} is a backup of another cluster than {dir}")));
+            }
+            space_keys.merge(SpaceKeys::read(&paths)?);
+        }
+        backup.complete(saved.as_ref(), dir)?;
+        let origin = format!("the backup of {}", date(backup.archive.header.taken_us));
+        if backup.archive.header.may_be_stale {
+            output::eprint(&format!("{at} was made with --allow-stale, and may lack writes"));
+        }
+        if backup.dropped > 0 {
+            let dropped = counted(backup.dropped, "request");
+            output::eprint(&format!("--before leaves out the last {dropped} of {at}"));
+        }
+        let missing = || bad_input(format!("{origin} has no space {space:?}; check --space"));
+        let mut contents = backup.into_space(space, range)?.ok_or_else(missing)?;
+        let unopened = self.decrypt(&mut contents, space, &space_keys)?;
+        Ok(SavedSpace { contents, origin, unopened })
+    }
+
+    /// Returns how many values did not open.
+    fn decrypt(&self, contents: &mut SpaceContents, space: &str, all: &SpaceKeys) -> Result<u64> {
+        let Some(id) = contents.key else {
+            if all.present().any(|file| file.space == space) {
+                output::eprint(&format!(
+                    "space {space} is not encrypted in this backup, so no key proves its values; \
+                     go on only if the backup is from before the encryption"
+                ));
+            }
+            return Ok(0);
+        };
+        let unopened = contents.decrypt(space, all).map_err(|why| {
+            bad_input(match (why, &self.keys) {
+                (NotDecrypted::NoKey, None) => format!(
+                    "space {space} has the key {id} in this backup, and that key is not here; give \
+                     --keys with the saved keys"
+                ),
+                (NotDecrypted::NoKey, Some(file)) => format!(
+                    "space {space} has the key {id} in this backup, and {} lacks that key; give \
+                     the newest saved keys",
+                    file.display()
+                ),
+                (NotDecrypted::Policy, _) => format!(
+                    "the users of space {space} in this backup do not open with its key, so \
+                     {BREAK_IN}, and use another backup"
+                ),
+            })
+        })?;
+        if let Some(first) = unopened.first() {
+            output::eprint(&format!(
+                "{} of this backup did not open with the space's key, such as that of {}; such a \
+                 value is damaged or forged and is left out, so {BREAK_IN}",
+                counted(unopened.len() as u64, "value"),
+                keys::to_text(first)
+            ));
+        }
+        Ok(unopened.len() as u64)
+    }
+}

@@ -1,0 +1,82 @@
+//! `difato put-back`: brings entries back from an earlier revision or from a backup, by ordinary
+//! writes, while the cluster serves.
+//!
+//! The command keeps no record. A second run compares again, and finds only what is still missing.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`args`] | the flags |
+//! | `deletions` | finds the revision before a deletion |
+//! | `source` | reads the earlier entries and the present ones in step |
+//! | `plan` | decides what to write, and what to leave |
+//! | `checks` | refuses a plan for which the client lacks a right, or the space lacks room |
+//! | `report` | shows the plan and the result |
+//! | `writing` | carries the plan out, without overwriting a later change |
+
+pub mod args;
+mod checks;
+mod deletions;
+mod plan;
+mod report;
+mod source;
+mod writing;
+
+use anyhow::Result;
+use cluster_tools::error::{Exit, bad_input};
+use cluster_tools::{question, session};
+use coordination_client::{Range, Space};
+use tokio::task::spawn_blocking;
+
+use self::args::PutBackArgs;
+use self::source::Source;
+use crate::{NO, print};
+
+/// Runs `difato put-back`.
+pub fn run(args: &PutBackArgs) -> Result<()> {
+    let range = args.selection.range()?;
+    let source = match (args.revision, &args.backup) {
+        (Some(revision), _) => Some(Source::Revision(revision)),
+        (None, Some(file)) => {
+            let (dir, space) = (args.place.target.dir()?, args.place.name());
+            Some(Source::Backup(args.from_backup.read(file, Some(&dir), (&space, &range))?))
+        }
+        (None, None) => None,
+    };
+    session::runtime()?.block_on(args.place.connected(async |space| {
+        checks::may_read(space).await?;
+        match &source {
+            Some(source) => put_back(space, &range, source, args).await,
+            None => deletions::suggest(space, &range, args).await,
+        }
+    }))
+}
+
+async fn put_back(space: &Space, range: &Range, source: &Source, args: &PutBackArgs) -> Result<()> {
+    let as_json = args.place.target.json;
+    let plan = plan::make(space, range, source, args.overwrite).await?;
+    if plan.examined == 0 {
+        let (name, hint) = (space.name(), etcd_hint(args));
+        let text = format!("{source} has no such entry in space {name}{hint}");
+        return Err(Exit::with(NO, text));
+    }
+    report::show_plan(&plan, source, as_json)?;
+    if plan.writes.is_empty() {
+        return print::result(as_json, &report::nothing_written(), "Nothing needs to be written.");
+    }
+    checks::check(space, &plan).await?;
+    if !args.yes {
+        if as_json {
+            return Err(bad_input("nothing was changed; give --yes to carry out this plan"));
+        }
+        // The connection must go on while the operator thinks.
+        spawn_blocking(|| question::ask("Carry out this plan? [y/N]")).await??;
+    }
+    let outcome = writing::carry_out(space, range, plan).await?;
+    report::show_outcome(&outcome, as_json)
+}
+
+/// The deleted keys may be etcd's, so no search of the space can confirm this hint.
+fn etcd_hint(args: &PutBackArgs) -> String {
+    let hint = args.selection.etcd_key().map(|key| key.hint(&args.place.name()));
+    hint.map(|hint| format!("; {hint}")).unwrap_or_default()
+}

@@ -1,0 +1,196 @@
+//! Compares the earlier entries with the present ones at one revision. What to write comes out, and
+//! the counts of what is left as it is.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use coordination_client::limits::{ENTRY_COST_BYTES, MAX_OPERATIONS};
+use coordination_client::{
+    Batch, Content, Entry, Error, Key, Outcome, Range, Refusal, Revision, Space, SpaceInfo, Test,
+};
+
+use super::source::{Cursor, Source};
+use crate::progress::Progress;
+
+/// How often the comparison begins, if a compaction or a new space key overtakes it each time.
+const ATTEMPTS: usize = 3;
+
+pub(super) struct Plan {
+    /// The space at the time of the comparison.
+    pub(super) space: SpaceInfo,
+    /// The client that writes, and will own what it writes.
+    pub(super) client: u32,
+    /// The number of earlier entries in the range.
+    pub(super) examined: u64,
+    /// By key.
+    pub(super) writes: Vec<Write>,
+    pub(super) left: Left,
+}
+
+pub(super) struct Write {
+    pub(super) key: Key,
+    pub(super) content: Content,
+    pub(super) earlier_owner: u32,
+    /// `None` if the entry is missing.
+    pub(super) replaces: Option<Replaced>,
+}
+
+/// The present entry that a write resets.
+pub(super) struct Replaced {
+    pub(super) changed: Revision,
+    pub(super) owner: u32,
+    /// See [`cost`].
+    pub(super) cost: u64,
+}
+
+/// How many entries are not written, by reason.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Left {
+    pub(super) unchanged: u64,
+    /// They have another value, and `--overwrite` was not given.
+    pub(super) changed: u64,
+    /// They had a lease, or have one now. Nobody would renew the one, and a write ends the other.
+    pub(super) leased: u64,
+    /// Only its writer can write a secret.
+    pub(super) secrets: u64,
+    /// This client may not read them.
+    pub(super) unreadable: u64,
+    /// Their values in the backup do not open.
+    pub(super) damaged: u64,
+}
+
+/// What an entry takes of its space, without the bytes of the encryption.
+pub(super) fn cost(key: &Key, value: &[u8], readers: Option<&[u32]>) -> u64 {
+    let readers_bytes = readers.map_or(0, size_of_val);
+    ENTRY_COST_BYTES + (key.as_bytes().len() + value.len() + readers_bytes) as u64
+}
+
+pub(super) async fn make(
+    space: &Space,
+    range: &Range,
+    source: &Source,
+    overwrite: bool,
+) -> Result<Plan> {
+    let mut attempt = 1;
+    loop {
+        let now = space.info().await?;
+        source.check(space, &now)?;
+        let client = space.coordination().client_id();
+        let mut plan =
+            Plan { space: now, client, examined: 0, writes: Vec::new(), left: Left::default() };
+        match plan.compare(space, range, source, overwrite).await {
+            Err(error) if is_overtaken(&error) && attempt < ATTEMPTS => attempt += 1,
+            compared => return compared.map(|()| plan),
+        }
+    }
+}
+
+fn is_overtaken(error: &anyhow::Error) -> bool {
+    matches!(
+        error.downcast_ref(),
+        Some(Error::Refused(Refusal::TooOld { .. }) | Error::SpaceReplaced(_))
+    )
+}
+
+impl Plan {
+    async fn compare(
+        &mut self,
+        space: &Space,
+        range: &Range,
+        source: &Source,
+        overwrite: bool,
+    ) -> Result<()> {
+        let (mut earlier, earlier_count) = source.open(space, range).await?;
+        let (mut present, present_count) = Cursor::at(space, range, self.space.revision).await?;
+        let progress = Progress::new();
+        progress.begin("comparing", earlier_count);
+        let (mut earlier_read, mut present_read) = (0, 0);
+        while let Some(old) = earlier.next().await? {
+            let mut same_key = None;
+            while let Some(entry) = present.next_if(|key| *key <= old.key).await? {
+                present_read += 1;
+                same_key = Some(entry).filter(|entry| entry.key == old.key);
+            }
+            self.add(old, same_key.as_ref(), overwrite);
+            earlier_read += 1;
+            progress.set(earlier_read);
+        }
+        while !self.writes.is_empty() && present.next().await?.is_some() {
+            present_read += 1;
+        }
+        progress.end();
+        if let Source::Backup(saved) = source {
+            self.left.damaged = saved.unopened;
+        }
+        self.examined = earlier_count + self.left.damaged;
+        self.left.unreadable = earlier_count.saturating_sub(earlier_read);
+        if present_read < present_count {
+            self.leave_hidden_entries(space).await?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, old: Entry, present: Option<&Entry>, overwrite: bool) {
+        let is_foreign_secret = |entry: &Entry| entry.secret && entry.owner != self.client;
+        let count = match present {
+            Some(present) if is_same(&old, present, self.client) => &mut self.left.unchanged,
+            _ if old.lease.is_some() => &mut self.left.leased,
+            _ if is_foreign_secret(&old) => &mut self.left.secrets,
+            Some(present) if present.lease.is_some() => &mut self.left.leased,
+            Some(present) if is_foreign_secret(present) => &mut self.left.secrets,
+            Some(_) if !overwrite => &mut self.left.changed,
+            _ => return self.writes.push(Write::new(old, present, self.client)),
+        };
+        *count += 1;
+    }
+
+    /// A list leaves out the entries that the client may not read, so those look missing.
+    async fn leave_hidden_entries(&mut self, space: &Space) -> Result<()> {
+        let missing = Vec::from_iter(self.writes.iter().filter(|it| it.replaces.is_none()));
+        let mut hidden = BTreeSet::new();
+        // Keys may be long, and a request is bounded.
+        for some in missing.chunks(MAX_OPERATIONS / 4) {
+            let exists = |write: &&Write| Batch::default().when(Test::exists(&write.key));
+            let all = some.iter().map(exists).fold(Batch::default(), Batch::then);
+            for (write, outcome) in some.iter().zip(space.batch(all).await?.outcome.outcomes) {
+                if matches!(outcome, Outcome::Batch(test) if test.passed) {
+                    hidden.insert(write.key.clone());
+                }
+            }
+        }
+        self.writes.retain(|write| !hidden.contains(&write.key));
+        self.left.unreadable += hidden.len() as u64;
+        Ok(())
+    }
+}
+
+impl Write {
+    fn new(old: Entry, present: Option<&Entry>, client: u32) -> Write {
+        let Entry { key, value, owner, mut readers, secret, .. } = old;
+        // The earlier owner could read the entry without being listed.
+        if let Some(readers) = readers.as_mut().filter(|it| owner != client && !it.contains(&owner))
+        {
+            readers.push(owner);
+        }
+        let replaces = present.map(|entry| Replaced {
+            changed: entry.changed,
+            owner: entry.owner,
+            cost: cost(&entry.key, &entry.value, entry.readers.as_deref()),
+        });
+        Write { key, content: Content { value, readers, secret }, earlier_owner: owner, replaces }
+    }
+
+    pub(super) fn cost(&self) -> u64 {
+        cost(&self.key, &self.content.value, self.content.readers.as_deref())
+    }
+}
+
+/// An entry that `client` has put back counts as the same, although that client can now read it.
+fn is_same(old: &Entry, present: &Entry, client: u32) -> bool {
+    let audience = |entry: &Entry| {
+        let listed = entry.readers.as_ref()?.iter().copied();
+        Some(BTreeSet::from_iter(listed.chain([entry.owner, client])))
+    };
+    (&old.value, old.secret) == (&present.value, present.secret)
+        && audience(old) == audience(present)
+}
