@@ -8,12 +8,14 @@ mod backups;
 mod bundles;
 mod comparisons;
 mod conversion;
+mod export;
 mod freezes;
 mod key_files;
 mod liars;
 mod library;
 mod outcomes;
 mod plain_values;
+mod put_back;
 mod saved_keys;
 mod switching;
 
@@ -50,6 +52,11 @@ impl User {
     /// A user whose folder is next to this one's.
     fn beside(&self, name: &str) -> User {
         User { dir: self.dir.with_file_name(name) }
+    }
+
+    /// The path of a file that a script has made.
+    fn file(&self, name: &str) -> String {
+        self.dir.with_file_name(name).display().to_string()
     }
 
     /// Such a user, who has installed what `client export` gives with these flags.

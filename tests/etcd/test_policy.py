@@ -121,6 +121,24 @@ class Policy(Accounts):
         self.login("new", back).Range(key=b"a/1")
         self.login("root", back).UserDelete(name="new")
 
+    def test_etcd_serves_the_export_of_a_backup_with_its_users(self):
+        self.start()
+        self.fill()
+        lease = self.lease(b"leased")
+        expected, entries = self.describe(self.root), self.root.Range(key=b"a", range_end=b"z")
+        folder = Path(tempfile.mkdtemp())
+        difato("backup", folder / "backup")
+        later = self.root.Put(key=b"later")["header"]["revision"]
+        difato("etcd", "export", folder / "backup", folder / "etcd.db", "--space", self.space)
+
+        etcd = self.serve_etcd(snapshot=folder / "etcd.db")
+        self.check_filled(etcd, expected)
+        root = self.login("root", etcd)
+        self.assertEqual(root.Range(key=b"a", range_end=b"z")["kvs"], entries["kvs"])
+        self.assertGreater(int(root.Put(key=b"next")["header"]["revision"]), int(later))
+        root.LeaseRevoke(ID=lease)
+        self.assertEqual(keys(root.Range(key=b"leased")), [])
+
     def test_snapshots_carry_users_while_authentication_is_off(self):
         self.start(enable=False)
         self.fill()

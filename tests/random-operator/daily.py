@@ -24,7 +24,7 @@ def write(world: World, name: str, secret: bool = False) -> None:
     machine, client = any_user(world)
     space = world.spaces[name]
     key = world.random.choice(KEYS)
-    entry = Entry(world.marker(hidden=secret or space.encrypted))
+    entry = Entry(world.marker(hidden=secret or space.encrypted), owner=client, secret=secret)
     line = f"difato put {key} {entry.value} --space {name} --client {client}"
     if secret or world.chance(0.1):
         is_outdated = isinstance(machine, ClientMachine) and machine.is_outdated

@@ -25,6 +25,8 @@ def listed(clients: Clients) -> str:
 class Entry:
     value: str
     readers: Clients = None
+    owner: int = 0
+    secret: bool = False
 
 
 @dataclass

@@ -18,6 +18,7 @@ import daily
 import disasters
 import generations
 import team
+import undo
 from machines import Fault, install_programs, record
 from team_world import TeamWorld
 from world import World
@@ -49,6 +50,9 @@ WEIGHTS: dict[Step, float] = {
     disasters.check_backup: 2,
     disasters.restore: 2.5,
     disasters.lose_key_file: 1,
+    undo.put_back_revision: 2.5,
+    undo.put_back_backup: 2.5,
+    undo.export_for_etcd: 1.5,
     generations.new_server_keys: 0.7,
     generations.restart_servers: 0.7,
     generations.power_failure: 0.7,

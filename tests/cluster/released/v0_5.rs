@@ -80,6 +80,14 @@ fn both_forms_of_the_saved_keys_of_0_5_open_a_daily_backup_and_give_the_folder_b
 }
 
 #[test]
+fn a_backup_of_0_5_becomes_a_snapshot_with_its_users() {
+    let folder = stored();
+    let line = "difato etcd export monday.backup etcd.db --keys keys.txt --json";
+    let said: Value = serde_json::from_str(&script(&folder, line).run().done()).unwrap();
+    assert!(said["keys"].as_u64() > Some(0) && said["users"].as_u64() > Some(0), "{said}");
+}
+
+#[test]
 fn a_servers_bundle_of_0_5_brings_the_settings_of_the_backups() {
     let folder = stored();
     script(&folder, "difato server install --dir new server.bundle").run().done();

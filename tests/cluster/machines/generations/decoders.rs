@@ -168,6 +168,8 @@ fn w9_each_command_decodes_only_behind_the_lock() {
     check("backup --dir $M0 local", true, true);
     check("backup --dir c --ssh remote", true, true);
     check("backup --check remote", true, false);
+    check("put-back greeting --dir c --backup remote", true, false);
+    check("etcd export remote etcd.db --dir c", true, false);
     check("restore local --dir new", true, false);
     check("server prepare --dir $M0", true, true);
     // These two run `server switch` and `restore --plan` on the host.

@@ -4,6 +4,7 @@
 use anyhow::Result;
 use coordination::{Key, Range};
 
+use super::archive::Format;
 use super::backup::Backup;
 pub use super::decoding::SpaceContents;
 use super::loaded::{does_not_load, has_crashed};
@@ -24,8 +25,14 @@ impl Backup {
             ));
         }
         let parts = archive.snapshot.take_parts();
-        let answer = decoding::one_space(&archive.config, parts, now(), (name, range));
-        answer.map_err(has_crashed)?.map_err(does_not_load)
+        let time = now();
+        let answer = decoding::one_space(&archive.config, parts, time, (name, range));
+        let mut space = answer.map_err(has_crashed)?.map_err(does_not_load)?;
+        // As in a restore: the release that wrote this format counted revisions in microseconds.
+        if let (Some(space), Format::One) = (&mut space, archive.format) {
+            space.unused_revision = space.unused_revision.max(time.0);
+        }
+        Ok(space)
     }
 }
 
