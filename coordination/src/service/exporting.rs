@@ -2,8 +2,8 @@
 //! calls this, and never a server.
 
 use super::Service;
-use super::items::Version;
-use crate::{Entry, LeaseInfo, Protection, Range, Revision};
+use super::items::{Summary, Version};
+use crate::{Entry, Key, LeaseInfo, Protection, Range, Revision};
 
 /// All of a space but its entries.
 #[doc(hidden)]
@@ -29,13 +29,13 @@ impl Service {
         })
     }
 
-    /// Its entries in a range, by key. The values of an encrypted space stay encrypted.
+    /// Its entries, by key. The values of an encrypted space stay encrypted.
     #[doc(hidden)]
-    pub fn stored_entries(&self, name: &str, range: &Range) -> impl Iterator<Item = Entry> {
-        let selection = range.selection();
+    pub fn stored_entries(&self, name: &str) -> impl Iterator<Item = Entry> {
         let space = self.spaces.find(name).map(|id| self.spaces.get(id));
-        let in_span = space.map(|space| space.entries.within(&selection.span));
-        let entries = in_span.into_iter().flatten().filter(move |(key, _)| selection.admits(key));
-        entries.map(|(key, entry)| Version::load(&self.store, entry.id).into_entry(key))
+        let entries = space.map(|space| space.entries.within(&Range::ALL.selection().span));
+        let load =
+            |(key, entry): &(Key, Summary)| Version::load(&self.store, entry.id).into_entry(key);
+        entries.into_iter().flatten().map(load)
     }
 }

@@ -49,7 +49,7 @@ pub(super) fn send(to: &mut Channel, service: &Service, name: &str, now: Micros)
         to.send_number(lease.number as u64)?;
         to.send_number(lease.ttl_ms)?;
     }
-    for entry in service.stored_entries(name, &Range::ALL) {
+    for entry in service.stored_entries(name) {
         to.send_flag(true)?;
         send_entry(to, &entry)?;
     }
