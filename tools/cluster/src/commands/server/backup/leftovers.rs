@@ -1,8 +1,8 @@
 //! Finds the copy that a ship command has left on the host, so that it does not count as shipped.
 //!
 //! No program can tell where a shell command has sent its input. So this looks where such a copy
-//! usually is, for a binary file that has changed while the command ran. Logs, signatures and the
-//! files of ssh are text, and caches are hidden or tagged.
+//! usually is, for a binary file that the command has written and has not read again. Logs,
+//! signatures and the files of ssh are text, and caches are hidden or tagged.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read};
@@ -49,6 +49,11 @@ pub(super) struct Search {
 
 fn changed_at(file: &Metadata) -> (i64, i64) {
     (file.ctime(), file.ctime_nsec())
+}
+
+/// A command may have shipped such a file, and only not deleted it.
+fn was_read(file: &Metadata) -> bool {
+    (file.atime(), file.atime_nsec()) > (file.mtime(), file.mtime_nsec())
 }
 
 impl Search {
@@ -107,6 +112,7 @@ impl Search {
         found.is_file()
             && found.uid() == geteuid().as_raw()
             && changed_at(found) >= self.since
+            && !was_read(found)
             && self.is_on_host(path, found)
             && open_regular(path).is_ok_and(is_binary)
     }
@@ -166,6 +172,7 @@ mod tests {
         for command in [
             "cat >$ROOT/tmp/x; rm $ROOT/tmp/x",
             "echo sent >>log; echo signed >$ROOT/tmp/x.minisig; mkfifo pipe",
+            "cat >$ROOT/tmp/x; touch -m -d yesterday $ROOT/tmp/x; touch -a $ROOT/tmp/x",
             "mkdir .cache; cat >.cache/index",
             "mkdir cache; echo >cache/CACHEDIR.TAG; cat >cache/index",
         ] {
