@@ -151,11 +151,11 @@ step_kubeadm() {
 # covers: tools/cluster/src/catch_up packaging/difato/ docs/tasks/ tests/deploy/ .ci/install
 step_deploy() { install_parts machines team backups fixed ansible generations; }
 
-# on machines: the data of 0.3, and the upgrades from 0.2 and 0.4.0
+# on machines: the data of 0.3, and the upgrades from 0.2, 0.4.0 and 0.5.0
 # covers: tools/cluster/src/commands/finish_upgrade tools/cluster/src/commands/server
 # covers: tools/cluster/src/remote tools/folder/ packaging/difato/ packaging/maintainer-script
 # covers: docs/tasks/upgrading.md tests/deploy/ .ci/install
-step_upgrades() { install_parts released older previous; }
+step_upgrades() { install_parts released older from-0.4 previous; }
 
 # on machines, behind the wall vm: upgrades, the unit under KVM, a new machine, and Ansible
 # covers: vm/ relay/src/ guard/src/ tools/cluster/src/local/machine

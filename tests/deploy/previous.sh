@@ -1,11 +1,13 @@
 # shellcheck shell=bash
-# The part `previous` of three-machines: an encrypted cluster of 0.4.0 is upgraded under load, as
-# docs/tasks/upgrading.md says. The front ends and the holder of a lock are programs of 0.4.0.
+# The parts `previous` and `from-0.4` of three-machines: an encrypted cluster of 0.5.0 or 0.4.0 is
+# upgraded under load, as docs/tasks/upgrading.md says. The front ends under load and the holder of
+# a lock are programs of that release.
 # shellcheck disable=SC2154 # lib.sh, machines.sh and three-machines set the variables
 
-set_up_previous() {
-    say "an encrypted cluster of 0.4.0, set up by its manual"
-    package=${DIFATO_PREVIOUS_DEB:?names the package of that release} begin app "${servers[@]}"
+# usage: set_up_release VERSION [FURTHER MACHINE...]
+set_up_release() {
+    say "an encrypted cluster of $1, set up by its manual"
+    package=${DIFATO_PREVIOUS_DEB:?names the package of that release} begin app "${servers[@]}" "${@:2}"
     install_package app
     expect '' operator 'cp difato.deb old.deb
         difato cluster init c --machines 10.0.0.1,10.0.0.2,10.0.0.3 --encrypted
@@ -34,11 +36,12 @@ grpc_watch_saw_each_write() {
     echo "   the watch over gRPC saw $(wc -l <<<"$versions") swaps in order"
 }
 
+# usage: one_server_goes_back VERSION
 one_server_goes_back() {
-    say "server 1 goes back to 0.4.0"
+    say "server 1 goes back to $1"
     expect '' page 'Take one server back'
     all_active 3
-    status_says '0.4.0 on server 1'
+    status_says "$1 on server 1"
     [[ -z $(as_root server1 systemctl list-units --failed --no-legend 'difato-*') ]]
     print_pause "going back"
     expect_failure 'server 1' page 'Finish the upgrade'
@@ -72,14 +75,49 @@ list_the_client_machine() {
 
 previous() {
     local before
-    set_up_previous
+    set_up_release 0.5.0 server3
+    expect 'serves the etcd API' operator 'difato client setup --dir c 10.0.0.8 --package difato.deb --etcd'
+    has_daily_backups "${servers[@]}"
+    expect 'all that a restore needs' operator 'difato cluster save-keys --dir c cluster.keys
+        difato backup --dir c --ssh old.backup; difato backup --check old.backup --keys cluster.keys'
+    start_load
+    start_grpc_watch
+    upgrade_operator 0.5.0
+    before=$(lock_holder)
+    expect 'all that a restore needs' page 'Back up'
+    upgrade_servers
+    expect "$(operator 'difato --version')" as_root server3 difato --version
+    one_server_goes_back 0.5.0
+    upgrade_servers
+    expect_failure 'the upgrade is unfinished' page 'Back up more often'
+    finish_upgrade
+    expect 'every 10 minutes' page 'Back up more often'
+    print_pause "backups"
+
+    say "a key comes back from a backup of 0.5.0"
+    expect 'Put back 1 entry' operator 'difato delete --dir c greeting
+        difato put-back --dir c greeting --backup old.backup --yes'
+    stop_load
+    grpc_watch_saw_each_write
+    expect OK as_root server3 etcdctl put register upgraded
+    status_says '10.0.0.8 (client 32, front end)'
+    expect '' page 'Save the keys'
+    needs_nothing 3
+    expect 'all that a restore needs' page 'Restore a daily backup'
+    lock_is_held_as "$before"
+    serves
+}
+
+from-0.4() {
+    local before
+    set_up_release 0.4.0
     start_load
     start_grpc_watch
     upgrade_operator 0.4.0
     before=$(lock_holder)
     expect 'all that a restore needs' page 'Back up'
     upgrade_servers
-    one_server_goes_back
+    one_server_goes_back 0.4.0
     upgrade_servers
     finish_upgrade
 
