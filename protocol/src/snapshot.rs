@@ -31,8 +31,8 @@ use shared_registers::crypto::{ClusterId, DIGEST_BYTES, Digest};
 use shared_registers::ids::{Batch, Micros, OrderNumber, Seq, Term};
 use shared_registers::record::Checkpoint;
 
-pub(crate) use self::backlog::restore_from;
 pub use self::backlog::{Recorder, restore_application};
+pub(crate) use self::backlog::{last_before_backlog, restore_from};
 pub(crate) use self::check::PartCheck;
 pub use self::continued::NotContinued;
 pub use self::cut::NotCut;

@@ -137,6 +137,34 @@ pub(crate) fn restore_from(
     Ok(parts)
 }
 
+/// The last request that the application's parts include. The backlog has the rest of those that
+/// are `delivered`.
+pub(crate) fn last_before_backlog(
+    parts: &[Arc<Part>],
+    delivered: OrderNumber,
+) -> Result<OrderNumber, Malformed> {
+    let mut requests = RequestCount(0);
+    restore_application(&mut requests, parts)?;
+    delivered.0.checked_sub(requests.0).map(OrderNumber).ok_or(Malformed)
+}
+
+struct RequestCount(u64);
+
+impl Application for RequestCount {
+    fn execute(&mut self, _: &Delivered<'_>) -> Vec<u8> {
+        self.0 += 1;
+        Vec::new()
+    }
+
+    fn snapshot(&mut self) -> Vec<Bytes> {
+        Vec::new()
+    }
+
+    fn restore(&mut self, _: &[Bytes]) -> Result<(), Malformed> {
+        Ok(())
+    }
+}
+
 fn encode_message(message: &Delivered<'_>, out: &mut Vec<u8>) {
     out.put_u64(message.order.0);
     out.put_u32(message.id.client.0);

@@ -1,5 +1,6 @@
 //! Drops the last requests of a backup (U10). Its snapshot and an order number go in, and a
-//! snapshot that ends before that request comes out. Only requests of the backlog can be dropped.
+//! snapshot that ends with the request before that one comes out. The steps of the lease clock after
+//! it go too, because one of them may be what crashes. Only calls of the backlog can be dropped.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,9 @@ use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{ClientId, Micros, OrderNumber};
 
 use super::restored::rebind_history;
-use super::{Content, Kind, Manifest, Recorder, Snapshot, restore_application};
+use super::{
+    Content, Kind, Manifest, Recorder, Snapshot, last_before_backlog, restore_application,
+};
 use crate::application::{Application, Delivered};
 use crate::ledger::{self, Last};
 
@@ -20,7 +23,7 @@ pub enum NotCut {
     /// The request is part of the application's state, as are all up to this one.
     #[error("its snapshot already includes all requests up to number {0}")]
     Executed(OrderNumber),
-    /// The request comes after this one, which is the backup's last.
+    /// The request is not even the next after this one, which is the backup's last.
     #[error("it ends with request {0}")]
     Absent(OrderNumber),
     /// A part cannot be decoded.
@@ -29,20 +32,24 @@ pub enum NotCut {
 }
 
 impl Snapshot {
-    /// The snapshot of a backup of `cluster`, without the request `number` and all later ones.
+    /// The snapshot of a backup of `cluster`, without all that follows request `number - 1`.
     pub fn before(&self, cluster: &ClusterId, number: OrderNumber) -> Result<Snapshot, NotCut> {
-        if number > self.delivered {
+        if number.0.saturating_sub(1) > self.delivered.0 {
             return Err(NotCut::Absent(self.delivered));
         }
-        let mut cut = Cut { before: number, ..Cut::default() };
-        restore_application(&mut cut, &self.parts)?;
-        let executed = OrderNumber(self.delivered.0.checked_sub(cut.requests).ok_or(Malformed)?);
+        let executed = last_before_backlog(&self.parts, self.delivered)?;
         if number <= executed {
             return Err(NotCut::Executed(executed));
         }
+        let delivered = OrderNumber(number.0 - 1);
+        let mut cut = Cut { last: delivered, is_past: executed == delivered, ..Cut::default() };
+        // Without a backlog, this would record a `restore` that the cluster has never made.
+        if self.parts.iter().any(|part| part.entry.kind == Kind::Backlog) {
+            restore_application(&mut cut, &self.parts)?;
+        }
         let of = |kind| self.parts.iter().filter(move |part| part.entry.kind == kind).cloned();
         let manifest = Manifest::decode(&self.manifest, &self.checkpoint)?;
-        let (delivered, history) = (OrderNumber(number.0 - 1), Vec::from_iter(of(Kind::History)));
+        let history = Vec::from_iter(of(Kind::History));
         let mut parts = rebind_history(&manifest, &history, cluster, delivered)?;
         for part in of(Kind::Clients) {
             parts.extend(ledger::rewound(&part, &cut.last_kept)?);
@@ -54,13 +61,11 @@ impl Snapshot {
     }
 }
 
-/// Records the calls of a backlog that come before a request.
+/// Records the calls of a backlog up to a request.
 #[derive(Default)]
 struct Cut {
-    before: OrderNumber,
+    last: OrderNumber,
     kept: Recorder,
-    /// All requests of the backlog so far.
-    requests: u64,
     is_past: bool,
     /// For each client that loses requests outside its lanes. It must not be told that they were
     /// delivered.
@@ -69,9 +74,8 @@ struct Cut {
 
 impl Cut {
     fn keeps(&mut self, message: &Delivered<'_>) -> bool {
-        self.requests += 1;
-        self.is_past |= message.order >= self.before;
-        !self.is_past
+        self.is_past |= message.order >= self.last;
+        message.order <= self.last
     }
 }
 
@@ -127,7 +131,8 @@ mod tests {
     const CLUSTER: ClusterId = ClusterId([1; 32]);
 
     /// A backup of `last` requests. Its backlog begins with the third, and ends with a restore.
-    fn backup(last: u64, retained: usize) -> Snapshot {
+    /// Other calls follow each request but the one that `ends` it.
+    fn backup(last: u64, retained: usize, ends: bool) -> Snapshot {
         let (mut ledger, mut history) = (Ledger::new(2), History::new(retained, usize::MAX));
         let mut backlog = Recorder::default();
         backlog.restore(&[]).unwrap();
@@ -138,6 +143,8 @@ mod tests {
             history.push(Kept { id, digest, time, payload: Bytes::from_static(b"x") });
             if count > 2 {
                 backlog.execute(&Delivered { order, id, time, payload: b"x" });
+            }
+            if count >= 2 && !(ends && count == last) {
                 backlog.advance(count);
                 backlog.on_lane_closed(ClientId(9));
             }
@@ -150,22 +157,31 @@ mod tests {
     }
 
     #[test]
-    fn u10_a_cut_backup_equals_one_that_was_taken_before_the_request() {
-        let cut = |number| backup(6, 100).before(&CLUSTER, OrderNumber(number));
-        for number in 3..=6 {
-            assert_eq!(cut(number).unwrap().checkpoint(), backup(number - 1, 100).checkpoint());
+    fn u10_a_cut_backup_equals_one_that_was_taken_right_after_the_last_kept_request() {
+        let cut = |number| backup(6, 100, false).before(&CLUSTER, OrderNumber(number));
+        for number in 3..=7 {
+            let earlier = backup(number - 1, 100, true);
+            assert_eq!(cut(number).unwrap().checkpoint(), earlier.checkpoint());
         }
         for number in [0, 2] {
             assert_eq!(cut(number).err(), Some(NotCut::Executed(OrderNumber(2))));
         }
-        for number in [7, u64::MAX] {
+        for number in [8, u64::MAX] {
             assert_eq!(cut(number).err(), Some(NotCut::Absent(OrderNumber(6))));
         }
     }
 
     #[test]
+    fn u10_a_backup_without_any_call_stays_as_it_is() {
+        let (delivered, first) = (OrderNumber(0), OrderNumber(1));
+        let content = Content { delivered, time: Micros(0), skipped: 0, first, parts: Vec::new() };
+        let empty = Snapshot::initial(&CLUSTER, 3, &content);
+        assert_eq!(empty.before(&CLUSTER, first).unwrap().checkpoint(), empty.checkpoint());
+    }
+
+    #[test]
     fn u10_a_cut_may_leave_no_history() {
-        let cut = backup(6, 1).before(&CLUSTER, OrderNumber(4)).unwrap();
+        let cut = backup(6, 1, false).before(&CLUSTER, OrderNumber(4)).unwrap();
         let restored = cut.restored_as(&ClusterId([2; 32]), Micros(9)).unwrap();
         assert_eq!(restored.delivered(), OrderNumber(3));
         assert!(restored.parts().iter().all(|part| part.entry.kind != Kind::History));

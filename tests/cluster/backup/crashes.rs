@@ -49,7 +49,7 @@ fn as_a_guest() {
 
 /// Waits until a guest has stored the last checkpoint that is due up to the request `last`.
 /// Otherwise its successor would wait for that snapshot, and never reach the next request.
-fn await_stored(cluster: &Cluster, id: u16, last: u64) {
+pub(super) fn await_stored(cluster: &Cluster, id: u16, last: u64) {
     cluster.await_status(id, "has stored the last checkpoint", |status| {
         let files = files_in(cluster.folder.paths().snapshots(ServerId(id)));
         let manifests = files.iter().filter(|file| path(file).contains("/manifest-"));
@@ -109,7 +109,7 @@ fn u10_a_request_that_crashes_every_guest_is_named_and_left_out_of_a_restore() {
     assert_eq!(last, 257);
     let new = host.beside().join("new");
     let cut = |number| difato(["restore", &file, "--dir", path(&new), "--before", number]).run();
-    for (number, why) in [("0", "1 or more"), ("1", "an older backup"), ("258", "with request 257")]
+    for (number, why) in [("0", "1 or more"), ("1", "an older backup"), ("259", "with request 257")]
     {
         assert_refused(&cut(number), 2, why);
     }

@@ -184,7 +184,7 @@ pub(super) fn cut(
     cluster: &Cluster,
     before: OrderNumber,
 ) -> Result<Result<Snapshot, NotCut>, Failure> {
-    if before > snapshot.delivered() {
+    if before.0.saturating_sub(1) > snapshot.delivered().0 {
         return Ok(Err(NotCut::Absent(snapshot.delivered())));
     }
     let question = Question::Cut { cluster: cluster.id().0, before };
