@@ -37,7 +37,6 @@ use shared_registers::limits::MAX_CLIENTS;
 use shared_registers::ticket::boot_time;
 use shared_registers::words::News;
 
-use crate::Factory;
 use crate::clients::Clients;
 use crate::connections::{Bounds, Connections};
 use crate::crashes::{self, Noting};
@@ -56,6 +55,7 @@ use crate::setup::{Setup, allow_connections};
 use crate::store::{Store, Writer, missing, owner};
 use crate::supply::Supply;
 use crate::trace::Trace;
+use crate::{Factory, OR_MAJORITY_LIES};
 use queries::QueryLimits;
 pub use report::INVALID_PROPOSAL;
 use report::{Observations, Transfer};
@@ -158,8 +158,13 @@ fn starts_over(setup: &Setup, end: End, stop: impl AsFd) -> Result<bool, GuestEr
             Ok(true)
         }
         End::BadState { fault, is_guarded } => {
-            let advice = "if this happens again, test this machine's memory, and check that all \
-                          servers run the same deterministic application";
+            let advice = match fault {
+                StateFault::Differs(_) => format!(
+                    "this machine's memory may be faulty, or the servers may not run the same \
+                     deterministic application; {OR_MAJORITY_LIES}"
+                ),
+                _ => "if this happens again, test this machine's memory".to_owned(),
+            };
             if is_guarded {
                 let why = format!("{fault}; a clean guest takes over; {advice}");
                 return Err(GuestError::system("go on")(std::io::Error::other(why)));
@@ -203,8 +208,7 @@ fn run_once(
         .map_err(GuestError::system("watch the store"))?;
     let header = registers.write_header.clone();
     observed.crash = crashes::take_note(&header);
-    let application =
-        move || Box::new(Noting { inner: application(), header: header.clone() }) as _;
+    let application = move || Box::new(Noting::new(application(), header.clone())) as _;
     let mut core = port::start(setup.config(), Box::new(application), &registers.files);
     core.tick_every(setup.tick);
     if observed.crash.is_some() {

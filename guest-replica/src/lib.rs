@@ -99,6 +99,8 @@ mod trace;
 pub mod vm;
 
 pub use crashes::Crash;
+#[doc(hidden)]
+pub use crashes::{CrashNote, Trigger};
 pub use error::GuestError;
 pub use guest::INVALID_PROPOSAL;
 pub use limits::{CONNECTIONS_PER_CLIENT, MAX_UNPROVEN, SLOW_WRITE_MS};
@@ -134,6 +136,12 @@ pub const VERSION: &str = if FAULTY_GUEST {
 /// values are `wrong-batches` (the default), `slow:MS`, `starve:CLIENT`, `silent`, `liar`,
 /// `false-results`, `flood` and `nag`.
 pub const FAULT_VARIABLE: &str = "DIFATO_FAULT";
+
+/// Ends each message that blames one server on the word of a majority, which may be the liars.
+#[doc(hidden)]
+pub const OR_MAJORITY_LIES: &str = "it may also be that most of the other guests were broken into \
+    and lie, so first copy away the older backups and the server's files; see \"One server \
+    disagrees with the others\" in docs/tasks/theft.md";
 
 /// Which guest this process is.
 #[derive(Clone, Debug)]

@@ -85,7 +85,7 @@ pub(crate) const SNAPSHOTS_STORED: usize = CLAIMS_HELD + 1;
 pub(crate) const STORE_BUFFER_BYTES: usize = 256 << 10;
 /// The most damaged files that are remembered until they are mended.
 pub(crate) const DAMAGED_FILES: usize = protocol::limits::MAX_PARTS;
-/// U10: an active guest of this age drops the note of a request that it has not met.
+/// U10: an active guest of this age drops the note of a call that it has not ended in.
 pub(crate) const CRASH_NOTE_KEPT: Micros = Micros::from_ms(60_000);
 /// The most that one write to a store folder takes. A typical part needs only one.
 pub(crate) const UNCACHED_BYTES: usize = 2 << 20;

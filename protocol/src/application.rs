@@ -156,6 +156,13 @@ pub trait Application: Send {
     /// cannot decode them, it must leave its state unchanged.
     fn restore(&mut self, chunks: &[Bytes]) -> Result<(), Malformed>;
 
+    /// The state that is about to be restored includes all requests up to `last`. Only the guest's
+    /// own wrapper needs this, to name the place of a crash (U10).
+    #[doc(hidden)]
+    fn starts_after(&mut self, last: OrderNumber) {
+        let _ = last;
+    }
+
     /// Advances the lease clock (L2). Called for each committed batch before its requests, even if
     /// all of them are skipped.
     ///

@@ -193,9 +193,9 @@ pub mod write {
     pub const MENDED: usize = 22;
     /// The time of the last one, in milliseconds since 1970.
     pub const MENDED_AT: usize = 23;
-    /// The request that the guest is executing, or 0. It is in no cache line that the host polls.
+    /// The application's call that is running, or 0. It is in no cache line that the host polls.
     pub const EXECUTING: usize = 24;
-    /// The request in which a guest last ended, or 0 once one has got past it.
+    /// The call in which a guest last ended, or 0 once one has got past it.
     pub const ENDED_IN: usize = 25;
     /// What the guard writes for the guest's status.
     pub const GUARD_NOTICE: usize = 26;
@@ -213,6 +213,8 @@ pub mod write {
     pub const CATALOG_NOTICE_WORDS: usize = 2;
     /// The time between two backups. It belongs to the [backup's notice](BACKUP_NOTICE).
     pub const BACKUP_PERIOD: usize = 39;
+    /// U10: the highest order number that this server's guests have executed.
+    pub const EXECUTED: usize = 40;
     /// E2: the slots for the guest's [questions](super::question_word).
     pub const QUESTIONS: usize = 64;
     /// E6: a bit for each client that last used a fixed key. The host does not read them.
@@ -238,6 +240,7 @@ pub mod write {
         words(ALLOWS_MARKS, 1),
         words(CATALOG_NOTICE, CATALOG_NOTICE_WORDS),
         words(BACKUP_PERIOD, 1),
+        words(EXECUTED, 1),
         words(QUESTIONS, ticket::SLOTS * ticket::QUESTION_BYTES / 8),
         words(FIXED_CLIENTS, MAX_CLIENTS / 64),
     ];

@@ -1,6 +1,8 @@
 //! Tests `difato backup` and `difato restore`.
 
 mod crashes;
+mod crashing_calls;
+mod outvoted;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

@@ -22,7 +22,7 @@ use super::timing::Timing;
 use super::voters::{Voters, has_left};
 use super::wall::Wall;
 use crate::backup_notice;
-use crate::crashes::{self, Crash};
+use crate::crashes::{self, CrashNote};
 use crate::limits::{
     GAUGE_BYTES, LOOK_GAP, SLOW_WRITE_MS, SNAPSHOT_MISSING_AFTER, TRANSFER_LOG_EVERY,
 };
@@ -41,8 +41,8 @@ pub(super) struct Observations {
     voters: Voters,
     pub(super) wall: Wall,
     pub(super) timing: Timing,
-    /// The request in which the guests before this one kept ending (U10).
-    pub(super) crash: Option<Crash>,
+    /// The call in which the guests before this one kept ending (U10).
+    pub(super) crash: Option<CrashNote>,
     /// By server: when this guest last left a term because of that server's invalid proposal.
     invalid_proposals: Vec<Option<Micros>>,
     /// Whether the own stream had an open claim at the last look (U17).
@@ -119,6 +119,7 @@ impl Guest<'_> {
         let catalog_word = |index: usize| {
             self.registers.write_header.load(write::CATALOG_NOTICE + index, Ordering::Relaxed)
         };
+        let request = self.observed.crash.and_then(CrashNote::request);
         let observed = [
             ("client_list_id", self.clients.fingerprint()),
             ("catalog", catalog_word(0)),
@@ -131,8 +132,9 @@ impl Guest<'_> {
             ("snapshot_write_hangs", own_disk.hangs().into()),
             ("answers_wait_for_disk", self.registers.files.answers_wait().into()),
             ("durability_unset", self.setup.unset_durability.is_some().into()),
-            ("crashed_in_order", self.observed.crash.map_or(0, |crash| crash.order.0)),
-            ("crashed_by_client", self.observed.crash.map_or(0, |crash| crash.client.0.into())),
+            ("crashed_in_order", request.map_or(0, |crash| crash.order.0)),
+            ("crashed_by_client", request.map_or(0, |crash| crash.client.0.into())),
+            ("crash_note", self.observed.crash.map_or(0, CrashNote::encode)),
             ("not_voting", voters.not_voting()),
             ("term_left", left.into()),
             ("accepts_fixed_keys", self.connections.keys().has_fixed().into()),
@@ -187,7 +189,7 @@ impl Guest<'_> {
         if let Some(replica) = replica {
             self.observed.log_open_claim(replica.has_open_claim(self.setup.me));
             crashes::clear_if_passed(&self.registers.write_header, replica.last_delivered(), now);
-            self.observed.crash.take_if(|crash| crash.is_invented(replica.last_delivered(), now));
+            self.observed.crash.take_if(|crash| crash.is_over(replica.last_delivered(), now));
         }
     }
 

@@ -21,6 +21,7 @@ use super::folder::Folder;
 use super::{disk, snapshots};
 use crate::Factory;
 use crate::built_in::is_built_in;
+use crate::crashes::noting_trial;
 use crate::error::GuestError;
 use crate::limits::OWNER_BYTES;
 use crate::setup::Setup;
@@ -62,7 +63,8 @@ impl Owner {
 pub(crate) fn check(setup: &Setup, make: &mut Factory) -> Result<String, GuestError> {
     let folder = Folder::new(&setup.folder());
     check_with(setup, name_of(make), || {
-        is_restorable(&folder, setup.cluster.n(), &setup.cluster.id(), make)
+        let trial = || is_restorable(&folder, setup.cluster.n(), &setup.cluster.id(), make);
+        noting_trial(&setup.paths.write_file(setup.me), trial)
     })
 }
 

@@ -275,6 +275,9 @@ counters! {
             "The request in which the guests before this one kept ending, or 0 (U10)";
         crashed_by_client: StatusGauge, Repair, "0.4",
             "The client of that request";
+        crash_note: StatusGauge, Repair, "0.6",
+            "The call of the application in which the guests before this one kept ending, or 0",
+            "It is encoded as in U10.";
         snapshot_files_mended: Event, Repair, "0.4",
             "Damaged snapshot files that this server's guests have replaced",
             "These are parts, manifests and indexes. The write file keeps the count.";

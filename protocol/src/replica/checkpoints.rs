@@ -29,7 +29,7 @@ use crate::ledger::Ledger;
 use crate::limits::{PENDING_SNAPSHOTS, PIECE_BYTES, WINDOW_CHECKPOINTS};
 use crate::messages::StableAt;
 use crate::reader::{CommittedBatch, Reader};
-use crate::snapshot::{Content, Kind, Manifest, Part, Snapshot, restore_from};
+use crate::snapshot::{Content, Kind, Manifest, Part, Snapshot, last_before_backlog, restore_from};
 use pins::{Outline, Pins};
 
 fn place_of(checkpoint: &Checkpoint) -> (Term, Batch) {
@@ -447,6 +447,7 @@ impl Replica {
         let parts = snapshot.parts().to_vec();
         checkpoints.stable_outline = Some(checkpoints.outline(&snapshot));
         checkpoints.stable = keeps.then_some(snapshot).map(Arc::new);
+        application.starts_after(last_before_backlog(&parts, manifest.delivered)?);
         checkpoints.unkept = restore_from(&mut *application, parts)?;
         let (window, weight) = (config.window, config.checkpoint_weight);
         let (start, cluster) = (&manifest.start, config.cluster);

@@ -17,6 +17,7 @@ pub mod capacity;
 pub(crate) mod clean;
 pub(crate) mod comparison;
 pub(crate) mod counters;
+pub(crate) mod crashes;
 pub(crate) mod finding;
 pub(crate) mod fit;
 pub(crate) mod full_disk;
@@ -30,6 +31,7 @@ mod moves;
 pub mod operator_folder;
 pub mod outages;
 pub(crate) mod outdated;
+mod outvoted;
 pub(crate) mod own_server;
 pub(crate) mod progress;
 pub(crate) mod readiness;
@@ -106,7 +108,7 @@ pub(crate) struct Problem {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     Silent,
-    /// It is silent, and its write file names a request (U10).
+    /// It is silent, and its write file names a call of the application (U10).
     Crashes,
     WrongKey,
     HostStopped,

@@ -20,7 +20,7 @@ use std::time::Duration;
 use anyhow::Result;
 use client::StatusError;
 use cluster_folder::retired;
-use guest_replica::Crash;
+use guest_replica::CrashNote;
 use serde_json::json;
 use shared_registers::advice::unset_durability;
 use shared_registers::cluster::{Cluster, Isolation, OperatorKeys, Paths, load_keys};
@@ -32,7 +32,7 @@ use self::limits::{RELOAD_INTERVAL, ROUND_WAIT};
 use crate::health::outdated::Outdated;
 use crate::health::progress::Progress;
 use crate::health::snapshot::Snapshot;
-use crate::health::{STATUS_TIMEOUT, StatusReport, Verdicts, repairs, walls};
+use crate::health::{STATUS_TIMEOUT, StatusReport, Verdicts, crashes, walls};
 use crate::{health, output};
 
 /// What the cluster's folder says.
@@ -44,7 +44,7 @@ struct Settings {
     /// What the guards in the folder enforce, by server id.
     enforced: Vec<Option<Isolation>>,
     /// What the write files in the folder say, by server id.
-    crashes: Vec<Option<Crash>>,
+    crashes: Vec<Option<CrashNote>>,
     durability_unset: bool,
 }
 
@@ -57,7 +57,7 @@ impl Settings {
         let retired = ServerId::all(cluster.n()).map(is_retired).collect();
         let durability_unset = unset_durability(&paths, &cluster).is_some();
         let enforced = walls::enforced(&paths, cluster.n());
-        let crashes = repairs::noted_crashes(&paths, cluster.n());
+        let crashes = crashes::noted(&paths, cluster.n());
         Ok(Settings { cluster, keys, retired, enforced, crashes, durability_unset })
     }
 }

@@ -32,7 +32,7 @@ use crate::health::own_server::OwnServer;
 use crate::health::snapshot::Snapshot;
 use crate::health::warnings::Warning;
 use crate::health::{
-    STATUS_TIMEOUT, attention, comparison, level, operator_folder, repairs, usage, versions, walls,
+    STATUS_TIMEOUT, attention, comparison, crashes, level, operator_folder, usage, versions, walls,
 };
 use crate::local::fitting::fit_if_due;
 use crate::remote::unit;
@@ -180,7 +180,7 @@ async fn ask_all(dir: &Path, operator: &Operator) -> Snapshot {
     let retired = ServerId::all(n).map(|id| retired::is_retired(&paths, &operator.cluster, id));
     let unset = unset_durability(&paths, &operator.cluster).is_some();
     let now = Snapshot::new(reports, orders, retired.collect(), &walls::enforced(&paths, n), unset);
-    let mut now = now.with_progress(&progress).with_crashes(&repairs::noted_crashes(&paths, n));
+    let mut now = now.with_progress(&progress).with_crashes(&crashes::noted(&paths, n));
     now.warnings.splice(..0, health::full_disk::behind(&now.problems, &paths));
     now
 }

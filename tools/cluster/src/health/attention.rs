@@ -7,14 +7,15 @@ use std::path::Path;
 
 use cluster_folder::Folder;
 use cluster_folder::shell::{quote, quote_path};
+use guest_replica::OR_MAJORITY_LIES;
 use serde::Serialize;
 use shared_registers::cluster::{Paths, ServerAddresses};
 use shared_registers::ids::ServerId;
 
 pub(crate) use self::rebuild::other_histories;
 use crate::addresses;
-use crate::health::finding::{self, Finding, group_by, inflect};
-use crate::health::liars::Lie;
+use crate::health::finding::{self, group_by, inflect};
+use crate::health::liars::{self, Lie};
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::{SET_WALL, Source, WallKind, has_wall_vm, without_wall};
 use crate::health::warnings::Warning;
@@ -97,18 +98,23 @@ pub(crate) fn find(
         let leader = machine(now.sequencer().unwrap_or_default());
         all.push(Item::on_machines(&trouble.to_string(), advice, &[leader], &[Step::Log]));
     }
-    let recent = lies.iter().filter(|lie| lie.is_recent()).map(Lie::finding);
-    for alike in group_by(recent, Finding::kind) {
-        let advice = "assume a break-in: read <its log|their logs>, and find out how the attacker \
-                      got in; unless the guest was replaced since, restart <it|one at a time> \
-                      while the others are healthy";
+    let recent = lies.iter().filter(|lie| lie.is_recent());
+    for alike in group_by(recent, |lie| lie.finding().kind()) {
+        let mut advice = "assume a break-in: read <its log|their logs>, and find out how the \
+                          attacker got in; unless the guest was replaced since, restart <it|one at \
+                          a time> while the others are healthy"
+            .to_owned();
+        if alike[0].is_by_majority() {
+            advice += &format!("; {OR_MAJORITY_LIES}");
+        }
         let machines = Vec::from_iter(alike.iter().map(|lie| machine(lie.server)));
         let others_are_healthy = now.problems.iter().all(|it| it.server == alike[0].server);
         let steps: &[Step] = match alike.len() == 1 && others_are_healthy {
             true => &[Step::Log, Step::Restart],
             false => &[Step::Log],
         };
-        all.push(Item::on_machines(&finding::line(&alike), advice, &machines, steps));
+        let what = liars::describe(alike).join("; ");
+        all.push(Item::on_machines(&what, &advice, &machines, steps));
     }
     let advice = "compare the data with what your clients know; durability `disk` prevents this";
     all.extend(now.loss().map(|what| Item::without_commands(&what, advice)));
@@ -148,7 +154,8 @@ fn silent_servers(now: &Snapshot) -> usize {
 fn too_many_to_replace(now: &Snapshot, dir: &Path) -> Option<Item> {
     let what = "you need a restore only if the servers that are down cannot be started again";
     let advice = "in that case, save what the others have, and see \"Restore a backup\" in \
-                  docs/tasks/restore.md";
+                  docs/tasks/restore.md; if their logs say that the guests keep ending, take the \
+                  steps that the logs name instead";
     let save = format!("difato backup --dir {} --ssh --allow-stale last.backup", quote_path(dir));
     let item = Item { commands: vec![save], ..Item::without_commands(what, advice) };
     (silent_servers(now) > now.f()).then_some(item)

@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use guest_replica::OR_MAJORITY_LIES;
 use protocol::leftovers::Leftovers;
 use shared_registers::ids::ServerId;
 
@@ -62,11 +63,11 @@ pub(crate) fn findings(reports: &[StatusReport]) -> impl Iterator<Item = Finding
     let is_open = |id: &ServerId| leftovers(*id, reports) == Leftovers::OpenClaim;
     ServerId::all(reports.len()).filter(is_open).map(|id| {
         let what = "<a guest|guests> of <servers> <has|have> claimed a false checkpoint";
-        Finding::new(id, what).advice(
+        Finding::new(id, what).advice(format!(
             "suspect a break-in; restart <the server|each server in turn>, unless its guest has \
              been replaced since; the server counts as faulty until its new guest has ended the \
-             claim, which can take 10 minutes",
-        )
+             claim, which can take 10 minutes; {OR_MAJORITY_LIES}"
+        ))
     })
 }
 

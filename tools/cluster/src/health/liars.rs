@@ -41,6 +41,11 @@ impl Lie {
         self.ago.is_some_and(|ago| ago < RECENT)
     }
 
+    /// Whether it rests on the word of the other guests. Only noise is seen by a host.
+    pub(crate) fn is_by_majority(&self) -> bool {
+        self.kind != Kind::Noise
+    }
+
     pub(crate) fn finding(&self) -> Finding {
         let what = match self.kind {
             Kind::InvalidProposal => "made an invalid proposal",

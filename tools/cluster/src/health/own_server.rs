@@ -13,7 +13,7 @@ use super::snapshot::Snapshot;
 use super::{STATUS_TIMEOUT, describe_links, orders_nothing};
 use crate::health;
 use crate::health::counters::Counters;
-use crate::health::{Cause, Problem, Trouble, full_disk, histories, reaches, repairs, walls};
+use crate::health::{Cause, Problem, Trouble, crashes, full_disk, histories, reaches, walls};
 
 /// Asks the server of a host's folder.
 pub(crate) struct OwnServer {
@@ -57,7 +57,7 @@ impl OwnServer {
         let why = if is_odd { Some(health::describe(&problems)) } else { why };
         let orders = why.map_or(Ok(()), |why| Err(Trouble { why, transient: false }));
         let now = Snapshot::new(reports, orders, vec![false; n], &walls::enforced(paths, n), false);
-        Snapshot { problems, ..now }.with_crashes(&repairs::noted_crashes(paths, n))
+        Snapshot { problems, ..now }.with_crashes(&crashes::noted(paths, n))
     }
 
     /// Why an active server gets nothing ordered.

@@ -1,29 +1,24 @@
 //! What a server has done to repair itself, and where that is stuck: replaced guests, mended files
-//! and crashes. A status goes in. Checked values and [`Warning`]s come out.
+//! and crashes. A status goes in. Checked values and [`Finding`]s come out.
 //!
 //! All of it is the word of one guest, and none of it keeps a server from voting. So it makes no
 //! server unhealthy, and changes no exit code.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use guard::limits::SKIPPED_TURNS;
-use guest_replica::Crash;
 use protocol::messages::Status;
 use serde::Serialize;
-use shared_registers::cluster::Paths;
-use shared_registers::ids::{ClientId, OrderNumber, ServerId};
+use shared_registers::ids::ServerId;
 
 use crate::health::counters::Counters;
 use crate::health::finding::Finding;
 use crate::health::replacement_cause::ReplacementCause;
-use crate::health::warnings::Warning;
+use crate::health::{crashes, outvoted};
 use crate::units::roughly;
 
 /// How long mended files get a warning. `packaging/monitoring/alerts.yml` has the same.
 const MENDED_SHOWN_FOR: Duration = Duration::from_secs(24 * 60 * 60);
-/// How long a guest that has survived its predecessors' crash gets a warning.
-const CRASH_SHOWN_FOR: Duration = Duration::from_secs(60 * 60);
 
 /// A guest's last and next replacement. The names are those of `status --json`.
 #[derive(Debug, Serialize)]
@@ -157,49 +152,6 @@ impl Mended {
     }
 }
 
-/// The request in which the guests before this one kept ending (U10).
-pub(crate) fn reported_crash(status: &Status) -> Option<Crash> {
-    let order = OrderNumber(status.crashed_in_order().filter(|order| *order > 0)?);
-    Some(Crash { order, client: ClientId(status.crashed_by_client()?.try_into().ok()?) })
-}
-
-/// The same from the write files in this folder, by server id. A guest that crashes cannot answer.
-pub(crate) fn noted_crashes(paths: &Paths, n: usize) -> Vec<Option<Crash>> {
-    ServerId::all(n).map(|id| Crash::noted_in(&paths.write_file(id))).collect()
-}
-
-/// One warning for each request that guests do not get past. `crashes` is by server id. A restore
-/// loses data, so it is advised only on the word of `f + 1` servers.
-pub(crate) fn crash_warnings(crashes: &[Option<Crash>]) -> Vec<Warning> {
-    let mut by_request = BTreeMap::<Crash, Vec<u16>>::new();
-    for (id, crash) in (0..).zip(crashes).filter_map(|(id, crash)| Some((id, (*crash)?))) {
-        by_request.entry(crash).or_default().push(id);
-    }
-    let warning = |(crash, ids): (Crash, Vec<u16>)| {
-        let remedy = if ids.len() > crashes.len() / 2 {
-            let number = crash.order;
-            format!("mend the cause, or take a backup and restore it with `--before {number}`;")
-        } else {
-            "its log shows how; if most servers log this number,".to_owned()
-        };
-        Warning {
-            what: format!("the guests of {} keep ending in {crash}", servers(&ids)),
-            advice: format!(
-                "{remedy} see \"A request crashes every guest\" in docs/tasks/troubleshooting.md"
-            ),
-        }
-    };
-    by_request.into_iter().map(warning).collect()
-}
-
-fn survived_crash(id: ServerId, status: &Status) -> Option<Finding> {
-    let crash = reported_crash(status).filter(|crash| crash.order <= status.delivered)?;
-    let found = Finding::new(id, format!("earlier guests of <servers> ended in {crash}")).advice(
-        "the present <guest has|guests have> got past that request; the log shows the crashes",
-    );
-    (Duration::from_millis(status.uptime_ms()?) < CRASH_SHOWN_FOR).then_some(found)
-}
-
 /// A line about a host agent that its guard has had to restart. It needs no action.
 pub(crate) fn past_hangs(id: ServerId, status: &Status) -> Option<Finding> {
     let count = status.host_agent_hangs().filter(|count| *count > 0)?;
@@ -212,14 +164,20 @@ pub(crate) fn past_hangs(id: ServerId, status: &Status) -> Option<Finding> {
 pub(crate) fn findings(id: ServerId, n: usize, status: &Status, now: SystemTime) -> Vec<Finding> {
     let overdue = Replacement::reported_by(id, n, status).and_then(|it| it.finding(id, now));
     let mended = Mended::reported_by(status).and_then(|it| it.finding(id, now));
-    [overdue, mended, survived_crash(id, status)].into_iter().flatten().collect()
+    [outvoted::finding(id, status), overdue, mended, crashes::survived(id, status)]
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use shared_registers::ids::OrderNumber;
+
     use super::*;
     use crate::health::finding::warnings;
     use crate::health::walls::tests::reporting;
+    use crate::health::warnings::Warning;
 
     const DAY_MS: u64 = 86_400_000;
 
@@ -276,12 +234,5 @@ mod tests {
         assert!(line(0).is_none());
         let said = line(3).unwrap().to_string();
         assert!(said.starts_with("server 2 has restarted a hanging host agent 3 "));
-    }
-
-    #[test]
-    fn one_guest_cannot_advise_a_restore() {
-        let at = |order| Some(Crash { order: OrderNumber(order), client: ClientId(1) });
-        let [liar, most] = &crash_warnings(&[at(7), at(2), at(7)])[..] else { panic!() };
-        assert!(!liar.advice.contains("--before") && most.advice.contains("`--before 7`"));
     }
 }

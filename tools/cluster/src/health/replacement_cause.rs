@@ -19,7 +19,7 @@ const CAUSES: [(Cause, &str, &str); 10] = [
     (Cause::Convicted, "convicted", "it made an invalid proposal"),
     (Cause::Silent, "silent", "it hung"),
     (Cause::Asked, "asked", "it asked for that"),
-    (Cause::StateDiffers, "state_differs", "its state was wrong"),
+    (Cause::StateDiffers, "state_differs", "its state differed from that of the others"),
     (Cause::Offence, "offence", "it broke a rule of the sandbox"),
     (Cause::Exited, "exited", "it crashed or was killed"),
     (Cause::HostEnded, "host_ended", "its machine had lost the host agent"),

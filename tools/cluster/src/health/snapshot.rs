@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use guest_replica::Crash;
+use guest_replica::CrashNote;
 use protocol::messages::Status;
 use shared_registers::cluster::Isolation;
 use shared_registers::ids::{ServerId, Term};
@@ -15,7 +15,7 @@ use crate::health::progress::Progress;
 use crate::health::repairs::Replacement;
 use crate::health::walls::ServerWall;
 use crate::health::warnings::Warning;
-use crate::health::{Cause, Problem, StatusReport, Trouble, lost, repairs, usage, walls, warnings};
+use crate::health::{Cause, Problem, StatusReport, Trouble, crashes, lost, usage, walls, warnings};
 
 /// How long the warning about data loss is shown after a power failure.
 const LOSS_SHOWN_FOR: Duration = Duration::from_secs(24 * 60 * 60);
@@ -33,8 +33,8 @@ pub(crate) struct Snapshot {
     pub(crate) retired: Vec<bool>,
     /// By server id.
     pub(crate) walls: Vec<ServerWall>,
-    /// By server id: the request that its guests do not get past.
-    pub(crate) crashes: Vec<Option<Crash>>,
+    /// By server id: the call that its guests do not get past.
+    pub(crate) crashes: Vec<Option<CrashNote>>,
     /// If this is set, the reports say nothing about the cluster's health.
     pub(crate) outdated: Option<Warning>,
 }
@@ -55,15 +55,14 @@ impl Snapshot {
     }
 
     /// Adds the crashes that guests report, and for silent ones those `noted` in their files.
-    pub(crate) fn with_crashes(mut self, noted: &[Option<Crash>]) -> Snapshot {
-        let ahead = |of: &Status| repairs::reported_crash(of).filter(|it| it.order > of.delivered);
-        self.crashes = self.servers().map(|(_, status)| ahead(status?)).collect();
+    pub(crate) fn with_crashes(mut self, noted: &[Option<CrashNote>]) -> Snapshot {
+        self.crashes = self.servers().map(|(_, status)| crashes::reported(status?)).collect();
         for problem in self.problems.iter_mut().filter(|problem| problem.cause == Cause::Silent) {
             if let Some(crash @ Some(_)) = noted.get(problem.server.index()) {
                 (self.crashes[problem.server.index()], problem.cause) = (*crash, Cause::Crashes);
             }
         }
-        self.warnings.splice(..0, repairs::crash_warnings(&self.crashes));
+        self.warnings.splice(..0, crashes::warnings(&self.crashes, &self.reports));
         self
     }
 

@@ -60,8 +60,8 @@ pub(super) fn does_not_load<E>(_: E) -> anyhow::Error {
 
 pub(super) fn has_crashed(failure: Failure) -> anyhow::Error {
     anyhow::Error::new(failure).context(
-        "the state in this backup does not load here; it needs more memory, or --before if a \
-         request crashes every guest",
+        "the state in this backup does not load here; it needs more memory or, if it also crashes \
+         the guests, --before with the number that `difato status` and their logs name",
     )
 }
 

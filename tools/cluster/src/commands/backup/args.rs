@@ -69,8 +69,8 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "FILE",
           conflicts_with_all = ["trusted", "payload", "ring_bytes", "guests", "json"])]
     pub(crate) plan: Option<PathBuf>,
-    /// Restore only the requests before this order number, and drop the rest. Use this if a request
-    /// crashes every guest.
+    /// Restore only the requests before this order number, and drop the rest. If all guests keep
+    /// crashing, `difato status` names the number.
     #[arg(long, value_name = "NUMBER", value_parser = crate::units::order_number)]
     #[arg(allow_negative_numbers = true)]
     pub(crate) before: Option<OrderNumber>,

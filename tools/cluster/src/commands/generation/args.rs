@@ -32,8 +32,8 @@ pub struct ChangeArgs {
     /// Replace the cluster's state by this backup. Stop the cluster first.
     #[arg(long, value_name = "FILE")]
     pub(crate) backup: Option<PathBuf>,
-    /// Restore only the requests before this order number, and drop the rest. Use this if a request
-    /// crashes every guest.
+    /// Restore only the requests before this order number, and drop the rest. If all guests keep
+    /// crashing, `difato status` names the number.
     #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
     #[arg(allow_negative_numbers = true)]
     pub(crate) before: Option<OrderNumber>,
@@ -92,8 +92,8 @@ pub struct PlanArgs {
     /// Plan to restore this backup, with `difato restore --plan` on each host.
     #[arg(long, value_name = "FILE")]
     pub(crate) backup: Option<PathBuf>,
-    /// Restore only the requests before this order number, and drop the rest. Use this if a request
-    /// crashes every guest.
+    /// Restore only the requests before this order number, and drop the rest. If all guests keep
+    /// crashing, `difato status` names the number.
     #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
     #[arg(allow_negative_numbers = true)]
     pub(crate) before: Option<OrderNumber>,

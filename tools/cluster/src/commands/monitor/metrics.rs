@@ -178,7 +178,8 @@ fn add_server(to: &mut Scope, of: &Snapshot, id: ServerId) {
 
 fn add_repairs(to: &mut Scope, of: &Snapshot, id: ServerId) {
     let order = of.crashes[id.index()].map_or(0, |crash| crash.order.0);
-    to.number("guest_crashing_request", order, "The request that its guests keep ending in, or 0");
+    let help = "The request in or before which its guests keep ending, or 0";
+    to.number("guest_crashing_request", order, help);
     let Some(guest) = of.replacement(id) else { return };
     to.flag("guest_replacement_overdue", guest.overdue, "1 if the guest has outlived its turn");
     for peer in ServerId::all(of.reports.len()).filter(|peer| *peer != id) {

@@ -56,6 +56,8 @@ shows only that server, and the exit code says whether it is healthy.
   clean        whether all that its earlier guests wrote or stole has stopped counting; null if
                too few servers tell
   crashes_in   only while its guests keep ending in one request: its order and client
+  crashes_in_call
+               only while they keep ending in another call of the application: its name
   why          the reason, if the server is not up; the keys below are then absent
   version      the release that its guest runs
   term         the current term

@@ -46,14 +46,18 @@ pub(super) struct Server<'a> {
     clean: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     crashes_in: Option<Request>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    crashes_in_call: Option<&'static str>,
 }
 
 impl<'a> Server<'a> {
     pub(super) fn new(answer: &'a Answer, id: ServerId, now: &Snapshot) -> Server<'a> {
         let crash = now.crashes[id.index()];
-        let crashes_in = crash.map(|it| Request { order: it.order.0, client: it.client.0 });
+        let request = crash.and_then(|it| it.request());
+        let crashes_in = request.map(|it| Request { order: it.order.0, client: it.client.0 });
+        let crashes_in_call = crash.filter(|_| request.is_none()).map(|it| it.method());
         let clean = Clean::of(id, now).known();
-        Server { answer, wall: now.walls[id.index()], clean, crashes_in }
+        Server { answer, wall: now.walls[id.index()], clean, crashes_in, crashes_in_call }
     }
 }
 

@@ -4,13 +4,14 @@
 use std::path::Path;
 use std::time::SystemTime;
 
+use guest_replica::OR_MAJORITY_LIES;
 use shared_registers::cluster::ServerAddresses;
 
 use super::{Item, Machine, Runner, Step};
 use crate::health::finding::{self, inflect};
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::WallKind;
-use crate::health::{Cause, Problem};
+use crate::health::{Cause, Problem, histories};
 use crate::remote::unit;
 
 /// The cluster's folder on a host whose guest the scripts in `vm/` run.
@@ -50,7 +51,12 @@ pub(crate) fn other_histories(
     if runner == Runner::ClusterUp {
         commands.push(format!("difato cluster up {}", machines[0].dir));
     }
-    Some(Item { what, advice: inflect(&format!("{first}{how}{REBUILD}"), &ids), commands })
+    let mut advice = inflect(&format!("{first}{how}{REBUILD}"), &ids);
+    // Hosts find the difference, but only the other servers' guests have reported it.
+    if ids.iter().any(|id| histories::named_by(*id, &now.reports).is_empty()) {
+        advice += &format!("; {OR_MAJORITY_LIES}");
+    }
+    Some(Item { what, advice, commands })
 }
 
 fn stop(machine: &Machine) -> Option<String> {

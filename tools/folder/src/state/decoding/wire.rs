@@ -88,8 +88,13 @@ impl fmt::Display for NotReplayed {
                 "its snapshot does not fit cluster.toml; undo your changes to that file"
             }
             Self::NoSnapshot => {
-                "no snapshot on this machine matches its stable checkpoint; restart the guest so \
-                 that it fetches one, or run the command on another host"
+                return write!(
+                    f,
+                    "no snapshot on this machine matches its stable checkpoint; if this server's \
+                     guest is behind or wrong, restart it so that it fetches one, or run the \
+                     command on another host; {}",
+                    guest_replica::OR_MAJORITY_LIES
+                );
             }
         })
     }
