@@ -1,6 +1,6 @@
 //! Drops the last requests of a backup (U10). Its snapshot and an order number go in, and a
-//! snapshot that ends with the request before that one comes out. The steps of the lease clock after
-//! it go too, because one of them may be what crashes. Only calls of the backlog can be dropped.
+//! snapshot that ends with the request before that one comes out. The steps of the lease clock
+//! after it go too, because one may be what crashes. Only calls of the backlog can be dropped.
 
 use std::collections::BTreeMap;
 

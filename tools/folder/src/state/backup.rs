@@ -74,7 +74,10 @@ impl Backup {
                     anyhow!("{why}; to drop request {number}, use an older backup")
                 }
                 NotCut::Absent(_) => {
-                    anyhow!("{why}, so --before {number} is too high; use a newer backup, or leave out --before")
+                    anyhow!(
+                        "{why}, so --before {number} is too high; use a newer backup, or leave \
+                         out --before"
+                    )
                 }
                 _ => anyhow!(DAMAGED),
             })?;
