@@ -22,7 +22,8 @@ groups:
           description: >-
             A machine was probably put back from a snapshot. `difato status` prints the commands:
             stop all servers that it names, move their registers and snapshots aside, keep those,
-            and only then start the servers again.
+            and only then start the servers again. If no disk was put back, see "One server
+            disagrees with the others" in docs/tasks/theft.md.
 
       - alert: DifatoExporterDown
         expr: up{job="difato"} == 0 or absent(up{job="difato"})
@@ -181,8 +182,11 @@ groups:
         annotations:
           summary: The state of server {{ $labels.server }} differed from the others.
           description: >-
-            Such a guest replaces itself. If this repeats, the application is not deterministic,
-            or the machine's memory is faulty.
+            Such a guest replaces itself. Its memory may be faulty, or the application not
+            deterministic.
+            Most other guests may instead have been broken into, so first copy away the older
+            backups and this server's files. See "One server disagrees with the others" in
+            docs/tasks/theft.md.
 
       - alert: DifatoReplacementOverdue
         expr: difato_guest_replacement_overdue == 1
@@ -226,9 +230,9 @@ groups:
         expr: max_over_time(difato_guest_crashing_request[5m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: The guests of server {{ $labels.server }} keep ending in one request.
+          summary: The guests of server {{ $labels.server }} keep ending in one call.
           description: >-
-            The server's log names the request. See "A request crashes every guest" in
+            The server's log names the request or the call of the application, and the steps in
             docs/tasks/troubleshooting.md.
 
       - alert: DifatoFilesMended
@@ -264,6 +268,9 @@ groups:
             The front end did not believe them. Replace the guest: run
             `sudo systemctl restart difato-server` on server {{ $labels.server }}, while
             `difato status` shows all others as healthy.
+            Most other guests may instead have been broken into, so first copy away the older
+            backups and this server's files. See "One server disagrees with the others" in
+            docs/tasks/theft.md.
 
       - alert: DifatoFrontEndLacksKey
         expr: difato_etcd_lacks_key == 1
