@@ -32,9 +32,10 @@ def run_put_back(world: World, line: str) -> Result:
     result = world.maybe_kill(world.operator, line, PUT_CALLS)
     if result.killed:
         result = world.operator.run(line)
-    if "give --keys" in result.stderr:
-        world.counts["followed messages"] += 1
-        result = world.operator.run(f"{line} --keys {world.saved[-1].file}")
+    for flag, value in ("--keys", world.saved[-1].file), ("--allow-plain", ""):
+        if f"give {flag}" in result.stderr:
+            world.counts["followed messages"] += 1
+            result = world.operator.run(f"{line} {flag} {value}")
     return result
 
 
@@ -108,6 +109,9 @@ def export_for_etcd(world: World) -> None:
     backup = world.backups[-1]
     keys = world.random.choice(world.saved)
     line = f"difato etcd export {backup.file} etcd.db --space {name} --json --keys"
+    if not world.spaces[name].encrypted:
+        # The saved keys may have a key that the space had before a restore, or was about to get.
+        line = line.replace("--json", "--json --allow-plain")
     result = operator.run(f"{line} {keys.file}")
     if not result.ok:
         is_old = name in backup.needs_newer(keys) and "newest saved keys" in result.stderr

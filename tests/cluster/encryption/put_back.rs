@@ -3,7 +3,8 @@
 use std::io::Write;
 use std::process::ChildStdin;
 
-use coordination_client::{Batch, Put, Range, key};
+use client::{Client, ClientConfig};
+use coordination_client::{Batch, Put, Range, Request, SpaceOptions, SpaceRequest, Who, key};
 use serde_json::{Value, json};
 use testing::processes::command::{CommandLine, Running};
 use testing::processes::{path, until};
@@ -224,6 +225,51 @@ fn a_backup_under_an_earlier_key_comes_back_under_the_new_one() {
 }
 
 #[test]
+fn a_backup_that_calls_an_encrypted_space_plain_needs_the_operators_word() {
+    let cluster = builder().start();
+    let user = User::of(&cluster);
+    user.script(
+        "difato space create s --plain --client 0; difato put bytes:k v --space s
+         difato backup monday; difato delete bytes:k --space s; difato space encrypt s --client 0",
+    )
+    .done();
+    let flags = format!("--all --space s --backup {}", user.file("monday"));
+    user.refuses(&flags, &["could be forged", "--allow-plain"]);
+    let export = "difato etcd export monday etcd.db --space s";
+    assert_sentence(&user.script(export), &["could be forged"]);
+    user.script(&format!("{export} --allow-plain")).done();
+    assert_eq!(user.put_back(&format!("{flags} --allow-plain"))["written"], 1);
+
+    // A client without the folder's rules can make one of the first spaces anew, as a forger would.
+    user.ok("space delete etcd --client 0");
+    Runtime::new().unwrap().block_on(async {
+        let plain =
+            Request::Space("etcd".into(), SpaceRequest::Create(SpaceOptions::open_to(Who::All)));
+        let client = Client::connect(ClientConfig::load(&user.dir, 0).unwrap());
+        client.invoke(plain.encode()).await.unwrap();
+    });
+    let forged =
+        user.script("difato backup late >said 2>&1; difato etcd export late x --allow-plain");
+    assert_sentence(&forged, &["has never been"]);
+}
+
+#[test]
+fn a_segment_selects_keys_under_many_prefixes_and_they_return_in_the_order_of_their_creation() {
+    let cluster = builder().start();
+    let user = User::of(&cluster);
+    let keys = "/ns/shop /sets/shop/a /pods/shop/a /pods/shopping/a /pods/workshop/a";
+    user.script(&format!("for key in {keys}; do difato put bytes:$key v; done")).done();
+    let before = user.revision();
+    user.ok("delete --all");
+    user.put_back(&format!("--prefix bytes:/ --segment shop/ --revision {before}"));
+    let seen = user.ok(&format!("watch --all --after {} --count 3", before + 1));
+    let seen = Vec::from_iter(seen.lines().map(|line| line.split(' ').nth(2).unwrap()));
+    assert_eq!(seen, ["bytes:/ns/shop", "bytes:/sets/shop/a", "bytes:/pods/shop/a"]);
+    assert_eq!(user.ok("get --all --count"), "3");
+    user.refuses("--all --segment /", &["--segment is empty"]);
+}
+
+#[test]
 fn bad_input_gets_one_sentence_before_anything_changes() {
     let (cluster, other) = (builder().start(), builder().f(0).start());
     let (user, stranger) = (User::of(&cluster), User::of(&other));
@@ -244,6 +290,9 @@ fn bad_input_gets_one_sentence_before_anything_changes() {
     user.fails(&format!("put-back /a {backup}"), &["no such entry", "--space etcd bytes:/a"]);
     user.ok("space change default --read all --add 7 --take 7 --client 0");
     user.refuses(&format!("k {backup} --client 1"), &["lacks the right add", "such as 7"]);
+
+    user.ok("space change default --users 8 --client 0");
+    user.refuses(&format!("k {backup} --client 1"), &["lacks the right read", "such as 8"]);
 
     // Values that were encrypted never go into a plain space.
     user.script(

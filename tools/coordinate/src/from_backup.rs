@@ -13,7 +13,7 @@ use cluster_folder::state::saved_space::{NotDecrypted, SpaceContents};
 use cluster_tools::error::{BREAK_IN, bad_input};
 use cluster_tools::operator_folder::read_saved_keys;
 use cluster_tools::{output, units};
-use coordination_client::Range;
+use coordination_client::{DEFAULT_SPACE, ETCD_SPACE, Range};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::OrderNumber;
 
@@ -31,6 +31,9 @@ pub(crate) struct BackupFlags {
     #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
     #[arg(allow_negative_numbers = true)]
     before: Option<OrderNumber>,
+    /// Accept a backup from before the space was encrypted. No key proves its values.
+    #[arg(long, requires = "backup")]
+    allow_plain: bool,
 }
 
 /// A space as it was at the time of a backup.
@@ -43,18 +46,20 @@ pub(crate) struct SavedSpace {
     pub(crate) unopened: u64,
 }
 
+/// A backup that is verified, with the keys that may open it.
+pub(crate) struct OpenBackup<'a> {
+    pub(crate) backup: Backup,
+    space_keys: SpaceKeys,
+    flags: &'a BackupFlags,
+}
+
 impl BackupFlags {
     pub(crate) fn has_keys(&self) -> bool {
         self.keys.is_some()
     }
 
-    /// Reads `range` of `space`. The backup must be of the cluster in `dir`. This blocks.
-    pub(crate) fn read(
-        &self,
-        file: &Path,
-        dir: Option<&Path>,
-        (space, range): (&str, &Range),
-    ) -> Result<SavedSpace> {
+    /// The backup must be of the cluster in `dir`.
+    pub(crate) fn open(&self, file: &Path, dir: Option<&Path>) -> Result<OpenBackup<'_>> {
         let saved = self.keys.as_deref().map(read_saved_keys).transpose()?;
         let mut space_keys = saved.as_ref().map(|it| it.space_keys()).unwrap_or_default();
         let mut backup = Backup::read(file, self.before)?;
@@ -70,7 +75,6 @@ impl BackupFlags {
             space_keys.merge(SpaceKeys::read(&paths)?);
         }
         backup.complete(saved.as_ref(), dir)?;
-        let origin = format!("the backup of {}", date(backup.archive.header.taken_us));
         if backup.archive.header.may_be_stale {
             output::eprint(&format!("{at} was made with --allow-stale, and may lack writes"));
         }
@@ -78,23 +82,49 @@ impl BackupFlags {
             let dropped = counted(backup.dropped, "request");
             output::eprint(&format!("--before leaves out the last {dropped} of {at}"));
         }
+        Ok(OpenBackup { backup, space_keys, flags: self })
+    }
+}
+
+impl OpenBackup<'_> {
+    pub(crate) fn read(self, space: &str, range: &Range) -> Result<SavedSpace> {
+        let OpenBackup { backup, space_keys, flags } = self;
+        let origin = format!("the backup of {}", date(backup.archive.header.taken_us));
+        let began_encrypted =
+            backup.settings().first_settings()?.is_some_and(|it| it.keys.is_some());
         let missing = || bad_input(format!("{origin} has no space {space:?}; check --space"));
         let mut contents = backup.into_space(space, range)?.ok_or_else(missing)?;
-        let unopened = self.decrypt(&mut contents, space, &space_keys)?;
+        if contents.key.is_none() {
+            let was_never_plain = began_encrypted && [DEFAULT_SPACE, ETCD_SPACE].contains(&space);
+            flags.check_plain(space, &space_keys, was_never_plain)?;
+        }
+        let unopened = flags.decrypt(&mut contents, space, &space_keys)?;
         Ok(SavedSpace { contents, origin, unopened })
+    }
+}
+
+impl BackupFlags {
+    /// Anybody can forge plain values. So only the operator can say that a space which has a key
+    /// was still plain at the time of the backup (S9).
+    fn check_plain(&self, space: &str, keys: &SpaceKeys, was_never_plain: bool) -> Result<()> {
+        if was_never_plain {
+            return Err(bad_input(format!(
+                "this backup calls space {space} plain, which it has never been, so {BREAK_IN}, \
+                 and use another backup"
+            )));
+        }
+        if keys.present().any(|file| file.space == space) && !self.allow_plain {
+            return Err(bad_input(format!(
+                "this backup calls space {space} plain, so its values could be forged; give \
+                 --allow-plain if it is from before the space was encrypted, or else {BREAK_IN}"
+            )));
+        }
+        Ok(())
     }
 
     /// Returns how many values did not open.
     fn decrypt(&self, contents: &mut SpaceContents, space: &str, all: &SpaceKeys) -> Result<u64> {
-        let Some(id) = contents.key else {
-            if all.present().any(|file| file.space == space) {
-                output::eprint(&format!(
-                    "space {space} is not encrypted in this backup, so no key proves its values; \
-                     go on only if the backup is from before the encryption"
-                ));
-            }
-            return Ok(0);
-        };
+        let Some(id) = contents.key else { return Ok(0) };
         let unopened = contents.decrypt(space, all).map_err(|why| {
             bad_input(match (why, &self.keys) {
                 (NotDecrypted::NoKey, None) => format!(

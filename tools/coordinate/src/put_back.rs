@@ -6,6 +6,7 @@
 //! | module | job |
 //! |---|---|
 //! | [`args`] | the flags |
+//! | `scope` | the keys that they select |
 //! | `deletions` | finds the revision before a deletion |
 //! | `source` | reads the earlier entries and the present ones in step |
 //! | `plan` | decides what to write, and what to leave |
@@ -18,42 +19,47 @@ mod checks;
 mod deletions;
 mod plan;
 mod report;
+mod scope;
 mod source;
 mod writing;
 
 use anyhow::Result;
 use cluster_tools::error::{Exit, bad_input};
 use cluster_tools::{question, session};
-use coordination_client::{Range, Space};
+use coordination_client::Space;
 use tokio::task::spawn_blocking;
 
 use self::args::PutBackArgs;
+use self::scope::Scope;
 use self::source::Source;
 use crate::{NO, print};
 
 /// Runs `difato put-back`.
 pub fn run(args: &PutBackArgs) -> Result<()> {
-    let range = args.selection.range()?;
+    let (scope, place) = (Scope::of(args)?, &args.place);
+    let (dir, runtime) = (place.target.dir()?, session::runtime()?);
     let source = match (args.revision, &args.backup) {
         (Some(revision), _) => Some(Source::Revision(revision)),
         (None, Some(file)) => {
-            let (dir, space) = (args.place.target.dir()?, args.place.name());
-            Some(Source::Backup(args.from_backup.read(file, Some(&dir), (&space, &range))?))
+            // Loading a large backup takes minutes.
+            runtime.block_on(place.connected(async |space| checks::may_read(space, &dir).await))?;
+            let opened = args.from_backup.open(file, Some(&dir))?;
+            Some(Source::Backup(opened.read(&place.name(), &scope.range)?))
         }
         (None, None) => None,
     };
-    session::runtime()?.block_on(args.place.connected(async |space| {
-        checks::may_read(space).await?;
+    runtime.block_on(place.connected(async |space| {
+        checks::may_read(space, &dir).await?;
         match &source {
-            Some(source) => put_back(space, &range, source, args).await,
-            None => deletions::suggest(space, &range, args).await,
+            Some(source) => put_back(space, &scope, source, args).await,
+            None => deletions::suggest(space, &scope, args).await,
         }
     }))
 }
 
-async fn put_back(space: &Space, range: &Range, source: &Source, args: &PutBackArgs) -> Result<()> {
+async fn put_back(space: &Space, scope: &Scope, source: &Source, args: &PutBackArgs) -> Result<()> {
     let as_json = args.place.target.json;
-    let plan = plan::make(space, range, source, args.overwrite).await?;
+    let plan = plan::make(space, scope, source, args.overwrite).await?;
     if plan.examined == 0 {
         let (name, hint) = (space.name(), etcd_hint(args));
         let text = format!("{source} has no such entry in space {name}{hint}");
@@ -71,7 +77,7 @@ async fn put_back(space: &Space, range: &Range, source: &Source, args: &PutBackA
         // The connection must go on while the operator thinks.
         spawn_blocking(|| question::ask("Carry out this plan? [y/N]")).await??;
     }
-    let outcome = writing::carry_out(space, range, plan).await?;
+    let outcome = writing::carry_out(space, &scope.range, plan).await?;
     report::show_outcome(&outcome, as_json)
 }
 

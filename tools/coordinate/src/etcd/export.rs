@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use clap::Args;
 use cluster_folder::state::saved_space::SpaceContents;
-use cluster_folder::state::{cannot_create, exists, parent_of, save_with};
+use cluster_folder::state::{cannot_create, exists, now, parent_of, save_with};
 use cluster_tools::error::bad_input;
 use cluster_tools::output;
 use cluster_tools::session::Interrupt;
@@ -55,8 +55,10 @@ pub(super) fn run(target: &Target, space: &str, args: &ExportArgs) -> Result<()>
     let writer = Writer::new(tempfile::tempfile_in(parent).map_err(not_created)?);
     // DIFATO_DIR may still name a folder that is lost.
     let dir = target.dir.as_deref().filter(|_| !args.flags.has_keys());
-    let SavedSpace { mut contents, origin, .. } =
-        args.flags.read(&args.backup, dir, (space, &Range::ALL))?;
+    let opened = args.flags.open(&args.backup, dir)?;
+    // The snapshot's revision comes from the clock.
+    opened.backup.check_clock(now())?;
+    let SavedSpace { mut contents, origin, unopened } = opened.read(space, &Range::ALL)?;
     let auth = users_in(&contents.policy).map_err(|why| bad_input(why.to_string()))?;
     let leases = leases_for_etcd(&contents);
     let left_out = keep_entries_for_etcd(&mut contents.entries, &leases);
@@ -76,7 +78,7 @@ pub(super) fn run(target: &Target, space: &str, args: &ExportArgs) -> Result<()>
     let json = json!({
         "file": file.display().to_string(), "bytes": bytes, "space": space, "keys": keys,
         "leases": leases.len(), "users": users, "auth_enabled": requires_login,
-        "revision": revision, "left_out": left_out,
+        "revision": revision, "left_out": left_out, "damaged": unopened,
     });
     let text = format!(
         "Wrote {}, {} and {} from {origin} to {}.\nThe file is not encrypted, so delete it once \

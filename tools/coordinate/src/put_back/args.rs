@@ -23,16 +23,20 @@ pub struct PutBackArgs {
     pub(super) place: InSpace,
     #[command(flatten)]
     pub(super) selection: Selection,
+    /// Select only the keys that have this text between slashes or at their end, such as a
+    /// namespace of Kubernetes.
+    #[arg(long, value_name = "TEXT")]
+    pub(super) segment: Option<String>,
     /// Take the entries as they were at this revision.
     #[arg(long, alias = "rev", value_parser = positive)]
-    #[arg(conflicts_with_all = ["backup", "keys", "before"])]
+    #[arg(conflicts_with_all = ["backup", "keys", "before", "allow_plain"])]
     pub(super) revision: Option<Revision>,
     /// Take the entries from this backup, or - for standard input.
     #[arg(long, value_name = "FILE")]
     pub(super) backup: Option<PathBuf>,
     #[command(flatten)]
     pub(super) from_backup: BackupFlags,
-    /// Also reset the entries that have another value now.
+    /// Also reset the entries that have another value or other readers now.
     #[arg(long)]
     pub(super) overwrite: bool,
     /// Do not ask.

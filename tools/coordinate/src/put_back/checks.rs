@@ -1,17 +1,30 @@
 //! Whether a plan can be carried out whole. Each refusal names its cause and the remedy, before
 //! anything is written.
 
+use std::path::Path;
+
 use anyhow::Result;
 use cluster_tools::error::bad_input;
 use coordination_client::limits::{ENCRYPTION_BYTES, ENTRY_COST_BYTES, INDEX_CHARGE};
-use coordination_client::{Error, Measure, Range, Refusal, Space, SpaceInfo, Who};
+use coordination_client::{Coordination, Error, Measure, Range, Refusal, Space, SpaceInfo, Who};
 use indicatif::HumanBytes;
+use tokio::time::timeout;
 
 use super::plan::{Plan, Write, cost};
+use crate::UNREACHED_CLOSE;
 use crate::spaces::limits::{NUMBERS_BYTES, advise_on_entry, lacks_capacity};
 
-pub(super) async fn may_read(space: &Space) -> Result<()> {
-    let info = space.info().await?;
+/// After a take-over, only the front ends have rights. A client without any cannot see the options,
+/// so client 0 looks them up if its key is in `dir`.
+pub(super) async fn may_read(space: &Space, dir: &Path) -> Result<()> {
+    let mut info = space.info().await;
+    if matches!(info, Err(Error::Refused(Refusal::Denied { .. })))
+        && let Ok(administrator) = Coordination::connect(dir, Some(0))
+    {
+        info = administrator.space_unchecked(space.name()).info().await.or(info);
+        let _ = timeout(UNREACHED_CLOSE, administrator.close()).await;
+    }
+    let info = info?;
     require(&info, space.coordination().client_id(), ("read", &info.options.read))
 }
 

@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, VecDeque};
 use anyhow::Result;
 use cluster_tools::error::bad_input;
 use cluster_tools::output;
-use coordination_client::{Error, Event, Key, Position, Range, Refusal, Revision, Space};
+use coordination_client::{Error, Event, Key, Position, Refusal, Revision, Space};
 use serde_json::json;
 
 use super::args::PutBackArgs;
 use super::etcd_hint;
+use super::scope::Scope;
 use crate::keys;
 use crate::print::{self, counted};
 use crate::progress::Progress;
@@ -67,8 +68,8 @@ impl Found {
 }
 
 /// Prints the deletions. It always fails, because the command has put nothing back.
-pub(super) async fn suggest(space: &Space, range: &Range, args: &PutBackArgs) -> Result<()> {
-    let (found, oldest) = search(space, range, args.overwrite).await?;
+pub(super) async fn suggest(space: &Space, scope: &Scope, args: &PutBackArgs) -> Result<()> {
+    let (found, oldest) = search(space, scope, args.overwrite).await?;
     let (name, count) = (space.name(), found.count);
     let what = if args.overwrite { "change" } else { "deletion" };
     if count == 0 {
@@ -111,21 +112,21 @@ fn show(deletion: &Deletion, as_json: bool) -> Result<()> {
 }
 
 /// Also returns the oldest revision that can be read. Its own deletions cannot be undone.
-async fn search(space: &Space, range: &Range, overwrite: bool) -> Result<(Found, Revision)> {
+async fn search(space: &Space, scope: &Scope, overwrite: bool) -> Result<(Found, Revision)> {
     let info = space.info().await?;
     let mut oldest = info.oldest.max(1);
     let (mut found, mut from) = (Found::default(), Position::after(oldest));
     let progress = Progress::new();
     progress.begin("reading the history", info.revision.saturating_sub(oldest));
     while from.revision <= info.revision {
-        let page = match space.changes(range.clone(), from, true).await {
+        let page = match space.changes(scope.range.clone(), from, true).await {
             Err(Error::Refused(Refusal::TooOld { oldest: now })) if now > oldest => {
                 (oldest, found, from) = (now, Found::default(), Position::after(now));
                 continue;
             }
             page => page?,
         };
-        for event in page.events {
+        for event in page.events.into_iter().filter(|event| scope.selects(&event.key)) {
             let had_no_lease = event.old.as_ref().is_some_and(|old| old.lease.is_none());
             if had_no_lease && (overwrite || event.new.is_none()) {
                 found.add(event);

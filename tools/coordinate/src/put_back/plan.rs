@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use coordination_client::limits::{ENTRY_COST_BYTES, MAX_OPERATIONS};
 use coordination_client::{
-    Batch, Content, Entry, Error, Key, Outcome, Range, Refusal, Revision, Space, SpaceInfo, Test,
+    Batch, Content, Entry, Error, Key, Outcome, Refusal, Revision, Space, SpaceInfo, Test,
 };
 
+use super::scope::Scope;
 use super::source::{Cursor, Source};
 use crate::progress::Progress;
 
@@ -20,9 +21,9 @@ pub(super) struct Plan {
     pub(super) space: SpaceInfo,
     /// The client that writes, and will own what it writes.
     pub(super) client: u32,
-    /// The number of earlier entries in the range.
+    /// The number of earlier entries that are selected, or may be.
     pub(super) examined: u64,
-    /// By key.
+    /// In the order in which they were created, so that each finds what it has depended on.
     pub(super) writes: Vec<Write>,
     pub(super) left: Left,
 }
@@ -30,6 +31,7 @@ pub(super) struct Plan {
 pub(super) struct Write {
     pub(super) key: Key,
     pub(super) content: Content,
+    created: Revision,
     pub(super) earlier_owner: u32,
     /// `None` if the entry is missing.
     pub(super) replaces: Option<Replaced>,
@@ -67,7 +69,7 @@ pub(super) fn cost(key: &Key, value: &[u8], readers: Option<&[u32]>) -> u64 {
 
 pub(super) async fn make(
     space: &Space,
-    range: &Range,
+    scope: &Scope,
     source: &Source,
     overwrite: bool,
 ) -> Result<Plan> {
@@ -78,7 +80,7 @@ pub(super) async fn make(
         let client = space.coordination().client_id();
         let mut plan =
             Plan { space: now, client, examined: 0, writes: Vec::new(), left: Left::default() };
-        match plan.compare(space, range, source, overwrite).await {
+        match plan.compare(space, scope, source, overwrite).await {
             Err(error) if is_overtaken(&error) && attempt < ATTEMPTS => attempt += 1,
             compared => return compared.map(|()| plan),
         }
@@ -96,10 +98,11 @@ impl Plan {
     async fn compare(
         &mut self,
         space: &Space,
-        range: &Range,
+        scope: &Scope,
         source: &Source,
         overwrite: bool,
     ) -> Result<()> {
+        let range = &scope.range;
         let (mut earlier, earlier_count) = source.open(space, range).await?;
         let (mut present, present_count) = Cursor::at(space, range, self.space.revision).await?;
         let progress = Progress::new();
@@ -111,7 +114,10 @@ impl Plan {
                 present_read += 1;
                 same_key = Some(entry).filter(|entry| entry.key == old.key);
             }
-            self.add(old, same_key.as_ref(), overwrite);
+            if scope.selects(&old.key) {
+                self.examined += 1;
+                self.add(old, same_key.as_ref(), overwrite);
+            }
             earlier_read += 1;
             progress.set(earlier_read);
         }
@@ -122,11 +128,12 @@ impl Plan {
         if let Source::Backup(saved) = source {
             self.left.damaged = saved.unopened;
         }
-        self.examined = earlier_count + self.left.damaged;
         self.left.unreadable = earlier_count.saturating_sub(earlier_read);
+        self.examined += self.left.unreadable + self.left.damaged;
         if present_read < present_count {
             self.leave_hidden_entries(space).await?;
         }
+        self.writes.sort_by_key(|write| write.created);
         Ok(())
     }
 
@@ -166,7 +173,7 @@ impl Plan {
 
 impl Write {
     fn new(old: Entry, present: Option<&Entry>, client: u32) -> Write {
-        let Entry { key, value, owner, mut readers, secret, .. } = old;
+        let Entry { key, value, created, owner, mut readers, secret, .. } = old;
         // The earlier owner could read the entry without being listed.
         if let Some(readers) = readers.as_mut().filter(|it| owner != client && !it.contains(&owner))
         {
@@ -177,7 +184,8 @@ impl Write {
             owner: entry.owner,
             cost: cost(&entry.key, &entry.value, entry.readers.as_deref()),
         });
-        Write { key, content: Content { value, readers, secret }, earlier_owner: owner, replaces }
+        let content = Content { value, readers, secret };
+        Write { key, content, created, earlier_owner: owner, replaces }
     }
 
     pub(super) fn cost(&self) -> u64 {

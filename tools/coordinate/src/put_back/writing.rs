@@ -70,7 +70,7 @@ async fn changed_since(space: &Space, range: &Range, plan: &Plan) -> Result<BTre
             now.name
         )));
     }
-    let is_planned = |key: &Key| plan.writes.binary_search_by(|it| it.key.cmp(key)).is_ok();
+    let planned = BTreeSet::from_iter(plan.writes.iter().map(|write| &write.key));
     let (mut keys, mut from) = (BTreeSet::new(), Position::after(plan.space.revision));
     while from.revision <= now.revision {
         let page = match space.changes(range.clone(), from, false).await {
@@ -81,7 +81,9 @@ async fn changed_since(space: &Space, range: &Range, plan: &Plan) -> Result<BTre
             }
             page => page?,
         };
-        keys.extend(page.events.into_iter().map(|event| event.key).filter(is_planned));
+        keys.extend(
+            page.events.into_iter().map(|event| event.key).filter(|key| planned.contains(key)),
+        );
         from = page.next;
     }
     Ok(keys)

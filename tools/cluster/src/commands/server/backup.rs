@@ -107,9 +107,10 @@ impl Run {
         let made = making::make_if_due(self, settings.period(), args.timeout);
         let shipped = self.ship(&settings, args, before);
         self.note(match (&made, &shipped) {
+            // This comes first, because it also keeps the next run from leaving another copy.
+            (_, Err(error)) if error.is::<LeftOnHost>() => LEFT_ON_HOST,
             (Err(error), _) if daily::is_lack_of_room(error) => Failure::NoRoom as u8,
             (Err(_), _) => Failure::NotMade as u8,
-            (_, Err(error)) if error.is::<LeftOnHost>() => LEFT_ON_HOST,
             (_, Err(_)) => Failure::NotShipped as u8,
             _ => 0,
         });

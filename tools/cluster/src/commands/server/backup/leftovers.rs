@@ -17,6 +17,8 @@ use nix::unistd::{AccessFlags, access, geteuid};
 const MAX_ENTRIES: usize = 100_000;
 /// A file is binary if it has a zero byte so near its start.
 const HEAD_BYTES: u64 = 64 << 10;
+/// A smaller file is a tool's own, such as the random seed of gpg.
+const MIN_COPY_BYTES: u64 = 1 << 10;
 
 /// Whether this may be a backup, which may be compressed or encrypted.
 pub(super) fn is_binary(file: impl Read) -> bool {
@@ -35,6 +37,11 @@ pub(super) fn only_discards(command: &str) -> bool {
     let copies = |word| ["cat", "tee", "dd", "of", "-", "1", "2"].contains(&word);
     words(command).any(|word| word == "/dev/null")
         && words(command).all(|word| word == "/dev/null" || copies(word))
+}
+
+/// Whether the command may print its input and also send it on, as `ssh HOST tee FILE` does.
+pub(super) fn may_echo(command: &str) -> bool {
+    words(command).any(|word| word == "tee")
 }
 
 /// Begins before the command does.
@@ -110,6 +117,7 @@ impl Search {
 
     fn is_copy(&self, path: &Path, found: &Metadata) -> bool {
         found.is_file()
+            && found.len() >= MIN_COPY_BYTES
             && found.uid() == geteuid().as_raw()
             && changed_at(found) >= self.since
             && !was_read(found)
@@ -137,7 +145,7 @@ mod tests {
         let root = temp.path().canonicalize().unwrap();
         let [home, tmp, share] = ["home", "tmp", "share"].map(|name| root.join(name));
         [&home, &tmp, &share].iter().for_each(|dir| fs::create_dir(dir).unwrap());
-        fs::write(home.join("old"), b"\0").unwrap();
+        fs::write(home.join("old"), [0; 2048]).unwrap();
         let backup = File::open(home.join("old")).unwrap();
         let mut new = None;
         testing::processes::until("the time of files has moved on", || {
@@ -156,7 +164,7 @@ mod tests {
     fn a_copy_on_the_host_is_found() {
         for (command, place) in [
             ("cat >$ROOT/tmp/x", "tmp/x, which is discarded"),
-            ("cd ../tmp; mkdir a; gzip >a/x.gz", "tmp/a/x.gz, which is discarded"),
+            ("cd ../tmp; mkdir a; cat >a/x.gz", "tmp/a/x.gz, which is discarded"),
             ("cat >copy", "home/copy, which is lost"),
             ("cat >.new; mv .new old", "home/old, which is lost"),
             ("N=x; dd status=none of=\"$ROOT/share/$N\"", "share/x, which is lost"),
@@ -173,6 +181,7 @@ mod tests {
             "cat >$ROOT/tmp/x; rm $ROOT/tmp/x",
             "echo sent >>log; echo signed >$ROOT/tmp/x.minisig; mkfifo pipe",
             "cat >$ROOT/tmp/x; touch -m -d yesterday $ROOT/tmp/x; touch -a $ROOT/tmp/x",
+            "head -c 600 >random_seed",
             "mkdir .cache; cat >.cache/index",
             "mkdir cache; echo >cache/CACHEDIR.TAG; cat >cache/index",
         ] {

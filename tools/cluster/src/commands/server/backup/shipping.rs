@@ -4,14 +4,16 @@
 //! command and one descriptor that can only read the backup. It answers with any failure.
 
 use std::fs::File;
-use std::io::{self, IoSlice, IoSliceMut, Read, Seek};
+use std::io::{self, IoSlice, IoSliceMut, PipeReader, Read, Seek, Write};
 use std::mem::MaybeUninit;
 use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
-use std::{env, fmt};
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{env, fmt, thread};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use cluster_folder::daily::settings::MAX_COMMAND_BYTES;
@@ -30,6 +32,8 @@ use crate::remote::ssh::one_line;
 pub(super) const SOCKET: &str = "/run/difato-backup-ship.socket";
 /// The unit names the folders in it whose files it discards, with colons between them.
 const PRIVATE_FOLDERS: &str = "DIFATO_PRIVATE_FOLDERS";
+/// How long the output may stay open after the command. ssh can leave a process behind that has it.
+const OUTPUT_WAIT: Duration = Duration::from_secs(2);
 /// JSON takes up to six bytes for one.
 const MAX_MESSAGE_BYTES: u64 = 8 * MAX_COMMAND_BYTES as u64;
 
@@ -92,26 +96,22 @@ pub(crate) fn serve() -> Result<()> {
 }
 
 fn run(request: &Request, backup: File) -> Result<Answer> {
-    // Unlike a pipe, this lets the command leave processes behind, as ssh does. It needs no disk.
-    let printed = memfd_create("printed", MFdFlags::MFD_CLOEXEC);
-    let mut printed = File::from(printed.context("cannot keep the command's output")?);
     let private = env::var_os(PRIVATE_FOLDERS).map(|list| env::split_paths(&list).collect());
-    let search =
-        Search::begin(env::current_dir()?, private.unwrap_or_default(), &backup, &printed)?;
+    let new = File::from(memfd_create("now", MFdFlags::MFD_CLOEXEC)?);
+    let search = Search::begin(env::current_dir()?, private.unwrap_or_default(), &backup, &new)?;
+    let (printed, output) = io::pipe()?;
+    let binary_output = pass_on_text(printed);
     // A pipeline must fail if any of its commands does.
     let status = Command::new("bash")
         .args(["-e", "-o", "pipefail", "-c", r#"eval "$DIFATO_SHIP""#])
         .env("DIFATO_SHIP", &request.command)
         .env("DIFATO_BACKUP_NAME", &request.name)
         .stdin(backup)
-        .stdout(printed.try_clone()?)
+        .stdout(output)
         .status()
         .context("cannot run bash")?;
-    printed.rewind()?;
-    let has_printed_backup = leftovers::is_binary(&printed);
-    if !has_printed_backup {
-        let _ = printed.rewind().and_then(|()| io::copy(&mut printed, &mut io::stdout()));
-    }
+    let has_printed_backup =
+        binary_output.recv_timeout(OUTPUT_WAIT).is_ok() && !leftovers::may_echo(&request.command);
     ensure!(status.success(), "the command has ended with {status}");
     let lost_in = |place| {
         Some(format!(
@@ -127,6 +127,24 @@ fn run(request: &Request, backup: File) -> Result<Answer> {
         search.end(&request.command)
     };
     Ok(why.map_or(Answer::Done, Answer::LeftOnHost))
+}
+
+/// Copies a command's output to the log as long as it is text. The result gets one message if it is
+/// not, and is closed when the output ends.
+fn pass_on_text(mut printed: PipeReader) -> mpsc::Receiver<()> {
+    let (sender, receiver) = mpsc::channel();
+    thread::spawn(move || {
+        let mut chunk = [0; 4096];
+        while let Ok(length @ 1..) = printed.read(&mut chunk) {
+            if leftovers::is_binary(&chunk[..length]) {
+                let _ = sender.send(());
+                let _ = io::copy(&mut printed, &mut io::sink());
+                return;
+            }
+            let _ = io::stdout().write_all(&chunk[..length]);
+        }
+    });
+    receiver
 }
 
 fn send_file(stream: &UnixStream, file: &File) -> io::Result<()> {
