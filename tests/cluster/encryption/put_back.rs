@@ -87,12 +87,16 @@ fn it_finds_the_deletion_and_brings_back_only_what_is_missing_by_ordinary_writes
     .done();
 
     let listed = user.command("put-back --prefix app/").run();
-    let line = format!("--revision {before} is from before {}, which deleted 4", before + 1);
+    let line = format!(
+        "revision {} deleted 4 entries, such as app/a; give --revision {before}",
+        before + 1
+    );
     assert!(listed.code == Some(2) && listed.stdout.contains(&line), "{listed}");
     assert_eq!(listed.lines().len(), 2, "{listed}");
     let flags = format!("--prefix app/ --revision {before} --client 1");
     let (now, shown) = (user.revision(), user.command(&format!("put-back {flags}")).run());
     assert!(shown.stdout.contains("put back: 2\n  app/a\n  app/d\n"), "{shown}");
+    assert!(shown.stdout.contains("--overwrite: 1\n  app/b\n"), "{shown}");
     assert!(shown.stderr.contains("--yes") && user.revision() == now, "{shown}");
 
     let counts = json!({"create": 2, "unchanged": 1, "changed": 1, "leased": 1, "written": 2});
@@ -105,8 +109,11 @@ fn it_finds_the_deletion_and_brings_back_only_what_is_missing_by_ordinary_writes
     let counts = json!({"reset": 1, "unchanged": 3, "leased": 1, "written": 1});
     assert_eq!(user.put_back(&format!("{flags} --overwrite")), counts);
     assert_eq!(user.ok("get app/b"), "old");
+    let listed = user.command("put-back app/b").run();
+    assert!(listed.stderr.contains("--overwrite also lists"), "{listed}");
     let listed = user.command("put-back app/b --overwrite").run();
-    assert!(listed.stdout.ends_with("which overwrote app/b\n"), "{listed}");
+    assert!(listed.stdout.contains("overwrote app/b;"), "{listed}");
+    user.refuses("app/brief", &["except for entries with a lease"]);
 }
 
 #[test]
@@ -117,7 +124,7 @@ fn it_never_overwrites_what_has_changed_since_its_question() {
         user.script("for key in a b c d e; do difato put $key old; done").done();
         let flags = format!("--all --overwrite --revision {}", user.revision());
         user.script("difato delete --to d; difato put d wrong; difato put e wrong").done();
-        let (asking, mut keyboard) = user.at_question(&flags);
+        let (asking, mut keyboard) = user.at_question(&format!("{flags} --json >/dev/null"));
         keyboard.write_all(b"n\n").unwrap();
         assert!(asking.wait().stdout.contains("was not changed"));
 
@@ -287,6 +294,8 @@ fn bad_input_gets_one_sentence_before_anything_changes() {
     user.refuses(&format!("k {backup} --space new"), &["has no space \"new\""]);
     user.refuses("k --revision 99", &["does not exist yet"]);
     user.refuses("other", &["no deletion", "--backup"]);
+    user.refuses("bytes:/a/", &["give --space etcd", "give --prefix"]);
+    user.refuses("--space etcd --from /a --to /b", &["bytes: also in --from"]);
     user.fails(&format!("put-back /a {backup}"), &["no such entry", "--space etcd bytes:/a"]);
     user.ok("space change default --read all --add 7 --take 7 --client 0");
     user.refuses(&format!("k {backup} --client 1"), &["lacks the right add", "such as 7"]);

@@ -16,7 +16,11 @@ pub fn ask(question: &str) -> Result<()> {
     if !io::stdin().is_terminal() {
         return Err(bad_input("the cluster was not changed; give --yes to carry out this plan"));
     }
-    output::print(question)?;
+    // The operator must see the question, even if the plan goes into a file.
+    match io::stdout().is_terminal() {
+        true => output::print(question)?,
+        false => output::eprint(question),
+    }
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).context("cannot read the answer")?;
     if !["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str()) {

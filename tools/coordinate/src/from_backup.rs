@@ -1,6 +1,7 @@
 //! Reads one space from a backup, for `put-back` and `etcd export`. The flags that name the keys go
 //! in, and plain entries or one sentence come out.
 
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
@@ -60,6 +61,9 @@ impl BackupFlags {
 
     /// The backup must be of the cluster in `dir`.
     pub(crate) fn open(&self, file: &Path, dir: Option<&Path>) -> Result<OpenBackup<'_>> {
+        if file == Path::new("-") && io::stdin().is_terminal() {
+            return Err(bad_input("a backup from - needs a pipe or a file as its input"));
+        }
         let saved = self.keys.as_deref().map(read_saved_keys).transpose()?;
         let mut space_keys = saved.as_ref().map(|it| it.space_keys()).unwrap_or_default();
         let mut backup = Backup::read(file, self.before)?;

@@ -12,11 +12,13 @@
 //! | `plan` | decides what to write, and what to leave |
 //! | `checks` | refuses a plan for which the client lacks a right, or the space lacks room |
 //! | `report` | shows the plan and the result |
+//! | `hints` | guesses the slip when nothing is found |
 //! | `writing` | carries the plan out, without overwriting a later change |
 
 pub mod args;
 mod checks;
 mod deletions;
+mod hints;
 mod plan;
 mod report;
 mod scope;
@@ -24,7 +26,7 @@ mod source;
 mod writing;
 
 use anyhow::Result;
-use cluster_tools::error::{Exit, bad_input};
+use cluster_tools::error::Exit;
 use cluster_tools::{question, session};
 use coordination_client::Space;
 use tokio::task::spawn_blocking;
@@ -58,31 +60,28 @@ pub fn run(args: &PutBackArgs) -> Result<()> {
 }
 
 async fn put_back(space: &Space, scope: &Scope, source: &Source, args: &PutBackArgs) -> Result<()> {
-    let as_json = args.place.target.json;
-    let plan = plan::make(space, scope, source, args.overwrite).await?;
+    let (as_json, slips) = (args.place.target.json, hints::slips(args));
+    let plan = plan::make(space, scope, source, args).await?;
+    let other_revision = match source {
+        Source::Revision(_) => "; without --revision, this command lists the deletions",
+        Source::Backup(_) => "",
+    };
     if plan.examined == 0 {
-        let (name, hint) = (space.name(), etcd_hint(args));
-        let text = format!("{source} has no such entry in space {name}{hint}");
+        let name = space.name();
+        let text = format!("{source} has no such entry in space {name}{slips}{other_revision}");
         return Err(Exit::with(NO, text));
     }
     report::show_plan(&plan, source, as_json)?;
+    source.warn_of_lost_users(space).await?;
     if plan.writes.is_empty() {
-        return print::result(as_json, &report::nothing_written(), "Nothing needs to be written.");
+        let text = format!("Nothing is missing that could be put back{other_revision}.");
+        return print::result(as_json, &report::nothing_written(), &text);
     }
     checks::check(space, &plan).await?;
     if !args.yes {
-        if as_json {
-            return Err(bad_input("nothing was changed; give --yes to carry out this plan"));
-        }
         // The connection must go on while the operator thinks.
         spawn_blocking(|| question::ask("Carry out this plan? [y/N]")).await??;
     }
     let outcome = writing::carry_out(space, &scope.range, plan).await?;
     report::show_outcome(&outcome, as_json)
-}
-
-/// The deleted keys may be etcd's, so no search of the space can confirm this hint.
-fn etcd_hint(args: &PutBackArgs) -> String {
-    let hint = args.selection.etcd_key().map(|key| key.hint(&args.place.name()));
-    hint.map(|hint| format!("; {hint}")).unwrap_or_default()
 }

@@ -31,7 +31,7 @@ pub struct PutBackArgs {
     #[arg(long, alias = "rev", value_parser = positive)]
     #[arg(conflicts_with_all = ["backup", "keys", "before", "allow_plain"])]
     pub(super) revision: Option<Revision>,
-    /// Take the entries from this backup, or - for standard input.
+    /// Take the entries from this backup, or from standard input with - and --yes.
     #[arg(long, value_name = "FILE")]
     pub(super) backup: Option<PathBuf>,
     #[command(flatten)]

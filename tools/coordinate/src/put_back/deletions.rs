@@ -11,7 +11,7 @@ use coordination_client::{Error, Event, Key, Position, Refusal, Revision, Space}
 use serde_json::json;
 
 use super::args::PutBackArgs;
-use super::etcd_hint;
+use super::hints::slips;
 use super::scope::Scope;
 use crate::keys;
 use crate::print::{self, counted};
@@ -37,6 +37,10 @@ struct Found {
     largest: Vec<Deletion>,
     /// The last one may still grow.
     latest: VecDeque<Deletion>,
+    /// Whether values were overwritten, which is listed only with `--overwrite`.
+    has_unlisted_overwrites: bool,
+    /// Whether entries with a lease have ended, which is never listed.
+    has_ended_leases: bool,
 }
 
 impl Found {
@@ -72,11 +76,16 @@ pub(super) async fn suggest(space: &Space, scope: &Scope, args: &PutBackArgs) ->
     let (found, oldest) = search(space, scope, args.overwrite).await?;
     let (name, count) = (space.name(), found.count);
     let what = if args.overwrite { "change" } else { "deletion" };
+    let overwrites = match found.has_unlisted_overwrites {
+        true => "; --overwrite also lists the values that were overwritten",
+        false => "",
+    };
     if count == 0 {
+        let leases = if found.has_ended_leases { ", except for entries with a lease" } else { "" };
         return Err(bad_input(format!(
-            "the history of space {name} has no {what} of these keys after revision {oldest}; give \
-             --backup with a backup from before the mistake{}",
-            etcd_hint(args)
+            "the history of space {name} has no {what} of these keys after revision \
+             {oldest}{leases}{overwrites}{}; for an earlier mistake, give --backup",
+            slips(args)
         )));
     }
     let (shown, as_json) = (found.into_shown(), args.place.target.json);
@@ -89,7 +98,7 @@ pub(super) async fn suggest(space: &Space, scope: &Scope, args: &PutBackArgs) ->
         ))?;
     }
     shown.iter().try_for_each(|deletion| show(deletion, as_json))?;
-    Err(bad_input("nothing was changed; add --revision, or --backup for an earlier mistake"))
+    Err(bad_input(format!("nothing was changed; give --revision or --backup{overwrites}")))
 }
 
 fn show(deletion: &Deletion, as_json: bool) -> Result<()> {
@@ -105,9 +114,9 @@ fn show(deletion: &Deletion, as_json: bool) -> Result<()> {
     };
     let entries = match deleted + overwritten {
         1 => key,
-        many => format!("{many} entries, beginning with {key}"),
+        many => format!("{many} entries, such as {key}"),
     };
-    let text = format!("  --revision {before} is from before {revision}, which {verb} {entries}");
+    let text = format!("  revision {revision} {verb} {entries}; give --revision {before}");
     print::result(as_json, &json, &text)
 }
 
@@ -127,9 +136,11 @@ async fn search(space: &Space, scope: &Scope, overwrite: bool) -> Result<(Found,
             page => page?,
         };
         for event in page.events.into_iter().filter(|event| scope.selects(&event.key)) {
-            let had_no_lease = event.old.as_ref().is_some_and(|old| old.lease.is_none());
-            if had_no_lease && (overwrite || event.new.is_none()) {
-                found.add(event);
+            match (&event.old, &event.new) {
+                (None, _) => {}
+                (Some(old), new) if old.lease.is_some() => found.has_ended_leases |= new.is_none(),
+                (_, Some(_)) if !overwrite => found.has_unlisted_overwrites = true,
+                _ => found.add(event),
             }
         }
         from = page.next;

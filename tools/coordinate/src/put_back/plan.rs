@@ -9,6 +9,7 @@ use coordination_client::{
     Batch, Content, Entry, Error, Key, Outcome, Refusal, Revision, Space, SpaceInfo, Test,
 };
 
+use super::args::PutBackArgs;
 use super::scope::Scope;
 use super::source::{Cursor, Source};
 use crate::progress::Progress;
@@ -45,12 +46,12 @@ pub(super) struct Replaced {
     pub(super) cost: u64,
 }
 
-/// How many entries are not written, by reason.
-#[derive(Debug, Default, PartialEq)]
+/// The entries that are not written, by reason.
+#[derive(Default)]
 pub(super) struct Left {
     pub(super) unchanged: u64,
     /// They have another value, and `--overwrite` was not given.
-    pub(super) changed: u64,
+    pub(super) changed: Vec<Key>,
     /// They had a lease, or have one now. Nobody would renew the one, and a write ends the other.
     pub(super) leased: u64,
     /// Only its writer can write a secret.
@@ -71,16 +72,16 @@ pub(super) async fn make(
     space: &Space,
     scope: &Scope,
     source: &Source,
-    overwrite: bool,
+    args: &PutBackArgs,
 ) -> Result<Plan> {
     let mut attempt = 1;
     loop {
         let now = space.info().await?;
-        source.check(space, &now)?;
+        source.check(space, &now, args)?;
         let client = space.coordination().client_id();
         let mut plan =
             Plan { space: now, client, examined: 0, writes: Vec::new(), left: Left::default() };
-        match plan.compare(space, scope, source, overwrite).await {
+        match plan.compare(space, scope, source, args.overwrite).await {
             Err(error) if is_overtaken(&error) && attempt < ATTEMPTS => attempt += 1,
             compared => return compared.map(|()| plan),
         }
@@ -145,7 +146,7 @@ impl Plan {
             _ if is_foreign_secret(&old) => &mut self.left.secrets,
             Some(present) if present.lease.is_some() => &mut self.left.leased,
             Some(present) if is_foreign_secret(present) => &mut self.left.secrets,
-            Some(_) if !overwrite => &mut self.left.changed,
+            Some(_) if !overwrite => return self.left.changed.push(old.key),
             _ => return self.writes.push(Write::new(old, present, self.client)),
         };
         *count += 1;

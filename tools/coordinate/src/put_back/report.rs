@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use cluster_tools::output::{Output, json_line};
 use cluster_tools::units::name_clients;
+use coordination_client::Key;
 use serde_json::{Value, json};
 
 use super::plan::{Left, Plan, Write};
@@ -20,6 +21,9 @@ pub(super) fn show_plan(plan: &Plan, source: &Source, as_json: bool) -> Result<(
     let mut output = Output::new();
     if as_json {
         plan.writes.iter().try_for_each(|write| output.line(&json_line(&write_json(write))))?;
+        for key in &plan.left.changed {
+            output.line(&json_line(&json!({ "type": "changed", "key": keys::to_text(key) })))?;
+        }
         output.line(&json_line(&plan_json(plan)))?;
     } else {
         plan_text(plan, source).iter().try_for_each(|line| output.line(line))?;
@@ -33,11 +37,11 @@ fn write_json(write: &Write) -> Value {
 }
 
 fn plan_json(plan: &Plan) -> Value {
-    let Left { unchanged, changed, leased, secrets, unreadable, damaged } = plan.left;
+    let Left { unchanged, ref changed, leased, secrets, unreadable, damaged } = plan.left;
     let reset = plan.writes.iter().filter(|write| write.replaces.is_some()).count();
     json!({
         "type": "plan", "create": plan.writes.len() - reset, "reset": reset,
-        "new_owner": with_new_owner(plan).count(), "unchanged": unchanged, "changed": changed,
+        "new_owner": with_new_owner(plan).count(), "unchanged": unchanged, "changed": changed.len(),
         "leased": leased, "secrets": secrets, "unreadable": unreadable, "damaged": damaged,
     })
 }
@@ -49,15 +53,15 @@ fn with_new_owner(plan: &Plan) -> impl Iterator<Item = &Write> {
 fn plan_text(plan: &Plan, source: &Source) -> Vec<String> {
     let (examined, name) = (counted(plan.examined, "entry"), &plan.space.name);
     let mut lines = vec![format!("In space {name}, {source} has {examined} with these keys.")];
-    for (resets, heading) in [(false, "Missing, and put back"), (true, "Changed, and reset")] {
+    for (resets, heading) in [(false, "Missing, to be put back"), (true, "Changed, to be reset")] {
         let writes = plan.writes.iter().filter(|write| write.replaces.is_some() == resets);
         lines.extend(list_keys(heading, writes.map(|write| &write.key)));
     }
-    let Left { unchanged, changed, leased, secrets, unreadable, damaged } = plan.left;
+    let Left { unchanged, ref changed, leased, secrets, unreadable, damaged } = plan.left;
+    lines.extend(list_keys("Changed, to be left so unless you give --overwrite", changed.iter()));
     let client = plan.client;
     let left = [
         (unchanged, "Unchanged".to_owned()),
-        (changed, "Changed, and left so unless you give --overwrite".to_owned()),
         (leased, "Skipped, because they had or have a lease".to_owned()),
         (secrets, "Skipped, because they are other clients' secrets".to_owned()),
         (unreadable, format!("Skipped, because client {client} may not read them")),
@@ -77,10 +81,7 @@ fn plan_text(plan: &Plan, source: &Source) -> Vec<String> {
 }
 
 /// A heading with their number, and the first of them. Nothing if there are none.
-fn list_keys<'a>(
-    heading: &str,
-    all: impl Iterator<Item = &'a coordination_client::Key> + Clone,
-) -> Vec<String> {
+fn list_keys<'a>(heading: &str, all: impl Iterator<Item = &'a Key> + Clone) -> Vec<String> {
     let count = all.clone().count();
     if count == 0 {
         return Vec::new();

@@ -4,8 +4,11 @@ use std::{fmt, slice, vec};
 
 use anyhow::Result;
 use cluster_tools::error::bad_input;
+use cluster_tools::output;
 use coordination_client::{Entry, Key, ListBuilder, Range, Revision, Space, SpaceInfo};
 
+use super::args::PutBackArgs;
+use super::hints::slips;
 use crate::from_backup::SavedSpace;
 
 pub(super) enum Source {
@@ -24,15 +27,17 @@ impl fmt::Display for Source {
 
 impl Source {
     /// Fails unless it can give entries for the space as that is now.
-    pub(super) fn check(&self, space: &Space, now: &SpaceInfo) -> Result<()> {
+    pub(super) fn check(&self, space: &Space, now: &SpaceInfo, args: &PutBackArgs) -> Result<()> {
         let SpaceInfo { name, revision: newest, oldest, .. } = now;
         match self {
             Source::Revision(revision) if revision > newest => Err(bad_input(format!(
-                "revision {revision} does not exist yet; space {name} is at revision {newest}"
+                "revision {revision} does not exist yet; space {name} is at revision {newest}{}",
+                slips(args)
             ))),
             Source::Revision(revision) if revision < oldest => Err(bad_input(format!(
-                "revision {revision} is compacted, and the history of space {name} begins at \
-                 revision {oldest}; give --backup with a backup from before the mistake"
+                "revision {revision} is compacted, or from before a new space key, so the history of \
+                 space {name} begins at revision {oldest}; give --backup with a backup from before \
+                 the mistake"
             ))),
             Source::Backup(saved) if saved.contents.key.is_some() && !space.is_encrypted()? => {
                 Err(bad_input(format!(
@@ -42,6 +47,18 @@ impl Source {
             }
             _ => Ok(()),
         }
+    }
+
+    /// A space that was created again has no users, so its front ends may admit everybody.
+    pub(super) async fn warn_of_lost_users(&self, space: &Space) -> Result<()> {
+        let had_users = matches!(self, Source::Backup(saved) if !saved.contents.policy.is_empty());
+        if had_users && space.policy().await?.is_none_or(|(policy, _)| policy.is_empty()) {
+            output::eprint(
+                "the backup has users of etcd, and the space has none, so anybody could read these \
+                 keys; `difato etcd export` and `difato etcd import` also bring the users back",
+            );
+        }
+        Ok(())
     }
 
     /// Its entries, and their number with those that this client may not read.
