@@ -93,10 +93,6 @@ previous() {
     finish_upgrade
     expect 'every 10 minutes' page 'Back up more often'
     print_pause "backups"
-
-    say "a key comes back from a backup of 0.5.0"
-    expect 'Put back 1 entry' operator 'difato delete --dir c greeting
-        difato put-back --dir c greeting --backup old.backup --yes'
     stop_load
     grpc_watch_saw_each_write
     expect OK as_root server3 etcdctl put register upgraded
@@ -105,6 +101,10 @@ previous() {
     needs_nothing 3
     expect 'all that a restore needs' page 'Restore a daily backup'
     lock_is_held_as "$before"
+
+    say "a key comes back from a backup of 0.5.0"
+    expect 'Put back 1 entry' operator 'difato delete --dir c greeting
+        difato put-back --dir c greeting --backup old.backup --yes'
     serves
 }
 
