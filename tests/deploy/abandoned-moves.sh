@@ -27,7 +27,6 @@ killed_at() {
 }
 
 status_says() { await expect "$1" operator 'difato status --dir c || true'; }
-status_shows_no_move() { [[ $(operator 'difato status --dir c || true') != *unfinished* ]]; }
 
 killed_take_overs_are_undone() {
     local line

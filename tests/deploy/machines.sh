@@ -124,6 +124,8 @@ difato() {
     fi
 }
 
+status_shows_no_move() { [[ $(operator 'difato status --dir c || true') != *'unfinished in the space'* ]]; }
+
 # Copies the file $1 to the operator's home folder, with the name $2.
 give_operator() { as_root operator runuser --user user -- sh -c "cat >~/$2" <"$1"; }
 

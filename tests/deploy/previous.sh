@@ -7,7 +7,8 @@
 # usage: set_up_release VERSION [FURTHER MACHINE...]
 set_up_release() {
     say "an encrypted cluster of $1, set up by its manual"
-    package=${DIFATO_PREVIOUS_DEB:?names the package of that release} begin app "${servers[@]}" "${@:2}"
+    package=${DIFATO_PREVIOUS_DEB:?names the package of that release} \
+        begin app "${servers[@]}" "${@:2}"
     install_package app
     expect '' operator 'cp difato.deb old.deb
         difato cluster init c --machines 10.0.0.1,10.0.0.2,10.0.0.3 --encrypted
@@ -76,10 +77,12 @@ list_the_client_machine() {
 previous() {
     local before
     set_up_release 0.5.0 server3
-    expect 'serves the etcd API' operator 'difato client setup --dir c 10.0.0.8 --package difato.deb --etcd'
+    expect 'serves the etcd API' operator \
+        'difato client setup --dir c 10.0.0.8 --package difato.deb --etcd'
     has_daily_backups "${servers[@]}"
     expect 'all that a restore needs' operator 'difato cluster save-keys --dir c cluster.keys
-        difato backup --dir c --ssh old.backup; difato backup --check old.backup --keys cluster.keys'
+        difato backup --dir c --ssh old.backup
+        difato backup --check old.backup --keys cluster.keys'
     start_load
     start_grpc_watch
     upgrade_operator 0.5.0

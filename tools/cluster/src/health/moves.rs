@@ -1,5 +1,5 @@
-//! Unfinished take-overs and hand-backs (O8). Status reports go in, and a warning comes out for each
-//! move that `f + 1` servers report.
+//! Unfinished take-overs and hand-backs (O8). Status reports go in, and a warning comes out for
+//! each move that `f + 1` servers report.
 
 use std::collections::BTreeMap;
 

@@ -35,9 +35,9 @@ impl Source {
                 slips(args)
             ))),
             Source::Revision(revision) if revision < oldest => Err(bad_input(format!(
-                "revision {revision} is compacted, or from before a new space key, so the history of \
-                 space {name} begins at revision {oldest}; give --backup with a backup from before \
-                 the mistake"
+                "revision {revision} is compacted, or from before a new space key; the history \
+                 of space {name} begins at revision {oldest}, so give --backup with a backup from \
+                 before the mistake"
             ))),
             Source::Backup(saved) if saved.contents.key.is_some() && !space.is_encrypted()? => {
                 Err(bad_input(format!(

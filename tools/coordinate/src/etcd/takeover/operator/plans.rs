@@ -63,6 +63,7 @@ impl RealWorld<'_> {
             returned_space: record.returned_space.filter(|_| self.progress.is_ours),
             ..Record::default()
         };
+        self.progress.is_ours = true;
         let members = self.members(record);
         let status = self.check_members(&members)?;
         record.peers = status.peers;
