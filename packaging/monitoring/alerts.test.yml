@@ -263,7 +263,9 @@ tests:
             exp_annotations:
               summary: Guest 2 gave old wrong answers.
               description: >-
-                The front end did not believe them. Replace the guest: run
+                The front end did not believe them. If most other guests were broken into, this one
+                is honest, so first see "One server disagrees with the others" in
+                docs/tasks/theft.md, and copy away the older backups. Then replace the guest: run
                 `sudo systemctl restart difato-server` on server 2, while
                 `difato status` shows all others as healthy.
       - {alertname: DifatoGuestLiesToClients, eval_time: 70m, exp_alerts: []}

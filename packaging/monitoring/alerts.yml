@@ -265,12 +265,11 @@ groups:
         annotations:
           summary: Guest {{ $labels.server }} gave {{ $labels.instance }} wrong answers.
           description: >-
-            The front end did not believe them. Replace the guest: run
+            The front end did not believe them. If most other guests were broken into, this one
+            is honest, so first see "One server disagrees with the others" in
+            docs/tasks/theft.md, and copy away the older backups. Then replace the guest: run
             `sudo systemctl restart difato-server` on server {{ $labels.server }}, while
             `difato status` shows all others as healthy.
-            Most other guests may instead have been broken into, so first copy away the older
-            backups and this server's files. See "One server disagrees with the others" in
-            docs/tasks/theft.md.
 
       - alert: DifatoFrontEndLacksKey
         expr: difato_etcd_lacks_key == 1
