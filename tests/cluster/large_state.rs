@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use coordination_client::admin::data_limit;
 use coordination_client::{Bytes, Coordination, ETCD_SPACE, Range, Space, key, persist};
 use shared_registers::ids::ServerId;
 use testing::processes::background::{Background, Stop};
@@ -71,7 +72,8 @@ fn keeps_up(folder: &Folder, before: &Cell<u64>) -> bool {
 #[ignore = "needs 16 GiB of memory, 70 GiB of free disk and minutes: .ci/run large-state"]
 fn a_guest_without_snapshots_catches_up_with_2_gib_under_load() {
     let value = Bytes::from(vec![7; setting("LARGE_VALUE_BYTES", 16 << 10) as usize]);
-    let keys = (setting("LARGE_MIB", 2048) << 20) / (value.len() as u64 + 100);
+    let bytes = setting("LARGE_MIB", 2048) << 20;
+    let keys = bytes / (value.len() as u64 + 100);
     let folder = Builder::new(DIFATO).application("coordination").init();
     let memory = std::env::var("LARGE_MEMORY").ok();
     let flags = Vec::from_iter(memory.iter().flat_map(|size| ["--memory", size]));
@@ -81,7 +83,10 @@ fn a_guest_without_snapshots_catches_up_with_2_gib_under_load() {
     let runtime = runtime.unwrap();
     let load = Arc::new(Load::default());
     let _entered = runtime.enter();
-    let space = Coordination::connect(&folder.dir, Some(1)).unwrap().space_unchecked(ETCD_SPACE);
+    let service = Coordination::connect(&folder.dir, Some(1)).unwrap();
+    let room = data_limit(runtime.block_on(persist(|| service.level())).unwrap().unwrap().capacity);
+    assert!(room > bytes, "this machine's memory and free disk hold only {} MiB", room >> 20);
+    let space = service.space_unchecked(ETCD_SPACE);
     let writers = load.clone().start(space.clone(), keys, value.clone());
     let phase = |what: &str, holds: &dyn Fn() -> bool| {
         let began = Instant::now();
