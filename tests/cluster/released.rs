@@ -1,10 +1,11 @@
-//! Tests compatibility with the releases e720b25, 937869b, b4d88ef, d0164e9 and 0.5.0.
+//! Tests compatibility with the releases e720b25, 937869b, b4d88ef, d0164e9, 0.5.0 and 0.6.0.
 //! `tests/released` holds unchanged programs that were written for them, and the folders of
 //! clusters that they stopped.
 
 mod encrypted;
 mod lost_line;
 mod v0_5;
+mod v0_6;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -18,6 +19,7 @@ use client::ClientError;
 use coordination_client::{Coordination, Error};
 use ring::digest::{SHA256, digest};
 use ruzstd::decoding::StreamingDecoder;
+use serde_json::Value;
 use testing::processes::clients::runtime;
 use testing::processes::command::{CommandLine, Running};
 use testing::processes::permit::Permit;
@@ -308,6 +310,24 @@ fn restore_servers(folder: &Folder, flags: &str) -> [Running; 3] {
     servers
 }
 
+/// Asks for the record in `taken-over` as a hand-back does. The command reads it from a fixed place.
+fn assert_record_loads_whole(folder: &Folder) {
+    // Each frame begins with five bytes. An empty stream follows the step, and precedes the answer.
+    let load = r#"mkdir lib; cp -r taken-over lib/difato-take-over; cp "$0" difato
+        printf 'm\0\0\0\6"Load"c\0\0\0\0' | unshare --map-root-user --mount \
+            sh -ec 'mount --bind lib /var/lib; ./difato etcd member-steps' >answer
+        tail -c +11 answer"#;
+    let answer: Value = serde_json::from_str(&script(folder, load).run().done()).unwrap();
+    let file = std::fs::read(folder.beside().join("taken-over/record.json")).unwrap();
+    let file: Value = serde_json::from_slice(&file).unwrap();
+    for (name, value) in file["record"].as_object().unwrap() {
+        assert_eq!(&answer["Ok"]["record"][name], value, "{answer}");
+    }
+    for name in ["machine", "alone"] {
+        assert_eq!(answer["Ok"][name], file[name], "{answer}");
+    }
+}
+
 /// A script that runs beside the cluster's folder.
 fn script(folder: &Folder, text: &str) -> CommandLine {
     let text = format!("cd \"$1\"; difato() {{ \"$0\" \"$@\"; }}\n{text}");
@@ -320,6 +340,13 @@ pub(crate) fn stored_cluster(archive: &str) -> Folder {
     unpack(&released(archive), temp.path());
     let folder = Folder::existing(DIFATO, temp, "c");
     folder.move_to_own_addresses();
+    folder
+}
+
+/// The operator's folder in an archive whose servers have folders of their own beside it.
+fn stored_machines(archive: &str) -> Folder {
+    let folder = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
+    unpack(&released(archive), folder.beside());
     folder
 }
 

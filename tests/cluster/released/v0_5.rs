@@ -22,14 +22,14 @@ use testing::processes::Folder;
 use testing::processes::permit::Permit;
 
 use super::encrypted::read_state;
-use super::{released, restore_servers, script, start_servers, stored_addresses, unpack};
-use crate::DIFATO;
+use super::{
+    assert_record_loads_whole, released, restore_servers, script, start_servers, stored_addresses,
+    stored_machines,
+};
 use crate::server_run::{await_line, stop};
 
 fn stored() -> Folder {
-    let folder = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
-    unpack(&released("data-0.5.0.tar.zst"), folder.beside());
-    folder
+    stored_machines("data-0.5.0.tar.zst")
 }
 
 fn paths(folder: &Folder, name: &str) -> Paths {
@@ -107,20 +107,8 @@ fn the_front_ends_of_0_5_stay_listed_and_remember_their_users() {
     assert_eq!(users.guarded_space(true).as_deref(), Some("etcd"));
 }
 
-/// Asks for the record as a hand-back does. The command reads it from a fixed place.
 #[test]
 #[ignore = "needs namespaces: .ci/run privileged"]
 fn the_record_of_a_take_over_by_0_5_loads_whole() {
-    let folder = stored();
-    // Each frame begins with five bytes. An empty stream follows the step, and precedes the answer.
-    let load = r#"mkdir lib; cp -r taken-over lib/difato-take-over; cp "$0" difato
-        printf 'm\0\0\0\6"Load"c\0\0\0\0' | unshare --map-root-user --mount \
-            sh -ec 'mount --bind lib /var/lib; ./difato etcd member-steps' >answer
-        tail -c +11 answer"#;
-    let answer: Value = serde_json::from_str(&script(&folder, load).run().done()).unwrap();
-    let file = fs::read(folder.beside().join("taken-over/record.json")).unwrap();
-    let file: Value = serde_json::from_slice(&file).unwrap();
-    for (name, value) in file["record"].as_object().unwrap() {
-        assert_eq!(&answer["Ok"]["record"][name], value, "{answer}");
-    }
+    assert_record_loads_whole(&stored());
 }
