@@ -13,7 +13,7 @@ has_objects() { objects_in "$1" | cmp -s - "$2"; }
 cached_names() {
     api 1 "$(maps "$1")?labelSelector=test&resourceVersion=0" -f | jq -r '.items[].metadata.name'
 }
-has_cached() { [[ $(cached_names "$1" | wc -l) == "$2" ]]; }
+caches_config_maps() { [[ $(cached_names "$1" | wc -l) == "$2" ]]; }
 
 check_put_back() {
     [[ $store == difato ]] || skip 'etcd has no such command' || return
@@ -32,7 +32,8 @@ check_put_back() {
     for kind in deployments replicasets pods configmaps secrets serviceaccounts; do
         store_ctl del --prefix "/registry/$kind/shop/" || return
     done
-    within 60 'the namespace is empty' has_cached shop 0 && create 1 "$(maps later)" 20 &&
+    within 60 'the namespace is empty' caches_config_maps shop 0 &&
+        create 1 "$(maps later)" 20 &&
         store_ctl compact "$(revision)" && create 1 "$(maps later)" 20 &&
         must kubectl -n later delete configmap "$doomed" &&
         objects_in later >"$W/later" || return
@@ -40,8 +41,8 @@ check_put_back() {
     must "$DIFATO" put-back --dir "$W/c" --backup "$W/shop.backup" --space etcd \
         --prefix bytes:/registry/ --segment shop --yes || return
     note "$(tail -1 <<<"$out")"
-    must kubectl get namespace shop && within 60 'the watch cache has them' has_cached shop 50 ||
-        return
+    must kubectl get namespace shop &&
+        within 60 'the watch cache has them' caches_config_maps shop 50 || return
     has_objects shop "$W/shop" || no 'the objects differ from those before the mistake' || return
     await_pods shop 3 || return
     has_objects later "$W/later" || no 'a later write is lost' || return
