@@ -48,6 +48,8 @@ fn a_backup_and_the_saved_keys_give_a_snapshot_without_a_cluster_or_a_folder() {
     ] {
         assert_sentence(&user.script(&format!("difato etcd export monday {flags}")), &[cause]);
     }
+    let no_backup = user.script("difato etcd export old.keys etcd.db --keys cluster.keys");
+    assert_sentence(&no_backup, &["cannot use old.keys"]);
     let without_keys = user.script("unset DIFATO_DIR; difato etcd export monday etcd.db");
     assert_sentence(&without_keys, &["give --keys"]);
     let line = "difato etcd export monday etcd.db --keys cluster.keys --json";

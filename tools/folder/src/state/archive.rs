@@ -143,7 +143,7 @@ impl Archive {
         to.stream.flush()
     }
 
-    /// Reads and verifies a whole backup. An error completes "cannot restore FILE: ".
+    /// Reads and verifies a whole backup. An error completes "cannot use FILE: ".
     pub fn read(from: impl Read) -> Result<Archive> {
         Archive::read_for(from, None)
     }

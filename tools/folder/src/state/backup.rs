@@ -59,7 +59,7 @@ impl Backup {
             false => Archive::read_for(File::open(file)?, dir),
         };
         let refused = |why: anyhow::Error| {
-            let text = format!("cannot restore {}: {why}", file.display());
+            let text = format!("cannot use {}: {why}", file.display());
             if why.is::<Failure>() { anyhow!(text) } else { bad_input(text) }
         };
         read().and_then(|archive| Backup::cut(archive, before)).map_err(refused)
