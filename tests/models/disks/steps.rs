@@ -26,7 +26,8 @@ impl Model {
         let mut t = s.clone();
         t.streams[i][s.sent[i] as usize] = record;
         t.sent[i] += 1;
-        if !has(s.quick, i) && !(record.kind == Echo && self.on.unsynced_echo) {
+        let skips_sync = has(s.quick, i) || (record.kind == Echo && self.on.unsynced_echo);
+        if !skips_sync {
             t.disk[i] = t.past(i, t.sent[i])
         }
         if record.kind == Change {
