@@ -310,7 +310,7 @@ fn restore_servers(folder: &Folder, flags: &str) -> [Running; 3] {
     servers
 }
 
-/// Asks for the record in `taken-over` as a hand-back does. The command reads it from a fixed place.
+/// Asks for the record in `taken-over` as a hand-back does. The command reads a fixed path.
 fn assert_record_loads_whole(folder: &Folder) {
     // Each frame begins with five bytes. An empty stream follows the step, and precedes the answer.
     let load = r#"mkdir lib; cp -r taken-over lib/difato-take-over; cp "$0" difato

@@ -5,8 +5,8 @@
 //! | `s0` to `s2` | the servers, with marked records, a catalog, and a backup every 30 minutes |
 //! | `c` | the operator's folder, with the client machine `app` |
 //! | `behind` | a copy of that folder from before the period of the backups was set |
-//! | `monday.backup`, `cluster.keys` | a backup from after writes that leave receipts, and the saved keys |
-//! | `taken-over` | files of another cluster, whose machines have settled a take-over by themselves |
+//! | `monday.backup`, `cluster.keys` | a backup from after writes with receipts, and the keys |
+//! | `taken-over` | files of another cluster, whose machines have settled a take-over alone |
 
 use std::fs;
 use std::time::Duration;
