@@ -16,10 +16,10 @@ use shared_registers::cluster::Cluster as Description;
 use shared_registers::ids::ServerId;
 
 use super::clients::runtime;
-use super::command::{CommandLine, Process, children_of};
+use super::command::{CommandLine, Process, children_of, runs};
 use super::folder::{Folder, addresses};
 use super::permit::Permit;
-use super::{PATIENCE, POLL_INTERVAL, path, poll, resident};
+use super::{PATIENCE, POLL_INTERVAL, path, poll, resident, until};
 
 /// Room for all records of a test.
 const RING_BYTES: u64 = 16 << 20;
@@ -306,20 +306,36 @@ impl Cluster {
         kill(Pid::from_raw(self.pid(role, id)), Signal::SIGCONT).unwrap();
     }
 
-    /// Kills a process at once (SIGKILL).
+    /// Kills a process at once (SIGKILL), and waits until it has ended.
     pub fn kill(&mut self, role: Role, id: u16) {
-        drop(self.take(role, id));
+        let process = self.take(role, id);
+        let guests = self.guests_of(role, &process);
+        drop(process);
+        await_end(&guests);
+    }
+
+    /// The sandboxed processes of a guard. They outlive it for a moment, with their port and files.
+    fn guests_of(&self, role: Role, process: &Process) -> Vec<i32> {
+        if self.sandboxed_program(role).is_none() {
+            return Vec::new();
+        }
+        children_of(process.pid()).into_iter().map(|(pid, _)| pid).collect()
     }
 
     fn take(&mut self, role: Role, id: u16) -> Process {
         self.processes.remove(&(role, id)).expect("a process that was started")
     }
 
-    /// Kills all processes at once (SIGKILL).
+    /// Kills all processes at once (SIGKILL), and waits until they have ended.
     pub fn kill_all(&mut self) {
         self.processes.retain(|_, process| process.ended().is_none());
+        let mut guests = Vec::new();
+        for ((role, _), process) in &self.processes {
+            guests.extend(self.guests_of(*role, process));
+        }
         self.processes.values().for_each(|process| process.signal(Signal::SIGKILL));
         self.processes.clear();
+        await_end(&guests);
     }
 
     /// Stops a process (SIGTERM).
@@ -423,6 +439,10 @@ impl Cluster {
     pub fn await_delivered(&self, id: u16, order: u64) {
         self.await_status(id, &format!("has delivered order {order}"), |s| s.delivered.0 >= order);
     }
+}
+
+fn await_end(guests: &[i32]) {
+    until("the guests of a killed guard end", || !guests.iter().any(|pid| runs(*pid)));
 }
 
 impl Drop for Cluster {
