@@ -76,7 +76,13 @@ fn copy_away(section: &str, cluster: &Cluster) -> String {
     let script = script.replace("ssh 10.0.0.3 sudo ", "");
     let script = script.replace("/var/lib/difato-server", path(&cluster.folder.dir));
     let at = path(cluster.folder.beside());
-    CommandLine::new("sh", ["-ec", &format!("cd {at}{script}")]).run().done();
+    // A file changes while tar reads it, as on any server that is in use.
+    let changing = cluster.folder.paths().read_file(ServerId(2));
+    let options = format!("--checkpoint=5 --checkpoint-action='exec=touch {}'", path(&changing));
+    let shell = CommandLine::new("sh", ["-ec", &format!("cd {at}{script}")]);
+    let said = shell.env("TAR_OPTIONS", options).env("LC_ALL", "C").run();
+    assert!(said.stderr.contains("registers/2/read: file changed as we read it"), "{said}");
+    assert!(said.done().contains("backups/older.backup"));
     format!("{at}/kept/server-2.tar")
 }
 
