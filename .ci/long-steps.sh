@@ -247,7 +247,7 @@ step_distributions() {
 
 # the package for arm64, with the sandbox, on emulated machines
 # covers: guard/src/sandbox shared-registers/src/ packaging/build-debs Cargo.lock tests/arm64/
-# covers: tests/sandbox/ .ci/arm64
+# covers: tests/sandbox/ tests/cluster/released/encrypted.rs tests/cluster/sandbox .ci/arm64
 step_arm64() { .ci/arm64; }
 
 # the examples of the manual that build or measure
