@@ -10,6 +10,7 @@
 //! DIR/keys/client-0.key ...   request keys, reply keys and signing key of a client
 //! DIR/keys/host-0.clients ... the clients' keys after `difato client` has changed them
 //! DIR/keys/operator.key       for `difato status`
+//! DIR/programs/DIGEST         the user's program, if cluster.toml names one
 //! DIR/registers/0/read|write  the two register files of server 0
 //! DIR/registers/0/fresh       marks a server that has never started
 //! DIR/registers/0/tags        the key of its record tags
@@ -24,6 +25,7 @@
 mod key_file;
 pub mod marks;
 pub mod names;
+mod program;
 mod server;
 mod text;
 
@@ -41,6 +43,7 @@ use crate::layout::{Geometry, is_retired};
 use crate::limits::{MAX_CLIENTS, MAX_PAYLOAD_BYTES, MAX_SERVERS, RegisterLimits};
 
 pub use key_file::{load_keys, parse_keys};
+pub use program::ProgramDigest;
 pub use server::{Isolation, ServerSettings, Wall};
 pub use text::decode;
 
@@ -70,7 +73,8 @@ pub struct Cluster {
     pub f: usize,
     /// How many clients the cluster was created with. `difato client add` does not change it.
     pub clients: u32,
-    /// Which application the guests run: `log`, `echo-sized`, `kv` or `coordination`.
+    /// Which application the guests run: `log`, `echo-sized`, `kv`, `coordination`, or a user's
+    /// [program](Cluster::program).
     pub application: String,
     /// How clients authenticate their requests.
     #[serde(default, deserialize_with = "any_case")]
@@ -410,6 +414,11 @@ impl Cluster {
         &self.plan
     }
 
+    /// The user's program that all guests of this generation run, if the cluster names one (J1).
+    pub fn program(&self) -> Option<ProgramDigest> {
+        ProgramDigest::from_application(&self.application)
+    }
+
     /// How many servers there are.
     pub fn n(&self) -> usize {
         2 * self.f + 1
@@ -546,6 +555,11 @@ impl Paths {
     /// The operator's key file.
     pub fn operator_keys(&self) -> PathBuf {
         self.keys().join("operator.key")
+    }
+
+    /// The file of a user's program (J2).
+    pub fn program(&self, digest: ProgramDigest) -> PathBuf {
+        self.0.join("programs").join(digest.to_string())
     }
 
     /// The folder of a server's register files.

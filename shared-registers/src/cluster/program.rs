@@ -1,0 +1,40 @@
+//! The name of a user's program: the SHA-256 digest of its file (J1).
+//!
+//! Guests replay the requests since the last checkpoint, so a program with other rules could undo
+//! answered requests. A version number would need somebody to remember to raise it. A digest
+//! changes by itself.
+
+use std::fmt;
+
+/// What `application` in `cluster.toml` begins with if it names a program.
+const PREFIX: &str = "sha256:";
+
+/// The digest of a program's file. It prints as `sha256sum` prints it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ProgramDigest(pub [u8; 32]);
+
+impl ProgramDigest {
+    /// Reads a value of `application`. Returns `None` for any other name, such as `log`.
+    pub fn from_application(application: &str) -> Option<ProgramDigest> {
+        let application = application.to_ascii_lowercase();
+        let mut digest = [0; 32];
+        hex::decode_to_slice(application.strip_prefix(PREFIX)?, &mut digest).ok()?;
+        Some(ProgramDigest(digest))
+    }
+
+    /// The value of `application` that names this program.
+    pub fn to_application(self) -> String {
+        format!("{PREFIX}{self}")
+    }
+
+    /// The first eight digits, which are enough for a person to tell programs apart.
+    pub fn short(self) -> String {
+        hex::encode(&self.0[..4])
+    }
+}
+
+impl fmt::Display for ProgramDigest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&hex::encode(self.0))
+    }
+}
