@@ -46,6 +46,7 @@ mod listening;
 mod lost_lines;
 mod lost_machines;
 mod machines;
+mod marking;
 mod members;
 mod memory;
 mod mixed_releases;
@@ -60,6 +61,7 @@ mod recovery;
 mod rejoin;
 mod released;
 mod renewals;
+mod retention;
 mod rival;
 mod sandbox;
 mod server_move;
@@ -78,6 +80,7 @@ mod up;
 mod vm_wall;
 mod walls;
 mod warnings;
+mod what_runs;
 
 use std::path::{Path, PathBuf};
 

@@ -1,0 +1,1 @@
+//! Choosing how many messages the guests keep, and the warnings if these cannot fit.
