@@ -40,6 +40,7 @@ mod full_disk;
 mod guard;
 mod health;
 mod large_state;
+mod ledgers;
 mod liars;
 mod limits;
 mod listening;
