@@ -1,8 +1,11 @@
 //! Tests a cluster of three virtual machines that loses one at a time.
 
+use std::fs;
+use std::os::unix::fs::symlink;
 use std::time::Instant;
 
-use testing::processes::machines::{Machines, run, until};
+use testing::processes::machines::{Machines, clean_image, run, sources, try_run, until};
+use testing::processes::path;
 
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
@@ -98,4 +101,26 @@ fn a_machine_goes_on_with_a_host_agent_that_was_killed() {
     assert_eq!(cluster.send("0", &["four"]), [4]);
     cluster.until_active(1, 4);
     assert_eq!(cluster.log("guest-1.log").matches("this machine has booted").count(), 1);
+}
+
+#[test]
+#[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
+fn a_restart_boots_the_image_that_the_cluster_had() {
+    let own = tempfile::tempdir().unwrap();
+    for file in ["vmlinuz", "initramfs", "image.txt", "difato"] {
+        symlink(clean_image().join(file).canonicalize().unwrap(), own.path().join(file)).unwrap();
+    }
+    let cluster = Machines::up(&["--image", path(own.path()), "--no-guests"]);
+    let (script, dir) = (sources().join("vm/cluster"), cluster.dir());
+    let restart = [path(&script), "up", path(&dir), "--name", &cluster.name, "--accel", "tcg"];
+    cluster.script("down", &[]);
+    run(&restart);
+    assert_eq!(cluster.send("0", &["one"]), [1]);
+
+    // Without that image, the cluster must not fall back to one with another application.
+    cluster.script("down", &[]);
+    fs::remove_file(own.path().join("initramfs")).unwrap();
+    let said = try_run(&restart).unwrap_err();
+    assert!(said.contains(&format!("there is no image in {}", path(own.path()))), "{said}");
+    run(&[&restart[..], &["--image", path(&clean_image()), "--no-guests"]].concat());
 }
