@@ -55,9 +55,11 @@
 // | `reading` | reads that need no ordering |
 // | `subscription` | receiving the ordered messages |
 // | `status` | status and trace queries |
+// | `check` | the test of an application of your own |
 
 #![forbid(unsafe_code)]
 
+mod check;
 mod config;
 mod connection;
 pub mod directory;
@@ -123,8 +125,8 @@ pub mod admin {
     pub use crate::status::{StatusError, query_plans, query_server, query_status, query_trace};
 }
 
-/// What an [`Application`] needs. The feature `guest` adds `launch`, the whole `main` of a program
-/// that replicates it.
+/// What an [`Application`] needs, and [`check`](application::check) for its tests. The feature
+/// `guest` adds `launch`, the whole `main` of a program that replicates it.
 pub mod application {
     #[cfg(feature = "guest")]
     pub use guest_replica::program::{launch, launch_sandboxed};
@@ -133,6 +135,8 @@ pub mod application {
     pub use protocol::application::*;
     #[doc(inline)]
     pub use protocol::snapshot::Part;
+
+    pub use crate::check::check;
 }
 
 /// A cluster's description and keys, for [`ClientConfig::new`] and [`query_status`].

@@ -43,3 +43,7 @@ pub(crate) const USELESS_MESSAGE_BYTES: usize = 512;
 pub(crate) const FLOOD_WINDOW: Duration = Duration::from_secs(1);
 /// How long the client stops reading from a flooding server.
 pub(crate) const FLOOD_PAUSE: Duration = Duration::from_secs(1);
+
+/// `application::check` executes about this many damaged copies at most, or one per request if that
+/// is more. Each copy costs a snapshot of the whole state.
+pub(crate) const DAMAGED_COPIES: usize = 4096;
