@@ -52,6 +52,7 @@ use crate::peers::Peers;
 use crate::rate::Rate;
 use crate::registers::Registers;
 use crate::setup::{Setup, allow_connections};
+use crate::sizing::Retention;
 use crate::store::{Store, Writer, missing, owner};
 use crate::supply::Supply;
 use crate::trace::Trace;
@@ -137,6 +138,10 @@ fn begin(setup: &Setup, stop: impl AsFd) -> Result<Option<Listener>, GuestError>
     #[cfg(feature = "faulty-guest")]
     crate::faulty::Faulty::chosen()?;
     if let Some(warning) = &setup.unset_durability {
+        tracing::warn!("{warning}");
+    }
+    let (guest, memory) = (format!("guest {}", setup.me), wall::memory_capacity(setup));
+    for warning in Retention::of(&setup.cluster.limits).warnings(&guest, memory) {
         tracing::warn!("{warning}");
     }
     waiting::listen(setup, stop)

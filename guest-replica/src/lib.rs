@@ -47,7 +47,7 @@
 //! | `machine` | the guest behind the wall `vm`, and its relay |
 //! | `vm` | the public names for booting a virtual machine |
 //! | `legacy` | what only fixed keys or the scripts in `vm/` need |
-//! | `sizing` | the machine that a capacity needs |
+//! | `sizing` | the machine that a capacity or a retention needs |
 //! | `limits` | every bound |
 
 #![forbid(unsafe_code)]

@@ -1,5 +1,7 @@
 //! What a server's machine must have for an application with a capacity (U15). A capacity goes in
-//! and sizes come out, or the other way round.
+//! and sizes come out, or the other way round. [`Retention`] does the same for kept messages.
+
+mod retention;
 
 use guard::limits::{
     BASE_DISK, BASE_MEMORY, GUEST_PERCENT, HOST_MEMORY, MACHINE_MEMORY, STATE_FACTOR,
@@ -7,6 +9,8 @@ use guard::limits::{
 use protocol::limits::pinned_bytes;
 use shared_registers::cluster::Cluster;
 use shared_registers::ids::ServerId;
+
+pub use self::retention::Retention;
 
 /// The `MemoryMax` of a server's unit.
 const UNIT_PERCENT: u64 = 90;
@@ -60,6 +64,19 @@ pub fn needs(capacity: u64, cluster: &Cluster, is_vm: bool) -> Needs {
     let backups = BACKUPS * backup_bytes(capacity, cluster);
     let disk = room_for_guest(capacity, cluster) + files + backups;
     Needs { memory: whole(unit, UNIT_PERCENT), disk }
+}
+
+/// The memory that a guest gets by default, if its whole server may use so much.
+pub fn default_guest_memory(of_server: u64, is_vm: bool) -> u64 {
+    let left = of_server.saturating_sub(HOST_MEMORY);
+    // X11: a virtual machine also takes a twentieth of its guest's memory.
+    let left = if is_vm { left.saturating_sub(MACHINE_MEMORY) / 21 * 20 } else { left };
+    left.max(BASE_MEMORY).min(of_server / 100 * GUEST_PERCENT)
+}
+
+/// The memory that a server's unit may use on a machine with so much.
+pub fn unit_memory(of_machine: u64) -> u64 {
+    of_machine / 100 * UNIT_PERCENT
 }
 
 /// The largest capacity, in whole MiB, whose [`needs`] a machine meets. It may be 0.

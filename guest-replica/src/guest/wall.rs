@@ -38,7 +38,7 @@ pub(super) struct Wall {
     kind: Kind,
     /// The process's `/proc/PID/status` and its limit, in the sandbox.
     memory: Option<(File, u64)>,
-    /// The limit in the sandbox, and otherwise the machine's memory. 0 if it is unknown.
+    /// See [`memory_capacity`].
     capacity: u64,
     /// The mapped register files do not count against that limit.
     registers: u64,
@@ -53,6 +53,11 @@ pub(super) struct Wall {
     freed: Freed,
 }
 
+/// The guest's limit in the sandbox, and otherwise the machine's memory. 0 if it is unknown.
+pub(super) fn memory_capacity(setup: &Setup) -> u64 {
+    setup.supply.file(Request::Memory).map_or_else(|_| machine_memory(), |(_, limit)| limit.size)
+}
+
 impl Wall {
     pub(super) fn new(setup: &Setup) -> Wall {
         let is_init = std::process::id() == 1 && setup.paths.dir() == Path::new(boot::FOLDER);
@@ -63,13 +68,12 @@ impl Wall {
             _ => Kind::None,
         };
         let memory = setup.supply.file(Request::Memory).ok().map(|(file, it)| (file, it.size));
-        let capacity = memory.as_ref().map_or_else(machine_memory, |(_, limit)| *limit);
         let geometry = setup.cluster.geometry(setup.me);
         let registers = geometry.read_file_bytes() + geometry.write_file_bytes();
         Wall {
             kind,
             memory,
-            capacity,
+            capacity: memory_capacity(setup),
             registers,
             used: 0,
             look_at: Micros(0),

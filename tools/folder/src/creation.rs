@@ -74,7 +74,8 @@ const EXPLANATION: &str = "\
 # window              How many batches may be proposed after the last committed one. A value above
 #                     4 only helps a sequencer that delays requests.
 # retain_messages     How many delivered messages a guest keeps for listeners.
-# retain_bytes        How many bytes of payload a guest keeps for listeners.
+# retain_bytes        How many bytes of payload a guest keeps for listeners. They stay in memory;
+#                     read docs/reference/sizing-and-ports.md before you raise these two.
 # durability          Which failures an answered request survives.
 #                     `process`: process crashes (kill -9), and a power failure of up to f servers.
 #                     If more lose power at once, about the last second can be lost.

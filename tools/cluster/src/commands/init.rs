@@ -2,6 +2,7 @@
 
 pub mod args;
 mod machines;
+mod retention;
 
 use std::path::Path;
 
@@ -11,6 +12,7 @@ use cluster_folder::shell::quote_path;
 use cluster_folder::{Folder, KeyScheme};
 use coordination::first_settings::FirstSettings;
 use coordination::limits::DEFAULT_CAPACITY;
+use guest_replica::sizing::Retention;
 use serde_json::{Value, json};
 use shared_registers::cluster::{Cluster, Durability, Isolation, Paths, names};
 
@@ -44,8 +46,17 @@ pub fn run(mut args: InitArgs) -> Result<()> {
     let (clients, durability) = match application {
         // Each machine or person needs a client id, and older programs one for each process.
         ApplicationName::Coordination => (32, Durability::Disk),
+        // Machines often share their power, and only a trial can afford to lose answered requests.
+        _ if args.machines.is_some() => (4, Durability::Disk),
         _ => (4, Durability::Process),
     };
+    let chooses_retention = args.retain_messages.is_some() || args.retain_bytes.is_some();
+    if chooses_retention && application.name() == coordination::NAME {
+        return Err(bad_input(
+            "nobody can listen to the coordination service, so it has no retention; for a log of \
+             messages, add --application log",
+        ));
+    }
     let capacity = match args.capacity {
         Some(_) if application.name() != coordination::NAME => {
             return Err(bad_input("--capacity needs --application coordination"));
@@ -66,6 +77,8 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         fixed_keys: args.fixed_keys,
         wall: args.wall.into(),
         capacity,
+        retain_messages: args.retain_messages,
+        retain_bytes: args.retain_bytes,
         encrypted: args.encrypted,
         older_servers: args.older_servers,
     };
@@ -89,6 +102,8 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         let of = (&cluster, wanted.wall == Isolation::Vm);
         room.warning("each server here", first.capacity, of).inspect(|it| output::eprint(it));
     }
+    let is_vm = wanted.wall == Isolation::Vm;
+    retention::warn(&cluster, new_cluster::trial_room(&dir, &cluster), is_vm);
     if args.json {
         return output::print(&output::json_line(&to_json(&dir, &cluster, first.as_ref())));
     }
@@ -101,7 +116,8 @@ pub fn run(mut args: InitArgs) -> Result<()> {
             first_commands(&dir, &cluster)
         ),
     };
-    output::print(&(summary(&dir, &cluster) + &first.map(describe).unwrap_or_default() + &next))
+    let sizes = first.map_or_else(|| retention::describe(&cluster), describe);
+    output::print(&(summary(&dir, &cluster) + &sizes + &next))
 }
 
 fn describe(first: FirstSettings) -> String {
@@ -122,6 +138,9 @@ fn to_json(dir: &Path, cluster: &Cluster, first: Option<&FirstSettings>) -> Valu
         "dir": dir.to_string_lossy(), "cluster_id": hex::encode(cluster.id().0), "f": cluster.f,
         "clients": cluster.clients, "application": cluster.application, "servers": cluster.servers,
         "capacity_bytes": first.map(|first| first.capacity),
+        "retain_messages": cluster.limits.retain_messages,
+        "retain_bytes": cluster.limits.retain_bytes,
+        "retention_memory_bytes": Retention::of(&cluster.limits).guest_memory(),
         "encrypted": first.is_some_and(|first| first.keys.is_some()),
     })
 }

@@ -46,6 +46,10 @@ pub(crate) struct ClusterSettings {
     pub(crate) wall: Isolation,
     /// How much the coordination service holds.
     pub(crate) capacity: Capacity,
+    /// How many messages guests keep for listeners, unless it is the default.
+    pub(crate) retain_messages: Option<usize>,
+    /// How many bytes of payload these may have, unless it is the default.
+    pub(crate) retain_bytes: Option<usize>,
     /// Whether its first spaces are encrypted.
     pub(crate) encrypted: bool,
     /// Whether servers of release 0.4 must know its first settings.
@@ -153,6 +157,9 @@ fn build_config(
     let mut cluster = Cluster::new(id, wanted.f, wanted.clients, wanted.application, servers);
     cluster.client_auth = wanted.client_auth;
     cluster.limits.durability = wanted.durability;
+    let limits = &mut cluster.limits;
+    limits.retain_messages = wanted.retain_messages.unwrap_or(limits.retain_messages);
+    limits.retain_bytes = wanted.retain_bytes.unwrap_or(limits.retain_bytes);
     cluster.timing.spin_us = wanted.spin_us;
     if cluster.application == coordination::NAME {
         configure_coordination(&mut cluster, signing);
@@ -228,6 +235,8 @@ mod tests {
             fixed_keys: false,
             wall: Isolation::Sandbox,
             capacity: Capacity::Automatic,
+            retain_messages: None,
+            retain_bytes: None,
             encrypted: false,
             older_servers: false,
         }

@@ -99,6 +99,16 @@ impl Room {
         (MIN_CAPACITY..capacity).contains(&holds).then(|| fit::rounded(holds))
     }
 
+    /// The memory that a guest gets by default on a machine of its own, under the package's unit.
+    pub(crate) fn guest_memory(self, is_vm: bool) -> u64 {
+        sizing::default_guest_memory(sizing::unit_memory(self.memory), is_vm)
+    }
+
+    /// The same in a trial, which has no unit.
+    pub(crate) fn guest_memory_in_trial(self, is_vm: bool) -> u64 {
+        sizing::default_guest_memory(self.memory, is_vm)
+    }
+
     /// The warning if `who`, which has this room, is too small for the capacity.
     pub(crate) fn warning(
         self,

@@ -104,6 +104,8 @@ impl TempCluster {
             fixed_keys: false,
             wall,
             capacity,
+            retain_messages: None,
+            retain_bytes: None,
             encrypted: false,
             older_servers: false,
         };

@@ -1,5 +1,6 @@
-//! Compares the capacity with the machines of a plan (U11). Their offers go in. The first settings
-//! of a cluster that has never run come out, or a lower capacity for one that has, and warnings.
+//! Compares the capacity (U11) and the retention with the machines of a plan. Their offers go in.
+//! The first settings of a cluster that has never run come out, or a lower capacity for one that
+//! has, and warnings.
 
 use anyhow::Result;
 use cluster_folder::admin::Admin;
@@ -7,6 +8,7 @@ use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::fitting::{Held, held_by_plan};
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::state::loaded::StateFacts;
+use guest_replica::sizing::Retention;
 use shared_registers::cluster::ServerAddresses;
 use shared_registers::ids::ServerId;
 
@@ -69,6 +71,7 @@ pub(super) fn warn(
     offers: &[Offer],
     backup: Option<&StateFacts>,
 ) -> Result<()> {
+    warn_of_retention(file, offers);
     let new = Vec::from_iter(file.new.servers.iter().zip(offers).filter(|it| !file.stays(it.0)));
     let mut level = file.first_settings().map_or(0, |first| u64::from(first.level));
     let capacity = match backup {
@@ -97,6 +100,21 @@ pub(super) fn warn(
     }
     describe_small(file, &small, capacity).inspect(|it| output::eprint(it));
     Ok(())
+}
+
+/// Warns if the messages for listeners cannot fit into the smallest guest, or into a snapshot.
+fn warn_of_retention(file: &PlanFile, offers: &[Offer]) {
+    let guests = file.new.servers.iter().zip(offers).filter_map(|(server, offer)| {
+        let is_vm = match offer.server.as_ref().filter(|_| file.stays(server)) {
+            Some(present) => present.server_settings.is_some(),
+            None => file.attachment.server_settings.is_some(),
+        };
+        Some((offer.room?.guest_memory(is_vm), format!("the guest of {}", ssh::name(server))))
+    });
+    let (memory, smallest) = guests.min().unwrap_or_default();
+    for warning in Retention::of(&file.new.limits).warnings(&smallest, memory) {
+        output::eprint(&warning);
+    }
 }
 
 /// One warning for all `small` machines. The smallest decides what happens to the capacity.

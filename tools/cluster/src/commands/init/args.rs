@@ -38,7 +38,8 @@ pub struct InitArgs {
     /// on 127.0.2.1, 127.0.2.2, ..., which work on one machine only].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
     pub(crate) payload: Option<Vec<SocketAddr>>,
-    /// Which failures an answered request survives [default: process; disk for `coordination`].
+    /// Which failures an answered request survives [default: process; disk with --machines, and
+    /// for `coordination`].
     #[arg(long, value_enum, ignore_case = true)]
     pub(crate) durability: Option<DurabilityName>,
     /// How clients authenticate their requests.
@@ -60,6 +61,14 @@ pub struct InitArgs {
     /// later [default: 3.5GiB, or what fits the machines].
     #[arg(long, value_name = "SIZE", value_parser = crate::units::capacity)]
     pub(crate) capacity: Option<u64>,
+    /// How many of the newest messages each guest keeps in memory for listeners, such as 5M for
+    /// five million [default: 250000].
+    #[arg(long, value_name = "N", value_parser = super::retention::messages)]
+    pub(crate) retain_messages: Option<usize>,
+    /// How much payload these messages may have together. The limit that is reached first counts
+    /// [default: 256MiB].
+    #[arg(long, value_name = "SIZE", value_parser = super::retention::bytes)]
+    pub(crate) retain_bytes: Option<usize>,
     /// Encrypt the values of the spaces `default` and `etcd` on the clients, so that no server and
     /// no backup shows them. Whoever loses keys/spaces loses the values [implies --application
     /// coordination].

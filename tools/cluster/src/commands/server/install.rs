@@ -10,6 +10,7 @@ use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::server_settings::with_wall_vm;
 use cluster_folder::shell::quote_path;
 use cluster_folder::{daily, new_folder, server_bundle};
+use guest_replica::sizing::Retention;
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses};
 use shared_registers::ids::ServerId;
 
@@ -63,11 +64,14 @@ pub(super) fn run(args: &InstallArgs) -> Result<()> {
     output::print(&format!("Installed server {id} in {DIR}. The unit {UNIT} runs it."))
 }
 
-/// Warns if the capacity with which the cluster began does not fit this machine.
+/// Warns if the retention, or the capacity with which the cluster began, does not fit this machine.
 fn check_capacity(paths: &Paths, room: Room) -> Result<()> {
     let text = ClusterText::load(paths)?;
+    let of @ (cluster, is_vm) = (&text.cluster()?, matches!(with_wall_vm(paths), Ok(Some(_))));
+    for warning in Retention::of(&cluster.limits).warnings("this one", room.guest_memory(is_vm)) {
+        output::eprint(&warning);
+    }
     let Some(first) = text.first_settings()? else { return Ok(()) };
-    let of = (&text.cluster()?, matches!(with_wall_vm(paths), Ok(Some(_))));
     if let Some(lower) = room.lower(first.capacity, of).filter(|_| first.automatic) {
         // The Ansible role reads the size from this line.
         output::eprint(&format!(
