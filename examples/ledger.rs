@@ -91,3 +91,9 @@ impl Application for Ledger {
 fn main() -> std::process::ExitCode {
     launch_sandboxed(Ledger::default)
 }
+
+#[test]
+fn all_servers_would_agree() {
+    let requests = ["deposit ann 100", "pay ann bob 30", "pay bob eve 31", "balance bob"];
+    client::application::check(Ledger::default, &requests);
+}

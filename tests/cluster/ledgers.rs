@@ -49,6 +49,11 @@ pub(crate) fn ask(caller: &Caller, request: &str) -> String {
     String::from_utf8(caller.invoke(request).bytes).unwrap()
 }
 
+/// Runs the example's own test. Cargo builds an example either as a program or as a test.
+#[path = "../../examples/ledger.rs"]
+#[expect(dead_code, reason = "nothing calls its `main` here")]
+mod example;
+
 mod tests {
     use nix::sys::signal::Signal;
     use testing::processes::command::Running;

@@ -6,7 +6,7 @@
 //!
 //!     tests/programs/variant target/debug/examples/test-ledger '2 cannot-restore' COPY
 //!
-//! A variant is a version from 1 to 6, and perhaps one word. Version `V` charges a fee of `V - 1`
+//! A variant is a version from 1 to 99, and perhaps one word. Version `V` charges a fee of `V - 1`
 //! for a payment, has its own encoding of snapshots, and restores those of versions 1 to `V`. The
 //! file as it is built is the variant `1`.
 //!
@@ -48,7 +48,7 @@ use rand_chacha::rand_core::{Rng, SeedableRng};
 /// The variant follows the colon, padded with spaces. These bytes are in the file only once.
 static MARKER: [u8; 52] = *b"TEST-LEDGER-VARIANT:1                               ";
 
-const LAST_VERSION: u8 = 6;
+const LAST_VERSION: u8 = 99;
 const CHUNK_BYTES: usize = 256 << 10;
 const CHUNKS_PER_MIB: usize = (1 << 20) / CHUNK_BYTES;
 const MAX_BALLAST_MIB: usize = 1024;
