@@ -232,5 +232,5 @@ step_unattended() { build; UNATTENDED_SEED=${UNATTENDED_SEED:-$seed} .ci/unatten
 # Patroni
 step_patroni() { build; .ci/etcd patroni; }
 
-# servers and clients of release 0.5.0 beside new ones
+# servers and clients of release 0.6.0 beside new ones
 step_mixed() { step_build; .ci/previous-release; }

@@ -15,7 +15,7 @@ fn beside_two_older_servers(first: Option<&str>) -> Servers {
 }
 
 #[test]
-#[ignore = "needs the command of an earlier release: see .ci/previous-release"]
+#[ignore = "needs the command of 0.4.0 or 0.5.0: see .ci/released"]
 fn status_notices_two_histories_that_older_hosts_have_joined() {
     let mut servers = one_is_put_back(beside_two_older_servers(None), [0, 2, 1]);
     await_verdict(&servers.folder, 0, |verdict| verdict.contains("server 1 stays behind"));
@@ -24,7 +24,7 @@ fn status_notices_two_histories_that_older_hosts_have_joined() {
 }
 
 #[test]
-#[ignore = "needs the command of an earlier release: see .ci/previous-release"]
+#[ignore = "needs the command of 0.4.0 or 0.5.0: see .ci/released"]
 fn beside_older_hosts_an_outdated_one_recovers_or_stays_down_until_its_files_are_moved() {
     let mut servers = one_is_put_back(beside_two_older_servers(Some(DIFATO)), [1, 2, 0]);
     servers.await_healthy();

@@ -1,4 +1,4 @@
-//! Opens what the releases d0164e9 and 26661ad stored: three servers with encrypted spaces and
+//! Opens what the releases from d0164e9 on stored: three servers with encrypted spaces and
 //! etcd's users, the operator's folder, a client's bundle, a backup and the saved keys.
 
 use std::fs;
@@ -29,7 +29,7 @@ fn the_servers_of_26661ad_and_their_backup_open_whole() {
 }
 
 /// `copy_keys` saves the keys again, as a person might, in the file `copy.keys`.
-fn assert_opens_whole(release: &str, copy_keys: &str) {
+pub(super) fn assert_opens_whole(release: &str, copy_keys: &str) {
     let _permit = Permit::wait();
     let _addresses = stored_addresses();
     let folder = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");

@@ -19,7 +19,7 @@ use shared_registers::cluster::Paths;
 use testing::processes::permit::Permit;
 use testing::processes::until;
 
-use super::encrypted::read_state;
+use super::encrypted::{assert_opens_whole, read_state};
 use super::{
     assert_record_loads_whole, released, restore_servers, script, start_servers, stored_addresses,
     stored_machines,
@@ -48,6 +48,12 @@ fn the_servers_of_0_6_and_their_backup_open_whole() {
     read += &read_state(&folder, "restored");
     drop(servers.map(stop));
     assert_eq!(read, fs::read_to_string(released("expected-0.6.0.txt")).unwrap());
+}
+
+/// This second archive of the release was written on slow disks, so its registers have ECHO records.
+#[test]
+fn the_servers_of_2066653_and_their_backup_open_whole() {
+    assert_opens_whole("2066653", r"sed 's/$/\r/' cluster.keys >copy.keys");
 }
 
 #[test]
