@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use protocol::client_session::{Fallback, MAX_IN_FLIGHT};
 use protocol::generation::Plan;
@@ -72,6 +72,11 @@ pub struct ClientConfig {
 
 /// No session reaches this number of requests. Larger counts are typing errors.
 const MAX_COUNT: u64 = 1 << 62;
+
+/// The number of a session that begins now: the system clock, in microseconds since 1970.
+pub(crate) fn clock_session() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64
+}
 
 impl ClientConfig {
     /// The largest request or reply, as this client's `cluster.toml` has it.
@@ -189,9 +194,26 @@ impl ClientConfig {
         ClientConfig { lane: Some(fallback), ..self }
     }
 
+    /// The id of the first request of a new session, for a sender that must survive being killed.
+    /// Nothing is sent.
+    ///
+    /// A killed process cannot report its unanswered requests, so it must know their ids before it
+    /// sends them. Store this id, and connect with [`Self::resume`] at each start, also at the
+    /// first. After an answer, store the id with the next count, together with the fact that the
+    /// request is done. `docs/tasks/messages.md#exactly-once` has an example.
+    ///
+    /// The session is no [lane](Self::in_lane), so it never expires, and a client id has one such
+    /// session at a time. Its number is the system clock, which must not be behind the client's
+    /// previous session.
+    pub fn new_session(&self) -> OrderId {
+        // `resume` refuses session 0, which only a clock before 1970 gives.
+        OrderId { client: self.client, session: clock_session(), count: 1 }
+    }
+
     /// Resumes the session of a client that exited or was closed while its request `first` had no
     /// answer. See [`ClientError::outcome`](crate::ClientError::outcome) and
-    /// [`Client::unanswered`](crate::Client::unanswered).
+    /// [`Client::unanswered`](crate::Client::unanswered), and [`Self::new_session`] for a client
+    /// that may be killed.
     ///
     /// The first request that you submit gets the id `first`, and later ones get the following ids.
     /// So submit the unanswered requests again, starting at `first`, with the same payloads in the

@@ -25,7 +25,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::task::{Context, Poll};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use protocol::client_session::{self as session, ClientSession, SessionConfig, Ticket};
 use protocol::ignored::Ignored;
@@ -40,7 +40,7 @@ use shared_registers::ids::{Micros, OrderId, ServerId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::config::ClientConfig;
+use crate::config::{ClientConfig, clock_session};
 use crate::connection::{Connection, Incoming, Peer};
 use crate::error::ClientError;
 use crate::limits::{ANSWER_GAP, BYTES_PER_PASS, MESSAGES_PER_PASS};
@@ -114,8 +114,6 @@ impl Driver {
         commands: mpsc::UnboundedReceiver<Command>,
     ) -> Driver {
         let now = Instant::now();
-        // A clock before 1970 gives session 0. The servers report it, and the client corrects it.
-        let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let session = SessionConfig {
             client: config.client,
             n: config.servers.len(),
@@ -124,7 +122,8 @@ impl Driver {
             order_keys: config.order_keys.clone(),
             signing: SigningKey::new(&config.signing),
             signs: config.signs,
-            session: config.resume.map_or(clock.as_micros() as u64, |first| first.session),
+            // A clock before 1970 gives session 0. The servers report it, and the client corrects it.
+            session: config.resume.map_or_else(clock_session, |first| first.session),
             // Without randomness, the session number advances only as far as necessary.
             leap: getrandom::u32().unwrap_or_default() >> 8,
             resend: micros(config.resend),

@@ -27,7 +27,8 @@
 //!
 //! A request that times out may still have been ordered, or be ordered later.
 //! [`ClientError::outcome`] returns what is known. With [`ClientConfig::resume`] you can resend the
-//! request, even from another process, and it is not ordered twice.
+//! request, even from another process, and it is not ordered twice. A sender that may be killed
+//! takes its ids from [`ClientConfig::new_session`].
 //!
 //! A program needs no other crate of DifATo. This one exports every type of its interface.
 //!

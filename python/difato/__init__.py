@@ -10,8 +10,18 @@ from . import aio
 from ._arguments import Key, Keys, Value, between, pattern, prefix
 from ._batch import BatchResult, Delete, Get, Operation, Outcome, Put, absent, compare, exists
 from ._blocking import broadcast, connect, status
-from ._clients import Broadcast, Connection
-from ._data import Entry, Event, LeaseInfo, Message, Reply, ServerStatus, SpaceInfo, SpaceOptions
+from ._clients import Broadcast, Connection, new_session
+from ._data import (
+    Entry,
+    Event,
+    LeaseInfo,
+    Message,
+    Reply,
+    RequestId,
+    ServerStatus,
+    SpaceInfo,
+    SpaceOptions,
+)
 from ._holding import Job, Lease, Lock
 from ._modes import Async, Blocking
 from ._native import VERSION as __version__
@@ -45,7 +55,8 @@ __all__ = [
     "Condition", "ConfigError", "Connection", "Delete", "Denied", "Election", "Entry", "Error",
     "Event", "Exists", "Full", "Get", "InvalidArgument", "Job", "Key", "Keys", "Lease", "LeaseInfo",
     "LeaseLost", "Lock", "LockLost", "Message", "NotFound", "Operation", "Outcome", "Put", "Queue",
-    "Range", "Refused", "Reply", "ServerStatus", "Space", "SpaceInfo", "SpaceOptions", "Stream",
-    "TimedOut", "TooLarge", "TooOld", "Unavailable", "UsageError", "Value", "__version__", "absent",
-    "aio", "between", "broadcast", "compare", "connect", "exists", "pattern", "prefix", "status",
+    "Range", "Refused", "Reply", "RequestId", "ServerStatus", "Space", "SpaceInfo", "SpaceOptions",
+    "Stream", "TimedOut", "TooLarge", "TooOld", "Unavailable", "UsageError", "Value", "__version__",
+    "absent", "aio", "between", "broadcast", "compare", "connect", "exists", "new_session",
+    "pattern", "prefix", "status",
 ]  # fmt: skip

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ._arguments import REQUEST_SECONDS, STATUS_SECONDS, Folder, Time
 from ._clients import Broadcast, Connection, query_status
-from ._data import ServerStatus
+from ._data import RequestId, ServerStatus
 from ._modes import Blocking, finish
 
 
@@ -20,10 +20,18 @@ def connect(
 
 
 def broadcast(
-    dir: Folder | None = None, *, client: int | None = None, timeout: Time = REQUEST_SECONDS
+    dir: Folder | None = None,
+    *,
+    client: int | None = None,
+    timeout: Time = REQUEST_SECONDS,
+    resume: RequestId | None = None,
 ) -> Broadcast[Blocking]:
-    """Like `connect`, for the plain broadcast. It needs `client` or `DIFATO_CLIENT`."""
-    return Broadcast(Blocking(), dir, client, timeout)
+    """Like `connect`, for the plain broadcast. It needs `client` or `DIFATO_CLIENT`.
+
+    With `resume`, the first request gets that id, and later ones get the following ids. Send the
+    unanswered requests again, unchanged and in the same order. None is then ordered twice.
+    """
+    return Broadcast(Blocking(), dir, client, timeout, resume)
 
 
 def status(dir: Folder | None = None, *, timeout: Time = STATUS_SECONDS) -> list[ServerStatus]:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import operator
 import os
 from functools import partial
 from typing import Literal
 
 from . import _native
 from ._arguments import Folder, Time, Value, client_id, cluster_folder, seconds, to_bytes
-from ._data import Message, Reply, ServerStatus, SpaceInfo, SpaceOptions, to_space_info
+from ._data import Message, Reply, RequestId, ServerStatus, SpaceInfo, SpaceOptions, to_space_info
 from ._handle import Client, M, Session, operation
 from ._modes import Async, Blocking
 from ._space import Space
@@ -50,11 +51,17 @@ class Connection(Client[M]):
 class Broadcast(Client[M]):
     """A client of the atomic broadcast, from `broadcast`. Threads and tasks may share it."""
 
-    def __init__(self, mode: M, dir: Folder | None, client: int | None, timeout: Time) -> None:
-        folder, client = cluster_folder(dir), client_id(client)
-        if client is None:
-            raise ConfigError("no client id is named; pass `client`, or set DIFATO_CLIENT")
-        self._native = _native.Broadcast(folder, client, seconds(timeout))
+    def __init__(
+        self,
+        mode: M,
+        dir: Folder | None,
+        client: int | None,
+        timeout: Time,
+        resume: RequestId | None = None,
+    ) -> None:
+        folder, client = cluster_folder(dir), _named_client(client)
+        first = None if resume is None else _checked_id(resume)
+        self._native = _native.Broadcast(folder, client, seconds(timeout), first)
         super().__init__(Session(mode, self._native.close))
         self.client_id = client
 
@@ -68,6 +75,14 @@ class Broadcast(Client[M]):
         """Sends a request, and returns the application's reply."""
         return Reply(*await self._run(self._native.invoke(to_bytes(payload))))
 
+    @operation
+    async def unanswered(self) -> list[RequestId]:
+        """The requests that were sent and have no answer, in order. Resume at the first.
+
+        This includes requests whose calls have timed out or were cancelled.
+        """
+        return [RequestId(*fields) for fields in await self._run(self._native.unanswered())]
+
     def listen(self, start: int | Literal["oldest", "now"] = "oldest") -> Stream[Message, M]:
         """The ordered requests of all clients. An earlier listener of this client gets `Closed`."""
         named: dict[object, int | None] = {"oldest": 0, "now": None}
@@ -79,6 +94,33 @@ class Broadcast(Client[M]):
             raise InvalidArgument(f"`start` is {start!r}; give 'oldest', 'now' or a number from 1")
         begin = partial(self._native.listen, first)
         return Stream(self._session, begin, lambda raw: Message(**raw))._opened_if_blocking()
+
+
+def new_session(dir: Folder | None = None, *, client: int | None = None) -> RequestId:
+    """The id of the first request of a new session, for a sender that must survive being killed.
+
+    Store it before you send, and pass the stored id as `broadcast(resume=)` at each start. The call
+    sends nothing and does not wait, so it serves asyncio too.
+    """
+    return RequestId(*_native.new_session(cluster_folder(dir), _named_client(client)))
+
+
+def _named_client(client: int | None) -> int:
+    """Like `client_id`, for the plain broadcast, which does not choose an id by itself."""
+    if (client := client_id(client)) is None:
+        raise ConfigError("no client id is named; pass `client`, or set DIFATO_CLIENT")
+    return client
+
+
+def _checked_id(resume: RequestId) -> tuple[int, int, int]:
+    """Also takes the list or row in which JSON or a database gives a stored id back."""
+    try:
+        client, session, count = map(operator.index, resume)
+    except (TypeError, ValueError):
+        raise TypeError(f"`resume` is {resume!r}; give a RequestId of three numbers") from None
+    if not (0 <= client < 2**32 and 0 <= session < 2**64 and 0 <= count < 2**64):
+        raise InvalidArgument(f"`resume` is {resume!r}, which is not the id of any request")
+    return client, session, count
 
 
 async def query_status(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from ._arguments import Field, client_ids, unsigned
 from ._native import DEFAULT_SPACE_BYTES, split_key
@@ -111,6 +111,15 @@ class SpaceInfo:
 def to_space_info(raw: dict[str, Any]) -> SpaceInfo:
     """Converts a result of the native module."""
     return SpaceInfo(options=SpaceOptions(**raw.pop("options")), **raw)
+
+
+class RequestId(NamedTuple):
+    """Names a request. The cluster orders each id at most once."""
+
+    client: int
+    session: int
+    count: int  # type: ignore[assignment]  # As in `Message`. It hides the method of tuples.
+    """The number within the session: 1, 2, 3, ..."""
 
 
 @dataclass(frozen=True)

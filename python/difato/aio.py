@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ._arguments import REQUEST_SECONDS, STATUS_SECONDS, Folder, Time
 from ._clients import Broadcast, Connection, query_status
-from ._data import ServerStatus
+from ._data import RequestId, ServerStatus
 from ._modes import Async
 
 __all__ = ["broadcast", "connect", "status"]
@@ -18,10 +18,14 @@ def connect(
 
 
 def broadcast(
-    dir: Folder | None = None, *, client: int | None = None, timeout: Time = REQUEST_SECONDS
+    dir: Folder | None = None,
+    *,
+    client: int | None = None,
+    timeout: Time = REQUEST_SECONDS,
+    resume: RequestId | None = None,
 ) -> Broadcast[Async]:
     """Like `difato.broadcast`, for `async with` or `await`."""
-    return Broadcast(Async(), dir, client, timeout)
+    return Broadcast(Async(), dir, client, timeout, resume)
 
 
 async def status(

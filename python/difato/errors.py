@@ -1,11 +1,24 @@
 """The exceptions of this package. All derive from `Error`."""
 
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from ._data import RequestId
+
 
 class Error(Exception):
     """A call has failed."""
 
     may_have_happened: bool = False
     """Whether the request may have been executed. If so, read before you repeat it."""
+
+    was_ordered: bool = False
+    """Whether a request of `Broadcast` is known to be ordered. If so, do not repeat it."""
+
+    request_id: RequestId | None = None
+    """The id of a request of `Broadcast` whose outcome is unknown, for `broadcast(resume=)`."""
 
 
 class InvalidArgument(Error, ValueError):

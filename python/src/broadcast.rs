@@ -7,10 +7,10 @@ use std::sync::Arc;
 use client::{Client, ClientConfig};
 use pyo3::prelude::*;
 use shared_registers::cluster::{Cluster, OperatorKeys, Paths, load_keys};
-use shared_registers::ids::OrderNumber;
+use shared_registers::ids::{ClientId, OrderId, OrderNumber};
 
 use crate::call::{Call, Source};
-use crate::error::Result;
+use crate::error::{Failure, Result};
 use crate::request::duration;
 use crate::runtime::{Owned, runtime};
 
@@ -31,14 +31,33 @@ impl From<client::Message> for Message {
     }
 }
 
+/// The fields of `difato.RequestId`: client, session and count.
+type IdFields = (u32, u64, u64);
+
+pub(crate) fn id_fields(id: OrderId) -> IdFields {
+    (id.client.0, id.session, id.count)
+}
+
+/// The id of the first request of a new session.
+#[pyfunction]
+pub(crate) fn new_session(dir: PathBuf, client: u32) -> Result<IdFields> {
+    Ok(id_fields(ClientConfig::load(&dir, client)?.new_session()))
+}
+
 #[pyclass(frozen, module = "difato._native")]
 pub(crate) struct Broadcast(Owned<Arc<Client>>);
 
 #[pymethods]
 impl Broadcast {
     #[new]
-    fn new(dir: PathBuf, client: u32, timeout: f64) -> Result<Broadcast> {
-        let mut config = ClientConfig::load(&dir, client)?.in_lane(client::Fallback::TakeOver);
+    fn new(dir: PathBuf, client: u32, timeout: f64, resume: Option<IdFields>) -> Result<Broadcast> {
+        let config = ClientConfig::load(&dir, client)?;
+        let mut config = match resume {
+            Some((client, session, count)) => config
+                .resume(OrderId { client: ClientId(client), session, count })
+                .map_err(Failure::invalid)?,
+            None => config.in_lane(client::Fallback::TakeOver),
+        };
         config.deadline = duration(timeout);
         let _context = runtime()?.enter();
         Ok(Broadcast(Owned::new(Arc::new(Client::connect(config)))))
@@ -46,14 +65,23 @@ impl Broadcast {
 
     fn send(&self, payload: Vec<u8>) -> Result<Call> {
         let client = self.0.get()?;
-        Ok(Call::new(async move { Ok(client.broadcast(payload).await?.order.0) }))
+        Ok(Call::new(async move {
+            Ok(client.broadcast(payload).await.map_err(Failure::of_request)?.order.0)
+        }))
     }
 
     fn invoke(&self, payload: Vec<u8>) -> Result<Call> {
         let client = self.0.get()?;
         Ok(Call::new(async move {
-            let reply = client.invoke(payload).await?;
+            let reply = client.invoke(payload).await.map_err(Failure::of_request)?;
             Ok((reply.order.0, reply.bytes))
+        }))
+    }
+
+    fn unanswered(&self) -> Result<Call> {
+        let client = self.0.get()?;
+        Ok(Call::new(async move {
+            Ok(client.unanswered().await?.into_iter().map(id_fields).collect::<Vec<_>>())
         }))
     }
 

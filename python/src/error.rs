@@ -7,6 +7,8 @@ use coordination_client::{Error, Refusal};
 use pyo3::prelude::*;
 use shared_registers::cluster::ConfigError;
 
+use crate::broadcast::id_fields;
+
 pub(crate) type Result<T> = std::result::Result<T, Failure>;
 
 /// An exception that is not yet a Python object.
@@ -14,11 +16,18 @@ pub(crate) struct Failure {
     class: &'static str,
     message: String,
     may_have_happened: bool,
+    /// Set for a request of the plain broadcast, whose caller can retry it safely.
+    outcome: Option<Outcome>,
 }
 
 impl Failure {
     pub(crate) fn new(class: &'static str, message: impl Display) -> Failure {
-        Failure { class, message: message.to_string(), may_have_happened: false }
+        Failure { class, message: message.to_string(), may_have_happened: false, outcome: None }
+    }
+
+    /// The failure of a request of the plain broadcast.
+    pub(crate) fn of_request(error: ClientError) -> Failure {
+        Failure { outcome: Some(error.outcome()), ..error.into() }
     }
 
     pub(crate) fn invalid(message: impl Display) -> Failure {
@@ -40,6 +49,14 @@ impl Failure {
     fn exception(self, py: Python<'_>) -> PyResult<Bound<'_, PyAny>> {
         let exception = py.import("difato.errors")?.getattr(self.class)?.call1((self.message,))?;
         exception.setattr("may_have_happened", self.may_have_happened)?;
+        match self.outcome {
+            Some(Outcome::Ordered { .. }) => exception.setattr("was_ordered", true)?,
+            Some(Outcome::Unknown { id: Some(id) }) => {
+                let class = py.import("difato._data")?.getattr("RequestId")?;
+                exception.setattr("request_id", class.call1(id_fields(id))?)?;
+            }
+            _ => {}
+        }
         Ok(exception)
     }
 }

@@ -19,7 +19,7 @@ mod space;
 #[pyo3::pymodule(gil_used = true)]
 mod _native {
     #[pymodule_export]
-    use crate::broadcast::{Broadcast, status};
+    use crate::broadcast::{Broadcast, new_session, status};
     #[pymodule_export]
     use crate::call::{Call, Notifier, Source};
     #[pymodule_export]

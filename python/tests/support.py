@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -57,15 +58,28 @@ def line(child: subprocess.Popen[str]) -> str:
 def running(folder: Path, application: str) -> Iterator[Path]:
     """A new cluster of three servers."""
     command("cluster", "init", folder, "--application", application, "--durability", "process")
+    with serving(folder):
+        yield folder
+
+
+@contextmanager
+def serving(folder: Path) -> Iterator[int]:
+    """Runs the cluster in this folder. Yields the process id of `cluster up`."""
     with tempfile.NamedTemporaryFile() as log:
         cluster = background.LoggedProcess(
             DIFATO, "cluster", "up", folder, log=Path(log.name), timeout_s=PATIENCE, stderr=None
         )
         try:
             cluster.wait_for("up and serving")
-            yield folder
+            yield cluster.child.pid
         finally:
             cluster.stop()
+
+
+def examples(page: str) -> list[str]:
+    """The blocks of Python on a page of the manual."""
+    text = (ROOT / "docs" / page).read_text(encoding="utf-8")
+    return re.findall(r"```python\n(.*?)```", text, re.DOTALL)
 
 
 def until(condition: Callable[[], object]) -> None:

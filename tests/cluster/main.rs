@@ -50,6 +50,7 @@ mod machines;
 mod marking;
 mod members;
 mod memory;
+mod messages;
 mod mixed_releases;
 mod monitoring;
 mod no_spare;

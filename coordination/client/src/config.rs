@@ -112,7 +112,11 @@ impl Config {
 fn other_application(paths: &Paths, cluster: &Cluster) -> ConfigError {
     let (dir, file, name) = (paths.dir().display(), paths.cluster_toml(), &cluster.application);
     let file = file.display();
-    let help = if !cluster.sealing_keys.is_empty() {
+    let help = if cluster.program().is_some() {
+        "that is the digest of a program of your own, which takes plain messages (see \
+         docs/tasks/messages.md)"
+            .to_owned()
+    } else if !cluster.sealing_keys.is_empty() {
         format!("it was made for that service, so set application = \"coordination\" in {file}")
     } else if application::by_name(name).is_some() {
         "create one with `difato cluster init DIR --application coordination`".to_owned()

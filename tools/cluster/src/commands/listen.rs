@@ -97,8 +97,10 @@ fn explain(error: ClientError, from: Option<From>, last: Option<OrderNumber>) ->
     match (last, from) {
         (Some(last), _) => anyhow!(
             "message {} has expired; the oldest available is {first}. Messages arrived faster \
-             than this command or the reader of its output consumed them. Read faster, or raise \
-             retain_messages and retain_bytes in cluster.toml",
+             than this command or the reader of its output consumed them. Read faster. You can \
+             raise retain_messages and retain_bytes only as far as the guests' memory allows: each \
+             kept message takes its payload and about 210 bytes in every guest, and all guests die \
+             together if that does not fit (see docs/tasks/messages.md#retention)",
             last.next()
         ),
         (None, Some(From::At(from))) => {
@@ -122,4 +124,17 @@ fn json(message: &Message) -> Result<String> {
         payload: STANDARD.encode(&message.payload),
     };
     serde_json::to_string(&line).context("cannot write JSON")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_that_has_lost_its_place_learns_what_more_retention_costs() {
+        let expired = ClientError::TooOld { first: OrderNumber(90) };
+        let said = explain(expired, None, Some(OrderNumber(7))).to_string();
+        assert!(said.starts_with("message 8 has expired; the oldest available is 90."), "{said}");
+        assert!(said.contains("about 210 bytes in every guest"), "{said}");
+    }
 }
