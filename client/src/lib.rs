@@ -383,6 +383,13 @@ impl Client {
         self.run_in_driver(Driver::second_lane).await.ok()?.map(Client::connect)
     }
 
+    /// Opens this client's lane without sending a request. Call it until it returns the lane's
+    /// session. Sessions just above that one are free for new lanes, whatever the clocks say (J5).
+    #[doc(hidden)]
+    pub async fn open_lane(&self) -> Result<Option<u64>, NoLane> {
+        self.run_in_driver(Driver::open_lane).await.unwrap_or(Ok(None))
+    }
+
     /// Fails all requests in flight as if their deadlines had passed. Each error includes the
     /// outcome of its request. Call this before [`Self::close`], which discards that information.
     ///

@@ -22,6 +22,11 @@ use crate::server::{Exit, Role, Server};
 use crate::settings::{Settings, only_server};
 use crate::{Level, Log, Options};
 
+/// The warning for `--guest` in a cluster that names no program.
+const UNNAMED_PROGRAM: &str = "this cluster does not name the program of --guest, so another \
+    version could undo answered requests; upgrade all hosts, and run `difato cluster change \
+    --guest PROGRAM` once";
+
 /// Guards a guest until SIGTERM or SIGINT. The guest's standard error goes to `stderr`.
 ///
 /// Call this on the main thread. The program must run [`become_guest`](crate::become_guest) when it
@@ -53,7 +58,8 @@ pub struct ServerOptions {
     pub dir: PathBuf,
     /// The server, if the folder has the keys of several.
     pub id: Option<u16>,
-    /// The program of a user's application, in place of the built-in guest.
+    /// The program of a user's application, in place of the built-in guest. It is ignored if the
+    /// cluster names its program.
     pub guest: Option<PathBuf>,
     /// What replaces the settings in `server.toml`.
     pub settings: Settings,
@@ -108,7 +114,8 @@ fn run_generation(
     let id = me.to_string();
     let flags = ["--dir".into(), dir.clone(), "--id".into(), id.clone().into()];
     let [host, built_in] = programs.each_ref().map(|program| [&program[..], &flags].concat());
-    let guest = options.guest.clone().map_or(built_in, |own| vec![own.into(), dir, id.into()]);
+    let own = own_program(options, &cluster, log)?;
+    let guest = own.map_or(built_in, |own| vec![own.into(), dir, id.into()]);
     let output = || Ok::<_, GuardError>([share(stderr)?, share(stderr)?]);
     let host = Launch::new(host, output()?);
     let mut guest = Launch::new(guest, output()?);
@@ -144,6 +151,28 @@ fn run_generation(
     })?;
     log(Level::Info, &format!("server {me} stopped"));
     Ok(())
+}
+
+/// The user's program that the guest runs, unless that is the built-in one (J2).
+fn own_program(
+    options: &ServerOptions,
+    cluster: &Cluster,
+    log: &mut Log<'_>,
+) -> Result<Option<PathBuf>, ConfigError> {
+    let Some(digest) = cluster.program() else {
+        options.guest.iter().for_each(|_| log(Level::Warn, UNNAMED_PROGRAM));
+        return Ok(options.guest.clone());
+    };
+    // A flag that is left over from before the cluster named its program must not stop the server.
+    if options.guest.is_some() {
+        log(Level::Warn, "--guest is ignored, because cluster.toml names the program");
+    }
+    let path = Paths::new(&options.dir).program(digest);
+    if !path.is_file() {
+        let why = format!("cluster.toml names a program, but there is no {}", path.display());
+        return Err(ConfigError(format!("{why}; copy it from programs/ in the operator's folder")));
+    }
+    Ok(Some(path))
 }
 
 fn share(output: impl AsFd) -> Result<OwnedFd, GuardError> {

@@ -20,6 +20,9 @@ const WORDS: [(Isolation, &[u8; 8]); 4] = [
     (Isolation::Sandbox, b"sandbox\n"),
     (Isolation::Vm, b"vm     \n"),
 ];
+/// Follows the wall's word. A guard without this line would keep its `--guest` in a generation that
+/// names another program (J6).
+const OBEYS_DIGEST: &[u8] = b"runs named programs\n";
 const WHOLE_FILE: flock =
     flock { l_type: F_WRLCK as _, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
 
@@ -52,7 +55,9 @@ impl Report {
     pub(crate) fn set(&self, wall: Isolation) {
         let word = WORDS.iter().find(|(of, _)| *of == wall);
         // On a full disk the file stays empty, and says nothing.
-        let _ = self.0.as_ref().zip(word).map(|(file, (_, word))| file.write_all_at(*word, 0));
+        if let Some((file, (_, word))) = self.0.as_ref().zip(word) {
+            let _ = file.write_all_at(&[&word[..], OBEYS_DIGEST].concat(), 0);
+        }
     }
 }
 
@@ -71,4 +76,11 @@ pub fn running_isolation(paths: &Paths, id: ServerId) -> Option<Isolation> {
 /// As [`running_isolation`], for the guest's process on the host.
 pub fn running_wall(paths: &Paths, id: ServerId) -> Option<Wall> {
     running_isolation(paths, id).map(Wall::from)
+}
+
+/// Whether a guard runs the server in this folder, and will run the program that `cluster.toml`
+/// names (J2).
+pub fn runs_named_programs(paths: &Paths, id: ServerId) -> bool {
+    running_isolation(paths, id).is_some()
+        && std::fs::read(path(paths, id)).is_ok_and(|text| text.ends_with(OBEYS_DIGEST))
 }

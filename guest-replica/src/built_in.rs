@@ -7,9 +7,9 @@ pub(crate) mod first_settings;
 
 use protocol::application;
 
-use crate::Factory;
 use crate::error::GuestError;
 use crate::setup::Setup;
+use crate::{Factory, named};
 
 /// The name of the coordination service. It is reserved in builds without that feature too.
 const COORDINATION: &str = "coordination";
@@ -32,6 +32,9 @@ pub(crate) fn copy_first_settings(setup: &Setup) {
 
 /// The application that `cluster.toml` names, if the settings suit it.
 pub(crate) fn select(setup: &Setup) -> Result<Factory, GuestError> {
+    if let Some(program) = setup.cluster.program() {
+        return Err(named::refusal(setup, program, "the built-in guest"));
+    }
     let (name, path) = (&setup.cluster.application, setup.paths.cluster_toml());
     if name == COORDINATION {
         #[cfg(feature = "coordination")]

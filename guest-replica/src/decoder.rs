@@ -5,6 +5,7 @@
 //! guest's limits (W1) and a guest's lock (W2) before it reads the first question.
 
 mod channel;
+mod last_words;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 use std::{env, process, thread};
@@ -25,11 +27,12 @@ use nix::unistd::{getpid, getsid};
 
 use crate::limits::{DECODED_PER_SECOND, DECODER_MEMORY, DECODER_PATIENCE_MS};
 pub use channel::Channel;
+use last_words::LastWords;
 
 /// Makes a process a decoder. It holds the parent's id and the [`Tie`].
 const VARIABLE: &str = "DIFATO_DECODER";
 /// This path names the running program, even if its file has been replaced.
-const OWN_PROGRAM: &str = "/proc/self/exe";
+pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
 
 /// Why a decoder has not answered.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -81,6 +84,8 @@ pub struct Decoder {
     is_locked: bool,
     /// After a failure, the channel is in the middle of an answer.
     failure: Option<Failure>,
+    /// What a user's program writes to its standard error. Our own decoders write nothing there.
+    last_words: Option<LastWords>,
 }
 
 impl Decoder {
@@ -92,26 +97,59 @@ impl Decoder {
         file: Option<&File>,
         memory: u64,
     ) -> Result<Decoder, Failure> {
-        // It has no file that it could write to.
-        let address_space = DECODER_MEMORY.saturating_add(memory);
-        let tie = Tie::Sandboxed { address_space, file: u64::MAX };
         let mut command = Command::new(OWN_PROGRAM);
-        configure(command.env_clear()).env(VARIABLE, format!("{} {tie}", process::id()));
+        tie(configure(command.env_clear()), memory).stderr(Stdio::null());
         let spawned = Decoder::spawn(subject, command, file);
         let mut decoder = spawned.map_err(|error| Failure::at_start(subject, &error))?;
-        // It has read nothing of a guest yet, so this answer is true.
-        decoder.is_locked = decoder.ask(Budget::new(0, 8), Channel::flag)?;
-        if !decoder.is_locked && check_kernel().is_ok() {
-            let what = "cannot lock itself, although this system has the sandbox".to_owned();
-            return Err(Failure { subject: subject.to_owned(), what });
+        decoder.await_lock().map(|()| decoder)
+    }
+
+    /// As [`Self::start`], for a user's program with one `argument`. The error is the cause.
+    pub(crate) fn start_program(
+        program: &Path,
+        argument: &str,
+        memory: u64,
+    ) -> Result<Decoder, String> {
+        let spawn = || {
+            let (last_words, stderr) = LastWords::listen()?;
+            let mut command = Command::new(program);
+            tie(command.env_clear().arg(argument), memory).stderr(stderr);
+            let decoder = Decoder::spawn("the state", command, None)?;
+            io::Result::Ok(Decoder { last_words: Some(last_words), ..decoder })
+        };
+        let mut decoder = spawn().map_err(|error| match error.kind() {
+            // The caller has just read the file, so what is missing is the loader that it names.
+            ErrorKind::NotFound => "it needs another C library; link it statically".to_owned(),
+            ErrorKind::PermissionDenied => format!("{error}; is its disk mounted with noexec?"),
+            _ => error.to_string(),
+        })?;
+        match decoder.await_lock() {
+            Ok(()) => Ok(decoder),
+            Err(failure) => Err(decoder.cause(&failure)),
         }
-        Ok(decoder)
+    }
+
+    fn await_lock(&mut self) -> Result<(), Failure> {
+        // The process has read nothing of a guest yet, so this answer is true.
+        self.is_locked = self.ask(Budget::new(0, 8), Channel::flag)?;
+        if !self.is_locked && check_kernel().is_ok() {
+            let what = "cannot lock itself, although this system has the sandbox".to_owned();
+            return Err(Failure { subject: self.subject.clone(), what });
+        }
+        Ok(())
+    }
+
+    /// Ends a user's program after a failure. Returns its last words, or else what was seen of it.
+    pub(crate) fn cause(&mut self, failure: &Failure) -> String {
+        self.process = None;
+        let said = self.last_words.take().and_then(LastWords::into_line);
+        said.unwrap_or_else(|| format!("it {}", failure.what))
     }
 
     fn spawn(subject: &str, mut command: Command, file: Option<&File>) -> io::Result<Decoder> {
         let (ours, theirs) = UnixStream::pair()?;
         let file = file.map(File::try_clone).transpose()?;
-        command.stdin(OwnedFd::from(theirs)).stderr(Stdio::null());
+        command.stdin(OwnedFd::from(theirs));
         command.stdout(file.map_or_else(Stdio::null, Stdio::from));
         Decoder::on(subject, ours, Some(Process::spawn(&mut command)?))
     }
@@ -134,7 +172,8 @@ impl Decoder {
 
     fn on(subject: &str, socket: UnixStream, process: Option<Process>) -> io::Result<Decoder> {
         let channel = Channel::timed(socket)?;
-        Ok(Decoder { process, channel, subject: subject.into(), is_locked: false, failure: None })
+        let subject = subject.into();
+        Ok(Decoder { process, channel, subject, is_locked: false, failure: None, last_words: None })
     }
 
     /// False where the system has no sandbox. The process has then only given up its rights.
@@ -163,6 +202,15 @@ impl Decoder {
     pub fn failure(&self) -> Option<&Failure> {
         self.failure.as_ref()
     }
+}
+
+/// Tells the command's process that it is a decoder, which may use `memory` bytes more than it
+/// needs for one part.
+fn tie(command: &mut Command, memory: u64) -> &mut Command {
+    let address_space = DECODER_MEMORY.saturating_add(memory);
+    // It has no file that it could write to.
+    let tie = Tie::Sandboxed { address_space, file: u64::MAX };
+    command.env(VARIABLE, format!("{} {tie}", process::id()))
 }
 
 /// Whether [`Decoder::start`] has started this process. If so, it has a guest's limits afterwards,

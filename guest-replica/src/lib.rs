@@ -28,6 +28,7 @@
 //! | `guest` | waiting at startup, the event loop and its log |
 //! | `setup` | cluster, keys, address |
 //! | `built_in` | the applications that `cluster.toml` can name |
+//! | `named` | a user's program that `cluster.toml` names: its digest, and its trial |
 //! | `store` | local snapshots, and which application owns them |
 //! | `registers` | the mapped files and the doorbell, across restarts of the host agent |
 //! | `bell` | the connection to the host agent's doorbell |
@@ -80,6 +81,8 @@ mod limits;
 pub mod log;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod machine;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod named;
 mod net;
 mod peers;
 pub mod program;
@@ -165,9 +168,10 @@ pub fn run(options: Options) -> Result<(), GuestError> {
     guest::run(setup, make, signals()?)
 }
 
-/// Like [`run`], but with your own application. The name in `cluster.toml` is ignored. Give the
-/// application an [`application_name`](Application::application_name), so that no other application
-/// can start on its state.
+/// Like [`run`], but with your own application. If `cluster.toml` names a program by its digest,
+/// this process must run that file. Any other name there is ignored. Give the application an
+/// [`application_name`](Application::application_name), so that no other application can start on
+/// its state.
 ///
 /// `application` must return an instance that has executed nothing. Pass `Log::default`, for
 /// example, or a closure. The guest calls it again when records that it needs were reclaimed and it
@@ -176,7 +180,7 @@ pub fn run_with<A: Application + 'static>(
     options: Options,
     application: impl FnMut() -> A + 'static,
 ) -> Result<(), GuestError> {
-    guest::run(Setup::load(&options.dir, options.id)?, boxed(application), signals()?)
+    guest::run(own_setup(&options)?, boxed(application), signals()?)
 }
 
 /// Like [`run_with`], but runs until `stop` is readable and does not touch signals. Closing the
@@ -186,7 +190,14 @@ pub fn run_until<A: Application + 'static>(
     application: impl FnMut() -> A + 'static,
     stop: impl AsFd,
 ) -> Result<(), GuestError> {
-    guest::run(Setup::load(&options.dir, options.id)?, boxed(application), stop)
+    guest::run(own_setup(&options)?, boxed(application), stop)
+}
+
+/// The settings of a guest that runs a user's application, if the cluster allows this program.
+fn own_setup(options: &Options) -> Result<Setup, GuestError> {
+    let setup = Setup::load(&options.dir, options.id)?;
+    named::check_own_file(&setup)?;
+    Ok(setup)
 }
 
 fn boxed<A: Application + 'static>(mut make: impl FnMut() -> A + 'static) -> Factory {

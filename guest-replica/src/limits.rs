@@ -200,3 +200,8 @@ pub(crate) const QUERY_BURST: Micros = Micros::from_ms(50);
 
 /// How much is read of the copy of the first settings, which is one line.
 pub(crate) const MAX_FIRST_SETTINGS_BYTES: u64 = 4096;
+
+/// The longest answer of a program on trial: two numbers, and its application's name (J6).
+pub(crate) const TRIAL_ANSWER_BYTES: u64 = 16 + OWNER_BYTES as u64;
+/// So much of the end of that program's standard error is shown if it fails.
+pub(crate) const LAST_WORDS_BYTES: usize = 400;

@@ -11,7 +11,7 @@ use protocol::application::Application;
 use crate::legacy::networked_vm;
 use crate::machine::boot::{VmError, power_off};
 use crate::sandbox::{self, Step};
-use crate::{GuestError, Options, VERSION, log};
+use crate::{GuestError, Options, VERSION, boxed, log, named};
 
 /// Why the program ends.
 #[derive(Debug, thiserror::Error)]
@@ -52,12 +52,19 @@ pub fn launch<A: Application + 'static>(application: impl FnMut() -> A + 'static
     run_command_line(&own_name(), false, |_| Box::new(|it| crate::run_with(it, application)))
 }
 
-/// Like [`launch`], for an application that can live in the sandbox (W7). Under `difato server run
-/// --guest PROGRAM` it then has memory, the clock and the log. It cannot open files or sockets,
-/// start threads, or run generated code. Started in any other way, it has no such limits.
+/// Like [`launch`], for an application that can live in the sandbox (W7). A cluster can name only
+/// such a program: see `difato cluster init --guest PROGRAM`.
+///
+/// In the sandbox, the program has memory, the clock and the log. It cannot open files or sockets,
+/// start threads, or run generated code. Started by hand, it has no such limits.
 pub fn launch_sandboxed<A: Application + 'static>(
     application: impl FnMut() -> A + 'static,
 ) -> ExitCode {
+    // Nothing reads the signature at run time, so the linker would drop it otherwise.
+    std::hint::black_box(named::SIGNATURE);
+    if named::trial::enter() {
+        named::trial::serve(boxed(application));
+    }
     run_command_line(&own_name(), true, |step| {
         Box::new(move |options| sandbox::run_with(options, step, application))
     })

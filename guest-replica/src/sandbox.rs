@@ -25,7 +25,7 @@ use crate::machine::{archive, init, relaying};
 use crate::setup::{Setup, allow_connections};
 use crate::store::{convert, owner, survey};
 use crate::supply::{Control, Supply};
-use crate::{Factory, Options, boxed, built_in, decoder, signals};
+use crate::{Factory, Options, boxed, built_in, decoder, named, signals};
 
 /// Like [`crate::run_with`], but locks the process first if a guard has given a `step`. See
 /// [`launch_sandboxed`](crate::program::launch_sandboxed) for what the application then may do. The
@@ -50,6 +50,7 @@ pub fn run(options: Options, step: Option<Step>) -> Result<(), GuestError> {
 }
 
 fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), GuestError> {
+    let is_own = own.is_some();
     let application = |setup: &Setup| match own {
         Some(own) => Ok(own),
         None => built_in::select(setup),
@@ -74,6 +75,9 @@ fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), G
         let hello = if image.is_some() { guard::machine::HELLO } else { HELLO };
         control.tell(&[hello]).map_err(GuestError::system("answer the guard"))?;
         let setup = Setup::load(&options.dir, options.id)?;
+        if is_own {
+            named::check_own_file(&setup)?;
+        }
         built_in::copy_first_settings(&setup);
         match image {
             Some(image) => archive::write(&setup, image.as_ref())?,

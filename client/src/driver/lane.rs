@@ -43,6 +43,16 @@ impl Driver {
         self.apply_outputs();
     }
 
+    /// Goes on opening a lane, as if a request waited for one. Returns the lane's session once the
+    /// servers have answered its `OPEN`, whether or not they had room for it.
+    pub(crate) fn open_lane(&mut self, now: Instant) -> Result<Option<u64>, NoLane> {
+        let at = self.micros_at(now);
+        self.session.want_room(at, 1, &mut self.session_outputs)?;
+        self.apply_outputs();
+        let has_answer = self.session.has_room() || self.session.waits_for_a_lane();
+        Ok(Some(self.session.session()).filter(|session| has_answer && is_lane(*session)))
+    }
+
     /// The settings for a further lane in the present generation, if this client has a lane.
     pub(crate) fn second_lane(&mut self, _: Instant) -> Option<ClientConfig> {
         is_lane(self.session.session()).then(|| ClientConfig {

@@ -132,7 +132,7 @@ pub(super) fn read(store: &Path) -> io::Result<Option<String>> {
 }
 
 /// Whether `started` may use the state of `found`. A custom application may adopt unnamed state.
-fn may_use_state(found: &str, started: &str) -> bool {
+pub(crate) fn may_use_state(found: &str, started: &str) -> bool {
     found == started || (found == UNNAMED && !is_built_in(started))
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod guest;
 pub mod load;
 pub(crate) mod machine;
 pub(crate) mod new_cluster;
+pub(crate) mod program_wish;
 pub(crate) mod progress;
 pub(crate) mod room;
 pub(crate) mod serving;

@@ -23,12 +23,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 pub use input::{Bundle, Input};
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::Paths;
+use shared_registers::cluster::{Cluster, Paths};
 
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::{is_plain_name, open_regular};
 use crate::kinds::{Kind, Rule};
+use crate::programs::Program;
 use crate::space_keys::{self, SpaceKeys};
 use crate::{kinds, server_settings};
 
@@ -42,6 +43,8 @@ pub(crate) const OPERATORS_FORMAT: u32 = 2;
 const SPACES_FORMAT: u32 = 3;
 /// The same layout, with the next key of a space.
 const NEXT_KEY_FORMAT: u32 = 4;
+/// The same layout, for a server that gets the program which its cluster names (J3).
+const PROGRAM_FORMAT: u32 = 5;
 pub(crate) const BLOCK: usize = 512;
 
 /// Whose files a bundle has.
@@ -116,7 +119,13 @@ impl<'a, W: Write> Writer<'a, W> {
         spaces: &SpaceKeys,
     ) -> Result<Writer<'a, W>> {
         let keys = spaces.files();
-        let format = if keys.is_empty() {
+        let program = match party {
+            Party::Server(_) => Program::of_cluster(paths, &Cluster::load(paths)?)?,
+            _ => None,
+        };
+        let format = if program.is_some() {
+            PROGRAM_FORMAT
+        } else if keys.is_empty() {
             FORMAT
         } else if spaces.has_next() {
             NEXT_KEY_FORMAT
@@ -140,6 +149,10 @@ impl<'a, W: Write> Writer<'a, W> {
             }
         }
         keys.iter().try_for_each(|(name, text)| writer.add_bytes(name, text.as_bytes(), 0o600))?;
+        if let Some(program) = program {
+            let name = kinds::name_in(paths, &paths.program(program.digest));
+            writer.add_bytes(&name, &program.bytes, 0o755)?;
+        }
         Ok(writer)
     }
 

@@ -11,7 +11,9 @@ use coordination::first_settings::{ClusterOrigin, FIRST_SPACES, FirstSettings, P
 use coordination::{KeyId, Service};
 use coordination_client::key_file::KeyFile;
 use protocol::generation::SignedPlan;
-use shared_registers::cluster::{Cluster, Paths, ServerAddresses, decode, marks, names};
+use shared_registers::cluster::{
+    Cluster, Paths, ProgramDigest, ServerAddresses, decode, marks, names,
+};
 use shared_registers::crypto::{ClusterId, PublicKey};
 use toml_edit::{DocumentMut, Item, Value};
 
@@ -154,6 +156,11 @@ impl ClusterText {
             Ok(())
         })?;
         self.cluster().map(drop)
+    }
+
+    /// Makes `application` name a program (J1).
+    pub fn set_program(&mut self, program: ProgramDigest) -> Result<()> {
+        self.set_line("application", &program.to_application(), "")
     }
 
     /// Sets `guest_keys`.

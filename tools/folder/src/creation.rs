@@ -48,6 +48,8 @@ const EXPLANATION: &str = "\
 #                     `echo-sized`: replies with the size that the request asks for (benchmarks).
 #                     `log`: replies with the order number.
 #                     `kv`: a key-value store.
+#                     `sha256:DIGEST`: your own program, in the file programs/DIGEST. Change it only
+#                     with `difato cluster change --guest`.
 # client_auth         How clients authenticate their requests.
 #                     `mac`: a MAC for each host. This is fastest. A faulty client can cause a few
 #                     sequencer changes, and must sign its requests after that.

@@ -107,6 +107,7 @@ impl LockedFolder<Paths> {
         }
         kept::erase(self).map_err(|error| cannot_replace(self.dir(), error))?;
         staging::erase_servers(self)?;
+        self.erase_other_programs(None)?;
         daily::erase(self).context("cannot erase the backups")
     }
 

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use Rule::{
-    EndsAtSwitch, InBackup, InClientBundle, InServerBundle, Offline, RenewedAtSwitch, Saved,
-    Secret, State,
+    EndsAtSwitch, Executable, InBackup, InClientBundle, InServerBundle, Offline, RenewedAtSwitch,
+    Saved, Secret, State,
 };
 use coordination_client::key_file;
 use shared_registers::cluster::Paths;
@@ -19,6 +19,8 @@ pub(crate) enum Rule {
     /// A running server writes it. It may be large, and a guest without a wall could make it a
     /// link.
     State,
+    /// A user's program (J3).
+    Executable,
     InServerBundle,
     InClientBundle,
     /// A backup has it, unless that is made without keys.
@@ -63,6 +65,7 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("replacing-keys",           &[]),
     ("served-space",             &[]),
     ("etcd-users.toml",          &[]),
+    ("programs/*",               &[Executable, InServerBundle]),
     ("retired.toml",             &[InServerBundle, EndsAtSwitch]),
     ("keys/host-#.key",          &[Secret, InBackup, InServerBundle, EndsAtSwitch, Saved, Offline]),
     ("keys/host-#.x25519.key",   &[Secret, InBackup, InServerBundle, EndsAtSwitch, Saved, Offline]),
@@ -119,7 +122,13 @@ impl Kind {
 
     /// The mode of a new file.
     pub(crate) fn mode(self) -> u32 {
-        if self.is(Secret) { 0o600 } else { 0o644 }
+        if self.is(Secret) {
+            0o600
+        } else if self.is(Executable) {
+            0o755
+        } else {
+            0o644
+        }
     }
 
     /// The file whose owner, group and mode this one gets.

@@ -24,6 +24,7 @@
 //! | [`catalog`] | what the hosts keep for all operators, and a folder's view of it |
 //! | `key_scheme`, `legacy` | which key files a cluster has; fixed keys, and their end |
 //! | [`space_keys`] | the keys of encrypted spaces |
+//! | [`programs`] | the user's programs that a cluster names |
 //! | [`key_claim`] | which process of a machine was the first to use a key |
 //! | [`bundle`], [`server_bundle`] | files on their way to another machine |
 //! | [`saved_keys`] | the file that an operator keeps for a disaster |
@@ -79,6 +80,8 @@ pub mod new_folder;
 pub mod next;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod plan_file;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod programs;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod registers;
 mod replace;

@@ -39,7 +39,7 @@ pub struct Attachment {
     pub publics: Vec<PublicKey>,
     /// The text of `keys/clients.key`, or empty. No host starts with an older list.
     pub clients: String,
-    /// The `cluster.toml` that the plan replaces.
+    /// The `cluster.toml` that the plan replaces. If it names a program, that is the next one.
     pub settings: String,
     /// That setting of the operator's `server.toml`, for new servers. Without it, the plan and its
     /// digest are those of earlier releases.
@@ -61,6 +61,10 @@ impl Attachment {
 struct Text {
     #[serde(default, skip_serializing)]
     seal_sent: bool,
+    /// The digest that the attachment's settings name (J4). Hosts of release 0.6 would keep their
+    /// own program, and this key makes them refuse the plan.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    program: Option<String>,
     #[serde(with = "hex::serde")]
     plan: Vec<u8>,
     attachment: Attachment,
@@ -106,8 +110,12 @@ impl PlanFile {
 
     /// The plan's `cluster.toml`. It continues a folder's `own` text, or else the operator's.
     pub(crate) fn next_settings(&self, own: Option<&ClusterText>) -> Result<ClusterText> {
-        own.unwrap_or(&ClusterText::new(self.attachment.settings.as_bytes())?)
-            .advanced(&self.signed)
+        let operators = ClusterText::new(self.attachment.settings.as_bytes())?;
+        let mut next = own.unwrap_or(&operators).advanced(&self.signed)?;
+        if let Some(program) = self.new.program() {
+            next.set_program(program)?;
+        }
+        Ok(next)
     }
 
     /// The settings with which the cluster began, or begins now.
@@ -148,7 +156,8 @@ impl LockedFolder {
             bail!("another command has just sealed the cluster; let it finish");
         }
         let (plan, attachment) = (file.signed.encode(), file.attachment.clone());
-        let text = Text { seal_sent: false, plan, attachment };
+        let program = file.new.program().map(|digest| digest.to_string());
+        let text = Text { seal_sent: false, program, plan, attachment };
         steps::remove(&plan_path(&self.paths).with_extension(HOSTS))?;
         folder::write_toml(&self.paths, &plan_path(&self.paths), &text)
     }

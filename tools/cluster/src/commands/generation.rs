@@ -8,6 +8,9 @@
 //! | `switch` | each host | `server switch`, `restore --plan` |
 //! | `sealing` | the operator's machine | `cluster seal` |
 //! | `finish` | each host | `server finish` |
+//! | `checkpoint` | the operator's machine | the fresh checkpoint before a seal |
+//! | `program` | the operator's machine | chooses the next generation's program |
+//! | `host_program` | each host | stores and tries that program |
 //! | `description` | | what a plan will do |
 //! | `lost_folder` | | makes the operator's folder anew from the saved keys |
 //! | `replaced` | | keeps the generations that a restore replaces stopped |
@@ -18,12 +21,15 @@
 pub mod args;
 mod capacity;
 pub mod change;
+mod checkpoint;
 mod description;
 pub(crate) mod finish;
+mod host_program;
 pub(crate) mod lost_folder;
 mod new_settings;
 pub(crate) mod offer;
 pub mod planning;
+mod program;
 mod readiness;
 mod replaced;
 mod restoring;

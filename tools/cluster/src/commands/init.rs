@@ -8,6 +8,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use cluster_folder::cluster_text::ClusterText;
+use cluster_folder::programs::Program;
 use cluster_folder::shell::quote_path;
 use cluster_folder::{Folder, KeyScheme};
 use coordination::first_settings::FirstSettings;
@@ -20,8 +21,8 @@ use crate::commands::init::args::{ApplicationName, InitArgs};
 use crate::error::bad_input;
 use crate::health::warnings;
 use crate::local::first_commands::first_commands;
-use crate::local::new_cluster;
-use crate::local::new_cluster::{Capacity, ClusterSettings};
+use crate::local::new_cluster::{Capacity, ClusterSettings, DEFAULT_CLIENTS};
+use crate::local::{guest, new_cluster};
 use crate::remote::next_steps;
 use crate::units::mebibytes;
 use crate::{addresses, output};
@@ -32,6 +33,7 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         Some(dir) => dir,
         None => machines::take_folder(args.machines.get_or_insert_default())?,
     };
+    let program = args.guest.as_deref().map(Program::read).transpose()?;
     let (mut f, mut application) = (usize::from(args.f.unwrap_or(1)), ApplicationName::EchoSized);
     if let Some(words) = &args.machines {
         let machines = machines::parse(words, args.f)?;
@@ -39,26 +41,29 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         (args.trusted, args.payload) = (Some(machines.trusted), Some(machines.payload));
     }
     let application = if args.encrypted { ApplicationName::Coordination } else { application };
-    let application = args.application.unwrap_or(application);
-    if args.encrypted && application.name() != coordination::NAME {
+    let application = match &program {
+        Some(program) => program.digest.to_application(),
+        None => args.application.unwrap_or(application).name().to_owned(),
+    };
+    let is_service = application == coordination::NAME;
+    if args.encrypted && !is_service {
         return Err(bad_input("--encrypted needs --application coordination"));
     }
-    let (clients, durability) = match application {
-        // Each machine or person needs a client id, and older programs one for each process.
-        ApplicationName::Coordination => (32, Durability::Disk),
-        // Machines often share their power, and only a trial can afford to lose answered requests.
-        _ if args.machines.is_some() => (4, Durability::Disk),
-        _ => (4, Durability::Process),
-    };
+    // Each machine or person needs a client id, and older programs one for each process.
+    let clients = if is_service { 32 } else { DEFAULT_CLIENTS };
+    // Machines often share their power, and only a trial can afford to lose answered requests. A
+    // trial of a user's program should behave as its machines will.
+    let is_durable = is_service || args.machines.is_some() || program.is_some();
+    let durability = if is_durable { Durability::Disk } else { Durability::Process };
     let chooses_retention = args.retain_messages.is_some() || args.retain_bytes.is_some();
-    if chooses_retention && application.name() == coordination::NAME {
+    if chooses_retention && is_service {
         return Err(bad_input(
             "nobody can listen to the coordination service, so it has no retention; for a log of \
              messages, add --application log",
         ));
     }
     let capacity = match args.capacity {
-        Some(_) if application.name() != coordination::NAME => {
+        Some(_) if !is_service => {
             return Err(bad_input("--capacity needs --application coordination"));
         }
         Some(bytes) => Capacity::Bytes(bytes),
@@ -68,7 +73,7 @@ pub fn run(mut args: InitArgs) -> Result<()> {
     let wanted = ClusterSettings {
         f,
         clients: args.clients.unwrap_or(clients),
-        application: application.name(),
+        application,
         trusted: args.trusted,
         payload: args.payload,
         durability: args.durability.map_or(durability, Durability::from),
@@ -82,7 +87,12 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         encrypted: args.encrypted,
         older_servers: args.older_servers,
     };
+    // Other machines try the program at the set-up. This one may be unable to run it.
+    if wanted.trusted.iter().flatten().all(addresses::is_local) {
+        program.iter().try_for_each(|program| guest::try_here(program, &[], None))?;
+    }
     let cluster = new_cluster::create(&dir, &wanted)?;
+    program.iter().try_for_each(|program| Folder::lock_host(&dir)?.store_program(program))?;
     let has_machines = args.machines.is_some() || addresses::span_machines(&cluster.servers);
     if has_machines && !args.older_servers {
         Folder::lock(&dir)?.begin_backups()?;
@@ -148,9 +158,10 @@ fn to_json(dir: &Path, cluster: &Cluster, first: Option<&FirstSettings>) -> Valu
 fn summary(dir: &Path, cluster: &Cluster) -> String {
     let (at, n, clients) = (dir.display(), cluster.n(), cluster.clients);
     let s = if n == 1 { "" } else { "s" };
-    let application = match cluster.application == coordination::NAME {
-        true => String::new(),
-        false => format!(" for the application {}", cluster.application),
+    let application = match cluster.program() {
+        Some(program) => format!(" for the program {}", program.short()),
+        None if cluster.application == coordination::NAME => String::new(),
+        None => format!(" for the application {}", cluster.application),
     };
     let mut text = format!(
         "Made a cluster{application} with {n} server{s}, of which {} may fail:\n\
@@ -164,6 +175,10 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
             "  {at}/keys/admin.key  signs each change of servers; unless this is a trial, keep it \
              offline\n"
         );
+    }
+    if cluster.program().is_some() {
+        text +=
+            &format!("  {at}/programs/     your program; keep a copy, because no backup has it\n");
     }
     for server in &cluster.servers {
         text += &format!(

@@ -5,6 +5,7 @@
 
 pub mod args;
 mod events;
+mod program;
 mod start;
 
 use std::time::{Duration, Instant};
@@ -23,10 +24,10 @@ use self::events::Events;
 use self::start::Start;
 use crate::commands::up::args::UpArgs;
 use crate::health::{StatusReport, lost};
+use crate::local::fitting;
 pub use crate::local::serving::until_serving;
 use crate::local::serving::{POLL_INTERVAL, STATUS_TIMEOUT, State, state_of};
 use crate::local::supervisor::Supervisor;
-use crate::local::{fitting, guest};
 use crate::session::{Interrupt, Operator};
 use crate::{output, session};
 
@@ -41,7 +42,7 @@ const REPORT_AFTER: Duration = Duration::from_secs(5);
 pub fn run(args: UpArgs) -> Result<()> {
     log::never_wait();
     let (paths, operator) = (Paths::new(&args.dir), Operator::load(&args.dir)?);
-    let guests = guest::programs(args.guest.as_deref(), operator.cluster.n())?;
+    let guests = program::choose(&paths, &operator.cluster, args.guest.as_deref())?;
     if let Some(warning) = unset_durability(&paths, &operator.cluster) {
         output::eprint_nonblocking(&warning);
     }

@@ -1,21 +1,44 @@
-//! `--guest`: a program's name goes in, and what each guest runs comes out.
+//! A user's program on this machine: finds the file of `--guest`, and tries it.
 
 use std::env;
+use std::fs::File;
+use std::io::Write;
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
+use cluster_folder::programs::Program;
 use cluster_folder::shell::quote_path;
+use guest_replica::named::trial;
+use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::unistd::{AccessFlags, access};
-use shared_registers::ids::ServerId;
+use protocol::snapshot::Part;
+use shared_registers::cluster::Cluster;
 
+use crate::addresses::is_local;
 use crate::error::bad_input;
-use crate::local::supervisor::{Program, Programs};
 
-/// Lets all `n` guests run the program, if there is one.
-pub(crate) fn programs(name: Option<&Path>, n: usize) -> Result<Programs> {
-    let Some(name) = name else { return Ok(Programs::new()) };
-    let program = Program { path: find(name)?, fault: None, standalone: true, subcommand: None };
-    Ok(ServerId::all(n).map(|id| (id, program.clone())).collect())
+/// Whether all servers are on this machine, as those of a trial cluster are.
+pub(crate) fn runs_here(cluster: &Cluster) -> bool {
+    cluster.servers.iter().all(|server| is_local(&server.trusted))
+}
+
+/// Gives a program the trial that a host would give it (J6), for servers on this machine. `parts`
+/// are those of a snapshot, and `recorded` is the name of its application.
+pub(crate) fn try_here(
+    program: &Program,
+    parts: &[Arc<Part>],
+    recorded: Option<&str>,
+) -> Result<()> {
+    program.check_processor(env::consts::ARCH, "this machine")?;
+    // The user's file need not be executable, and no folder is made before the program has passed.
+    let copy = memfd_create("program", MFdFlags::MFD_CLOEXEC).context("cannot copy the program")?;
+    let mut copy = File::from(copy);
+    copy.write_all(&program.bytes).context("cannot copy the program")?;
+    let path = PathBuf::from(format!("/proc/self/fd/{}", copy.as_raw_fd()));
+    trial::run(&path, parts, recorded)
+        .map_err(|why| bad_input(format!("{} {why}", quote_path(&program.path))))
 }
 
 /// Looks a name without a slash up in `PATH`, as a shell does, and then in the current folder.

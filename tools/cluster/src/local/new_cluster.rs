@@ -22,6 +22,9 @@ use crate::addresses::is_local;
 use crate::error::bad_input;
 use crate::local::room::Room;
 
+/// How many clients get keys, unless the cluster is for the coordination service.
+pub(crate) const DEFAULT_CLIENTS: u32 = 4;
+
 /// The settings of a new cluster.
 pub(crate) struct ClusterSettings {
     /// How many faulty servers it tolerates.
@@ -29,7 +32,7 @@ pub(crate) struct ClusterSettings {
     /// How many clients get keys.
     pub(crate) clients: u32,
     /// The application's name in `cluster.toml`.
-    pub(crate) application: &'static str,
+    pub(crate) application: String,
     /// Where the hosts listen; free ports on loopback if not given.
     pub(crate) trusted: Option<Vec<SocketAddr>>,
     /// Where the guests listen; likewise.
@@ -154,7 +157,7 @@ fn build_config(
     servers: Vec<ServerAddresses>,
     signing: &[Secret],
 ) -> Cluster {
-    let mut cluster = Cluster::new(id, wanted.f, wanted.clients, wanted.application, servers);
+    let mut cluster = Cluster::new(id, wanted.f, wanted.clients, &wanted.application, servers);
     cluster.client_auth = wanted.client_auth;
     cluster.limits.durability = wanted.durability;
     let limits = &mut cluster.limits;
@@ -226,7 +229,7 @@ mod tests {
         ClusterSettings {
             f,
             clients: 3,
-            application: "log",
+            application: "log".to_owned(),
             trusted: None,
             payload: None,
             durability,
@@ -311,7 +314,8 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         for f in [1, MAX_SERVERS / 2] {
             let paths = Paths::new(temp.path().join(f.to_string()));
-            let wanted = ClusterSettings { application: coordination::NAME, ..wanted(f) };
+            let wanted =
+                ClusterSettings { application: coordination::NAME.to_owned(), ..wanted(f) };
             create(paths.dir(), &wanted).unwrap();
             let cluster = Cluster::load(&paths).unwrap();
             assert_eq!((cluster.lease_clock, cluster.timing.change_cap_ms), (true, 600));

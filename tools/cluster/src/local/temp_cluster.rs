@@ -95,7 +95,7 @@ impl TempCluster {
         let wanted = ClusterSettings {
             f: spec.f,
             clients: spec.clients,
-            application: spec.application,
+            application: spec.application.to_owned(),
             trusted: None,
             payload: None,
             durability: spec.durability,

@@ -40,21 +40,23 @@ pub(crate) enum Switch {
     Restore { before: Option<OrderNumber> },
 }
 
-/// Switches a host, and starts its unit. `input` has a plan of `plan_bytes`, and then any backup.
+/// Switches a host, and starts its unit. `input` has a program of `program_bytes`, which may be 0,
+/// a plan of `plan_bytes`, and then any backup.
 pub(crate) fn switch(
     server: &ServerAddresses,
     how: Switch,
-    (input, plan_bytes): (Stdio, usize),
+    (input, program_bytes, plan_bytes): (Stdio, usize, usize),
     follow: impl FnOnce(&mut dyn Read) -> Result<()>,
 ) -> Result<()> {
     let words = match how {
         Switch::Restore { before } => {
-            let mut words = scripts::command(RESTORE_SERVER, &[&DIR, &UNIT, &plan_bytes]);
+            let mut words =
+                scripts::command(RESTORE_SERVER, &[&DIR, &UNIT, &program_bytes, &plan_bytes]);
             words.extend(before.map(|it| format!("--before={it}")));
             words
         }
         Switch::AtSeal { timeout, empty } => {
-            let mut words = scripts::command(SWITCH_SERVER, &[&DIR, &UNIT]);
+            let mut words = scripts::command(SWITCH_SERVER, &[&DIR, &UNIT, &program_bytes]);
             words.push(format!("--timeout={}ms", timeout.as_millis()));
             words.extend(empty.then(|| "--empty".to_owned()));
             words

@@ -16,14 +16,14 @@ use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::limits::MAX_CLIENTS;
 
 use super::{
-    BLOCK, FORMAT, LABEL, Label, NEXT_KEY_FORMAT, OPERATORS_FORMAT, Party, SPACES_FORMAT,
-    last_block,
+    BLOCK, FORMAT, LABEL, Label, NEXT_KEY_FORMAT, OPERATORS_FORMAT, PROGRAM_FORMAT, Party,
+    SPACES_FORMAT, last_block,
 };
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::kinds::{Kind, Rule};
 use crate::new_folder::add_file;
-use crate::steps;
+use crate::{programs, steps};
 
 /// The most that is read into memory at once: an entry's headers, the label or `cluster.toml`.
 const MAX_HELD_BYTES: u64 = 16 << 20;
@@ -84,7 +84,7 @@ impl Input {
         let label = next(LABEL).ok_or_else(|| stream.not_a_bundle())?;
         let label: serde_json::Value =
             serde_json::from_slice(&label).map_err(|_| stream.damaged())?;
-        if [FORMAT, OPERATORS_FORMAT, SPACES_FORMAT, NEXT_KEY_FORMAT]
+        if [FORMAT, OPERATORS_FORMAT, SPACES_FORMAT, NEXT_KEY_FORMAT, PROGRAM_FORMAT]
             .iter()
             .all(|known| label["format"] != *known)
         {
@@ -136,7 +136,13 @@ impl Bundle<'_> {
             let (name, kind) = (entry.path_bytes().into_owned(), entry.header().entry_type());
             let name = String::from_utf8(name).map_err(|_| stream.damaged())?;
             let rules = Kind::of(&name);
-            let most = if rules.is(Rule::State) { room } else { room.min(MAX_TEXT_BYTES) };
+            let most = if rules.is(Rule::State) {
+                room
+            } else if rules.is(Rule::Executable) {
+                room.min(programs::MAX_BYTES)
+            } else {
+                room.min(MAX_TEXT_BYTES)
+            };
             let is_file = kind.is_file() || kind.is_gnu_sparse();
             if !(party.owns(&name) && entry.size() <= most && is_file) {
                 return Err(stream.damaged());

@@ -86,6 +86,18 @@ impl Backup {
         Ok(Backup { archive, dropped, for_hosts })
     }
 
+    /// How many requests came after its snapshot, so that restored guests execute them again (J7).
+    pub fn requests_to_replay(&self) -> Result<u64> {
+        let Archive { snapshot, config, .. } = &self.archive;
+        // Only these requests can be dropped, so the attempt to drop all tells where they begin.
+        let executed = match decoding::cut(snapshot, &config.cluster()?, OrderNumber(1))? {
+            Ok(_) => 0,
+            Err(NotCut::Executed(last)) => last.0,
+            Err(why) => return Err(does_not_load(why)),
+        };
+        Ok(snapshot.delivered().0.saturating_sub(executed))
+    }
+
     /// A line on the requests that were dropped from this backup, or nothing.
     pub fn describe_dropped(&self) -> String {
         let (kept, dropped) = (self.archive.snapshot.delivered().0, self.dropped);

@@ -77,6 +77,11 @@ impl<'a> StableSnapshots<'a> {
         Ok(())
     }
 
+    /// The name of the application that the guest has recorded as the owner of its state.
+    pub fn owner(&self) -> Option<String> {
+        self.stores.owner()
+    }
+
     /// Whether the guest has yet to store the newest one.
     pub fn is_behind(&self) -> bool {
         self.wanted.is_some()

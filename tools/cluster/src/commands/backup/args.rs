@@ -74,6 +74,13 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "NUMBER", value_parser = crate::units::order_number)]
     #[arg(allow_negative_numbers = true)]
     pub(crate) before: Option<OrderNumber>,
+    /// Your own application, if the backup names one. `difato backup --check` says which.
+    #[arg(long, value_name = "PROGRAM")]
+    pub(crate) guest: Option<PathBuf>,
+    /// Restore with that program, although the backup names another. It executes the backup's last
+    /// requests again, and may come to other results than the clients were told.
+    #[arg(long, requires = "guest", conflicts_with = "plan")]
+    pub(crate) replay: bool,
     /// The address or name, with port, of each host agent, by server id [default: as before].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
     pub(crate) trusted: Option<Vec<SocketAddr>>,

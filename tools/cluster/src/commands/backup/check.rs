@@ -1,7 +1,10 @@
 //! `difato backup --check`: a backup goes in, and whether it can be restored comes out. It writes
 //! nothing, and opens no connection.
 
+use std::path::Path;
+
 use anyhow::Result;
+use cluster_folder::programs::Program;
 use cluster_folder::saved_keys::SavedKeys;
 use cluster_folder::space_keys::SpaceKeys;
 use cluster_folder::state;
@@ -10,7 +13,7 @@ use cluster_folder::state::closed_spaces::name_spaces;
 use cluster_folder::state::date;
 use cluster_folder::state::loaded::StateFacts;
 use serde_json::json;
-use shared_registers::cluster::Paths;
+use shared_registers::cluster::{Paths, ProgramDigest};
 
 use crate::commands::backup::args::BackupArgs;
 use crate::error::bad_input;
@@ -44,6 +47,10 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
     if let Some(saved) = &saved {
         check_keys(saved, &backup, &closed)?;
     }
+    let program = cluster.program();
+    let has_program = program
+        .zip(args.dir.as_ref())
+        .map(|(digest, dir)| Program::find(&Paths::new(dir), digest).is_some());
     let (order, taken) = (backup.archive.snapshot.delivered().0, date(header.taken_us));
     let (at, keys) = (args.file.display(), header.keys.len());
     if args.json {
@@ -52,6 +59,7 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
             "may_be_stale": header.may_be_stale, "cluster_id": hex::encode(cluster.id().0),
             "state_loaded": is_loaded, "keys_checked": saved.is_some(),
             "encrypted_spaces": encrypted, "spaces_without_key": closed,
+            "program": program.map(|digest| digest.to_string()), "folder_has_program": has_program,
         })));
     }
     let state = if is_loaded { ", and its state loads" } else { "" };
@@ -80,10 +88,27 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
             name_spaces(&closed)
         ),
     };
+    if let Some(digest) = program {
+        text += &describe_program(digest, args.dir.as_deref().zip(has_program));
+    }
     if let Some(saved) = &saved {
-        text += &format!("\nWith {}, that is all that a restore needs.", saved.path.display());
+        let and_program = program.map_or("", |_| " and that program");
+        let at = saved.path.display();
+        text += &format!("\nWith {at}{and_program}, that is all that a restore needs.");
     }
     output::print(&text)
+}
+
+/// J3: a backup holds only the digest. `folder` says whether it has an intact copy of the program.
+fn describe_program(digest: ProgramDigest, folder: Option<(&Path, bool)>) -> String {
+    let found = match folder {
+        Some((dir, true)) => format!("The folder {} has it.", dir.display()),
+        Some((dir, false)) => {
+            format!("The folder {} does NOT have it. Find the file with that sum.", dir.display())
+        }
+        None => "Give --dir to look for it in a folder.".to_owned(),
+    };
+    format!("\nA restore needs the program with the SHA-256 sum {digest}.\n{found}")
 }
 
 /// `closed` are the backup's spaces that the saved keys do not open.

@@ -9,7 +9,9 @@ use crate::commands::generation::switch;
 /// Runs `difato restore`.
 pub fn run(args: &RestoreArgs) -> Result<()> {
     match &args.plan {
-        Some(plan) => switch::restore(&args.file, args.before, &args.dir, plan),
+        Some(plan) => {
+            switch::restore(&args.file, args.before, &args.dir, plan, args.guest.as_deref())
+        }
         None => same_keys::restore(args),
     }
 }

@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 
 use anyhow::{Result, anyhow};
 use cluster_folder::cluster_text::ClusterText;
-use cluster_folder::new_folder;
 use cluster_folder::saved_keys::USUAL_NAME;
 use cluster_folder::shell::quote_path;
 use cluster_folder::state::archive::{DAMAGED, GuestKind};
@@ -16,6 +15,7 @@ use cluster_folder::state::closed_spaces::ClosedSpaces;
 use cluster_folder::state::loaded::StateFacts;
 use cluster_folder::state::restore::{check_clock, create_with_keys, missing_keys};
 use cluster_folder::state::{date, decoding, now};
+use cluster_folder::{Folder, new_folder};
 use coordination::KeyId;
 use coordination::first_settings::ClusterOrigin;
 use serde_json::json;
@@ -26,12 +26,15 @@ use super::finish_despite_signals;
 use crate::commands::backup::args::RestoreArgs;
 use crate::error::bad_input;
 use crate::health::operator_folder::read_saved_keys;
+use crate::local::guest::{runs_here, try_here};
+use crate::local::program_wish::ProgramWish;
 use crate::remote::{machines, next_steps, unit};
 use crate::{addresses, output};
 
 pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
     new_folder::check_unused(&args.dir)?;
     let refused = |why: &str| bad_input(format!("cannot restore {}: {why}", args.file.display()));
+    let wish = ProgramWish::read(args.guest.as_deref(), args.replay)?;
     let saved = args.keys.as_deref().map(read_saved_keys).transpose()?;
     let mut backup = Backup::read_for(&args.dir, &args.file, args.before)?;
     if let Some(saved) = &saved {
@@ -48,11 +51,23 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
     }
     backup.complete(saved.as_ref(), None)?;
     backup.settings().weaker_defaults().iter().for_each(|warning| output::eprint(warning));
+    if let Some(digest) = wish.for_restore(&backup)? {
+        let lacking = format!(
+            "it needs the program {}; give --guest with programs/{digest} from the operator's \
+             folder, or with your saved copy",
+            digest.short()
+        );
+        wish.program.as_ref().ok_or_else(|| refused(&lacking))?;
+        backup.archive.config.set_program(digest)?;
+    }
     let archive = &mut backup.archive;
     let time = now();
     check_clock(archive, time).map_err(|why| refused(&why))?;
     let cluster = reconfigure(&mut archive.config, args)?;
     let StateFacts { clock, encrypted, .. } = archive.load(time)?;
+    if let Some(program) = wish.program.as_ref().filter(|_| runs_here(&cluster)) {
+        try_here(program, archive.snapshot.parts(), archive.header.owner.as_deref())?;
+    }
     let restored = decoding::restored(&archive.snapshot, &cluster, clock)?;
     archive.snapshot = restored.map_err(|_| refused(DAMAGED))?;
     archive.header.guests = args.guests.map_or(archive.header.guests, GuestKind::from);
@@ -61,8 +76,11 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
         output::eprint(&why.to_string());
     }
     create_with_keys(&args.dir, &cluster, (archive, &encrypted), time, saved.as_ref())?;
+    if let Some(program) = &wish.program {
+        Folder::lock_host(&args.dir)?.store_program(program)?;
+    }
     if addresses::span_machines(&cluster.servers) {
-        cluster_folder::Folder::lock(&args.dir)?.begin_backups()?;
+        Folder::lock(&args.dir)?.begin_backups()?;
     }
     let closed = ClosedSpaces::find(&Paths::new(&args.dir), &encrypted)?;
     addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));

@@ -10,6 +10,7 @@ use shared_registers::cluster::names;
 use shared_registers::ids::OrderNumber;
 
 use crate::health::operator_folder::read_saved_keys;
+use crate::local::program_wish::ProgramWish;
 use crate::remote::unit;
 use crate::units;
 
@@ -41,6 +42,8 @@ pub struct ChangeArgs {
     /// later additions, revocations and rotations of clients are lost.
     #[arg(long, requires = "backup")]
     pub(crate) older_clients: bool,
+    #[command(flatten)]
+    pub(crate) program: ProgramArgs,
     /// Do not ask before the change.
     #[arg(long)]
     pub(crate) yes: bool,
@@ -77,6 +80,25 @@ impl KeysArg {
     }
 }
 
+/// `--guest` and `--replay`.
+#[derive(Args, Default)]
+pub(crate) struct ProgramArgs {
+    /// The next version of your own application (see docs/tasks/clients.md) [default: the present
+    /// program, or that of the backup].
+    #[arg(long, value_name = "PROGRAM")]
+    guest: Option<PathBuf>,
+    /// Restore with that program, although the backup names another. It executes the backup's last
+    /// requests again, and may come to other results than the clients were told.
+    #[arg(long, requires_all = ["guest", "backup"])]
+    replay: bool,
+}
+
+impl ProgramArgs {
+    pub(super) fn read(&self) -> anyhow::Result<ProgramWish> {
+        ProgramWish::read(self.guest.as_deref(), self.replay)
+    }
+}
+
 /// `difato cluster plan`.
 #[derive(Args)]
 #[command(after_help = STEPS)]
@@ -101,6 +123,8 @@ pub struct PlanArgs {
     /// later additions, revocations and rotations of clients are lost.
     #[arg(long, requires = "backup")]
     pub(crate) older_clients: bool,
+    #[command(flatten)]
+    pub(crate) program: ProgramArgs,
 }
 
 /// `difato cluster seal`.
@@ -141,6 +165,9 @@ pub struct SwitchArgs {
     /// The server's folder.
     #[arg(long, default_value = unit::DIR)]
     pub(crate) dir: PathBuf,
+    /// The program that the plan names, unless this host has it already.
+    #[arg(long, value_name = "PROGRAM")]
+    pub(crate) guest: Option<PathBuf>,
     /// Get the state from the other servers. Give it only after one of them has switched.
     #[arg(long)]
     pub(crate) empty: bool,

@@ -14,22 +14,25 @@ use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path, replacing_path};
 use cluster_folder::daily::settings::BackupPolicy;
 use cluster_folder::plan_file::PlanFile;
+use cluster_folder::programs::Program;
 use cluster_folder::saved_keys::SavedKeys;
 use cluster_folder::shell::quote_path;
 use cluster_folder::state::backup::Backup;
 use cluster_folder::state::date;
 use cluster_folder::state::loaded::LoadedBackup;
 use protocol::generation::Origin;
-use shared_registers::cluster::{Paths, ServerAddresses};
+use shared_registers::cluster::{Paths, ProgramDigest, ServerAddresses};
 
+use self::switching::UnfitProgram;
 use super::args::ChangeArgs;
 use super::offer::Offer;
-use super::{capacity, planning, replaced, restoring, sealing};
+use super::{capacity, planning, program, replaced, restoring, sealing};
 use crate::catch_up::{self, confirming};
 use crate::commands::generation::description::describe;
 use crate::commands::generation::lost_folder;
 use crate::error::bad_input;
 use crate::health::{is_verified, operator_folder};
+use crate::local::program_wish::ProgramWish;
 use crate::question::confirm;
 use crate::remote::unit::{DIR, UNIT};
 use crate::remote::{everywhere, package, ssh};
@@ -39,6 +42,7 @@ use crate::{addresses, output, remote};
 /// Runs `difato cluster change`.
 pub fn run(args: &ChangeArgs) -> Result<()> {
     args.package.as_deref().map_or(Ok(()), package::check)?;
+    let wish = args.program.read()?;
     let saved = args.keys.read()?;
     let read_backup = |file| restoring::load(&args.dir, file, args.before, saved.as_ref());
     let backup = args.backup.as_deref().map(read_backup).transpose()?;
@@ -60,19 +64,25 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
         say(&format!("The space {space} has an earlier key in the backup, and gets a new one."));
     }
     closed.describe(&args.dir).lines().for_each(say);
-    let file = match unfinished(&admin, servers.as_deref(), args)? {
+    let new_program = wish.digest().filter(|digest| !admin.paths.program(*digest).exists());
+    let file = match unfinished(&admin, servers.as_deref(), &wish, args)? {
         Some(file) => file,
         None => {
-            plan(&admin, servers.as_ref().unwrap_or(&admin.cluster.servers), backup.as_ref(), args)?
+            let servers = servers.as_ref().unwrap_or(&admin.cluster.servers);
+            plan(&admin, servers, backup.as_ref(), &wish, args)?
         }
     };
+    let program = program::keep_file(&admin, &file, &wish)?;
     // The hosts refuse a backup that is not that of an unfinished plan.
     let planned = backup.as_ref().filter(|it| file.plan().origin == Origin::Backup(it.digest()));
     restoring::block_spaces(&admin, planned)?;
     if planned.is_some() {
         finish_new_admin_key(&admin, &file);
     }
-    carry_out(&admin, &file, backup.as_deref(), args).map_err(|error| {
+    carry_out(&admin, &file, (backup.as_deref(), program.as_ref()), args).map_err(|error| {
+        if error.is::<UnfitProgram>() {
+            return drop_plan(&args.dir, new_program).err().unwrap_or(bad_input(error.to_string()));
+        }
         clients::name_waiting(args, &file);
         anyhow!(
             "the change is unfinished: {error:#}; correct that, and run the command again; if a \
@@ -99,6 +109,13 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
     remind_of_shipping(&admin.paths, &file);
     operator_folder::remind(&args.dir);
     reached
+}
+
+/// Forgets a plan whose program the hosts have refused, so that no later run continues it. The file
+/// goes too if it is a `new_program`, which no backup can name.
+fn drop_plan(dir: &Path, new_program: Option<ProgramDigest>) -> Result<()> {
+    Folder::lock(dir)?.remove_plan()?;
+    new_program.map_or(Ok(()), |digest| Folder::lock_host(dir)?.erase_program(digest))
 }
 
 /// F8: the cluster has stopped during `cluster replace-keys`, so hosts may trust the earlier key.
@@ -156,6 +173,7 @@ pub(crate) fn servers(admin: &Folder, words: &[String]) -> Result<Vec<ServerAddr
 fn unfinished(
     admin: &Admin,
     servers: Option<&[ServerAddresses]>,
+    wish: &ProgramWish,
     args: &ChangeArgs,
 ) -> Result<Option<PlanFile>> {
     if !plan_path(&admin.paths).exists() {
@@ -169,7 +187,8 @@ fn unfinished(
         return Err(bad_input("a restore is unfinished; give --backup again, or delete plan.toml"));
     }
     let same_hosts = servers.is_none_or(|servers| hosts(servers) == hosts(&file.new.servers));
-    if same_hosts && restores == args.backup.is_some() {
+    let same_program = wish.digest().is_none_or(|digest| file.new.program() == Some(digest));
+    if same_hosts && same_program && restores == args.backup.is_some() {
         ssh::check_sudo(&file.new.servers)?;
         say(&format!("Continuing the plan of {} in plan.toml.", date(file.plan().time.0)));
         if restores {
@@ -182,6 +201,8 @@ fn unfinished(
             let steps = describe(&file, admin, &[]) + &replaced::announce(admin, &file);
             output::print(&(steps + &question))?;
             confirm()?;
+        } else if let Some(sentence) = program::describe(admin.cluster.program(), &file) {
+            say(&sentence);
         }
         provide_wall(&file, args)?;
         if restores {
@@ -196,6 +217,7 @@ fn plan(
     admin: &Admin,
     servers: &[ServerAddresses],
     backup: Option<&LoadedBackup>,
+    wish: &ProgramWish,
     args: &ChangeArgs,
 ) -> Result<PlanFile> {
     ssh::check_sudo(servers)?;
@@ -207,9 +229,12 @@ fn plan(
     let unchanged = |error: anyhow::Error| error.context("the cluster was not changed");
     let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>().map_err(unchanged)?;
     let restored = backup.map(|it| it.describe()).unwrap_or_default();
-    let file = planning::make(admin, &offers, backup, args.older_clients)?;
+    let file = planning::make(admin, &offers, backup, args.older_clients, wish)?;
     if file.needs_seal() {
         sealing::check_sealable(admin, &file).map_err(unchanged)?;
+        if wish.program.is_some() {
+            sealing::prepare_trials(admin, &file, args.timeout)?;
+        }
     } else if backup.is_some() {
         ssh::check_sudo(&replaced::to_disable(admin, &file))?;
     }
@@ -230,6 +255,8 @@ fn plan(
         replaced::disable_leaving(admin, &file);
     }
     capacity::note_room(admin, &file, &offers)?;
+    // A run that continues the plan may come without --guest.
+    program::keep_file(admin, &file, wish)?;
     admin.lock()?.write_plan(&file)?;
     Ok(file)
 }
@@ -257,10 +284,10 @@ fn prepare(server: &ServerAddresses) -> Result<Offer> {
 fn carry_out(
     admin: &Admin,
     file: &PlanFile,
-    backup: Option<&Backup>,
+    (backup, program): (Option<&Backup>, Option<&Program>),
     args: &ChangeArgs,
 ) -> Result<()> {
-    let switched = switching::switch_all(admin, file, backup, args)?;
+    let switched = switching::switch_all(admin, file, (backup, program), args)?;
     let new = Operator::of_client_0(&file.new, &admin.client_0)?;
     // The folder follows as soon as it can, so that `difato status` shows what is left to mend.
     let started = sealing::await_servers(&new, file.new.f + 1, switched.patience(args.timeout));
@@ -268,7 +295,7 @@ fn carry_out(
         Folder::lock(admin.paths.dir())?.adopt(file)?;
         say("The cluster serves with its new host keys.");
     }
-    switched.check().and(started)?;
+    switched.check().and(started.map_err(|why| program::advise_way_back(why, admin, file)))?;
     capacity::fit(admin, file)?;
     share_catalog(&args.dir, backup.is_some())?;
     everywhere::apply_if_changed(&admin.paths, &file.attachment.clients)?;

@@ -5,8 +5,8 @@ use cluster_folder::plan_file::PlanFile;
 use protocol::generation::Origin;
 use shared_registers::cluster::Durability;
 
-use super::new_settings;
 use super::offer::Offer;
+use super::{new_settings, program};
 use crate::health::warnings;
 use crate::remote::ssh;
 use crate::units::mebibytes;
@@ -65,6 +65,9 @@ pub(super) fn describe(file: &PlanFile, admin: &Admin, offers: &[Offer]) -> Stri
     }
     for server in file.leaving(present).iter().filter(|_| file.plan().origin != Origin::Nothing) {
         text += &format!("\n  the present {} leaves", ssh::name(server));
+    }
+    if let Some(sentence) = program::describe(program::present(admin, offers), file) {
+        text += &format!("\n{sentence}");
     }
     let is_quick =
         file.new.limits.durability == Durability::Disk && !file.attachment.always_sync_first;

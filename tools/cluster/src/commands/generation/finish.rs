@@ -32,6 +32,11 @@ pub(crate) fn run(args: &FinishArgs) -> Result<()> {
         check_serving(&paths)?
     }
     folder.erase_ended()?;
+    // The operator's folder keeps all programs, for its backups (J3).
+    if !Folder::is_operators(&paths) {
+        let present = host::present(&paths)?.and_then(|(cluster, _)| cluster.program());
+        folder.erase_other_programs(present)?;
+    }
     output::print(&format!("No old keys or old data are left in {}.", args.dir.display()))
 }
 

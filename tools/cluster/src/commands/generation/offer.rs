@@ -11,7 +11,9 @@ use cluster_folder::cluster_text::first_id;
 use cluster_folder::state::planned::StableSnapshots;
 use cluster_folder::{Folder, KeyScheme, clients, daily, host, server_settings};
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{Cluster, Paths, ServerAddresses, names, parse_keys};
+use shared_registers::cluster::{
+    Cluster, Paths, ProgramDigest, ServerAddresses, names, parse_keys,
+};
 use shared_registers::crypto::{Digest, PublicKey};
 
 use super::args::PrepareArgs;
@@ -19,6 +21,10 @@ use crate::error::bad_input;
 use crate::local::room::Room;
 use crate::remote::unit;
 use crate::{addresses, output};
+
+/// A comment in an offer begins with this. Earlier releases would refuse a further key, although
+/// they can still change a cluster that names no program.
+const PROCESSOR: &str = "# Runs named programs for the processor:";
 
 /// What a host tells the operator.
 #[derive(Serialize, Deserialize)]
@@ -33,6 +39,9 @@ pub(super) struct Offer {
     /// Missing on a host of an earlier release.
     #[serde(skip)]
     pub(super) room: Option<Room>,
+    /// As Rust names it. Missing on a host whose release knows no named programs (J2).
+    #[serde(skip)]
+    pub(super) processor: Option<String>,
 }
 
 /// The server that a host has now.
@@ -45,7 +54,7 @@ pub(super) struct PresentServer {
     pub(super) first_cluster_id: String,
     pub(super) keys_expire: bool,
     /// See [`settings_digest`].
-    pub(super) settings: String,
+    settings: String,
     /// The version of its client list.
     pub(super) client_list: u32,
     /// The size of its stable snapshot, or 0.
@@ -53,13 +62,35 @@ pub(super) struct PresentServer {
     pub(super) publics: Vec<PublicKey>,
     /// Its `server.toml`, if its wall is `vm`.
     pub(super) server_settings: Option<String>,
+    /// Its `application`, if that names a program (J4). Commands of release 0.6 refuse this key.
+    application: Option<String>,
+}
+
+impl PresentServer {
+    pub(super) fn program(&self) -> Option<ProgramDigest> {
+        ProgramDigest::from_application(self.application.as_deref()?)
+    }
+
+    /// Whether it has the settings of the operator's `cluster`. A program is not compared, because
+    /// another folder may have changed it, and the host knows better.
+    pub(super) fn has_settings_of(&self, cluster: &Cluster) -> bool {
+        let mut cluster = cluster.clone();
+        if let Some(program) = self.program() {
+            cluster.application = program.to_application();
+        }
+        self.settings == settings_digest(&cluster)
+    }
 }
 
 impl Offer {
     /// `from` names the file or the machine.
     pub(super) fn parse(text: &str, from: &str) -> Result<Offer> {
-        let offer =
-            parse_keys::<Offer>(text).ok().map(|it| Offer { room: Room::find_in(text), ..it });
+        let processor = text.split_once(PROCESSOR).and_then(|(_, rest)| {
+            let word = rest.split_whitespace().next()?;
+            word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_').then(|| word.to_owned())
+        });
+        let offer = parse_keys::<Offer>(text).ok();
+        let offer = offer.map(|offer| Offer { room: Room::find_in(text), processor, ..offer });
         offer.filter(|it| HostSecret::is_public_half(&it.key)).ok_or_else(|| {
             bad_input(format!("{from} is damaged, or is not the output of `difato server prepare`"))
         })
@@ -72,7 +103,7 @@ impl Offer {
 }
 
 /// Covers the settings that all servers must have in common.
-pub(super) fn settings_digest(cluster: &Cluster) -> String {
+fn settings_digest(cluster: &Cluster) -> String {
     let Cluster { clients, application, client_auth, lease_clock, limits, .. } = cluster;
     let settings = (clients, application.to_ascii_lowercase(), client_auth, lease_clock, limits);
     Digest::of(&[&protocol::messages::encode(&settings)]).to_string()
@@ -112,13 +143,15 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
             state_bytes: StableSnapshots::new(&paths, &cluster, id).bytes().unwrap_or(0),
             publics: clients::first_publics(&paths, &cluster).unwrap_or_default(),
             server_settings: server_settings::of_host(&paths, cluster.n()),
+            application: cluster.program().map(ProgramDigest::to_application),
         })
     };
     let [trusted, payload] = [trusted, payload].map(|address| names::to_text(&address));
     let server = host::present(&folder)?.map(describe).transpose()?;
     let key = folder.make_next_key()?.public();
-    let offer = toml::to_string_pretty(&Offer { key, trusted, payload, server, room: None })?;
-    output::print(&format!("{offer}{}", room.to_comment()))
+    let offer = Offer { key, trusted, payload, server, room: None, processor: None };
+    let offer = toml::to_string_pretty(&offer)?;
+    output::print(&format!("{offer}{PROCESSOR} {}\n{}", std::env::consts::ARCH, room.to_comment()))
 }
 
 fn check_address(trusted: &SocketAddr) -> Result<()> {

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::Result;
 use cluster_folder::admin::{Admin, plan_path};
@@ -20,19 +21,24 @@ use shared_registers::crypto::PublicKey;
 use shared_registers::limits::MAX_SERVERS;
 
 use super::args::PlanArgs;
-use super::offer::{Offer, PresentServer, settings_digest};
-use super::{capacity, replaced, restoring, sealing};
+use super::offer::{Offer, PresentServer};
+use super::{capacity, program, replaced, restoring, sealing};
 use crate::commands::generation::description::describe;
 use crate::commands::generation::{lost_folder, new_settings};
 use crate::error::bad_input;
+use crate::local::program_wish::ProgramWish;
 use crate::remote::{ssh, unit};
 use crate::session::Operator;
 use crate::{addresses, catch_up, output};
+
+/// How long `cluster plan` waits for a checkpoint. The other steps have this default too.
+const PATIENCE: Duration = Duration::from_secs(300);
 
 /// Runs `difato cluster plan`.
 pub fn run(args: &PlanArgs) -> Result<()> {
     let read = |path: &Path| Offer::parse(&read_text(path)?, &path.display().to_string());
     let offers = args.offers.iter().map(|path| read(path)).collect::<Result<Vec<_>>>()?;
+    let wish = args.program.read()?;
     let saved = args.keys.read()?;
     let read_backup = |file| restoring::load(&args.dir, file, args.before, saved.as_ref());
     let backup = args.backup.as_deref().map(read_backup).transpose()?;
@@ -47,7 +53,11 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     Folder::become_owner(&args.dir)?;
     let closed = restoring::closed_spaces(&admin, backup.as_ref())?.describe(admin.paths.dir());
     sealing::check_replaceable(&admin, backup.is_some())?;
-    let file = make(&admin, &offers, backup.as_ref(), args.older_clients)?;
+    let file = make(&admin, &offers, backup.as_ref(), args.older_clients, &wish)?;
+    if file.needs_seal() && wish.program.is_some() {
+        sealing::prepare_trials(&admin, &file, PATIENCE)?;
+    }
+    let program = program::keep_file(&admin, &file, &wish)?;
     let description = restored + &closed + &describe(&file, &admin, &offers);
     restoring::block_spaces(&admin, backup.as_ref())?;
     let path = plan_path(&admin.paths);
@@ -64,6 +74,11 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let before = args.before.map(|number| format!(" --before {number}")).unwrap_or_default();
     let keys = saved.map(|it| format!(" --keys {}", quote_path(&it.path))).unwrap_or_default();
     let mut files = path.display().to_string();
+    let mut guest = String::new();
+    if let Some(program) = program {
+        files += &format!(" and {}", admin.paths.program(program.digest).display());
+        guest = format!(" --guest {}", program.digest);
+    }
     let step = match backup {
         Some(backup) => {
             files += &format!(" and {}", admin.lock()?.write_plan_backup(&backup)?.display());
@@ -73,7 +88,7 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     };
     output::print(&format!(
         "{description}\nCopy {files} to each host, and nowhere else. Run there:\n  \
-         {step}{before}\nWhen all hosts are ready, run here:\n  difato cluster seal --dir {}{keys}",
+         {step}{before}{guest}\nWhen all hosts are ready, run here:\n  difato cluster seal --dir {}{keys}",
         quote_path(&args.dir)
     ))
 }
@@ -95,6 +110,7 @@ pub(super) fn make(
     offers: &[Offer],
     backup: Option<&LoadedBackup>,
     older_clients: bool,
+    wish: &ProgramWish,
 ) -> Result<PlanFile> {
     let facts = backup.map(|loaded| &loaded.facts);
     let backup = backup.map(|loaded| &**loaded);
@@ -105,6 +121,12 @@ pub(super) fn make(
         None => (origin(admin, offers, &staying)?, ClusterText::load(&admin.paths)?),
     };
     settings.check_marks(&admin.paths)?;
+    let next_program = match backup {
+        Some(backup) => program::restored(admin, backup, wish)?,
+        None if origin == Origin::Nothing => program::first(admin, wish)?,
+        None => wish.digest().or(program::present(admin, offers)),
+    };
+    next_program.map_or(Ok(()), |digest| settings.set_program(digest))?;
     if backup.is_some() {
         settings.weaker_defaults().iter().for_each(|warning| output::eprint(warning));
     }
@@ -149,6 +171,7 @@ pub(super) fn make(
     backup.iter().try_for_each(|backup| backup.check_clock(plan.time))?;
     let file = PlanFile::new(plan.sign(&admin.key), attachment);
     let file = file.map_err(|why| bad_input(format!("cannot make a plan: {why}")))?;
+    program::check_hosts(admin, &file, wish, offers)?;
     if !file.needs_seal() {
         replaced::check_stopped(admin, &file)?;
     }
@@ -232,7 +255,7 @@ fn check_staying(cluster: &Cluster, staying: &[Staying<'_>]) -> Result<()> {
              to move it"
         } else if !server.keys_expire {
             "still accepts fixed keys; run `difato keys expire` first"
-        } else if server.settings != settings_digest(cluster) {
+        } else if !server.has_settings_of(cluster) {
             "has other settings than this folder; make the copies of cluster.toml agree"
         } else {
             ids.insert(server.id);

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
+use client::admin::SHARE_KEYS;
 use client::{Client, ClientConfig, Fallback, query_server};
 use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path};
@@ -15,6 +16,7 @@ use shared_registers::ids::{ClientId, ServerId};
 use tokio::time::sleep;
 
 use super::args::SealArgs;
+use super::checkpoint::{self, Checkpoint};
 use super::{capacity, lost_folder};
 use crate::error::bad_input;
 use crate::health::counters::Counters;
@@ -138,7 +140,7 @@ pub(super) fn check_replaceable(admin: &Admin, restore: bool) -> Result<()> {
     }
     Err(bad_input(format!(
         "the cluster may be sealed for {}; finish that change first, with `difato cluster change` \
-         without --machines, or with `difato cluster seal`",
+         without --machines and --guest, or with `difato cluster seal`",
         plan_path(&admin.paths).display()
     )))
 }
@@ -162,6 +164,15 @@ pub(super) fn check_sealable(admin: &Admin, file: &PlanFile) -> Result<()> {
             None | Some(Some(_)) => continue,
         };
         bail!("{} {why}", ssh::name(server));
+    }
+    Ok(())
+}
+
+/// Gives the hosts a snapshot on which they can try a new program (J6). The running program has
+/// written it, unlike the first snapshot of its generation.
+pub(super) fn prepare_trials(admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
+    if checkpoint::make(admin, &file.old, patience)? == Checkpoint::NoLanes {
+        return Err(bad_input(format!("--guest needs a cluster that shares keys; {SHARE_KEYS}")));
     }
     Ok(())
 }
@@ -207,6 +218,7 @@ pub(super) fn send_seal(admin: &Admin, file: &PlanFile, patience: Duration) -> R
         await_new_servers(admin, file, patience.min(longest))?;
         // History gives way first, so that the new machines can load the state.
         capacity::fit(admin, file)?;
+        checkpoint::make(admin, old, patience)?;
         admin.lock()?.mark_seal_sent(file)?;
     }
     // In the next generation, the seal would be an ordinary request.

@@ -5,6 +5,7 @@
 //! what has changed since.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,9 @@ use cluster_folder::clients::FORKED;
 use cluster_folder::cluster_text::{ClusterText, first_id};
 use cluster_folder::next::{NextFolder, SwitchLock};
 use cluster_folder::plan_file::PlanFile;
+use cluster_folder::programs::Program;
 use cluster_folder::space_keys::SpaceKeys;
+use cluster_folder::state::archive::Archive;
 use cluster_folder::state::backup::Backup;
 use cluster_folder::state::decoding::{self, Failure};
 use cluster_folder::state::planned;
@@ -22,11 +25,12 @@ use cluster_folder::state::planned::StableSnapshots;
 use cluster_folder::{Folder, clients, host};
 use guest_replica::offline::StoreWriter;
 use protocol::generation::Origin;
-use protocol::snapshot::{Content, Kind, NotContinued, Snapshot};
+use protocol::snapshot::{Content, Kind, NotContinued, Part, Snapshot};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::{Micros, OrderNumber, ServerId};
 
 use super::args::SwitchArgs;
+use super::host_program::HostProgram;
 use super::readiness;
 use crate::error::{Exit, bad_input};
 use crate::local::machine;
@@ -57,7 +61,8 @@ pub(crate) fn run(args: &SwitchArgs) -> Result<()> {
     if matches!(file.plan().origin, Origin::Backup(_)) {
         return Err(bad_input("this plan restores a backup; give it to `difato restore --plan`"));
     }
-    switch(&args.dir, &file, if args.empty { Source::Recovery } else { Source::Seal }, args.timeout)
+    let source = if args.empty { Source::Recovery } else { Source::Seal };
+    switch(&args.dir, &file, source, args.guest.as_deref(), args.timeout)
 }
 
 pub(crate) fn restore(
@@ -65,6 +70,7 @@ pub(crate) fn restore(
     before: Option<OrderNumber>,
     dir: &Path,
     plan: &Path,
+    guest: Option<&Path>,
 ) -> Result<()> {
     let file = PlanFile::read(plan)?;
     let mut backup = Backup::read_for(dir, backup, before)?;
@@ -84,10 +90,18 @@ pub(crate) fn restore(
         );
     }
     backup.describe_dropped().lines().try_for_each(output::print)?;
-    switch(dir, &file, Source::Backup(Box::new(backup)), RESTORE_PATIENCE)
+    switch(dir, &file, Source::Backup(Box::new(backup)), guest, RESTORE_PATIENCE)
 }
 
-fn switch(dir: &Path, file: &PlanFile, source: Source, patience: Duration) -> Result<()> {
+fn switch(
+    dir: &Path,
+    file: &PlanFile,
+    source: Source,
+    guest: Option<&Path>,
+    patience: Duration,
+) -> Result<()> {
+    // The folder's owner may be unable to read this file.
+    let given = guest.map(Program::read).transpose()?;
     let (paths, began) = (host::enter(dir)?, Instant::now());
     let is_late = || began.elapsed() > patience;
     if matches!(source, Source::Recovery) {
@@ -99,7 +113,7 @@ fn switch(dir: &Path, file: &PlanFile, source: Source, patience: Duration) -> Re
         // Building its files again would fork its stream (R3).
         Some((cluster, me)) if cluster.id() == file.new.id() => me,
         present => {
-            let next = Next::check(&paths, file, present)?;
+            let next = Next::check(&paths, file, present, given.as_ref())?;
             next.build(source, &lock, &is_late).inspect_err(|_| lock.discard())?;
             next.me
         }
@@ -193,6 +207,7 @@ struct Next<'a> {
     me: ServerId,
     /// The host's server, if the plan continues it.
     old: Option<(Cluster, ServerId)>,
+    program: Option<HostProgram>,
 }
 
 impl<'a> Next<'a> {
@@ -200,6 +215,7 @@ impl<'a> Next<'a> {
         paths: &'a Paths,
         file: &'a PlanFile,
         present: Option<(Cluster, ServerId)>,
+        given: Option<&Program>,
     ) -> Result<Next<'a>> {
         let refuse =
             |why: &str| Err(bad_input(format!("this server was not changed, because {why}")));
@@ -230,7 +246,13 @@ impl<'a> Next<'a> {
         }
         let stays = file.stays(&file.new.servers[id]);
         let old = present.filter(|(cluster, _)| stays && cluster.id() == file.old.id());
-        Ok(Next { paths, file, secret, me: ServerId(id as u16), old })
+        let program = HostProgram::provide(paths, file, given)?;
+        Ok(Next { paths, file, secret, me: ServerId(id as u16), old, program })
+    }
+
+    /// J6: tries the plan's program, if it names one.
+    fn try_program(&self, parts: &[Arc<Part>], recorded: Option<&str>) -> Result<()> {
+        self.program.as_ref().map_or(Ok(()), |program| program.try_on(parts, recorded))
     }
 
     fn build(&self, source: Source, lock: &SwitchLock, is_late: &dyn Fn() -> bool) -> Result<()> {
@@ -242,17 +264,24 @@ impl<'a> Next<'a> {
             check_host(if has_new_settings { &next.paths } else { self.paths })?;
         }
         match (source, &self.old) {
-            (Source::Backup(backup), _) => next.restore(&backup)?,
+            (Source::Backup(backup), _) => {
+                let Archive { snapshot, header, .. } = &backup.archive;
+                self.try_program(snapshot.parts(), header.owner.as_deref())?;
+                next.restore(&backup)?
+            }
             (Source::Seal, Some(old)) => {
                 let first = self.await_seal(&next, old, lock, is_late).map_err(blame_decoder)?;
                 next.continue_from(&first)?
             }
             // G7: this one starts without files, and recovers.
             (Source::Seal, None) if self.file.needs_seal() => {
+                self.try_program(&[], None)?;
                 readiness::check(&next.paths, self.file, self.me)
                     .context("this server was not changed")?
             }
-            (Source::Seal | Source::Recovery, _) => {}
+            (Source::Seal, None) => self.try_program(&[], None)?,
+            // The other hosts have tried the program, and now wait for this one.
+            (Source::Recovery, _) => {}
         }
         Folder::lock_host(self.paths.dir())?.switch(&next, ask_to_stop)
     }
@@ -270,6 +299,7 @@ impl<'a> Next<'a> {
         let cannot = || format!("cannot store the state in {}", next.dir().display());
         let mut store = stable.new_store(next, self.me, plan.servers.len()).with_context(cannot)?;
         let mut is_ready = false;
+        let changes_program = self.file.new.program() != cluster.program();
         loop {
             let snapshot = stable.take_newest()?;
             let first = snapshot.as_ref().map(|it| decoding::continued(it, plan)).transpose()?;
@@ -295,7 +325,12 @@ impl<'a> Next<'a> {
             if !is_ready && !Folder::any_server_runs(self.paths) {
                 return Err(not_sealed("this server does not run"));
             }
-            if !is_ready && (snapshot.is_some() || !stable.is_behind()) {
+            // Without any snapshot there is nothing to copy, but a new program needs one (J6).
+            let has_no_snapshot = !stable.is_behind() && !changes_program;
+            if !is_ready && (snapshot.is_some() || has_no_snapshot) {
+                if let Some(snapshot) = snapshot.filter(|_| changes_program) {
+                    self.try_program(snapshot.parts(), stable.owner().as_deref())?;
+                }
                 readiness::check(next, self.file, self.me).map_err(|why| {
                     Exit::with(NOT_SEALED, format!("this server was not changed: {why:#}"))
                 })?;

@@ -30,6 +30,11 @@ pub struct InitArgs {
     /// --machines].
     #[arg(long, value_enum, ignore_case = true)]
     pub(crate) application: Option<ApplicationName>,
+    /// Replicate your own application. The cluster names this file by its digest, and keeps a copy
+    /// (see docs/tasks/clients.md).
+    #[arg(long, value_name = "PROGRAM",
+          conflicts_with_all = ["application", "encrypted", "capacity", "fixed_keys", "older_servers"])]
+    pub(crate) guest: Option<PathBuf>,
     /// The address or name, with port, of each host agent, by server id [default: free ports
     /// on 127.0.1.1, 127.0.1.2, ..., which work on one machine only].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
@@ -38,8 +43,8 @@ pub struct InitArgs {
     /// on 127.0.2.1, 127.0.2.2, ..., which work on one machine only].
     #[arg(long, value_name = "A:P,...", value_delimiter = ',', value_parser = names::from_text)]
     pub(crate) payload: Option<Vec<SocketAddr>>,
-    /// Which failures an answered request survives [default: process; disk with --machines, and
-    /// for `coordination`].
+    /// Which failures an answered request survives [default: process; disk with --machines or
+    /// --guest, and for `coordination`].
     #[arg(long, value_enum, ignore_case = true)]
     pub(crate) durability: Option<DurabilityName>,
     /// How clients authenticate their requests.

@@ -13,7 +13,7 @@ use shared_registers::cluster::ServerAddresses;
 
 use super::plan::Plan;
 use super::{ReplaceKeysArgs, read_earlier_keys, say};
-use crate::commands::generation::args::{ChangeArgs, KeysArg};
+use crate::commands::generation::args::{ChangeArgs, KeysArg, ProgramArgs};
 use crate::commands::generation::change;
 use crate::commands::members::{self, Change};
 use crate::error::BREAK_IN;
@@ -117,6 +117,7 @@ pub(super) fn replace_host_keys(args: &ReplaceKeysArgs) -> Result<()> {
         backup: None,
         before: None,
         older_clients: false,
+        program: ProgramArgs::default(),
         yes: true,
         confirm_restore: false,
         timeout: args.timeout,

@@ -11,7 +11,7 @@ use guard::process::exit_with_parent;
 use guard::{Level, ServerOptions, log_line, units};
 use guest_replica::log;
 use nix::sys::signal::Signal;
-use shared_registers::cluster::Wall;
+use shared_registers::cluster::{Cluster, Paths, Wall};
 
 use crate::environment;
 use crate::local::guest::find;
@@ -29,7 +29,8 @@ pub struct RunArgs {
     /// Run the guest without a wall. It can then read the host's keys.
     #[arg(long)]
     no_sandbox: bool,
-    /// Run your own application as the guest (see docs/tasks/clients.md).
+    /// Run your own application as the guest, in a cluster that names no program (see
+    /// docs/tasks/clients.md).
     #[arg(long, value_name = "PROGRAM")]
     guest: Option<PathBuf>,
     /// The guest's memory, such as 4GiB [default: 3/4 of the machine's].
@@ -60,7 +61,12 @@ pub(super) fn run(args: &RunArgs) -> Result<()> {
     }
     let mut options = ServerOptions::default();
     (options.dir, options.id) = (args.dir.clone(), args.id);
-    options.guest = args.guest.as_deref().map(find).transpose()?;
+    // The guard ignores the flag if the cluster names its program, and then the file may be gone.
+    let is_named = Cluster::load(&Paths::new(&args.dir)).is_ok_and(|it| it.program().is_some());
+    options.guest = match &args.guest {
+        Some(name) if !is_named => Some(find(name)?),
+        ignored => ignored.clone(),
+    };
     let settings = &mut options.settings;
     settings.wall = args.no_sandbox.then_some(Wall::None);
     (settings.memory, settings.disk, settings.rejuvenate) =

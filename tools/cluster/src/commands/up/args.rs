@@ -12,7 +12,8 @@ pub struct UpArgs {
     /// The cluster's folder.
     #[arg(env = environment::DIR)]
     pub(crate) dir: PathBuf,
-    /// Run your own application: start `PROGRAM DIR ID` as each guest (see docs/tasks/clients.md).
+    /// Your own application. If `cluster init --guest` has named one, this must be the same file.
+    /// Otherwise each guest runs `PROGRAM DIR ID`, without a wall (see docs/tasks/clients.md).
     #[arg(long, value_name = "PROGRAM")]
     pub(crate) guest: Option<PathBuf>,
     /// Print one JSON object per event: serving, degraded, unavailable, exited or stopped.

@@ -6,11 +6,12 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
-use std::{fs, thread};
+use std::{fmt, fs, thread};
 
 use anyhow::{Context, Result, anyhow};
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::plan_file::PlanFile;
+use cluster_folder::programs::Program;
 use cluster_folder::state::archive::Archive;
 use cluster_folder::state::backup::Backup;
 use shared_registers::cluster::ServerAddresses;
@@ -18,6 +19,7 @@ use shared_registers::ids::OrderNumber;
 
 use super::say;
 use crate::commands::generation::args::ChangeArgs;
+use crate::commands::generation::host_program::UNFIT;
 use crate::commands::generation::sealing;
 use crate::commands::generation::switch::{NOT_SEALED, READY, SWITCHED};
 use crate::remote;
@@ -50,6 +52,8 @@ type Event = (Run, State);
 pub(super) struct Switches {
     servers: Vec<ServerAddresses>,
     plan: Vec<u8>,
+    /// Empty if the plan names no program, or if only the hosts have it.
+    program: Arc<Vec<u8>>,
     backup: Option<Arc<Archive>>,
     before: Option<OrderNumber>,
     channel: (Sender<Event>, Receiver<Event>),
@@ -62,12 +66,13 @@ pub(super) struct Switches {
 pub(super) fn switch_all(
     admin: &Admin,
     file: &PlanFile,
-    backup: Option<&Backup>,
+    (backup, program): (Option<&Backup>, Option<&Program>),
     args: &ChangeArgs,
 ) -> Result<Switches> {
     let mut all = Switches {
         servers: file.new.servers.clone(),
         plan: fs::read(plan_path(&admin.paths)).context("cannot read plan.toml")?,
+        program: program.map(|program| program.bytes.clone()).unwrap_or_default(),
         backup: backup.map(|it| it.for_hosts.clone()),
         before: args.before,
         channel: channel(),
@@ -76,6 +81,7 @@ pub(super) fn switch_all(
     };
     file.new.servers.iter().for_each(|server| all.start((server.id, false), args.timeout));
     all.wait(None, |all| !all.states.values().any(|state| matches!(state, State::Started)));
+    all.check_program(admin, file)?;
     if file.needs_seal() {
         all.seal(admin, file, args.timeout)?;
         let sealed = Instant::now();
@@ -92,7 +98,38 @@ pub(super) fn switch_all(
     Ok(all)
 }
 
+/// The hosts' reason to refuse a plan's program. The plan has changed no server that serves.
+#[derive(Debug)]
+pub(super) struct UnfitProgram(String);
+
+impl fmt::Display for UnfitProgram {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the cluster was not changed, because {}", self.0)
+    }
+}
+
+impl std::error::Error for UnfitProgram {}
+
 impl Switches {
+    /// Fails with [`UnfitProgram`] if hosts have refused the program, and the plan can be dropped.
+    fn check_program(&self, admin: &Admin, file: &PlanFile) -> Result<()> {
+        let refusal = |((id, _), state): (&Run, &State)| {
+            let State::Ended(Err(error)) = state else { return None };
+            let why = error.to_string().split_once(UNFIT)?.1.to_owned();
+            Some(format!("on {}, the program {why}", ssh::name(&self.servers[usize::from(*id)])))
+        };
+        let mut refusals: Vec<String> = self.states.iter().filter_map(refusal).collect();
+        // Without a seal, each host that takes the program has replaced its files at once.
+        let is_undecided = match file.needs_seal() {
+            true => !self.any_has_switched && sealing::check_replaceable(admin, false).is_ok(),
+            false => refusals.len() == self.servers.len(),
+        };
+        if refusals.is_empty() || !is_undecided {
+            return Ok(());
+        }
+        Err(UnfitProgram(refusals.swap_remove(0)).into())
+    }
+
     fn seal(&mut self, admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
         if self.any_has_switched {
             return Ok(());
@@ -121,6 +158,7 @@ impl Switches {
         let server = self.servers[usize::from(id)];
         let (events, plan, backup) =
             (self.channel.0.clone(), self.plan.clone(), self.backup.clone());
+        let program = self.program.clone();
         let how = match backup {
             Some(_) => Switch::Restore { before: self.before },
             None => Switch::AtSeal { timeout, empty: is_empty },
@@ -138,13 +176,15 @@ impl Switches {
                 }
                 Ok(())
             };
-            let length = plan.len();
+            let (program_bytes, plan_bytes) = (program.len(), plan.len());
             let input = ssh::feed(move |mut pipe| {
+                pipe.write_all(&program)?;
                 pipe.write_all(&plan)?;
                 backup.map_or(Ok(()), |backup| backup.write(pipe))
             });
-            let ended =
-                input.and_then(|it| remote::server::switch(&server, how, (it, length), follow));
+            let ended = input.and_then(|input| {
+                remote::server::switch(&server, how, (input, program_bytes, plan_bytes), follow)
+            });
             tell(State::Ended(ended));
         });
     }

@@ -1,0 +1,102 @@
+//! Tests that a program runs on this host and restores a state, before anything depends on it (J6).
+//!
+//! After the seal there is no way back to the old program but a restore. The state comes from
+//! guests, so the program reads it as a locked [`Decoder`] (W9).
+//!
+//! A program may be years older than the command that tries it. So this exchange never changes:
+//!
+//! ```text
+//! program:  whether it is locked
+//! command:  the number of parts | for each: whether it holds calls, its bytes
+//! program:  whether it has restored them | its application's name
+//! ```
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use guard::sandbox::machine_memory;
+use protocol::limits::MAX_PART_BYTES;
+use protocol::snapshot::{Kind, Part, restore_application};
+
+use crate::Factory;
+use crate::decoder::{self, Budget, Channel, Decoder};
+use crate::limits::{OWNER_BYTES, TRIAL_ANSWER_BYTES};
+use crate::store::owner;
+
+/// The only argument of a program on trial.
+const ARGUMENT: &str = "--trial";
+
+/// Why a program has failed its trial. Each text continues a sentence that names the program.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Unfit {
+    /// The loader has refused it, or it has ended before it locked itself.
+    #[error("does not start on this machine ({0})")]
+    DoesNotStart(String),
+    /// The state belongs to an application with another name.
+    #[error("calls its application {own:?}, but the state belongs to {recorded:?}")]
+    OtherApplication {
+        /// Its `application_name`.
+        own: String,
+        /// The name beside the snapshots.
+        recorded: String,
+    },
+    /// Its `restore` has returned an error.
+    #[error("cannot restore the state; its `restore` must accept the snapshots of its predecessor")]
+    RefusesState,
+    /// It has panicked, hung or run out of memory.
+    #[error("has failed while it loaded the state ({0})")]
+    Fails(String),
+}
+
+/// Has `program` load the application's state from a snapshot's `parts`, of which there may be
+/// none. `recorded` is the name of the application that owns the state, if that is known.
+pub fn run(program: &Path, parts: &[Arc<Part>], recorded: Option<&str>) -> Result<(), Unfit> {
+    let is_applications =
+        |part: &&Arc<Part>| matches!(part.entry().kind, Kind::Application | Kind::Backlog);
+    let parts: Vec<_> = parts.iter().filter(is_applications).collect();
+    let bytes: u64 = parts.iter().map(|part| part.entry().size).sum();
+    let memory = machine_memory().saturating_add(bytes);
+    let mut decoder =
+        Decoder::start_program(program, ARGUMENT, memory).map_err(Unfit::DoesNotStart)?;
+    let answer = decoder.ask(Budget::new(bytes, TRIAL_ANSWER_BYTES), |channel| {
+        channel.send_number(parts.len() as u64)?;
+        for part in parts {
+            channel.send_flag(part.entry().kind == Kind::Backlog)?;
+            channel.send_bytes(part.head())?;
+        }
+        Ok((channel.flag()?, channel.bytes(OWNER_BYTES as u64)?))
+    });
+    let (has_restored, name) = answer.map_err(|failure| Unfit::Fails(decoder.cause(&failure)))?;
+    let own = String::from_utf8_lossy(&name).into_owned();
+    // The wrong file also fails to restore, but its name says more about the mistake.
+    if let Some(recorded) = recorded.filter(|recorded| !owner::may_use_state(recorded, &own)) {
+        return Err(Unfit::OtherApplication { own, recorded: recorded.to_owned() });
+    }
+    if has_restored { Ok(()) } else { Err(Unfit::RefusesState) }
+}
+
+/// Whether [`run`] has started this process. If so, it now has a decoder's limits.
+pub(crate) fn enter() -> bool {
+    std::env::args_os().skip(1).eq([ARGUMENT]) && decoder::enter()
+}
+
+/// The program's side. It locks this process before it makes the application.
+pub(crate) fn serve(mut make: Factory) -> ! {
+    decoder::serve(|channel, _| answer(channel, &mut make))
+}
+
+fn answer(channel: &mut Channel, make: &mut Factory) -> io::Result<()> {
+    let mut parts = Vec::new();
+    for _ in 0..channel.number()? {
+        let kind = if channel.flag()? { Kind::Backlog } else { Kind::Application };
+        let bytes = channel.bytes(MAX_PART_BYTES)?;
+        parts.push(Arc::new(Part::new(kind, bytes.into(), Vec::new())));
+    }
+    let has_restored = parts.is_empty() || restore_application(&mut *make(), &parts).is_ok();
+    channel.send_flag(has_restored)?;
+    channel.send_bytes(owner::name_of(make).as_bytes())?;
+    // The answer leaves at the next read, which ends when the command closes the channel.
+    channel.number().map(drop)
+}

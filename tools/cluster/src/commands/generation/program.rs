@@ -1,0 +1,130 @@
+//! Chooses the program of the next generation, on the operator's machine (J3, J4, J7).
+//!
+//! The folder may be an old copy, so its `cluster.toml` does not decide. The hosts that stay say
+//! which program runs, a backup says which one it needs, and only `--guest` changes either.
+
+use anyhow::{Result, anyhow};
+use cluster_folder::Folder;
+use cluster_folder::admin::Admin;
+use cluster_folder::plan_file::PlanFile;
+use cluster_folder::programs::{self, Program};
+use cluster_folder::state::backup::Backup;
+use shared_registers::cluster::ProgramDigest;
+
+use super::offer::Offer;
+use crate::error::bad_input;
+use crate::local::program_wish::ProgramWish;
+use crate::remote::ssh;
+use crate::remote::unit::{DIR, UNIT};
+
+/// The program of a cluster that has never run.
+pub(super) fn first(admin: &Admin, wish: &ProgramWish) -> Result<Option<ProgramDigest>> {
+    // Its other settings, such as how many messages it keeps, suit the built-in application.
+    if wish.program.is_some() && admin.cluster.program().is_none() {
+        return Err(bad_input(format!(
+            "this cluster was made for the application {}, and has never run; make a new one with \
+             `difato cluster init --guest`",
+            admin.cluster.application
+        )));
+    }
+    Ok(wish.digest().or(admin.cluster.program()))
+}
+
+/// The program of a plan that restores `backup`.
+pub(super) fn restored(
+    admin: &Admin,
+    backup: &Backup,
+    wish: &ProgramWish,
+) -> Result<Option<ProgramDigest>> {
+    let program = wish.for_restore(backup)?;
+    // The hosts no longer have a `--guest`, so the built-in guest would get this state.
+    if program.is_none() && admin.cluster.program().is_some() {
+        return Err(bad_input(
+            "this backup is from before the cluster named its program; give --guest with the \
+             program that ran then, built with the present library",
+        ));
+    }
+    Ok(program)
+}
+
+/// The file of the plan's program: that of `--guest`, or else the folder's. Fails if there is none,
+/// unless all hosts have it, because they stay and run it already.
+fn file_of(admin: &Admin, plan: &PlanFile, wish: &ProgramWish) -> Result<Option<Program>> {
+    let Some(digest) = plan.new.program() else { return Ok(None) };
+    let given = wish.program.clone().filter(|given| given.digest == digest);
+    let file = given.or_else(|| Program::find(&admin.paths, digest));
+    if file.is_none() && plan.attachment.stays.contains(&false) {
+        return Err(programs::lacking(&admin.paths, digest));
+    }
+    Ok(file)
+}
+
+/// Returns the [file of](file_of) the plan's program, and has the folder keep it (J3).
+pub(super) fn keep_file(
+    admin: &Admin,
+    plan: &PlanFile,
+    wish: &ProgramWish,
+) -> Result<Option<Program>> {
+    let Some(file) = file_of(admin, plan, wish)? else { return Ok(None) };
+    Folder::lock_host(admin.paths.dir())?.store_program(&file)?;
+    Ok(Some(file))
+}
+
+/// Fails unless each host has a release and a processor for the plan's program.
+pub(super) fn check_hosts(
+    admin: &Admin,
+    plan: &PlanFile,
+    wish: &ProgramWish,
+    offers: &[Offer],
+) -> Result<()> {
+    if plan.new.program().is_none() {
+        return Ok(());
+    }
+    let file = file_of(admin, plan, wish)?;
+    for (server, offer) in plan.new.servers.iter().zip(offers) {
+        let name = ssh::name(server);
+        let Some(processor) = &offer.processor else {
+            return Err(bad_input(format!(
+                "{name} has a release that cannot run a named program; upgrade all hosts first, \
+                 with `difato server upgrade`"
+            )));
+        };
+        file.iter().try_for_each(|file| file.check_processor(processor, &name))?;
+    }
+    Ok(())
+}
+
+/// The program that the hosts of a plan's present generation run, by their offers. A plan of an
+/// earlier run comes without offers, and then the folder tells.
+pub(super) fn present(admin: &Admin, offers: &[Offer]) -> Option<ProgramDigest> {
+    let hosts = offers.iter().flat_map(|offer| &offer.server);
+    let mut hosts = hosts.filter(|host| host.cluster_id == admin.cluster.id().0);
+    hosts.next().map_or(admin.cluster.program(), |host| host.program())
+}
+
+/// A sentence on the plan's program, unless the plan names none.
+pub(super) fn describe(present: Option<ProgramDigest>, plan: &PlanFile) -> Option<String> {
+    let next = plan.new.program()?;
+    Some(match present {
+        Some(present) if present == next => format!("The program is {}.", next.short()),
+        Some(present) => {
+            format!("The program changes from {} to {}.", present.short(), next.short())
+        }
+        None => format!(
+            "The cluster names its program from now on: {}. Its hosts cannot return to release \
+             0.6 afterwards.",
+            next.short()
+        ),
+    })
+}
+
+/// Adds the way back to the error of a new generation that does not start with its new program.
+pub(super) fn advise_way_back(why: anyhow::Error, admin: &Admin, plan: &PlanFile) -> anyhow::Error {
+    if !plan.needs_seal() || plan.new.program() == admin.cluster.program() {
+        return why;
+    }
+    anyhow!(
+        "{why:#}; if `journalctl -u {UNIT}` on a host shows that the new program fails, restore \
+         that host's {DIR}/ended/sealed.backup, which names the old one"
+    )
+}
