@@ -53,6 +53,7 @@ mod memory;
 mod messages;
 mod mixed_releases;
 mod monitoring;
+mod named_programs;
 mod no_spare;
 mod noise;
 mod outcomes;

@@ -7,6 +7,7 @@ mod daily_backups;
 mod decoders;
 mod disasters;
 mod lagging;
+mod programs;
 mod replace_keys;
 mod serving;
 mod small_machines;

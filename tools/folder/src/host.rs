@@ -8,7 +8,7 @@ use client::directory;
 use client::generation::HostSecret;
 use nix::unistd::User;
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{Cluster, Paths, load_keys};
+use shared_registers::cluster::{Cluster, Paths, ProgramDigest, load_keys};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::ServerId;
 
@@ -114,6 +114,18 @@ impl LockedFolder<Paths> {
     /// Erases the generation before the last switch, and what an abandoned plan has left.
     pub fn erase_ended(&self) -> Result<()> {
         staging::erase_ended(self)
+    }
+
+    /// The backup of the sealed state, if the last switch has brought the `present` program.
+    pub fn way_back(&self, present: Option<ProgramDigest>) -> Option<PathBuf> {
+        let ended = staging::ended(self);
+        let has_changed = Cluster::load(&ended).is_ok_and(|old| old.program() != present);
+        Some(ended.dir().join(staging::SEALED_BACKUP)).filter(|it| has_changed && it.exists())
+    }
+
+    /// As [`Self::erase_ended`], but keeps the [way back](Self::way_back).
+    pub fn erase_ended_but_backup(&self) -> Result<()> {
+        staging::erase_ended_but_backup(self)
     }
 
     /// Finishes a switch that is committed. Calls `on_slow_stop` if the server does not stop.

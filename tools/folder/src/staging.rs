@@ -26,6 +26,8 @@ use crate::{Folder, kinds, steps};
 
 const NEXT: &str = "next";
 const ENDED: &str = "ended";
+/// In `ended`: the state at the seal.
+pub(crate) const SEALED_BACKUP: &str = "sealed.backup";
 /// In `switching`: the old files are gone.
 const EMPTIED: &str = "emptied";
 const LOOK_EVERY: Duration = Duration::from_millis(5);
@@ -156,6 +158,25 @@ fn erase(paths: &Paths, name: &str) -> io::Result<()> {
 pub(crate) fn erase_ended(paths: &Paths) -> Result<()> {
     let erased = erase(paths, ENDED).and_then(|()| erase(paths, NEXT));
     erased.and_then(|()| erase_archives(paths)).with_context(cannot(paths))
+}
+
+/// As [`erase_ended`], but keeps the backup of the sealed state. The settings beside it stay too,
+/// because they tell a second run which program that generation had.
+pub(crate) fn erase_ended_but_backup(paths: &Paths) -> Result<()> {
+    let ended = ended(paths);
+    let erase_rest = || {
+        for folder in FOLDERS {
+            remove(&paths.dir().join(folder).join(format!(".{ENDED}")))?;
+        }
+        for entry in fs::read_dir(ended.dir())? {
+            let path = entry?.path();
+            if path != ended.cluster_toml() && path != ended.dir().join(SEALED_BACKUP) {
+                remove(&path)?;
+            }
+        }
+        erase(paths, NEXT).and_then(|()| erase_archives(paths))
+    };
+    erase_rest().with_context(cannot(paths))
 }
 
 /// Erases the keys, records and snapshots of the folder's servers.

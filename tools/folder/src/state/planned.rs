@@ -22,6 +22,7 @@ use super::decoding::{self, Failure};
 use super::hosts::LocalHost;
 use super::read_file;
 use super::stores::Stores;
+use crate::staging::SEALED_BACKUP;
 
 /// A server of the next generation, and the folder of its files.
 pub(crate) type Target<'a> = (&'a Paths, &'a Cluster, ServerId);
@@ -132,7 +133,7 @@ fn open_read_file(paths: &Paths, id: ServerId) -> io::Result<File> {
 
 /// Saves `sealed.backup` in the folder of an ended generation, if that has the sealed state.
 pub(crate) fn save_sealed(ended: &Paths) -> Result<()> {
-    let path = ended.dir().join("sealed.backup");
+    let path = ended.dir().join(SEALED_BACKUP);
     let Some(cluster) = Cluster::load(ended).ok().filter(|_| !path.exists()) else { return Ok(()) };
     let mut hosts = ServerId::all(cluster.n()).flat_map(|id| LocalHost::open(ended, &cluster, id));
     let mut stores = Stores::new(ended, &cluster);

@@ -31,13 +31,23 @@ pub(crate) fn run(args: &FinishArgs) -> Result<()> {
     } else {
         check_serving(&paths)?
     }
-    folder.erase_ended()?;
+    let program = host::present(&paths)?.and_then(|(cluster, _)| cluster.program());
     // The operator's folder keeps all programs, for its backups (J3).
     if !Folder::is_operators(&paths) {
-        let present = host::present(&paths)?.and_then(|(cluster, _)| cluster.program());
-        folder.erase_other_programs(present)?;
+        folder.erase_other_programs(program)?;
     }
-    output::print(&format!("No old keys or old data are left in {}.", args.dir.display()))
+    let at = args.dir.display();
+    // A new program may start well, and fail only at its first request.
+    if let Some(backup) = folder.way_back(program).filter(|_| !args.leave) {
+        folder.erase_ended_but_backup()?;
+        return output::print(&format!(
+            "No old keys are left in {at}. {} stays until the next change, in case the new \
+             program fails.",
+            backup.display()
+        ));
+    }
+    folder.erase_ended()?;
+    output::print(&format!("No old keys or old data are left in {at}."))
 }
 
 /// The backup of the switch goes too, so the new generation must have the state.

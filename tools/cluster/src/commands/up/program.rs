@@ -14,11 +14,14 @@ use nix::unistd::{AccessFlags, access};
 use shared_registers::cluster::{Cluster, Paths, ProgramDigest};
 use shared_registers::ids::ServerId;
 
-use crate::error::bad_input;
+use crate::error::Exit;
 use crate::local::guest::{find, runs_here};
 use crate::local::new_cluster::DEFAULT_CLIENTS;
 use crate::local::supervisor::{self, Programs};
 use crate::output;
+
+/// The exit code for input that the user has to correct.
+const BAD_INPUT: u8 = 2;
 
 /// The programs of all guests, or none if they run the built-in one. `given` is that of `--guest`.
 pub(super) fn choose(paths: &Paths, cluster: &Cluster, given: Option<&Path>) -> Result<Programs> {
@@ -51,7 +54,9 @@ fn provide(
 ) -> Result<PathBuf> {
     let given = given.map(Program::read).transpose()?;
     if let Some(other) = given.as_ref().filter(|given| given.digest != named) {
-        return Err(bad_input(refusal(paths, cluster, named, other)));
+        // An error is printed as one line, but a command to paste needs a line of its own.
+        output::eprint(&refusal(paths, cluster, named, other));
+        return Err(Exit::with(BAD_INPUT, String::new()));
     }
     let path = paths.program(named);
     let can_run = access(&path, AccessFlags::X_OK).is_ok();
