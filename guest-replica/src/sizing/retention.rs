@@ -11,9 +11,13 @@ use shared_registers::cluster::Limits;
 use super::HIGHEST;
 
 /// The memory that a kept message takes besides its payload. The history's entry has 96 bytes. The
-/// part of a snapshot has 64 in its head, and 32 that point to the payload. The rest is what the
-/// allocator and the payload's reference count take. docs/reference/performance.md has measurements.
-const MEMORY_PER_MESSAGE: u64 = 210;
+/// part of a snapshot has 64 in its head, and 32 that point to the payload. The rest is for the
+/// payload's buffer and its reference count, which only the small messages of one batch share.
+/// docs/reference/performance.md has measurements.
+const MEMORY_PER_MESSAGE: u64 = 260;
+/// A segment that its payload fills may leave half of its vector of entries unused. That costs most
+/// with payloads of 2 KiB: 96 bytes each, which is less than this percentage.
+const UNUSED_PERCENT: u64 = 5;
 /// What a snapshot stores for a message besides its payload.
 const SNAPSHOT_BYTES_PER_MESSAGE: u64 = 64;
 /// Messages that take less than this are not the reason why a guest's memory is too small.
@@ -47,7 +51,7 @@ impl Retention {
     }
 
     fn memory_of_messages(self) -> u64 {
-        self.payload_bytes + self.messages * MEMORY_PER_MESSAGE
+        self.payload_bytes * (100 + UNUSED_PERCENT) / 100 + self.messages * MEMORY_PER_MESSAGE
     }
 
     /// Whether the messages fit into a guest with this much memory. 0 means that it is unknown.
