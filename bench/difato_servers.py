@@ -32,9 +32,16 @@ def children(pid: int) -> list[int]:
 
 @contextmanager
 def native(
-    program: str, setup: Setup, quick: bool = False, encrypted: bool = False
+    program: str,
+    setup: Setup,
+    quick: bool = False,
+    encrypted: bool = False,
+    guest: str | None = None,
 ) -> Iterator[Cluster]:
-    """Runs the servers with default settings, or in the quick mode. The address is the folder."""
+    """Runs the servers with default settings, or in the quick mode. The address is the folder.
+
+    With a `guest`, the cluster names that program, in place of the coordination service.
+    """
     folder, network = setup.folder / "cluster", setup.network
     program = located(program)
     machines = ["--machines", ",".join(network.hosts)] if network.group else []
@@ -44,8 +51,7 @@ def native(
         "cluster",
         "init",
         folder,
-        "--application",
-        "coordination",
+        *(["--guest", guest] if guest else ["--application", "coordination"]),
         *machines,
         "--f",
         count // 2,

@@ -154,6 +154,19 @@ pub(crate) enum Benchmark {
     /// Compare reads, writes and a long list in an encrypted space with those in a plain one.
     #[command(after_help = json_help::ENCRYPTED)]
     Encrypted(EncryptedArgs),
+    /// Write to two running clusters in alternating rounds, for `bench/peers --targets`.
+    #[command(hide = true)]
+    Ledger {
+        /// The folder of a cluster that runs the example `ledger`.
+        ledger: PathBuf,
+        /// The folder of a coordination service for tests.
+        service: PathBuf,
+        /// How often each is measured.
+        #[arg(long, value_name = "N", value_parser = value_parser!(u16).range(1..))]
+        rounds: u16,
+        #[command(flatten)]
+        time: WorkloadTime,
+    },
     /// Kill the sequencer's guest under load, then its host, and show for how long service paused.
     #[command(after_help = json_help::rows(json_help::FAILOVER))]
     Failover {

@@ -146,6 +146,10 @@ fn measure(benchmark: Benchmark, missed: &mut usize) -> Result<Vec<Element>> {
         Benchmark::Encrypted(args) => {
             collect(coordination::measure_encrypted(&args), Element::Encryption)
         }
+        Benchmark::Ledger { ledger, service, rounds, time } => {
+            let measurement = coordination::measure_ledger((&ledger, &service), rounds, &time);
+            collect(measurement, Element::Coordination)
+        }
         Benchmark::Failover { kills } => collect(failover::measure(kills), Element::Row),
         Benchmark::Steady(run) => {
             Ok(vec![Element::Row(unless_interrupted(failover::steady(run.seconds))?)])

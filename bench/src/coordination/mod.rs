@@ -4,6 +4,7 @@
 pub(crate) mod encrypted;
 mod entries;
 mod full;
+mod ledger;
 mod native;
 pub(crate) mod workloads;
 
@@ -22,7 +23,7 @@ use self::encrypted::EncryptionCost;
 use self::native::Running;
 use self::workloads::Plan;
 use self::workloads::timing::Report;
-use crate::args::{EncryptedArgs, ServiceOptions, Workloads};
+use crate::args::{EncryptedArgs, ServiceOptions, WorkloadTime, Workloads};
 // For `workloads`.
 use crate::distribution;
 
@@ -74,6 +75,15 @@ pub(super) async fn measure_encrypted(args: &EncryptedArgs) -> Result<Vec<Encryp
     let costs = LocalSet::new().run_until(work).await?;
     output::print(&encrypted::render(&costs))?;
     Ok(costs)
+}
+
+/// Compares a running ledger with a running service.
+pub(super) async fn measure_ledger(
+    folders: (&Path, &Path),
+    rounds: u16,
+    time: &WorkloadTime,
+) -> Result<Vec<Report>> {
+    run_and_print(ledger::measure(folders, rounds, Duration::from_millis(time.time_ms))).await
 }
 
 fn spec(options: &ServiceOptions, clients: u32) -> Spec {
