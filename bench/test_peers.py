@@ -13,6 +13,7 @@ import pytest
 import builds
 import costs
 import difato_servers
+import ledger
 import namespaces
 import network
 import slow_syncs
@@ -311,3 +312,17 @@ def test_five_servers_with_slow_syncs_serve_three_front_ends(tmp_path: Path) -> 
             run(DIFATO, "put", "key", "value", "--dir", tmp_path / "cluster")
             # A busy machine can only add to it.
             assert time.monotonic() - began >= 0.1
+
+
+def test_the_ledger_and_the_library_both_wait_for_slow_syncs(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    example = ledger.example(DIFATO)
+    skip_if("" if shutil.which(example) else f"no {example}", "ledger")
+    results = ledger.measure(DIFATO, tmp_path, rounds=2, time_ms=20)
+    turns = [(result["round"], result["system"]) for result in results]
+    assert turns == [(1, "library"), (1, "ledger"), (2, "ledger"), (2, "library")]
+    # A busy machine can only add to it.
+    assert all(result["p50_us"] >= ledger.SYNC_MS * 1000 for result in results)
+    ledger.show(results)
+    assert "| write, syncs of 5 ms |" in capsys.readouterr().out

@@ -35,6 +35,7 @@ pub(crate) fn select(setup: &Setup) -> Result<Factory, GuestError> {
     if let Some(program) = setup.cluster.program() {
         return Err(named::refusal(setup, program, "the built-in guest"));
     }
+    setup.is_built_in.set(true);
     let (name, path) = (&setup.cluster.application, setup.paths.cluster_toml());
     if name == COORDINATION {
         #[cfg(feature = "coordination")]

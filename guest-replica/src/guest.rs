@@ -48,6 +48,7 @@ use crate::limits::{
 use crate::net::{
     BELL, FIRST_CONNECTION, LISTENER, Listener, Poll, STOP, STORE, Token, token_peer,
 };
+use crate::one_sync::Permission;
 use crate::peers::Peers;
 use crate::rate::Rate;
 use crate::registers::Registers;
@@ -231,6 +232,7 @@ fn run_once(
         now: Micros(0),
         name,
         setup,
+        one_sync: setup.one_sync(),
         registers,
         connections,
         route: Vec::new(),
@@ -273,6 +275,8 @@ struct Guest<'a> {
     /// The application's name.
     name: &'a str,
     setup: &'a Setup,
+    /// See [`Setup::one_sync`].
+    one_sync: Permission,
     registers: Registers,
     connections: Connections,
     /// Empty between two answers. It saves an allocation for each.
@@ -510,6 +514,10 @@ impl Guest<'_> {
         }
         if turn.records_lost {
             return Err(owner::records_lost(self.setup));
+        }
+        // The turn has acknowledged the present host agent, for which the permission then counts.
+        if self.one_sync == Permission::Given && !self.registers.files.marks_votes() {
+            self.registers.files.allow_marks();
         }
         self.retry_polls();
         Ok(turn.more)

@@ -29,6 +29,7 @@
 //! | `setup` | cluster, keys, address |
 //! | `built_in` | the applications that `cluster.toml` can name |
 //! | `named` | a user's program that `cluster.toml` names: its digest, and its trial |
+//! | `one_sync` | whether the guest allows marked records |
 //! | `store` | local snapshots, and which application owns them |
 //! | `registers` | the mapped files and the doorbell, across restarts of the host agent |
 //! | `bell` | the connection to the host agent's doorbell |
@@ -84,6 +85,8 @@ pub mod machine;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod named;
 mod net;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod one_sync;
 mod peers;
 pub mod program;
 mod rate;

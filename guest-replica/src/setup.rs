@@ -1,7 +1,7 @@
 //! Loads `cluster.toml` and the guest's keys. Builds the listener, the store and the core's
 //! configuration from them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -32,6 +32,7 @@ use crate::error::GuestError;
 use crate::keys::Keys;
 use crate::limits::{MAX_CONNECTIONS, RECORDS_PER_TURN, SOURCE_SILENCE};
 use crate::net::Listener;
+use crate::one_sync::{self, Permission};
 use crate::store::{self, Store, Writer};
 use crate::supply::{Control, Supply};
 use crate::{Options, legacy};
@@ -45,6 +46,10 @@ pub(crate) struct Setup {
     pub(crate) cluster: Cluster,
     /// The copy of the first settings, or nothing (U11).
     pub(crate) first_settings: String,
+    /// Whether the folder had the file `one-sync` at the start (Y9).
+    pub(crate) has_one_sync_file: bool,
+    /// Set once the built-in application is chosen, and not a user's own.
+    pub(crate) is_built_in: Cell<bool>,
     /// The public keys of the initial clients.
     pub(crate) publics: Vec<PublicKey>,
     /// The guest's fixed keys, until it accepts only tickets (E6).
@@ -79,6 +84,8 @@ impl Setup {
             publics,
             fixed_keys,
             first_settings: read_copy(dir),
+            has_one_sync_file: one_sync::has_file(dir),
+            is_built_in: Cell::new(false),
             supply: Rc::new(Supply::own(&paths, &cluster, me)),
             store_path: store::find(&paths, me),
             unset_durability: unset_durability(&paths, &cluster),
@@ -97,6 +104,8 @@ impl Setup {
             started: Instant::now(),
             me: cluster.server(options.id)?.0,
             first_settings: String::new(),
+            has_one_sync_file: false,
+            is_built_in: Cell::new(false),
             publics: Vec::new(),
             fixed_keys: RefCell::new(None),
             supply: Rc::new(Supply::Guard(control)),
@@ -113,6 +122,7 @@ impl Setup {
         options: &Options,
         supply: Supply,
         first_settings: String,
+        has_one_sync_file: bool,
     ) -> Result<Setup, GuestError> {
         let paths = Paths::new(&options.dir);
         let wrong = |path: PathBuf| move |why| ConfigError(format!("{}: {why}", path.display()));
@@ -135,6 +145,8 @@ impl Setup {
                 supply.open(Request::Tick).map_err(GuestError::system("ask the guard"))?.size,
             ),
             first_settings,
+            has_one_sync_file,
+            is_built_in: Cell::new(false),
             supply: Rc::new(supply),
             store_path: paths.snapshot_disk(me),
             unset_durability: unset_durability_in(&text, &paths, &cluster),
@@ -158,6 +170,15 @@ impl Setup {
 
     pub(crate) fn succession(&self) -> Option<Arc<Succession>> {
         self.plan().map(|signed| Arc::new(Succession::new(&signed)))
+    }
+
+    /// Whether this guest allows marked records, whatever its application says (Y9, J8).
+    pub(crate) fn one_sync(&self) -> Permission {
+        if self.is_built_in.get() {
+            Permission::of_built_in(&self.cluster, self.has_one_sync_file)
+        } else {
+            Permission::of_own_program(&self.cluster)
+        }
     }
 
     pub(crate) fn is_sandboxed(&self) -> bool {

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use client::{Client, ClientConfig, ClientError};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use shared_registers::cluster::Paths;
 use shared_registers::ids::OrderNumber;
 use testing::processes::background::Background;
 use testing::processes::clients::runtime;
@@ -22,9 +23,11 @@ use testing::processes::command::{CommandLine, Running};
 use testing::processes::permit::Permit;
 use testing::processes::{PATIENCE, path, until};
 
-use crate::disk::Disk;
+use crate::disk::{Disk, done};
 use crate::durable_files::{init, small_rings};
-use crate::{DIFATO, difato};
+use crate::marking::name_program;
+use crate::slow_disks::compile_delays_in;
+use crate::{DIFATO, difato, test_program};
 
 /// The clients that send continuously, and the outstanding requests of each.
 const SENDERS: [u32; 2] = [0, 1];
@@ -200,11 +203,52 @@ fn missing(mut answers: Vec<Answer>, heard: &[(u64, Vec<u8>)]) -> Vec<Answer> {
     left
 }
 
+/// What the servers run.
+#[derive(Clone, Copy, PartialEq)]
+enum Guests {
+    /// The built-in `log`, without marked records.
+    Unmarked,
+    /// The built-in `log` with the file `one-sync`, on slow disks (Y9).
+    MarkedLog,
+    /// A named program, on slow disks (J8).
+    Ledger,
+}
+
+/// Starts these servers with syncs of 3 ms, so that their hosts send proposals ahead (Y1). Most
+/// power failures then come while a proposal is on no disk, or only on some.
+fn slow_up(dir: &Path, boot: &Path, number: u32, guests: Guests, ids: &str) -> Running {
+    let script = "for id in $3; do \
+        LD_PRELOAD=$2/slow.so SLOW_DISK=$2/ \"$0\" host-agent --dir \"$1\" --id $id \
+            --supervised-by $$ & \
+        setpriv --pdeathsig KILL \"$4\" guest-replica --dir \"$1\" --id $id & done; wait";
+    let ledger = test_program("test-ledger");
+    let guest = if guests == Guests::Ledger { path(&ledger) } else { DIFATO };
+    let tools = path(boot.parent().unwrap());
+    after_reboot(boot, number, &["sh", "-c", script, DIFATO, path(dir), tools, ids, guest])
+}
+
+/// The sum of a counter over the servers that answer.
+fn total(dir: &Path, name: &str) -> u64 {
+    let said = difato(["status", "--dir", path(dir), "--json"]).run().stdout;
+    let servers: Vec<serde_json::Value> = serde_json::from_str(&said).unwrap();
+    servers.iter().filter_map(|server| server["counters"][name].as_u64()).sum()
+}
+
 /// Server 2 is down from boot number `down_from` on. The first boot has the number 0.
-fn blackouts(durability: &str, always_sync_first: bool, down_from: Option<u32>, port: u16) {
-    let up = |dir: &Path, boot: &Path, number| match down_from {
-        Some(from) if number >= from => two_up(dir, boot, number),
-        _ => up(dir, boot, number),
+fn blackouts(
+    (durability, always_sync_first): (&str, bool),
+    guests: Guests,
+    down_from: Option<u32>,
+    port: u16,
+) {
+    let up = |dir: &Path, boot: &Path, number| match (
+        guests,
+        down_from.is_some_and(|from| number >= from),
+    ) {
+        (Guests::Unmarked, false) => up(dir, boot, number),
+        (Guests::Unmarked, true) => two_up(dir, boot, number),
+        (_, false) => slow_up(dir, boot, number, guests, "0 1 2"),
+        (_, true) => slow_up(dir, boot, number, guests, "0 1"),
     };
     let mut disk = Disk::new();
     let _permit = Permit::wait();
@@ -215,6 +259,15 @@ fn blackouts(durability: &str, always_sync_first: bool, down_from: Option<u32>, 
     let dir = |disk: &Disk| -> PathBuf { disk.cluster() };
     init(&dir(&disk), durability, port);
     small_rings(&dir(&disk));
+    if guests != Guests::MarkedLog {
+        fs::remove_file(dir(&disk).join("one-sync")).unwrap();
+    }
+    if guests == Guests::Ledger {
+        name_program(&Paths::new(dir(&disk)), &test_program("test-ledger"));
+    }
+    compile_delays_in(boots.path());
+    fs::write(boots.path().join("msync"), "3").unwrap();
+    assert!(done(Command::new("sync").arg("--file-system").arg(dir(&disk))));
     if !always_sync_first {
         let file = dir(&disk).join("server.toml");
         let text = fs::read_to_string(&file).unwrap().replace("first = true", "first = false");
@@ -236,6 +289,9 @@ fn blackouts(durability: &str, always_sync_first: bool, down_from: Option<u32>, 
     };
     for round in 1..=rounds {
         all_answered(ANSWERS / SENDERS.len());
+        until("the followers echo", || {
+            guests == Guests::Unmarked || total(&dir(&disk), "votes_echoed") > 0
+        });
         // Any moment between two syncs.
         thread::sleep(Duration::from_millis(draw.random_range(0..1500)));
         running.kill_with_children();
@@ -280,23 +336,41 @@ fn blackouts(durability: &str, always_sync_first: bool, down_from: Option<u32>, 
 #[test]
 #[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
 fn in_the_quick_mode_a_power_failure_of_all_machines_costs_no_answered_request() {
-    blackouts("disk", false, None, 9008);
+    blackouts(("disk", false), Guests::Unmarked, None, 9008);
 }
 
 #[test]
 #[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
 fn with_durability_process_it_costs_the_last_seconds_and_the_clients_go_on() {
-    blackouts("process", true, None, 9010);
+    blackouts(("process", true), Guests::Unmarked, None, 9010);
 }
 
 #[test]
 #[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
 fn by_default_two_servers_go_on_by_themselves_and_lose_nothing_if_the_third_never_boots_again() {
-    blackouts("disk", true, Some(1), 9040);
+    blackouts(("disk", true), Guests::Unmarked, Some(1), 9040);
 }
 
 #[test]
 #[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
 fn with_durability_process_and_one_server_retired_it_costs_the_last_seconds() {
-    blackouts("process", true, Some(0), 9042);
+    blackouts(("process", true), Guests::Unmarked, Some(0), 9042);
+}
+
+#[test]
+#[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
+fn j8_a_named_program_loses_no_answered_request_in_a_power_failure_of_all_machines() {
+    blackouts(("disk", true), Guests::Ledger, None, 9060);
+}
+
+#[test]
+#[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
+fn j8_nor_does_it_if_one_machine_never_boots_again() {
+    blackouts(("disk", true), Guests::Ledger, Some(1), 9062);
+}
+
+#[test]
+#[ignore = "needs root, loop devices and mkfs.ext4: .ci/run privileged"]
+fn y9_a_log_with_one_sync_loses_no_answered_request_in_a_power_failure_of_all_machines() {
+    blackouts(("disk", true), Guests::MarkedLog, None, 9064);
 }

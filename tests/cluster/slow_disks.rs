@@ -42,9 +42,14 @@ fn process(role: &str, dir: &Path, id: u16) -> Command {
 }
 
 fn compile_delays(folder: &Folder) {
+    compile_delays_in(folder.beside());
+}
+
+/// Builds `slow.so` in this folder.
+pub(crate) fn compile_delays_in(folder: &Path) {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/slow_disks.c");
     let mut compile = Command::new("cc");
-    compile.args(["-shared", "-fPIC", source, "-o"]).arg(folder.beside().join("slow.so"));
+    compile.args(["-shared", "-fPIC", source, "-o"]).arg(folder.join("slow.so"));
     assert!(compile.status().unwrap().success());
 }
 

@@ -140,6 +140,7 @@ impl Guest<'_> {
             ("accepts_fixed_keys", self.connections.keys().has_fixed().into()),
             ("disk_offer_bytes", self.registers.files.disk_offer()),
             ("uptime_ms", self.setup.started.elapsed().as_millis() as u64),
+            ("one_sync", self.one_sync as u64),
             ("version", crate::release::number()),
         ];
         let observed =

@@ -375,6 +375,8 @@ counters! {
             "Bit mask of the hosts that have another history";
         host_marks_votes: StatusGauge, Host, "0.6",
             "1 once the hosts use marked records, which save syncs";
+        one_sync: StatusGauge, Host, "0.7",
+            "2 if the guest allows marked records, 1 if it lacks the file one-sync, else 0";
         host_has_reclaimed: StatusGauge, Host, "0.5",
             "1 if a stream has lost its first record, so a new guest needs a snapshot";
         host_stream_full: Flag, Host, "0.1",

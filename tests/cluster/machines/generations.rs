@@ -7,6 +7,7 @@ mod daily_backups;
 mod decoders;
 mod disasters;
 mod lagging;
+mod one_sync;
 mod programs;
 mod replace_keys;
 mod serving;

@@ -61,6 +61,9 @@ pub enum Party {
 pub(crate) struct Label {
     pub(crate) format: u32,
     pub(crate) party: Party,
+    /// Stands for the file `one-sync` of a server, which earlier releases would take for damage.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) one_sync: bool,
 }
 
 impl Party {
@@ -132,7 +135,9 @@ impl<'a, W: Write> Writer<'a, W> {
         } else {
             SPACES_FORMAT
         };
-        let mut writer = Writer::labelled(to, paths, Label { format, party: party.clone() })?;
+        let one_sync = matches!(party, Party::Server(_)) && crate::one_sync::is_allowed(paths);
+        let label = Label { format, party: party.clone(), one_sync };
+        let mut writer = Writer::labelled(to, paths, label)?;
         writer.add_bytes("cluster.toml", ClusterText::load(paths)?.as_bytes(), 0o644)?;
         for path in party.files(paths) {
             let cannot = || format!("cannot read {}", path.display());
@@ -158,7 +163,8 @@ impl<'a, W: Write> Writer<'a, W> {
 
     /// Begins the saved keys. `cluster.toml` must come next.
     pub(crate) fn for_operator(to: W, paths: &'a Paths) -> Result<Writer<'a, W>> {
-        Writer::labelled(to, paths, Label { format: OPERATORS_FORMAT, party: Party::Operator })
+        let label = Label { format: OPERATORS_FORMAT, party: Party::Operator, one_sync: false };
+        Writer::labelled(to, paths, label)
     }
 
     fn labelled(to: W, paths: &'a Paths, label: Label) -> Result<Writer<'a, W>> {

@@ -167,6 +167,7 @@ impl Site {
             clients: clients::signed_list(&admin.paths).unwrap().text,
             settings: fs::read_to_string(admin.paths.cluster_toml()).unwrap(),
             always_sync_first: true,
+            one_sync: true,
             server_settings: None,
         };
         let [trusted, payload] = ["127.0.0.1:1", "127.0.0.1:2"].map(String::from);

@@ -48,6 +48,7 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("server.toml",              &[InServerBundle, RenewedAtSwitch, Saved]),
     ("backups.toml",             &[Secret, InServerBundle, Saved]),
     ("backups/*",                &[Secret]),
+    ("one-sync",                 &[RenewedAtSwitch, Saved]),
     ("cluster.toml",             &[RenewedAtSwitch]),
     ("first-settings",           &[]),
     (".had-*",                   &[]),

@@ -17,6 +17,7 @@
 //! | [`new_folder`], [`creation`] | a folder that appears whole; that of a new cluster |
 //! | [`cluster_text`], [`server_settings`], [`retired`] | the three files with settings |
 //! | [`kept`] | what outlasts an edit of the settings |
+//! | [`one_sync`] | the file that lets `log` and `kv` answer after one sync |
 //! | [`fitting`] | notes for fitting the capacity to new machines |
 //! | [`clients`] | the client list and its keys |
 //! | [`machines`], [`etcd_users`] | the client machines; whether a front end there had users |
@@ -78,6 +79,8 @@ pub mod machines;
 pub mod new_folder;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod next;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod one_sync;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod plan_file;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]

@@ -105,6 +105,9 @@ impl SwitchLock {
             };
             server_settings::write(&paths, chosen, syncs_first)?;
         }
+        if file.attachment.one_sync {
+            crate::one_sync::add_to(&paths)?;
+        }
         if file.plan().origin == Origin::Nothing {
             creation::mark_fresh(&paths, me)?;
         }

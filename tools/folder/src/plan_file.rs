@@ -48,11 +48,16 @@ pub struct Attachment {
     /// That whole file, if its wall is `vm`. Earlier releases refuse a plan that has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_settings: Option<String>,
+    /// Whether all servers get the file `one-sync`. Earlier releases refuse a plan that has it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub one_sync: bool,
 }
 
 impl Attachment {
     pub fn digest(&self) -> [u8; 32] {
-        Digest::of(&[&messages::encode(self)]).0
+        // The encoding has no names, so `one_sync` alone would look like `always_sync_first` alone.
+        let name: &[u8] = if self.one_sync { b"one_sync" } else { b"" };
+        Digest::of(&[&[&messages::encode(self), name].concat()]).0
     }
 }
 

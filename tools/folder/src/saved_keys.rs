@@ -48,7 +48,7 @@ use crate::space_keys::{SpaceKeys, is_key_file};
 use crate::state::cannot_create;
 use crate::state::loaded::is_damaged;
 use crate::steps::sync_all;
-use crate::{Folder, LockedFolder, folder, kinds, new_folder, steps};
+use crate::{Folder, LockedFolder, folder, kinds, new_folder, one_sync, steps};
 
 const ADMIN_KEY: &str = "keys/admin.key";
 
@@ -130,6 +130,7 @@ fn is_whole(name: &str, bytes: &[u8]) -> bool {
     match name {
         ADMIN_KEY => forms::parse::<AdminKeys>(bytes).is_some(),
         "keys/clients.key" => ClientList::parse(bytes).is_some(),
+        one_sync::FILE => true,
         machines::FILE => Machines::parse(bytes).is_ok(),
         _ if is_clients => forms::parse::<ClientKeys>(bytes).is_some(),
         _ if is_damaged(name.trim_start_matches("keys/"), bytes) => false,
@@ -287,6 +288,9 @@ impl SavedKeys {
         files.retain(|(path, _)| !client_0.exists() && !path.exists());
         files.sort_by_key(|(path, _)| *path == client_0);
         files.iter().try_for_each(|(path, bytes)| folder::write(paths, path, bytes))?;
+        if self.files.contains_key(one_sync::FILE) && !one_sync::is_allowed(paths) {
+            folder.allow_one_sync()?;
+        }
         folder.take_clients_of(self)?;
         self.complete_inventory(folder)
     }

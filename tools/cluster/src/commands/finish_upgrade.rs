@@ -6,6 +6,7 @@
 pub mod args;
 mod checkpoint;
 pub(super) mod files;
+mod one_sync;
 mod plan;
 
 use std::path::Path;
@@ -66,13 +67,13 @@ pub fn run(args: &FinishUpgradeArgs) -> Result<()> {
         confirming::confirm(dir);
         catch_up::publish(dir)?;
     }
-    if !plan.settings.is_empty() {
-        files::complete(dir)?;
+    if !plan.settings.is_empty() || plan.one_sync.is_lacking_here {
+        files::complete(dir, plan.one_sync.is_lacking_here)?;
     }
     if files::has_low_payload(&folder.cluster) {
         say("Clients need the new cluster.toml only for replies of over 2 MiB.");
     }
-    restart(args, &plan.restarts)?;
+    restart(args, &plan.restarts, plan.one_sync.is_wanted)?;
     if plan.share_keys {
         sharing::run(dir)?;
     }
@@ -84,6 +85,12 @@ pub fn run(args: &FinishUpgradeArgs) -> Result<()> {
         runtime.block_on(checkpoint::shut_out_earlier_releases(&operator, dir, args.timeout))?;
         say(&format!("A stable checkpoint has level {LEVEL}."));
         plan.left.extend(runtime.block_on(await_marks(&operator, args.timeout)));
+    }
+    if plan.one_sync.is_wanted {
+        match runtime.block_on(check_one_sync(&operator, args.timeout)) {
+            Some(left) => plan.left.push(left),
+            None => say("The hosts have switched to marked records, which save syncs."),
+        }
     }
     if plan.expire_keys {
         expire_keys(args, &folder)?;
@@ -136,14 +143,15 @@ fn is_upgraded(status: &Status) -> Result<bool, String> {
 }
 
 /// Completes the settings of one server at a time, and restarts it while all others serve.
-fn restart(args: &FinishUpgradeArgs, servers: &[ServerAddresses]) -> Result<()> {
+fn restart(args: &FinishUpgradeArgs, servers: &[ServerAddresses], one_sync: bool) -> Result<()> {
     let (operator, runtime) = (Operator::load(&args.dir)?, session::runtime()?);
     for server in servers {
         let name = ssh::name(server);
         let stopped =
             |why: String| anyhow!("stopped at {name}: {why}; correct that, and run this again");
         let before = runtime.block_on(restarts::check(&operator)).map_err(stopped)?;
-        remote::server::complete_settings(server).map_err(|why| stopped(format!("{why:#}")))?;
+        remote::server::complete_settings(server, one_sync)
+            .map_err(|why| stopped(format!("{why:#}")))?;
         let serving =
             restarts::await_serving(&operator, ServerId(server.id), &before, args.timeout);
         runtime.block_on(serving).map_err(stopped)?;
@@ -185,6 +193,19 @@ async fn await_marks(operator: &Operator, patience: Duration) -> Option<String> 
     })
 }
 
+/// Y9: returns what is left, unless the hosts of a `log` or a `kv` have begun to mark.
+async fn check_one_sync(operator: &Operator, patience: Duration) -> Option<String> {
+    let reports = operator.query_status(STATUS_TIMEOUT).await;
+    if reports.iter().flatten().any(one_sync::lacks_file) {
+        return Some(format!(
+            "Not all servers have started with the file {}. After the restarts, run this command \
+             again to check that.",
+            cluster_folder::one_sync::FILE
+        ));
+    }
+    await_marks(operator, patience).await
+}
+
 /// Refuses while a server names a client that uses fixed keys.
 fn expire_keys(args: &FinishUpgradeArgs, folder: &Folder) -> Result<()> {
     let dir = &args.dir;
@@ -205,7 +226,7 @@ fn expire_keys(args: &FinishUpgradeArgs, folder: &Folder) -> Result<()> {
     keys::legacy::expire(&ExpireArgs { dir: dir.clone(), ssh, force: false, admin_key: None })?;
     // Guests read the admin key at their start, and `cluster change` needs that.
     if ssh {
-        restart(args, &folder.cluster.servers).context("the fixed keys have ended, but you must restart the remaining servers yourself, one at a time")?;
+        restart(args, &folder.cluster.servers, false).context("the fixed keys have ended, but you must restart the remaining servers yourself, one at a time")?;
     }
     operator_folder::remind(dir);
     Ok(())

@@ -28,6 +28,7 @@ mod host_program;
 pub(crate) mod lost_folder;
 mod new_settings;
 pub(crate) mod offer;
+mod one_sync;
 pub mod planning;
 mod program;
 mod readiness;

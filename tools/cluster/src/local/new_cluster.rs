@@ -6,9 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use cluster_folder::creation;
 use cluster_folder::creation::{random, secret_table};
 use cluster_folder::space_keys::SpaceKeys;
+use cluster_folder::{Folder, creation, one_sync};
 use coordination::first_settings::{ClusterOrigin, FIRST_SPACES, FirstSettings};
 use coordination::level::ENCRYPTION_LEVEL;
 use coordination::limits::DEFAULT_CAPACITY;
@@ -55,7 +55,7 @@ pub(crate) struct ClusterSettings {
     pub(crate) retain_bytes: Option<usize>,
     /// Whether its first spaces are encrypted.
     pub(crate) encrypted: bool,
-    /// Whether servers of release 0.4 must know its first settings.
+    /// Whether servers of release 0.4 must know its first settings and its records.
     pub(crate) older_servers: bool,
 }
 
@@ -91,6 +91,9 @@ pub(crate) fn create(dir: &Path, wanted: &ClusterSettings) -> Result<Cluster> {
     }
     let cluster = with_id(origin.id());
     creation::create(dir, &cluster, first.as_ref(), (&signing, &spaces), wanted.wall)?;
+    if one_sync::needs_file(&cluster) && !wanted.older_servers {
+        Folder::lock(dir)?.allow_one_sync()?;
+    }
     Ok(cluster)
 }
 

@@ -91,8 +91,10 @@ pub(crate) fn lacks_settings(server: &ServerAddresses) -> Result<bool> {
 }
 
 /// Completes a server's settings after an upgrade, and restarts it.
-pub(crate) fn complete_settings(server: &ServerAddresses) -> Result<()> {
-    ssh::run_plain(server, &scripts::command(COMPLETE_SETTINGS, &[&DIR, &UNIT]))
+pub(crate) fn complete_settings(server: &ServerAddresses, one_sync: bool) -> Result<()> {
+    let mut words = scripts::command(COMPLETE_SETTINGS, &[&DIR, &UNIT]);
+    words.extend(one_sync.then(|| "--one-sync".to_owned()));
+    ssh::run_plain(server, &words)
 }
 
 /// Replaces the admin key that a server trusts from its next start on.

@@ -44,6 +44,7 @@ pub struct Bundle<'a> {
     pub party: Party,
     pub cluster: Cluster,
     pub(crate) config: Vec<u8>,
+    one_sync: bool,
     entries: tar::Entries<'a, Stream>,
     stream: Stream,
 }
@@ -92,7 +93,8 @@ impl Input {
                 "the bundle's format is unknown to this release; install the release that wrote it",
             ));
         }
-        let Label { party, .. } = serde_json::from_value(label).map_err(|_| stream.damaged())?;
+        let Label { party, one_sync, .. } =
+            serde_json::from_value(label).map_err(|_| stream.damaged())?;
         let config = next("cluster.toml").ok_or_else(|| stream.damaged())?;
         let cluster = ClusterText::new(&config).and_then(|text| text.cluster());
         let cluster = cluster.map_err(|error| {
@@ -106,7 +108,7 @@ impl Input {
         if !exists {
             return Err(stream.damaged());
         }
-        Ok(Bundle { party, cluster, config, entries, stream })
+        Ok(Bundle { party, cluster, config, one_sync, entries, stream })
     }
 }
 
@@ -114,6 +116,7 @@ impl Bundle<'_> {
     /// Writes all files into an empty folder, and checks the digest. Syncs nothing.
     pub(crate) fn unpack(self, to: &Paths) -> Result<()> {
         add_file(to, &to.cluster_toml(), &self.config)
+            .and_then(|()| if self.one_sync { crate::one_sync::add_to(to) } else { Ok(()) })
             .map_err(|error| self.stream.cannot_unpack(&error))?;
         self.for_each_file(MAX_BYTES, |name, entry| {
             let path = to.dir().join(&name);

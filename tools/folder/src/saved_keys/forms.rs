@@ -230,7 +230,7 @@ fn select(mut entries: Files) -> Result<Opened, String> {
     };
     let label = entries.remove(&format!("{folder}{LABEL}")).unwrap_or_default();
     match serde_json::from_slice(&label) {
-        Ok(Label { format: OPERATORS_FORMAT, party: Party::Operator }) => {}
+        Ok(Label { format: OPERATORS_FORMAT, party: Party::Operator, .. }) => {}
         Ok(Label { party: Party::Operator, .. }) => return Err("needs a newer release".into()),
         _ => return Err(UNKNOWN.into()),
     }

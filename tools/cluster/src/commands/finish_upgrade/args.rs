@@ -41,4 +41,7 @@ pub struct CompleteSettingsArgs {
     /// Only print what the running server lacks.
     #[arg(long)]
     pub(super) check: bool,
+    /// Also write the file `one-sync`, which ends the way back to release 0.5 for `log` and `kv`.
+    #[arg(long, conflicts_with = "check")]
+    pub(super) one_sync: bool,
 }

@@ -17,7 +17,7 @@ use crate::output;
 pub(crate) fn run(args: &CompleteSettingsArgs) -> Result<()> {
     match args.check {
         true => lacking(&Folder::open(&args.dir)?)?.into_iter().try_for_each(output::print),
-        false => complete(&args.dir),
+        false => complete(&args.dir, args.one_sync),
     }
 }
 
@@ -52,8 +52,11 @@ pub(super) fn lacking(folder: &Folder) -> Result<Vec<&'static str>> {
 }
 
 /// They take effect at the next start.
-pub(super) fn complete(dir: &Path) -> Result<()> {
+pub(super) fn complete(dir: &Path, one_sync: bool) -> Result<()> {
     let mut folder = Folder::lock_as_owner(dir)?;
+    if one_sync {
+        folder.allow_one_sync()?;
+    }
     if has_low_payload(&folder.cluster) {
         folder.edit(|text| text.set_max_payload_bytes(LARGE_MESSAGE_BYTES))?;
     }

@@ -13,6 +13,7 @@ use shared_registers::cluster::ServerAddresses;
 
 use super::args::FinishUpgradeArgs;
 use super::files;
+use super::one_sync::{self, OneSync};
 use crate::error::bad_input;
 use crate::health::counters::Counters;
 use crate::health::legacy::fixed_keys;
@@ -31,6 +32,7 @@ pub(super) struct Plan {
     pub(super) settings: Vec<&'static str>,
     /// The servers that get theirs over ssh, and restart.
     pub(super) restarts: Vec<ServerAddresses>,
+    pub(super) one_sync: OneSync,
     pub(super) share_keys: bool,
     /// The capacity, if the level rises.
     pub(super) capacity: Option<u64>,
@@ -52,12 +54,14 @@ impl Plan {
         let has_fixed_keys = fixed_keys::servers(reports).is_some();
         let mut plan = Plan {
             settings: files::lacking(folder)?,
+            one_sync: OneSync::new(folder, reports),
             share_keys: reports.iter().flatten().any(|it| it.shares_keys() == Some(0)),
             expire_keys: args.expire_keys && has_fixed_keys,
             ..Plan::default()
         };
         check_rings(folder)?;
         plan.add_servers(folder, reports);
+        plan.left.extend(plan.one_sync.obstacle.take());
         if !plan.restarts.is_empty() && reports.iter().any(Result::is_err) {
             let why = restarts::trouble(folder.cluster.f, reports).unwrap_or_default();
             bail!("nothing was changed, because servers must restart, and not all serve: {why}");
@@ -98,14 +102,16 @@ impl Plan {
             let Ok(status) = report else { continue };
             let is_low = cluster.application == coordination::NAME
                 && large_limits::too_low(status).is_some();
+            let lacks_file = self.one_sync.is_wanted && one_sync::lacks_file(status);
+            let must_restart = is_low || lacks_file;
             if folder.servers().any(|id| id.0 == server.id && Folder::host_runs(paths, id)) {
-                restart_here |= is_low || !self.settings.is_empty();
+                restart_here |= must_restart || !self.settings.is_empty();
                 self.is_blocked |= is_low;
-            } else if is_low || !is_recent {
+            } else if must_restart || !is_recent {
                 match remote::server::lacks_settings(server) {
-                    Ok(lacks) => self.restarts.extend((lacks || is_low).then_some(*server)),
+                    Ok(lacks) => self.restarts.extend((lacks || must_restart).then_some(*server)),
                     Err(why) => {
-                        self.left.push(by_hand(server, status, &why));
+                        self.left.push(by_hand(server, status, lacks_file, &why));
                         self.is_blocked |= is_low;
                     }
                 }
@@ -146,12 +152,14 @@ impl Plan {
         if !self.settings.is_empty() {
             steps.push(format!("set {} in this folder", self.settings.join(", ")));
         }
-        steps.extend(self.restarts.iter().map(|server| {
-            format!(
-                "restart {} with record tags, and any wall or limit that it lacks",
-                ssh::name(server)
-            )
-        }));
+        steps.extend(self.one_sync.describe());
+        let with = if self.one_sync.is_wanted {
+            "the file one-sync, and any record tags or wall that it lacks"
+        } else {
+            "record tags, and any wall or limit that it lacks"
+        };
+        let restart = |server| format!("restart {} with {with}", ssh::name(server));
+        steps.extend(self.restarts.iter().map(restart));
         steps.extend(self.share_keys.then(|| "let processes share keys".to_owned()));
         steps.extend(self.capacity.map(|bytes| {
             format!("raise the level to {LEVEL}, with a capacity of {}", mebibytes(bytes))
@@ -195,11 +203,17 @@ fn check_rings(Folder { paths, cluster }: &Folder) -> Result<()> {
 }
 
 /// The lines for a server that this command cannot restart.
-fn by_hand(server: &ServerAddresses, status: &Status, why: &anyhow::Error) -> String {
+fn by_hand(
+    server: &ServerAddresses,
+    status: &Status,
+    lacks_file: bool,
+    why: &anyhow::Error,
+) -> String {
+    let flag = if lacks_file { " --one-sync" } else { "" };
     let (name, machine) = (ssh::name(server), addresses::machine(&server.trusted));
     let mut text = format!(
         "Cannot check {name}: {why:#}.\nUnless you have done so, run this with its folder, and \
-         restart it:\n  ssh {machine} sudo difato server complete-settings --dir DIR"
+         restart it:\n  ssh {machine} sudo difato server complete-settings --dir DIR{flag}"
     );
     if status.wall() == Some(0) {
         text += "\nIt has no wall. See \"Switch the wall on\" in docs/tasks/upgrading.md.";

@@ -17,6 +17,7 @@ use shared_registers::cluster::{
 use shared_registers::crypto::{Digest, PublicKey};
 
 use super::args::PrepareArgs;
+use super::one_sync;
 use crate::error::bad_input;
 use crate::local::room::Room;
 use crate::remote::unit;
@@ -42,6 +43,9 @@ pub(super) struct Offer {
     /// As Rust names it. Missing on a host whose release knows no named programs (J2).
     #[serde(skip)]
     pub(super) processor: Option<String>,
+    /// Whether the host has the file `one-sync`. Missing if its release does not know that file.
+    #[serde(skip)]
+    pub(super) one_sync: Option<bool>,
 }
 
 /// The server that a host has now.
@@ -89,8 +93,9 @@ impl Offer {
             let word = rest.split_whitespace().next()?;
             word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_').then(|| word.to_owned())
         });
+        let (room, one_sync) = (Room::find_in(text), one_sync::find_in(text));
         let offer = parse_keys::<Offer>(text).ok();
-        let offer = offer.map(|offer| Offer { room: Room::find_in(text), processor, ..offer });
+        let offer = offer.map(|offer| Offer { room, processor, one_sync, ..offer });
         offer.filter(|it| HostSecret::is_public_half(&it.key)).ok_or_else(|| {
             bad_input(format!("{from} is damaged, or is not the output of `difato server prepare`"))
         })
@@ -149,9 +154,12 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
     let [trusted, payload] = [trusted, payload].map(|address| names::to_text(&address));
     let server = host::present(&folder)?.map(describe).transpose()?;
     let key = folder.make_next_key()?.public();
-    let offer = Offer { key, trusted, payload, server, room: None, processor: None };
+    let offer =
+        Offer { key, trusted, payload, server, room: None, processor: None, one_sync: None };
     let offer = toml::to_string_pretty(&offer)?;
-    output::print(&format!("{offer}{PROCESSOR} {}\n{}", std::env::consts::ARCH, room.to_comment()))
+    let processor = format!("{PROCESSOR} {}", std::env::consts::ARCH);
+    let comments = [processor, one_sync::to_comment(&paths), room.to_comment()];
+    output::print(&(offer + &comments.join("\n")))
 }
 
 fn check_address(trusted: &SocketAddr) -> Result<()> {

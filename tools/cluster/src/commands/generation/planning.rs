@@ -160,6 +160,7 @@ pub(super) fn make(
         settings: decode(settings.as_bytes()).map_err(bad_input)?,
         always_sync_first: syncs_first(admin, backup),
         server_settings,
+        one_sync: super::one_sync::choose(admin, &settings.cluster()?, offers, backup),
     };
     let server = |Offer { key, trusted, payload, .. }: &Offer| PlannedServer {
         trusted: trusted.clone(),

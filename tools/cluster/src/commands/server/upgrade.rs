@@ -4,6 +4,7 @@
 //! The command keeps no record of its progress. A second run upgrades all servers again.
 
 use anyhow::{Context, Result, anyhow};
+use cluster_folder::{Folder, one_sync};
 use protocol::messages::Status;
 use shared_registers::ids::ServerId;
 
@@ -54,7 +55,13 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
         output::eprint(&hint.to_string());
     }
     let is_older = |it: &Status| it.shares_keys() == Some(0);
-    if level::unfinished(&args.dir, &reports).is_some() || reports.iter().flatten().any(is_older) {
+    let lacks_one_sync = Folder::open(&args.dir).is_ok_and(|folder| {
+        one_sync::saves_syncs(&folder.cluster) && !one_sync::is_allowed(&folder.paths)
+    });
+    if level::unfinished(&args.dir, &reports).is_some()
+        || reports.iter().flatten().any(is_older)
+        || lacks_one_sync
+    {
         let finish = level::finish_command(&args.dir);
         let _ = output::print(&format!(
             "Once you are sure that you will not downgrade, run:\n  {finish}"
