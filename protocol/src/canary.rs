@@ -533,6 +533,16 @@ pub enum GuestCanary {
     Y7AnyTerm,
     /// Y8: a starting guest answers queries at once.
     Y8NoGate,
+    /// J9: a guest reports when `f` others have another digest.
+    J9OnF,
+    /// J9: a guest reports when `f` others have an open claim.
+    J9OnFClaims,
+    /// J9: differing digests cause no report.
+    J9IgnoresBeats,
+    /// J9: differing claims cause no report.
+    J9IgnoresClaims,
+    /// J9: a report stays although the digests agree again.
+    J9NeverEnds,
 }
 
 impl GuestCanary {

@@ -574,7 +574,13 @@ impl Replica {
         };
         let mut counters = Vec::new();
         own.list(&mut counters);
+        let oldest = self.history.get(self.history.first());
+        let computed = [
+            ("snapshots_differ", self.snapshots_differ().into()),
+            ("oldest_message_at_ms", oldest.map_or(0, |oldest| oldest.time.0 / 1_000)),
+        ];
         let named = self.seal_counters().into_iter().chain(self.leftover_counters());
+        let named = named.chain(computed);
         counters.extend(named.map(|(name, value)| (name.to_owned(), value)));
         let (_, chain) = self.reader.taken();
         Status {

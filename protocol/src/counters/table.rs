@@ -216,6 +216,13 @@ counters! {
             "The guest's setting of that name";
         host_max_payload_bytes: StatusGauge, Resources, "0.3",
             "The host agent's `max_payload_bytes`, or 0 for an older host agent";
+        retain_messages: StatusGauge, Resources, "0.7",
+            "The guest's setting of that name";
+        retain_bytes: StatusGauge, Resources, "0.7",
+            "The guest's setting of that name";
+        oldest_message_at_ms: Gauge, Resources, "0.7",
+            "When the oldest message that the guest keeps for listeners was delivered, or 0",
+            "It is in milliseconds since 1970.";
         disk_bytes: Gauge, Resources, "0.3",
             "The used part of the guest's snapshot disk, or 0 without a limit";
         disk_limit_bytes: Gauge, Resources, "0.3",
@@ -271,6 +278,12 @@ counters! {
         taken_over: Gauge, Repair, "0.5",
             "1 once the records and snapshots of earlier guests count no more",
             "See U17.";
+        snapshots_differ: Flag, Repair, "0.7",
+            "1 while most other guests have another state than this one",
+            "See J9.";
+        has_panicked: StatusFlag, Repair, "0.7",
+            "1 while the guest only answers status queries, because its application has panicked",
+            "See U10.";
         crashed_in_order: StatusGauge, Repair, "0.4",
             "The request in which the guests before this one kept ending, or 0 (U10)";
         crashed_by_client: StatusGauge, Repair, "0.4",

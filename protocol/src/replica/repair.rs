@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | `rejoining` | ends a term for a server that is out | U1 |
 //! | `beats` | shows guards that this guest works | U4 |
-//! | `digests` | compares the state with the others' | U7 |
+//! | `digests` | compares the state with the others' | U7, J9 |
 //! | `scrubbing` | finds damage in memory | U8 |
 //! | `shrinking` | ends a term for a smaller checkpoint | U16 |
 //! | `open_claims` | ends a term for an earlier guest's claim | U17 |
@@ -83,6 +83,14 @@ impl Replica {
     /// Why this replica must be replaced, if it must (U7, U8).
     pub fn state_fault(&self) -> Option<StateFault> {
         self.repair.fault
+    }
+
+    /// J9: whether more than `f` others have another state than this replica, by their beats or by
+    /// their claims. Claims stay in the streams, so they also tell a guest that starts after the
+    /// cluster has stopped.
+    pub fn snapshots_differ(&self) -> bool {
+        let Repair { digests, open_claims, .. } = &self.repair;
+        digests.is_apart() || open_claims.most_are_open(self.reader.stable())
     }
 
     /// U17: whether this server's stream holds a claim that is neither reproduced nor covered.

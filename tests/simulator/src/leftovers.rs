@@ -7,6 +7,7 @@
 //! A run fails if one of these happens:
 //!
 //! * A false checkpoint becomes stable, or a correct guest takes its own state for wrong.
+//! * A correct guest reports that the snapshots differ (J9).
 //! * A server does not become clean, or is called clean while something of the attacker counts.
 //! * After a restart of all servers, one does not become active, or has another state.
 //! * A replacement without a break-in costs a vote.

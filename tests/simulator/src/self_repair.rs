@@ -1,4 +1,4 @@
-//! Mishaps that take minutes to repair (U1 to U8, U18). A seed goes in, and a [`Report`] comes out.
+//! Mishaps that take minutes to repair (U1 to U8, U18, J9). A seed goes in, and a [`Report`] comes out.
 //!
 //! This world moves in steps of 100 ms, and its networks have no delay. Hosts, guests and the
 //! guards' decisions are the production code, with the real time-outs. Each seed has one

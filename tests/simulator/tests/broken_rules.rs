@@ -1,13 +1,13 @@
 //! Tests the mechanism with which `canaries.rs` breaks one rule at a time, and that runs with a new
 //! cluster's defaults notice broken rules too.
 
-use protocol::canary::GUEST_BROKEN;
+use protocol::canary::{GUEST_BROKEN, GuestCanary};
 use shared_registers::canary::{HOST_BROKEN, HostCanary};
 use simulator::canary::{Canary, broken, with};
 use simulator::defaults::Defaults;
 use simulator::marks::scenes;
 use simulator::plan::Overrides;
-use simulator::{Options, run};
+use simulator::{Options, leftovers, run, self_repair};
 
 #[test]
 fn one_rule_is_broken_and_mended_again_even_by_a_panic() {
@@ -89,5 +89,27 @@ fn ordinary_runs_notice_a_forged_echo_and_a_missing_fence() {
         let seed = seed.unwrap_or_else(|| panic!("{canary:?} survived"));
         println!("seed {seed} notices {canary:?}");
         assert_eq!(run(seed, &Options::default()).failures, [""; 0]);
+    }
+}
+
+#[test]
+fn j9_runs_notice_a_report_that_liars_cause_and_one_that_is_missing_or_stays() {
+    let false_report = "reports that the snapshots differ";
+    let (with_mishaps, with_intruders) = (self_repair::run as fn(_, &_) -> _, leftovers::run);
+    for (canary, mode, complaint) in [
+        (GuestCanary::J9OnF, with_mishaps, false_report),
+        (GuestCanary::J9OnFClaims, with_intruders, false_report),
+        (GuestCanary::J9OnFClaims, run, false_report),
+        (GuestCanary::J9IgnoresBeats, with_mishaps, "all guests report"),
+        (GuestCanary::J9IgnoresClaims, with_mishaps, "the new guests report"),
+        (GuestCanary::J9NeverEnds, with_mishaps, "the reports end"),
+    ] {
+        let failures = |seed| mode(seed, &Options::default()).failures;
+        GUEST_BROKEN.set(Some(canary));
+        let seed = (1..=300).find(|seed| failures(*seed).iter().any(|it| it.contains(complaint)));
+        GUEST_BROKEN.set(None);
+        let seed = seed.unwrap_or_else(|| panic!("{canary:?} survived"));
+        println!("seed {seed} notices {canary:?}");
+        assert_eq!(failures(seed), [""; 0]);
     }
 }

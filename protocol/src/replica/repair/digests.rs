@@ -3,6 +3,9 @@
 //!
 //! A replica that replays old records takes and reads no digests. They may be from another version
 //! of the application, and its successor would only meet them again.
+//!
+//! If every replica has a digest of its own, as with a snapshot in the order of a hash table, none
+//! is outvoted, and no checkpoint becomes stable. Such a replica serves on, and reports it (J9).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,7 +14,7 @@ use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, Micros, ServerId};
 
 use crate::beat::StateDigest;
-use crate::canary::{Canary, broken};
+use crate::canary::{Canary, GuestCanary, broken};
 use crate::ledger::Ledger;
 use crate::limits::{DIGEST_EVERY, DIGEST_PAUSE_FACTOR, DIGESTS_KEPT, GUEST_REMEMBERED};
 use crate::replica::StateFault;
@@ -35,12 +38,16 @@ pub(super) struct Digests {
     began: Micros,
     /// How long it took. `None` until the clock has moved on.
     cost: Option<Micros>,
+    /// J9: the last batch for which more than `f` others had another digest, unless `f` others have
+    /// agreed with this replica since. It does not expire, because beats end when the rings are
+    /// full, and that is when the operator needs the reason.
+    apart_at: Option<Batch>,
 }
 
 impl Digests {
     pub(super) fn new(n: usize) -> Digests {
         let kept = vec![VecDeque::new(); n];
-        Digests { kept, batch_time: None, began: Micros(0), cost: Some(Micros(0)) }
+        Digests { kept, batch_time: None, began: Micros(0), cost: Some(Micros(0)), apart_at: None }
     }
 
     pub(super) fn newest_of(&self, server: ServerId) -> Option<(Batch, StateDigest)> {
@@ -99,6 +106,28 @@ impl Digests {
         all().any(|other| other != own && all().filter(|it| *it == other).count() >= needed)
     }
 
+    /// J9: whether so many others differ from this replica that it can be part of no checkpoint.
+    pub(super) fn is_apart(&self) -> bool {
+        self.apart_at.is_some()
+    }
+
+    /// J9: at most `f` others lie, so one of `f + 1` that differ is correct. With fewer digests
+    /// than either answer needs, the last answer stays.
+    fn note_who_differs(&mut self, me: ServerId, batch: Batch) {
+        let Some(own) = self.digest_at(me, batch) else { return };
+        let (n, f) = (self.kept.len(), self.kept.len() / 2);
+        let others = ServerId::all(n).filter(|server| *server != me);
+        let digests = others.filter_map(|server| self.digest_at(server, batch));
+        let differing = digests.clone().filter(|digest| *digest != own).count();
+        let agreeing = digests.count() - differing;
+        let most_differ = differing > f || differing == f && GuestCanary::J9OnF.is_broken();
+        if most_differ && !GuestCanary::J9IgnoresBeats.is_broken() {
+            self.apart_at = self.apart_at.max(Some(batch));
+        } else if agreeing >= f && !GuestCanary::J9NeverEnds.is_broken() {
+            self.apart_at.take_if(|apart_at| *apart_at <= batch);
+        }
+    }
+
     /// Whether a further digest would keep them within their share.
     pub(super) fn has_rested(&self, now: Micros) -> bool {
         now.since(self.began) >= self.pause()
@@ -132,6 +161,7 @@ impl Digests {
     ) -> Result<(), StateFault> {
         self.forget_old_beats(now, me);
         self.keep(now, server, batch, digest);
+        self.note_who_differs(me, batch);
         if self.is_outvoted(me, batch) && !broken(Canary::U7Stays) {
             return Err(StateFault::Differs(batch));
         }
@@ -167,5 +197,44 @@ mod tests {
         assert!(!digests.is_outvoted(ServerId(0), Batch(99)));
         digests.keep(Micros(0), ServerId(2), Batch(99), [2; 16]);
         assert!(digests.is_outvoted(ServerId(0), Batch(99)));
+    }
+
+    /// Gives server 0 the digests of the first servers for a batch, its own one first.
+    fn tell(digests: &mut Digests, now: Micros, batch: u64, by_server: &[u8]) {
+        for (server, digest) in ServerId::all(by_server.len()).zip(by_server) {
+            digests.compare(now, ServerId(0), server, Batch(batch), [*digest; 16]).unwrap();
+        }
+    }
+
+    #[test]
+    fn j9_it_takes_more_than_f_others_with_another_digest() {
+        let is_apart = |n, by_server: &[u8]| {
+            let mut digests = Digests::new(n);
+            tell(&mut digests, Micros(0), 7, by_server);
+            digests.is_apart()
+        };
+        assert!(is_apart(3, &[1, 2, 3]) && is_apart(5, &[1, 1, 2, 2, 3]));
+        assert!(!is_apart(3, &[1, 2]) && !is_apart(3, &[1, 2, 1]) && !is_apart(1, &[1]));
+        assert!(!is_apart(5, &[1, 2, 3]) && !is_apart(5, &[1, 2, 3, 1, 1]));
+    }
+
+    #[test]
+    fn j9_one_liar_counts_once_and_a_former_one_not_at_all() {
+        let (mut digests, me) = (Digests::new(3), ServerId(0));
+        (2..9).for_each(|lie| tell(&mut digests, Micros(0), 7, &[1, lie]));
+        digests.compare(Micros(0), me, ServerId(2), Batch(8), [9; 16]).unwrap();
+        digests.compare(GUEST_REMEMBERED, me, ServerId(2), Batch(7), [9; 16]).unwrap();
+        assert!(!digests.is_apart());
+    }
+
+    #[test]
+    fn j9_the_report_outlasts_the_beats_and_ends_when_f_others_agree_again() {
+        let mut digests = Digests::new(3);
+        tell(&mut digests, Micros(0), 7, &[1, 2, 3]);
+        tell(&mut digests, GUEST_REMEMBERED, 8, &[1, 2]);
+        tell(&mut digests, GUEST_REMEMBERED, 6, &[1, 1, 1]);
+        assert!(digests.is_apart(), "neither silence nor an earlier batch shows agreement");
+        tell(&mut digests, GUEST_REMEMBERED, 9, &[4, 4]);
+        assert!(!digests.is_apart());
     }
 }

@@ -10,7 +10,7 @@ use shared_registers::ids::{Batch, Micros, ServerId, Term};
 use shared_registers::limits::CLAIMS_HELD;
 use shared_registers::record::{Checkpoint, Stamp};
 
-use crate::canary::{Canary, broken};
+use crate::canary::{Canary, GuestCanary, broken};
 use crate::leftovers::{OPEN_CLAIMS, TAKEN_OVER};
 use crate::limits::OPEN_CLAIM_FOR;
 use crate::reader::Reader;
@@ -94,6 +94,16 @@ impl OpenClaims {
 
     pub(super) fn is_open(&self, server: ServerId, stable: Option<&Checkpoint>) -> bool {
         self.doubted.get(server.index()).is_some_and(|doubted| !doubted.is_covered_by(stable))
+    }
+
+    /// J9: whether more than `f` others have an open claim. A server with a false claim counts as
+    /// faulty until the claim is closed, so one of them is correct.
+    pub(super) fn most_are_open(&self, stable: Option<&Checkpoint>) -> bool {
+        let n = self.doubted.len();
+        let others = ServerId::all(n).filter(|server| *server != self.me);
+        let open = others.filter(|server| self.is_open(*server, stable)).count();
+        let most_are_open = open > n / 2 || open == n / 2 && GuestCanary::J9OnFClaims.is_broken();
+        most_are_open && !GuestCanary::J9IgnoresClaims.is_broken()
     }
 
     /// No further term is needed while slow stores write a checkpoint that will close the own open

@@ -308,6 +308,8 @@ impl Guest {
         assert_eq!(turn.damaged, None, "a host exposed a damaged record");
         let (core, registers) = &mut self.cores[0];
         assert_eq!(core.replica().and_then(Replica::state_fault), None, "of a correct guest");
+        let reports = core.replica().is_some_and(Replica::snapshots_differ);
+        assert!(!reports, "J9: a correct guest reports that the snapshots differ");
         self.io.report_notes(core);
         let wanted = core.wanted();
         registers.doze(wanted);

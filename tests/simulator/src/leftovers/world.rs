@@ -189,6 +189,9 @@ impl World {
         if replica.stable().is_some_and(|stable| stable.digest == FALSE_DIGEST) {
             return Err(format!("a false checkpoint is stable at server {server}"));
         }
+        if replica.snapshots_differ() {
+            return Err(format!("the correct guest {server} reports that the snapshots differ"));
+        }
         match replica.state_fault() {
             Some(fault) => Err(format!("the correct guest {server} exits, saying: {fault}")),
             None => Ok(()),

@@ -13,7 +13,7 @@ use super::world::{Checked, STEP, Trouble, World};
 
 type Mishap = fn(&mut World) -> Checked;
 
-pub(super) const ALL: [(&str, Mishap); 20] = [
+pub(super) const ALL: [(&str, Mishap); 22] = [
     ("a server leaves its term alone", leaves_alone),
     ("a sequencer keeps a server out", kept_out),
     ("a liar leaves every term", liar_leaves),
@@ -34,6 +34,8 @@ pub(super) const ALL: [(&str, Mishap); 20] = [
     ("f machines are dead", forced_turns::dead_machines),
     ("f + 1 guests are silent", forced_turns::silent_guests),
     ("one guest has the last copy", forced_turns::last_copy),
+    ("the snapshots differ for a while", differ_for_a_while),
+    ("the snapshots differ until the cluster stops", differ_until_it_stops),
 ];
 
 pub(super) fn forge(world: &mut World, server: usize, body: &[u8]) {
@@ -246,5 +248,39 @@ fn damaged_memory(world: &mut World) -> Checked {
         world.guests.guest_mut(0).damage_memory();
         world.await_replacement(61, 0, Cause::StateDiffers)?;
     }
+    Ok(())
+}
+
+/// J9: the beats show it long before a checkpoint is due, and the guests serve on.
+fn differ_for_a_while(world: &mut World) -> Checked {
+    let n = world.guests.n();
+    (world.has_hash_order, world.may_report) = (true, true);
+    world.load = world.rng.random_bool(0.5).then_some(100);
+    world.within(45, "all guests report", |it| it.reports() == n)?;
+    let delivered = world.replica().last_delivered();
+    world.request();
+    world.within(1, "a request is delivered", |it| it.replica().last_delivered() > delivered)?;
+    world.has_hash_order = false;
+    world.request();
+    world.within(45, "the reports end", |it| it.reports() == 0)?;
+    world.may_report = false;
+    Ok(())
+}
+
+/// J9: the report outlasts the guests, and ends with the guests of a corrected program.
+fn differ_until_it_stops(world: &mut World) -> Checked {
+    let n = world.guests.n();
+    (world.has_hash_order, world.may_report, world.load) = (true, true, Some(1));
+    world.within(120, "the cluster stops", |it| {
+        let (used, limit) = it.replica().window();
+        used >= limit
+    })?;
+    world.load = None;
+    (0..n).for_each(|server| world.start_guest(server));
+    world.within(1, "the new guests report", |it| it.reports() == n)?;
+    world.has_hash_order = false;
+    (0..n).for_each(|server| world.start_guest(server));
+    world.within(120, "the reports end", |it| it.reports() == 0)?;
+    world.may_report = false;
     Ok(())
 }

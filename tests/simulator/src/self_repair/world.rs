@@ -28,6 +28,9 @@ pub(super) type Checked = Result<(), String>;
 thread_local! {
     /// Makes the application that runs next execute a request wrongly.
     static GOES_WRONG: Cell<bool> = const { Cell::new(false) };
+    /// What the application that runs next adds to its snapshots, although it is no part of the
+    /// state. It stands for the order of a hash table.
+    static HASH_ORDER: Cell<Option<u8>> = const { Cell::new(None) };
 }
 
 #[derive(Default)]
@@ -41,11 +44,13 @@ impl Application for Unreliable {
     }
 
     fn snapshot(&mut self) -> Vec<Bytes> {
-        self.0.snapshot()
+        let mut chunks = self.0.snapshot();
+        chunks.extend(HASH_ORDER.get().map(|order| Bytes::from(vec![order])));
+        chunks
     }
 
     fn restore(&mut self, chunks: &[Bytes]) -> Result<(), Malformed> {
-        self.0.restore(chunks)
+        self.0.restore(&chunks[..chunks.len().min(1)])
     }
 }
 
@@ -78,6 +83,10 @@ pub(super) struct World {
     /// A client sends a request once in so many steps.
     pub(super) load: Option<u64>,
     pub(super) steps: u64,
+    /// Each server's application writes its snapshots in an order of its own.
+    pub(super) has_hash_order: bool,
+    /// J9: guests may report that the snapshots differ. Otherwise no liar may bring them to it.
+    pub(super) may_report: bool,
 }
 
 impl World {
@@ -88,6 +97,7 @@ impl World {
         let (mut config, change) = (guests::config(&shape), Micros::from_ms(600));
         (config.replica.change, config.replica.change_cap) = (change, change);
         (config.replica.window, config.replica.orders_per_batch) = (4, 100);
+        HASH_ORDER.set(None);
         let guests = Guests::running(shape, config, || Box::new(Unreliable::default()));
         let (guards, expected, replaced, load, steps) = Default::default();
         World {
@@ -99,6 +109,8 @@ impl World {
             replaced,
             load,
             steps,
+            has_hash_order: false,
+            may_report: false,
         }
     }
 
@@ -181,7 +193,18 @@ impl World {
     pub(super) fn start_guest(&mut self, server: usize) {
         self.troubles[server] = None;
         self.guards[server].on_start(self.guests.now(), self.guests.hosts.files(server));
+        self.set_hash_order(server);
         self.guests.restart_guest(server);
+    }
+
+    fn set_hash_order(&self, server: usize) {
+        HASH_ORDER.set(self.has_hash_order.then_some(server as u8));
+    }
+
+    /// How many guests report that the snapshots differ.
+    pub(super) fn reports(&self) -> usize {
+        let replicas = self.guests.live().filter_map(|server| self.guests.guest(server).replica());
+        replicas.filter(|replica| replica.snapshots_differ()).count()
     }
 
     /// The guards look first, so they also notice a suspend of their machine before their guests.
@@ -189,6 +212,10 @@ impl World {
         self.steps += 1;
         self.guests.hosts.pass(STEP);
         (0..self.guests.n()).try_for_each(|server| self.supervise(server))?;
+        // The guards have just replaced each guest whose own state was wrong.
+        if !self.may_report && self.reports() > 0 {
+            return Err("a correct guest reports that the snapshots differ".to_owned());
+        }
         if self.load.is_some_and(|every| self.steps.is_multiple_of(every)) {
             self.request();
         }
@@ -207,6 +234,7 @@ impl World {
     pub(super) fn turn(&mut self, server: usize) -> bool {
         let trouble = self.troubles[server];
         let spread = self.guests.hosts.spread();
+        self.set_hash_order(server);
         GOES_WRONG.set(trouble == Some(Trouble::GoesWrong));
         let acted = trouble != Some(Trouble::Paused) && self.guests.turn(server);
         if trouble == Some(Trouble::GoesWrong) && !GOES_WRONG.take() {
