@@ -85,6 +85,13 @@ pub(crate) fn take_note(header: &impl WordsMut) -> Option<CrashNote> {
     ended_in().filter(|note| note.is_repeated)
 }
 
+/// The note of the call that this guest has just panicked in, if that is the `blamed` one again.
+pub(crate) fn blamed_again(header: &impl WordsMut, blamed: CrashNote) -> Option<CrashNote> {
+    let mut last = CrashNote::decode(header.load(EXECUTING, Relaxed))?;
+    (last.is_repeated, last.was_passed) = (true, blamed.was_passed);
+    blamed.is_at_same_place(last).then_some(last)
+}
+
 fn log(note: CrashNote) {
     if !note.is_repeated {
         return tracing::info!(

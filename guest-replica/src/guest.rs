@@ -25,7 +25,6 @@ use std::time::Instant;
 use nix::errno::Errno;
 use nix::sys::epoll::EpollFlags;
 use protocol::counters::ProcessCounters;
-use protocol::guest::port;
 use protocol::guest::{self as core, Action, NotRestored};
 use protocol::limits::HINTS_EVERY;
 use protocol::messages::ToClient;
@@ -60,7 +59,7 @@ use crate::trace::Trace;
 use crate::{Factory, OR_MAJORITY_LIES};
 use queries::QueryLimits;
 pub use report::INVALID_PROPOSAL;
-use report::{Observations, Transfer};
+use report::{Observations, Transfer, after_panic};
 
 /// The core's monotonic clock. It starts at zero.
 struct Clock(Instant);
@@ -110,7 +109,7 @@ pub(crate) fn run(
     stop: impl AsFd,
 ) -> Result<(), GuestError> {
     // Check this before changing any of the server's files.
-    let name = owner::check(&setup, &mut application)?;
+    let name = after_panic::check_owner(&setup, &mut application)?;
     allow_connections();
     let Some(listener) = begin(&setup, &stop)? else { return Ok(()) };
     loop {
@@ -215,7 +214,7 @@ fn run_once(
     let header = registers.write_header.clone();
     observed.crash = crashes::take_note(&header);
     let application = move || Box::new(Noting::new(application(), header.clone())) as _;
-    let mut core = port::start(setup.config(), Box::new(application), &registers.files);
+    let (mut core, panic) = after_panic::start_core(setup, Box::new(application), &registers.files);
     core.tick_every(setup.tick);
     if observed.crash.is_some() {
         core.replay_cautiously();
@@ -259,7 +258,7 @@ fn run_once(
         poll,
     };
     tracing::info!("guest {} is listening on the payload network", setup.me);
-    guest.run()
+    guest.run_and_report_panic(panic)
 }
 
 /// A guest's process.
@@ -314,7 +313,7 @@ struct Guest<'a> {
 }
 
 impl Guest<'_> {
-    fn run(mut self) -> Result<End, GuestError> {
+    fn run(&mut self) -> Result<End, GuestError> {
         let mut ready = Vec::new();
         loop {
             if self.registers.is_stale() {
@@ -327,10 +326,6 @@ impl Guest<'_> {
                 return Ok(End::BadState { fault, is_guarded: self.guard_notice().is_some() });
             }
             if self.is_outgrown {
-                if let Some(manifest) = self.core.fetched_manifest() {
-                    let left = self.store.leave_manifest(manifest);
-                    left.map_err(GuestError::system("store a snapshot's manifest"))?;
-                }
                 return Ok(End::Outgrown);
             }
             ready.clear();
@@ -345,6 +340,15 @@ impl Guest<'_> {
                 return Ok(End::Stopped);
             }
         }
+    }
+
+    /// A guest that has outgrown its limits leaves the manifest of the snapshot that it was fetching.
+    fn finish(self, end: End) -> Result<End, GuestError> {
+        if let (End::Outgrown, Some(manifest)) = (&end, self.core.fetched_manifest()) {
+            let left = self.store.leave_manifest(manifest);
+            left.map_err(GuestError::system("store a snapshot's manifest"))?;
+        }
+        Ok(end)
     }
 
     fn wait(
@@ -436,7 +440,7 @@ impl Guest<'_> {
         self.exchange_tickets();
         self.note_kinds_of_keys();
         self.serve();
-        let more = self.run_core(rung)?;
+        let more = !self.observed.has_panicked && self.run_core(rung)?;
         self.trace.end_turn();
         self.connections.flush(&self.poll);
         if !self.registers.has_bell() {

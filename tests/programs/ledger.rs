@@ -17,6 +17,7 @@
 //! | `other-name` | calls itself `other-ledger`, and not `ledger` |
 //! | `hash-order` | writes its accounts in the order of a hash table, which differs by process |
 //! | `panics` | panics at the request `panic`; the same version without this word is its fix |
+//! | `panics-in-CALL` | panics in `snapshot`, `restore`, `query` or `advance`, once it has an entry |
 //! | `fails-later` | restores snapshots, and so passes the test before a seal, but panics at each request |
 //! | `unsandboxed` | calls `launch`, and not `launch_sandboxed` |
 //!
@@ -40,7 +41,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::hint::black_box;
 use std::process::ExitCode;
 
-use client::application::{Application, Bytes, Delivered, Malformed};
+use client::application::{Application, Bytes, Delivered, Malformed, Query};
 use guest_replica::program::{launch, launch_sandboxed};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
@@ -61,6 +62,7 @@ enum Fault {
     OtherName,
     HashOrder,
     Panics,
+    PanicsIn(&'static str),
     FailsLater,
     Unsandboxed,
 }
@@ -85,6 +87,10 @@ impl Variant {
             Some("other-name") => Some(Fault::OtherName),
             Some("hash-order") => Some(Fault::HashOrder),
             Some("panics") => Some(Fault::Panics),
+            Some("panics-in-snapshot") => Some(Fault::PanicsIn("snapshot")),
+            Some("panics-in-restore") => Some(Fault::PanicsIn("restore")),
+            Some("panics-in-query") => Some(Fault::PanicsIn("query")),
+            Some("panics-in-advance") => Some(Fault::PanicsIn("advance")),
             Some("fails-later") => Some(Fault::FailsLater),
             Some("unsandboxed") => Some(Fault::Unsandboxed),
             Some(word) => panic!("there is no variant {word}"),
@@ -158,6 +164,11 @@ impl Ledger {
         Ledger { variant, books, ballast: Vec::new(), hasher: RandomState::new() }
     }
 
+    fn panic_if_asked(&self, call: &'static str) {
+        let is_asked = self.variant.has(Fault::PanicsIn(call)) && self.books.entries > 0;
+        assert!(!is_asked, "the ledger was asked to panic in `{call}`");
+    }
+
     /// The chunks are random, so that nothing on their way can compress or share them.
     fn add_ballast(&mut self, mib: usize) -> Option<String> {
         let total_mib = (self.ballast.len() / CHUNKS_PER_MIB).checked_add(mib)?;
@@ -222,7 +233,17 @@ impl Application for Ledger {
         reply.unwrap_or_else(|| format!("v{version} error: unknown request")).into_bytes()
     }
 
+    fn query(&self, _: &Query<'_>) -> Option<Vec<u8>> {
+        self.panic_if_asked("query");
+        None
+    }
+
+    fn advance(&mut self, _: u64) {
+        self.panic_if_asked("advance");
+    }
+
     fn snapshot(&mut self) -> Vec<Bytes> {
+        self.panic_if_asked("snapshot");
         let mut accounts: Vec<_> = self.books.accounts.iter().collect();
         if self.variant.has(Fault::HashOrder) {
             accounts.sort_by_key(|(name, _)| self.hasher.hash_one(name));
@@ -246,6 +267,7 @@ impl Application for Ledger {
         let text = String::from_utf8(recode(books, version)).map_err(|_| Malformed)?;
         self.books = Books::parse(&text).ok_or(Malformed)?;
         self.ballast = ballast.to_vec();
+        self.panic_if_asked("restore");
         Ok(())
     }
 }

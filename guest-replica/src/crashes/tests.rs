@@ -162,3 +162,18 @@ fn u10_what_an_intruder_has_invented_does_not_stay() {
     assert_eq!([take_note(&header), run(&header, 2, "advance")], [None; 2]);
     assert!(!run(&header, 2, "advance").unwrap().was_passed);
 }
+
+#[test]
+fn u10_a_guest_stays_only_after_a_panic_in_the_call_that_is_blamed() {
+    let header = header();
+    run(&header, 7, "execute");
+    let blamed = run(&header, 7, "execute").unwrap();
+    assert_eq!(blamed_again(&header, blamed), None, "the panic was in no call");
+    for (order, method, is_blamed) in
+        [(7, "execute", true), (6, "execute", false), (7, "advance", false)]
+    {
+        let mut guest = Noting::new(Box::new(Dying(method)), header.clone());
+        catch_unwind(AssertUnwindSafe(|| call_all(&mut guest, order))).unwrap_err();
+        assert_eq!(blamed_again(&header, blamed), is_blamed.then_some(blamed), "{method}");
+    }
+}

@@ -1,10 +1,13 @@
 //! Turns the core's notes into log lines, and its state and the counters into status replies. Also
 //! keeps an eye on the disks and the votes.
 
+pub(super) mod after_panic;
+
 use std::sync::atomic::Ordering;
 
 use guard::notice::GuardNotice;
 use protocol::application::GAUGE_PREFIX;
+use protocol::counters::{RUNS_APPLICATION, RUNS_PROGRAM};
 use protocol::guest::{Note, port};
 use protocol::messages::Status;
 use protocol::replica::Replica;
@@ -47,6 +50,10 @@ pub(super) struct Observations {
     invalid_proposals: Vec<Option<Micros>>,
     /// Whether the own stream had an open claim at the last look (U17).
     has_open_claim: bool,
+    /// Whether most others had another state at the last look (J9).
+    snapshots_differ: bool,
+    /// The application is gone, and this guest only [tells why](after_panic).
+    pub(super) has_panicked: bool,
 }
 
 impl Observations {
@@ -62,6 +69,23 @@ impl Observations {
             crash: None,
             invalid_proposals: vec![None; setup.cluster.n()],
             has_open_claim: false,
+            snapshots_differ: false,
+            has_panicked: false,
+        }
+    }
+
+    fn log_differing(&mut self, differ: bool) {
+        if std::mem::replace(&mut self.snapshots_differ, differ) == differ {
+            return;
+        }
+        if differ {
+            tracing::error!(
+                "this guest's snapshots differ from those of most other servers. If most servers \
+                 log the same, no checkpoint becomes stable, and the cluster will stop; see \
+                 \"The snapshots differ\" in docs/tasks/troubleshooting.md"
+            );
+        } else {
+            tracing::info!("this guest's snapshots agree with those of other servers again");
         }
     }
 
@@ -126,6 +150,8 @@ impl Guest<'_> {
             ("catalog_id", catalog_word(1)),
             ("max_payload_bytes", self.setup.cluster.limits.max_payload_bytes as u64),
             ("host_max_payload_bytes", host_payload),
+            ("retain_messages", self.setup.cluster.limits.retain_messages as u64),
+            ("retain_bytes", self.setup.cluster.limits.retain_bytes as u64),
             ("host_sync_ms", host_disk.longest_ms()),
             ("host_sync_hangs", host_disk.hangs().into()),
             ("snapshot_write_ms", own_disk.longest_ms()),
@@ -135,6 +161,7 @@ impl Guest<'_> {
             ("crashed_in_order", request.map_or(0, |crash| crash.order.0)),
             ("crashed_by_client", request.map_or(0, |crash| crash.client.0.into())),
             ("crash_note", self.observed.crash.map_or(0, CrashNote::encode)),
+            ("has_panicked", self.observed.has_panicked.into()),
             ("not_voting", voters.not_voting()),
             ("term_left", left.into()),
             ("accepts_fixed_keys", self.connections.keys().has_fixed().into()),
@@ -151,6 +178,10 @@ impl Guest<'_> {
             observed.chain(self.guard_notice().into_iter().flat_map(GuardNotice::counters));
         status.counters.extend(observed.map(|(name, value)| (name.to_owned(), value)));
         status.counters.extend(self.observed.invalid_proposals(self.now));
+        status.counters.push((format!("{RUNS_APPLICATION}{}", self.name), 1));
+        if let Some(program) = self.setup.cluster.program() {
+            status.counters.push((format!("{RUNS_PROGRAM}{program}"), 1));
+        }
         #[cfg(feature = "faulty-guest")]
         status.counters.push(("wrong_proposals".to_owned(), self.connections.faulty.wrong()));
         status
@@ -188,7 +219,11 @@ impl Guest<'_> {
         let replica = self.core.replica().filter(|_| self.core.is_active());
         voters.look(passed, replica.map(Replica::reader));
         if let Some(replica) = replica {
-            self.observed.log_open_claim(replica.has_open_claim(self.setup.me));
+            self.observed.log_differing(replica.snapshots_differ());
+            // If no two guests have equal snapshots, an earlier guest's claim is no sign of a lie.
+            if !replica.snapshots_differ() {
+                self.observed.log_open_claim(replica.has_open_claim(self.setup.me));
+            }
             crashes::clear_if_passed(&self.registers.write_header, replica.last_delivered(), now);
             self.observed.crash.take_if(|crash| crash.is_over(replica.last_delivered(), now));
         }
