@@ -201,6 +201,26 @@ tests:
         eval_time: 25h
         exp_samples: []
 
+  - name: snapshots that differ need f+1 guests, and then blame no single server
+    interval: 1m
+    input_series:
+      - {series: 'up{job="difato"}', values: 1x20}
+      - {series: 'difato_guest_snapshots_differ{server="0"}', values: 1x20}
+      - {series: 'difato_cluster_snapshots_differ', values: 0x4 1x4 0 1x3 0x5}
+      - {series: 'difato_guest_checkpoints_differing_total{server="2"}', values: 0x5 1x14}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples: []
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="DifatoSnapshotsDiffer", severity="critical"}', value: 1}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="DifatoStateDiffers"}', value: 1}
+
   - name: a front end is named for as long as it lacks its key
     interval: 1m
     input_series:

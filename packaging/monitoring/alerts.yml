@@ -25,6 +25,18 @@ groups:
             and only then start the servers again. If no disk was put back, see "One server
             disagrees with the others" in docs/tasks/theft.md.
 
+      # New guests need up to half a minute to notice it again, and the alert lasts through that.
+      - alert: DifatoSnapshotsDiffer
+        expr: max_over_time(difato_cluster_snapshots_differ[2m]) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The guests' snapshots differ, and the cluster will stop.
+          description: >-
+            No checkpoint becomes stable, so the cluster serves only until its rings are full.
+            Equal states must give equal snapshots, and `application::check` finds such faults.
+            Correct the program, take a backup, and restore it with `--guest FIXED --replay`.
+            See "The snapshots differ" in docs/tasks/troubleshooting.md.
+
       - alert: DifatoExporterDown
         expr: up{job="difato"} == 0 or absent(up{job="difato"})
         for: 2m
@@ -175,9 +187,10 @@ groups:
 
       - alert: DifatoStateDiffers
         expr: >-
-          increase(difato_guest_checkpoints_differing_total[1h]) > 0
+          (increase(difato_guest_checkpoints_differing_total[1h]) > 0
           or (difato_guest_uptime_seconds < 3600
-          and ignoring (cause) difato_guest_replaced{cause="state_differs"})
+          and ignoring (cause) difato_guest_replaced{cause="state_differs"}))
+          unless ignoring (server) max_over_time(difato_cluster_snapshots_differ[2m]) == 1
         labels: {severity: warning}
         annotations:
           summary: The state of server {{ $labels.server }} differed from the others.
@@ -232,8 +245,8 @@ groups:
         annotations:
           summary: The guests of server {{ $labels.server }} keep ending in one call.
           description: >-
-            The server's log names the request or the call of the application, and the steps in
-            docs/tasks/troubleshooting.md.
+            `difato status` and the server's log name the request or the call of the application,
+            and the steps in docs/tasks/troubleshooting.md.
 
       - alert: DifatoFilesMended
         expr: >-

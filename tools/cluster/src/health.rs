@@ -11,6 +11,7 @@
 //! A compromised guest can report anything, so the result is only for people and scripts. No server
 //! acts on it.
 
+pub(crate) mod application;
 pub(crate) mod attention;
 pub(crate) mod backups;
 pub mod capacity;
@@ -18,6 +19,7 @@ pub(crate) mod clean;
 pub(crate) mod comparison;
 pub(crate) mod counters;
 pub(crate) mod crashes;
+pub(crate) mod differing;
 pub(crate) mod finding;
 pub(crate) mod fit;
 pub(crate) mod full_disk;
@@ -38,6 +40,7 @@ pub(crate) mod readiness;
 pub(crate) mod repairs;
 pub(crate) mod replacement_cause;
 pub(crate) mod restarts;
+pub(crate) mod retention;
 pub(crate) mod slow_hosts;
 pub(crate) mod snapshot;
 pub(crate) mod usage;
@@ -110,6 +113,8 @@ pub(crate) enum Cause {
     Silent,
     /// It is silent, and its write file names a call of the application (U10).
     Crashes,
+    /// Its application keeps panicking, and its guest only answers status queries (U10).
+    Panicked,
     WrongKey,
     HostStopped,
     HostStalled,
@@ -188,6 +193,9 @@ impl Verdicts {
 const SEALED: &str = "it is sealed, because a change of its servers or keys is unfinished; repeat \
     the command of that change, or run `difato server switch plan.toml` on each host";
 
+/// J9: why a cluster whose snapshots differ has stopped. A warning gives the remedy.
+const STOPPED_BY_SNAPSHOTS: &str = "its servers' rings are full";
+
 /// Whether the cluster can order now. `reports` is indexed by server id.
 pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Trouble> {
     let (n, needed) = (reports.len(), f + 1);
@@ -222,6 +230,9 @@ pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Troubl
         return Err(Trouble { why, transient: true });
     }
     if heard.iter().all(|(_, status)| is_full(status)) {
+        if differing::snapshots_differ(reports) {
+            return Err(Trouble { why: STOPPED_BY_SNAPSHOTS.to_owned(), transient: false });
+        }
         let why = "its servers' rings are full, and no new checkpoint becomes stable; check \
              `snapshot_store_failures` in `difato status` to see which servers cannot store \
              snapshots";
@@ -398,6 +409,8 @@ fn why_inactive(id: ServerId, reports: &[StatusReport]) -> Option<(Cause, Findin
     if let Some(trouble) = host_trouble_template(status) {
         let cause = if status.host_up { Cause::HostStalled } else { Cause::HostStopped };
         Some((cause, of_host_agent(id, &format!("{trouble}{}", unverified_mark(status)))))
+    } else if status.has_panicked() {
+        Some((Cause::Panicked, Finding::new(id, "the application has panicked on <servers>")))
     } else if status.host_sync_hangs() && status.answers_wait_for_disk() {
         Some(disk_hangs(id))
     } else if status.host_recovers() {

@@ -152,7 +152,7 @@ impl Monitor {
         let Settings { retired, enforced, durability_unset, .. } = &*self.settings;
         Snapshot::new(self.reports.clone(), orders, retired.clone(), enforced, *durability_unset)
             .with_progress(&self.progress)
-            .with_crashes(&self.settings.crashes)
+            .with_settings(&self.settings.cluster, &self.settings.crashes)
             .unless(outdated.as_ref())
     }
 }

@@ -32,12 +32,13 @@ use crate::health::own_server::OwnServer;
 use crate::health::snapshot::Snapshot;
 use crate::health::warnings::Warning;
 use crate::health::{
-    STATUS_TIMEOUT, attention, comparison, crashes, level, operator_folder, usage, versions, walls,
+    STATUS_TIMEOUT, application, attention, comparison, crashes, level, operator_folder, retention,
+    usage, versions, walls,
 };
 use crate::local::fitting::fit_if_due;
 use crate::remote::unit;
 use crate::session::Operator;
-use crate::{health, output, session};
+use crate::{addresses, health, output, session};
 
 /// Whom the keys of a folder can ask.
 enum Source {
@@ -86,7 +87,7 @@ impl Check {
     }
 
     async fn run(dir: &Path, source: &Source) -> Check {
-        match source {
+        let mut check = match source {
             Source::Cluster(operator) => Check::of_cluster(dir, operator).await,
             Source::Server(own) => {
                 let (now, id) = (own.check().await, own.id.index());
@@ -99,7 +100,13 @@ impl Check {
                     ..Check::new(&own.folder.cluster, now)
                 }
             }
-        }
+        };
+        let Check { cluster, now, .. } = &check;
+        let is_trial =
+            !addresses::span_machines(&cluster.servers) && Paths::new(dir).logs().is_dir();
+        let unnamed = application::unnamed_program(&cluster.application, &now.reports, is_trial);
+        check.notes.extend(unnamed);
+        check
     }
 
     /// With client 0's key, this follows to a newer generation.
@@ -123,7 +130,9 @@ impl Check {
     }
 
     fn json(&self) -> Vec<Server<'_>> {
-        let server = |id: usize| Server::new(&self.answers[id], ServerId(id as u16), &self.now);
+        let server = |id: usize| {
+            Server::new(&self.answers[id], ServerId(id as u16), &self.now, &self.cluster)
+        };
         self.asked.clone().map(server).collect()
     }
 
@@ -132,14 +141,21 @@ impl Check {
         health::backups::describe(&self.now.reports[self.asked.clone()])
     }
 
-    /// The steps for other histories, the warnings, and the verdict as the last line.
+    /// A line on what the cluster should run, and what its guests say they run.
+    fn application(&self) -> String {
+        application::describe(&self.cluster.application, &self.now.reports)
+    }
+
+    /// The steps for other histories and for panics, the warnings, and the verdict as the last line.
     fn verdict(&self, dir: &Path) -> String {
         let steps = attention::other_histories(&self.now, dir, &self.cluster.servers);
+        let steps =
+            steps.into_iter().chain(attention::panics(&self.now, dir, &self.cluster.servers));
         let steps = steps.filter(|_| self.own_verdict.is_none()).map(|it| brief::item(&it));
         let notes = self.notes.iter().filter(|_| self.now.outdated.is_none());
         let warnings = notes.chain(&self.now.warnings).map(ToString::to_string);
         let verdict = self.own_verdict.clone().unwrap_or_else(|| self.now.verdict());
-        let lines = steps.into_iter().chain(self.now.loss()).chain(warnings).chain([verdict]);
+        let lines = steps.chain(self.now.loss()).chain(warnings).chain([verdict]);
         Vec::from_iter(lines).join("\n")
     }
 
@@ -163,9 +179,11 @@ impl Check {
         let tables = [
             guests,
             versions::describe(reports).unwrap_or_default(),
+            if is_terminal { String::new() } else { self.application() },
             render_repairs(answers, &self.now),
             spaces::render(&usage::spaces(reports)),
             capacity,
+            retention::describe(reports).filter(|_| !is_terminal).unwrap_or_default(),
             self.backups().filter(|_| !is_terminal).unwrap_or_default(),
             machines::describe(&args.dir).filter(|_| !is_terminal).unwrap_or_default(),
             end,
@@ -180,7 +198,8 @@ async fn ask_all(dir: &Path, operator: &Operator) -> Snapshot {
     let retired = ServerId::all(n).map(|id| retired::is_retired(&paths, &operator.cluster, id));
     let unset = unset_durability(&paths, &operator.cluster).is_some();
     let now = Snapshot::new(reports, orders, retired.collect(), &walls::enforced(&paths, n), unset);
-    let mut now = now.with_progress(&progress).with_crashes(&crashes::noted(&paths, n));
+    let noted = crashes::noted(&paths, n);
+    let mut now = now.with_progress(&progress).with_settings(&operator.cluster, &noted);
     now.warnings.splice(..0, health::full_disk::behind(&now.problems, &paths));
     now
 }

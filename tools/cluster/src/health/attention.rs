@@ -19,7 +19,7 @@ use crate::health::liars::{self, Lie};
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::{SET_WALL, Source, WallKind, has_wall_vm, without_wall};
 use crate::health::warnings::Warning;
-use crate::health::{Cause, SEALED};
+use crate::health::{Cause, SEALED, differing};
 use crate::remote::next_steps;
 
 /// One thing that needs the operator.
@@ -78,7 +78,9 @@ pub(crate) fn find(
         Vec::from_iter(nothing_runs_here(now, dir, servers).or_else(|| not_set_up(now, dir)));
     if all.is_empty() {
         all.extend(other_histories(now, dir, servers));
-        let others = now.problems.iter().filter(|problem| problem.cause != Cause::OtherHistory);
+        all.extend(panics(now, dir, servers));
+        let has_own_item = |cause| matches!(cause, Cause::OtherHistory | Cause::Panicked);
+        let others = now.problems.iter().filter(|problem| !has_own_item(problem.cause));
         for alike in group_by(others, |problem| (problem.cause, problem.why.kind())) {
             let machines = Vec::from_iter(alike.iter().map(|problem| machine(problem.server)));
             let what = finding::line(alike.iter().map(|problem| &problem.why));
@@ -93,6 +95,7 @@ pub(crate) fn find(
         all.push(Item::without_commands(SEALED, ""));
     } else if let Err(trouble) = &now.orders
         && now.healthy() > now.f()
+        && !differing::snapshots_differ(&now.reports)
     {
         let advice = "if this lasts, read the logs, and restart the servers one at a time";
         let leader = machine(now.sequencer().unwrap_or_default());
@@ -124,6 +127,23 @@ pub(crate) fn find(
     all
 }
 
+/// Where to read the message of the application's panic. A warning names the call and the remedy.
+pub(crate) fn panics(now: &Snapshot, dir: &Path, servers: &[ServerAddresses]) -> Option<Item> {
+    let panicked: Vec<_> = now.problems.iter().filter(|it| it.cause == Cause::Panicked).collect();
+    let machine = |id: ServerId| Machine::new(now, id, dir, &servers[id.index()]);
+    let machines: Vec<_> = panicked.iter().map(|problem| machine(problem.server)).collect();
+    let advice = match machines.first()?.runner {
+        // This folder does not show how the servers of this machine were started.
+        Runner::ByHand => {
+            "read the panic's message after `panicked at`, in the output of `difato server run`, \
+             or in logs/guest-*.log in the folder of `difato cluster up`"
+        }
+        _ => "read the panic's message",
+    };
+    let what = finding::line(panicked.iter().map(|problem| &problem.why));
+    Some(Item::on_machines(&what, advice, &machines, &[Step::Panic]))
+}
+
 /// A trial cluster that is not started needs one command, not one for each server.
 fn nothing_runs_here(now: &Snapshot, dir: &Path, servers: &[ServerAddresses]) -> Option<Item> {
     let is_off = |(id, _): (ServerId, _)| {
@@ -132,8 +152,8 @@ fn nothing_runs_here(now: &Snapshot, dir: &Path, servers: &[ServerAddresses]) ->
             && now.problem(id).is_some_and(|problem| problem.cause == Cause::Silent)
     };
     let commands = vec![format!("difato cluster up {}", quote_path(dir))];
-    let item =
-        Item { commands, ..Item::without_commands("no server answers", "start the cluster") };
+    let advice = "start the cluster; if it runs already, its logs show why its guests end";
+    let item = Item { commands, ..Item::without_commands("no server answers", advice) };
     now.servers().all(is_off).then_some(item)
 }
 
@@ -207,7 +227,7 @@ fn remedy(now: &Snapshot, cause: Cause, runner: Runner) -> (&'static str, &'stat
              does not help, see \"A server is stuck\" in docs/tasks/disk-snapshots.md",
             &[Log, Restart],
         ),
-        Cause::Retired | Cause::OtherHistory => ("", &[]),
+        Cause::Retired | Cause::OtherHistory | Cause::Panicked => ("", &[]),
     }
 }
 
@@ -215,6 +235,8 @@ fn remedy(now: &Snapshot, cause: Cause, runner: Runner) -> (&'static str, &'stat
 #[derive(Clone, Copy)]
 enum Step {
     Log,
+    /// Prints the last panic in the guest's log.
+    Panic,
     Restart,
     Run(&'static str),
 }
@@ -264,7 +286,18 @@ impl Machine {
 
     fn command(&self, step: Step) -> Option<String> {
         let Machine { id, runner, dir, .. } = self;
+        // Rust prints the place, and then the message, which has three lines after `assert_eq!`.
+        let (find, last) = ("grep -a -A 3 'panicked at'", "tail -n 4");
         let command = match (step, runner) {
+            (Step::Panic, Runner::ClusterUp) => {
+                format!("{find} {dir}/logs/guest-{id}.log | {last}")
+            }
+            (Step::Panic, Runner::Unit) => {
+                format!("journalctl -n 1000 -u difato-server | {find} | {last}")
+            }
+            (Step::Panic, Runner::VirtualMachine) => {
+                format!("cat -v /var/log/difato/guest-{id}.log | {find} | {last}")
+            }
             (Step::Run(command), _) => command.to_owned(),
             (Step::Log, Runner::ClusterUp) => format!("tail {dir}/logs/*-{id}.log"),
             (Step::Log, Runner::Unit) => "journalctl -n 30 -u difato-server".to_owned(),
@@ -275,7 +308,9 @@ impl Machine {
                 format!("systemctl restart difato-host-agent@{id} difato-guest@{id}")
             }
             // `cluster up` restarts its processes by itself.
-            (Step::Log, Runner::ByHand) | (Step::Restart, Runner::ClusterUp) => return None,
+            (Step::Log | Step::Panic, Runner::ByHand) | (Step::Restart, Runner::ClusterUp) => {
+                return None;
+            }
         };
         Some(self.on_host(command))
     }
@@ -348,6 +383,19 @@ mod tests {
         }
         let all = items("10.0.0", [naming(0b010), naming(0b001), Err(StatusError::TimedOut)]);
         assert!(all[0].advice.starts_with("start the servers"), "{all:?}");
+    }
+
+    #[test]
+    fn a_panic_leads_to_its_message_and_not_to_a_restart() {
+        let panicked = || Ok(reporting(&[("wall", 1), ("has_panicked", 1)]));
+        let all = items("10.0.0", [panicked(), panicked(), panicked()]);
+        assert_eq!(all[0].what, "the application has panicked on servers 0, 1, 2");
+        assert_eq!(
+            all[0].commands[1],
+            "ssh 10.0.0.2 sudo journalctl -n 1000 -u difato-server | grep -a -A 3 'panicked at' \
+             | tail -n 4"
+        );
+        assert_eq!(all.iter().flat_map(|item| &item.commands).count(), 3, "{all:?}");
     }
 
     #[test]

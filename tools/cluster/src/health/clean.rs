@@ -12,7 +12,7 @@ use shared_registers::ids::ServerId;
 use crate::health::counters::Counters;
 use crate::health::finding::Finding;
 use crate::health::snapshot::Snapshot;
-use crate::health::{StatusReport, is_verified};
+use crate::health::{StatusReport, differing, is_verified};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Clean {
@@ -60,7 +60,14 @@ fn leftovers(id: ServerId, reports: &[StatusReport]) -> Leftovers {
 
 /// One for each server whose stream holds an open claim.
 pub(crate) fn findings(reports: &[StatusReport]) -> impl Iterator<Item = Finding> {
-    let is_open = |id: &ServerId| leftovers(*id, reports) == Leftovers::OpenClaim;
+    // J9: a guest whose snapshots differ from most others takes every claim for false.
+    let (n, all_differ) = (reports.len(), differing::snapshots_differ(reports));
+    let witness = |id: ServerId| {
+        let status = reports[id.index()].as_ref().ok().filter(|it| is_verified(it));
+        status.filter(|it| !all_differ && !differing::is_reported_by(id, n, it))
+    };
+    let witnesses: Vec<_> = ServerId::all(n).map(witness).collect();
+    let is_open = move |id: &ServerId| Leftovers::of(*id, &witnesses) == Leftovers::OpenClaim;
     ServerId::all(reports.len()).filter(is_open).map(|id| {
         let what = "<a guest|guests> of <servers> <has|have> claimed a false checkpoint";
         Finding::new(id, what).advice(format!(

@@ -38,14 +38,23 @@ pub(crate) fn noted(paths: &Paths, n: usize) -> Vec<Option<CrashNote>> {
 }
 
 /// One warning for each call that guests do not get past. Both lists are by server id.
-pub(crate) fn warnings(notes: &[Option<CrashNote>], reports: &[StatusReport]) -> Vec<Warning> {
+pub(crate) fn warnings(
+    notes: &[Option<CrashNote>],
+    reports: &[StatusReport],
+    names_program: bool,
+) -> Vec<Warning> {
     let by_server = ServerId::all(notes.len()).zip(notes);
     let by_server = by_server.filter_map(|(id, note)| Some((id, (*note)?)));
     let warning = |alike: Vec<(ServerId, CrashNote)>| {
         let (ids, note) = (Vec::from_iter(alike.iter().map(|(id, _)| *id)), alike[0].1);
         let was_passed = alike.iter().any(|(_, note)| note.was_passed)
             || reports.iter().flatten().any(|status| status.delivered >= note.order);
-        let remedy = remedy(note, ids.len() > notes.len() / 2, was_passed);
+        let is_majority = ids.len() > notes.len() / 2;
+        let remedy = if names_program && is_majority {
+            remedy_with_named_program(note, was_passed)
+        } else {
+            remedy(note, is_majority, was_passed && !names_program)
+        };
         Warning {
             what: format!("the guests of {} keep ending in {note}", inflect("<servers>", &ids)),
             advice: format!("{remedy} {}", note.see_manual()),
@@ -78,6 +87,30 @@ fn remedy(note: CrashNote, is_majority: bool, was_passed: bool) -> String {
     }
 }
 
+/// A named program changes only with a generation (J4). Guests that keep crashing cannot seal one,
+/// so the corrected program comes with a restore (J7).
+fn remedy_with_named_program(note: CrashNote, was_passed: bool) -> String {
+    let CrashNote { order, client, .. } = note;
+    let replay = "correct the program, take a backup, and restore it with `--guest FIXED --replay`";
+    let change = "and then change the program with `difato cluster change --guest FIXED`";
+    match note.trigger() {
+        Trigger::Request | Trigger::Step if was_passed => format!(
+            "a guest has executed request {order}, so it may have been answered; give the guests \
+             more memory, or {replay};"
+        ),
+        Trigger::Request | Trigger::Step => format!(
+            "{replay}; or restore it with `--before {order}`, which keeps all earlier requests and \
+             alters no answer, {change};"
+        ),
+        Trigger::Client => {
+            format!("no data is lost, and you need no restore; stop client {client}, {change};")
+        }
+        Trigger::Loading | Trigger::State => {
+            format!("no data is lost; give the guests more memory, or {replay};")
+        }
+    }
+}
+
 /// A finding about a request that the present guest has got past.
 pub(crate) fn survived(id: ServerId, status: &Status) -> Option<Finding> {
     let crash = reported_request(status).filter(|crash| crash.order <= status.delivered)?;
@@ -100,9 +133,33 @@ mod tests {
 
     /// The advice for these notes, if the third server has delivered so much.
     fn advice(words: [u64; 3], delivered: u64) -> Vec<String> {
+        advice_for(false, words, delivered)
+    }
+
+    fn advice_for(names_program: bool, words: [u64; 3], delivered: u64) -> Vec<String> {
         let third = Status { delivered: OrderNumber(delivered), ..Status::default() };
         let reports = [Err(StatusError::TimedOut), Err(StatusError::TimedOut), Ok(third)];
-        warnings(&words.map(CrashNote::decode), &reports).into_iter().map(|it| it.advice).collect()
+        let warnings = warnings(&words.map(CrashNote::decode), &reports, names_program);
+        warnings.into_iter().map(|it| it.advice).collect()
+    }
+
+    #[test]
+    fn a_named_program_is_corrected_by_a_restore_or_a_change_and_never_installed() {
+        const SNAPSHOT: u64 = 10 << 57;
+        for (call, has_before, remedy) in [
+            (0, true, "`--guest FIXED --replay`"),
+            (ADVANCE, true, "`--guest FIXED --replay`"),
+            (PASSED, false, "`--guest FIXED --replay`"),
+            (SNAPSHOT, false, "`--guest FIXED --replay`"),
+            (QUERY, false, "`difato cluster change --guest FIXED`"),
+        ] {
+            let note = call | (7 << 12);
+            let most = &advice_for(true, [note, note, 0], 0)[0];
+            assert!(most.contains(remedy) && !most.contains("install"), "{most}");
+            assert_eq!(most.contains("`--before 7`"), has_before, "{most}");
+            let one = &advice_for(true, [note, 0, 0], 0)[0];
+            assert!(!one.contains("--") && !one.contains("install"), "{one}");
+        }
     }
 
     #[test]

@@ -12,9 +12,9 @@ use serde::Serialize;
 use shared_registers::ids::ServerId;
 
 use crate::health::counters::Counters;
+use crate::health::crashes;
 use crate::health::finding::Finding;
 use crate::health::replacement_cause::ReplacementCause;
-use crate::health::{crashes, outvoted};
 use crate::units::roughly;
 
 /// How long mended files get a warning. `packaging/monitoring/alerts.yml` has the same.
@@ -164,10 +164,7 @@ pub(crate) fn past_hangs(id: ServerId, status: &Status) -> Option<Finding> {
 pub(crate) fn findings(id: ServerId, n: usize, status: &Status, now: SystemTime) -> Vec<Finding> {
     let overdue = Replacement::reported_by(id, n, status).and_then(|it| it.finding(id, now));
     let mended = Mended::reported_by(status).and_then(|it| it.finding(id, now));
-    [outvoted::finding(id, status), overdue, mended, crashes::survived(id, status)]
-        .into_iter()
-        .flatten()
-        .collect()
+    [overdue, mended, crashes::survived(id, status)].into_iter().flatten().collect()
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use guest_replica::CrashNote;
 use protocol::messages::Status;
-use shared_registers::cluster::Isolation;
+use shared_registers::cluster::{Cluster, Isolation};
 use shared_registers::ids::{ServerId, Term};
 
 use crate::health;
@@ -15,7 +15,10 @@ use crate::health::progress::Progress;
 use crate::health::repairs::Replacement;
 use crate::health::walls::ServerWall;
 use crate::health::warnings::Warning;
-use crate::health::{Cause, Problem, StatusReport, Trouble, crashes, lost, usage, walls, warnings};
+use crate::health::{
+    Cause, Problem, StatusReport, Trouble, application, crashes, differing, lost, retention, usage,
+    walls, warnings,
+};
 
 /// How long the warning about data loss is shown after a power failure.
 const LOSS_SHOWN_FOR: Duration = Duration::from_secs(24 * 60 * 60);
@@ -49,20 +52,29 @@ impl Snapshot {
     ) -> Snapshot {
         let problems = health::problems(&reports, |id| retired[id.index()]);
         let walls = walls::find(enforced, &reports);
-        let warnings = warnings::find(&reports, &walls, durability_unset);
+        let mut warnings = warnings::find(&reports, &walls, durability_unset);
+        warnings.splice(..0, differing::warning(&reports, orders.is_ok()));
         let crashes = vec![None; reports.len()];
         Snapshot { reports, orders, problems, warnings, retired, walls, crashes, outdated: None }
     }
 
-    /// Adds the crashes that guests report, and for silent ones those `noted` in their files.
-    pub(crate) fn with_crashes(mut self, noted: &[Option<CrashNote>]) -> Snapshot {
+    /// Adds what depends on the cluster's settings: crashes, guests that run something else, and a
+    /// retention that does not fit. For silent guests, it takes the crashes `noted` in their files.
+    pub(crate) fn with_settings(
+        mut self,
+        cluster: &Cluster,
+        noted: &[Option<CrashNote>],
+    ) -> Snapshot {
         self.crashes = self.servers().map(|(_, status)| crashes::reported(status?)).collect();
         for problem in self.problems.iter_mut().filter(|problem| problem.cause == Cause::Silent) {
             if let Some(crash @ Some(_)) = noted.get(problem.server.index()) {
                 (self.crashes[problem.server.index()], problem.cause) = (*crash, Cause::Crashes);
             }
         }
-        self.warnings.splice(..0, crashes::warnings(&self.crashes, &self.reports));
+        let crashes = crashes::warnings(&self.crashes, &self.reports, cluster.program().is_some());
+        let differences = application::differences(&cluster.application, &self.reports);
+        self.warnings.splice(..0, crashes.into_iter().chain(differences));
+        self.warnings.extend(retention::warnings(&cluster.limits, &self.reports));
         self
     }
 
@@ -150,6 +162,9 @@ impl Snapshot {
             (Err(_), _) if healthy < needed => format!("{count}, but {needed} are needed"),
             (Err(_), _) if self.is_sealed() => format!("{count}, but a change is unfinished"),
             (Err(_), _) => count,
+            (Ok(()), _) if differing::snapshots_differ(&self.reports) => {
+                format!("{count}, but the snapshots differ, and the cluster will stop")
+            }
             (Ok(()), _) if healthy < needed => self.margin_at_risk(),
             (Ok(()), 0) => format!("{count}; no more may fail"),
             (Ok(()), spare) => format!("{count}; {spare} may fail"),
@@ -200,7 +215,7 @@ impl Snapshot {
         };
         match problem.cause {
             Cause::Silent => "no answer",
-            Cause::Crashes => "crashes",
+            Cause::Crashes | Cause::Panicked => "crashes",
             Cause::WrongKey => "wrong key",
             Cause::HostStopped => "host down",
             Cause::HostStalled => "host stalled",

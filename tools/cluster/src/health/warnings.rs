@@ -19,7 +19,8 @@ use crate::health::legacy::fixed_keys;
 use crate::health::level::Level;
 use crate::health::walls::{Resource, ServerWall, WallKind, has_wall_vm};
 use crate::health::{
-    StatusReport, backups, clean, fit, large_limits, level, moves, repairs, usage,
+    StatusReport, backups, clean, differing, fit, large_limits, level, moves, outvoted, repairs,
+    usage,
 };
 use crate::units::mebibytes;
 
@@ -56,6 +57,7 @@ pub(crate) fn find(
     let mut found = Vec::from_iter(answers().filter_map(|(id, status)| slow_disk(id, status)));
     found.extend(clean::findings(reports));
     found.extend(answers().filter_map(|(id, status)| backups::finding(id, status)));
+    let snapshots_differ = differing::snapshots_differ(reports);
     let level = Level::of(reports);
     let capacity = level.and_then(Level::capacity);
     found.extend(capacity.into_iter().flat_map(|capacity| fit::too_small(reports, capacity)));
@@ -71,6 +73,8 @@ pub(crate) fn find(
         let resources = Resource::reported_by(status).into_iter();
         let resources = resources.filter(|it| it.percent() >= Some(from));
         found.extend(resources.filter_map(|resource| near_limit(id, resource, has_script)));
+        // J9: while a table is small, two guests can agree by chance, and outvote a third.
+        found.extend(outvoted::finding(id, status).filter(|_| !snapshots_differ));
         found.extend(repairs::findings(id, reports.len(), status, SystemTime::now()));
     }
     if usage::has_large_limits(reports) {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::SystemTime;
 
 use coordination::usage::Usage;
 use prometheus_client::collector::Collector;
@@ -20,7 +21,7 @@ use crate::health::fit;
 use crate::health::level::Level;
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::ServerWall;
-use crate::health::{Cause, backups, is_verified, usage};
+use crate::health::{Cause, backups, differing, is_verified, retention, usage};
 
 type Labels = Vec<(&'static str, String)>;
 
@@ -124,6 +125,12 @@ fn add_cluster(to: &mut Scope, of: &Snapshot) {
     to.number("cluster_healthy_servers", of.healthy() as u64, "Servers that are healthy");
     to.number("cluster_term", of.term(), "The term that f+1 servers have reached");
     to.number("cluster_order_number", of.delivered(), "Requests that f+1 servers have delivered");
+    let help = "1 if f+1 guests say that their snapshots differ, so that the cluster will stop";
+    to.flag("cluster_snapshots_differ", differing::snapshots_differ(&of.reports), help);
+    if let Some(age) = retention::oldest_age(&of.reports, SystemTime::now()) {
+        let help = "The age of the oldest message that f+1 servers keep for listeners, or 0";
+        to.float("cluster_oldest_message_age_seconds", age.as_secs_f64(), help);
+    }
     if let Some(age) = backups::age_seconds(&of.reports) {
         to.float("cluster_backup_age_seconds", age, "f+1 servers have a backup at most this old");
         let help = "The age from which a backup is late, by the period of the backups";

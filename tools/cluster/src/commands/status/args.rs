@@ -55,6 +55,8 @@ shows only that server, and the exit code says whether it is healthy.
                folder reports it, guest if it is only the guest's claim, or nobody
   clean        whether all that its earlier guests wrote or stole has stopped counting; null if
                too few servers tell
+  application  configured (`application` in cluster.toml); name and program (the digest of a
+               named program) are what the guest says it runs, or null
   crashes_in   only while its guests keep ending in one request: its order and client
   crashes_in_call
                only while they keep ending in another call of the application: its name

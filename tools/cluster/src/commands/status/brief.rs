@@ -9,7 +9,7 @@ use crate::commands::status::tables::or_dash;
 use crate::health::attention::Item;
 use crate::health::clean::Clean;
 use crate::health::level::Level;
-use crate::health::{attention, finding, liars, repairs, versions};
+use crate::health::{attention, finding, liars, repairs, retention, versions};
 use crate::table::left_aligned;
 
 /// Sentences are wrapped to fit a terminal of 80 columns. Commands stay whole.
@@ -32,12 +32,11 @@ pub(super) fn render(check: &Check, dir: &Path) -> String {
     }
     let hangs = now.servers().filter_map(|(id, status)| repairs::past_hangs(id, status?));
     let hangs = finding::clauses(&Vec::from_iter(hangs));
-    let mut table = left_aligned(&rows);
-    if let Some(versions) = versions::describe(&now.reports) {
-        table = format!("{table}\n\n{}", wrap("", "", &versions));
-    }
+    let what_runs = versions::describe(&now.reports).into_iter().chain([check.application()]);
+    let what_runs: Vec<_> = what_runs.map(|line| wrap("", "  ", &line)).collect();
+    let table = format!("{}\n\n{}", left_aligned(&rows), what_runs.join("\n"));
     if let Some(verdict) = own_verdict {
-        let warnings = now.warnings.iter().map(|warning| item(&warning.into()));
+        let warnings = now.warnings.iter().chain(notes).map(|warning| item(&warning.into()));
         let parts = [table, wrap("", "", verdict)].into_iter().chain(check.backups());
         return Vec::from_iter(parts.chain(warnings).chain(hangs)).join("\n\n");
     }
@@ -48,6 +47,7 @@ pub(super) fn render(check: &Check, dir: &Path) -> String {
     let mut parts = vec![table, wrap("", "", &verdict)];
     parts.extend(Level::of(&now.reports).and_then(Level::describe).map(|it| wrap("", "", &it)));
     parts.extend(machines::describe(dir).map(|it| wrap("", "  ", &it)));
+    parts.extend(retention::describe(&now.reports));
     parts.extend(check.backups());
     parts.extend(items.iter().map(item));
     parts.extend(notes.iter().map(|note| item(&note.into())));

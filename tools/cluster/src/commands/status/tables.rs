@@ -7,11 +7,13 @@ use anyhow::Result;
 use client::StatusError;
 use protocol::messages::{CatchingUp, Held, StableAt, Stage, Status};
 use serde::Serialize;
+use shared_registers::cluster::Cluster;
 use shared_registers::ids::ServerId;
 use shared_registers::layout::waits_in_words;
 
 use super::spaces;
 use crate::health;
+use crate::health::application::Application;
 use crate::health::clean::Clean;
 use crate::health::counters::Counters;
 use crate::health::finding::{self, Finding};
@@ -44,6 +46,7 @@ pub(super) struct Server<'a> {
     answer: &'a Answer,
     wall: ServerWall,
     clean: Option<bool>,
+    application: Application,
     #[serde(skip_serializing_if = "Option::is_none")]
     crashes_in: Option<Request>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,13 +54,20 @@ pub(super) struct Server<'a> {
 }
 
 impl<'a> Server<'a> {
-    pub(super) fn new(answer: &'a Answer, id: ServerId, now: &Snapshot) -> Server<'a> {
+    pub(super) fn new(
+        answer: &'a Answer,
+        id: ServerId,
+        now: &Snapshot,
+        cluster: &Cluster,
+    ) -> Server<'a> {
         let crash = now.crashes[id.index()];
         let request = crash.and_then(|it| it.request());
         let crashes_in = request.map(|it| Request { order: it.order.0, client: it.client.0 });
         let crashes_in_call = crash.filter(|_| request.is_none()).map(|it| it.method());
         let clean = Clean::of(id, now).known();
-        Server { answer, wall: now.walls[id.index()], clean, crashes_in, crashes_in_call }
+        let application = Application::new(&cluster.application, &now.reports[id.index()]);
+        let wall = now.walls[id.index()];
+        Server { answer, wall, clean, application, crashes_in, crashes_in_call }
     }
 }
 
