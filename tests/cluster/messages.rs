@@ -6,11 +6,11 @@ use std::io;
 use client::{ClientConfig, OrderId};
 use testing::processes::clients::{heard, runtime};
 use testing::processes::permit::Permit;
-use testing::processes::{Builder, Folder};
+use testing::processes::{Builder, Folder, path};
 
-use crate::DIFATO;
-use crate::backup::{back_up, restore};
+use crate::backup::{assert_refused, back_up, restore};
 use crate::up::{interrupt, up};
+use crate::{DIFATO, difato, test_program};
 
 mod hello {
     include!("messages/hello.rs");
@@ -136,5 +136,23 @@ fn a_listener_notices_that_a_restore_has_reused_its_order_number() {
     let said = listener::run(folder, &mut disk, NEVER);
     assert!(said.contains("another message at the stored order number"), "{said}");
     assert_eq!(disk.effects, ["kept", "pay"]);
+    interrupt(running);
+}
+
+#[test]
+fn send_and_listen_work_on_a_cluster_that_names_a_program() {
+    let _permit = Permit::wait();
+    let folder = &Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
+    let ledger = test_program("ledger");
+    difato(["cluster", "init", path(&folder.dir), "--guest", path(&ledger)]).run().done();
+    folder.move_to_own_addresses();
+    assert!(folder.description().program().is_some());
+    let running = up(folder);
+    let replies = send(folder, &["--replies", "deposit ann 100", "balance ann"]);
+    assert!(replies.ends_with("\n2 100\n"), "{replies}");
+    let heard = folder.command("listen", &["--client", "1", "--count", "2"]).done();
+    assert_eq!(heard, "1 2 deposit ann 100\n2 2 balance ann\n");
+    let said = folder.command("get", &["--client", "1", "key"]);
+    assert_refused(&said, 2, "a program of your own, which takes plain messages");
     interrupt(running);
 }

@@ -99,8 +99,8 @@ fn explain(error: ClientError, from: Option<From>, last: Option<OrderNumber>) ->
             "message {} has expired; the oldest available is {first}. Messages arrived faster \
              than this command or the reader of its output consumed them. Read faster. You can \
              raise retain_messages and retain_bytes only as far as the guests' memory allows: each \
-             kept message takes its payload and about 210 bytes in every guest, and all guests die \
-             together if that does not fit (see docs/tasks/messages.md#retention)",
+             kept message takes memory in every guest, and all guests die together if it runs out \
+             (see docs/reference/sizing-and-ports.md#retention)",
             last.next()
         ),
         (None, Some(From::At(from))) => {
@@ -135,6 +135,6 @@ mod tests {
         let expired = ClientError::TooOld { first: OrderNumber(90) };
         let said = explain(expired, None, Some(OrderNumber(7))).to_string();
         assert!(said.starts_with("message 8 has expired; the oldest available is 90."), "{said}");
-        assert!(said.contains("about 210 bytes in every guest"), "{said}");
+        assert!(said.contains("takes memory in every guest"), "{said}");
     }
 }
