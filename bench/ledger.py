@@ -54,6 +54,7 @@ def show(results: list[Result]) -> None:
     """Prints the row, if it was measured."""
     ours, base = (tables.values(results, "p50_us", workload=ROW, system=side) for side in SIDES)
     if ours:
-        cells = [tables.cell(ours), tables.cell(base), tables.ratio(ours, base, ("at most", TARGET))]
+        ratio = tables.ratio(ours, base, ("at most", TARGET))
+        cells = [tables.cell(ours), tables.cell(base), ratio]
         line = [f"write, syncs of {SYNC_MS} ms", *cells, f"at most {TARGET}"]
         tables.show(["us", *SIDES, " / ".join(SIDES), "target"], [line])

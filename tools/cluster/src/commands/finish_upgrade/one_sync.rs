@@ -43,10 +43,15 @@ impl OneSync {
                 }
                 Some(_) => continue,
             };
-            let name = ssh::name(server);
-            let obstacle =
-                format!("Writes cannot take one sync, because the guest of {name} {why}.");
-            return OneSync { obstacle: Some(obstacle), ..OneSync::default() };
+            // A guest of release 0.6 works with hosts that have switched already.
+            let obstacle = (status.host_marks_votes() != Some(1)).then(|| {
+                format!(
+                    "The hosts cannot switch to marked records, which save syncs, because the guest \
+                     of {} {why}.",
+                    ssh::name(server)
+                )
+            });
+            return OneSync { obstacle, ..OneSync::default() };
         }
         OneSync {
             is_wanted: true,
