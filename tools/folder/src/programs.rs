@@ -62,7 +62,7 @@ impl Program {
                 "was built with the library of release 0.6 or earlier, or does not call \
                  `launch_sandboxed`; run `cargo update`, and build it again"
             } else {
-                "is not a DifATo application, whose `main` calls `launch_sandboxed`"
+                "is not a DifATo application, or does not call `launch_sandboxed`"
             }));
         }
         Ok(Program { digest: digest_of(&bytes[..])?, bytes: Arc::new(bytes), path: path.into() })
