@@ -155,6 +155,7 @@ fn run(dir: &Path, goal: Goal) -> Result<Comparison> {
     } else {
         comparison.is_current = judge_by_guests(&folder, &guests, &outcome, goal)?;
     }
+    generation::follow_program(dir, &reports)?;
     comparison.later_keys = merging::note_space_keys(dir, &reports)?;
     Ok(comparison)
 }

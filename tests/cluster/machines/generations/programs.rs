@@ -98,6 +98,15 @@ fn new_rules_and_encodings_undo_no_answer_and_an_old_folder_brings_no_program_ba
     let refused = fleet.try_run(replace);
     let lacking = format!("the program {} is needed", &digests[2][..8]);
     assert!(refused.code == Some(2) && refused.stderr.contains(&lacking), "{refused}");
+    assert_eq!(fleet.cluster("old").application, format!("sha256:{}", digests[2]));
+    // A folder that has the files of a server takes nothing from the guests. The hosts decide then.
+    fleet.run(&format!(
+        "cp -a old stale; sed -i s/{}/{}/ stale/cluster.toml; mkdir -p stale/registers/0; touch stale/registers/0/fresh
+         for m in $M0 $M1 $M2; do difato server prepare --dir $m >$m.pub; done
+         difato cluster plan --dir stale $M0.pub $M1.pub $M2.pub
+         grep -q '^program = .{}' stale/plan.toml",
+        digests[2], digests[0], digests[2]
+    ));
     let said = fleet.run("difato cluster change --dir old --yes");
     assert!(said.contains(&format!("The program is {}.", &digests[2][..8])), "{said}");
     fleet.run(&format!("{replace} --guest {}", files[2]));
@@ -150,8 +159,9 @@ fn j5_a_cluster_whose_snapshots_differ_is_not_sealed_and_a_restore_mends_it() {
     journal.enter(&caller, "deposit ann 100");
     let fixed = fleet.ledger("1");
     for flags in ["", &format!("--guest {fixed}")] {
-        let said = fleet.try_run(&format!("{CHANGE} --timeout 2s {flags}"));
-        assert!(said.code == Some(1) && said.stderr.contains("nothing was sealed"), "{said}");
+        let said = fleet.try_run(&format!("{CHANGE} {flags}"));
+        let why = "nothing was sealed, because the guests' snapshots differ";
+        assert!(said.code == Some(1) && said.stderr.contains(why), "{said}");
         journal.enter(&caller, "pay ann bob 1");
     }
     fleet.run("difato backup --dir c --ssh monday");

@@ -8,11 +8,12 @@ use cluster_folder::Folder;
 use cluster_folder::admin::plan_path;
 use cluster_folder::plan_file::{PlanFile, replaces};
 use protocol::generation::{SignedPlan, serves};
+use shared_registers::cluster::ProgramDigest;
 
 use super::merging;
 use crate::error::bad_input;
 use crate::health::outdated::Outdated;
-use crate::health::{STATUS_TIMEOUT, StatusReport, is_verified};
+use crate::health::{STATUS_TIMEOUT, StatusReport, application, is_verified};
 use crate::remote::catalog::HostFiles;
 use crate::remote::next_steps;
 use crate::session::Operator;
@@ -29,7 +30,34 @@ pub(crate) fn follow_guests(dir: &Path, reports: &[StatusReport]) -> Result<bool
     Ok(serving > newer.cluster.f && follow(&folder, &signed)?)
 }
 
-/// The same for hosts of any generation of the folder's cluster.
+/// Gives the folder the program that `f + 1` guests of its generation report (J4). A signed plan has
+/// only a digest of its settings, so following a plan leaves the earlier program in the folder.
+pub(super) fn follow_program(dir: &Path, reports: &[StatusReport]) -> Result<()> {
+    let folder = Folder::open(dir)?;
+    let verified = reports.iter().flatten().filter(|status| is_verified(status));
+    let reported: Vec<_> = verified.filter_map(application::program).collect();
+    let is_agreed = |program: &&ProgramDigest| {
+        reported.iter().filter(|other| other == program).count() > folder.cluster.f
+    };
+    let Some(&program) = reported.iter().find(is_agreed) else { return Ok(()) };
+    if folder.cluster.program() == Some(program) || folder.servers().next().is_some() {
+        return Ok(());
+    }
+    let mut locked = Folder::lock_as_owner(dir)?;
+    if locked.cluster.id() == folder.cluster.id() {
+        locked.edit(|text| text.set_program(program))?;
+        if !locked.paths.program(program).exists() {
+            output::eprint(&format!(
+                "the cluster now runs the program {}, which a restore or a new machine needs; copy \
+                 programs/{program} into this folder from the one that has made the change",
+                program.short()
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// As [`follow_guests`], for hosts of any generation of the folder's cluster.
 pub(super) fn follow_hosts(folder: &Folder, hosts: &[HostFiles]) -> Result<bool> {
     let is_shared = |host: &&HostFiles| {
         hosts.iter().filter(|it| it.cluster.id() == host.cluster.id()).count() > folder.cluster.f

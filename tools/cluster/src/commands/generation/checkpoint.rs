@@ -4,7 +4,7 @@
 //! `f + 1` guests agree. If their snapshots differ, a seal would stop the cluster for ever. A
 //! checkpoint that has just become stable shows that they agree.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
 use client::{Client, ClientConfig, Fallback};
@@ -15,10 +15,14 @@ use shared_registers::cluster::Cluster;
 use shared_registers::ids::{ClientId, OrderId};
 use tokio::time::{sleep, timeout};
 
+use crate::health::differing::{REMEDY, SNAPSHOTS_DIFFER, snapshots_differ};
 use crate::health::{STATUS_TIMEOUT, StatusReport};
 use crate::session::{self, Operator};
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// A report that the snapshots differ may be left from earlier, and the new checkpoint then ends it
+/// (J9). So that report counts only after this time.
+const GRACE: Duration = Duration::from_secs(2);
 
 /// Whether a checkpoint could be asked for.
 #[derive(PartialEq)]
@@ -40,10 +44,7 @@ pub(super) fn make(admin: &Admin, cluster: &Cluster, patience: Duration) -> Resu
         let first = OrderId { client: ClientId(0), session: lane, count: 1 };
         let client = Client::connect(config.resume(first)?);
         let _answer = client.submit(seal::checkpoint_payload()).await?;
-        while !is_stable_after(&operator.query_status(STATUS_TIMEOUT).await, before, None) {
-            sleep(LOOK_EVERY).await;
-        }
-        Ok(Checkpoint::Stable)
+        await_stable(&operator, before).await.map(|()| Checkpoint::Stable)
     };
     session::runtime()?.block_on(async { timeout(patience, made).await }).map_err(|_| {
         anyhow!(
@@ -52,6 +53,20 @@ pub(super) fn make(admin: &Admin, cluster: &Cluster, patience: Duration) -> Resu
             humantime::format_duration(patience)
         )
     })?
+}
+
+async fn await_stable(operator: &Operator, before: u64) -> Result<()> {
+    let began = Instant::now();
+    loop {
+        let reports = operator.query_status(STATUS_TIMEOUT).await;
+        if is_stable_after(&reports, before, None) {
+            return Ok(());
+        }
+        if began.elapsed() > GRACE && snapshots_differ(&reports) {
+            bail!("nothing was sealed, because {SNAPSHOTS_DIFFER}; {REMEDY}");
+        }
+        sleep(LOOK_EVERY).await;
+    }
 }
 
 /// The session of a lane that nobody has used, or `None` if the cluster has no lanes.
