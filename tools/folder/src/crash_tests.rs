@@ -167,13 +167,18 @@ impl Site {
             clients: clients::signed_list(&admin.paths).unwrap().text,
             settings: fs::read_to_string(admin.paths.cluster_toml()).unwrap(),
             always_sync_first: true,
-            one_sync: true,
             server_settings: None,
         };
         let [trusted, payload] = ["127.0.0.1:1", "127.0.0.1:2"].map(String::from);
         let servers = vec![PlannedServer { trusted, payload, key: host.public() }];
         let (base, origin) = (admin.cluster.id().0, Origin::Nothing);
-        let plan = Plan { base, origin, time: Micros(1), servers, attachment: attachment.digest() };
+        let plan = Plan {
+            base,
+            origin,
+            time: Micros(1),
+            servers,
+            attachment: attachment.digest_with_one_sync(),
+        };
         PlanFile::new(plan.sign(&admin.key), attachment).unwrap()
     }
 }

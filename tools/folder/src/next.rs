@@ -105,7 +105,7 @@ impl SwitchLock {
             };
             server_settings::write(&paths, chosen, syncs_first)?;
         }
-        if file.attachment.one_sync {
+        if file.gives_one_sync() {
             crate::one_sync::add_to(&paths)?;
         }
         if file.plan().origin == Origin::Nothing {

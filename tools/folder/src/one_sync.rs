@@ -6,9 +6,10 @@
 //! | way | form | an earlier release |
 //! |---|---|---|
 //! | a server's bundle | a key in its label | ignores it |
-//! | a backup | a key in its header | ignores it |
 //! | the saved keys | the file itself | reads the others, but refuses to update them |
-//! | a plan | a key in its attachment | never gets such a plan, because its offer shows its age |
+//! | a plan | another digest of its attachment | never gets such a plan, because its offer shows its age |
+//!
+//! A backup does not have the file. A restore takes it from the saved keys, or the operator's folder.
 
 use std::io;
 use std::path::PathBuf;

@@ -48,16 +48,17 @@ pub struct Attachment {
     /// That whole file, if its wall is `vm`. Earlier releases refuse a plan that has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_settings: Option<String>,
-    /// Whether all servers get the file `one-sync`. Earlier releases refuse a plan that has it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub one_sync: bool,
 }
 
 impl Attachment {
     pub fn digest(&self) -> [u8; 32] {
-        // The encoding has no names, so `one_sync` alone would look like `always_sync_first` alone.
-        let name: &[u8] = if self.one_sync { b"one_sync" } else { b"" };
-        Digest::of(&[&[&messages::encode(self), name].concat()]).0
+        Digest::of(&[&messages::encode(self)]).0
+    }
+
+    /// A plan that has this in place of [`Self::digest`] gives its servers the file `one-sync`. So
+    /// the signature covers that choice, although this public struct can get no further field.
+    pub fn digest_with_one_sync(&self) -> [u8; 32] {
+        Digest::of(&[b"difato plan with one-sync\0", &self.digest()]).0
     }
 }
 
@@ -92,7 +93,8 @@ impl PlanFile {
     pub fn new(signed: SignedPlan, attachment: Attachment) -> Result<PlanFile, String> {
         let old = Cluster::parse(&attachment.settings).ok();
         let is_signed = |old: &Cluster| old.admin_key().is_some_and(|it| signed.is_signed_by(&it));
-        let old = old.filter(|old| is_signed(old) && attachment.digest() == signed.plan.attachment);
+        let digests = [attachment.digest(), attachment.digest_with_one_sync()];
+        let old = old.filter(|old| is_signed(old) && digests.contains(&signed.plan.attachment));
         let old = old.ok_or("it is not signed, or was changed since; use an intact copy")?;
         let new = Cluster::parse(&advance(&attachment.settings, &signed)?)?;
         Ok(PlanFile { signed, attachment, old, new, seal_sent: false })
@@ -126,6 +128,11 @@ impl PlanFile {
     /// The settings with which the cluster began, or begins now.
     pub fn first_settings(&self) -> Option<FirstSettings> {
         ClusterOrigin::of(self.new.id()).first_settings(&self.attachment.settings).ok()?
+    }
+
+    /// Whether its servers get the file `one-sync` (Y9).
+    pub(crate) fn gives_one_sync(&self) -> bool {
+        self.signed.plan.attachment == self.attachment.digest_with_one_sync()
     }
 
     pub(crate) fn hex_id(&self) -> String {

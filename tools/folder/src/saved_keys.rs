@@ -75,6 +75,9 @@ struct Note {
     machines: Option<String>,
     /// The digest of the settings of the backups, unless they are the default.
     backups: Option<String>,
+    /// Whether they have the file `one-sync`, which a restore needs from them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    one_sync: bool,
 }
 
 fn ids(keys: &SpaceKeys) -> BTreeSet<String> {
@@ -94,6 +97,7 @@ impl Note {
         space_keys: BTreeSet<String>,
         machines: &Machines,
         backups: Option<String>,
+        one_sync: bool,
     ) -> Note {
         let file = std::path::absolute(file).unwrap_or_default().to_string_lossy().into_owned();
         let (cluster_id, has_admin_key) =
@@ -106,6 +110,7 @@ impl Note {
             space_keys,
             machines: machines.digest(),
             backups,
+            one_sync,
         }
     }
 
@@ -344,6 +349,7 @@ impl SavedKeys {
             ids(&self.space_keys()),
             &self.machines(),
             self.backup_settings().and_then(|it| it.digest()),
+            self.files.contains_key(one_sync::FILE),
         )
     }
 
@@ -408,6 +414,8 @@ impl Folder {
         let machines = Machines::load(&self.paths).unwrap_or_default();
         let backups = BackupPolicy::load(&self.paths).ok().flatten();
         let backups = backups.map_or(saved.backups.clone(), |it| it.digest());
-        *saved != Note::new(saved.file.as_ref(), &self.cluster, version, all, &machines, backups)
+        let one_sync = saved.one_sync || one_sync::is_allowed(&self.paths);
+        let file = saved.file.as_ref();
+        *saved != Note::new(file, &self.cluster, version, all, &machines, backups, one_sync)
     }
 }

@@ -162,7 +162,6 @@ fn archive_of(
         publics: clients::first_publics(paths, cluster),
         always_sync_first: server_settings::always_syncs_first(paths),
         server_settings: server_settings::of_host(paths, cluster.n()),
-        one_sync: crate::one_sync::is_allowed(paths),
     };
     Ok(Archive {
         format: Format::Two,

@@ -45,14 +45,15 @@ fn the_set_up_and_a_new_machine_get_it_even_from_a_folder_that_lacks_it() {
 }
 
 #[test]
-fn bundles_and_backups_have_it() {
+fn bundles_have_it_and_a_restore_takes_it_from_the_saved_keys() {
     let fleet = Fleet::new();
     fleet.init(LOG);
     fleet.install(3);
     fleet.await_marks("c");
-    fleet.run("difato send --dir c --client 0 hello; rm c/one-sync");
+    fleet.run("difato send --dir c --client 0 hello");
     fleet.run("difato cluster save-keys --dir c saved; difato backup --dir c --ssh monday");
-    fleet.run("difato restore monday --dir trial; test -e trial/one-sync");
+    assert!(fleet.run("difato restore monday --dir bare").contains("has the file one-sync"));
+    fleet.run("difato restore monday --dir trial --keys saved; test -e trial/one-sync");
     fleet.stop("$M0 $M1 $M2");
     fleet.run("rm -r c $M0 $M1 $M2");
     fleet.change("--keys saved --backup monday --machines $M2,$M3,$M4");
@@ -78,7 +79,9 @@ fn only_finishing_an_upgrade_brings_it_to_an_older_cluster() {
     fleet.change("--machines $M0,$M1,$M3");
     assert_eq!(fleet.counters("c", "one_sync"), [1; 3]);
 
-    let said = fleet.run(&format!("touch $M3.down; {FINISH}; rm $M3.down"));
+    fleet.run("difato cluster save-keys --dir c saved");
+    let said = fleet.run(&format!("touch $M3.down; {FINISH} 2>&1; rm $M3.down"));
+    assert!(said.contains("the saved keys are outdated"), "{said}");
     assert!(said.contains("Restarted server 1") && !said.contains("switched"), "{said}");
     assert_eq!(fleet.counters("c", "one_sync"), [2, 2, 1]);
     assert_eq!(fleet.counters("c", "host_marks_votes"), [0; 3]);

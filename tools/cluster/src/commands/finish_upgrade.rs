@@ -94,6 +94,9 @@ pub fn run(args: &FinishUpgradeArgs) -> Result<()> {
     }
     if plan.expire_keys {
         expire_keys(args, &folder)?;
+    } else if plan.one_sync.is_lacking_here {
+        // A restore takes the new file from the saved keys.
+        operator_folder::remind(dir);
     }
     if !plan.is_blocked {
         let end = if plan.left.is_empty() { "." } else { ", except for the following." };

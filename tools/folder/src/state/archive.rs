@@ -76,9 +76,6 @@ pub struct Header {
     /// The whole `server.toml`, if its wall is `vm`.
     #[serde(default)]
     pub server_settings: Option<String>,
-    /// Whether the folder had the file `one-sync`. Earlier releases ignore it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub one_sync: bool,
 }
 
 /// The header as it is stored.
@@ -280,7 +277,6 @@ mod tests {
                 keys,
                 publics: None,
                 always_sync_first: true,
-                one_sync: false,
                 server_settings: None,
             },
             config: ClusterText::new(&config).unwrap(),

@@ -109,9 +109,6 @@ fn write_all(paths: &Paths, cluster: &Cluster, archive: &Archive, time: Micros) 
     let Archive { header, config, key_contents, snapshot, .. } = archive;
     add_file(paths, &paths.cluster_toml(), config.as_bytes())?;
     server_settings::write(paths, header.server_settings.as_deref(), header.always_sync_first)?;
-    if header.one_sync {
-        crate::one_sync::add_to(paths)?;
-    }
     if let Some(text) = &header.clients {
         add_file(paths, &directory::path(paths), text.as_bytes())?;
     }

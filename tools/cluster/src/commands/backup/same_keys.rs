@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 
 use anyhow::{Result, anyhow};
 use cluster_folder::cluster_text::ClusterText;
+use cluster_folder::one_sync;
 use cluster_folder::saved_keys::USUAL_NAME;
 use cluster_folder::shell::quote_path;
 use cluster_folder::state::archive::{DAMAGED, GuestKind};
@@ -142,6 +143,10 @@ fn summary(
         text += "The backup was made with --allow-stale, and may lack earlier answered requests.\n";
     }
     text += &closed.describe(&args.dir);
+    if one_sync::saves_syncs(cluster) && !one_sync::is_allowed(&Paths::new(&args.dir)) {
+        text += "No backup has the file one-sync, which saves syncs. If the old folder has it, copy it \
+                 into this one.\n";
+    }
     if !cluster.plan().is_empty() && !missing.is_empty() {
         return text + &with_new_keys(args, &missing);
     }

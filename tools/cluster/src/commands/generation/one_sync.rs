@@ -1,11 +1,10 @@
 //! Decides whether a plan gives its servers the file `one-sync` (Y9).
 //!
 //! The operator may have allowed marked records from another folder, or in one that is lost. So the
-//! hosts and the backup count too. Otherwise one new machine would silently slow down all writes.
+//! hosts count too. Otherwise one new machine would silently slow down all writes.
 
 use cluster_folder::admin::Admin;
 use cluster_folder::one_sync::{is_allowed, needs_file};
-use cluster_folder::state::backup::Backup;
 use shared_registers::cluster::{Cluster, Durability, Paths};
 
 use super::offer::Offer;
@@ -23,16 +22,10 @@ pub(super) fn find_in(offer: &str) -> Option<bool> {
     offer.split_once(PREFIX)?.1.split_whitespace().next()?.parse().ok()
 }
 
-/// The value of `one_sync` in a plan with these `settings`.
-pub(super) fn choose(
-    admin: &Admin,
-    settings: &Cluster,
-    offers: &[Offer],
-    backup: Option<&Backup>,
-) -> bool {
-    let was_allowed = is_allowed(&admin.paths)
-        || offers.iter().any(|offer| offer.one_sync == Some(true))
-        || backup.is_some_and(|backup| backup.archive.header.one_sync);
+/// Whether a plan with these `settings` gives its servers the file.
+pub(super) fn choose(admin: &Admin, settings: &Cluster, offers: &[Offer]) -> bool {
+    let was_allowed =
+        is_allowed(&admin.paths) || offers.iter().any(|offer| offer.one_sync == Some(true));
     if !was_allowed || !needs_file(settings) {
         return false;
     }

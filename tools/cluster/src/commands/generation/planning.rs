@@ -160,7 +160,6 @@ pub(super) fn make(
         settings: decode(settings.as_bytes()).map_err(bad_input)?,
         always_sync_first: syncs_first(admin, backup),
         server_settings,
-        one_sync: super::one_sync::choose(admin, &settings.cluster()?, offers, backup),
     };
     let server = |Offer { key, trusted, payload, .. }: &Offer| PlannedServer {
         trusted: trusted.clone(),
@@ -168,7 +167,12 @@ pub(super) fn make(
         key: *key,
     };
     let (base, servers) = (settings.cluster()?.id().0, offers.iter().map(server).collect());
-    let plan = Plan { base, origin, time: state::now(), servers, attachment: attachment.digest() };
+    let digest = if super::one_sync::choose(admin, &settings.cluster()?, offers) {
+        attachment.digest_with_one_sync()
+    } else {
+        attachment.digest()
+    };
+    let plan = Plan { base, origin, time: state::now(), servers, attachment: digest };
     backup.iter().try_for_each(|backup| backup.check_clock(plan.time))?;
     let file = PlanFile::new(plan.sign(&admin.key), attachment);
     let file = file.map_err(|why| bad_input(format!("cannot make a plan: {why}")))?;
