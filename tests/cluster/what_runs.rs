@@ -102,7 +102,7 @@ fn status_names_the_program_and_finds_guests_that_run_another() {
     assert!(sum.starts_with(&program.to_string()), "{sum}");
     let (_servers, operator) = (start_behind(&folder, wall::name()), operators_copy(&folder));
     let line = format!(
-        "the program sha256:{program} is configured, and servers 0, 1, 2 report the application \
+        "the program {program} is configured, and servers 0, 1, 2 report the application \
          \"ledger\" in the program {}",
         program.short()
     );

@@ -72,7 +72,7 @@ fn claim(status: &Status) -> Option<String> {
 /// One line on what is `configured`, and what the guests say.
 pub(crate) fn describe(configured: &str, reports: &[StatusReport]) -> String {
     let named = match ProgramDigest::from_application(configured) {
-        Some(program) => format!("the program {}", program.to_application()),
+        Some(program) => format!("the program {program}"),
         None => in_words(configured),
     };
     let mut clauses = vec![format!("{named} is configured")];
@@ -169,7 +169,7 @@ mod tests {
         assert_eq!(
             describe(&named, &reports),
             format!(
-                "the program {named} is configured, and servers 0, 2 report the \
+                "the program {PROGRAM} is configured, and servers 0, 2 report the \
                  application \"ledger\" in the program abababab"
             )
         );
