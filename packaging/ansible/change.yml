@@ -1,5 +1,6 @@
 ---
 # Gives the servers of the group difato new keys, and makes them the whole cluster. The data stays.
+# With `-e difato_guest=FILE`, they also get that program: see docs/tasks/clients.md.
 # Each run is another change, unless the last one is unfinished. See docs/tasks/new-keys.md.
 - name: Change the keys and the servers of a DifATo cluster
   hosts: difato

@@ -41,3 +41,8 @@ argument_specs:
       difato_address:
         description: The name or the address of a new machine. The default is its inventory name.
         type: str
+      difato_guest:
+        description: >-
+          The absolute path of the cluster's next program on the control node. Give it with -e, for
+          one run, so that no later run goes back to it. The default is to keep the program.
+        type: path

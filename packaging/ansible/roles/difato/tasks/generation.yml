@@ -1,6 +1,7 @@
 ---
-# The single steps of `difato cluster change`. While plan.toml names the hosts of the inventory, a
-# run repeats every step with that plan, and each step skips what is done.
+# The single steps of `difato cluster change`. While plan.toml names the hosts of the inventory, and
+# no other program than difato_guest, a run repeats every step with that plan, and each step skips
+# what is done.
 - name: Check the inventory
   ansible.builtin.assert:
     that:
@@ -24,15 +25,34 @@
   changed_when: false
   failed_when: false
 
+- name: Compute the digest of the next program
+  ansible.builtin.stat:
+    path: "{{ difato_guest }}"
+    follow: true
+    checksum_algorithm: sha256
+  delegate_to: localhost
+  become: false
+  run_once: true # noqa: run-once[task]
+  register: difato_guest_file
+  when: difato_guest | default('') | length > 0
+
 - name: Look for a server
   ansible.builtin.stat:
     path: "{{ difato_server_dir }}/cluster.toml"
     get_checksum: false
   register: difato_installed
 
+# `difato cluster plan` names the cause if difato_guest is no file, and so has no digest.
+- name: Decide whether the unfinished plan is the wanted one
+  ansible.builtin.set_fact:
+    difato_continues: >-
+      {{ difato_noted.rc == 0
+         and (difato_guest_file is skipped
+              or difato_guest_file.stat.checksum | default('none') == difato_program) }}
+
 - name: Make a plan
   ansible.builtin.import_tasks: plan.yml
-  when: difato_noted.rc != 0
+  when: not difato_continues | bool
 
 - name: Prepare for virtual machines
   vars:

@@ -33,7 +33,8 @@
   ansible.builtin.shell:
     cmd: |
       sh -c {{ lookup('ansible.builtin.file', 'sign-plan.sh') | quote }} sh {{ difato_dir | quote }} \
-          {{ difato_plan | quote }} {{ difato_note | quote }} {{ difato_note_copy | quote }}
+          {{ difato_plan | quote }} {{ difato_note | quote }} {{ difato_note_copy | quote }} \
+          {{ difato_guest | default('') | quote }}
     stdin: "{{ difato_hosts | map('extract', hostvars, ['difato_offer', 'stdout']) | join('\f') }}"
   delegate_to: localhost
   become: false

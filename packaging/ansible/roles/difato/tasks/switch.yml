@@ -8,12 +8,27 @@
   loop: "{{ [difato_plan] + query('fileglob', difato_dir ~ '/keys/clients.key') }}"
   no_log: true
 
+- name: Look for the program that the plan names
+  ansible.builtin.stat:
+    path: "{{ difato_server_dir }}/programs/{{ difato_program }}"
+    checksum_algorithm: sha256
+  register: difato_host_program
+  when: difato_program | length > 0
+
+# The switch checks the digest, and puts the program into the server's folder.
+- name: Copy the program
+  ansible.builtin.copy:
+    src: "{{ difato_dir }}/programs/{{ difato_program }}"
+    dest: "{{ difato_work }}/program"
+    mode: "0600"
+  when: difato_lacks_program | bool
+
 # A server that stays waits for the seal in the background, and switches even if the play has ended.
 - name: Begin the switch, and wait until the host is ready
   ansible.builtin.shell:
     cmd: |
       sh -c {{ lookup('ansible.builtin.file', 'begin-switch.sh') | quote }} sh \
-          {{ difato_wait_seconds | int }}
+          {{ difato_wait_seconds | int }} {{ difato_guest_flag }}
       sh -c {{ lookup('ansible.builtin.file', 'await-line.sh') | quote }} sh Ready
       cat said
     chdir: "{{ difato_work }}"
@@ -72,7 +87,9 @@
         quiet: true
 
     - name: Switch without the state
-      ansible.builtin.command: difato server switch --empty {{ difato_work }}/plan.toml
+      ansible.builtin.command:
+        cmd: difato server switch --empty plan.toml {{ difato_guest_flag }}
+        chdir: "{{ difato_work }}"
       changed_when: true
 
 - name: Wait for the end of the switch

@@ -27,6 +27,14 @@ difato_plan: "{{ difato_dir }}/plan.toml"
 # The last line of a plan that the play has made. A second file has it too, and goes with that plan.
 difato_note_copy: "{{ difato_dir }}/plan.hosts"
 difato_note: "# For {{ difato_hosts | join(' ') }}"
+# The digest of the program that the plan names, or nothing.
+difato_program: >-
+  {{ lookup('file', difato_plan, errors='ignore') | default('', true)
+     | regex_findall('(?m)^program = "([0-9a-f]{64})"') | join }}
+difato_lacks_program: >-
+  {{ difato_program | length > 0
+     and difato_host_program.stat.checksum | default('') != difato_program }}
+difato_guest_flag: "{{ '--guest program' if difato_lacks_program | bool else '' }}"
 # A host's copy of the plan, and in `said` the output and the exit code of its switch.
 difato_work: /run/difato-change
 difato_switches: >-
