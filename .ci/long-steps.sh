@@ -151,6 +151,18 @@ step_kubeadm() {
 # covers: tools/cluster/src/catch_up packaging/difato/ docs/tasks/ tests/deploy/ .ci/install
 step_deploy() { install_parts machines team backups fixed ansible generations; }
 
+# the page on your own application, from `cargo new` to a restore
+# covers: docs/tasks/clients.md client/Cargo.toml client/src/lib.rs protocol/src/application
+# covers: guest-replica/src/named guest-replica/src/program.rs tools/cluster/src/ tools/folder/
+# covers: tests/manual/project.py tests/manual/guide_steps.py tests/deploy/ .ci/install
+step_application() { install_parts application; }
+
+# on machines, a user's program: changes under load, killed ones, disasters, Ansible, the wall vm
+# covers: guard/src/ guest-replica/src/named tools/cluster/src/commands/ tools/cluster/src/remote
+# covers: tools/cluster/src/catch_up tools/folder/ packaging/ansible/ packaging/difato/
+# covers: tests/programs/ tests/deploy/ .ci/install
+step_ledger() { install_parts ledger ledger-kills ledger-ansible ledger-vm; }
+
 # on machines: the data of 0.3, and the upgrades from 0.2, 0.4.0 and 0.5.0
 # covers: tools/cluster/src/commands/finish_upgrade tools/cluster/src/commands/server
 # covers: tools/cluster/src/remote tools/folder/ packaging/difato/ packaging/maintainer-script
@@ -190,10 +202,15 @@ step_vm_wall() { use_dist; vm_part wall; }
 # covers: vm/ guard/src/ guest-replica/src/ host-agent/src/ tests/vm/ .ci/vm
 step_vm_failures() { use_dist; vm_part failures; }
 
-# programs, examples and Python tests of releases 0.1 to 0.5; `tests` opens their data
+# programs, examples and Python tests of releases 0.1 to 0.6; `tests` opens their data
 # covers: client/src/ coordination/src/ coordination/client/src/ protocol/src/ python/
-# covers: tests/released/ tests/cluster/mixed_releases .ci/released
+# covers: tests/released/ tests/cluster/mixed_releases .ci/released .ci/previous-release
+# covers: host-agent/src/ tests/cluster/put_back
 step_released() { step_build; .ci/released; }
+
+# the manual's sender and listener in Python, each killed a hundred times
+# covers: client/src/ protocol/src/ python/ docs/tasks/messages.md
+step_exactly_once() { build; CI_LONG=1 .ci/python tests/test_exactly_once.py; }
 
 # processes that are killed and stopped
 # covers: protocol/src/ host-agent/src/ shared-registers/src/ guest-replica/src/ client/src/

@@ -1,4 +1,5 @@
-"""The guide's `sh machines` blocks, for tests/deploy/guide.
+"""The guide's `sh machines` blocks, for tests/deploy/guide. If STEPS_PAGE names a page, they are
+the blocks of that page.
 
 usage: guide_steps.py headings       the heading above each block, one a line
        guide_steps.py commands N     block N, counted from 0
@@ -9,10 +10,11 @@ several lines. White space is not compared, so that the guide may wrap a long li
 times, sizes, and the columns of `status` that depend on the moment.
 """
 
+import os
 import re
 import sys
 
-from pages import GUIDE
+from pages import GUIDE, ROOT
 
 STEP = re.compile(r"^```sh machines\n(.*?)^```\n(?:\n```text\n(.*?)^```$)?", re.M | re.S)
 VARIES = re.compile(r"\b\d[\d.]* ?(?:s|min|[KMG]iB)\b|[\d-]+T[\d:]+Z|leads|follows| ago .*")
@@ -21,7 +23,8 @@ COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 
 def steps():
     """Yields the heading, the commands and the output of each block."""
-    for page in GUIDE:
+    other = os.environ.get("STEPS_PAGE")
+    for page in [ROOT / other] if other else GUIDE:
         text = page.read_text(encoding="utf-8")
         for step in STEP.finditer(text):
             heading = re.findall(r"^#+ (.*)$", text[: step.start()], re.M)[-1]

@@ -4,10 +4,12 @@ import re
 import subprocess
 import unittest
 
+import project
 from pages import GUIDE, MANUAL, README, ROOT, all_pages, anchors, blocks, links, prose
 
-# test_examples.py runs the first three kinds. tests/deploy runs most of the next two.
-SHELL = {"sh", "console", "sh checkout", "sh machines", "crontab"}
+# test_examples.py runs the first three kinds. tests/deploy runs most of the next two, and
+# project.py the last.
+SHELL = {"sh", "console", "sh checkout", "sh machines", "crontab", "sh project"}
 OTHER = {"text", "rust", "rust,no_run", "python", "yaml", "toml"}
 
 # A figure such as "0.3 s" is no release, and neither is a part of an address.
@@ -59,6 +61,13 @@ class Pages(unittest.TestCase):
                     unquoted = re.sub(r"'.*'", "", block.text)
                     hides = block.kind.startswith("sh") and "&&" in unquoted
                     self.assertFalse(hides, "`set -e` ignores a failure before &&")
+
+    def test_the_page_on_applications_shows_the_example(self):
+        """Only the imports differ, because the example is no project of its own."""
+        example = (ROOT / "examples/ledger.rs").read_text(encoding="utf-8")
+        shown = [block.text for block in blocks(project.PAGE) if block.kind == "rust"][:2]
+        start = "/// These two limits"
+        self.assertEqual("\n".join(shown).split(start)[1], example.split(start)[1])
 
     def test_table_rows_are_short(self):
         for page in [README, *MANUAL]:
