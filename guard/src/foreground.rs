@@ -165,7 +165,7 @@ fn own_program(
     };
     // A flag that is left over from before the cluster named its program must not stop the server.
     if options.guest.is_some() {
-        log(Level::Warn, "--guest is ignored, because cluster.toml names the program");
+        log(Level::Warn, "--guest is ignored, because cluster.toml names the program; remove it");
     }
     let path = Paths::new(&options.dir).program(digest);
     if !path.is_file() {

@@ -36,7 +36,7 @@ pub use broker::ANSWER_WORDS;
 use broker::{Broker, Grants};
 pub use lock::{check_kernel, drop_rights, lock, lock_with_holes};
 pub(crate) use sizes::Limits;
-pub use sizes::machine_memory;
+pub use sizes::{default_guest_memory, machine_memory};
 
 /// The exit code of a guest whose registers are stale, or whose limits are too low (W5).
 pub const REPLACE_ME: u8 = 75;

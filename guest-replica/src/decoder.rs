@@ -14,7 +14,6 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 use std::{env, process, thread};
@@ -104,16 +103,11 @@ impl Decoder {
         decoder.await_lock().map(|()| decoder)
     }
 
-    /// As [`Self::start`], for a user's program with one `argument`. The error is the cause.
-    pub(crate) fn start_program(
-        program: &Path,
-        argument: &str,
-        memory: u64,
-    ) -> Result<Decoder, String> {
+    /// As [`Self::start`], for the `command` that runs a user's program. The error is the cause.
+    pub(crate) fn start_program(mut command: Command, memory: u64) -> Result<Decoder, String> {
         let spawn = || {
             let (last_words, stderr) = LastWords::listen()?;
-            let mut command = Command::new(program);
-            tie(command.env_clear().arg(argument), memory).stderr(stderr);
+            tie(command.env_clear(), memory).stderr(stderr);
             let decoder = Decoder::spawn("the state", command, None)?;
             io::Result::Ok(Decoder { last_words: Some(last_words), ..decoder })
         };

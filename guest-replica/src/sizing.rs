@@ -66,14 +66,6 @@ pub fn needs(capacity: u64, cluster: &Cluster, is_vm: bool) -> Needs {
     Needs { memory: whole(unit, UNIT_PERCENT), disk }
 }
 
-/// The memory that a guest gets by default, if its whole server may use so much.
-pub fn default_guest_memory(of_server: u64, is_vm: bool) -> u64 {
-    let left = of_server.saturating_sub(HOST_MEMORY);
-    // X11: a virtual machine also takes a twentieth of its guest's memory.
-    let left = if is_vm { left.saturating_sub(MACHINE_MEMORY) / 21 * 20 } else { left };
-    left.max(BASE_MEMORY).min(of_server / 100 * GUEST_PERCENT)
-}
-
 /// The memory that a server's unit may use on a machine with so much.
 pub fn unit_memory(of_machine: u64) -> u64 {
     of_machine / 100 * UNIT_PERCENT

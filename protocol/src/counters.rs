@@ -83,8 +83,8 @@ pub use table::{DECLARED, ProcessCounters, ReplicaCounters, StatusCounters};
 /// field for text, and commands of earlier releases skip a counter with such a name.
 #[doc(hidden)]
 pub const RUNS_APPLICATION: &str = "runs_application:";
-/// The same with the digest of the guest's program, if its cluster names one. The library has
-/// compared that digest with its own file (J2).
+/// Begins the name of a counter that ends with the digest of the guest's program, if its cluster
+/// names one. The library has compared that digest with its own file (J2).
 #[doc(hidden)]
 pub const RUNS_PROGRAM: &str = "runs_program:";
 

@@ -56,8 +56,8 @@ fn listen_and_status_speak_json() {
         let object = server.as_object().unwrap();
         let mut keys: Vec<&str> = object.keys().map(String::as_str).collect();
         keys.sort_unstable();
-        let promised = "behind catching_up chain clean committed counters delivered guest held id \
-                        rings sequencer stable term up version wall window";
+        let promised = "application behind catching_up chain clean committed counters delivered \
+                        guest held id rings sequencer stable term up version wall window";
         let promised: Vec<&str> = promised.split(' ').collect();
         assert_eq!(keys, promised);
         assert_eq!(server["version"], env!("CARGO_PKG_VERSION"));

@@ -23,7 +23,11 @@ impl Desk {
     fn new() -> Desk {
         let desk = Desk { _permit: Permit::wait(), temp: tempfile::tempdir().unwrap() };
         desk.build("1");
-        desk.run(&format!("difato cluster init 'my c' --guest ledger {}", wall::flag())).done();
+        desk.run(&format!(
+            "difato cluster init 'my c' --guest ledger --retain-messages 500 {}",
+            wall::flag()
+        ))
+        .done();
         desk
     }
 
@@ -68,9 +72,14 @@ fn a_rebuilt_program_is_refused_with_the_line_that_gives_a_fresh_cluster() {
     desk.send("'my c'", "'deposit ann 100' 'pay ann bob 100'");
     let status = desk.run("difato status --dir 'my c'").done();
     assert!(status.contains(wall::name()) || wall::is_vm(), "{status}");
+    desk.build("2");
+    assert_refused(&desk.run("difato cluster up 'my c' --guest ledger"), 2, "stop it first");
     assert!(!up.stop(Signal::SIGINT).stderr.contains("--guest"));
 
-    desk.build("2");
+    let inside = desk.run("cp ledger 'my c'; difato cluster up 'my c' --guest 'my c/ledger'");
+    assert!(inside.code == Some(2) && !inside.stderr.contains("rm -r"), "{inside}");
+    let linked = desk.run("ln -s 'my c' link; difato cluster up link/ --guest ledger");
+    assert!(linked.stderr.contains("/my c' && difato cluster init"), "{linked}");
     let refused = desk.run("difato cluster up 'my c' --guest ledger");
     assert!(refused.code == Some(2) && refused.stderr.contains(&digest[..8]), "{refused}");
     // Without the flag, the folder's own copy runs, even if a copy of the folder has lost its mode.
@@ -80,6 +89,7 @@ fn a_rebuilt_program_is_refused_with_the_line_that_gives_a_fresh_cluster() {
 
     let _up = desk.up(refused.stderr.lines().last().unwrap());
     assert_eq!(desk.send("'my c'", "'balance bob'"), "1 v2 balance 0\n");
+    desk.run("grep -x 'retain_messages = 500' 'my c/cluster.toml'").done();
 }
 
 #[test]
@@ -124,8 +134,8 @@ fn j7_a_restore_with_another_program_counts_the_requests_and_needs_replay() {
         assert_refused(&desk.run(&format!("difato restore monday --dir new {flags}")), 2, why);
     };
     refused("", "it needs the program");
-    refused("--guest ledger", "would execute 2 answered requests");
-    refused("--guest ledger --before 2", "would execute 1 answered request ");
+    refused("--guest ledger", "would execute the last 2 requests");
+    refused("--guest ledger --before 2", "would execute the last request ");
     for (dir, flags, balance) in [
         ("same", "'my c'/programs/*", "v1 balance 100"),
         ("other", "ledger --replay", "v2 balance 0"),
@@ -135,4 +145,23 @@ fn j7_a_restore_with_another_program_counts_the_requests_and_needs_replay() {
         assert_eq!(desk.send(dir, "'balance bob'"), format!("3 {balance}\n"));
         up.stop(Signal::SIGINT).done();
     }
+}
+
+#[test]
+fn a_check_of_a_backup_loads_it_with_the_folders_program() {
+    let desk = Desk::new();
+    desk.build("1 panics");
+    let up = desk.up("difato cluster init d --guest ledger >/dev/null && difato cluster up d");
+    desk.send("d", "'deposit ann 100'");
+    assert_eq!(desk.run("difato send --dir d --client 0 --timeout 1s panic").code, Some(1));
+    up.stop(Signal::SIGINT);
+    desk.run("difato backup --dir d monday").done();
+    let check = "difato backup --check monday";
+    assert_refused(
+        &desk.run(&format!("{check} --dir d")),
+        2,
+        "give --before with that order number",
+    );
+    assert!(desk.run(&format!("{check} --dir d --before 2")).done().contains("its state loads"));
+    assert!(desk.run(check).done().contains("The state was not loaded"));
 }

@@ -74,6 +74,11 @@ fn share(all: u64) -> u64 {
     all / 100 * GUEST_PERCENT
 }
 
+/// The memory that a guest gets without a setting, if its whole server may use so much.
+pub fn default_guest_memory(of_server: u64, is_vm: bool) -> u64 {
+    memory(None, 0, of_server, is_vm).0
+}
+
 /// A guest's limit and its ceiling (U15). A setting with which no guest could run is no ceiling.
 fn memory(set: Option<u64>, needed: u64, machine: u64, is_vm: bool) -> (u64, u64) {
     let left = machine.saturating_sub(HOST_MEMORY);

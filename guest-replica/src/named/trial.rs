@@ -7,12 +7,15 @@
 //!
 //! ```text
 //! program:  whether it is locked
-//! command:  the number of parts | for each: whether it holds calls, its bytes
+//! command:  whether there is a state | the number of its parts |
+//!           for each: whether it holds calls, its bytes
 //! program:  whether it has restored them | its application's name
 //! ```
 
 use std::io;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 
 use guard::sandbox::machine_memory;
@@ -48,19 +51,42 @@ pub enum Unfit {
     /// It has panicked, hung or run out of memory.
     #[error("has failed while it loaded the state ({0})")]
     Fails(String),
+    /// As [`Self::Fails`], for a backup whose last requests it has executed again.
+    #[error(
+        "has failed while it loaded the backup ({0}); if a request crashes it, give --before with \
+         that order number, or a corrected program with --guest and --replay"
+    )]
+    FailsInReplay(String),
 }
 
-/// Has `program` load the application's state from a snapshot's `parts`, of which there may be
-/// none. `recorded` is the name of the application that owns the state, if that is known.
-pub fn run(program: &Path, parts: &[Arc<Part>], recorded: Option<&str>) -> Result<(), Unfit> {
+/// What a program gets in its trial. The default tests only that it starts.
+#[derive(Clone, Copy, Default)]
+pub struct Trial<'a> {
+    /// The parts of a snapshot. A state without any chunk is restored too, as a guest would do.
+    pub state: Option<&'a [Arc<Part>]>,
+    /// The name of the application that owns the state, if that is known.
+    pub recorded: Option<&'a str>,
+    /// The user and the group of the server, if this process is root and the server will not be.
+    pub user: Option<(u32, u32)>,
+}
+
+/// Starts `program`, and has it load the state.
+pub fn run(program: &Path, Trial { state, recorded, user }: Trial<'_>) -> Result<(), Unfit> {
     let is_applications =
         |part: &&Arc<Part>| matches!(part.entry().kind, Kind::Application | Kind::Backlog);
-    let parts: Vec<_> = parts.iter().filter(is_applications).collect();
+    let parts: Vec<_> = state.into_iter().flatten().filter(is_applications).collect();
     let bytes: u64 = parts.iter().map(|part| part.entry().size).sum();
+    let has_calls = parts.iter().any(|part| part.entry().kind == Kind::Backlog);
+    let fails = if has_calls { Unfit::FailsInReplay } else { Unfit::Fails };
     let memory = machine_memory().saturating_add(bytes);
-    let mut decoder =
-        Decoder::start_program(program, ARGUMENT, memory).map_err(Unfit::DoesNotStart)?;
+    let mut command = Command::new(program);
+    command.arg(ARGUMENT);
+    if let Some((user, group)) = user {
+        command.uid(user).gid(group).current_dir("/");
+    }
+    let mut decoder = Decoder::start_program(command, memory).map_err(Unfit::DoesNotStart)?;
     let answer = decoder.ask(Budget::new(bytes, TRIAL_ANSWER_BYTES), |channel| {
+        channel.send_flag(state.is_some())?;
         channel.send_number(parts.len() as u64)?;
         for part in parts {
             channel.send_flag(part.entry().kind == Kind::Backlog)?;
@@ -68,7 +94,7 @@ pub fn run(program: &Path, parts: &[Arc<Part>], recorded: Option<&str>) -> Resul
         }
         Ok((channel.flag()?, channel.bytes(OWNER_BYTES as u64)?))
     });
-    let (has_restored, name) = answer.map_err(|failure| Unfit::Fails(decoder.cause(&failure)))?;
+    let (has_restored, name) = answer.map_err(|failure| fails(decoder.cause(&failure)))?;
     let own = String::from_utf8_lossy(&name).into_owned();
     // The wrong file also fails to restore, but its name says more about the mistake.
     if let Some(recorded) = recorded.filter(|recorded| !owner::may_use_state(recorded, &own)) {
@@ -88,13 +114,14 @@ pub(crate) fn serve(mut make: Factory) -> ! {
 }
 
 fn answer(channel: &mut Channel, make: &mut Factory) -> io::Result<()> {
+    let has_state = channel.flag()?;
     let mut parts = Vec::new();
     for _ in 0..channel.number()? {
         let kind = if channel.flag()? { Kind::Backlog } else { Kind::Application };
         let bytes = channel.bytes(MAX_PART_BYTES)?;
         parts.push(Arc::new(Part::new(kind, bytes.into(), Vec::new())));
     }
-    let has_restored = parts.is_empty() || restore_application(&mut *make(), &parts).is_ok();
+    let has_restored = !has_state || restore_application(&mut *make(), &parts).is_ok();
     channel.send_flag(has_restored)?;
     channel.send_bytes(owner::name_of(make).as_bytes())?;
     // The answer leaves at the next read, which ends when the command closes the channel.

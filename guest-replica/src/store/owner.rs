@@ -179,6 +179,9 @@ fn describe(name: &str) -> String {
 fn wrong_owner(setup: &Setup, store: &Path, found: &str, started: &str) -> GuestError {
     let toml = setup.paths.cluster_toml();
     let instead = match is_built_in(found) {
+        _ if setup.cluster.program().is_some() => {
+            format!("Give {} its earlier `application` back", toml.display())
+        }
         true => format!(
             "Set application = \"{found}\" in {}, and start without --guest",
             toml.display()

@@ -95,7 +95,7 @@ impl Program {
     }
 
     /// Names the program in a message. A folder's copy has a name that nobody wants to read.
-    fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         match self.path.ends_with(self.digest.to_string()) {
             true => format!("the program {}", self.digest.short()),
             false => quote_path(&self.path),

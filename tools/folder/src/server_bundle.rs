@@ -21,7 +21,6 @@ use crate::bundle::{Bundle, Party, Writer};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::{cannot_replace, is_plain_name};
-use crate::programs::Program;
 use crate::shell::quote_path;
 use crate::steps::{sync, sync_all};
 use crate::{Folder, KeyScheme, LockedFolder, admin, bundle, clients, host, new_folder, steps};
@@ -73,9 +72,6 @@ pub fn install(
     new_folder::create(dir, |paths| {
         bundle.unpack(paths)?;
         check_files(paths, id)?;
-        if let Some(program) = Program::of_cluster(paths, &Cluster::load(paths)?)? {
-            program.check_processor(std::env::consts::ARCH, "this machine")?;
-        }
         check_host(paths)?;
         let folder = Folder::lock(paths.dir())?;
         folder.finish_list()?;

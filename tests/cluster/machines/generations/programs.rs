@@ -94,6 +94,12 @@ fn new_rules_and_encodings_undo_no_answer_and_an_old_folder_brings_no_program_ba
     assert_eq!(fleet.run("ls $M1/programs"), format!("{}\n", digests[2]));
 
     // The old folder names the first program, and has no other.
+    let status = fleet.run("difato status --dir old");
+    assert!(status.contains(&digests[2]) && !status.contains("not report"), "{status}");
+    let edit = |from: &str, to: &str| fleet.run(&format!("sed -i s/{from}/{to}/ $M0/cluster.toml"));
+    edit(&digests[2], &digests[0]);
+    fleet.assert_refuses(CHANGE, "names another program than the first host");
+    edit(&digests[0], &digests[2]);
     let replace = "difato cluster change --dir old --yes --machines $M0,$M1,$M3";
     let refused = fleet.try_run(replace);
     let lacking = format!("the program {} is needed", &digests[2][..8]);
@@ -164,6 +170,8 @@ fn j5_a_cluster_whose_snapshots_differ_is_not_sealed_and_a_restore_mends_it() {
         assert!(said.code == Some(1) && said.stderr.contains(why), "{said}");
         journal.enter(&caller, "pay ann bob 1");
     }
+    let keys = fleet.try_run("difato cluster replace-keys --dir c --keys keys --yes");
+    assert_refused(&keys, 1, "nothing was changed, because the guests' snapshots differ");
     fleet.run("difato backup --dir c --ssh monday");
     fleet.stop("$M0 $M1 $M2");
     fleet.run(&format!("{CHANGE} --backup monday --guest {fixed} --replay"));
@@ -190,7 +198,7 @@ fn j7_a_restore_after_a_total_loss_uses_the_program_of_the_backup() {
     assert!(said.contains("does NOT have it") && said.contains("and that program"), "{said}");
     let restore = "difato cluster restore monday --dir c --keys keys --yes";
     fleet.assert_refuses(restore, &format!("the program {} is needed", &digest[..8]));
-    fleet.assert_refuses(&format!("{restore} --guest {second}"), "execute 2 answered requests");
+    fleet.assert_refuses(&format!("{restore} --guest {second}"), "execute the last 2 requests");
     let other = fleet.ledger("2 other-name");
     let refused = fleet.try_run(&format!("{restore} --guest {other} --replay"));
     assert!(refused.code == Some(2) && refused.stderr.contains("other-ledger"), "{refused}");
@@ -203,7 +211,14 @@ fn j7_a_restore_after_a_total_loss_uses_the_program_of_the_backup() {
 fn the_steps_without_ssh_take_the_file_and_check_its_digest() {
     let fleet = Fleet::new();
     let [first, second, failing] = ["1", "2", "2 fails-later"].map(|name| fleet.ledger(name));
+    let unfit = fleet.ledger("1 unsandboxed");
     fleet.init(&format!("--f 0 --machines $M0 --guest {first}"));
+    let (good, bad) = (fleet.digest(&first), fleet.digest(&unfit));
+    fleet.run(&format!(
+        "cp -a c other; sed -i s/{good}/{bad}/ other/cluster.toml; cp {unfit} other/programs/{bad}
+         difato server export --dir other --id 0 >bundle"
+    ));
+    fleet.assert_refuses("difato server install bundle --dir $M0", "does not start");
     // A bundle carries the program too.
     fleet.install(1);
     assert_eq!(fleet.send("deposit ann 100"), "v1 entry 1: deposited 100");
@@ -234,6 +249,28 @@ fn the_steps_without_ssh_take_the_file_and_check_its_digest() {
     assert_eq!(crashed.code, Some(1), "{crashed}");
     fleet.stop("$M0");
     fleet.run(&format!("cp $M0/ended/sealed.backup .; {CHANGE} --backup sealed.backup"));
+    assert_eq!(fleet.send("balance ann"), "v1 balance 100");
+}
+
+#[test]
+fn j6_a_host_that_is_sealed_too_early_still_refuses_a_program_that_cannot_restore() {
+    let fleet = Fleet::new();
+    let [first, unfit] = ["1", "2 cannot-restore"].map(|name| fleet.ledger(name));
+    fleet.init(&format!("--f 0 --machines $M0 --guest {first}"));
+    fleet.install(1);
+    fleet.send("deposit ann 100");
+    // These servers have loopback addresses too, but their folder is no trial.
+    let up = fleet.try_run(&format!("difato cluster up c --guest {unfit}"));
+    assert!(up.stderr.contains("cluster change") && !up.stderr.contains("rm -r"), "{up}");
+    fleet.run(&format!(
+        "difato server prepare --dir $M0 >0.pub; difato cluster plan --dir c 0.pub --guest {unfit}"
+    ));
+    fleet.seal();
+    let switch = format!("difato server switch --dir $M0 c/plan.toml --guest {unfit}");
+    fleet.assert_refuses(&switch, "sealed already, so take a backup");
+    fleet.run("difato backup --dir c --ssh sealed");
+    fleet.stop("$M0");
+    fleet.run(&format!("{CHANGE} --backup sealed"));
     assert_eq!(fleet.send("balance ann"), "v1 balance 100");
 }
 

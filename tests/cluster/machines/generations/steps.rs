@@ -5,6 +5,7 @@ use testing::processes::{path, until};
 use super::Fleet;
 use crate::backup::assert_refused;
 use crate::released::stored_cluster;
+use crate::test_program;
 
 const PREPARE: &str = "
     difato server prepare --dir $M0 >0.pub
@@ -140,6 +141,9 @@ fn a_cluster_of_937869b_gets_new_keys_by_the_documented_steps() {
         fleet.run(&format!("touch {machine}.enabled"));
         fleet.await_all();
     }
+    // J5: this cluster has no lanes yet, so its seal goes without a fresh checkpoint.
+    let named = format!("{change} --guest {}", path(&test_program("test-ledger")));
+    assert_refused(&fleet.try_run(&named), 2, "run `difato keys share`");
     fleet.change("--machines $M0,$M1,$M3");
     assert_eq!(fleet.run(read), before);
     assert_refused(&fleet.try_run("difato get --dir c --client 6 greeting"), 2, "revoked");

@@ -1,6 +1,7 @@
 //! Runs a program that was compiled against the previous release on today's hosts. Its clusters name
 //! no program, so each server gets the file with `--guest`.
 
+use std::fs;
 use std::path::Path;
 
 use nix::sys::signal::{Signal, kill};
@@ -10,9 +11,10 @@ use testing::processes::permit::Permit;
 use testing::processes::{Folder, path, until};
 
 use super::{GUEST, await_healthy, command, eventually, old, start};
-use crate::DIFATO;
+use crate::backup::assert_refused;
 use crate::server_run::{await_line, child, stop};
 use crate::up::interrupt;
+use crate::{DIFATO, test_program};
 
 /// `.ci/previous-release` leaves that release's example `counter` beside its command.
 fn guest_flag() -> String {
@@ -92,4 +94,51 @@ fn a_program_of_the_previous_release_runs_in_a_new_cluster_that_names_no_program
     assert_it_counts(folder, sum);
     await_healthy(&old(), folder);
     drop(servers.map(stop));
+}
+
+#[test]
+#[ignore = "needs the programs of the previous release: see .ci/previous-release"]
+fn a_cluster_of_the_previous_release_names_its_program_only_when_all_of_its_host_is_upgraded() {
+    let (_permit, old) = (Permit::wait(), &old());
+    let folder = &Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
+    let init = ["cluster", "init", path(&folder.dir), "--f", "0", "--application", "log"];
+    CommandLine::new(old, init).run().done();
+    folder.move_to_own_addresses();
+    let serve = |program: &str| {
+        let line = format!("server run --supervised-by {} {}", std::process::id(), guest_flag());
+        let mut server = command(program, folder, &line).spawn();
+        await_line(&mut server, "is ready");
+        server
+    };
+    let (server, sum) = (serve(old), &mut 0);
+    assert_it_counts(folder, sum);
+
+    let offer = folder.beside().join("offer");
+    let plan = |host: &str, operator: &str, flags: &str| {
+        let prepare = format!("server prepare --dir {}", path(&folder.dir));
+        fs::write(&offer, command(host, folder, &prepare).run().done()).unwrap();
+        command(operator, folder, format!("cluster plan {} {flags}", path(&offer)).trim()).run()
+    };
+    let rebuilt = &format!("--guest {}", path(&test_program("counter")));
+    assert_refused(&plan(DIFATO, DIFATO, &guest_flag()), 2, "library of release 0.6 or earlier");
+    assert_refused(&plan(old, DIFATO, rebuilt), 2, "upgrade all hosts first");
+    plan(DIFATO, DIFATO, rebuilt).done();
+    let switch = &format!("server switch {0}/plan.toml --dir {0}", path(&folder.dir));
+    assert_refused(&command(old, folder, switch).run(), 2, "cannot use the plan");
+    assert_refused(&command(DIFATO, folder, switch).run(), 2, "its guard would not run");
+    assert_it_counts(folder, sum);
+
+    stop(server);
+    let server = serve(DIFATO);
+    let waiting = command(DIFATO, folder, switch).spawn();
+    until("the host is ready", || waiting.stdout().starts_with("Ready"));
+    command(DIFATO, folder, "cluster seal").run().done();
+    waiting.wait().done();
+    assert_it_counts(folder, sum);
+    let named = folder.paths().program(folder.description().program().unwrap());
+    let running = fs::read_link(format!("/proc/{}/exe", child(&server, GUEST))).unwrap();
+    assert_eq!(running, named.canonicalize().unwrap());
+    // An older command would plan without knowing of the program.
+    assert_refused(&plan(DIFATO, old, ""), 2, "not the output of `difato server prepare`");
+    stop(server);
 }

@@ -8,7 +8,6 @@ use cluster_folder::Folder;
 use cluster_folder::admin::plan_path;
 use cluster_folder::plan_file::{PlanFile, replaces};
 use protocol::generation::{SignedPlan, serves};
-use shared_registers::cluster::ProgramDigest;
 
 use super::merging;
 use crate::error::bad_input;
@@ -34,12 +33,7 @@ pub(crate) fn follow_guests(dir: &Path, reports: &[StatusReport]) -> Result<bool
 /// only a digest of its settings, so following a plan leaves the earlier program in the folder.
 pub(super) fn follow_program(dir: &Path, reports: &[StatusReport]) -> Result<()> {
     let folder = Folder::open(dir)?;
-    let verified = reports.iter().flatten().filter(|status| is_verified(status));
-    let reported: Vec<_> = verified.filter_map(application::program).collect();
-    let is_agreed = |program: &&ProgramDigest| {
-        reported.iter().filter(|other| other == program).count() > folder.cluster.f
-    };
-    let Some(&program) = reported.iter().find(is_agreed) else { return Ok(()) };
+    let Some(program) = application::agreed_program(reports) else { return Ok(()) };
     if folder.cluster.program() == Some(program) || folder.servers().next().is_some() {
         return Ok(());
     }

@@ -13,6 +13,7 @@ use cluster_folder::shell::quote_path;
 use cluster_folder::{Folder, KeyScheme};
 use coordination::first_settings::FirstSettings;
 use coordination::limits::DEFAULT_CAPACITY;
+use guest_replica::named::trial::Trial;
 use guest_replica::sizing::Retention;
 use serde_json::{Value, json};
 use shared_registers::cluster::{Cluster, Durability, Isolation, Paths, names};
@@ -89,7 +90,7 @@ pub fn run(mut args: InitArgs) -> Result<()> {
     };
     // Other machines try the program at the set-up. This one may be unable to run it.
     if wanted.trusted.iter().flatten().all(addresses::is_local) {
-        program.iter().try_for_each(|program| guest::try_here(program, &[], None))?;
+        program.iter().try_for_each(|program| guest::try_here(program, Trial::default()))?;
     }
     let cluster = new_cluster::create(&dir, &wanted)?;
     program.iter().try_for_each(|program| Folder::lock_host(&dir)?.store_program(program))?;
@@ -121,8 +122,10 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         true if args.fixed_keys => format!("\n{}", next_steps::export_servers(&dir, &cluster)),
         true => format!("\n{}", next_steps::set_up(&dir, &Folder::open(&dir)?.cluster)),
         false => format!(
-            "Next:\n  difato cluster up {}\nand, in other terminals,\n{}",
+            "Next:\n  difato cluster up {}{}\nand, in other terminals,\n{}",
             quote_path(&dir),
+            // With this flag, the same command notices a rebuilt program.
+            program.map(|it| format!(" --guest {}", quote_path(&it.path))).unwrap_or_default(),
             first_commands(&dir, &cluster)
         ),
     };

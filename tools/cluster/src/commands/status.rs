@@ -120,8 +120,13 @@ impl Check {
         let not_shipped = || health::backups::not_shipped(dir, &now.reports);
         notes.extend(health::backups::not_applied(dir, &now.reports).or_else(not_shipped));
         if let Some(Outdated::Generation(signed)) = &outdated
-            && let Ok(newer) = Operator::of_plan(dir, signed)
+            && let Ok(mut newer) = Operator::of_plan(dir, signed)
         {
+            // The folder still names the program of its own generation.
+            let reports = newer.query_status(STATUS_TIMEOUT).await;
+            if let Some(program) = application::agreed_program(&reports) {
+                newer.cluster.application = program.to_application();
+            }
             let now = ask_all(dir, &newer).await;
             let outdated = Outdated::find(&newer.cluster, &now.reports).await;
             return Check { notes, ..Check::new(&newer.cluster, now.unless(outdated.as_ref())) };

@@ -23,8 +23,16 @@ fn text_after<'a>(prefix: &str, status: &'a Status) -> Option<&'a str> {
 }
 
 /// The program that a guest says it runs. Only the guests of a cluster that names one tell it.
-pub(crate) fn program(status: &Status) -> Option<ProgramDigest> {
+fn program(status: &Status) -> Option<ProgramDigest> {
     ProgramDigest::from_application(&format!("sha256:{}", text_after(RUNS_PROGRAM, status)?))
+}
+
+/// The program that `f + 1` guests report, of which one is correct (J4).
+pub(crate) fn agreed_program(reports: &[StatusReport]) -> Option<ProgramDigest> {
+    let verified = reports.iter().flatten().filter(|status| is_verified(status));
+    let reported: Vec<_> = verified.filter_map(program).collect();
+    let votes = |digest: &ProgramDigest| reported.iter().filter(|other| *other == digest).count();
+    reported.iter().copied().find(|digest| votes(digest) > reports.len() / 2)
 }
 
 /// The application that a guest says it runs. Guests up to release 0.6 do not tell it.

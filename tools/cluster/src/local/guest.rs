@@ -5,15 +5,13 @@ use std::fs::File;
 use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use cluster_folder::programs::Program;
 use cluster_folder::shell::quote_path;
-use guest_replica::named::trial;
+use guest_replica::named::trial::{self, Trial, Unfit};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::unistd::{AccessFlags, access};
-use protocol::snapshot::Part;
 use shared_registers::cluster::Cluster;
 
 use crate::addresses::is_local;
@@ -24,21 +22,32 @@ pub(crate) fn runs_here(cluster: &Cluster) -> bool {
     cluster.servers.iter().all(|server| is_local(&server.trusted))
 }
 
-/// Gives a program the trial that a host would give it (J6), for servers on this machine. `parts`
-/// are those of a snapshot, and `recorded` is the name of its application.
-pub(crate) fn try_here(
-    program: &Program,
-    parts: &[Arc<Part>],
-    recorded: Option<&str>,
-) -> Result<()> {
+/// Gives a program the trial that a host would give it (J6), for a server on this machine.
+pub(crate) fn try_here(program: &Program, trial: Trial<'_>) -> Result<()> {
     program.check_processor(env::consts::ARCH, "this machine")?;
+    run_trial(program, trial)?.map_err(|why| unfit(program, &why))
+}
+
+/// The same for servers on other machines. A program that cannot start here may still run there, so
+/// only a program that starts can fail. Returns whether it has started.
+pub(crate) fn try_for_others(program: &Program, trial: Trial<'_>) -> Result<bool> {
+    match run_trial(program, trial)? {
+        Ok(()) => Ok(true),
+        Err(Unfit::DoesNotStart(_)) => Ok(false),
+        Err(why) => Err(unfit(program, &why)),
+    }
+}
+
+fn run_trial(program: &Program, trial: Trial<'_>) -> Result<Result<(), Unfit>> {
     // The user's file need not be executable, and no folder is made before the program has passed.
     let copy = memfd_create("program", MFdFlags::MFD_CLOEXEC).context("cannot copy the program")?;
     let mut copy = File::from(copy);
     copy.write_all(&program.bytes).context("cannot copy the program")?;
-    let path = PathBuf::from(format!("/proc/self/fd/{}", copy.as_raw_fd()));
-    trial::run(&path, parts, recorded)
-        .map_err(|why| bad_input(format!("{} {why}", quote_path(&program.path))))
+    Ok(trial::run(Path::new(&format!("/proc/self/fd/{}", copy.as_raw_fd())), trial))
+}
+
+fn unfit(program: &Program, why: &Unfit) -> anyhow::Error {
+    bad_input(format!("{} {why}", program.describe()))
 }
 
 /// Looks a name without a slash up in `PATH`, as a shell does, and then in the current folder.

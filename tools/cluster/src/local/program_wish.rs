@@ -36,8 +36,8 @@ impl ProgramWish {
         let Some(other) = self.digest().filter(|given| Some(*given) != own) else { return Ok(own) };
         let requests = match backup.requests_to_replay()? {
             0 => return Ok(Some(other)),
-            1 => "1 answered request".to_owned(),
-            count => format!("{count} answered requests"),
+            1 => "the last request".to_owned(),
+            count => format!("the last {count} requests"),
         };
         let short = other.short();
         if self.replay {
@@ -52,7 +52,7 @@ impl ProgramWish {
         };
         Err(bad_input(format!(
             "the program {short} would execute {requests} of this backup again, and may come to other \
-             results; {advice}, or give --replay to accept that"
+             results than the clients were told; {advice}, or give --replay to accept that"
         )))
     }
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use cluster_folder::fitting::Held;
 use coordination::level::{ENCRYPTION_LEVEL, LEVEL};
 use coordination::limits::{DEFAULT_CAPACITY, MIN_CAPACITY};
-use guard::sandbox::machine_memory;
+use guard::sandbox::{default_guest_memory, machine_memory};
 use guest_replica::sizing::{self, Needs};
 use nix::sys::statvfs::statvfs;
 use shared_registers::cluster::{Cluster, Paths};
@@ -101,12 +101,12 @@ impl Room {
 
     /// The memory that a guest gets by default on a machine of its own, under the package's unit.
     pub(crate) fn guest_memory(self, is_vm: bool) -> u64 {
-        sizing::default_guest_memory(sizing::unit_memory(self.memory), is_vm)
+        default_guest_memory(sizing::unit_memory(self.memory), is_vm)
     }
 
-    /// The same in a trial, which has no unit.
+    /// The memory that a guest gets by default in a trial, which has no unit.
     pub(crate) fn guest_memory_in_trial(self, is_vm: bool) -> u64 {
-        sizing::default_guest_memory(self.memory, is_vm)
+        default_guest_memory(self.memory, is_vm)
     }
 
     /// The warning if `who`, which has this room, is too small for the capacity.

@@ -9,10 +9,11 @@ use anyhow::{Context, Result, anyhow};
 use client::directory::Directory;
 use coordination::KeyId;
 use coordination::first_settings::{ClusterOrigin, FirstSettingsError, PREFIX};
+use guest_replica::named::trial::Trial;
 use guest_replica::offline;
 use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;
-use protocol::snapshot::NotCut;
+use protocol::snapshot::{Kind, NotCut};
 use shared_registers::cluster::{Paths, decode, parse_keys};
 use shared_registers::crypto::{Digest, PublicKey};
 use shared_registers::ids::{Micros, OrderNumber};
@@ -84,6 +85,15 @@ impl Backup {
         }
         let dropped = for_hosts.snapshot.delivered().0 - archive.snapshot.delivered().0;
         Ok(Backup { archive, dropped, for_hosts })
+    }
+
+    /// The trial of a program that is to restore this backup (J6).
+    pub fn trial(&self) -> Trial<'_> {
+        let Archive { snapshot, header, .. } = &self.archive;
+        // A backup's calls begin with the `restore`, if its cluster had a snapshot at all.
+        let has_calls = snapshot.parts().iter().any(|part| part.entry().kind == Kind::Backlog);
+        let state = has_calls.then(|| snapshot.parts());
+        Trial { state, recorded: header.owner.as_deref(), user: None }
     }
 
     /// How many requests came after its snapshot, so that restored guests execute them again (J7).

@@ -18,6 +18,7 @@ use shared_registers::cluster::{Paths, ProgramDigest};
 use crate::commands::backup::args::BackupArgs;
 use crate::error::bad_input;
 use crate::health::operator_folder::read_saved_keys;
+use crate::local::guest::try_for_others;
 use crate::output;
 
 pub(super) fn run(args: &BackupArgs) -> Result<()> {
@@ -29,7 +30,14 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
     // The folder may be lost when the backup is needed, so it gives no settings.
     backup.complete(saved.as_ref(), None)?;
     backup.settings().weaker_defaults().iter().for_each(|warning| output::eprint(warning));
+    let program = cluster.program();
+    let lookup = program.zip(args.dir.as_ref());
+    let found = lookup.map(|(digest, dir)| Program::find(&Paths::new(dir), digest));
+    let has_program = found.as_ref().map(Option::is_some);
+    let try_out = |program: Program| try_for_others(&program, backup.trial());
+    let program_loads = found.flatten().map_or(Ok(false), try_out)?;
     let StateFacts { is_loaded, encrypted, .. } = backup.use_up()?;
+    let is_loaded = is_loaded || program_loads;
     backup.archive.check_files()?;
     let header = &backup.archive.header;
     let at_hand = match (&saved, &args.dir) {
@@ -47,10 +55,6 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
     if let Some(saved) = &saved {
         check_keys(saved, &backup, &closed)?;
     }
-    let program = cluster.program();
-    let has_program = program
-        .zip(args.dir.as_ref())
-        .map(|(digest, dir)| Program::find(&Paths::new(dir), digest).is_some());
     let (order, taken) = (backup.archive.snapshot.delivered().0, date(header.taken_us));
     let (at, keys) = (args.file.display(), header.keys.len());
     if args.json {
@@ -90,6 +94,9 @@ pub(super) fn run(args: &BackupArgs) -> Result<()> {
     };
     if let Some(digest) = program {
         text += &describe_program(digest, args.dir.as_deref().zip(has_program));
+        if !is_loaded {
+            text += "\nThe state was not loaded, because that needs the program to run here.";
+        }
     }
     if let Some(saved) = &saved {
         let and_program = program.map_or("", |_| " and that program");

@@ -27,7 +27,7 @@ use super::finish_despite_signals;
 use crate::commands::backup::args::RestoreArgs;
 use crate::error::bad_input;
 use crate::health::operator_folder::read_saved_keys;
-use crate::local::guest::{runs_here, try_here};
+use crate::local::guest::{runs_here, try_for_others, try_here};
 use crate::local::program_wish::ProgramWish;
 use crate::remote::{machines, next_steps, unit};
 use crate::{addresses, output};
@@ -61,14 +61,16 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
         wish.program.as_ref().ok_or_else(|| refused(&lacking))?;
         backup.archive.config.set_program(digest)?;
     }
-    let archive = &mut backup.archive;
     let time = now();
-    check_clock(archive, time).map_err(|why| refused(&why))?;
-    let cluster = reconfigure(&mut archive.config, args)?;
-    let StateFacts { clock, encrypted, .. } = archive.load(time)?;
-    if let Some(program) = wish.program.as_ref().filter(|_| runs_here(&cluster)) {
-        try_here(program, archive.snapshot.parts(), archive.header.owner.as_deref())?;
+    check_clock(&backup.archive, time).map_err(|why| refused(&why))?;
+    let cluster = reconfigure(&mut backup.archive.config, args)?;
+    match &wish.program {
+        Some(program) if runs_here(&cluster) => try_here(program, backup.trial())?,
+        Some(program) => _ = try_for_others(program, backup.trial())?,
+        None => {}
     }
+    let archive = &mut backup.archive;
+    let StateFacts { clock, encrypted, .. } = archive.load(time)?;
     let restored = decoding::restored(&archive.snapshot, &cluster, clock)?;
     archive.snapshot = restored.map_err(|_| refused(DAMAGED))?;
     archive.header.guests = args.guests.map_or(archive.header.guests, GuestKind::from);
@@ -183,7 +185,9 @@ fn with_new_keys(args: &RestoreArgs, missing: &[String]) -> String {
     let before = args.before.map(|number| format!(" --before {number}")).unwrap_or_default();
     let keys = args.keys.as_deref().filter(|path| path.is_file());
     let keys = keys.map_or(USUAL_NAME.to_owned(), quote_path);
-    let change = format!("difato cluster restore {file} --dir {at}{before}");
+    let guest = args.guest.as_deref().map(|path| format!(" --guest {}", quote_path(path)));
+    let guest = guest.unwrap_or_default() + if args.replay { " --replay" } else { "" };
+    let change = format!("difato cluster restore {file} --dir {at}{before}{guest}");
     format!(
         "The backup lacks {missing}.\n\
          So this folder cannot start by itself: the servers' keys never left their hosts.\n\

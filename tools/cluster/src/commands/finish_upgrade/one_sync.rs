@@ -12,7 +12,7 @@ use crate::health::StatusReport;
 use crate::health::counters::Counters;
 use crate::remote::ssh;
 
-/// That part of the plan.
+/// The part of the command's plan that gives `log` and `kv` their one sync.
 #[derive(Default)]
 pub(super) struct OneSync {
     /// Whether all servers are to have the file in the end.

@@ -232,9 +232,7 @@ fn plan(
     let file = planning::make(admin, &offers, backup, args.older_clients, wish)?;
     if file.needs_seal() {
         sealing::check_sealable(admin, &file).map_err(unchanged)?;
-        if wish.program.is_some() {
-            sealing::prepare_trials(admin, &file, args.timeout)?;
-        }
+        sealing::checkpoint_before_plan(admin, &file, wish, args.timeout)?;
     } else if backup.is_some() {
         ssh::check_sudo(&replaced::to_disable(admin, &file))?;
     }

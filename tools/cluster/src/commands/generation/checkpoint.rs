@@ -20,6 +20,9 @@ use crate::health::{STATUS_TIMEOUT, StatusReport};
 use crate::session::{self, Operator};
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// A caller that repeats a seal with a short time-out would otherwise never succeed: each attempt
+/// needs a newer checkpoint, and each query waits for a server that is silent.
+const LEAST_PATIENCE: Duration = Duration::from_secs(60);
 /// A report that the snapshots differ may be left from earlier, and the new checkpoint then ends it
 /// (J9). So that report counts only after this time.
 const GRACE: Duration = Duration::from_secs(2);
@@ -34,6 +37,7 @@ pub(super) enum Checkpoint {
 
 /// Returns when a checkpoint of the generation `cluster` has become stable after the call.
 pub(super) fn make(admin: &Admin, cluster: &Cluster, patience: Duration) -> Result<Checkpoint> {
+    let patience = patience.max(LEAST_PATIENCE);
     let operator = Operator::of_client_0(cluster, &admin.client_0)?;
     let config = ClientConfig::new(cluster, ClientId(0), &admin.client_0)?.without_following();
     let made = async {

@@ -42,7 +42,7 @@ pub(crate) fn run(args: &FinishArgs) -> Result<()> {
         folder.erase_ended_but_backup()?;
         return output::print(&format!(
             "No old keys are left in {at}. {} stays until the next change, in case the new \
-             program fails.",
+             program fails at once. That backup lacks all later requests.",
             backup.display()
         ));
     }

@@ -2,15 +2,13 @@
 //! sure that its guard will run it, and tries it on the state (J3, J6).
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::programs::Program;
 use guard::report::runs_named_programs;
-use guest_replica::named::trial;
-use protocol::snapshot::Part;
+use guest_replica::named::trial::{self, Trial};
 use shared_registers::cluster::{Paths, ProgramDigest};
 use shared_registers::ids::ServerId;
 use shared_registers::limits::MAX_SERVERS;
@@ -69,9 +67,8 @@ impl HostProgram {
         Ok(Some(HostProgram { digest, path: paths.program(digest) }))
     }
 
-    /// Has the program load a snapshot's `parts`, which belong to the application `recorded`.
-    pub(super) fn try_on(&self, parts: &[Arc<Part>], recorded: Option<&str>) -> Result<()> {
-        trial::run(&self.path, parts, recorded)
+    pub(super) fn try_out(&self, trial: Trial<'_>) -> Result<()> {
+        trial::run(&self.path, trial)
             .map_err(|why| bad_input(format!("{UNFIT}{} {why}", self.digest.short())))
     }
 }

@@ -40,7 +40,7 @@ pub(super) struct Offer {
     /// Missing on a host of an earlier release.
     #[serde(skip)]
     pub(super) room: Option<Room>,
-    /// As Rust names it. Missing on a host whose release knows no named programs (J2).
+    /// The host's processor, such as `x86_64`. Missing on a host whose release knows no named programs (J2).
     #[serde(skip)]
     pub(super) processor: Option<String>,
     /// Whether the host has the file `one-sync`. Missing if its release does not know that file.

@@ -55,7 +55,7 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     sealing::check_replaceable(&admin, backup.is_some())?;
     let file = make(&admin, &offers, backup.as_ref(), args.older_clients, &wish)?;
     if file.needs_seal() && wish.program.is_some() {
-        sealing::prepare_trials(&admin, &file, PATIENCE)?;
+        sealing::checkpoint_before_plan(&admin, &file, &wish, PATIENCE)?;
     }
     let program = program::keep_file(&admin, &file, &wish)?;
     let description = restored + &closed + &describe(&file, &admin, &offers);
@@ -124,7 +124,10 @@ pub(super) fn make(
     let next_program = match backup {
         Some(backup) => program::restored(admin, backup, wish)?,
         None if origin == Origin::Nothing => program::first(admin, wish)?,
-        None => wish.digest().or(program::present(admin, offers)),
+        None => {
+            program::check_agreement(admin, offers)?;
+            wish.digest().or(program::present(admin, offers))
+        }
     };
     next_program.map_or(Ok(()), |digest| settings.set_program(digest))?;
     if backup.is_some() {

@@ -102,6 +102,22 @@ pub(super) fn present(admin: &Admin, offers: &[Offer]) -> Option<ProgramDigest> 
     hosts.next().map_or(admin.cluster.program(), |host| host.program())
 }
 
+/// Fails if the hosts of the folder's generation name different programs. A plan would otherwise give
+/// all of them the program of a host whose `cluster.toml` somebody has edited.
+pub(super) fn check_agreement(admin: &Admin, offers: &[Offer]) -> Result<()> {
+    let first = present(admin, offers);
+    let hosts = offers.iter().flat_map(|offer| &offer.server);
+    let mut hosts = hosts.filter(|host| host.cluster_id == admin.cluster.id().0);
+    match hosts.find(|host| host.program() != first) {
+        Some(other) => Err(bad_input(format!(
+            "server {} names another program than the first host of the plan; make `application` \
+             agree in the hosts' cluster.toml, with the program that `difato status` shows",
+            other.id
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// A sentence on the plan's program, unless the plan names none.
 pub(super) fn describe(present: Option<ProgramDigest>, plan: &PlanFile) -> Option<String> {
     let next = plan.new.program()?;
@@ -125,6 +141,6 @@ pub(super) fn advise_way_back(why: anyhow::Error, admin: &Admin, plan: &PlanFile
     }
     anyhow!(
         "{why:#}; if `journalctl -u {UNIT}` on a host shows that the new program fails, restore \
-         that host's {DIR}/ended/sealed.backup, which names the old one"
+         that host's {DIR}/ended/sealed.backup with the old program"
     )
 }

@@ -21,6 +21,7 @@ use super::{capacity, lost_folder};
 use crate::error::bad_input;
 use crate::health::counters::Counters;
 use crate::health::{STATUS_TIMEOUT, StatusReport, is_verified, operator_folder};
+use crate::local::program_wish::ProgramWish;
 use crate::remote::{machines, next_steps, ssh};
 use crate::session::Operator;
 use crate::{health, output, session};
@@ -39,7 +40,7 @@ pub fn run(args: &SealArgs) -> Result<()> {
     let file = read_plan(&admin)?;
     let new = Operator::of_client_0(&file.new, &admin.client_0)?;
     if file.needs_seal() && serving(&query(&new)?) <= file.new.f {
-        match send_seal(&admin, &file, args.timeout) {
+        match send_seal(&admin, &file, args.timeout, || Ok(())) {
             Ok(()) => output::print("Sealed. The cluster orders nothing until its hosts switch.")?,
             // The hosts may be switching after an earlier run's seal.
             Err(why) if file.seal_sent => {
@@ -168,10 +169,18 @@ pub(super) fn check_sealable(admin: &Admin, file: &PlanFile) -> Result<()> {
     Ok(())
 }
 
-/// Gives the hosts a snapshot on which they can try a new program (J6). The running program has
-/// written it, unlike the first snapshot of its generation.
-pub(super) fn prepare_trials(admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
-    if checkpoint::make(admin, &file.old, patience)? == Checkpoint::NoLanes {
+/// Makes a checkpoint before any host sees the plan, so that a cluster which cannot be sealed is
+/// refused early. The hosts also need its snapshot to try a new program (J6), because the first
+/// snapshot of a generation was written by the program before.
+pub(super) fn checkpoint_before_plan(
+    admin: &Admin,
+    file: &PlanFile,
+    wish: &ProgramWish,
+    patience: Duration,
+) -> Result<()> {
+    if checkpoint::make(admin, &file.old, patience)? == Checkpoint::NoLanes
+        && wish.program.is_some()
+    {
         return Err(bad_input(format!("--guest needs a cluster that shares keys; {SHARE_KEYS}")));
     }
     Ok(())
@@ -203,8 +212,14 @@ fn await_new_servers(admin: &Admin, file: &PlanFile, patience: Duration) -> Resu
     Ok(())
 }
 
-/// Orders the seal, unless that is done.
-pub(super) fn send_seal(admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
+/// Orders the seal, unless that is done. The steps before the seal can take long, so `check_hosts`
+/// is asked last whether the hosts still wait for it.
+pub(super) fn send_seal(
+    admin: &Admin,
+    file: &PlanFile,
+    patience: Duration,
+    check_hosts: impl FnOnce() -> Result<()>,
+) -> Result<()> {
     let (old, next) = (&file.old, file.new.id());
     let operator = Operator::of_client_0(old, &admin.client_0)?;
     let is_sealed = || is_sealed_for(&operator, fingerprint(&next.0));
@@ -219,6 +234,7 @@ pub(super) fn send_seal(admin: &Admin, file: &PlanFile, patience: Duration) -> R
         // History gives way first, so that the new machines can load the state.
         capacity::fit(admin, file)?;
         checkpoint::make(admin, old, patience)?;
+        check_hosts()?;
         admin.lock()?.mark_seal_sent(file)?;
     }
     // In the next generation, the seal would be an ordinary request.

@@ -5,7 +5,6 @@
 //! what has changed since.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -17,15 +16,15 @@ use cluster_folder::next::{NextFolder, SwitchLock};
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::programs::Program;
 use cluster_folder::space_keys::SpaceKeys;
-use cluster_folder::state::archive::Archive;
 use cluster_folder::state::backup::Backup;
 use cluster_folder::state::decoding::{self, Failure};
 use cluster_folder::state::planned;
 use cluster_folder::state::planned::StableSnapshots;
 use cluster_folder::{Folder, clients, host};
+use guest_replica::named::trial::Trial;
 use guest_replica::offline::StoreWriter;
 use protocol::generation::Origin;
-use protocol::snapshot::{Content, Kind, NotContinued, Part, Snapshot};
+use protocol::snapshot::{Content, Kind, NotContinued, Snapshot};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::{Micros, OrderNumber, ServerId};
 
@@ -167,7 +166,8 @@ fn say_ready() {
 }
 
 fn not_sealed(why: &str) -> anyhow::Error {
-    let advice = "run this again, or give --empty if another host has said `Switched`";
+    let advice =
+        "run this again, or give `server switch` --empty if another host has said `Switched`";
     Exit::with(NOT_SEALED, format!("this server was not changed, because {why}; {advice}"))
 }
 
@@ -251,8 +251,8 @@ impl<'a> Next<'a> {
     }
 
     /// J6: tries the plan's program, if it names one.
-    fn try_program(&self, parts: &[Arc<Part>], recorded: Option<&str>) -> Result<()> {
-        self.program.as_ref().map_or(Ok(()), |program| program.try_on(parts, recorded))
+    fn try_program(&self, trial: Trial<'_>) -> Result<()> {
+        self.program.as_ref().map_or(Ok(()), |program| program.try_out(trial))
     }
 
     fn build(&self, source: Source, lock: &SwitchLock, is_late: &dyn Fn() -> bool) -> Result<()> {
@@ -265,8 +265,7 @@ impl<'a> Next<'a> {
         }
         match (source, &self.old) {
             (Source::Backup(backup), _) => {
-                let Archive { snapshot, header, .. } = &backup.archive;
-                self.try_program(snapshot.parts(), header.owner.as_deref())?;
+                self.try_program(backup.trial())?;
                 next.restore(&backup)?
             }
             (Source::Seal, Some(old)) => {
@@ -275,11 +274,11 @@ impl<'a> Next<'a> {
             }
             // G7: this one starts without files, and recovers.
             (Source::Seal, None) if self.file.needs_seal() => {
-                self.try_program(&[], None)?;
+                self.try_program(Trial::default())?;
                 readiness::check(&next.paths, self.file, self.me)
                     .context("this server was not changed")?
             }
-            (Source::Seal, None) => self.try_program(&[], None)?,
+            (Source::Seal, None) => self.try_program(Trial::default())?,
             // The other hosts have tried the program, and now wait for this one.
             (Source::Recovery, _) => {}
         }
@@ -300,11 +299,25 @@ impl<'a> Next<'a> {
         let mut store = stable.new_store(next, self.me, plan.servers.len()).with_context(cannot)?;
         let mut is_ready = false;
         let changes_program = self.file.new.program() != cluster.program();
+        let try_on = |snapshot: &Snapshot, stable: &StableSnapshots<'_>| {
+            let owner = stable.owner();
+            let (state, recorded) = (Some(snapshot.parts()), owner.as_deref());
+            self.try_program(Trial { state, recorded, user: None })
+        };
         loop {
             let snapshot = stable.take_newest()?;
             let first = snapshot.as_ref().map(|it| decoding::continued(it, plan)).transpose()?;
             match snapshot.as_ref().zip(first) {
-                Some((_, Ok(first))) => {
+                Some((sealed, Ok(first))) => {
+                    // The operator has sealed the cluster without waiting for this host's word.
+                    if changes_program && !is_ready {
+                        try_on(sealed, &stable).map_err(|why| {
+                            bad_input(format!(
+                                "{why}; the cluster is sealed already, so take a backup, and \
+                                 restore it"
+                            ))
+                        })?;
+                    }
                     return store.put(&first).map(|()| first).with_context(cannot);
                 }
                 Some((old, Err(NotContinued::Unsealed))) => {
@@ -323,13 +336,13 @@ impl<'a> Next<'a> {
             }
             // After the seal, the new servers would wait for this one.
             if !is_ready && !Folder::any_server_runs(self.paths) {
-                return Err(not_sealed("this server does not run"));
+                return Err(not_sealed("this server does not run, so start it first"));
             }
             // Without any snapshot there is nothing to copy, but a new program needs one (J6).
             let has_no_snapshot = !stable.is_behind() && !changes_program;
             if !is_ready && (snapshot.is_some() || has_no_snapshot) {
                 if let Some(snapshot) = snapshot.filter(|_| changes_program) {
-                    self.try_program(snapshot.parts(), stable.owner().as_deref())?;
+                    try_on(&snapshot, &stable)?;
                 }
                 readiness::check(next, self.file, self.me).map_err(|why| {
                     Exit::with(NOT_SEALED, format!("this server was not changed: {why:#}"))

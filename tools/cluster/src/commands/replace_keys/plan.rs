@@ -18,6 +18,7 @@ use crate::commands::generation::change;
 use crate::commands::members::{Change, chosen_ids};
 use crate::error::bad_input;
 use crate::health::comparison::own_list;
+use crate::health::differing::{REMEDY, SNAPSHOTS_DIFFER, snapshots_differ};
 use crate::health::{STATUS_TIMEOUT, capacity, level};
 use crate::remote::ssh::Prompts;
 use crate::remote::{catalog, client, machines, ssh};
@@ -190,6 +191,10 @@ fn staying_servers(folder: &Folder, args: &ReplaceKeysArgs) -> Result<Vec<Server
     }
     let operator = Operator::load(&args.dir)?;
     let reports = session::runtime()?.block_on(operator.query_status(STATUS_TIMEOUT));
+    // The hosts' new keys need a seal, which such a cluster cannot get (J5).
+    if snapshots_differ(&reports) {
+        bail!("nothing was changed, because {SNAPSHOTS_DIFFER}; {REMEDY}");
+    }
     match steps::trouble(&reports, &servers) {
         Some(why) => bail!(
             "nothing was changed, because the cluster must serve on all its servers, but {why}; a \

@@ -31,6 +31,8 @@ pub enum ServerCommand {
     /// Wait for `difato cluster seal`, and then switch this server to the planned keys and peers.
     Switch(SwitchArgs),
     /// Erase this server's old keys and old copy of the data after a change without ssh.
+    ///
+    /// After a change of the program, ended/sealed.backup stays until the next change.
     Finish(FinishArgs),
     /// One host's part of `difato cluster finish-upgrade`.
     #[command(hide = true)]

@@ -7,16 +7,20 @@ use std::path::Path;
 use anyhow::{Result, anyhow};
 use cluster_folder::bundle::{Input, Party};
 use cluster_folder::cluster_text::ClusterText;
+use cluster_folder::programs::Program;
 use cluster_folder::server_settings::with_wall_vm;
 use cluster_folder::shell::quote_path;
 use cluster_folder::{daily, new_folder, server_bundle};
+use guest_replica::named::trial::Trial;
 use guest_replica::sizing::Retention;
+use nix::unistd::User;
 use shared_registers::cluster::{Cluster, Paths, ServerAddresses};
 use shared_registers::ids::ServerId;
 
 use crate::addresses::is_here;
 use crate::commands::server::args::InstallArgs;
 use crate::error::bad_input;
+use crate::local::guest::try_here;
 use crate::local::machine;
 use crate::local::room::Room;
 use crate::remote::unit::{DIR, UNIT, start_unit, unit_user};
@@ -40,7 +44,11 @@ pub(super) fn run(args: &InstallArgs) -> Result<()> {
     }
     let check_host = if owner.is_some() { machine::check_units_host } else { machine::check_host };
     let room = Room::here(dir, 1);
-    let check = |paths: &Paths| check_host(paths).and_then(|()| check_capacity(paths, room));
+    let check = |paths: &Paths| {
+        check_program(paths, owner.as_ref())?;
+        check_host(paths)?;
+        check_capacity(paths, room)
+    };
     server_bundle::install(dir, bundle, id, owner.as_ref(), check)?;
     if args.file != Path::new("-") {
         output::eprint(&format!(
@@ -83,6 +91,14 @@ fn check_capacity(paths: &Paths, room: Room) -> Result<()> {
     }
     room.warning("this machine", first.capacity, of).inspect(|it| output::eprint(it));
     Ok(())
+}
+
+/// Fails unless the program that the cluster names is in the bundle, and starts here (J6). It runs
+/// as the server's `owner`, because it has its user's rights until it locks itself.
+fn check_program(paths: &Paths, owner: Option<&User>) -> Result<()> {
+    let user = owner.map(|user| (user.uid.as_raw(), user.gid.as_raw()));
+    let program = Program::of_cluster(paths, &Cluster::load(paths)?)?;
+    program.map_or(Ok(()), |program| try_here(&program, Trial { user, ..Trial::default() }))
 }
 
 fn check_unused(dir: &Path, new: &Cluster, id: ServerId) -> Result<()> {

@@ -11,7 +11,7 @@ use cluster_folder::programs::Program;
 use cluster_folder::server_settings::with_wall_vm;
 use cluster_folder::shell::quote_path;
 use nix::unistd::{AccessFlags, access};
-use shared_registers::cluster::{Cluster, Paths, ProgramDigest};
+use shared_registers::cluster::{ClientAuth, Cluster, Durability, Limits, Paths, ProgramDigest};
 use shared_registers::ids::ServerId;
 
 use crate::error::Exit;
@@ -37,6 +37,12 @@ pub(super) fn choose(paths: &Paths, cluster: &Cluster, given: Option<&Path>) -> 
         }
         (Some(named), given) => {
             let path = provide(paths, cluster, named, given)?;
+            if given.is_none() {
+                let short = named.short();
+                output::eprint_nonblocking(&format!(
+                    "running the folder's copy of the program {short}"
+                ));
+            }
             // Every program accepts this subcommand, and with one the guest gets its wall.
             let subcommand = Some("guest-replica");
             supervisor::Program { path, fault: None, standalone: false, subcommand }
@@ -54,6 +60,8 @@ fn provide(
 ) -> Result<PathBuf> {
     let given = given.map(Program::read).transpose()?;
     if let Some(other) = given.as_ref().filter(|given| given.digest != named) {
+        // The advice would delete the folder under a `cluster up` that still runs.
+        drop(Folder::lock_processes(paths)?);
         // An error is printed as one line, but a command to paste needs a line of its own.
         output::eprint(&refusal(paths, cluster, named, other));
         return Err(Exit::with(BAD_INPUT, String::new()));
@@ -75,28 +83,49 @@ fn refusal(paths: &Paths, cluster: &Cluster, named: ProgramDigest, other: &Progr
         named.short(),
         other.digest.short()
     );
-    // Nobody should be advised to delete the folder of a cluster on real machines.
-    if !runs_here(cluster) {
+    // Only a trial has all servers in its folder. Any other folder holds the keys of real machines.
+    let folder = Folder { paths: paths.clone(), cluster: cluster.clone() };
+    if !runs_here(cluster) || folder.servers().count() < cluster.n() {
         return format!("{cause}; change the program with `difato cluster change --guest {guest}`");
     }
-    // `rm` refuses a name such as `.`, and would remove only a link.
-    let dir = paths.dir();
-    let is_plain = dir.file_name().is_some() && !dir.is_symlink();
-    let dir =
-        quote_path(&if is_plain { dir.into() } else { dir.canonicalize().unwrap_or(dir.into()) });
-    let mut flags = String::new();
-    if cluster.f != 1 {
-        flags += &format!(" --f {}", cluster.f);
+    let keep = format!(
+        "to keep the data, take a backup, and run `difato restore BACKUP --dir NEW --guest {guest} \
+         --replay`"
+    );
+    let real = paths.dir().canonicalize().unwrap_or(paths.dir().into());
+    if other.path.canonicalize().is_ok_and(|program| program.starts_with(&real)) {
+        return format!("{cause}; {keep}; for a fresh cluster, run `difato cluster init` anew");
     }
-    if cluster.clients != DEFAULT_CLIENTS {
-        flags += &format!(" --clients {}", cluster.clients);
-    }
-    if matches!(with_wall_vm(paths), Ok(Some(_))) {
-        flags += " --wall vm";
-    }
+    // `rm` refuses a name such as `.`, and would not remove the folder behind a link.
+    let given: PathBuf = paths.dir().components().collect();
+    let is_plain = given.file_name().is_some() && !given.is_symlink();
+    let dir = quote_path(if is_plain { &given } else { &real });
+    let flags = init_flags(paths, cluster);
     format!(
-        "{cause}; to keep the data, restore a backup with --guest and --replay; to delete this cluster \
-         and get a fresh one, run:\n  rm -r {dir} && difato cluster init {dir} --guest \
-         {guest}{flags} && difato cluster up {dir} --guest {guest}"
+        "{cause}; {keep}; to delete this cluster and get a fresh one, run:\n  rm -r {dir} && difato \
+         cluster init {dir} --guest {guest}{flags} && difato cluster up {dir} --guest {guest}"
     )
+}
+
+/// The flags of `cluster init` for the cluster's settings, as far as they are not the defaults.
+fn init_flags(paths: &Paths, cluster: &Cluster) -> String {
+    let (limits, usual) = (cluster.limits, Limits::default());
+    let flags = [
+        (cluster.f != 1, format!("--f {}", cluster.f)),
+        (cluster.clients != DEFAULT_CLIENTS, format!("--clients {}", cluster.clients)),
+        (matches!(with_wall_vm(paths), Ok(Some(_))), "--wall vm".to_owned()),
+        (limits.durability == Durability::Process, "--durability process".to_owned()),
+        (cluster.client_auth == ClientAuth::Signature, "--client-auth signature".to_owned()),
+        (cluster.timing.spin_us > 0, format!("--spin-us {}", cluster.timing.spin_us)),
+        (
+            limits.retain_messages != usual.retain_messages,
+            format!("--retain-messages {}", limits.retain_messages),
+        ),
+        (
+            limits.retain_bytes != usual.retain_bytes,
+            format!("--retain-bytes {}", limits.retain_bytes),
+        ),
+    ];
+    let needed = flags.into_iter().filter(|(is_needed, _)| *is_needed);
+    needed.fold(String::new(), |line, (_, flag)| line + " " + &flag)
 }

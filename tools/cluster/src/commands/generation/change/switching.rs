@@ -134,7 +134,13 @@ impl Switches {
         if self.any_has_switched {
             return Ok(());
         }
-        match self.check().and_then(|()| sealing::send_seal(admin, file, patience)) {
+        let sealed = self.check().and_then(|()| {
+            sealing::send_seal(admin, file, patience, || {
+                self.wait(Some(Duration::ZERO), |_| false);
+                self.check()
+            })
+        });
+        match sealed {
             Ok(()) => say("All hosts are ready, and the cluster is sealed."),
             Err(error) if sealing::check_replaceable(admin, false).is_ok() => return Err(error),
             Err(error) if !self.wait(Some(GRACE), |all| all.any_has_switched) => return Err(error),
