@@ -75,7 +75,8 @@ impl Program {
 
     /// The folder's copy of the program that its `cluster.toml` names, if that names one.
     pub fn of_cluster(paths: &Paths, cluster: &Cluster) -> Result<Option<Program>> {
-        let find = |digest| Program::find(paths, digest).ok_or_else(|| lacking(paths, digest));
+        let find =
+            |digest| Program::find(paths, digest).ok_or_else(|| needed(paths, digest, "put back"));
         cluster.program().map(find).transpose()
     }
 
@@ -129,13 +130,17 @@ fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// The error for a folder that needs a program and has no intact copy of it.
+/// The error of a command with the flag `--guest`, if the folder has no intact copy of a program.
 pub fn lacking(paths: &Paths, digest: ProgramDigest) -> anyhow::Error {
+    needed(paths, digest, "give --guest with")
+}
+
+fn needed(paths: &Paths, digest: ProgramDigest, remedy: &str) -> anyhow::Error {
     let path = paths.program(digest);
     let state = if path.exists() { "is damaged" } else { "is missing" };
     bad_input(format!(
-        "the program {} is needed, but {} {state}; copy it from programs/ in the folder that has \
-         named it, or from your saved copy",
+        "the program {} is needed, but {} {state}; {remedy} your saved copy of that file, or the \
+         one in programs/ of another operator's folder",
         digest.short(),
         path.display()
     ))
