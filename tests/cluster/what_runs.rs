@@ -20,7 +20,7 @@ use testing::processes::{Builder, Folder, PATIENCE, Role, counter, path, poll, u
 use crate::backup::{back_up, restore};
 use crate::ledgers::{Journal, ask, variant};
 use crate::monitoring::{Web, on_terminal};
-use crate::server_run::{await_status, start_all, stop};
+use crate::server_run::{self, await_status, start_all, stop};
 use crate::up::up;
 use crate::{DIFATO, difato};
 
@@ -37,9 +37,22 @@ fn naming(ledger: &str) -> Folder {
     folder
 }
 
+/// Starts the servers as their unit does. A guard gives up if its guest ends before the server is
+/// ready, as one that panics in `restore` may, and the unit then starts the server again.
 fn start_behind(folder: &Folder, wall: &str) -> [Running; 3] {
     fs::write(folder.paths().server_toml(), format!("wall = \"{wall}\"\n")).unwrap();
-    start_all(folder, &[])
+    let start = |id| server_run::command(folder, id, &[]).spawn();
+    let mut servers = [0, 1, 2].map(start);
+    for (id, server) in (0..).zip(&mut servers) {
+        until("the server is ready", || {
+            if server.has_ended() {
+                assert!(server.stderr().contains("asked to panic"), "{}", server.stderr());
+                *server = start(id);
+            }
+            server.stderr().contains("is ready")
+        });
+    }
+    servers
 }
 
 fn operators_copy(folder: &Folder) -> Folder {
