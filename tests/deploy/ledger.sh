@@ -167,7 +167,6 @@ a_request_panics_every_guest() {
     ledger_serves 7
     expect_failure '' ask panic 3s
     await expect_failure 'panic' operator 'difato status --dir c'
-    echo "$said"
     operator 'difato backup --dir c --ssh panic.backup' || [[ $? -eq 3 ]]
     stop_all_servers
     expect_failure '--replay' restore_ledger panic.backup --guest ledger-7
