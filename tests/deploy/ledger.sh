@@ -249,6 +249,11 @@ ledger-ansible() {
     expect_failure 'cannot restore' operator "$play -e difato_guest=/home/user/ledger-2-cannot-restore"
     print_pause "two refusals"
 
+    say "the refused plan is gone, so a plain run keeps the program"
+    operator 'test ! -e c/plan.toml'
+    expect 'PLAY RECAP' operator "$play"
+    all_run 1
+
     say "it changes the program"
     expect 'PLAY RECAP' operator "$play -e difato_guest=/home/user/ledger-2"
     print_pause "version 2"

@@ -150,6 +150,6 @@ show_logs() {
         echo "--- $name"
         tail -n 5 "$work/$name.log"
         as_root "$name" journalctl --no-pager --lines 40 --unit 'difato-*' --unit 'old-*' \
-            --unit etcd --unit patroni --unit writers
+            --unit etcd --unit patroni --unit writers --unit play
     done >&2 || true
 }

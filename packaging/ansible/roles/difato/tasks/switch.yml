@@ -23,6 +23,14 @@
     mode: "0600"
   when: difato_lacks_program | bool
 
+- name: Look whether an earlier run may have sealed the cluster
+  ansible.builtin.stat:
+    path: "{{ difato_dir }}/plan.sealed"
+  delegate_to: localhost
+  become: false
+  run_once: true # noqa: run-once[task]
+  register: difato_seal_note
+
 # A server that stays waits for the seal in the background, and switches even if the play has ended.
 - name: Begin the switch, and wait until the host is ready
   ansible.builtin.shell:
@@ -35,7 +43,26 @@
   timeout: "{{ difato_wait_seconds | int + 60 }}"
   register: difato_switch
   changed_when: true
-  failed_when: difato_switch.stdout is search('(?m)^exit [^03]')
+  failed_when:
+    - difato_switch.stdout is search('(?m)^exit [^03]')
+    - difato_unfit not in difato_switch.stdout or difato_seal_note.stat.exists
+
+# Otherwise every later run would continue this plan, and be refused again.
+- name: Give up a plan whose program a host has refused
+  when: difato_refusals | length > 0
+  block:
+    - name: Delete the plan
+      ansible.builtin.file:
+        path: "{{ difato_dir }}/{{ item }}"
+        state: absent
+      loop: [plan.hosts, plan.room, plan.toml]
+      delegate_to: localhost
+      become: false
+      run_once: true # noqa: run-once[task]
+
+    - name: Report the refusal
+      ansible.builtin.fail:
+        msg: "the cluster was not changed; a host has said: {{ difato_refusals | first }}"
 
 - name: Write the settings of a new server
   ansible.builtin.import_tasks: settings.yml

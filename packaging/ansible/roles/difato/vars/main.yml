@@ -39,5 +39,8 @@ difato_guest_flag: "{{ '--guest program' if difato_lacks_program | bool else '' 
 difato_work: /run/difato-change
 difato_switches: >-
   {{ ansible_play_hosts | map('extract', hostvars, ['difato_switch', 'stdout']) | list }}
+# The switch says this if its host refuses the program.
+difato_unfit: this server was not changed, because the program
+difato_refusals: "{{ difato_switches | select('search', difato_unfit) | list }}"
 difato_any_has_switched: "{{ 'Switched ' in difato_switches | join }}"
 difato_has_missed_seal: "{{ difato_switch.stdout is not search('(?m)^(Switched|Installed)') }}"

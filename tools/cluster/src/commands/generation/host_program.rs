@@ -17,6 +17,7 @@ use crate::error::bad_input;
 use crate::remote::unit::UNIT;
 
 /// Begins each refusal that only another program can end. `cluster change` then drops its plan.
+/// The Ansible role matches these words too.
 pub(super) const UNFIT: &str = "this server was not changed, because the program ";
 
 /// A plan's program in the host's folder.
