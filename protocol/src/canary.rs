@@ -543,6 +543,14 @@ pub enum GuestCanary {
     J9IgnoresClaims,
     /// J9: a report stays although the digests agree again.
     J9NeverEnds,
+    /// Y4: an ECHO starts the round of P7 as soon as it is written, whether it counts or not.
+    Y4AnyEchoStartsRound,
+    /// Y4: a backup goes on echoing after an ECHO that did not count.
+    Y4EchoesOn,
+    /// P7: a backup also remembers the batches that deliver nothing.
+    P7KeepsEmptyBatches,
+    /// P7: a full checkpoint window excuses the sequencer, whatever has filled it.
+    P7AnyFullWindow,
 }
 
 impl GuestCanary {

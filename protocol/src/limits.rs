@@ -114,7 +114,7 @@ pub const PACE_JUDGED_EVERY: Micros = Micros::from_ms(100);
 pub const PACE_DOUBLINGS: u64 = 8;
 /// One term left as slow is forgiven per this interval.
 pub const PACE_FORGIVEN: Micros = Micros::from_ms(600_000);
-/// Proposals whose arrival time is kept. This is more than arrive within `T_change`.
+/// Proposals whose arrival time is kept. Those that have delivered nothing do not count.
 pub const PROPOSALS_TIMED: usize = 2048;
 /// A client reports a request if fewer bytes than this were in flight before it, or if all earlier
 /// requests have left. Delay inside the client is not the sequencer's fault.

@@ -25,6 +25,7 @@
 //! | `suspicion` | decides when to write a CHANGE | P3, P4, U2 |
 //! | `lag` | measures the delay of disks and links | P9 |
 //! | `pace` | detects a slow sequencer | P7 |
+//! | `padding` | notices a sequencer that fills the window with skipped requests | P7 |
 //! | `ticks` | proposes ticks while nothing else happens | L3 |
 //! | `window_excuse` | limits what a full window excuses | U3 |
 //! | `repair` | beats, checks the state, and ends a term to mend something | U1 to U8, U16 to U18 |
@@ -41,6 +42,7 @@ mod lanes;
 mod marks;
 mod news;
 mod pace;
+mod padding;
 mod probation;
 mod queues;
 mod reading;
@@ -61,7 +63,7 @@ use shared_registers::record::{Accept, Body, Change, Reason, Record, Stamp, Vote
 use shared_registers::words::News;
 
 use crate::application::{Application, Footprint};
-use crate::canary::{Canary, broken};
+use crate::canary::{Canary, GuestCanary, broken};
 use crate::counters::ReplicaCounters;
 use crate::guest::Action;
 use crate::guest::registers::{DropNotice, HostHint};
@@ -78,6 +80,7 @@ use heavy::HeavyTurns;
 pub(crate) use marks::HostMarks;
 use marks::Marks;
 use pace::Pace;
+use padding::Padding;
 use probation::Probation;
 pub use queues::Queue;
 use repair::Repair;
@@ -189,6 +192,7 @@ pub struct Replica {
     suspicion: Suspicion,
     probation: Probation,
     pace: Pace,
+    padding: Padding,
     ticks: ticks::Ticks,
     repair: Repair,
     /// U14: the batch whose next request waits for the store.
@@ -239,6 +243,7 @@ impl Replica {
             suspicion: Suspicion::new(&config),
             probation: Probation::new(&config),
             pace: Pace::new(&config),
+            padding: Padding::new(&config),
             ticks: ticks::Ticks::default(),
             repair: Repair::new(&config),
             paused: None,
@@ -320,7 +325,7 @@ impl Replica {
         }
         let window_full = self.window_full();
         self.suspicion.window.on_window(now, window_full);
-        self.pace.on_act(now, window_full);
+        self.pace.on_act(now, window_full && !self.padding.fills_window());
         self.follow(now, out);
         self.note_who_is_out(now);
         self.note_takeover();
@@ -412,15 +417,20 @@ impl Replica {
         let Some(upto) = self.marks.offered(&self.reader, term, sequencer) else { return };
         let has_voted = self.reader.vote(self.config.me, term) >= Some(upto);
         let has_room = !self.frames.full() && self.room.fits_echo(&self.frames);
-        // P9: on a slow link, the copies would hold up the votes.
+        // An ECHO carries the whole batch. On a slow link it would delay the small votes behind it,
+        // so a replica that lags waits for the original, and writes an ACCEPT instead (P9).
         if has_voted || !has_room || self.suspicion.lags() {
             return;
         }
         self.counters.votes_written += 1;
         self.counters.votes_echoed += 1;
-        self.pace.on_proposal(now, upto);
+        // No timer starts here. The offer may stand for a proposal that readers ignore, and only
+        // reading the ECHO back will tell.
+        if GuestCanary::Y4AnyEchoStartsRound.is_broken() {
+            self.pace.on_proposal(now, upto);
+        }
         let frame = self.marks.take_offer(sequencer);
-        self.write_bytes(FrameSummary::Echo { term, upto }, frame, out);
+        self.write_bytes(FrameSummary::Echo { term, upto, written: now }, frame, out);
     }
 
     // P2: one ACCEPT for all live proposals of the term that are not voted for yet; for an empty

@@ -143,9 +143,26 @@ pub fn is_marked(body: &[u8]) -> bool {
     matches!(body, [PROPOSE, MARKED, ..] | [ECHO, ..])
 }
 
-/// Y3: names a proposal in one word, which is never 0.
+/// How many low bits of a proposal's term an [`offer`] keeps.
+const OFFER_TERM_BITS: u32 = 15;
+/// How many low bits of a proposal's batch number an [`offer`] keeps.
+const OFFER_BATCH_BITS: u32 = 24;
+/// How many low bits of a proposal's position in its stream an [`offer`] keeps.
+const OFFER_SEQ_BITS: u32 = 24;
+
+/// Y3: names a proposal in one word. From the top, the word has the low bits of the term, the batch
+/// and the position, and then a set bit, so that it is never 0. Released guests compute the same
+/// word, so the layout is fixed.
+///
+/// The word is only a hint. A lying sequencer chooses the term and the batch, so it can give the
+/// expected word to a proposal that readers ignore. The dropped bits still cannot matter: an ECHO
+/// carries the whole record, and readers judge that record by its full numbers. A backup relies on
+/// its ECHO, as a vote or as the start of a timer, only once its reader has counted it (Y4).
 pub fn offer(term: Term, batch: Batch, seq: Seq) -> u64 {
-    term.0 << 49 | (batch.0 & 0xff_ffff) << 25 | (seq.0 & 0xff_ffff) << 1 | 1
+    let append = |word: u64, number: u64, bits: u32| word << bits | number & ((1 << bits) - 1);
+    let word = append(0, term.0, OFFER_TERM_BITS);
+    let word = append(word, batch.0, OFFER_BATCH_BITS);
+    append(word, seq.0, OFFER_SEQ_BITS) << 1 | 1
 }
 
 /// The header's field `n`.
@@ -370,5 +387,14 @@ mod tests {
             assert!(Record::decode(&bytes, 3).is_err(), "bit {bit}");
             bytes[bit / 8] ^= 1 << (bit % 8);
         }
+    }
+
+    #[test]
+    fn y3_an_offer_has_the_layout_that_released_guests_expect() {
+        let word = |term, batch, seq| offer(Term(term), Batch(batch), Seq(seq));
+        assert_eq!(word(3, 5, 7), 3 << 49 | 5 << 25 | 7 << 1 | 1);
+        assert_eq!(word(u64::MAX, 0, 0), 0xfffe_0000_0000_0001);
+        assert_eq!(word(0, u64::MAX, 0), 0x0001_ffff_fe00_0001);
+        assert_eq!(word(0, 0, u64::MAX), 0x0000_0000_01ff_ffff);
     }
 }

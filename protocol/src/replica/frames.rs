@@ -25,7 +25,7 @@ pub(super) const SMALL_FRAME_BYTES: usize = 256;
 pub(super) enum FrameSummary {
     Propose { term: Term, orders: Vec<(Source, OrderId)>, weight: u64 },
     Vote { term: Term, upto: Batch, claim: Option<(Term, Batch)> },
-    Echo { term: Term, upto: Batch },
+    Echo { term: Term, upto: Batch, written: Micros },
     Claim { at: (Term, Batch) },
     Change { term: Term },
     Beat,
@@ -53,7 +53,7 @@ impl Frames {
     /// The highest vote of a term in flight.
     pub(super) fn voted(&self, in_term: Term) -> Option<Batch> {
         let votes = self.in_flight.iter().filter_map(|(_, what, _)| match what {
-            FrameSummary::Vote { term, upto, .. } | FrameSummary::Echo { term, upto }
+            FrameSummary::Vote { term, upto, .. } | FrameSummary::Echo { term, upto, .. }
                 if *term == in_term =>
             {
                 Some(*upto)
@@ -99,6 +99,14 @@ impl Frames {
             .iter()
             .filter(|(_, what, _)| matches!(what, FrameSummary::Echo { .. }))
             .count()
+    }
+
+    /// If the frame in flight at `seq` is an ECHO: its batch, and when it was written.
+    pub(super) fn echo_at(&self, seq: Seq) -> Option<(Batch, Micros)> {
+        self.in_flight.iter().find_map(|(at, what, _)| match what {
+            FrameSummary::Echo { upto, written, .. } if *at == seq => Some((*upto, *written)),
+            _ => None,
+        })
     }
 
     pub(super) fn bytes(&self) -> u64 {

@@ -2,12 +2,12 @@
 
 use shared_registers::ids::{Batch, ServerId, Term};
 use shared_registers::limits::AHEAD_BYTES;
-use shared_registers::record::offer;
+use shared_registers::record::{ECHO, offer};
 
 use super::frames::Frames;
 use crate::bodies::encode_echo;
 use crate::canary::GuestCanary;
-use crate::reader::Reader;
+use crate::reader::{Reader, RecordEffect};
 
 /// What the host says about marked records.
 #[derive(Clone, Copy, Default)]
@@ -29,6 +29,8 @@ pub(crate) struct Marks {
     pub(super) host: HostMarks,
     /// Y4: the last offer that the replica has answered.
     echoed: u64,
+    /// Y4: an own ECHO has not counted, and no own vote has counted since.
+    has_echoed_in_vain: bool,
     /// Y8: the highest marked vote at the guest's start, until a commit has passed it.
     found_at_start: Option<(Term, Batch)>,
 }
@@ -53,7 +55,17 @@ impl Marks {
         self.host.is_fenced && frames.segment() == Term(0)
     }
 
-    /// Y4: the term's next batch, if the host offers it and the replica has not echoed it.
+    /// Notes whether an own record, which was just read, has counted as a vote.
+    pub(super) fn on_own_record(&mut self, body: &[u8], effect: RecordEffect) {
+        if matches!(effect, RecordEffect::Voted(_)) {
+            self.has_echoed_in_vain = false;
+        } else if body.first() == Some(&ECHO) {
+            self.has_echoed_in_vain = true;
+        }
+    }
+
+    /// Y4: the term's next batch, if the host seems to offer it and the replica may echo it. The
+    /// [`offer`] has too few bits to be sure of that.
     pub(super) fn offered(
         &self,
         reader: &Reader,
@@ -61,6 +73,11 @@ impl Marks {
         sequencer: ServerId,
     ) -> Option<Batch> {
         if !self.host.are_on || self.host.offer == self.echoed {
+            return None;
+        }
+        // An ECHO in flight holds back the ACCEPT for all earlier batches. With one false offer
+        // after another, a sequencer could thus keep this backup from voting at all.
+        if self.has_echoed_in_vain && !GuestCanary::Y4EchoesOn.is_broken() {
             return None;
         }
         let next = reader.term(term).filter(|state| state.is_open())?.last_original().next();

@@ -20,6 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, ServerId, Term};
 
 use super::Config;
+use crate::canary::GuestCanary;
 use crate::limits::{
     BYTES_PER_WORK_US, LEAST_WAITS, LONGEST_IN, LONGEST_WAITS, ORDER_WORK_US, PACE_DOUBLINGS,
     PACE_FORGIVEN, PACE_JUDGED_EVERY, PACE_SPAN, PACE_WINDOW, PIPELINE, PROPOSALS_TIMED,
@@ -39,10 +40,14 @@ pub(super) struct WorkTotals {
     signed: u64,
 }
 
-/// A proposal of the term.
+/// A live proposal of the term. Nothing that the reader ignores may become one, or the sequencer
+/// could end a wait, and start a round, long before it proposes the batch.
 struct Proposal {
     batch: Batch,
+    /// When the waits of its requests ended.
     read: Micros,
+    /// When the batch was last read: in an ECHO before the original, and at last in the original.
+    last_read: Micros,
     /// The replica read the proposal in a burst after a pause, so its arrival time is unknown.
     late: bool,
     /// The totals before and after this batch, once it is delivered.
@@ -214,37 +219,55 @@ impl Pace {
         [self.round.unwrap_or(0), sum.max(0) as u64 / count, fair / count]
     }
 
-    /// The replica acts: it has read all that was available.
-    pub(super) fn on_act(&mut self, now: Micros, window_full: bool) {
+    /// The replica acts: it has read all that was available. `is_held_up` says that a correct
+    /// sequencer could not propose now either, as with a full checkpoint window (R7).
+    pub(super) fn on_act(&mut self, now: Micros, is_held_up: bool) {
         self.unacted = 0;
-        if window_full {
-            self.excused = now; // R7: nobody could propose what waits now.
+        if is_held_up {
+            self.excused = now;
         }
     }
 
+    /// The reader has found a live batch, in its PROPOSE or in an ECHO.
     pub(super) fn on_proposal(&mut self, now: Micros, batch: Batch) {
-        // Y4: the batch was offered before. Its original may take a round longer without a charge.
-        if let Some(offered) = self.proposals.back_mut().filter(|last| last.batch == batch) {
-            offered.read = offered.read.max(now.since(Micros(self.round.unwrap_or(0))));
+        // Y4: an ECHO had the batch before. Its original may take a round longer without a charge.
+        if let Some(echoed) = self.proposals.back_mut().filter(|last| last.batch == batch) {
+            echoed.read = echoed.read.max(now.since(Micros(self.round.unwrap_or(0))));
+            echoed.last_read = now;
             return;
         }
         self.unacted += 1;
         let late = self.unacted > PIPELINE;
         if self.unacted == PIPELINE + 1 {
             // More than can be in flight: those before it came while this replica was away too.
-            let before = self.proposals.iter_mut().rev().take(PIPELINE as usize);
+            let is_in_burst = |proposal: &&mut Proposal| proposal.batch.0 + PIPELINE >= batch.0;
+            let before = self.proposals.iter_mut().rev().take_while(is_in_burst);
             before.for_each(|proposal| proposal.late = true);
             self.timed = None;
         }
         if self.proposals.len() == PROPOSALS_TIMED {
             self.proposals.pop_front();
         }
-        self.proposals.push_back(Proposal { batch, read: now, late, done: None });
+        self.proposals.push_back(Proposal { batch, read: now, last_read: now, late, done: None });
         if self.timed.is_some_and(|(_, read)| now.since(read) > self.change) {
             self.timed = None;
         }
         if self.wants_round && !late && self.timed.is_none() {
             (self.wants_round, self.timed) = (false, Some((batch, now)));
+        }
+    }
+
+    /// Y4: the reader has counted the ECHO that this replica wrote for `batch` at `written`. The
+    /// proposal was thus there by then, and both the round and the waits are dated back.
+    pub(super) fn on_counted_echo(&mut self, written: Micros, batch: Batch) {
+        if let Ok(index) = self.proposals.binary_search_by_key(&batch, |p| p.batch) {
+            let echoed = &mut self.proposals[index];
+            // The sequencer still answers for its own disk, if that takes longer than a round.
+            let round_before = echoed.last_read.since(Micros(self.round.unwrap_or(0)));
+            echoed.read = echoed.read.min(written.max(round_before));
+        }
+        if let Some((_, began)) = self.timed.as_mut().filter(|(timed, _)| *timed == batch) {
+            *began = written.min(*began);
         }
     }
 
@@ -279,6 +302,12 @@ impl Pace {
                 index = 0;
             }
             self.proposals[index].done = Some((before, self.done));
+            // Ticks and replays cost a sequencer nothing. If their batches were kept, it could push
+            // out those by which a report is judged.
+            let is_empty = before.last == self.done.last;
+            if is_empty && !GuestCanary::P7KeepsEmptyBatches.is_broken() {
+                self.proposals.remove(index);
+            }
         }
     }
 

@@ -2,7 +2,7 @@
 //! news, and deliveries in the history (C1, C2, P5, L2).
 
 use shared_registers::ids::{Micros, OrderNumber};
-use shared_registers::order::TICK;
+use shared_registers::order::{self, TICK};
 use shared_registers::record::{Body, Change, Reason, Record, is_marked};
 
 use super::pace::WorkTotals;
@@ -31,8 +31,11 @@ impl Replica {
         self.counters.records_read += 1;
         let said = self.reader.read(record);
         self.judge_claim(&record.stamp);
+        let mut own_echo = None;
         if record.stamp.writer == self.config.me {
+            own_echo = self.frames.echo_at(record.stamp.seq);
             self.frames.on_own_record(record.stamp.seq);
+            self.marks.on_own_record(record.body, said);
             self.pace.on_own_record(record.stamp.time);
             if let Some(claim) = self.reader.claim() {
                 self.checkpoints.on_own_claim(claim);
@@ -47,6 +50,7 @@ impl Replica {
                 self.suspicion.on_term(now);
                 self.repair.on_term(now);
                 self.pace.on_term(now);
+                self.padding.on_term();
                 self.ticks.restart(now);
             }
             RecordEffect::Proposed(term) if term == self.term => self.note_proposal(now),
@@ -55,6 +59,9 @@ impl Replica {
                 let state = self.reader.term(term);
                 if state.is_some_and(|it| it.last() > it.last_original()) {
                     self.note_proposal(now);
+                }
+                if let Some((batch, written)) = own_echo {
+                    self.pace.on_counted_echo(written, batch);
                 }
             }
             RecordEffect::Nothing => self.read_beat(now, record),
@@ -81,7 +88,12 @@ impl Replica {
                     self.paused = Some(running);
                     return;
                 }
+                let before = self.last_delivered();
                 self.deliver_order(now, order, &running.batch, out);
+                if running.batch.term == self.term {
+                    let is_delivered = self.last_delivered() > before;
+                    self.padding.on_request(order::weight(order.payload.len()), is_delivered);
+                }
                 running.executed += 1;
             }
             self.end_batch(now, &running, out);

@@ -245,6 +245,32 @@ fn p7_nothing_counts_that_waited_while_nobody_could_propose() {
 }
 
 #[test]
+fn y4_an_echo_that_counted_dates_the_round_and_the_wait_back() {
+    for (sync, charged) in [(ROUND, Micros(0)), (LONG, LONG.since(ROUND))] {
+        let Story { mut pace, now: written } = Story::new();
+        pace.round = Some(ROUND.0);
+        let original = written.plus(sync);
+        pace.on_proposal(original, Batch(1));
+        pace.on_counted_echo(written, Batch(1));
+        assert_eq!(pace.timed, Some((Batch(1), written)));
+        assert_eq!(pace.proposals[0].read, written.plus(charged));
+    }
+}
+
+#[test]
+fn p7_a_burst_of_empty_batches_excuses_no_earlier_batch() {
+    let mut story = Story::new();
+    story.order(1, LONG, 0);
+    story.pace.on_act(story.now, false);
+    for batch in (2..=PIPELINE + 2).map(Batch) {
+        story.pace.on_proposal(story.now, batch);
+        story.pace.on_batch(batch, story.pace.done());
+    }
+    let kept: Vec<_> = story.pace.proposals.iter().map(|kept| (kept.batch, kept.late)).collect();
+    assert_eq!(kept, [(Batch(1), false)]);
+}
+
+#[test]
 fn y4_the_wait_ends_with_the_offer_unless_the_original_is_over_a_round_later() {
     for (sync, charged) in [(ROUND, Micros(0)), (LONG, LONG.since(ROUND))] {
         let Story { mut pace, now } = Story::new();
