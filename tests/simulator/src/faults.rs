@@ -61,6 +61,16 @@ pub(crate) const STORES_BEFORE_DEATH: u64 = 120;
 /// About as many stores as it takes to admit a small frame.
 const STORES_OF_ADMISSION: u64 = 48;
 
+impl Server {
+    /// Cancels the crashes that wait for a certain step of the host. Nothing starts a host again
+    /// after the faults have ended, so a later crash would be one fault too many, and for ever.
+    fn disarm_faults(&mut self) {
+        self.dies_after = None;
+        self.loses_proposal = None;
+        self.read.revive();
+    }
+}
+
 impl Sim {
     /// The mean interval and the maximum duration of a fault.
     pub(crate) fn fault_timing(&self, fault: Fault) -> Option<(Micros, Micros)> {
@@ -278,12 +288,12 @@ impl Sim {
         self.plan.processes.early_timers = 0;
         self.plan.processes.late_timers.0 = 0;
         self.end_all_partitions();
+        // First of all, because resuming and starting hosts makes other hosts take steps.
+        self.servers.iter_mut().for_each(Server::disarm_faults);
         self.resume_all();
         for server in ServerId::all(self.plan.n) {
             self.return_retired(server);
             let entry = &mut self.servers[server.index()];
-            entry.dies_after = None;
-            entry.read.revive();
             if entry.host.is_some() {
                 entry.loss = None;
                 self.start_guest(server);
@@ -310,6 +320,8 @@ impl Sim {
 
 #[cfg(test)]
 mod tests {
+    use shared_registers::layout::read;
+
     use super::*;
 
     fn counted(sim: &Sim, kind: &str) -> u64 {
@@ -347,6 +359,37 @@ mod tests {
             sim.step();
         }
         assert_eq!(counted(&sim, "host pause"), 1);
+    }
+
+    #[test]
+    fn no_armed_fault_strikes_after_the_faults_have_ended() {
+        let faults: [(&str, fn(&mut Sim)); 4] = [
+            ("host crash in mid-step", |sim| sim.servers[0].dies_after = Some(0)),
+            ("power failure during a change of the sync mode", |sim| {
+                sim.servers[0].read.kill_at_word(read::CONSUMED_CRCS, 0);
+            }),
+            ("power failure between sending ahead and syncing", |sim| {
+                sim.servers[0].loses_proposal = Some((Micros(u64::MAX), Micros(1_000)));
+            }),
+            ("power failure everywhere", |sim| sim.strikes = true),
+        ];
+        for (kind, arm) in faults {
+            for heals in [false, true] {
+                let mut sim = Sim::calm_of(1, 1, |plan| {
+                    (plan.hosts.durable, plan.hosts.blackouts) = (true, true);
+                    (plan.hosts.always_first, plan.hosts.sending_ahead) = (u32::MAX, u32::MAX);
+                    plan.hosts.marks_from = Some(Micros(0));
+                });
+                sim.run_until(Micros::from_ms(500));
+                arm(&mut sim);
+                if heals {
+                    sim.heal();
+                }
+                sim.probe();
+                sim.run_until(Micros::from_ms(1_000));
+                assert_eq!(counted(&sim, kind), u64::from(!heals), "{kind}");
+            }
+        }
     }
 
     #[test]

@@ -405,6 +405,7 @@ impl Sim {
 
     /// Ends a host that was killed, or `lost_power`, during its last step.
     fn crash_in_step(&mut self, host: ServerId, lost_power: bool) {
+        assert!(!self.healed, "host {host} is killed after the faults have ended");
         let torn = self.servers[host.index()].read.has_lost();
         self.count(match (lost_power, torn) {
             (true, _) => "power failure during a change of the sync mode",

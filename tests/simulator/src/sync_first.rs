@@ -85,6 +85,7 @@ impl Sim {
 
     /// The host is about to crash for lack of power. It returns even if others stay down.
     pub(crate) fn lose_power(&mut self, host: ServerId) {
+        assert!(!self.healed, "host {host} loses its power after the faults have ended");
         let server = &mut self.servers[host.index()];
         server.loss.get_or_insert(Loss::Power);
         server.crashed_with_all = true;
