@@ -9,6 +9,7 @@ use protocol::news::News;
 use shared_registers::ids::{ClientId, Micros, OrderNumber};
 
 use super::NEVER;
+use super::truth::TicketId;
 use crate::checkers::Events;
 use crate::clock::Clock;
 use crate::history::Event;
@@ -118,8 +119,8 @@ impl Process {
         }
     }
 
-    pub(super) fn ticket(&self, id: Handle) -> Ticket {
-        Ticket { run: self.run, number: id.0 }
+    pub(super) fn ticket(&self, id: Handle) -> TicketId {
+        TicketId::latest(self.client, Ticket { run: self.run, number: id.0 })
     }
 
     /// Until when the program may rely on a lease. Its death does not shorten that: a command that

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use coordination::session::Stop;
-use coordination::{Entry, Key, Outcome, Ticket};
+use coordination::{Entry, Key, Outcome};
 
+use super::truth::TicketId;
 use super::{Beliefs, Truth};
-use crate::service::workload::{count_in, counter, locks, ticket_in, tuples};
+use crate::service::workload::{count_in, counter, locks, tuples};
 
 /// The lock that this wait got, if it got one.
-pub(super) fn lock_of(truth: &Truth, ticket: Ticket) -> Option<&Key> {
+pub(super) fn lock_of(truth: &Truth, ticket: TicketId) -> Option<&Key> {
     let (.., key) = truth.tickets.get(&ticket)?.served.as_ref()?;
     locks().contains(key).then_some(key)
 }
@@ -17,10 +18,15 @@ pub(super) fn lock_of(truth: &Truth, ticket: Ticket) -> Option<&Key> {
 /// A lock goes to its waiters in order of arrival. It never has two believed holders, and each
 /// holder's token is higher than all before it.
 pub(super) fn check_locks(truth: &Truth, beliefs: &Beliefs) -> Result<(), String> {
-    let (locks, mut arrivals) = (locks(), BTreeMap::new());
+    let (locks, waiters, mut arrivals) = (locks(), truth.served_by_revision(), BTreeMap::new());
     for (_, change) in truth.changes.iter().filter(|(_, change)| locks.contains(&change.key)) {
-        let Some(ticket) = change.new.as_ref().and_then(ticket_in) else { continue };
-        let arrival = truth.tickets[&ticket].order;
+        if change.new.is_none() {
+            continue;
+        }
+        let Some(ticket) = waiters.get(&change.at.revision) else {
+            return Err(format!("{} was written at {:?}, but by no wait", change.key, change.at));
+        };
+        let arrival = truth.tickets[ticket].order;
         if change.old.is_some() || arrivals.insert(&change.key, arrival) > Some(arrival) {
             return Err(format!("{ticket:?} got {} out of turn", change.key));
         }
@@ -46,10 +52,8 @@ pub(super) fn check_locks(truth: &Truth, beliefs: &Beliefs) -> Result<(), String
 
 /// The tuples that are gone at the end, by the wait that deleted them. Checks that the others have
 /// returned as they were.
-fn deleted_tuples(truth: &Truth) -> Result<BTreeMap<Ticket, &Entry>, String> {
-    let served = truth.tickets.iter();
-    let takers: BTreeMap<_, _> =
-        served.filter_map(|(ticket, wait)| Some((wait.served.as_ref()?.1, *ticket))).collect();
+fn deleted_tuples(truth: &Truth) -> Result<BTreeMap<TicketId, &Entry>, String> {
+    let takers = truth.served_by_revision();
     let (tuples, mut gone) = (tuples(), BTreeMap::new());
     for (_, change) in truth.changes.iter().filter(|(_, change)| tuples.contains(&change.key)) {
         let key = &change.key;

@@ -1,7 +1,8 @@
 //! Replays the order through a fresh service. Compares each reply that a client accepted, and
 //! returns what really happened. The checker `replies` verifies the real-time order.
 //!
-//! The ends of leases and the acknowledgements of grants are computed independently here.
+//! The ends of leases and the acknowledgements of grants are computed independently here. The
+//! service owes a lying client's waits the same as any others, so they are followed too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +25,29 @@ pub(super) struct LeaseEnd {
     pub(super) order: OrderNumber,
     /// It ran out before that request. Otherwise that request ended it.
     pub(super) expired: bool,
+}
+
+/// Names a wait or a watch. A ticket alone does not: a lying client can copy another client's
+/// request, ticket and all, and can do so more than once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct TicketId {
+    pub(super) client: ClientId,
+    ticket: Ticket,
+    /// The request with which a lying client used this ticket again, if it has.
+    reused_at: Option<OrderNumber>,
+}
+
+impl TicketId {
+    /// The client's latest wait or watch with this ticket.
+    pub(super) fn latest(client: ClientId, ticket: Ticket) -> TicketId {
+        TicketId { client, ticket, reused_at: None }
+    }
+
+    /// The wait that made this change, if a wait did.
+    fn of_writer(change: &Change) -> Option<TicketId> {
+        let entry = change.new.as_ref()?;
+        Some(TicketId::latest(ClientId(entry.owner), ticket_in(entry)?))
+    }
 }
 
 /// A wait or a watch that the service accepted.
@@ -58,13 +82,9 @@ pub(super) struct Truth {
     /// The leases that exist, with their ends by the lease clock.
     alive: BTreeMap<LeaseId, u64>,
     pub(super) ended: BTreeMap<LeaseId, LeaseEnd>,
-    pub(super) tickets: BTreeMap<Ticket, Accepted>,
+    pub(super) tickets: BTreeMap<TicketId, Accepted>,
     /// Every number that the news of a client or lane had, with all previews for it.
     pub(super) news: BTreeMap<(ClientId, OrderNumber), BTreeSet<Vec<u8>>>,
-}
-
-fn is_lying(client: u32, facts: &Facts) -> bool {
-    facts.lying.get(client as usize) == Some(&true)
 }
 
 impl Truth {
@@ -118,6 +138,12 @@ impl Truth {
         self.order[&order].executed
     }
 
+    /// The waits that were served, by the revision that each made.
+    pub(super) fn served_by_revision(&self) -> BTreeMap<Revision, TicketId> {
+        let all = self.tickets.iter();
+        all.filter_map(|(ticket, wait)| Some((wait.served.as_ref()?.1, *ticket))).collect()
+    }
+
     /// The numbers that a client's news had, from this one on.
     pub(super) fn news_from(
         &self,
@@ -128,7 +154,7 @@ impl Truth {
     }
 
     fn note_request(&mut self, message: &Delivered<'_>, clock: u64, reply: &[u8], facts: &Facts) {
-        let order = message.order;
+        let (order, client) = (message.order, message.id.client);
         let over = self.alive.iter().filter(|(_, end)| **end <= clock);
         self.ended.extend(over.map(|(lease, _)| (*lease, LeaseEnd { order, expired: true })));
         self.alive.retain(|_, end| *end > clock);
@@ -142,8 +168,6 @@ impl Truth {
                 self.alive.remove(&lease);
                 self.ended.insert(lease, LeaseEnd { order, expired: false });
             }
-            // A liar may copy a request. Its ticket then looks the same, but is its own.
-            _ if is_lying(message.id.client.0, facts) => {}
             (Request::Space(_, SpaceRequest::Wait { ticket, lease, .. }), answer)
             | (Request::Space(_, SpaceRequest::Watch { ticket, lease, .. }), answer) => {
                 let (served, collected, is_final) = (None, None, answer != Answer::Pending);
@@ -156,18 +180,26 @@ impl Truth {
                     collected,
                     is_final,
                 };
-                self.tickets.insert(ticket, accepted);
+                let ticket = TicketId::latest(client, ticket);
+                if let Some(earlier) = self.tickets.insert(ticket, accepted)
+                    && !facts.is_correct(client)
+                {
+                    self.tickets.insert(TicketId { reused_at: Some(order), ..ticket }, earlier);
+                }
             }
             (Request::Cancel { ticket, give_back }, Answer::Cancelled(Some(_))) => {
                 let cancel =
                     |wait: &mut Accepted| (wait.is_final, wait.collected) = (!give_back, None);
-                self.tickets.entry(ticket).and_modify(cancel);
+                self.tickets.entry(TicketId::latest(client, ticket)).and_modify(cancel);
             }
             (Request::Collect { run, after }, Answer::Collected(collected)) => {
-                for (ticket, wait) in self.tickets.iter_mut().filter(|(own, _)| own.run == run) {
+                let is_of_run = |id: &TicketId| {
+                    id.ticket.run == run && *id == TicketId::latest(client, id.ticket)
+                };
+                for (id, wait) in self.tickets.iter_mut().filter(|(id, _)| is_of_run(id)) {
                     let alive = self.alive.contains_key(&wait.lease);
                     wait.is_final |= alive && wait.collected == Some(after);
-                    if collected.grants.iter().any(|grant| grant.ticket == *ticket) {
+                    if collected.grants.iter().any(|grant| grant.ticket == id.ticket) {
                         wait.collected = Some(order.0);
                     }
                 }
@@ -215,8 +247,7 @@ impl Truth {
             Some(reply.expect("the service has encoded it"))
         })?;
         for change in std::mem::take(&mut self.unnoted) {
-            let entry = change.new.as_ref().filter(|entry| !is_lying(entry.owner, facts));
-            if let Some(ticket) = entry.and_then(ticket_in) {
+            if let Some(ticket) = TicketId::of_writer(&change) {
                 let wait = self.tickets.get_mut(&ticket).filter(|wait| wait.served.is_none());
                 let wait = wait.ok_or(format!("{ticket:?} was served, but did not wait"))?;
                 wait.served = Some((last.order, change.at.revision, change.key.clone()));
@@ -227,7 +258,7 @@ impl Truth {
     }
 
     fn note_grants_of_ticks(&mut self, clock: u64) {
-        for ticket in self.unnoted.iter().filter_map(|change| ticket_in(change.new.as_ref()?)) {
+        for ticket in self.unnoted.iter().filter_map(TicketId::of_writer) {
             if let Some(wait) = self.tickets.get_mut(&ticket) {
                 wait.is_served_by_tick |= self.alive.get(&wait.lease) > Some(&clock);
             }
