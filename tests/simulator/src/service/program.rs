@@ -41,11 +41,13 @@ pub(crate) struct Program {
 impl Program {
     pub(crate) fn new(run: u64, plan: &Plan, service: ServicePlan, mut rng: ChaCha8Rng) -> Program {
         let safe_ttl = shortest_lease(plan.f, plan.timing.change_cap.0.div_ceil(1000));
+        let liars = plan.clients.iter().zip(0..).filter(|(client, _)| client.lying);
+        let liars = liars.map(|(_, id)| id).collect();
         Program {
             session: Session::new(run, service.ttl),
             tally: Tally::new(plan.n),
             marks: plan.defaults && rng.random_bool(0.7),
-            workload: Workload::new(run, (service.ttl, safe_ttl), rng),
+            workload: Workload::new(run, (service.ttl, safe_ttl), liars, rng),
             backlog: VecDeque::new(),
             in_flight: BTreeMap::new(),
             observations: Vec::new(),

@@ -22,6 +22,10 @@ use super::Observation;
 const MAX_JOBS: usize = 5;
 /// After its last lock, a program listens for this long, so that missing news shows.
 const LINGER: Micros = Micros::from_ms(1_000);
+/// After the faults, a program that has waited this long for a lock looks who holds it.
+const LOCK_PATIENCE: Micros = Micros::from_ms(5_000);
+/// It then looks this often, because a lying client may wait for the lock many times over.
+const INSPECT_EVERY: Micros = Micros::from_ms(500);
 
 pub(crate) fn locks() -> Range {
     pattern!["lock", any]
@@ -91,11 +95,20 @@ pub(crate) struct Workload {
     jobs: BTreeMap<Handle, Job>,
     /// Where a watch stood when its lease ended. The next watch resumes there.
     resume: Option<(Range, Option<Position>)>,
+    /// The lying clients, whose locks the program breaks after the faults.
+    liars: Vec<u32>,
+    /// When the program next looks who holds the locks. `None` while it waits for none.
+    inspect_at: Option<Micros>,
     pub(super) commands: VecDeque<Command>,
 }
 
 impl Workload {
-    pub(super) fn new(run: u64, ttls: (Micros, Micros), rng: ChaCha8Rng) -> Workload {
+    pub(super) fn new(
+        run: u64,
+        ttls: (Micros, Micros),
+        liars: Vec<u32>,
+        rng: ChaCha8Rng,
+    ) -> Workload {
         Workload {
             run,
             rng,
@@ -106,6 +119,8 @@ impl Workload {
             lost: None,
             jobs: BTreeMap::new(),
             resume: None,
+            liars,
+            inspect_at: None,
             commands: VecDeque::new(),
         }
     }
@@ -132,6 +147,9 @@ impl Workload {
         };
         if self.phase != Phase::Working || self.rng.random_bool(0.3) {
             self.unlock();
+        }
+        if self.phase != Phase::Working && !self.liars.is_empty() {
+            self.inspect_locks_if_stuck(now);
         }
         let locking = self.jobs.values().any(|job| matches!(job, Job::Lock(_) | Job::Hold(..)));
         match self.phase {
@@ -207,11 +225,40 @@ impl Workload {
     fn unlock(&mut self) {
         let held = self.jobs.iter().find(|(_, job)| matches!(job, Job::Hold(..)));
         let Some((&id, Job::Hold(key, token))) = held else { return };
-        let own = Test::new(key, Compare::Equal, Subject::Created(*token));
-        let batch = Batch::default().when(own).then(Delete::new(key));
+        let (key, token) = (key.clone(), *token);
         self.jobs.remove(&id);
         self.note(Observation::Released(id));
-        self.run(batch);
+        self.delete_lock(&key, token);
+    }
+
+    /// Reads the locks if the program has waited long for one. The reply goes to
+    /// [`Self::break_locks_of_liars`].
+    fn inspect_locks_if_stuck(&mut self, now: Micros) {
+        if !self.jobs.values().any(|job| matches!(job, Job::Lock(_))) {
+            self.inspect_at = None;
+        } else if now >= *self.inspect_at.get_or_insert(now.plus(LOCK_PATIENCE)) {
+            self.inspect_at = Some(now.plus(INSPECT_EVERY));
+            self.run(Batch::default().then(Get::new(locks())));
+        }
+    }
+
+    /// Deletes the locks that lying clients hold, as an operator would.
+    ///
+    /// The service lets a holder keep its lock for as long as the lease lasts. A liar that copies a
+    /// wait gets the lock under the lease of the original, whose owner keeps renewing it. The locks
+    /// of correct clients are left alone, so one that is never released still fails the run.
+    fn break_locks_of_liars(&mut self, held: &[Entry]) {
+        for lock in held {
+            if self.liars.contains(&lock.owner) {
+                self.delete_lock(&lock.key, lock.created);
+            }
+        }
+    }
+
+    /// Deletes a lock's entry, unless the lock has had another holder since the one with `token`.
+    fn delete_lock(&mut self, key: &Key, token: Revision) {
+        let is_unchanged = Test::new(key, Compare::Equal, Subject::Created(token));
+        self.run(Batch::default().when(is_unchanged).then(Delete::new(key)));
     }
 
     fn take(&mut self, lease: Handle) {
@@ -277,10 +324,11 @@ impl Workload {
     pub(super) fn on_reply(&mut self, batch: Batch, reply: Option<Reply>) {
         // A second run of an unlock or a swap fails its test, and a second tuple has its own key.
         let Some(reply) = reply else { return self.run(batch) };
-        if batch.then == [Get::new(counter()).into()]
-            && let Ok(Answer::Batch(done)) = reply.answer
-            && let [Outcome::Get(found)] = &done.outcomes[..]
-        {
+        let Ok(Answer::Batch(done)) = reply.answer else { return };
+        let [Outcome::Get(found)] = &done.outcomes[..] else { return };
+        if batch.then == [Get::new(locks()).into()] {
+            self.break_locks_of_liars(&found.entries);
+        } else if batch.then == [Get::new(counter()).into()] {
             let entry = found.entries.first();
             let unchanged = Subject::Changed(entry.map_or(0, |entry| entry.changed));
             let next = entry.and_then(count_in).unwrap_or(0) + 1;
