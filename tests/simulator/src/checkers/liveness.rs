@@ -77,7 +77,12 @@ pub fn check(events: &Events, facts: &Facts) -> Result<(), String> {
         }
     }
     let said = facts.complaint.as_deref().unwrap_or("nothing was pending at the end");
-    if let Some((client, ticket)) = seen.waiting.keys().next().copied().or(late) {
+    // Clients with pending work go on sending after the run has stopped all guests. To name such a
+    // message would hide the real failure, which is the pending work.
+    let end = events.last().map_or(Micros(0), |(at, _)| *at);
+    let is_to_blame = |wanted| facts.complaint.is_none() || seen.is_late(wanted, end, facts);
+    let unanswered = seen.waiting.iter().find(|(_, wanted)| is_to_blame(**wanted));
+    if let Some((client, ticket)) = unanswered.map(|(message, _)| *message).or(late) {
         let all = seen.waiting.len();
         return Err(format!(
             "message {ticket} of client {client} was not answered in time ({all} still \
@@ -136,6 +141,19 @@ mod tests {
         let late = LIVENESS_BOUND.plus(Micros(3));
         let events = [(Micros(1), healed), (Micros(2), broadcast(0, 1, b"a")), (late, answer)];
         assert!(check(&events, &facts()).is_err());
+    }
+
+    #[test]
+    fn pending_work_is_not_blamed_on_a_message_from_the_end_of_the_run() {
+        let facts = Facts { complaint: Some("a lock is missing".to_owned()), ..facts() };
+        let end = LIVENESS_BOUND.plus(Micros(9));
+        let verdict = |sent| {
+            let (healed, over) =
+                (Event::Healed { correct: vec![] }, Event::Over { copied: vec![] });
+            check(&[(Micros(1), healed), (sent, broadcast(0, 1, b"a")), (end, over)], &facts)
+        };
+        assert_eq!(verdict(end), Err("a lock is missing".to_owned()));
+        assert!(verdict(Micros(2)).unwrap_err().starts_with("message 1 of client 0"));
     }
 
     #[test]
