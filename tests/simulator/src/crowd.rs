@@ -89,6 +89,12 @@ impl Clients {
         self.slots[client.index()].epoch
     }
 
+    /// Makes a lying client send no more lies of its own.
+    #[cfg(test)]
+    pub(crate) fn silence_liar(&mut self, client: ClientId) {
+        self.slots[client.index()].lies = MAX_LIES;
+    }
+
     /// The first client with pending work, and a description of that work.
     pub(crate) fn pending_work(&self, last: OrderNumber) -> Option<(ClientId, String)> {
         self.slots.iter().zip(0..).find_map(|(slot, id)| match &slot.mind {

@@ -10,6 +10,8 @@
 //!
 //! Programs add [`Observation`]s to the history. [`crate::checkers::service`] verifies them.
 
+#[cfg(test)]
+pub(crate) mod copying;
 pub(crate) mod faults;
 mod lies;
 pub(crate) mod plan;

@@ -1,6 +1,7 @@
 //! Spoils a real run in one way at a time. The checker in question must reject each.
 
 use coordination::session::Stop;
+use coordination::{Request, SpaceRequest};
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::{Micros, OrderNumber};
@@ -10,7 +11,8 @@ use super::*;
 use crate::engine::Sim;
 use crate::history::{Event, History};
 use crate::plan::{Overrides, Plan};
-use crate::service::workload::counter;
+use crate::service::copying::Scene;
+use crate::service::workload::{counter, locks, taker};
 
 fn calm_run() -> (Vec<(Micros, Event)>, Facts) {
     let overrides = Overrides { f: Some(1), calm: true, coordination: true, ..Default::default() };
@@ -85,6 +87,41 @@ fn broken_leases_locks_and_queues_are_rejected() {
             truth.changes.extend(first);
         }),
     ]);
+}
+
+/// The liar copies every wait twice, so it also uses tickets again.
+#[test]
+fn a_liars_copies_of_waits_are_held_to_the_same_rules_as_the_originals() {
+    let mut scene = Scene::new();
+    let liar = scene.liar;
+    scene.copy_for(Micros::from_ms(6_000), liar, |request| match request {
+        Request::Space(_, SpaceRequest::Wait { .. }) => 2,
+        _ => 1,
+    });
+    let (events, facts) = scene.finish();
+    assert_eq!(check(&events, &facts).0, [""; 0]);
+    assert_eq!(facts.complaint, None);
+
+    let truth = Truth::replay(&events, &facts).unwrap();
+    let beliefs = Beliefs::gather(&events, truth.end);
+    let verdict = |compare: Comparison, spoil: fn(&mut truth::Accepted)| {
+        let mut truth = truth.clone();
+        let copies = truth.tickets.iter_mut().filter(|(ticket, _)| ticket.client == liar);
+        copies.for_each(|(_, wait)| spoil(wait));
+        compare(&truth, &beliefs).unwrap_err()
+    };
+    let liars_entries = truth.changes.iter().filter_map(|(_, change)| change.new.as_ref());
+    let liars_entries: Vec<_> = liars_entries.filter(|entry| entry.owner == liar.0).collect();
+    assert!(liars_entries.iter().any(|entry| entry.key == taker()));
+    assert!(liars_entries.iter().any(|entry| locks().contains(&entry.key)));
+    for (why, expected) in [
+        (verdict(entries::check_queue, |wait| wait.served = None), "was lost at"),
+        (verdict(entries::check_queue, |wait| wait.is_final = false), "lost with the lease"),
+        (verdict(entries::check_locks, |wait| wait.served = None), "by no wait"),
+        (verdict(entries::check_locks, |wait| wait.order.0 = u64::MAX), "out of turn"),
+    ] {
+        assert!(why.contains(expected), "{why}");
+    }
 }
 
 #[test]
