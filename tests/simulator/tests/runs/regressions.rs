@@ -162,3 +162,24 @@ fn the_replay_tells_a_copied_wait_from_its_original() {
 fn an_answered_batch_outlives_its_proposal() {
     passes(418, &Options::default());
 }
+
+/// A power failure was still armed when the faults ended, and its server never returned. The direct
+/// test is `no_armed_fault_strikes_after_the_faults_have_ended`.
+#[test]
+fn no_server_loses_its_power_after_the_faults() {
+    passes(91_232_408, &Options::default());
+}
+
+/// A lying client's copy of a wait took a tuple, and the checker called the tuple lost. The direct
+/// test is `a_liars_copies_of_waits_are_held_to_the_same_rules_as_the_originals`.
+#[test]
+fn a_lying_client_may_take_a_tuple() {
+    passes(91_237_088, &Options::default());
+}
+
+/// A lying client's copy of a wait got a lock under the lease of the original, whose owner then
+/// waited for that lock for ever. The direct tests are in `src/service/copying.rs`.
+#[test]
+fn a_lying_clients_lock_does_not_outlast_the_faults() {
+    passes(55_505_443, &Options::default());
+}

@@ -161,7 +161,13 @@ impl Truth {
         let Some(request) = decode(message.payload) else { return };
         let Ok(Reply { answer: Ok(answer), revision, .. }) = Reply::decode(reply) else { return };
         match (request, answer) {
-            (_, Answer::Lease(lease)) => {
+            (request, Answer::Lease(lease)) => {
+                // A chosen number is free again once its lease has ended, and a lying client's copy
+                // asks for it a second time. No other request may bring an ended number back.
+                if let Request::Space(_, SpaceRequest::Lease { number: Some(chosen), .. }) = request
+                {
+                    self.ended.remove(&chosen);
+                }
                 self.alive.insert(lease.number, clock + lease.ttl_ms * 1000);
             }
             (Request::Space(_, SpaceRequest::End(lease)), _) => {
@@ -278,5 +284,38 @@ impl Truth {
             Some(lease) => Err(format!("lease {lease} ends early or late at order number {order}")),
             None => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkers::made_up::{facts, id};
+
+    /// Grants and ends lease 7, and grants it again. The replay is told that the last request was
+    /// `told`, and its verdict is returned.
+    fn verdict_on_second_grant(told: SpaceRequest) -> Result<(), String> {
+        let encode = |request| Request::Space(DEFAULT_SPACE.to_owned(), request).encode();
+        let grant = encode(SpaceRequest::Lease { number: Some(7), ttl_ms: 1_000 });
+        let (end, told) = (encode(SpaceRequest::End(7)), encode(told));
+        let (facts, mut truth) = (facts(), Truth::default());
+        let mut service = first_state(&facts.cluster);
+        for ((payload, told), count) in
+            [(&grant, &grant), (&end, &end), (&grant, &told)].into_iter().zip(1..)
+        {
+            let order = OrderNumber(count);
+            let message = Delivered { order, id: id(0, count), time: Micros(count), payload };
+            let reply = service.execute(&message);
+            truth.note_request(&Delivered { payload: told, ..message }, 0, &reply, &facts);
+        }
+        truth.compare_leases(&service, OrderNumber(3))
+    }
+
+    #[test]
+    fn only_a_grant_that_chooses_the_number_of_an_ended_lease_brings_it_back() {
+        let grant = |number| SpaceRequest::Lease { number, ttl_ms: 1_000 };
+        assert_eq!(verdict_on_second_grant(grant(Some(7))), Ok(()));
+        assert!(verdict_on_second_grant(grant(None)).is_err());
+        assert!(verdict_on_second_grant(SpaceRequest::Keep(7)).is_err());
     }
 }
