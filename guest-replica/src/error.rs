@@ -117,8 +117,8 @@ pub enum GuestError {
     /// The fault selected for a faulty guest is unknown.
     #[cfg(feature = "faulty-guest")]
     #[error(
-        "{variable} is `{value}`; it can be wrong-batches, slow:MS, starve:CLIENT, silent, liar, \
-         false-results, flood or nag",
+        "{variable} is `{value}`; it can be wrong-batches, slow:MS, decoy:MS, starve:CLIENT, \
+         silent, liar, false-results, flood or nag",
         variable = crate::FAULT_VARIABLE
     )]
     Fault {

@@ -8,6 +8,8 @@
 //! Only builds with the feature `faulty-guest` contain this module. `difato --version` identifies
 //! them.
 
+mod decoy;
+
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -24,6 +26,7 @@ use shared_registers::record::Body;
 use crate::connections::{Connections, Message};
 use crate::error::GuestError;
 use crate::net::Token;
+use decoy::Decoys;
 
 /// One in this many batches is wrong.
 pub(crate) const EVERY: u64 = 10;
@@ -37,6 +40,8 @@ pub(crate) enum Fault {
     WrongBatches,
     /// `slow:MS`: it sleeps for `MS` milliseconds before each proposal.
     Slow(Duration),
+    /// `decoy:MS`: like `slow`, but it first writes each proposal for a term that readers ignore.
+    Decoy(Duration),
     /// `starve:CLIENT`: it ignores that client's requests.
     Starve(ClientId),
     /// `silent`: it reads, and neither writes a record nor answers a client.
@@ -59,6 +64,7 @@ impl FromStr for Fault {
         Ok(match (name, value) {
             ("wrong-batches", "") => Fault::WrongBatches,
             ("slow", ms) => Fault::Slow(Duration::from_millis(ms.parse().map_err(|_| ())?)),
+            ("decoy", ms) => Fault::Decoy(Duration::from_millis(ms.parse().map_err(|_| ())?)),
             ("starve", client) => Fault::Starve(ClientId(client.parse().map_err(|_| ())?)),
             ("silent", "") => Fault::Silent,
             ("liar", "") => Fault::Liar,
@@ -77,6 +83,7 @@ pub(crate) struct Faulty {
     batches: u64,
     lies: u64,
     news_lies: u64,
+    pub(crate) decoys: Decoys,
 }
 
 impl Faulty {
@@ -100,6 +107,7 @@ impl Faulty {
         match self.fault {
             Fault::WrongBatches => return Some(self.corrupt_batch(n, frame)),
             Fault::Silent => return None,
+            Fault::Decoy(delay) => return Some(self.decoys.rewrite(n, frame, delay)),
             Fault::Slow(delay) => {
                 if let Ok((Body::Propose(propose), _)) = Body::decode_front(&frame, n)
                     && propose.batch != Batch(0)
@@ -289,6 +297,7 @@ mod tests {
         let known = [
             ("wrong-batches", Fault::WrongBatches),
             ("slow:250", Fault::Slow(Duration::from_millis(250))),
+            ("decoy:250", Fault::Decoy(Duration::from_millis(250))),
             ("starve:3", Fault::Starve(ClientId(3))),
             ("silent", Fault::Silent),
             ("liar", Fault::Liar),

@@ -524,6 +524,11 @@ impl Guest<'_> {
             self.registers.files.allow_marks();
         }
         self.retry_polls();
+        #[cfg(feature = "faulty-guest")]
+        if let Some(notice) = self.connections.faulty.decoys.wait() {
+            self.core.step(self.now, core::Event::Dropped(notice), &mut self.out);
+            return Ok(true);
+        }
         Ok(turn.more)
     }
 

@@ -139,8 +139,8 @@ pub const VERSION: &str = if FAULTY_GUEST {
 };
 
 /// The environment variable that selects the fault of a faulty build. Other builds ignore it. The
-/// values are `wrong-batches` (the default), `slow:MS`, `starve:CLIENT`, `silent`, `liar`,
-/// `false-results`, `flood` and `nag`.
+/// values are `wrong-batches` (the default), `slow:MS`, `decoy:MS`, `starve:CLIENT`, `silent`,
+/// `liar`, `false-results`, `flood` and `nag`.
 pub const FAULT_VARIABLE: &str = "DIFATO_FAULT";
 
 /// Ends each message that blames one server on the word of a majority, which may be the liars.

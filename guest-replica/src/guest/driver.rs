@@ -142,6 +142,8 @@ impl Driver for Io<'_> {
 impl Watch for Io<'_> {
     fn before(&mut self, record: &Record<'_>) {
         self.trace.read(record);
+        #[cfg(feature = "faulty-guest")]
+        self.connections.faulty.decoys.on_record(record);
     }
 
     fn after(&mut self, _: Micros, _: &Replica, results: Results<'_, '_>) -> Micros {

@@ -10,11 +10,12 @@ use coordination_client::{Coordination, key};
 use shared_registers::ids::ServerId;
 use shared_registers::layout::{read, stream_word};
 use testing::processes::clients::{Caller, runtime};
-use testing::processes::{Builder, Cluster, Role, path, until};
+use testing::processes::{Builder, Cluster, Program, Role, path, until};
 
 use super::{BACKGROUND, GUEST, HANG_MS, HOST, compile_delays, delay, process};
+use crate::liars::run_guest;
 use crate::recovery::word;
-use crate::{DIFATO, difato};
+use crate::{DIFATO, difato, faulty_guest};
 
 const SYNC_MS: u32 = 3;
 const ATTEMPT: Duration = Duration::from_secs(1);
@@ -25,14 +26,23 @@ fn host_with_own_disk(dir: &Path, id: u16) -> Command {
     command
 }
 
+/// Guest 0 writes a decoy for each proposal, and then holds the proposal for 250 ms.
+fn first_guest_writes_decoys(dir: &Path, id: u16) -> Command {
+    if id == 0 { run_guest(&faulty_guest(), "decoy:250", dir, id) } else { process(GUEST, dir, id) }
+}
+
 fn delay_host(cluster: &Cluster, id: u16, ms: u32) {
     delay(cluster, &id.to_string(), BACKGROUND, ms);
 }
 
 fn start(builder: Builder) -> Cluster {
+    start_with(builder, |dir, id| process(GUEST, dir, id))
+}
+
+fn start_with(builder: Builder, guest: Program) -> Cluster {
     let folder = builder.set("durability", "\"disk\"").init();
     compile_delays(&folder);
-    let cluster = Cluster::idle(folder, host_with_own_disk, |dir, id| process(GUEST, dir, id));
+    let cluster = Cluster::idle(folder, host_with_own_disk, guest);
     cluster.ids().for_each(|id| delay_host(&cluster, id, SYNC_MS));
     cluster.serving()
 }
@@ -139,6 +149,43 @@ fn each_host_syncs_once_for_a_write_and_its_read() {
             }
         });
         counts.iter().all(|file| file.metadata().unwrap().len() < PAIRS * 3 / 2)
+    });
+}
+
+/// The sequencer holds each write for 250 ms, and first writes a PROPOSE for its term plus 32,768.
+/// The backups echo that proposal, because its offer has the word of the real one.
+#[test]
+fn a_slow_sequencer_is_replaced_although_backups_echo_its_decoys() {
+    // No stall of the machine may end the term, so that only P7 can.
+    let patient = ["change_ms", "change_cap_ms", "host_down_ms"].into_iter();
+    let builder = patient.fold(Builder::new(DIFATO), |builder, name| builder.set(name, 60_000));
+    let builder = builder.application("coordination").encrypted();
+    let cluster = start_with(builder, first_guest_writes_decoys);
+    // The first round must begin with a decoy, because a true one would expose the delay for some
+    // seconds. So the host must send ahead at once, before it has measured enough syncs itself.
+    cluster.ids().for_each(|id| cluster.await_counter(id, "host_marks_votes", 1));
+    let usual_sync_us = 1_000 * u64::from(SYNC_MS);
+    let at = 8 * read::USUAL_SYNC as u64;
+    read_file(&cluster, 0).write_all_at(&usual_sync_us.to_le_bytes(), at).unwrap();
+
+    let runtime = runtime();
+    let _entered = runtime.enter();
+    let service = Coordination::connect(&cluster.folder.dir, None).unwrap();
+    let space = service.space_unchecked("default");
+    let write = || {
+        runtime.block_on(async {
+            for _ in 0..4 {
+                space.put(key!["key"], "value").await.unwrap();
+            }
+        });
+    };
+    until("a backup leaves the term as slow", || {
+        write();
+        cluster.total("changes_as_slow") > 0
+    });
+    until("another is the sequencer", || {
+        write();
+        cluster.sequencer() != 0
     });
 }
 

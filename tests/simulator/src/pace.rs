@@ -1,10 +1,15 @@
 //! Measures throughput under steady load, and the reasons for sequencer changes (P7).
 //!
 //! A client sends its next request as soon as one is answered. The [`plan`](crate::plan) has only
-//! the faults that the caller adds. No checker runs, and all times are virtual.
+//! the faults that the caller adds. The history's checkers do not run, and all times are virtual.
+//! [`Load::check_slow_terms`] bounds how long a slow sequencer stays, and [`scenes`] has the tricks
+//! that need exact steps.
+
+pub mod scenes;
 
 use std::collections::BTreeMap;
 
+use protocol::limits::PACE_SPAN;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use shared_registers::ids::{Micros, Term};
@@ -12,7 +17,7 @@ use shared_registers::limits::MAX_ORDERS_PER_BATCH;
 use shared_registers::record::{Body, Reason, Record};
 
 use crate::engine::Sim;
-use crate::guest::strategies::Strategy;
+use crate::guest::strategies::{Attack, Decoy, Strategy, When};
 use crate::history::History;
 use crate::plan::{ClientPlan, Overrides, Plan, RingPlan};
 
@@ -25,6 +30,17 @@ const RINGS: RingPlan = RingPlan {
     orders: u64::MAX,
     every: Micros(100),
 };
+
+/// How long a sequencer may stay that delays every request by far too much. P7 needs waits over
+/// [`PACE_SPAN`], and the clients need a moment until they report often enough.
+pub const LONGEST_SLOW_TERM: Micros = Micros(2 * PACE_SPAN.0);
+
+/// Lets all hosts of a plan send proposals ahead of their sync (Y1), from the start.
+pub fn send_ahead(plan: &mut Plan) {
+    let hosts = &mut plan.hosts;
+    (hosts.durable, hosts.marks_from) = (true, Some(Micros(0)));
+    (hosts.always_first, hosts.sending_ahead) = (u32::MAX, u32::MAX);
+}
 
 /// A cluster under load.
 pub struct Load {
@@ -76,6 +92,41 @@ impl Load {
                 *guest = Some(strategies.to_vec());
             }
         })
+    }
+
+    /// A cluster whose hosts send proposals ahead (Y1). Its first `f` sequencers write decoys for
+    /// each proposal, and then hold it for `delay`.
+    pub fn with_decoys(seed: u64, f: usize, decoy: Decoy, delay: Micros) -> Load {
+        let attacks = [Attack::Decoy(decoy), Attack::Delay(delay)];
+        let strategies = attacks.map(|attack| Strategy { attack, when: When::Always });
+        Load::new(seed, f, (4, 1), |plan| {
+            plan.guests[..f].fill(Some(strategies.to_vec()));
+            send_ahead(plan);
+        })
+    }
+
+    /// Runs through the terms of the first `f` sequencers, which must be slow ones.
+    ///
+    /// # Errors
+    ///
+    /// If one stays for longer than [`LONGEST_SLOW_TERM`], or is not replaced for being slow.
+    pub fn check_slow_terms(&mut self) -> Result<(), String> {
+        let (f, step) = (self.sim.plan.f, Micros::from_ms(250));
+        for term in (0..f as u64).map(Term) {
+            let deadline = self.sim.now().plus(LONGEST_SLOW_TERM);
+            while self.left().get(&term).is_none_or(|reasons| reasons.len() <= f) {
+                if self.sim.now() >= deadline {
+                    let measured = self.measured();
+                    return Err(format!("slow term {term} goes on; rounds, waits: {measured:?}"));
+                }
+                self.run(step);
+            }
+            let reasons = &self.left()[&term];
+            if !reasons.contains(&Reason::Slow) {
+                return Err(format!("slow term {term} has ended for other reasons: {reasons:?}"));
+            }
+        }
+        Ok(())
     }
 
     /// Runs for `time`. Returns the number of requests delivered in that time.

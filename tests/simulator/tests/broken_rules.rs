@@ -71,7 +71,7 @@ fn the_scenes_of_hosts_notice_their_canaries() {
 
 #[test]
 fn the_scenes_of_guests_notice_their_canaries() {
-    for (scene, canary) in scenes::OF_GUESTS {
+    for (scene, canary) in scenes::OF_GUESTS.into_iter().chain(simulator::pace::scenes::ALL) {
         scene();
         GUEST_BROKEN.set(Some(canary));
         let result = std::panic::catch_unwind(scene);

@@ -435,7 +435,8 @@ impl Byzantine {
         }
     }
 
-    fn write(&mut self, body: &[u8]) {
+    /// Writes a frame at once, before all that are queued or delayed.
+    pub(super) fn write(&mut self, body: &[u8]) {
         let at = self.head();
         if self.registers.write(self.next, body).is_ok() {
             self.next = self.next.next();

@@ -13,6 +13,7 @@
 //! | `byzantine` | applies the strategies to inputs and actions |
 //! | `view` | a Byzantine guest's knowledge of the cluster |
 //! | `rewrite`, `schemes`, `openings` | altered and added frames |
+//! | `decoys` | records that readers ignore, to hide a delay |
 //! | `lies` | false answers to clients |
 //! | `section6` | false checkpoint claims and snapshots |
 //! | `abuse` | attacks on the write file |
@@ -22,6 +23,7 @@
 
 mod abuse;
 mod byzantine;
+mod decoys;
 mod driver;
 mod echoes;
 mod lies;

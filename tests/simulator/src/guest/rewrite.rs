@@ -45,6 +45,9 @@ impl Byzantine {
         evidence: &[Position],
         items: &[Item],
     ) {
+        if evidence.is_empty() {
+            self.write_decoys(term, batch, items);
+        }
         let frame = proposal(term, batch, evidence, items);
         match self.active_attack(|attack| matches!(attack, Attack::Delay(_))) {
             Some(Attack::Delay(delay)) => self.postpone(delay, frame),

@@ -135,6 +135,15 @@ pub enum SourceLie {
     Gone,
 }
 
+/// Which records, all ignored by readers, a sequencer writes before a proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decoy {
+    /// The same proposal with other high bits in its numbers. Its offer has the same word (Y3).
+    SameOffer,
+    /// Proposals, votes, beats, claims and ECHOs, with numbers at the edges of each field.
+    Edges,
+}
+
 /// A way in which a Byzantine guest deviates from the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attack {
@@ -208,6 +217,8 @@ pub enum Attack {
     Refuse,
     /// Delays every proposal by this time.
     Delay(Micros),
+    /// Writes decoys before each proposal, and before any delay of that proposal.
+    Decoy(Decoy),
     /// Delays the requests of one client, or of all clients, by this time. Forwarded requests are
     /// not delayed, because other servers know of them.
     Neglect(Option<ClientId>, Micros),

@@ -2,6 +2,7 @@
 //! fails panics.
 
 mod answers;
+mod decoys;
 mod hosts;
 mod world;
 
@@ -26,7 +27,8 @@ pub const OF_HOSTS: [(fn(), HostCanary); 11] = [
 ];
 
 /// The same for the guests' rules. The exhaustive search has more.
-pub const OF_GUESTS: [(fn(), GuestCanary); 5] = [
+pub const OF_GUESTS: [(fn(), GuestCanary); 6] = [
+    (decoys::false_offers_hold_back_no_vote, GuestCanary::Y4EchoesOn),
     (answers::a_vouched_read_waits_for_an_echoed_batch, GuestCanary::Y4QueriesSkipEchoes),
     (answers::any_quorum_goes_on_after_a_lost_proposal, GuestCanary::Y5EchoesCommit),
     (answers::a_lost_vote_loses_no_answer, GuestCanary::Y6OldBase),

@@ -5,8 +5,8 @@ use std::sync::OnceLock;
 
 use shared_registers::ids::{ClientId, Micros};
 use shared_registers::record::Reason;
-use simulator::guest::strategies::{Attack, Strategy, When};
-use simulator::pace::Load;
+use simulator::guest::strategies::{Attack, Decoy, Strategy, When};
+use simulator::pace::{LONGEST_SLOW_TERM, Load, scenes, send_ahead};
 
 /// Clients, and the requests that each has under way.
 const CLIENTS: (usize, usize) = (4, 1);
@@ -103,6 +103,36 @@ fn a_slow_sequencer_that_takes_no_clients_is_replaced() {
     let ordered = load.run(ms(2_000));
     println!("{ordered} in 2 s, {:?}, {:?}", load.left(), load.measured());
     assert!(2 * ordered >= baseline(1), "{ordered}");
+}
+
+#[test]
+fn no_trick_hides_a_slow_sequencer() {
+    scenes::ALL.iter().for_each(|(scene, _)| scene());
+}
+
+#[test]
+fn a_slow_sequencer_that_writes_records_which_readers_ignore_is_replaced_in_time() {
+    // PACE_SEEDS sets another number.
+    for seed in 1..=testing::setting("PACE_SEEDS", if is_long() { 12_u64 } else { 2 }) {
+        // A request may wait for two delays. With longer ones, P3 would end the term first.
+        let (f, delay) = (1 + seed as usize % 2, ms([250, 50, 150][seed as usize % 3]));
+        for decoy in [Decoy::SameOffer, Decoy::Edges] {
+            let verdict = Load::with_decoys(seed, f, decoy, delay).check_slow_terms();
+            assert_eq!(verdict, Ok(()), "seed {seed}, f = {f}, {decoy:?}, {delay:?}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
+fn an_honest_sequencer_whose_proposals_go_ahead_is_not_taken_for_slow() {
+    for f in [1, 2] {
+        let mut load = Load::new(1, f, CLIENTS, send_ahead);
+        assert!(load.run(LONGEST_SLOW_TERM) > 0);
+        let left = load.left();
+        println!("f = {f}: {left:?}, rounds and waits {:?}", load.measured());
+        assert!(left.is_empty(), "{left:?}");
+    }
 }
 
 /// A backlog of many bytes or signatures does not excuse the sequencer that caused it.
