@@ -543,6 +543,8 @@ pub enum GuestCanary {
     J9IgnoresClaims,
     /// J9: a report stays although the digests agree again.
     J9NeverEnds,
+    /// J9: every open claim counts, also one of a checkpoint that this guest has passed over.
+    J9AnyOpenClaim,
     /// Y4: an ECHO starts the round of P7 as soon as it is written, whether it counts or not.
     Y4AnyEchoStartsRound,
     /// Y4: a backup goes on echoing after an ECHO that did not count.

@@ -90,7 +90,7 @@ impl Replica {
     /// cluster has stopped.
     pub fn snapshots_differ(&self) -> bool {
         let Repair { digests, open_claims, .. } = &self.repair;
-        digests.is_apart() || open_claims.most_are_open(self.reader.stable())
+        digests.is_apart() || open_claims.most_contradict(self.reader.stable())
     }
 
     /// U17: whether this server's stream holds a claim that is neither reproduced nor covered.

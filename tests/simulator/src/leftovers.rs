@@ -15,6 +15,7 @@
 
 mod attacker;
 mod former_liar;
+pub mod late_claim;
 mod world;
 
 use protocol::limits::{OUT_FOR, REJOIN_AGE_CAP, TICKET_LIFETIME};

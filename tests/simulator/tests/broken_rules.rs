@@ -71,7 +71,9 @@ fn the_scenes_of_hosts_notice_their_canaries() {
 
 #[test]
 fn the_scenes_of_guests_notice_their_canaries() {
-    for (scene, canary) in scenes::OF_GUESTS.into_iter().chain(simulator::pace::scenes::ALL) {
+    let late_claim: fn() = leftovers::late_claim::a_late_claim_and_a_lie_cause_no_report;
+    let all = scenes::OF_GUESTS.into_iter().chain(simulator::pace::scenes::ALL);
+    for (scene, canary) in all.chain([(late_claim, GuestCanary::J9AnyOpenClaim)]) {
         scene();
         GUEST_BROKEN.set(Some(canary));
         let result = std::panic::catch_unwind(scene);

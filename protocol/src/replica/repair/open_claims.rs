@@ -41,6 +41,8 @@ pub(super) struct OpenClaims {
     reproduced: VecDeque<Checkpoint>,
     /// By writer, the claims that were none of those.
     doubted: Vec<Reach>,
+    /// By writer, the doubted claims that name the term and the batch of one of those checkpoints.
+    contradicting: Vec<Reach>,
     /// All claims of this server's earlier guests, the true ones too.
     inherited: Reach,
     /// Whether this guest has made up for all that they may have done. It stays true.
@@ -53,6 +55,7 @@ impl OpenClaims {
             me,
             reproduced: VecDeque::new(),
             doubted: vec![Reach::default(); n],
+            contradicting: vec![Reach::default(); n],
             inherited: Reach::default(),
             has_taken_over: false,
         }
@@ -90,20 +93,34 @@ impl OpenClaims {
         if !self.reproduced.contains(claim) || broken(Canary::U17NoExemption) {
             self.doubted[stamp.writer.index()].include(&claim.cut);
         }
+        if self.contradicts(claim) {
+            self.contradicting[stamp.writer.index()].include(&claim.cut);
+        }
+    }
+
+    /// J9: whether this replica has reached another checkpoint in the claim's place.
+    ///
+    /// An open claim alone shows no other state. A true claim stays open if the votes for its batch
+    /// arrive here only after a later term has reached a checkpoint.
+    fn contradicts(&self, claim: &Checkpoint) -> bool {
+        let has_own =
+            self.reproduced.iter().any(|own| (own.term, own.batch) == (claim.term, claim.batch));
+        !self.reproduced.contains(claim) && (has_own || GuestCanary::J9AnyOpenClaim.is_broken())
     }
 
     pub(super) fn is_open(&self, server: ServerId, stable: Option<&Checkpoint>) -> bool {
         self.doubted.get(server.index()).is_some_and(|doubted| !doubted.is_covered_by(stable))
     }
 
-    /// J9: whether more than `f` others have an open claim. A server with a false claim counts as
-    /// faulty until the claim is closed, so one of them is correct.
-    pub(super) fn most_are_open(&self, stable: Option<&Checkpoint>) -> bool {
+    /// J9: whether more than `f` others have an open claim that contradicts this replica. A server
+    /// with a false claim counts as faulty until the claim is closed, so one of them is correct.
+    pub(super) fn most_contradict(&self, stable: Option<&Checkpoint>) -> bool {
         let n = self.doubted.len();
         let others = ServerId::all(n).filter(|server| *server != self.me);
-        let open = others.filter(|server| self.is_open(*server, stable)).count();
-        let most_are_open = open > n / 2 || open == n / 2 && GuestCanary::J9OnFClaims.is_broken();
-        most_are_open && !GuestCanary::J9IgnoresClaims.is_broken()
+        let claims = others.map(|server| &self.contradicting[server.index()]);
+        let open = claims.filter(|claims| !claims.is_covered_by(stable)).count();
+        let most_differ = open > n / 2 || open == n / 2 && GuestCanary::J9OnFClaims.is_broken();
+        most_differ && !GuestCanary::J9IgnoresClaims.is_broken()
     }
 
     /// No further term is needed while slow stores write a checkpoint that will close the own open

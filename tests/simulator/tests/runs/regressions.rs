@@ -183,3 +183,11 @@ fn a_lying_client_may_take_a_tuple() {
 fn a_lying_clients_lock_does_not_outlast_the_faults() {
     passes(55_505_443, &Options::default());
 }
+
+/// J9: a true claim arrived after a later checkpoint, and stayed open. With a liar's claim, that
+/// made a guest report that the snapshots differ. The scene is the direct test.
+#[test]
+fn j9_a_true_claim_that_comes_late_shows_no_other_state() {
+    simulator::leftovers::late_claim::a_late_claim_and_a_lie_cause_no_report();
+    passes(710_501_947, &Options::default());
+}
