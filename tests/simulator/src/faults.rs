@@ -363,7 +363,8 @@ mod tests {
 
     #[test]
     fn no_armed_fault_strikes_after_the_faults_have_ended() {
-        let faults: [(&str, fn(&mut Sim)); 4] = [
+        type Arm = fn(&mut Sim);
+        let faults: [(&str, Arm); 4] = [
             ("host crash in mid-step", |sim| sim.servers[0].dies_after = Some(0)),
             ("power failure during a change of the sync mode", |sim| {
                 sim.servers[0].read.kill_at_word(read::CONSUMED_CRCS, 0);
