@@ -66,6 +66,17 @@ step_simulate_long() {
     CI_LONG=1 cargo test --workspace --locked --test runs -- --include-ignored pace::
 }
 
+# for a release: 10,000 seeds of the simulator that have not run before
+# covers: guest-replica/src/release.rs
+step_new_seeds() {
+    # Each second of the clock has its own range, which lies above the seeds of all other steps.
+    local seeds=10000 first
+    first=$(($(date +%s) * seeds))
+    echo "seeds from $first on"
+    cargo run --release --locked -p simulator --features canaries -- \
+        --seeds "$seeds" --first-seed "$first"
+}
+
 # exhaustive checks of the reader and of models of the protocol
 # covers: protocol/src/ shared-registers/src/ tests/models/ .ci/models
 step_models() { .ci/models; }

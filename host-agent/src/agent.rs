@@ -42,6 +42,7 @@ use crate::files;
 use crate::host::{Input, Now, PeerFault};
 use crate::limits::{CLIENTS_POLL_MS, EVENTS_PER_TURN, GATHER_MAX_MS, GATHER_PART, GATHER_STEPS};
 use crate::net::{FIRST_TOKEN, Level, Log, MappedHost, Net};
+use crate::probes::Probes;
 use crate::syncs::Syncs;
 
 /// Which host agent to run.
@@ -95,6 +96,7 @@ struct Agent {
     paths: Paths,
     host: MappedHost,
     net: Net,
+    probes: Probes,
     /// Lookup results for the hosts that `cluster.toml` gives by name.
     names: Receiver<(ServerId, Result<SocketAddr, String>)>,
     bell: Bell,
@@ -153,6 +155,7 @@ impl Agent {
             if let Some(here) = self.bell.take_presence_change(now.mono, self.exchange) {
                 self.host.step(now, Input::AtDoorbell(here)).expect("only a frame can be at fault");
             }
+            self.apply_lookups(log);
             self.refresh_servers(now, log)?;
             if now.mono >= self.clients_at {
                 self.clients_at = now.mono.plus(Micros::from_ms(CLIENTS_POLL_MS));
@@ -166,6 +169,8 @@ impl Agent {
             self.log_histories(log);
             self.log_recovery(now.mono, log);
             self.log_sync_mode(now.mono, log);
+            // R13: before the tick, which may end the wait for a peer that seems to be down.
+            self.probes.poll(now.mono, &mut self.host, &self.net);
             if now.mono >= self.tick_at {
                 self.tick_at = now.mono.max(self.announced_at).plus(self.exchange);
                 self.bell.drain();

@@ -195,9 +195,11 @@ fn create(
         Ok((map(&file, durable)?, file))
     };
     let (words, read) = make().map_err(AgentError::file(&new))?;
-    let registers = HostRegisters::create(geometry, words, write)
+    let mut registers = HostRegisters::create(geometry, words, write)
         .map_err(|why| AgentError::registers(path, why.into()))?;
     registers.set_header(read::BOOT, boot);
+    // R13: a folder can be rolled back to the time before its first start, too.
+    registers.begin_use(boot);
     read.sync_all().and_then(|()| fs::rename(&new, path)).map_err(AgentError::file(path))?;
     Ok(Opened { registers, read, wrong: None, damaged: false, had_tags: false })
 }

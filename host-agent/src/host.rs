@@ -7,6 +7,7 @@
 //! The registers are the only queue of records.
 
 mod ahead;
+mod confirmation;
 mod histories;
 mod keys;
 mod lengths;
@@ -27,6 +28,7 @@ use shared_registers::record::{ACCEPT, Checkpoint, Record, is_marked, proposes};
 use shared_registers::words::{News, Words, WordsMut};
 
 use self::ahead::Offer;
+use self::confirmation::Confirmation;
 use self::histories::PeerHistory;
 use self::outdated::Start;
 use crate::admission::{Admission, Moment, Refusal};
@@ -123,6 +125,7 @@ pub struct Host<R: WordsMut, W: Words> {
     /// By peer (R12).
     histories: Vec<PeerHistory>,
     start: Start,
+    confirmation: Confirmation,
     /// Y1: the frame that may go ahead of the next sync.
     ahead: Option<Vec<u8>>,
     /// Y2: PROPOSEs are dropped until a CHANGE is admitted.
@@ -171,7 +174,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             checkpoints: Checkpoints::new(n),
             peers: Peers::new(me, n, config.exchange, now.mono),
             histories: vec![PeerHistory::default(); n],
-            start: Start::new(registers.exposed_all(), registers.floor(me)),
+            start: Start::new(registers.floor(me)),
+            confirmation: Confirmation::new(registers.exposed_all()),
             ahead: None,
             is_fenced: false,
             offers: vec![None; n],
@@ -221,12 +225,10 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             }
             Input::PeerFrame(peer, bytes) => return self.on_peer_frame(now, peer, bytes),
             Input::AtDoorbell(here) => self.peers.set_guest_absent(!here),
-            // With `f = 0`, no peer's answer will come to end these waits.
-            Input::Tick if self.n == 1 => {
-                self.confirm_stream();
-                self.advance_recovery();
+            Input::Tick => {
+                self.end_waits(now);
+                self.peers.announce();
             }
-            Input::Tick => self.peers.announce(),
             Input::Greet => {
                 self.registers.reset_sync_mode();
                 self.reclaim();
@@ -246,6 +248,14 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.check_sync_mode(now);
         self.publish_hints(now);
         Ok(self.take_resumed())
+    }
+
+    /// Ends the waits that no frame of a peer will end.
+    fn end_waits(&mut self, now: Now) {
+        self.confirm_if_waited_enough(now.mono);
+        if self.n == 1 {
+            self.advance_recovery();
+        }
     }
 
     /// The next frame for `peer` replaces what is in `out`; false if there is none now. The frame

@@ -25,6 +25,7 @@
 //! | `sync_first` | R10: when each record is synced before it leaves |
 //! | [`agent`] | the process: one thread, one epoll loop around [`Host`] |
 //! | `net` | its links on the trusted network |
+//! | `probes` | R13: which peers run, while a starting host waits for them |
 //! | `files` | creates, reopens or recovers the register files |
 //! | `room` | R11: keeps these files usable on a full disk |
 //! | `syncs`, `timed` | syncs the read file in the background; reports slow syncs |
@@ -46,6 +47,7 @@ pub mod host;
 mod limits;
 mod net;
 mod peers;
+mod probes;
 mod recovery;
 mod room;
 mod silence;

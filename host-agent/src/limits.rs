@@ -15,6 +15,14 @@ pub(crate) const KEEPALIVE_S: u32 = 3;
 pub(crate) const REDIAL_MIN_MS: u64 = 20;
 /// The longest wait before a host is dialed again.
 pub(crate) const REDIAL_MAX_MS: u64 = 500;
+/// R13: how long a starting host waits for a peer that seems to be down, once `f` others have
+/// confirmed its stream. A restart costs this much while a server is down.
+pub(crate) const ABSENT_PEER_WAIT_MS: u64 = 1_000;
+/// R13: the same for a peer whose port accepts connections. A dial that the peer began while this
+/// machine was off can stay pending for [`HANDSHAKE_MS`].
+pub(crate) const LISTENING_PEER_WAIT_MS: u64 = 5_000;
+/// R13: the interval at which a starting host probes the ports of the peers that have not answered.
+pub(crate) const PROBE_MS: u64 = 250;
 /// A link is closed after this many silent heartbeats, but not before [`LINK_DEAD_MS`]. TCP would
 /// take minutes to notice the failure.
 pub(crate) const LINK_DEAD_HEARTBEATS: u64 = 20;

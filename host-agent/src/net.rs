@@ -173,16 +173,21 @@ impl Net {
     }
 
     fn dial_one(&mut self, to: ServerId, now: Micros) -> io::Result<()> {
-        let (address, key) = &self.config.hosts[to.index()];
-        let key = key.as_ref().ok_or(io::ErrorKind::NotFound)?;
-        let (from, _) = self.config.hosts[self.config.me.index()];
-        let socket = connect(SocketAddr::new(from.ip(), 0), *address)?;
+        let key = self.config.hosts[to.index()].1.as_ref().ok_or(io::ErrorKind::NotFound)?;
+        let socket = self.connect_to(to)?;
         let parties = (Party::Host(self.config.me), Party::Host(to));
         let mut hello = Vec::new();
         let nonce = nonce()?;
         let NetConfig { cluster, max_frame, .. } = self.config;
         let channel = Channel::dial(parties, key, cluster, nonce, max_frame, &mut hello);
         self.add(Link::new(socket, channel, hello), Some(to), now)
+    }
+
+    /// Begins a TCP connection to a peer's port.
+    pub(crate) fn connect_to(&self, to: ServerId) -> io::Result<TcpStream> {
+        let (from, _) = self.config.hosts[self.config.me.index()];
+        let (address, _) = self.config.hosts[to.index()];
+        connect(SocketAddr::new(from.ip(), 0), address)
     }
 
     /// Schedules the next dial after a connection failed or closed, with exponential backoff.
@@ -198,6 +203,9 @@ impl Net {
         for _ in 0..MAX_ACCEPTS_PER_TURN {
             // No connection is pending, or a resource is short and the event will repeat.
             let Ok((socket, _)) = self.listener.accept() else { return };
+            // This may be the probe of a starting host, which admits nothing until it has been
+            // dialed (R13). So no dial waits for its backoff.
+            self.remotes.iter_mut().for_each(|remote| remote.redial_at = now);
             let mut strangers = self.conns.iter().filter(|(_, conn)| conn.is_stranger());
             let oldest = strangers.next().map(|(token, _)| *token);
             if let Some(oldest) = oldest.filter(|_| strangers.count() + 1 >= MAX_STRANGERS) {

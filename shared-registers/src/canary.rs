@@ -167,6 +167,14 @@ pub enum HostCanary {
     Y9Unsynced,
     /// Y9: a host of an earlier release is sent marked records.
     Y9SendsToOlder,
+    /// R13: a host that starts without a reboot admits records at once.
+    R13OnlyAfterReboot,
+    /// R13: a host waits for no peer beyond the `f`-th.
+    R13QuorumIsEnough,
+    /// R13: a peer whose port accepts connections gets no more time than one that is down.
+    R13IgnoresPort,
+    /// R13: a start without a reboot lets a host recover in the cases in which it must stop.
+    R13StartIsReboot,
 }
 
 impl HostCanary {

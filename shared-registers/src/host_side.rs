@@ -12,7 +12,7 @@ mod tickets;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 
-use crate::canary::{Canary, broken};
+use crate::canary::{Canary, HostCanary, broken};
 use crate::ids::{Micros, Seq, ServerId};
 use crate::layout::{
     DropReason, FRAME_HEADER_BYTES, FRAME_MAGIC, Geometry, HEADER_BYTES, LayoutError, LinkState,
@@ -168,6 +168,8 @@ pub struct HostRegisters<R: WordsMut, W: Words> {
     commits: u64,
     /// R10: this start has not found all the copies that were exposed.
     lost_copies: bool,
+    /// R13: this process waits for its peers to confirm the own stream.
+    awaits_peers: bool,
     /// Whether the file must survive a power failure (R6).
     lasts: bool,
     /// An append failed because the reclaiming of the space that it needs is not yet synced (R6).
@@ -285,14 +287,17 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     pub fn begin_recovery(&mut self) {
         self.read.store(read::CLEAN, 0, Ordering::Relaxed);
         self.read.store(read::RECOVERING, SET, Ordering::Relaxed);
-        self.read.store(read::UNCONFIRMED, 0, Ordering::Relaxed);
+        // A recovery asks all peers, so no confirmation is needed after it.
+        self.confirm();
         self.set_waits(((1 << self.geometry.n) - 1) ^ (1 << self.geometry.server.0));
         self.read.fence();
         self.skip_frames();
     }
 
-    /// Notes that the file is in use in this `boot` of the machine.
+    /// Notes that the file is in use in this `boot` of the machine. Unless the host recovers, its
+    /// stream is then [unconfirmed](Self::is_unconfirmed).
     pub fn begin_use(&mut self, boot: u64) {
+        self.awaits_peers = !self.recovering() && !HostCanary::R13OnlyAfterReboot.is_broken();
         if self.header(read::BOOT) != boot && !self.recovering() {
             self.set_header(read::UNCONFIRMED, SET);
             if self.durable {
@@ -302,6 +307,18 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
         self.set_header(read::CLEAN, 0);
         self.set_header(read::BOOT, boot);
+    }
+
+    /// R13: whether the file may have been rolled back, as far as this host knows. Only its peers
+    /// can tell, so the host neither admits a record nor vouches for its lengths.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.awaits_peers || self.header(read::UNCONFIRMED) != 0
+    }
+
+    /// R13: ends the wait for the peers.
+    pub fn confirm(&mut self) {
+        self.awaits_peers = false;
+        self.set_header(read::UNCONFIRMED, 0);
     }
 
     fn skip_frames(&mut self) {
@@ -403,6 +420,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             uncounted: false,
             commits: 0,
             lost_copies: false,
+            awaits_peers: false,
             unsynced: Cell::new(false),
             lasts: false,
             starved: false,

@@ -96,7 +96,8 @@ pub mod read {
     pub const DROP_SEQ: usize = 25;
     /// The notice: a [`super::DropReason`].
     pub const DROP_REASON: usize = 26;
-    /// R13: [`super::SET`] from a reboot until `f` peers have confirmed the own stream.
+    /// R13: [`super::SET`] from a reboot until the peers have confirmed the own stream. The wait
+    /// after any other start is not noted in the file.
     pub const UNCONFIRMED: usize = 27;
     /// The notice: one bit per request of the frame that failed; 16 words.
     pub const DROP_ORDERS: usize = 28;

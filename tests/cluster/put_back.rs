@@ -1,6 +1,7 @@
 //! Machines that are put back from snapshots (R12, R13), and the verdict on a server that is stuck.
 
 mod older;
+mod starts;
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -132,6 +133,10 @@ impl Servers {
 
     fn put_back(&self, id: u16) {
         self.put_back_without_reboot(id);
+        self.pretend_reboot(id);
+    }
+
+    fn pretend_reboot(&self, id: u16) {
         self.read_file(id).write_all_at(&[0x55; 8], 8 * read::BOOT as u64).unwrap();
     }
 

@@ -15,8 +15,19 @@ impl Agent {
         AgentError::Over { id: self.me, folder: self.paths.registers(self.me) }
     }
 
-    /// Applies name lookups. Rereads the other hosts' addresses and `retired.toml` (R6), which an
-    /// operator may change at any time.
+    /// Applies the name lookups that have finished. This happens in every iteration, because a
+    /// starting host admits nothing until it has reached its peers (R13).
+    pub(super) fn apply_lookups(&mut self, log: &mut Log<'_>) {
+        for (id, found) in self.names.try_iter() {
+            match found {
+                Ok(address) => self.net.config.hosts[id.index()].0 = address,
+                Err(why) => log(Level::Error, &why),
+            }
+        }
+    }
+
+    /// Rereads the other hosts' addresses and `retired.toml` (R6), which an operator may change at
+    /// any time.
     pub(super) fn refresh_servers(
         &mut self,
         now: Now,
@@ -34,12 +45,6 @@ impl Agent {
             let hosts = self.net.config.hosts.iter_mut().zip(cluster.servers);
             hosts.filter(|(_, to)| to.id != self.me.0).for_each(|(host, to)| host.0 = to.trusted);
             self.names = names::look_up(self.net.config.hosts.iter().map(|host| host.0).collect());
-        }
-        for (id, found) in self.names.try_iter() {
-            match found {
-                Ok(address) => self.net.config.hosts[id.index()].0 = address,
-                Err(why) => log(Level::Error, &why),
-            }
         }
         let list = match Retired::load(&self.paths) {
             Ok(list) => list.retired,

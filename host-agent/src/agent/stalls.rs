@@ -27,6 +27,11 @@ impl Agent {
             );
             log(Level::Error, &line);
         }
+        let passed_over = self.host.take_passed_over();
+        if passed_over != 0 {
+            let whom = waits_in_words(passed_over);
+            log(Level::Info, &format!("host agent {me} continues without an answer from {whom}"));
+        }
         let differing = self.host.registers().differing();
         if std::mem::replace(&mut self.differing, differing) == differing {
             return;

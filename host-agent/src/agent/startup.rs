@@ -31,6 +31,7 @@ use crate::limits::{
     LINK_DEAD_HEARTBEATS, LINK_DEAD_MS, LISTEN_RETRY_MS, PORT_TRIES, TRIES_PER_LINE,
 };
 use crate::net::{Level, Log, MappedHost, Net, NetConfig};
+use crate::probes::Probes;
 use crate::syncs::Syncs;
 use crate::{files, room};
 
@@ -175,6 +176,7 @@ impl Agent {
             lost_at: host.registers().header(read::LOST_AT),
             host,
             net,
+            probes: Probes::default(),
             names: names::look_up(cluster.servers.iter().map(|server| server.trusted).collect()),
             bell,
             signals,
@@ -294,7 +296,7 @@ fn apply_settings(
     if settings.always_sync_first {
         host.always_sync_first();
     }
-    if host.is_unconfirmed() {
+    if host.registers().header(read::UNCONFIRMED) != 0 {
         let line = format!("all records were synced before the reboot; continuing with {f} of the");
         log(Level::Info, &format!("{line} other hosts, as soon as they confirm its stream"));
     }

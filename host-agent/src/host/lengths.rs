@@ -29,7 +29,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             self.news |= News::ELSE;
         }
         self.advance_recovery();
-        self.confirm_stream();
+        self.note_answer(peer);
+        self.confirm_if_all_answered(now.mono);
         self.check_sync_mode(now);
         Ok(self.take_resumed())
     }

@@ -1,6 +1,6 @@
 //! Handles a file that is intact but outdated, as on a machine that was put back from a snapshot
-//! (R13). Only the peers can reveal that. So a host waits for a quorum of them after a reboot, and
-//! recovers (R6) if one knows more about it than its own file does.
+//! (R13). Only the peers can reveal that. So a host asks them at each start (see `confirmation`),
+//! and recovers (R6) if one knows more about it than its own file does.
 
 use shared_registers::canary::HostCanary;
 use shared_registers::ids::{Seq, ServerId};
@@ -11,52 +11,24 @@ use super::{Host, Now, PeerFault};
 use crate::peers::Lengths;
 use crate::recovery::Recovery;
 
-/// What a host's file held at the start of its process, and what the peers have said about that.
+/// The incarnation with which this process started, and what has happened to its stream since.
 pub(super) struct Start {
-    /// By stream, the number of exposed records.
-    counts: Box<[u64]>,
     incarnation: u32,
-    /// By peer: its last LENGTHS confirm this host's stream.
-    confirms: Vec<bool>,
     pub(super) has_admitted: bool,
     /// The peer that has shown the file to be outdated, until that is logged.
     outdated_by: Option<ServerId>,
 }
 
 impl Start {
-    pub(super) fn new(counts: Box<[u64]>, incarnation: u32) -> Start {
-        let confirms = vec![false; counts.len()];
-        Start { counts, incarnation, confirms, has_admitted: false, outdated_by: None }
+    pub(super) fn new(incarnation: u32) -> Start {
+        Start { incarnation, has_admitted: false, outdated_by: None }
     }
 }
 
 impl<R: WordsMut, W: Words> Host<R, W> {
-    /// Whether the machine has rebooted, and fewer than `f` peers have confirmed its stream since.
-    pub fn is_unconfirmed(&self) -> bool {
-        self.registers.header(read::UNCONFIRMED) != 0
-    }
-
     /// Returns once the peer whose word has begun a recovery.
     pub(crate) fn take_outdated_by(&mut self) -> Option<ServerId> {
         self.start.outdated_by.take()
-    }
-
-    /// A peer that has lost records itself cannot tell whether this host has all of its own.
-    pub(super) fn note_confirmation(&mut self, peer: ServerId, said: &Lengths) {
-        let recovers = said.recovering && !HostCanary::R13CountsRecovering.is_broken();
-        let is_outdated = said.counts[peer.index()] < self.start.counts[peer.index()]
-            && !HostCanary::R13CountsOutdated.is_broken();
-        self.start.confirms[peer.index()] = !recovers && !is_outdated;
-    }
-
-    /// Lets the guest write again once `f` peers have found nothing missing in its stream.
-    pub(super) fn confirm_stream(&mut self) {
-        let confirms =
-            |peer: &ServerId| self.start.confirms[peer.index()] && !self.differs_from(*peer);
-        if self.is_unconfirmed() && ServerId::all(self.n).filter(confirms).count() >= self.n / 2 {
-            self.registers.set_header(read::UNCONFIRMED, 0);
-            self.resumed = true;
-        }
     }
 
     /// Acts if a peer knows of later records or of a later incarnation of this host.
@@ -78,8 +50,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             return self.on_missing_records(now, peer, theirs);
         }
         // A process that has recovered was overtaken by a second one. They must not take turns.
-        let is_old_copy =
-            incarnation == self.start.incarnation && (theirs >= ours || self.is_unconfirmed());
+        let is_old_copy = incarnation == self.start.incarnation
+            && (theirs >= ours || self.has_only_waited_since_reboot());
         if floor > incarnation && is_old_copy && self.may_recover(peer) {
             self.recover_after_all(now, peer);
         }
@@ -108,7 +80,15 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// notice that they differ from its own.
     fn may_recover(&self, peer: ServerId) -> bool {
         let has_admitted = self.start.has_admitted && !HostCanary::R13AfterAdmitting.is_broken();
-        self.is_unconfirmed() || !has_admitted && !self.histories[peer.index()].is_older
+        let is_older_peer = self.histories[peer.index()].is_older;
+        self.has_only_waited_since_reboot() || !has_admitted && !is_older_peer
+    }
+
+    /// Whether no process has admitted a record since the machine booted. The wait after a start
+    /// without a reboot does not show that, because it says nothing about the earlier processes.
+    fn has_only_waited_since_reboot(&self) -> bool {
+        self.registers.header(read::UNCONFIRMED) != 0
+            || self.is_unconfirmed() && HostCanary::R13StartIsReboot.is_broken()
     }
 
     fn recover_after_all(&mut self, now: Now, peer: ServerId) {

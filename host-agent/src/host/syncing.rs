@@ -7,7 +7,7 @@ use shared_registers::ids::{Micros, ServerId};
 use shared_registers::layout::is_retired;
 use shared_registers::words::{News, Words, WordsMut};
 
-use super::{Host, Input, Now};
+use super::{Host, Now};
 
 impl<R: WordsMut, W: Words> Host<R, W> {
     /// R10: with durability `disk`, the host never leaves sync-first mode.
@@ -27,12 +27,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
 
     /// A tick without `LENGTHS`, for an agent that chooses their time itself.
     pub(crate) fn tick_silently(&mut self, now: Now) {
-        if self.n == 1 {
-            self.step(now, Input::Tick).expect("only a frame can be at fault");
-        } else {
-            self.check_sync_mode(now);
-            self.publish_hints(now);
-        }
+        self.end_waits(now);
+        self.check_sync_mode(now);
+        self.publish_hints(now);
     }
 
     /// Sends `LENGTHS` to all peers.

@@ -204,7 +204,7 @@ fn a_change_needs_f_plus_1_exposed_ones_of_the_term_before() {
     // A host that restarts knows all that again from the streams.
     world.settle();
     world.crash(0);
-    world.restart(0);
+    world.restart_confirmed(0);
     dropped(&mut world, &change(1), DropReason::Change);
     dropped(&mut world, &change(2), DropReason::Change);
     world.connect(0, 1);
@@ -223,10 +223,10 @@ fn a_host_that_restarts_knows_the_changes_before_anything_new_comes() {
     world.write(1, &change(0));
     world.settle();
     world.crash(0);
-    world.restart(0);
+    world.restart_confirmed(0);
     dropped(&mut world, &change(0), DropReason::Change);
     world.crash(0);
-    world.restart(0);
+    world.restart_confirmed(0);
     world.write(0, &change(1));
     assert_eq!(world.copied(0, 0), 2);
 }
@@ -275,7 +275,7 @@ fn a_killed_host_goes_on_where_it_was_and_admits_no_frame_twice() {
     // And between the two stores of either end: R6 takes the counts.
     world.poke(0, stream_word(ServerId(0), read::COPIED_AT), |at| at + 64);
     world.poke(0, stream_word(ServerId(0), read::EXPOSED_AT), |_| 0);
-    world.restart(0);
+    world.restart_confirmed(0);
     world.poll_write_file(0);
     assert_eq!((world.copied(0, 0), world.counter(0, Counter::DroppedStale)), (2, 1));
     world.write(0, &accept(3));
@@ -297,7 +297,7 @@ fn a_drop_outlives_its_host() {
     world.poll_write_file(0);
     world.crash(0);
     consumed.into_iter().for_each(|(word, before)| world.poke(0, word, |_| before));
-    world.restart(0);
+    world.restart_confirmed(0);
     world.poll_write_file(0);
     assert_eq!((world.copied(0, 0), world.host(0).registers().drops()), (0, 1));
     assert_eq!(world.counter(0, Counter::DroppedUnacknowledged), 3);

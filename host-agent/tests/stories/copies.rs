@@ -103,7 +103,7 @@ fn r10_whichever_pages_a_power_failure_leaves_the_host_needs_no_recovery() {
         let left = vec![seq - u64::from(!copy), votes, 0];
         assert_eq!((world.waits(1), world.exposed(1)), (None, left), "pages {pages:03b}");
         world.connect(0, 1);
-        world.exchanges(2);
+        world.outwait_absent_peers();
         world.write(1, &accept(9));
         world.settle();
         assert_eq!(world.body(0, 1, votes + 1), Some(accept(9)));

@@ -11,10 +11,15 @@ use shared_registers::ids::ServerId;
 use shared_registers::layout::{HEADER_BYTES, SYNC_FAILED, read};
 use testing::bodies::accept;
 use testing::hosts::{Hosts, Shape};
-use testing::processes::command::CommandLine;
+use testing::processes::command::{CommandLine, Running};
 use testing::processes::{Folder, PATIENCE, path, poll};
 
 use crate::processes::{AGENT, Guest, folder, host, refusal, stops};
+
+/// Starts the other two hosts, without which host 0 would admit nothing (R13).
+fn peers(folder: &Folder) -> [Running; 2] {
+    [1, 2].map(|id| host(folder, id).spawn())
+}
 
 /// The files take as much of their disk as they can ever need.
 fn assert_room(folder: &Folder) {
@@ -33,12 +38,13 @@ fn assert_room(folder: &Folder) {
 #[test]
 fn register_files_have_all_their_room_before_the_first_record() {
     let folder = folder();
+    let peers = peers(&folder);
     let agent = host(&folder, 0).spawn();
     let mut guest = Guest::attach(&folder, 0);
     assert_room(&folder);
     guest.write(&accept(1));
     guest.await_records(0, 1);
-    drop(agent);
+    drop((agent, peers));
     // What is made zero at a start with durability `disk`, or to recover, keeps its room.
     folder.set("durability", "\"disk\"");
     for _ in 0..2 {
@@ -89,6 +95,7 @@ fn a_file_that_is_cut_short_under_its_host_ends_it_with_a_sentence() {
 fn a_record_does_not_lengthen_a_file_that_was_cut_short() {
     let folder = folder();
     folder.set("durability", "\"disk\"");
+    let _peers = peers(&folder);
     let agent = host(&folder, 0).spawn();
     let mut guest = Guest::attach(&folder, 0);
     guest.write(&accept(1));
@@ -125,6 +132,7 @@ fn a_host_whose_sync_failed_does_not_go_on_with_what_memory_shows() {
 #[test]
 fn a_write_file_of_another_size_is_given_its_own_again() {
     let folder = folder();
+    let _peers = peers(&folder);
     let agent = host(&folder, 0).spawn();
     let mut guest = Guest::attach(&folder, 0);
     guest.write(&accept(1));

@@ -163,7 +163,7 @@ impl Model {
             Act::Link(a, b, false) => self.world.cut(a, b),
             Act::Restart(i) => {
                 self.world.crash(i);
-                self.world.restart(i);
+                self.world.restart_confirmed(i);
                 self.world.connect(i, (i + 1) % N);
             }
             Act::Tick => self.world.tick(),

@@ -91,7 +91,7 @@ fn l1_a_restart_adds_no_time_and_loses_no_frame() {
     hosts.write(0, &propose(1));
     hosts.crash(0);
     hosts.pass(Micros(500));
-    hosts.restart(0);
+    hosts.restart_confirmed(0);
     hosts.admit(0);
     assert_eq!((hosts.copied(0, 0), last_elapsed(&hosts, 0)), (3, 0));
     assert_eq!(write_after(&mut hosts, 7, &propose(1)), 7);
@@ -103,7 +103,7 @@ fn l1_a_host_without_the_setting_writes_zero_and_accepts_the_stamps_of_others() 
     assert_eq!([9, 9].map(|micros| write_after(&mut hosts, micros, &propose(0))), [0, 0]);
     hosts.shape.lease_clock = true;
     hosts.crash(0);
-    hosts.restart(0);
+    hosts.restart_confirmed(0);
     assert_eq!([9, 9].map(|micros| write_after(&mut hosts, micros, &propose(0))), [0, 9]);
     hosts.connect_all();
     assert_eq!(last_elapsed(&hosts, 1), 9);

@@ -2,6 +2,7 @@
 //! real processes.
 
 mod admission;
+mod confirmation;
 mod copies;
 mod disks;
 mod hostile;

@@ -501,7 +501,7 @@ fn a_record_that_never_counted_does_not_come_back_in_another_ones_place() {
     }
     world.poke(0, read::CONSUMED, |_| 0);
     world.tick();
-    world.restart(0);
+    world.restart_confirmed(0);
     // The same frame is admitted again, at another time.
     world.poll_write_file(0);
     assert_eq!(world.copied(0, 0), 1);

@@ -53,7 +53,7 @@ fn r10_with_one_server_down_another_that_loses_power_goes_on() {
     world.exchanges(1000);
     assert!(!world.admit(1) && marked(&world, 1));
     world.join(1);
-    world.settle();
+    world.outwait_absent_peers();
     assert!(world.admit(1));
     world.exchanges(1000);
     assert!(world.copied(0, 1) == 3 && marked(&world, 1));
@@ -159,7 +159,7 @@ fn r10_hosts_that_always_sync_first_go_on_after_a_blackout_that_one_does_not_sur
         world.crash(2);
         (0..2).for_each(|i| reboot(&mut world, i));
         world.connect(0, 1);
-        world.exchanges(5);
+        world.outwait_absent_peers();
         let goes_on = world.waits(0).is_none() && !world.host(0).is_unconfirmed();
         assert_eq!((goes_on, world.copied(1, 0)), (always, u64::from(always)));
     }

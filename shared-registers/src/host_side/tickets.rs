@@ -7,7 +7,7 @@ use super::HostRegisters;
 use crate::canary::{Canary, broken};
 use crate::channel::Party;
 use crate::crypto::{Digest, MacKey, Secret};
-use crate::layout::{question_word, read, write};
+use crate::layout::{question_word, write};
 use crate::ticket::{self, QUESTION_BYTES, SLOTS, VOUCHER};
 use crate::words::{Words, WordsMut};
 
@@ -32,7 +32,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     pub fn answer_questions(&mut self, keys: impl Fn(Party) -> Option<MacKey>) {
         self.asked.count = self.write.load(write::ASKED, Ordering::Acquire);
         let lengths = self.exposed_all();
-        let may_lack_records = self.recovering() || self.header(read::UNCONFIRMED) != 0;
+        let may_lack_records = self.recovering() || self.is_unconfirmed();
         let vouches = !may_lack_records || broken(Canary::Q12Recovering);
         for (slot, known) in self.asked.questions.iter_mut().enumerate() {
             // Read the slot once and use only the copy, because the guest can change the file.

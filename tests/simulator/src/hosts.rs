@@ -180,7 +180,9 @@ impl Sim {
         let server = &mut self.servers[host.index()];
         let (read, write) = (server.read.clone(), server.write.clone());
         let registers = HostRegisters::create(server.config.geometry, read, write);
-        let registers = registers.expect("the files match the geometry");
+        let mut registers = registers.expect("the files match the geometry");
+        registers.set_header(read::BOOT, server.boot);
+        registers.begin_use(server.boot);
         server.read.sync().expect("memory");
         OpenedFiles { registers, recovers: false, lags: false }
     }

@@ -2,13 +2,15 @@
 //! hosts by hand, because each rule matters in only a few orders of events. A scene that fails
 //! panics.
 
+mod starts;
+
 use host_agent::{Input, PeerFault};
 use shared_registers::canary::HostCanary;
 use testing::bodies::{accept, claim};
 use testing::hosts::{Hosts, Shape, id};
 
 /// Each scene, with the broken rule that it must notice.
-pub const SCENES: [(fn(), HostCanary); 12] = [
+pub const SCENES: [(fn(), HostCanary); 16] = [
     (two_histories, HostCanary::R12Unchecked),
     (the_new_history_is_far_ahead, HostCanary::R12Reclaimed),
     (the_old_history_is_far_ahead, HostCanary::R12Reclaimed),
@@ -21,6 +23,10 @@ pub const SCENES: [(fn(), HostCanary); 12] = [
     (the_odd_host_is_retired, HostCanary::R12ComparesRetired),
     (all_are_put_back, HostCanary::R13CountsOutdated),
     (all_are_put_back, HostCanary::R13CountsRecovering),
+    (starts::the_keeper_connects_last, HostCanary::R13QuorumIsEnough),
+    (starts::the_keepers_dial_is_pending, HostCanary::R13IgnoresPort),
+    (starts::a_volume_is_rolled_back_and_starts_first, HostCanary::R13OnlyAfterReboot),
+    (starts::a_second_machine_has_the_same_keys, HostCanary::R13StartIsReboot),
 ];
 
 fn cluster() -> Hosts {
@@ -59,7 +65,7 @@ fn put_back_after(old: fn(&mut Hosts)) -> Hosts {
     world.put_back(0, &copies[0]);
     world.put_back(2, &copies[1]);
     world.connect(0, 2);
-    world.exchanges(1);
+    world.outwait_absent_peers();
     world
 }
 
@@ -205,7 +211,7 @@ fn all_are_put_back() {
         let all = world.exposed(2);
         (0..3).for_each(|i| world.put_back(i, &copies[i]));
         world.connect(0, 1);
-        world.exchanges(5);
+        world.outwait_absent_peers();
         assert!(world.waits(0).is_some() && world.host(1).is_unconfirmed());
         world.join(2);
         world.exchanges(5);

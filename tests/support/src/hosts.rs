@@ -12,7 +12,7 @@ use protocol::guest::registers::{GuestRegisters, Next};
 use shared_registers::crypto::{ClusterId, Secret};
 use shared_registers::host_side::{Counter, HostRegisters};
 use shared_registers::ids::{Micros, Seq, ServerId};
-use shared_registers::layout::{DropReason, Geometry};
+use shared_registers::layout::{DropReason, Geometry, read};
 use shared_registers::limits::RegisterLimits;
 use shared_registers::record::Record;
 use shared_registers::words::{Words, WordsMut};
@@ -452,16 +452,31 @@ impl Hosts {
         }
     }
 
+    /// Lets the time pass for which starting hosts wait for peers that are down (R13).
+    pub fn outwait_absent_peers(&mut self) {
+        self.exchanges(1);
+        self.pass(Micros::from_ms(1_000));
+        self.settle();
+    }
+
     /// Crashes a host and breaks its links. Unsent frames are lost.
     pub fn crash(&mut self, i: usize) {
         self.servers[i].host = None;
         (0..self.shape.n).for_each(|other| self.cut(i, other));
     }
 
-    /// Restarts a host on its existing files.
+    /// Restarts a host on its existing files. It admits nothing until it is confirmed (R13).
     pub fn restart(&mut self, i: usize) {
-        let registers = self.reopen(i, self.files(i));
+        let mut registers = self.reopen(i, self.files(i));
+        registers.begin_use(registers.header(read::BOOT));
         self.start(i, registers);
+    }
+
+    /// Like [`Self::restart`], but skips the wait for the peers. This is for tests of what a host
+    /// knows from its own files, before any peer has told it.
+    pub fn restart_confirmed(&mut self, i: usize) {
+        self.restart(i);
+        self.host(i).registers_mut().confirm();
     }
 
     /// Restarts a host in recovery, with the intact part of its files (R6).
@@ -491,11 +506,20 @@ impl Hosts {
 
     /// Puts such a copy back, and starts the host in another boot, without links (R13).
     pub fn put_back(&mut self, i: usize, copy: &[u64]) {
+        self.roll_back(i, copy, self.now.mono.0 + 1);
+    }
+
+    /// Like [`Self::put_back`], but without a reboot, as when a volume is rolled back.
+    pub fn put_back_without_reboot(&mut self, i: usize, copy: &[u64]) {
+        self.roll_back(i, copy, self.peek(i, read::BOOT));
+    }
+
+    fn roll_back(&mut self, i: usize, copy: &[u64], boot: u64) {
         self.crash(i);
         self.pass(Micros::from_ms(1_000));
         self.servers[i] = self.server(i);
         copy.iter().enumerate().for_each(|(word, value)| self.poke(i, word, |_| *value));
-        self.start_in_boot(i, self.now.mono.0);
+        self.start_in_boot(i, boot);
         self.restart_guest(i);
     }
 

@@ -1,9 +1,11 @@
-//! The random test with one more fault: a disk goes back to an earlier state.
+//! The random test with one more fault: a disk goes back to an earlier state, with or without a
+//! reboot.
 
 use std::cell::Cell;
 
 use host_agent::{Input, PeerFault};
 use proptest::prelude::*;
+use shared_registers::ids::Micros;
 use testing::hosts::{Hosts, Shape, id, pairs};
 
 use super::{Act, N, act, assert_no_difference, perform, write};
@@ -17,7 +19,8 @@ enum Event {
     /// These hosts connect, and their guests write.
     Serve(usize, usize),
     Copy(usize),
-    PutBack(usize),
+    /// The flag says whether the machine reboots.
+    PutBack(usize, bool),
 }
 
 fn events() -> impl Strategy<Value = Vec<Event>> {
@@ -25,7 +28,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
         12 => act(true).prop_map(Event::Other),
         4 => (0..N).prop_map(|i| Event::Serve(i, (i + 1) % N)),
         1 => (0..N).prop_map(Event::Copy),
-        2 => (0..N).prop_map(Event::PutBack),
+        2 => (0..N, any::<bool>()).prop_map(|(i, reboots)| Event::PutBack(i, reboots)),
     ];
     proptest::collection::vec(event, 0..80)
 }
@@ -64,12 +67,20 @@ fn connect_all(world: &mut Hosts) {
     exchanges(world, 10);
 }
 
-/// Returns whether the hosts have reported a difference.
-fn run(durable: bool, events: &[Event]) -> bool {
+fn put_back(world: &mut Hosts, i: usize, copy: &[u64], reboots: bool) {
+    if reboots { world.put_back(i, copy) } else { world.put_back_without_reboot(i, copy) }
+}
+
+fn shape(durable: bool) -> Shape {
     let mut shape = Shape { durable, ..Shape::small(N) };
     shape.limits.ring_bytes = 1 << 14;
     shape.limits.write_ring_bytes = 1 << 13;
-    let mut world = Hosts::apart(shape);
+    shape
+}
+
+/// Returns whether the hosts have reported a difference.
+fn run(durable: bool, events: &[Event]) -> bool {
+    let mut world = Hosts::apart(shape(durable));
     let mut copies = [0, 1, 2].map(|i| world.copy_disk(i));
     for event in events {
         match *event {
@@ -79,13 +90,15 @@ fn run(durable: bool, events: &[Event]) -> bool {
             Event::Other(ref act) => perform(&mut world, act),
             Event::Serve(a, b) => {
                 world.connect(a, b);
+                exchanges(&mut world, 1);
+                world.pass(Micros::from_ms(1_000));
                 for i in [a, b] {
                     exchanges(&mut world, 1);
                     write(&mut world, i);
                 }
             }
             Event::Copy(i) => copies[i] = world.copy_disk(i),
-            Event::PutBack(i) => world.put_back(i, &copies[i]),
+            Event::PutBack(i, reboots) => put_back(&mut world, i, &copies[i], reboots),
         }
     }
     connect_all(&mut world);
@@ -120,4 +133,78 @@ fn all_hold_one_history_or_report_the_difference_until_the_odd_hosts_are_rebuilt
     });
     println!("{} of {cases} runs had two histories", reported.get());
     assert!((cases / 50..cases / 2).contains(&reported.get()));
+}
+
+/// A host is rolled back, and meets its peers one after the other.
+#[derive(Clone, Debug)]
+struct Rollback {
+    /// What happens between the copy and the rollback.
+    acts: Vec<Act>,
+    host: usize,
+    reboots: bool,
+    /// How long the host runs alone.
+    alone_ms: u64,
+    /// The peer that it meets first, as an offset to its own id.
+    first: usize,
+    /// Whether the port of the last peer accepts connections.
+    is_listening: bool,
+    /// When the last peer connects, in percent of the time that it gets.
+    late_percent: u64,
+}
+
+fn rollback() -> impl Strategy<Value = Rollback> {
+    let acts = proptest::collection::vec(act(false), 0..40);
+    let start = (0..N, any::<bool>(), 0..10_000_u64);
+    let meeting = (1..N, any::<bool>(), 0..95_u64);
+    (acts, start, meeting).prop_map(|(acts, start, meeting)| {
+        let ((host, reboots, alone_ms), (first, is_listening, late_percent)) = (start, meeting);
+        Rollback { acts, host, reboots, alone_ms, first, is_listening, late_percent }
+    })
+}
+
+/// Returns whether only the last peer had some of the records that the host lost.
+fn roll_back_in_time(world: &mut Hosts, rollback: &Rollback) -> bool {
+    let Rollback { host, reboots, is_listening, .. } = *rollback;
+    let (first, last) = ((host + rollback.first) % N, (host + N - rollback.first) % N);
+    let copy = world.copy_disk(host);
+    rollback.acts.iter().for_each(|act| perform(world, act));
+    let held: Vec<_> = [first, last].iter().flat_map(|peer| world.records(*peer, host)).collect();
+    world.cut(first, last);
+    put_back(world, host, &copy, reboots);
+    let only_last = world.copied(last, host) > world.copied(first, host)
+        && world.copied(first, host) == world.copied(host, host);
+
+    world.pass(Micros::from_ms(rollback.alone_ms));
+    write(world, host);
+    world.host(host).note_port(id(last), is_listening);
+    world.connect(host, first);
+    world.settle();
+    world.pass(Micros::from_ms(if is_listening { 50 } else { 10 } * rollback.late_percent));
+    write(world, host);
+    world.connect_all();
+    world.exchanges(10);
+
+    assert_no_difference(world);
+    assert_one_history(world);
+    for (i, (seq, record)) in (0..N).flat_map(|i| held.iter().map(move |record| (i, record))) {
+        assert_eq!(world.record(i, host, *seq).as_ref(), Some(record), "host {i} lacks {seq}");
+    }
+    assert!((0..N).all(|i| world.waits(i).is_none() && !world.host(i).is_unconfirmed()));
+    only_last
+}
+
+#[test]
+fn a_record_survives_without_an_alarm_if_a_peer_that_has_it_connects_in_time() {
+    let cases = testing::setting("PROPTEST_CASES", 500);
+    let close_calls = Cell::new(0);
+    let rollbacks = proptest::collection::vec(rollback(), 1..4);
+    proptest!(ProptestConfig::with_cases(cases), |(rollbacks in rollbacks)| {
+        let mut world = Hosts::connected(shape(true));
+        for rollback in &rollbacks {
+            let only_last = roll_back_in_time(&mut world, rollback);
+            close_calls.set(close_calls.get() + u32::from(only_last));
+        }
+    });
+    println!("in {} rollbacks, only the last peer had the records", close_calls.get());
+    assert!(close_calls.get() > cases / 50);
 }

@@ -1,0 +1,136 @@
+//! Makes a starting host ask its peers before it admits a record (R13).
+//!
+//! No check of a file can reveal that it was rolled back, and only a peer that holds the missing
+//! records can. A quorum is not enough for that, because the one peer with an answered write may be
+//! the last to connect. So the host waits for all peers, but only briefly for those beyond the
+//! quorum: the cluster must serve while `f` servers are down.
+
+use shared_registers::canary::HostCanary;
+use shared_registers::ids::{Micros, ServerId};
+use shared_registers::layout::is_retired;
+use shared_registers::words::{Words, WordsMut};
+
+use super::Host;
+use crate::limits::{ABSENT_PEER_WAIT_MS, LISTENING_PEER_WAIT_MS};
+use crate::peers::Lengths;
+
+/// What the peers have said since this process started.
+pub(super) struct Confirmation {
+    /// By stream, the number of records that the file exposed at the start.
+    counts_at_start: Box<[u64]>,
+    peers: Vec<PeerAnswer>,
+    /// Since when `f` peers have confirmed the stream. The waits for the others count from here.
+    quorum_since: Option<Micros>,
+    /// One bit for each peer that had not answered when the wait ended, until that is logged.
+    passed_over: u64,
+}
+
+#[derive(Clone, Copy, Default)]
+struct PeerAnswer {
+    /// LENGTHS have come, so this host knows how much of its stream the peer holds.
+    has_answered: bool,
+    /// The peer's last LENGTHS confirm this host's stream.
+    confirms: bool,
+    /// The last probe of the peer's port has connected.
+    is_listening: bool,
+}
+
+impl Confirmation {
+    pub(super) fn new(counts_at_start: Box<[u64]>) -> Confirmation {
+        let peers = vec![PeerAnswer::default(); counts_at_start.len()];
+        Confirmation { counts_at_start, peers, quorum_since: None, passed_over: 0 }
+    }
+}
+
+impl<R: WordsMut, W: Words> Host<R, W> {
+    /// Whether the host has started, and still waits for its peers to confirm its stream.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.registers.is_unconfirmed()
+    }
+
+    /// Notes whether a peer's port accepts connections. Such a peer runs, and its own dial may be
+    /// pending, so an unconfirmed host waits longer for it.
+    pub fn note_port(&mut self, peer: ServerId, is_listening: bool) {
+        self.confirmation.peers[peer.index()].is_listening = is_listening;
+    }
+
+    /// The peers that are not retired, and have not answered this unconfirmed host.
+    pub(crate) fn unanswered_peers(&self) -> impl Iterator<Item = ServerId> + '_ {
+        ServerId::all(self.n).filter(|peer| {
+            self.is_unconfirmed()
+                && *peer != self.me
+                && !self.confirmation.peers[peer.index()].has_answered
+                && !is_retired(self.registers.floor(*peer))
+        })
+    }
+
+    /// Returns once the peers for which this host has stopped waiting, one bit each.
+    pub(crate) fn take_passed_over(&mut self) -> u64 {
+        std::mem::take(&mut self.confirmation.passed_over)
+    }
+
+    /// Notes that a peer has said how many records it holds, whatever follows from that.
+    pub(super) fn note_answer(&mut self, peer: ServerId) {
+        self.confirmation.peers[peer.index()].has_answered = true;
+    }
+
+    /// A peer that has lost records itself cannot tell whether this host has all of its own.
+    pub(super) fn note_confirmation(&mut self, peer: ServerId, said: &Lengths) {
+        let recovers = said.recovering && !HostCanary::R13CountsRecovering.is_broken();
+        let held_at_start = self.confirmation.counts_at_start[peer.index()];
+        let is_outdated =
+            said.counts[peer.index()] < held_at_start && !HostCanary::R13CountsOutdated.is_broken();
+        self.confirmation.peers[peer.index()].confirms = !recovers && !is_outdated;
+    }
+
+    /// Lets the guest write if `f` peers have confirmed the stream, and all others have answered.
+    pub(super) fn confirm_if_all_answered(&mut self, now: Micros) {
+        if self.time_with_quorum(now).is_some() && self.unanswered_peers().next().is_none() {
+            self.confirm_stream();
+        }
+    }
+
+    /// Lets the guest write if `f` peers have confirmed the stream, and the others' time is over.
+    ///
+    /// Only ticks call this. After a slow sync, the agent first brings the ports up to date.
+    pub(super) fn confirm_if_waited_enough(&mut self, now: Micros) {
+        let Some(waited) = self.time_with_quorum(now) else { return };
+        if self.unanswered_peers().all(|peer| waited >= self.longest_wait_for(peer)) {
+            self.confirm_stream();
+        }
+    }
+
+    fn longest_wait_for(&self, peer: ServerId) -> Micros {
+        if HostCanary::R13QuorumIsEnough.is_broken() {
+            return Micros(0);
+        }
+        let runs = self.confirmation.peers[peer.index()].is_listening || self.peers.is_up(peer);
+        if runs && !HostCanary::R13IgnoresPort.is_broken() {
+            Micros::from_ms(LISTENING_PEER_WAIT_MS)
+        } else {
+            Micros::from_ms(ABSENT_PEER_WAIT_MS)
+        }
+    }
+
+    /// For how long `f` peers have confirmed the stream. `None` if fewer do, or the wait is over.
+    fn time_with_quorum(&mut self, now: Micros) -> Option<Micros> {
+        if !self.is_unconfirmed() {
+            return None;
+        }
+        let confirms = |peer: &ServerId| {
+            self.confirmation.peers[peer.index()].confirms && !self.differs_from(*peer)
+        };
+        if ServerId::all(self.n).filter(confirms).count() < self.n / 2 {
+            // A peer takes its confirmation back when it finds that it is outdated itself.
+            self.confirmation.quorum_since = None;
+            return None;
+        }
+        Some(now.since(*self.confirmation.quorum_since.get_or_insert(now)))
+    }
+
+    fn confirm_stream(&mut self) {
+        self.confirmation.passed_over = self.unanswered_peers().map(|peer| 1 << peer.0).sum();
+        self.registers.confirm();
+        self.resumed = true;
+    }
+}
