@@ -132,7 +132,7 @@ fn a_host_whose_sync_failed_does_not_go_on_with_what_memory_shows() {
 #[test]
 fn a_write_file_of_another_size_is_given_its_own_again() {
     let folder = folder();
-    let _peers = peers(&folder);
+    let peers = peers(&folder);
     let agent = host(&folder, 0).spawn();
     let mut guest = Guest::attach(&folder, 0);
     guest.write(&accept(1));
@@ -153,6 +153,7 @@ fn a_write_file_of_another_size_is_given_its_own_again() {
         assert_eq!(fs::metadata(&path).unwrap().len(), bytes);
         stops(agent);
     }
+    drop(peers);
     // A host that finds the read file to be another's does not touch this one either.
     fs::copy(
         folder.paths().read_file(ServerId(0)),
