@@ -420,6 +420,7 @@ impl Plan {
             plan.processes.lag_every = lags.then_some(every);
             plan.hosts = HostPlan::draw(&mut laps);
             strategies::add_delays(&mut laps, &mut plan.guests);
+            strategies::add_decoys(&mut laps, &mut plan.guests);
         }
         if let Some(durability) = overrides.blackouts {
             plan.hosts.all_every = Some((Micros::from_ms(700), Micros::from_ms(100)));

@@ -11,7 +11,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shared_registers::ids::{Batch, ServerId, Term};
+use shared_registers::ids::{Batch, Seq, ServerId, Term};
+use shared_registers::record::offer;
 
 use super::{Events, Facts};
 use crate::history::{Event, Statement};
@@ -53,13 +54,19 @@ impl Writer {
                 }
             }
             Statement::Change(term) => self.segment = self.segment.max(term.next()),
-            Statement::Echo { term, .. } if *term != self.segment => {
+            Statement::Echo { term, .. } if !look_alike_in_offers(*term, self.segment) => {
                 return Err(format!("ECHO in term {term} while in term {}", self.segment));
             }
             Statement::Echo { .. } | Statement::Nothing => {}
         }
         Ok(())
     }
+}
+
+/// A backup asks for an ECHO by the offer's word, which has only the low bits of the term. So a
+/// liar can make a correct backup echo a proposal of such a term, and readers ignore that (Y4).
+fn look_alike_in_offers(first: Term, second: Term) -> bool {
+    offer(first, Batch(0), Seq(0)) == offer(second, Batch(0), Seq(0))
 }
 
 /// Returns the first violation of the properties in the [module](self) documentation.
@@ -130,6 +137,10 @@ mod tests {
         rejected(check, &wrote(1, &[propose(0, 1, false)]), "PROPOSE in term 0");
         rejected(check, &wrote(1, &[vote(0, 1), vote(0, 1)]), "vote for 1");
         rejected(check, &wrote(1, &[Statement::Change(Term(0)), vote(0, 1)]), "vote in term 0");
+        let echo = |term| Statement::Echo { term, batch: Batch(1), content: Digest::default() };
+        assert_eq!(judge(check, &wrote(1, &[echo(Term(0)), echo(Term(1 << 15))])), Ok(()));
+        rejected(check, &wrote(1, &[echo(Term(1))]), "ECHO in term 1");
+        rejected(check, &wrote(1, &[echo(Term(1 << 14))]), "ECHO in term 16384");
         let id = crate::checkers::made_up::id(0, 1);
         rejected(check, &[Event::KeptBack { server: ServerId(1), id }], "did not forward");
         rejected(check, &[Event::Emptied { server: ServerId(1) }], "threw away");

@@ -335,6 +335,19 @@ pub fn add_delays(rng: &mut ChaCha8Rng, guests: &mut [Option<Vec<Strategy>>]) {
     }
 }
 
+/// Makes some Byzantine guests also write decoys, so that those meet all other faults. Uses a
+/// separate generator.
+pub fn add_decoys(rng: &mut ChaCha8Rng, guests: &mut [Option<Vec<Strategy>>]) {
+    for strategies in guests.iter_mut().flatten() {
+        if rng.random_bool(0.15) {
+            strategies.push(Strategy { attack: pick(rng, &DECOYS), when: draw_when(rng) });
+        }
+    }
+}
+
+/// See [`add_decoys`].
+const DECOYS: [Attack; 2] = [Attack::Decoy(Decoy::SameOffer), Attack::Decoy(Decoy::Edges)];
+
 /// Makes Byzantine guests also lie about checkpoints and snapshots. Uses a separate generator: see
 /// [`Plan::draw`](crate::plan::Plan::draw).
 pub fn add_checkpoint_lies(rng: &mut ChaCha8Rng, guests: &mut [Option<Vec<Strategy>>]) {
@@ -554,12 +567,14 @@ mod tests {
         missing.extend(SOURCE_LIES.map(Attack::Source));
         missing.extend(FRAMINGS);
         missing.extend(DELAYS);
+        missing.extend(DECOYS);
         for round in 0..3000 {
             let f = 1 + round % 3;
             let mut guests = break_in(&mut rng, f);
             add_checkpoint_lies(&mut rng, &mut guests);
             add_framing(&mut rng, &mut guests);
             add_delays(&mut rng, &mut guests);
+            add_decoys(&mut rng, &mut guests);
             assert_eq!(guests.len(), 2 * f + 1);
             assert!(guests.iter().flatten().count() <= f);
             for strategy in guests.into_iter().flatten().flatten() {

@@ -78,7 +78,7 @@ pub(super) fn check_queue(truth: &Truth, beliefs: &Beliefs) -> Result<(), String
     let gone = deleted_tuples(truth)?;
     for (ticket, tuple) in &gone {
         let wait = &truth.tickets[ticket];
-        if !wait.is_final && truth.ended.contains_key(&wait.lease) {
+        if !wait.is_final && truth.end_of(wait.lease, wait.order).is_some() {
             return Err(format!("{} was lost with the lease of {ticket:?}", tuple.key));
         }
     }

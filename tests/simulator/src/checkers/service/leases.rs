@@ -15,7 +15,8 @@ pub(super) fn check_trust(truth: &Truth, beliefs: &Beliefs) -> Result<(), String
             if trust.revived {
                 return Err(format!("client {client} trusts lease {lease} again after losing it"));
             }
-            if let Some(end) = truth.ended.get(&lease).map(|end| truth.time_of(end.order))
+            if let Some(end) =
+                truth.end_for_holder(client, lease).map(|end| truth.time_of(end.order))
                 && end < until
             {
                 return Err(format!(
@@ -52,7 +53,8 @@ pub(super) fn check_clock(truth: &Truth, _: &Beliefs) -> Result<(), String> {
 /// and only while it may trust their lease.
 pub(super) fn check_grants(truth: &Truth, beliefs: &Beliefs) -> Result<(), String> {
     for (ticket, wait) in &truth.tickets {
-        if let (Some((served, ..)), Some(end)) = (&wait.served, truth.ended.get(&wait.lease))
+        if let (Some((served, ..)), Some(end)) =
+            (&wait.served, truth.end_of(wait.lease, wait.order))
             && (end.order < *served
                 || end.order == *served && end.expired && !wait.is_served_by_tick)
         {

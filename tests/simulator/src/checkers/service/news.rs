@@ -100,7 +100,8 @@ fn check_item(
     (order, arrived): (OrderNumber, Micros),
 ) -> Result<(), String> {
     let (ticket, to) = (process.ticket(id), arrived.min(process.open_until(id)));
-    let end = truth.ended.get(&truth.tickets[&ticket].lease);
+    let wait = &truth.tickets[&ticket];
+    let end = truth.end_of(wait.lease, wait.order);
     if to <= truth.time_of(order) || end.is_some_and(|end| end.order <= order) {
         return Ok(());
     }

@@ -82,6 +82,10 @@ pub(super) struct Truth {
     /// The leases that exist, with their ends by the lease clock.
     alive: BTreeMap<LeaseId, u64>,
     pub(super) ended: BTreeMap<LeaseId, LeaseEnd>,
+    /// The ends of earlier leases with a number that was granted again, oldest first.
+    earlier_ends: BTreeMap<LeaseId, Vec<LeaseEnd>>,
+    /// The request with which a client first got or renewed a lease of this number.
+    first_held: BTreeMap<(ClientId, LeaseId), OrderNumber>,
     pub(super) tickets: BTreeMap<TicketId, Accepted>,
     /// Every number that the news of a client or lane had, with all previews for it.
     pub(super) news: BTreeMap<(ClientId, OrderNumber), BTreeSet<Vec<u8>>>,
@@ -138,6 +142,18 @@ impl Truth {
         self.order[&order].executed
     }
 
+    /// The end of the lease that had this number after the request `held_at`. A later lease with
+    /// the same number must not hide that end.
+    pub(super) fn end_of(&self, lease: LeaseId, held_at: OrderNumber) -> Option<&LeaseEnd> {
+        let mut earlier = self.earlier_ends.get(&lease).into_iter().flatten();
+        earlier.find(|end| end.order > held_at).or(self.ended.get(&lease))
+    }
+
+    /// The end of the first lease with this number that the client has held.
+    pub(super) fn end_for_holder(&self, client: ClientId, lease: LeaseId) -> Option<&LeaseEnd> {
+        self.end_of(lease, self.first_held.get(&(client, lease)).copied().unwrap_or(OrderNumber(0)))
+    }
+
     /// The waits that were served, by the revision that each made.
     pub(super) fn served_by_revision(&self) -> BTreeMap<Revision, TicketId> {
         let all = self.tickets.iter();
@@ -165,9 +181,11 @@ impl Truth {
                 // A chosen number is free again once its lease has ended, and a lying client's copy
                 // asks for it a second time. No other request may bring an ended number back.
                 if let Request::Space(_, SpaceRequest::Lease { number: Some(chosen), .. }) = request
+                    && let Some(end) = self.ended.remove(&chosen)
                 {
-                    self.ended.remove(&chosen);
+                    self.earlier_ends.entry(chosen).or_default().push(end);
                 }
+                self.first_held.entry((client, lease.number)).or_insert(order);
                 self.alive.insert(lease.number, clock + lease.ttl_ms * 1000);
             }
             (Request::Space(_, SpaceRequest::End(lease)), _) => {
@@ -293,8 +311,8 @@ mod tests {
     use crate::checkers::made_up::{facts, id};
 
     /// Grants and ends lease 7, and grants it again. The replay is told that the last request was
-    /// `told`, and its verdict is returned.
-    fn verdict_on_second_grant(told: SpaceRequest) -> Result<(), String> {
+    /// `told`. If it agrees with the service, it is returned.
+    fn verdict_on_second_grant(told: SpaceRequest) -> Result<Truth, String> {
         let encode = |request| Request::Space(DEFAULT_SPACE.to_owned(), request).encode();
         let grant = encode(SpaceRequest::Lease { number: Some(7), ttl_ms: 1_000 });
         let (end, told) = (encode(SpaceRequest::End(7)), encode(told));
@@ -308,13 +326,16 @@ mod tests {
             let reply = service.execute(&message);
             truth.note_request(&Delivered { payload: told, ..message }, 0, &reply, &facts);
         }
-        truth.compare_leases(&service, OrderNumber(3))
+        truth.compare_leases(&service, OrderNumber(3)).map(|()| truth)
     }
 
     #[test]
     fn only_a_grant_that_chooses_the_number_of_an_ended_lease_brings_it_back() {
         let grant = |number| SpaceRequest::Lease { number, ttl_ms: 1_000 };
-        assert_eq!(verdict_on_second_grant(grant(Some(7))), Ok(()));
+        let truth = verdict_on_second_grant(grant(Some(7))).unwrap();
+        // The holder and the waits of the first lease are still judged by its end.
+        assert_eq!(truth.end_for_holder(ClientId(0), 7).map(|end| end.order), Some(OrderNumber(2)));
+        assert!(truth.end_of(7, OrderNumber(3)).is_none());
         assert!(verdict_on_second_grant(grant(None)).is_err());
         assert!(verdict_on_second_grant(SpaceRequest::Keep(7)).is_err());
     }
