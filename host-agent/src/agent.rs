@@ -114,6 +114,8 @@ struct Agent {
     full_logged: Option<Micros>,
     /// During recovery: the awaited hosts that were last logged, and when.
     waits_logged: Option<(u64, Micros)>,
+    /// R13: the wait for the peers' confirmation was logged.
+    has_logged_wait: bool,
     /// What was logged last about R10.
     missed_a_peer: bool,
     /// R12: the peers with another history that were last logged.
@@ -167,6 +169,7 @@ impl Agent {
             // client` reports a list that does not appear.
             let _ = clients::publish(&mut self.net, &self.host, read_file);
             self.log_histories(log);
+            self.log_confirmation(now.mono, log);
             self.log_recovery(now.mono, log);
             self.log_sync_mode(now.mono, log);
             // R13: before the tick, which may end the wait for a peer that seems to be down.

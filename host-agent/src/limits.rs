@@ -23,6 +23,12 @@ pub(crate) const ABSENT_PEER_WAIT_MS: u64 = 1_000;
 pub(crate) const LISTENING_PEER_WAIT_MS: u64 = 5_000;
 /// R13: the interval at which a starting host probes the ports of the peers that have not answered.
 pub(crate) const PROBE_MS: u64 = 250;
+/// R13: a probe that TCP has not completed in this time has failed.
+pub(crate) const PROBE_TIMEOUT_MS: u64 = 1_000;
+/// R13: the most probes that are pending for one peer.
+pub(crate) const MAX_PROBES_PER_PEER: usize = 8;
+/// R13: a host that is still unconfirmed this long after its start logs why.
+pub(crate) const CONFIRMATION_LOG_MS: u64 = 2_000;
 /// A link is closed after this many silent heartbeats, but not before [`LINK_DEAD_MS`]. TCP would
 /// take minutes to notice the failure.
 pub(crate) const LINK_DEAD_HEARTBEATS: u64 = 20;

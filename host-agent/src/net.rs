@@ -480,3 +480,29 @@ fn nonce() -> io::Result<[u8; NONCE_BYTES]> {
     nonce[..COMPARES.len()].copy_from_slice(&COMPARES);
     Ok(nonce)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn r13_an_accepted_connection_ends_the_backoff_of_all_dials() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let config = NetConfig {
+            me: ServerId(2),
+            cluster: ClusterId([0; 32]),
+            max_frame: 100,
+            dead: Micros(1),
+            hosts: vec![(address, None); 3],
+        };
+        let mut net = Net::new(config, listener, 0).unwrap();
+        // Without keys, each dial fails before it connects.
+        net.dial(Micros(0));
+        assert_eq!(net.next_deadline(), Micros::from_ms(REDIAL_MIN_MS));
+        let _probe = TcpStream::connect(address).unwrap();
+        net.epoll.wait(&mut [EpollEvent::empty()], 30_000_u16).unwrap();
+        net.accept(Micros(1));
+        assert_eq!(net.next_deadline(), Micros(1));
+    }
+}

@@ -175,6 +175,8 @@ pub enum HostCanary {
     R13IgnoresPort,
     /// R13: a start without a reboot lets a host recover in the cases in which it must stop.
     R13StartIsReboot,
+    /// R13: a stall of the starting host uses up the time of its peers.
+    R13CountsOwnStall,
 }
 
 impl HostCanary {

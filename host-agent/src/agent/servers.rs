@@ -20,7 +20,10 @@ impl Agent {
     pub(super) fn apply_lookups(&mut self, log: &mut Log<'_>) {
         for (id, found) in self.names.try_iter() {
             match found {
-                Ok(address) => self.net.config.hosts[id.index()].0 = address,
+                Ok(address) => {
+                    self.net.config.hosts[id.index()].0 = address;
+                    self.probes.begin_round_now();
+                }
                 Err(why) => log(Level::Error, &why),
             }
         }

@@ -1,5 +1,5 @@
-//! Logs why a server does not take part or is slow: its host is recovering, has another history or
-//! syncs first, or a ring is full.
+//! Logs why a server does not take part or is slow: its host is unconfirmed or recovering, has
+//! another history or syncs first, or a ring is full.
 
 use shared_registers::advice::start_or_retire;
 use shared_registers::host_side::StreamFull;
@@ -8,7 +8,7 @@ use shared_registers::layout::{read, waits_in_words};
 
 use super::Agent;
 use crate::host::Turn;
-use crate::limits::{FULL_LOG_MS, RECOVERY_LOG_MS};
+use crate::limits::{CONFIRMATION_LOG_MS, FULL_LOG_MS, RECOVERY_LOG_MS};
 use crate::net::{Level, Log};
 
 /// The log line after a power failure of more than `f` machines (R6, durability `process`).
@@ -27,11 +27,6 @@ impl Agent {
             );
             log(Level::Error, &line);
         }
-        let passed_over = self.host.take_passed_over();
-        if passed_over != 0 {
-            let whom = waits_in_words(passed_over);
-            log(Level::Info, &format!("host agent {me} continues without an answer from {whom}"));
-        }
         let differing = self.host.registers().differing();
         if std::mem::replace(&mut self.differing, differing) == differing {
             return;
@@ -45,6 +40,26 @@ impl Agent {
             waits_in_words(differing.into())
         );
         log(Level::Error, &line);
+    }
+
+    /// R13: logs for whom a starting host waits, unless all peers answer at once.
+    pub(super) fn log_confirmation(&mut self, now: Micros, log: &mut Log<'_>) {
+        let me = self.me;
+        let passed_over = self.host.take_passed_over();
+        if passed_over != 0 {
+            let whom = waits_in_words(passed_over);
+            log(Level::Info, &format!("host agent {me} continues without an answer from {whom}"));
+        }
+        let is_slow = self.host.is_unconfirmed() && now >= Micros::from_ms(CONFIRMATION_LOG_MS);
+        if !is_slow || std::mem::replace(&mut self.has_logged_wait, true) {
+            return;
+        }
+        let f = self.host.registers().geometry().n / 2;
+        let until = match self.host.has_quorum_of_confirmations() {
+            true => "the remaining hosts have had time to answer".to_owned(),
+            false => format!("{f} of the other hosts can confirm that its files are up to date"),
+        };
+        log(Level::Info, &format!("host agent {me} admits no records until {until}"));
     }
 
     /// R6: logs which hosts a recovery waits for, and when it is complete.

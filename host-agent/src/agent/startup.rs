@@ -188,6 +188,7 @@ impl Agent {
             announced_at: Micros(0),
             full_logged: None,
             waits_logged: None,
+            has_logged_wait: false,
             missed_a_peer: false,
             differing: 0,
             retired_at: Micros(0),
@@ -288,7 +289,6 @@ fn apply_settings(
     log: &mut Log<'_>,
 ) {
     let file = paths.server_toml();
-    let f = host.registers().geometry().n / 2;
     let mut say = |what: &str| log(Level::Info, &format!("{}: {what}", file.display()));
     if !settings.record_tags {
         say("without `record_tags = true`, a power failure can alter a client's value unnoticed");
@@ -297,8 +297,7 @@ fn apply_settings(
         host.always_sync_first();
     }
     if host.registers().header(read::UNCONFIRMED) != 0 {
-        let line = format!("all records were synced before the reboot; continuing with {f} of the");
-        log(Level::Info, &format!("{line} other hosts, as soon as they confirm its stream"));
+        log(Level::Info, "all records were synced before the reboot; asking the other hosts");
     }
 }
 

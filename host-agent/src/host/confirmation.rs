@@ -19,10 +19,16 @@ pub(super) struct Confirmation {
     /// By stream, the number of records that the file exposed at the start.
     counts_at_start: Box<[u64]>,
     peers: Vec<PeerAnswer>,
-    /// Since when `f` peers have confirmed the stream. The waits for the others count from here.
-    quorum_since: Option<Micros>,
+    /// Present while `f` peers confirm the stream.
+    wait: Option<Wait>,
     /// One bit for each peer that had not answered when the wait ended, until that is logged.
     passed_over: u64,
+}
+
+/// The time that the remaining peers have had since the `f`-th confirmation.
+struct Wait {
+    counted: Micros,
+    counted_at: Micros,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -38,7 +44,7 @@ struct PeerAnswer {
 impl Confirmation {
     pub(super) fn new(counts_at_start: Box<[u64]>) -> Confirmation {
         let peers = vec![PeerAnswer::default(); counts_at_start.len()];
-        Confirmation { counts_at_start, peers, quorum_since: None, passed_over: 0 }
+        Confirmation { counts_at_start, peers, wait: None, passed_over: 0 }
     }
 }
 
@@ -52,6 +58,11 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// pending, so an unconfirmed host waits longer for it.
     pub fn note_port(&mut self, peer: ServerId, is_listening: bool) {
         self.confirmation.peers[peer.index()].is_listening = is_listening;
+    }
+
+    /// Whether an unconfirmed host waits only for peers beyond the `f` that it needs.
+    pub(crate) fn has_quorum_of_confirmations(&self) -> bool {
+        self.confirmation.wait.is_some()
     }
 
     /// The peers that are not retired, and have not answered this unconfirmed host.
@@ -122,10 +133,19 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         };
         if ServerId::all(self.n).filter(confirms).count() < self.n / 2 {
             // A peer takes its confirmation back when it finds that it is outdated itself.
-            self.confirmation.quorum_since = None;
+            self.confirmation.wait = None;
             return None;
         }
-        Some(now.since(*self.confirmation.quorum_since.get_or_insert(now)))
+        let wait =
+            self.confirmation.wait.get_or_insert(Wait { counted: Micros(0), counted_at: now });
+        // A handshake takes several turns of this host. So its own stall, as in a slow sync, must
+        // not use up the time of a peer whose connection waits in the backlog.
+        let step = now.since(wait.counted_at);
+        let longest_step = Micros::from_ms(ABSENT_PEER_WAIT_MS);
+        let is_capped = !HostCanary::R13CountsOwnStall.is_broken();
+        wait.counted = wait.counted.plus(if is_capped { step.min(longest_step) } else { step });
+        wait.counted_at = now;
+        Some(wait.counted)
     }
 
     fn confirm_stream(&mut self) {

@@ -6,11 +6,12 @@ mod starts;
 
 use host_agent::{Input, PeerFault};
 use shared_registers::canary::HostCanary;
+use shared_registers::ids::Micros;
 use testing::bodies::{accept, claim};
 use testing::hosts::{Hosts, Shape, id};
 
 /// Each scene, with the broken rule that it must notice.
-pub const SCENES: [(fn(), HostCanary); 16] = [
+pub const SCENES: [(fn(), HostCanary); 17] = [
     (two_histories, HostCanary::R12Unchecked),
     (the_new_history_is_far_ahead, HostCanary::R12Reclaimed),
     (the_old_history_is_far_ahead, HostCanary::R12Reclaimed),
@@ -25,6 +26,7 @@ pub const SCENES: [(fn(), HostCanary); 16] = [
     (all_are_put_back, HostCanary::R13CountsRecovering),
     (starts::the_keeper_connects_last, HostCanary::R13QuorumIsEnough),
     (starts::the_keepers_dial_is_pending, HostCanary::R13IgnoresPort),
+    (starts::the_starting_hosts_stall, HostCanary::R13CountsOwnStall),
     (starts::a_volume_is_rolled_back_and_starts_first, HostCanary::R13OnlyAfterReboot),
     (starts::a_second_machine_has_the_same_keys, HostCanary::R13StartIsReboot),
 ];
@@ -211,6 +213,10 @@ fn all_are_put_back() {
         let all = world.exposed(2);
         (0..3).for_each(|i| world.put_back(i, &copies[i]));
         world.connect(0, 1);
+        // Host 0 does not know yet that it is outdated.
+        world.send(0, 1);
+        world.pass(Micros::from_ms(1_000));
+        world.exchanges(5);
         world.outwait_absent_peers();
         assert!(world.waits(0).is_some() && world.host(1).is_unconfirmed());
         world.join(2);

@@ -179,7 +179,9 @@ fn roll_back_in_time(world: &mut Hosts, rollback: &Rollback) -> bool {
     world.host(host).note_port(id(last), is_listening);
     world.connect(host, first);
     world.settle();
-    world.pass(Micros::from_ms(if is_listening { 50 } else { 10 } * rollback.late_percent));
+    for _ in 0..rollback.late_percent {
+        world.pass(Micros::from_ms(if is_listening { 50 } else { 10 }));
+    }
     write(world, host);
     world.connect_all();
     world.exchanges(10);

@@ -8,8 +8,8 @@ use testing::hosts::{Hosts, id};
 use super::{assert_all_agree, cluster, write};
 
 /// Server 1 is off during a write, and server 0 is then rolled back. Both start together and meet,
-/// while host 2 runs and has the write. It connects after `delay_ms`.
-fn two_start_beside_the_keeper(delay_ms: u64, is_listening: bool) {
+/// while host 2 runs and has the write. It connects after `delay`.
+fn two_start_beside_the_keeper(delay: fn(&mut Hosts), is_listening: bool) {
     let mut world = cluster();
     let copy = world.copy_disk(0);
     world.crash(1);
@@ -20,7 +20,7 @@ fn two_start_beside_the_keeper(delay_ms: u64, is_listening: bool) {
     [0, 1].into_iter().for_each(|i| world.host(i).note_port(id(2), is_listening));
     world.connect(0, 1);
     world.exchanges(1);
-    world.pass(Micros::from_ms(delay_ms));
+    delay(&mut world);
     world.write(0, &accept(9));
     world.join(2);
     world.exchanges(5);
@@ -29,11 +29,15 @@ fn two_start_beside_the_keeper(delay_ms: u64, is_listening: bool) {
 }
 
 pub(super) fn the_keeper_connects_last() {
-    two_start_beside_the_keeper(950, false);
+    two_start_beside_the_keeper(|world| world.exchanges(38), false);
 }
 
 pub(super) fn the_keepers_dial_is_pending() {
-    two_start_beside_the_keeper(4_950, true);
+    two_start_beside_the_keeper(|world| world.exchanges(198), true);
+}
+
+pub(super) fn the_starting_hosts_stall() {
+    two_start_beside_the_keeper(|world| world.pass(Micros::from_ms(60_000)), true);
 }
 
 pub(super) fn a_volume_is_rolled_back_and_starts_first() {
