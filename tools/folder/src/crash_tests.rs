@@ -272,6 +272,33 @@ fn both_sides_of_a_change_of_generation() {
 }
 
 #[test]
+fn folders_that_save_into_one_file_at_once_lose_no_key() {
+    let site = Site::new(true);
+    let file = site.dir.with_file_name("saved");
+    let folders = ["a", "b", "d"].map(|name| site.dir.with_file_name(name));
+    for dir in &folders {
+        fs::create_dir(dir).unwrap();
+        put_back(dir, &tree(&site.dir));
+    }
+    // In the first round, the file does not exist yet.
+    for round in 1..=10 {
+        let start = std::sync::Barrier::new(folders.len());
+        let save = |index: usize| {
+            let folder = Folder::lock(&folders[index]).unwrap();
+            let key = KeyFile::generate(&format!("space-{round}-{index}"), 1).unwrap();
+            folder.set_space_key(&key).unwrap();
+            start.wait();
+            folder.save_keys(&file).unwrap();
+        };
+        std::thread::scope(|threads| {
+            (0..folders.len()).for_each(|index| _ = threads.spawn(move || save(index)));
+        });
+        let saved = SavedKeys::read(&file).unwrap().space_keys();
+        assert_eq!(saved.present().count(), 1 + round * folders.len());
+    }
+}
+
+#[test]
 fn keys_are_saved_updated_and_taken_out_again() {
     let site = Site::new(true);
     let [file, new] = ["saved", "new"].map(|name| site.dir.with_file_name(name));

@@ -6,6 +6,7 @@
 
 mod armor;
 mod forms;
+mod lock;
 mod put_back;
 mod saving;
 mod short;

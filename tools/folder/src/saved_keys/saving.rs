@@ -11,6 +11,7 @@ use shared_registers::cluster::ClientKeys;
 use zeroize::Zeroizing;
 
 use super::forms::{self, CONFIG, Files, Form};
+use super::lock::UpdateLock;
 use super::{ADMIN_KEY, SavedKeys, USUAL_NAME, is_whole, short};
 use crate::clients::KeyFiles;
 use crate::clients::list::ClientList;
@@ -45,6 +46,7 @@ impl LockedFolder {
         let Folder { paths, cluster } = &**self;
         let (at, file) = (paths.dir().display(), path.display());
         self.check_outside(path)?;
+        let _lock = UpdateLock::take(path, paths)?;
         let (mut files, form) = self.earlier_files(path, confirmed)?;
         let mut config = ClusterText::load(paths)?;
         if let Some(earlier) = files.remove(CONFIG) {
