@@ -189,14 +189,13 @@ fn it_keeps_readers_reports_new_owners_and_skips_leases_and_the_secrets_of_other
     assert_eq!(user.ok("get shared --client 2"), "v");
     user.fails("get shared --client 4", &["may not read"]);
 
-    // A backup also has what the client may not read.
+    // A backup also has what the client may not read. As the new owner, it could read that.
     let flags = format!("--all --overwrite --client 1 --backup {}", user.file("monday"));
-    let counts = json!({
-        "create": 1, "new_owner": 1, "unchanged": 2, "leased": 1, "secrets": 1, "unreadable": 1,
-        "written": 1,
-    });
+    let counts = json!({ "unchanged": 2, "leased": 1, "secrets": 1, "unreadable": 2 });
     assert_eq!(user.put_back(&flags), counts);
+    user.put_back(&flags.replace("--all --overwrite --client 1", "private --client 3"));
     assert_eq!(user.json("get private --client 2")["readers"], json!([3, 2]));
+    user.fails("get private --client 1", &["may not read"]);
     assert_eq!(user.ok("get --prefix now- --client 3"), "now-hidden new\nnow-leased new");
     user.put_back(&flags.replace("--all --overwrite --client 1", "their-secret --client 2"));
     assert_eq!(user.ok("get their-secret --client 1"), "s");

@@ -141,9 +141,11 @@ impl Plan {
     fn add(&mut self, old: Entry, present: Option<&Entry>, overwrite: bool) {
         let is_foreign_secret = |entry: &Entry| entry.secret && entry.owner != self.client;
         let count = match present {
-            Some(present) if is_same(&old, present, self.client) => &mut self.left.unchanged,
+            Some(present) if is_same(&old, present) => &mut self.left.unchanged,
             _ if old.lease.is_some() => &mut self.left.leased,
             _ if is_foreign_secret(&old) => &mut self.left.secrets,
+            // A backup has such entries too. As their new owner, this client could read them.
+            _ if !may_read(&old, self.client) => &mut self.left.unreadable,
             Some(present) if present.lease.is_some() => &mut self.left.leased,
             Some(present) if is_foreign_secret(present) => &mut self.left.secrets,
             Some(_) if !overwrite => return self.left.changed.push(old.key),
@@ -194,11 +196,15 @@ impl Write {
     }
 }
 
-/// An entry that `client` has put back counts as the same, although that client can now read it.
-fn is_same(old: &Entry, present: &Entry, client: u32) -> bool {
+fn may_read(entry: &Entry, client: u32) -> bool {
+    entry.owner == client || entry.readers.as_ref().is_none_or(|readers| readers.contains(&client))
+}
+
+/// An entry that one of its readers has put back counts as the same, although its owner differs.
+fn is_same(old: &Entry, present: &Entry) -> bool {
     let audience = |entry: &Entry| {
         let listed = entry.readers.as_ref()?.iter().copied();
-        Some(BTreeSet::from_iter(listed.chain([entry.owner, client])))
+        Some(BTreeSet::from_iter(listed.chain([entry.owner])))
     };
     (&old.value, old.secret) == (&present.value, present.secret)
         && audience(old) == audience(present)
