@@ -75,6 +75,8 @@ pub(crate) struct Server {
     began_under: (u64, u64, u64),
     /// P8: where the previous guest's frames end in the write file, until the host has taken them.
     inherited: Option<u64>,
+    /// The guest's last batch and delivery before the latest step in which it has delivered.
+    before_delivery: Option<(Batch, OrderNumber)>,
     /// What the history knows of its registers: records copied and exposed, per stream.
     pub(crate) copied: Vec<u64>,
     pub(crate) exposed: Vec<u64>,
@@ -152,6 +154,7 @@ impl Server {
             wiped: None,
             began_under: (0, 0, 0),
             inherited: None,
+            before_delivery: None,
             copied: vec![0; plan.n],
             exposed: vec![0; plan.n],
             tags: None,
@@ -249,6 +252,7 @@ impl Sim {
         entry.guest = Some(Guest::start(now, &entry.config, read_file, write_file));
         entry.began_under = entry.host_generation();
         entry.inherited = correct.then(|| head(entry));
+        entry.before_delivery = None;
         // After the read file was lost, the write file may hold invalid frames.
         let emptied = counts && entry.recoveries == 0 && head(entry) != before;
         self.history.push(self.now, Happened::GuestStarted { server, correct });
@@ -336,6 +340,10 @@ impl Sim {
             guest.set_clients(entry.guest_clock.show(self.now), standings);
         }
         guest.step(entry.guest_clock.show(self.now), input, &mut out);
+        if before.map(|(_, order)| order) != guest.progress().map(|(_, order)| order) {
+            entry.before_delivery = before;
+        }
+        let before = entry.before_delivery;
         entry.inherited.take_if(|end| entry.read.load(read::CONSUMED, Ordering::Relaxed) == *end);
         let wrote = |end: &mut u64| entry.write.load(write::HEAD, Ordering::Relaxed) != *end;
         if entry.inherited.take_if(wrote).is_some() {

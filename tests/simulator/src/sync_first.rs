@@ -153,9 +153,9 @@ impl Sim {
         self.history.push(self.now, Happened::Forgot { host, copied });
     }
 
-    /// R9, R10: whether a guest's step answers a request that it has just delivered, although its
-    /// disk has neither `f + 1` votes nor a marked one (Y7) for any batch after those that it had
-    /// `taken` before.
+    /// R9, R10, Q2: whether a guest's reply or its answer to a query shows its latest deliveries,
+    /// although its disk has neither `f + 1` votes nor a marked one (Y7) for any batch after those
+    /// that it had `taken` before them.
     pub(crate) fn answers_early(
         &self,
         me: ServerId,
@@ -165,6 +165,9 @@ impl Sim {
         let (server, n) = (&self.servers[me.index()], self.plan.n);
         let is_new = |output: &GuestOutput| match output {
             GuestOutput::ToClient(_, ToClient::Reply(reply)) => reply.order > delivered,
+            GuestOutput::Answer(_, named) => {
+                named.answer.result.as_ref().is_some_and(|result| result.order > delivered)
+            }
             _ => false,
         };
         let may_be_a_vote =

@@ -58,24 +58,39 @@ impl Sim {
         let word = stream_word(writer, read::FIRST_SEQ);
         let before = load(word);
         let raised = before | (before + 1);
-        if raised >= load(stream_word(writer, read::EXPOSED_SEQ)) {
+        // T4 corrects the count by the records that it covers, which the same loss may have hit.
+        let exposed = load(stream_word(writer, read::EXPOSED_SEQ));
+        if raised >= exposed || !self.is_intact_beyond(host, writer, Seq(raised)) {
             return None;
         }
         file.store(word, raised, Ordering::Relaxed);
-        // T4 corrects the count by the first record, which the same loss may have hit.
-        self.has_first_record(host, writer).then_some(Tampered::Reclaimed(writer, Seq(before)))
+        Some(Tampered::Reclaimed(writer, Seq(before)))
     }
 
-    /// Whether the oldest record of a stream is intact in a stopped host's file.
-    fn has_first_record(&self, host: ServerId, writer: ServerId) -> bool {
+    /// Whether a stream in a stopped host's file is intact from its oldest record to one after `seq`.
+    fn is_intact_beyond(&self, host: ServerId, writer: ServerId, seq: Seq) -> bool {
         let server = &self.servers[host.index()];
         let geometry = server.config.geometry;
         let ring = geometry.stream_ring(writer);
-        let at = server.read.load(stream_word(writer, read::FIRST_AT), Ordering::Relaxed) & !7;
-        let len = (ring.get_word(&server.read, at) & 0xffff_ffff).min(ring.bytes);
-        let mut bytes = Vec::new();
-        ring.get(&server.read, at, len as usize, &mut bytes);
-        Record::decode(&bytes, geometry.n).is_ok()
+        let first_at =
+            server.read.load(stream_word(writer, read::FIRST_AT), Ordering::Relaxed) & !7;
+        let mut at = first_at;
+        while at - first_at < ring.bytes {
+            let len = (ring.get_word(&server.read, at) & 0xffff_ffff).min(ring.bytes) as usize;
+            let (mut bytes, mut trailer) = (Vec::new(), Vec::new());
+            ring.get(&server.read, at, len, &mut bytes);
+            ring.get(&server.read, at + padded(len), TRAILER_BYTES as usize, &mut trailer);
+            match Record::decode(&bytes, geometry.n) {
+                Ok(record) if record.stamp.seq > seq => return true,
+                Ok(_) => {}
+                Err(_) => return false,
+            }
+            // A damaged trailer is not skipped, and then fails as a record.
+            let is_tag = |tags: &Tags| trailer == tags.trailer(&geometry, at, &bytes);
+            let has_trailer = server.tags.as_ref().is_some_and(is_tag);
+            at += padded(len) + if has_trailer { TRAILER_BYTES } else { 0 };
+        }
+        false
     }
 
     /// Changes the middle of a stream's longest record, and leaves its CRC right.

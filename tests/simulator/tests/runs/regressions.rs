@@ -191,3 +191,10 @@ fn j9_a_true_claim_that_comes_late_shows_no_other_state() {
     simulator::leftovers::late_claim::a_late_claim_and_a_lie_cause_no_report();
     passes(710_501_947, &Options::default());
 }
+
+/// T4: one loss damaged both the count of reclaimed records and a record within that count. No host
+/// can correct both, but the simulator expected it.
+#[test]
+fn a_raised_count_is_only_tried_on_intact_records() {
+    passes(830_001_932, &Options::default());
+}
