@@ -55,6 +55,8 @@ pub(crate) const NOTICE: u8 = 4;
 pub(crate) const AHEAD: u8 = 5;
 /// A peer whose ring stays full for this many exchanges is sent the stable checkpoint.
 const FULL_FOR: u32 = 8;
+/// R8: the silence that is shown for a peer that has never connected begins at this value.
+const NEVER_HEARD: Micros = Micros::from_ms(3_600_000);
 /// No limit: send every record of the stream.
 const ALL: u64 = u64::MAX;
 
@@ -238,6 +240,8 @@ pub(crate) struct Peers {
     exchange: Micros,
     /// R8: this host's guest has disconnected from the doorbell.
     deserted: bool,
+    /// See [`Self::give_up_on_absent`].
+    has_given_up: bool,
     peers: Vec<Peer>,
 }
 
@@ -253,7 +257,13 @@ impl Peers {
             recovering: None,
             session: None,
         };
-        Peers { me, exchange, deserted: false, peers: (0..n).map(peer).collect() }
+        Peers {
+            me,
+            exchange,
+            deserted: false,
+            has_given_up: false,
+            peers: (0..n).map(peer).collect(),
+        }
     }
 
     pub(crate) fn up(&mut self, peer: ServerId, now: Micros) {
@@ -272,6 +282,12 @@ impl Peers {
         entry.incarnation = None;
         entry.session = None;
         self.announce();
+    }
+
+    /// R13: the host has stopped waiting for its peers. Those that have never connected now count
+    /// as lost, so that the guest does not wait for them a second time (P3).
+    pub(crate) fn give_up_on_absent(&mut self) {
+        self.has_given_up = true;
     }
 
     /// R8: records whether this host's guest has disconnected, and announces it.
@@ -330,7 +346,12 @@ impl Peers {
     /// R8: a peer's link state and how long it has been silent. A peer whose guest has disconnected
     /// counts as lost.
     pub(crate) fn hint(&self, peer: ServerId, now: Micros) -> (LinkState, Micros) {
+        let is_other = peer != self.me;
         let peer = &self.peers[peer.index()];
+        if is_other && self.has_given_up && peer.state == LinkState::Never {
+            // The time since this host's start would look like a recent contact.
+            return (LinkState::Lost, NEVER_HEARD.plus(now.since(peer.heard)));
+        }
         let deserted = peer.deserted && peer.state == LinkState::Up;
         let state = if deserted { LinkState::Lost } else { peer.state };
         (state, now.since(peer.heard))

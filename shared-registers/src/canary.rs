@@ -177,6 +177,8 @@ pub enum HostCanary {
     R13StartIsReboot,
     /// R13: a stall of the starting host uses up the time of its peers.
     R13CountsOwnStall,
+    /// R13: a peer for which the host has waited in vain does not count as lost.
+    R13WaitsTwice,
 }
 
 impl HostCanary {

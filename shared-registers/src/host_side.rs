@@ -16,7 +16,7 @@ use crate::canary::{Canary, HostCanary, broken};
 use crate::ids::{Micros, Seq, ServerId};
 use crate::layout::{
     DropReason, FRAME_HEADER_BYTES, FRAME_MAGIC, Geometry, HEADER_BYTES, LayoutError, LinkState,
-    SET, floor_from_word, floor_to_word, floor_word, hint_word, is_retired, read, write,
+    SET, STARTED, floor_from_word, floor_to_word, floor_word, hint_word, is_retired, read, write,
 };
 use crate::limits::MAX_ORDERS_PER_BATCH;
 use crate::words::{Doorbell, News, Words, WordsMut, padded};
@@ -168,8 +168,6 @@ pub struct HostRegisters<R: WordsMut, W: Words> {
     commits: u64,
     /// R10: this start has not found all the copies that were exposed.
     lost_copies: bool,
-    /// R13: this process waits for its peers to confirm the own stream.
-    awaits_peers: bool,
     /// Whether the file must survive a power failure (R6).
     lasts: bool,
     /// An append failed because the reclaiming of the space that it needs is not yet synced (R6).
@@ -297,7 +295,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// Notes that the file is in use in this `boot` of the machine. Unless the host recovers, its
     /// stream is then [unconfirmed](Self::is_unconfirmed).
     pub fn begin_use(&mut self, boot: u64) {
-        self.awaits_peers = !self.recovering() && !HostCanary::R13OnlyAfterReboot.is_broken();
+        // An earlier process may have noted a reboot, which says more.
+        let needs_mark = !self.recovering() && !self.is_unconfirmed();
+        if needs_mark && !HostCanary::R13OnlyAfterReboot.is_broken() {
+            self.set_header(read::UNCONFIRMED, STARTED);
+        }
         if self.header(read::BOOT) != boot && !self.recovering() {
             self.set_header(read::UNCONFIRMED, SET);
             if self.durable {
@@ -312,12 +314,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// R13: whether the file may have been rolled back, as far as this host knows. Only its peers
     /// can tell, so the host neither admits a record nor vouches for its lengths.
     pub fn is_unconfirmed(&self) -> bool {
-        self.awaits_peers || self.header(read::UNCONFIRMED) != 0
+        self.header(read::UNCONFIRMED) != 0
     }
 
     /// R13: ends the wait for the peers.
     pub fn confirm(&mut self) {
-        self.awaits_peers = false;
         self.set_header(read::UNCONFIRMED, 0);
     }
 
@@ -420,7 +421,6 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             uncounted: false,
             commits: 0,
             lost_copies: false,
-            awaits_peers: false,
             unsynced: Cell::new(false),
             lasts: false,
             starved: false,

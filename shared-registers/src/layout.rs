@@ -36,6 +36,9 @@ pub const DISK_FULL: u64 = u64::from_le_bytes(*b"diskfull");
 /// R13: the value of [`read::RECOVERING`] in a file that must not be continued.
 pub const OUTDATED: u64 = u64::from_le_bytes(*b"outdated");
 
+/// R13: the value of [`read::UNCONFIRMED`] after a start without a reboot.
+pub const STARTED: u64 = u64::from_le_bytes(*b"started.");
+
 /// The value of [`read::RECOVERING`] after a sync has failed with this error.
 pub fn sync_failure_mark(error: &std::io::Error) -> u64 {
     if crate::disk_space::is_out_of_space(error) { DISK_FULL } else { SYNC_FAILED }
@@ -96,8 +99,8 @@ pub mod read {
     pub const DROP_SEQ: usize = 25;
     /// The notice: a [`super::DropReason`].
     pub const DROP_REASON: usize = 26;
-    /// R13: [`super::SET`] from a reboot until the peers have confirmed the own stream. The wait
-    /// after any other start is not noted in the file.
+    /// R13: [`super::SET`] from a reboot until the peers have confirmed the own stream, and
+    /// [`super::STARTED`] from any other start until then.
     pub const UNCONFIRMED: usize = 27;
     /// The notice: one bit per request of the frame that failed; 16 words.
     pub const DROP_ORDERS: usize = 28;

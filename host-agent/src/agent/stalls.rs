@@ -56,7 +56,10 @@ impl Agent {
         }
         let f = self.host.registers().geometry().n / 2;
         let until = match self.host.has_quorum_of_confirmations() {
-            true => "the remaining hosts have had time to answer".to_owned(),
+            true => {
+                let hosts = self.host.unanswered_peers().map(|peer| 1 << peer.0).sum();
+                format!("it has an answer from {}, or has waited 5 s", waits_in_words(hosts))
+            }
             false => format!("{f} of the other hosts can confirm that its files are up to date"),
         };
         log(Level::Info, &format!("host agent {me} admits no records until {until}"));

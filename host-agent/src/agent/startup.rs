@@ -17,7 +17,7 @@ use shared_registers::cluster::{
 };
 use shared_registers::crypto::MacKey;
 use shared_registers::ids::{Micros, Seq, ServerId};
-use shared_registers::layout::read;
+use shared_registers::layout::{SET, read};
 use shared_registers::order::OrderKey;
 use shared_registers::words::explain_full_disk;
 
@@ -296,7 +296,7 @@ fn apply_settings(
     if settings.always_sync_first {
         host.always_sync_first();
     }
-    if host.registers().header(read::UNCONFIRMED) != 0 {
+    if host.registers().header(read::UNCONFIRMED) == SET {
         log(Level::Info, "all records were synced before the reboot; asking the other hosts");
     }
 }

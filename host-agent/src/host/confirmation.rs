@@ -8,7 +8,7 @@
 use shared_registers::canary::HostCanary;
 use shared_registers::ids::{Micros, ServerId};
 use shared_registers::layout::is_retired;
-use shared_registers::words::{Words, WordsMut};
+use shared_registers::words::{News, Words, WordsMut};
 
 use super::Host;
 use crate::limits::{ABSENT_PEER_WAIT_MS, LISTENING_PEER_WAIT_MS};
@@ -151,6 +151,10 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     fn confirm_stream(&mut self) {
         self.confirmation.passed_over = self.unanswered_peers().map(|peer| 1 << peer.0).sum();
         self.registers.confirm();
+        if !HostCanary::R13WaitsTwice.is_broken() {
+            self.peers.give_up_on_absent();
+        }
+        self.news |= News::ELSE;
         self.resumed = true;
     }
 }

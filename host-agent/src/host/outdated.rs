@@ -4,7 +4,7 @@
 
 use shared_registers::canary::HostCanary;
 use shared_registers::ids::{Seq, ServerId};
-use shared_registers::layout::{is_retired, read};
+use shared_registers::layout::{SET, is_retired, read};
 use shared_registers::words::{News, Words, WordsMut};
 
 use super::{Host, Now, PeerFault};
@@ -87,7 +87,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// Whether no process has admitted a record since the machine booted. The wait after a start
     /// without a reboot does not show that, because it says nothing about the earlier processes.
     fn has_only_waited_since_reboot(&self) -> bool {
-        self.registers.header(read::UNCONFIRMED) != 0
+        self.registers.header(read::UNCONFIRMED) == SET
             || self.is_unconfirmed() && HostCanary::R13StartIsReboot.is_broken()
     }
 

@@ -384,6 +384,8 @@ counters! {
             "See [recovery](../tasks/operations.md#self-repair).";
         host_waits_for: StatusGauge, Host, "0.1",
             "Bit mask of the hosts that the recovery waits for";
+        host_unconfirmed: Flag, Host, "0.7",
+            "1 from the host's start until the other hosts have confirmed its files";
         host_differs_from: StatusGauge, Host, "0.6",
             "Bit mask of the hosts that have another history";
         host_marks_votes: StatusGauge, Host, "0.6",

@@ -11,7 +11,7 @@ use testing::bodies::{accept, claim};
 use testing::hosts::{Hosts, Shape, id};
 
 /// Each scene, with the broken rule that it must notice.
-pub const SCENES: [(fn(), HostCanary); 17] = [
+pub const SCENES: [(fn(), HostCanary); 18] = [
     (two_histories, HostCanary::R12Unchecked),
     (the_new_history_is_far_ahead, HostCanary::R12Reclaimed),
     (the_old_history_is_far_ahead, HostCanary::R12Reclaimed),
@@ -27,6 +27,7 @@ pub const SCENES: [(fn(), HostCanary); 17] = [
     (starts::the_keeper_connects_last, HostCanary::R13QuorumIsEnough),
     (starts::the_keepers_dial_is_pending, HostCanary::R13IgnoresPort),
     (starts::the_starting_hosts_stall, HostCanary::R13CountsOwnStall),
+    (starts::a_peer_stays_down, HostCanary::R13WaitsTwice),
     (starts::a_volume_is_rolled_back_and_starts_first, HostCanary::R13OnlyAfterReboot),
     (starts::a_second_machine_has_the_same_keys, HostCanary::R13StartIsReboot),
 ];

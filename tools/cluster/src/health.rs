@@ -229,6 +229,11 @@ pub(crate) fn can_order(f: usize, reports: &[StatusReport]) -> Result<(), Troubl
         let why = format!("too few servers' hosts are connected with each other: {reached}");
         return Err(Trouble { why, transient: true });
     }
+    let starting = active.iter().filter(|(_, status)| status.host_unconfirmed());
+    let starting: Vec<Finding> = starting.map(|(id, _)| awaits_confirmation(*id)).collect();
+    if active.len() - starting.len() < needed {
+        return Err(Trouble { why: finding::line(&starting), transient: true });
+    }
     if heard.iter().all(|(_, status)| is_full(status)) {
         if differing::snapshots_differ(reports) {
             return Err(Trouble { why: STOPPED_BY_SNAPSHOTS.to_owned(), transient: false });
@@ -342,6 +347,8 @@ pub(crate) fn not_serving(reports: &[StatusReport]) -> Vec<Problem> {
             if cut_off {
                 let why = "<is|are> connected with no other host (see <its log|their logs>)";
                 Some((Cause::CutOff, of_host_agent(id, why)))
+            } else if status.host_unconfirmed() {
+                Some((Cause::CatchingUp, awaits_confirmation(id)))
             } else if status.snapshots_fail() {
                 let why =
                     "<servers> cannot store snapshots (see <its guest's log|their guests' logs>)";
@@ -428,6 +435,11 @@ fn why_inactive(id: ServerId, reports: &[StatusReport]) -> Option<(Cause, Findin
 
 fn of_host_agent(id: ServerId, trouble: &str) -> Finding {
     Finding::new(id, format!("the host <agent|agents> of <servers> {trouble}"))
+}
+
+/// R13: such a host admits nothing, although its links are up.
+fn awaits_confirmation(id: ServerId) -> Finding {
+    of_host_agent(id, "<has|have> started, and <waits|wait> for the other hosts to answer")
 }
 
 fn disk_hangs(id: ServerId) -> (Cause, Finding) {

@@ -23,6 +23,7 @@ pub fn status<R: Words, W: WordsMut>(
     let has_reclaimed = ServerId::all(n).any(|writer| registers.first(writer) > Seq(0));
     status.counters.push(("host_has_reclaimed".to_owned(), has_reclaimed.into()));
     status.counters.push(("host_differs_from".to_owned(), registers.differing().into()));
+    status.counters.push(("host_unconfirmed".to_owned(), registers.is_unconfirmed().into()));
     status.counters.push(("host_marks_votes".to_owned(), registers.marks_votes().into()));
     let lost_at = registers.lost_at().unwrap_or_default();
     status.counters.push(("host_lost_at_ms".to_owned(), lost_at.0 / 1_000));

@@ -57,6 +57,11 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
         recovering.then(|| self.read.load(read::WAITS, Ordering::Relaxed))
     }
 
+    /// R13: whether the local host has started, and admits nothing until its peers have answered.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.read.load(read::UNCONFIRMED, Ordering::Relaxed) != 0
+    }
+
     /// R12: a bit mask of the hosts that have another history than the local one.
     pub fn differing(&self) -> u32 {
         floor_from_word(self.read.load(read::DIFFERING, Ordering::Acquire)).unwrap_or(0)

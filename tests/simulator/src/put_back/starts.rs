@@ -2,6 +2,7 @@
 
 use host_agent::{Input, PeerFault};
 use shared_registers::ids::Micros;
+use shared_registers::layout::LinkState;
 use testing::bodies::accept;
 use testing::hosts::{Hosts, id};
 
@@ -38,6 +39,19 @@ pub(super) fn the_keepers_dial_is_pending() {
 
 pub(super) fn the_starting_hosts_stall() {
     two_start_beside_the_keeper(|world| world.pass(Micros::from_ms(60_000)), true);
+}
+
+/// The guest must not give that peer more time if it becomes the sequencer.
+pub(super) fn a_peer_stays_down() {
+    let mut world = cluster();
+    [0, 1].into_iter().for_each(|i| world.crash(i));
+    world.restart(0);
+    world.join(0);
+    world.exchanges(1);
+    let links = |world: &mut Hosts| Vec::from_iter(world.guest(0).hints().map(|hint| hint.state));
+    assert_eq!(links(&mut world)[1..], [LinkState::Never, LinkState::Up]);
+    world.outwait_absent_peers();
+    assert_eq!(links(&mut world), [LinkState::Never, LinkState::Lost, LinkState::Up]);
 }
 
 pub(super) fn a_volume_is_rolled_back_and_starts_first() {

@@ -68,6 +68,16 @@ fn a_server_that_answers_may_not_be_at_work() {
 }
 
 #[test]
+fn r13_a_host_that_waits_for_its_peers_does_not_count_as_ordering() {
+    let mut reports = [0, 1, 2].map(server);
+    set(&mut reports[0], "host_unconfirmed", 1);
+    assert_eq!(judge(reports.clone()), Ok(()));
+    assert_eq!(not_serving(&reports.clone().map(Ok)).len(), 1);
+    set(&mut reports[1], "host_unconfirmed", 1);
+    assert_says(reports, true, &["host agents of servers 0, 1 have started, and wait for"]);
+}
+
+#[test]
 fn retiring_is_advised_only_for_an_awaited_host_that_is_away() {
     let mut liar = server(0);
     set(&mut liar, "host_recovers", 1);
