@@ -129,8 +129,9 @@ impl Plan {
         if let Source::Backup(saved) = source {
             self.left.damaged = saved.unopened;
         }
-        self.left.unreadable = earlier_count.saturating_sub(earlier_read);
-        self.examined += self.left.unreadable + self.left.damaged;
+        let unlisted = earlier_count.saturating_sub(earlier_read);
+        self.left.unreadable += unlisted;
+        self.examined += unlisted + self.left.damaged;
         if present_read < present_count {
             self.leave_hidden_entries(space).await?;
         }
