@@ -231,6 +231,8 @@ struct Peer {
     incarnation: Option<u32>,
     /// What its last LENGTHS said, on any connection.
     recovering: Option<bool>,
+    /// As [`Lengths::linked`], from its last LENGTHS.
+    linked: u32,
     session: Option<Session>,
 }
 
@@ -255,6 +257,7 @@ impl Peers {
             refused: 0,
             incarnation: None,
             recovering: None,
+            linked: 0,
             session: None,
         };
         Peers {
@@ -284,8 +287,8 @@ impl Peers {
         self.announce();
     }
 
-    /// R13: the host has stopped waiting for its peers. Those that have never connected now count
-    /// as lost, so that the guest does not wait for them a second time (P3).
+    /// R13: the host has stopped waiting for its peers. One that no connected host reaches now
+    /// counts as lost, so that the guest does not wait for it a second time (P3).
     pub(crate) fn give_up_on_absent(&mut self) {
         self.has_given_up = true;
     }
@@ -346,15 +349,26 @@ impl Peers {
     /// R8: a peer's link state and how long it has been silent. A peer whose guest has disconnected
     /// counts as lost.
     pub(crate) fn hint(&self, peer: ServerId, now: Micros) -> (LinkState, Micros) {
-        let is_other = peer != self.me;
+        let is_absent = self.is_absent(peer);
         let peer = &self.peers[peer.index()];
-        if is_other && self.has_given_up && peer.state == LinkState::Never {
+        if is_absent {
             // The time since this host's start would look like a recent contact.
             return (LinkState::Lost, NEVER_HEARD.plus(now.since(peer.heard)));
         }
         let deserted = peer.deserted && peer.state == LinkState::Up;
         let state = if deserted { LinkState::Lost } else { peer.state };
         (state, now.since(peer.heard))
+    }
+
+    /// Whether this host has waited in vain for a peer's first link. If another host reaches that
+    /// peer, the guest must go on waiting, or it would be the only one to leave the peer's term.
+    fn is_absent(&self, peer: ServerId) -> bool {
+        let reaches =
+            |other: &Peer| other.state == LinkState::Up && other.linked >> peer.0 & 1 == 1;
+        self.has_given_up
+            && peer != self.me
+            && self.peers[peer.index()].state == LinkState::Never
+            && !self.peers.iter().any(reaches)
     }
 
     /// R10. Unlike the hints, this does not depend on any guest.
@@ -388,6 +402,7 @@ impl Peers {
         let exchange = self.exchange;
         self.peers[peer.index()].deserted = lengths.linked >> peer.index() & 1 == 1;
         self.peers[peer.index()].recovering = Some(lengths.recovering);
+        self.peers[peer.index()].linked = lengths.linked;
         let session = self.peers[peer.index()].session.get_or_insert_with(|| Session {
             has: lengths.counts.clone(),
             upto: held.iter().map(|_| 0).collect(),
