@@ -37,8 +37,9 @@ impl Servers {
 /// Server `off` misses a write, and server `back` is then rolled back. Both boot together, while
 /// the third server, the keeper, runs and has the write.
 fn two_boot_beside_the_keeper(mut servers: Servers, ids @ [back, off, _]: [u16; 3]) {
-    servers.copy(back);
+    // In this order, server `off` has no record that would reveal the rollback.
     servers.stop(&[off]);
+    servers.copy(back);
     servers.put("answered");
     servers.stop(&[back]);
     servers.put_back(back);
@@ -51,12 +52,6 @@ fn two_boot_beside_the_keeper(mut servers: Servers, ids @ [back, off, _]: [u16; 
 }
 
 #[test]
-fn two_booting_servers_do_not_outrun_a_running_one() {
-    two_boot_beside_the_keeper(Servers::new(), ORDERS[1]);
-}
-
-#[test]
-#[ignore = "takes 15 s or more: .ci/run slow"]
 fn two_booting_servers_do_not_outrun_a_running_one_whatever_their_ids() {
     ORDERS.into_iter().for_each(|ids| two_boot_beside_the_keeper(Servers::new(), ids));
 }
