@@ -16,6 +16,7 @@
 //! | `health` | status reports go in; the verdict, warnings and advice come out |
 //! | `remote` | ssh, the unit, and every command line that is sent to a host |
 //! | [`session`], `addresses` | the runtime, connections and Ctrl-C; machines and their addresses |
+//! | [`side_by_side`] | asks several machines at the same time |
 //! | [`environment`], [`units`] | variables; times, sizes and lists of clients as text |
 //! | [`output`], [`table`], [`error`], `question` | stdout and stderr, columns, exit codes, y/N |
 
@@ -42,6 +43,8 @@ pub mod question;
 mod remote;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod session;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod side_by_side;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod table;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
