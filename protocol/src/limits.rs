@@ -171,6 +171,9 @@ pub const UNASKED_REPLY: usize = 1 << 10;
 
 /// Own frames written and not yet read back.
 pub const OWN_FRAMES_IN_FLIGHT: usize = 64;
+/// The same for a CHANGE, which does not wait for the votes before it. One CHANGE can follow the
+/// other servers into their term, and one more can leave that term.
+pub(crate) const OWN_FRAMES_WITH_CHANGES: usize = OWN_FRAMES_IN_FLIGHT + 2;
 /// Microseconds to wait after a drop that rewriting the frame cannot fix.
 pub const DROP_BACKOFF_US: u64 = 10_000;
 /// Messages per history segment. Each segment is one part of a snapshot (section 6).

@@ -367,9 +367,9 @@ impl Replica {
     }
 
     /// Whether this replica takes part in its term: it has closed all earlier terms, but not this
-    /// one.
+    /// one, and could still close it.
     fn is_active(&self) -> bool {
-        self.segment() == self.term
+        self.segment() == self.term && self.frames.has_room_for_change()
     }
 
     fn is_sequencer(&self) -> bool {
@@ -391,7 +391,7 @@ impl Replica {
     // P4: f + 1 servers have left the previous term, so this replica leaves it too. A replica that
     // missed several terms appends only the newest such CHANGE.
     fn follow(&mut self, now: Micros, out: &mut Vec<Action>) {
-        if self.segment() < self.term {
+        if self.segment() < self.term && self.frames.has_room_for_change() {
             let left = Term(self.term.0 - 1);
             // Report a dead term as dead, even if this replica only follows the others.
             let dead = self.reader.term(left).is_some_and(|state| state.is_dead());

@@ -14,7 +14,7 @@ use shared_registers::record::Body;
 
 use super::{Action, Replica};
 use crate::bodies::EncodeBody;
-use crate::limits::{DROP_BACKOFF_US, OWN_FRAMES_IN_FLIGHT};
+use crate::limits::{DROP_BACKOFF_US, OWN_FRAMES_IN_FLIGHT, OWN_FRAMES_WITH_CHANGES};
 use crate::messages::{Refusal, ToClient};
 use crate::pool::Source;
 
@@ -142,6 +142,12 @@ impl Frames {
 
     pub(super) fn full(&self) -> bool {
         self.in_flight() >= OWN_FRAMES_IN_FLIGHT
+    }
+
+    /// A host that admits nothing still shows its guest how the others change terms. Without this
+    /// bound, the replica would queue a CHANGE for each of those terms.
+    pub(super) fn has_room_for_change(&self) -> bool {
+        self.in_flight() < OWN_FRAMES_WITH_CHANGES
     }
 
     /// The own record `seq` was read.

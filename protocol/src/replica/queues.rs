@@ -4,7 +4,7 @@ use shared_registers::limits::CLAIMS_HELD;
 
 use super::Replica;
 use crate::limits::{
-    DIRECT_BYTES, FORWARDED_BYTES, FORWARDED_ORDERS, KEPT_REPLIES, OWN_FRAMES_IN_FLIGHT,
+    DIRECT_BYTES, FORWARDED_BYTES, FORWARDED_ORDERS, KEPT_REPLIES, OWN_FRAMES_WITH_CHANGES,
     PENDING_SNAPSHOTS,
 };
 use crate::messages::Held;
@@ -47,8 +47,7 @@ impl Replica {
             queue("signed bytes held for one client", signed.1, DIRECT_BYTES.max(largest)),
             queue("requests held for one forwarder", forwarded.0, FORWARDED_ORDERS),
             queue("bytes held for one forwarder", forwarded.1, FORWARDED_BYTES.max(largest)),
-            // A CHANGE does not wait for those before it; one follows it at most.
-            queue("own frames in flight", self.frames.in_flight(), OWN_FRAMES_IN_FLIGHT + 2),
+            queue("own frames in flight", self.frames.in_flight(), OWN_FRAMES_WITH_CHANGES),
             queue("replies kept for one client", self.ledger.longest(), KEPT_REPLIES),
             queue("deliveries kept", self.history.len(), self.config.retain_messages.max(1)),
             queue("clients in turn", self.sequencing.len(), clients),

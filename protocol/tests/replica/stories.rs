@@ -376,6 +376,32 @@ fn p4_one_that_was_away_follows_with_the_newest_change_alone() {
 }
 
 #[test]
+fn p4_a_replica_whose_host_admits_nothing_queues_few_changes() {
+    const TERMS: u64 = 99;
+    let mut cluster = Guests::new(1);
+    cluster.settle();
+    for server in [0, 1] {
+        cluster.kill_guest(server);
+    }
+    // Host 2 copies the others' records, but never looks at its guest's frames.
+    for term in (0..TERMS).map(Term) {
+        for server in [0, 1] {
+            cluster.forge(server, &Body::Change(Change { term, reason: Reason::Follow }));
+        }
+        cluster.hosts.settle();
+        while cluster.turn(2) {}
+    }
+    assert_eq!(cluster.status(2).0, Term(TERMS));
+    for queue in cluster.replica(2).queues() {
+        assert!(queue.length <= queue.bound, "{}: {}", queue.name, queue.length);
+    }
+    // Server 2 must catch up, because its votes are needed.
+    cluster.restart_guest(0);
+    cluster.send_all(&order(3, 0, 1, 1, b"x"));
+    cluster.pass_until(20 * CHANGE_MS, |c| c.delivered(1));
+}
+
+#[test]
 fn p6_a_restarted_guest_reads_its_own_stream_and_goes_on() {
     for restarted in 0..3 {
         let mut cluster = Guests::new(1);

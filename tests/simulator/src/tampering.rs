@@ -72,8 +72,7 @@ impl Sim {
         let server = &self.servers[host.index()];
         let geometry = server.config.geometry;
         let ring = geometry.stream_ring(writer);
-        let first_at =
-            server.read.load(stream_word(writer, read::FIRST_AT), Ordering::Relaxed) & !7;
+        let Some(first_at) = self.oldest_offset(host, writer) else { return false };
         let mut at = first_at;
         while at - first_at < ring.bytes {
             let len = (ring.get_word(&server.read, at) & 0xffff_ffff).min(ring.bytes) as usize;
@@ -91,6 +90,14 @@ impl Sim {
             at += padded(len) + if has_trailer { TRAILER_BYTES } else { 0 };
         }
         false
+    }
+
+    /// Where a stream's oldest record begins. `None` if earlier damage has left an offset between
+    /// two words, at which the host finds no record either.
+    fn oldest_offset(&self, host: ServerId, writer: ServerId) -> Option<u64> {
+        let word = stream_word(writer, read::FIRST_AT);
+        let at = self.servers[host.index()].read.load(word, Ordering::Relaxed);
+        at.is_multiple_of(8).then_some(at)
     }
 
     /// Changes the middle of a stream's longest record, and leaves its CRC right.
@@ -136,7 +143,7 @@ impl Sim {
         let server = &self.servers[host.index()];
         let (geometry, mut records) = (server.config.geometry, Vec::new());
         let ring = geometry.stream_ring(writer);
-        let mut at = server.read.load(stream_word(writer, read::FIRST_AT), Ordering::Relaxed);
+        let Some(mut at) = self.oldest_offset(host, writer) else { return (writer, records) };
         while let Some(tags) = &server.tags {
             let len = ring.get_word(&server.read, at) as u32 as usize;
             let (mut bytes, mut trailer) = (Vec::new(), Vec::new());

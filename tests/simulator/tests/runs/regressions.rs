@@ -198,3 +198,16 @@ fn j9_a_true_claim_that_comes_late_shows_no_other_state() {
 fn a_raised_count_is_only_tried_on_intact_records() {
     passes(830_001_932, &Options::default());
 }
+
+/// A host admitted nothing for three terms, and its guest queued a CHANGE for each. The direct test
+/// is `p4_a_replica_whose_host_admits_nothing_queues_few_changes`.
+#[test]
+fn p4_changes_do_not_pile_up_behind_a_stalled_host() {
+    passes(850_013_835, &Options::default());
+}
+
+/// The simulator looked for a record to tear at an offset that it had damaged before, and panicked.
+#[test]
+fn no_record_is_torn_at_a_damaged_offset() {
+    passes(850_016_579, &Options::default());
+}
