@@ -8,7 +8,7 @@ use shared_registers::host_side::{HostRegisters, TRAILER_BYTES, Tags};
 use shared_registers::ids::{Seq, ServerId};
 use shared_registers::layout::{read, stream_word};
 use shared_registers::record::{HEADER_BYTES, Record};
-use shared_registers::words::{Words, WordsMut, padded};
+use shared_registers::words::{Ring, Words, WordsMut, padded};
 use testing::memory::Memory;
 
 use crate::engine::Sim;
@@ -72,13 +72,11 @@ impl Sim {
         let server = &self.servers[host.index()];
         let geometry = server.config.geometry;
         let ring = geometry.stream_ring(writer);
-        let Some(first_at) = self.oldest_offset(host, writer) else { return false };
+        let first_at =
+            server.read.load(stream_word(writer, read::FIRST_AT), Ordering::Relaxed) & !7;
         let mut at = first_at;
         while at - first_at < ring.bytes {
-            let len = (ring.get_word(&server.read, at) & 0xffff_ffff).min(ring.bytes) as usize;
-            let (mut bytes, mut trailer) = (Vec::new(), Vec::new());
-            ring.get(&server.read, at, len, &mut bytes);
-            ring.get(&server.read, at + padded(len), TRAILER_BYTES as usize, &mut trailer);
+            let (bytes, trailer) = record_at(&ring, &server.read, at);
             match Record::decode(&bytes, geometry.n) {
                 Ok(record) if record.stamp.seq > seq => return true,
                 Ok(_) => {}
@@ -87,17 +85,9 @@ impl Sim {
             // A damaged trailer is not skipped, and then fails as a record.
             let is_tag = |tags: &Tags| trailer == tags.trailer(&geometry, at, &bytes);
             let has_trailer = server.tags.as_ref().is_some_and(is_tag);
-            at += padded(len) + if has_trailer { TRAILER_BYTES } else { 0 };
+            at += padded(bytes.len()) + if has_trailer { TRAILER_BYTES } else { 0 };
         }
         false
-    }
-
-    /// Where a stream's oldest record begins. `None` if earlier damage has left an offset between
-    /// two words, at which the host finds no record either.
-    fn oldest_offset(&self, host: ServerId, writer: ServerId) -> Option<u64> {
-        let word = stream_word(writer, read::FIRST_AT);
-        let at = self.servers[host.index()].read.load(word, Ordering::Relaxed);
-        at.is_multiple_of(8).then_some(at)
     }
 
     /// Changes the middle of a stream's longest record, and leaves its CRC right.
@@ -143,19 +133,27 @@ impl Sim {
         let server = &self.servers[host.index()];
         let (geometry, mut records) = (server.config.geometry, Vec::new());
         let ring = geometry.stream_ring(writer);
-        let Some(mut at) = self.oldest_offset(host, writer) else { return (writer, records) };
+        let mut at = server.read.load(stream_word(writer, read::FIRST_AT), Ordering::Relaxed);
         while let Some(tags) = &server.tags {
-            let len = ring.get_word(&server.read, at) as u32 as usize;
-            let (mut bytes, mut trailer) = (Vec::new(), Vec::new());
-            ring.get(&server.read, at, len.min(geometry.max_record_bytes()), &mut bytes);
-            ring.get(&server.read, at + padded(len), TRAILER_BYTES as usize, &mut trailer);
+            let (bytes, trailer) = record_at(&ring, &server.read, at);
             let is_record = Record::decode(&bytes, geometry.n).is_ok();
             if !is_record || trailer != tags.trailer(&geometry, at, &bytes) {
                 break;
             }
+            let size = padded(bytes.len()) + TRAILER_BYTES;
             records.push((at, bytes));
-            at += padded(len) + TRAILER_BYTES;
+            at += size;
         }
         (writer, records)
     }
+}
+
+/// The bytes of what may be a record, and of its trailer. The length may be damaged, and the
+/// simulator's rings are shorter than the longest record, so the ring bounds it.
+fn record_at(ring: &Ring, file: &Memory, at: u64) -> (Vec<u8>, Vec<u8>) {
+    let len = (ring.get_word(file, at) & 0xffff_ffff).min(ring.bytes) as usize;
+    let (mut bytes, mut trailer) = (Vec::new(), Vec::new());
+    ring.get(file, at, len, &mut bytes);
+    ring.get(file, at + padded(len), TRAILER_BYTES as usize, &mut trailer);
+    (bytes, trailer)
 }

@@ -206,8 +206,8 @@ fn p4_changes_do_not_pile_up_behind_a_stalled_host() {
     passes(850_013_835, &Options::default());
 }
 
-/// The simulator looked for a record to tear at an offset that it had damaged before, and panicked.
+/// The simulator looked for a record to tear with a damaged length, and read past the file.
 #[test]
-fn no_record_is_torn_at_a_damaged_offset() {
+fn a_damaged_length_does_not_stop_the_simulator() {
     passes(850_016_579, &Options::default());
 }
