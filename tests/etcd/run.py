@@ -19,8 +19,9 @@ from harness import ENCRYPTED, MARKER, create_space, run, until
 TIMEOUT_S = 3600 if "DIFFERENTIAL_SEEDS" in os.environ else 600
 ROOT = Path(__file__).resolve().parents[2]
 NOT_CHECKED = 77
-# These run after the others. They count ordered reads, and a starved query times out and is ordered.
-LAST = {"bundles"}
+# These run after the others, one at a time. `bundles` counts ordered reads, and a starved query
+# times out and is ordered. `refused_key` rotates a key that another suite's front end may have.
+LAST = "bundles", "refused_key"
 
 
 def start(stack, log, command, **environment):
@@ -107,7 +108,7 @@ def main():
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="difato-etcd-")))
         try:
             servers = [] if "--real-etcd" in sys.argv else start_cluster(stack, folder, suites)
-            rounds = sorted(set(suites) - LAST), sorted(set(suites) & LAST)
+            rounds = [sorted(set(suites) - set(LAST)), *([it] for it in LAST if it in suites)]
             passed = [run_suites(stack, folder, names) for names in rounds]
             assert all(passed), "a suite has failed; see above"
             assert all(server.poll() is None for server in servers), "a server has ended"

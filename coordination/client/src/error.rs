@@ -179,6 +179,18 @@ impl Error {
         )
     }
 
+    /// Whether `f + 1` servers or their hosts do not accept this client's key.
+    #[doc(hidden)]
+    pub fn is_key_refused(&self) -> bool {
+        match self {
+            Error::Unanswered(ClientError::WrongKey { .. }) => true,
+            Error::Unanswered(ClientError::Refused { reason, .. }) => {
+                *reason != client::Refusal::TooLarge
+            }
+            _ => false,
+        }
+    }
+
     pub(crate) fn is_service_full(&self) -> bool {
         matches!(self, Error::Refused(Refusal::Full(crate::Capacity::Service, _)))
     }

@@ -175,6 +175,8 @@ use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 #[doc(hidden)]
+pub use client::ServerAccount;
+#[doc(hidden)]
 pub use coordination::kept_buffer::KeptBuffer;
 #[doc(inline)]
 pub use coordination::{

@@ -57,8 +57,12 @@ impl Drop for Candidate {
         let context = Context::own_work(self.front.clone());
         let unfinished = self.front.stopping.subscribe();
         tokio::spawn(async move {
-            // If this is refused, the key ends with its lease.
-            let _ = persist(|| context.batch(delete.clone())).await;
+            tokio::select! {
+                // If this is refused, the key ends with its lease.
+                _ = persist(|| context.batch(delete.clone())) => {}
+                // The key then keeps its place for the caller, who repeats the call elsewhere.
+                () = context.front.key_refusal() => {}
+            }
             drop((place, unfinished));
         });
     }

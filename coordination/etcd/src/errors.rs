@@ -149,6 +149,8 @@ pub(crate) fn failed(error: Error) -> Status {
         Error::EntriesLost { .. } => Status::unknown(error.to_string()),
         Error::Unanswered(ClientError::Gone(_)) => ANSWER_LOST.into(),
         Error::Overtaken => OVERTAKEN.into(),
+        // As in an outage, watches and locks then wait, until the front end ends their streams.
+        error if error.is_key_refused() => TIMED_OUT.into(),
         error if error.is_transient() => TIMED_OUT.into(),
         error => Status::unavailable(error.to_string()),
     }

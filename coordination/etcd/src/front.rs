@@ -1,5 +1,6 @@
 //! What all calls share: the connection to the cluster, and whether it answers.
 
+mod client_key;
 mod level;
 mod quorum;
 mod requests;
@@ -88,6 +89,8 @@ pub(crate) struct Front {
     large_limits: AtomicBool,
     level: KnownLevel,
     quorum: Quorum,
+    /// Whether the servers refuse the client key of this front end.
+    key_refused: watch::Sender<bool>,
     /// Why it cannot use its space, while it lacks the key.
     key_problem: Mutex<Option<String>>,
     /// What [`Self::recent_usage`] has read last. `None` if that failed.
@@ -128,6 +131,7 @@ impl Front {
             large_limits: AtomicBool::new(false),
             level: KnownLevel::default(),
             quorum: Quorum::new(Instant::now()),
+            key_refused: watch::Sender::new(false),
             key_problem: Mutex::default(),
             space,
             options,
@@ -245,11 +249,18 @@ impl Front {
     }
 
     async fn interruption(&self, needs_quorum: bool) -> Status {
-        let mut stopping = self.stopping.subscribe();
         tokio::select! {
+            // A front end whose key is refused soon has no quorum either.
+            biased;
+            () = self.key_refusal() => STOPPED.into(),
+            () = self.stop() => STOPPED.into(),
             () = self.quorum.lost(), if needs_quorum => NO_QUORUM.into(),
-            _ = stopping.wait_for(|stops| *stops) => STOPPED.into(),
         }
+    }
+
+    /// Returns when the front end begins to stop.
+    pub(crate) async fn stop(&self) {
+        let _ = self.stopping.subscribe().wait_for(|stops| *stops).await;
     }
 }
 

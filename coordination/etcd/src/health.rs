@@ -21,6 +21,8 @@ const CHECKS: [(&str, &str, bool); 5] = [
     ("readyz", "non_learner", false),
 ];
 
+const KEY_REFUSED: &str = "the servers refuse the key of this front end; it was revoked or rotated";
+
 /// Whether the checks have passed, and the body of the answer.
 pub(crate) type Verdict = (bool, String);
 
@@ -40,6 +42,8 @@ pub(crate) async fn health(context: &Context, query: &str) -> Verdict {
         Ok(Some((info, level))) if !excluded && context.front.alarms.no_space(&info, level) => {
             "ALARM NOSPACE".into()
         }
+        Ok(None) if !excluded && context.front.is_key_refused() => KEY_REFUSED.into(),
+        Err(_) if context.front.is_key_refused() => KEY_REFUSED.into(),
         Ok(None) if !excluded => context.front.key_problem().unwrap_or_default(),
         Ok(_) => String::new(),
         Err(error) if TIMED_OUT.is(&error) && !context.front.has_quorum() => {

@@ -19,7 +19,7 @@ use crate::encoding::{Answer, Encoded, Format};
 use crate::errors::{Messages, Result, too_large};
 use crate::front::Front;
 use crate::json::{self, Json};
-use crate::limits::MAX_REQUEST_BYTES;
+use crate::limits::{MAX_REQUEST_BYTES, RETRY_PAUSE};
 use crate::messages::Empty;
 use crate::metrics::waits::Waits;
 use crate::{elections, health, kv, leases, maintenance, snapshot, watch};
@@ -69,6 +69,10 @@ pub(crate) enum Method {
 
 impl Call {
     pub(crate) async fn run(self, method: Method, requests: Messages<Bytes>) -> Result<Answers> {
+        // Each call would fail at once, and some clients open their stream again without a pause.
+        if self.front.is_key_refused() {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
         match method {
             Method::Single(answer) => answer(self, only(requests).await?).await,
             Method::Duplex(answer) => Ok(self.stream(answer(&self, requests))),

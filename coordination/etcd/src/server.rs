@@ -127,6 +127,7 @@ impl Server {
         let mut tasks = JoinSet::new();
         tasks.spawn(context.clone().probe());
         tasks.spawn(front.clone().call_the_roll());
+        tasks.spawn(front.clone().follow_client_key());
         tasks.spawn(metrics::servers::follow(front.clone()));
         tasks.spawn(context.clone().await_large_limits());
         tasks.spawn(context.clone().follow_level());

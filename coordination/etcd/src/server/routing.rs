@@ -131,7 +131,9 @@ impl Shared {
             }
         }
         let is_urgent = URGENT.contains(&path);
-        let place = require(!needs_quorum || self.front.has_quorum(), NO_QUORUM)
+        // Go's client gives up a watch at `no leader`, but with a refused key it must try again.
+        let is_leaderless = !self.front.has_quorum() && !self.front.is_key_refused();
+        let place = require(!(needs_quorum && is_leaderless), NO_QUORUM)
             .and_then(|()| self.place(head, peer, is_urgent));
         let place = place.inspect_err(|error| record.fail(error))?.into();
         let lists = MEMBER_LIST.contains(&path);

@@ -106,11 +106,11 @@ struct Scan {
 
 impl Scan {
     fn spawn(self) {
-        let stopped = self.context.front.clone().interrupted(false);
+        let front = self.context.front.clone();
         tokio::spawn(async move {
             tokio::select! {
                 () = self.run() => {}
-                _ = stopped => {}
+                () = front.stop() => {}
             }
         });
     }
