@@ -20,7 +20,9 @@ use testing::processes::{path, poll, wall};
 use crate::DIFATO;
 
 /// The file `MACHINE.down` cuts a machine off. The user `root` is on the machines that end in `1`.
+/// It prints no settings for `-G`, so each step is a call of its own.
 const SSH: &str = r#"
+    [ "$1" != -G ] || exit 0
     while case $1 in -o) shift 2 ;; -*) shift ;; *) false ;; esac; do :; done
     export MACHINE=$1 HOME=$SITE/$1.home; shift
     [ ! -e "$SITE/$MACHINE.down" ] || { echo "ssh: no route to $MACHINE" >&2; exit 255; }

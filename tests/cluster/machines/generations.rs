@@ -9,6 +9,7 @@ mod disasters;
 mod lagging;
 mod one_sync;
 mod programs;
+mod real_ssh;
 mod replace_keys;
 mod serving;
 mod small_machines;

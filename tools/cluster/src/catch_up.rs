@@ -30,6 +30,7 @@ use cluster_folder::{Folder, KeyScheme};
 use shared_registers::ids::ClientId;
 
 use self::hosts::Outcome;
+pub(crate) use self::hosts::Urgency;
 use crate::addresses::is_local;
 use crate::error::bad_input;
 use crate::health::comparison::{Guests, LaterKeys, Verdict, own_list};

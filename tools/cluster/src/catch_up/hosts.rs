@@ -2,6 +2,7 @@
 //! Paxos (F3). Each attempt merges the newest catalog first, so none overwrites another's change.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -12,14 +13,45 @@ use shared_registers::cluster::ServerAddresses;
 use shared_registers::ids::ServerId;
 
 use super::{Goal, confirming, generation, merging};
+use crate::output;
 use crate::remote::catalog::{self, HostFiles};
-use crate::remote::ssh::{self, Prompts};
+use crate::remote::ssh::{self, Prompts, stragglers};
+use crate::side_by_side::side_by_side;
 
 const ATTEMPTS: u32 = 6;
 /// Rivals pause for a random part of this, times the number of their attempts.
 const PAUSE: Duration = Duration::from_millis(700);
 /// A ballot that is further above those of `f + 1` hosts is ignored, so none uses up the numbers.
 const MAX_BALLOT_LEAD: u64 = 1 << 20;
+
+/// Whether a round has gone on without a host whose login was late.
+static HAS_PASSED_A_HOST: AtomicBool = AtomicBool::new(false);
+
+/// While this exists, a majority of the hosts is enough, and a dead one holds nothing up.
+pub(crate) struct Urgency(());
+
+impl Urgency {
+    pub(crate) fn begin() -> Urgency {
+        stragglers::set_urgent(true);
+        Urgency(())
+    }
+
+    /// Call this once the hosts have the revocation. A host that was only slow now gets the catalog.
+    pub(crate) fn end(self, dir: &Path) {
+        drop(self);
+        if HAS_PASSED_A_HOST.swap(false, Ordering::Relaxed)
+            && let Err(why) = settle(dir, Goal::Compare)
+        {
+            output::eprint(&format!("a slow host may lack the catalog: {why:#}"));
+        }
+    }
+}
+
+impl Drop for Urgency {
+    fn drop(&mut self) {
+        stragglers::set_urgent(false);
+    }
+}
 
 pub(super) enum Outcome {
     NotAsked,
@@ -41,8 +73,19 @@ struct Round {
 impl Round {
     fn ask(folder: &Folder, servers: &[ServerAddresses], ballot: Option<u64>, goal: Goal) -> Round {
         let mut round = Round::default();
-        for server in servers {
-            match catalog::read(server, ballot, prompts(goal)) {
+        // A mere comparison needs only a majority, and a revocation must not wait for more.
+        let mut servers = servers.to_vec();
+        if goal == Goal::Compare || stragglers::is_urgent() {
+            for late in stragglers::late_logins(&servers, folder.cluster.f + 1, prompts(goal)) {
+                round.fail(&late, "its login is slower than the others");
+                servers.retain(|server| server.id != late.id);
+                HAS_PASSED_A_HOST.store(true, Ordering::Relaxed);
+            }
+        }
+
+        let answers = side_by_side(&servers, |server| catalog::read(server, ballot, prompts(goal)));
+        for (server, answer) in servers.iter().zip(answers) {
+            match answer {
                 Ok(host) if first_id(&host.cluster) == first_id(&folder.cluster) => {
                     round.hosts.push(host);
                 }

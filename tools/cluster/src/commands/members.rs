@@ -70,6 +70,7 @@ pub fn run(command: ClientCommand) -> Result<()> {
 }
 
 fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
+    let urgency = matches!(change, Change::Revoke(_)).then(catch_up::Urgency::begin);
     // One host must not be able to block a revocation.
     if args.ssh && !args.force {
         everywhere::check_sudo(&args.folder.dir).map_err(|why| match why.is::<BadInput>() {
@@ -100,6 +101,9 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     // Print the new key files even if a host agent does not follow.
     let followed = servers::await_local_hosts(&folder, new.roster.version);
     let remote = args.ssh.then(|| everywhere::apply(&folder));
+    if let Some(urgency) = urgency {
+        urgency.end(&args.folder.dir);
+    }
     if matches!(change, Change::Rotate { .. }) && !args.folder.json {
         let whose = if ids.len() == 1 { "key of client" } else { "keys of clients" };
         let listed = Vec::from_iter(ids.iter().map(u32::to_string)).join(", ");

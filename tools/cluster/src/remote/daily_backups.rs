@@ -13,6 +13,7 @@ use shared_registers::cluster::{Paths, ServerAddresses};
 use crate::output;
 use crate::remote::unit::DIR;
 use crate::remote::{scripts, ssh};
+use crate::side_by_side::side_by_side;
 
 const APPLY_BACKUP_SETTINGS: &str = include_str!("scripts/apply-backup-settings.sh");
 /// Its exit code on a release without daily backups.
@@ -36,8 +37,9 @@ pub(crate) fn begin(servers: &[ServerAddresses], paths: &Paths) {
     if matches!(BackupPolicy::load(paths), Ok(None)) {
         return;
     }
-    for server in servers {
-        if let Err(why) = store_and_start(server, paths, false) {
+    let outcomes = side_by_side(servers, |server| store_and_start(server, paths, false));
+    for (server, outcome) in servers.iter().zip(outcomes) {
+        if let Err(why) = outcome {
             output::eprint(&format!(
                 "could not copy backups.toml to {}: {why:#}; correct that, and run `{}`",
                 ssh::name(server),

@@ -13,6 +13,7 @@ use shared_registers::crypto::PublicKey;
 
 use crate::output;
 use crate::remote::{ssh, unit};
+use crate::side_by_side::side_by_side;
 
 /// The servers that have applied a change, and those that have not.
 pub(crate) struct Applied {
@@ -41,20 +42,22 @@ pub(crate) fn expire_keys(folder: &Folder, force: bool, admin_key: Option<Public
     run_everywhere(folder, &folder.cluster.servers, ["keys", "expire"], &flags, no_input)
 }
 
-/// Tries every server, also after a failure: a revocation takes effect with the first.
+/// Tries all servers side by side. A revocation takes effect with the first, so a dead one must not
+/// come before it.
 fn run_everywhere(
     folder: &Folder,
     servers: &[ServerAddresses],
     command: [&'static str; 2],
     last_words: &[&str],
-    input: impl Fn() -> Result<File>,
+    input: impl Fn() -> Result<File> + Sync,
 ) -> Applied {
     let retired = Retired::load(&folder.paths).unwrap_or_default().retired;
     let mut applied = Applied { servers: Vec::new(), missed: Vec::new(), command };
-    for server in servers {
-        let mut words = vec!["difato", command[0], command[1], "--dir", unit::DIR];
-        words.extend(last_words);
-        let Err(error) = input().and_then(|input| ssh::run(server, &words, input)) else {
+    let mut words = vec!["difato", command[0], command[1], "--dir", unit::DIR];
+    words.extend(last_words);
+    let run = |server| ssh::exchange(server, &words, input()?.into(), ssh::drain);
+    for (server, outcome) in servers.iter().zip(side_by_side(servers, run)) {
+        let Err(error) = outcome else {
             applied.servers.push(server.id);
             continue;
         };

@@ -1,35 +1,36 @@
 //! Runs a command as root on a server's machine, with the user's `ssh` and its configuration.
 //!
-//! A server's trusted address and the words of a command go in. Its output, or one line about its
-//! failure, comes out.
+//! All commands on one machine are sessions of one connection.
+//!
+//! | module | job |
+//! |---|---|
+//! | `connections` | one connection to each machine, opened when it is first needed |
+//! | `master` | the process of ssh that holds a connection |
+//! | `settings` | the user's time-outs, jump hosts and shared connections |
+//! | `stragglers` | going on without the hosts whose logins are late |
+
+mod connections;
+mod master;
+mod settings;
+pub(crate) mod stragglers;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Seek, SeekFrom};
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::{fmt, io, thread};
 
 use anyhow::{Context, Result, anyhow};
 use cluster_folder::shell::quote;
 use shared_registers::cluster::ServerAddresses;
 
+pub(crate) use self::connections::{connections_for_child, never_prompt};
 use crate::addresses;
 use crate::error::{BadInput, bad_input};
 use crate::remote::scripts;
+use crate::side_by_side::side_by_side;
 
-/// Whatever the configuration says for a person's login, no terminal may change the bytes, and no
-/// other command or forwarding may run. A dead machine must not hold up the command for long.
-const OPTIONS: [&str; 5] = [
-    "RequestTTY=no",
-    "RemoteCommand=none",
-    "PermitLocalCommand=no",
-    "ClearAllForwardings=yes",
-    "ServerAliveInterval=15",
-];
-const CONNECT_SECONDS: u32 = 20;
-/// A machine that is down must not delay a revocation for long.
-const PROBE_SECONDS: u32 = 3;
-/// The same for each of the short questions that a command asks all hosts.
-const ASK_SECONDS: u32 = 5;
+/// The exit code of ssh if it has no connection.
+const NO_CONNECTION: i32 = 255;
 /// What comes before this line, on stdout or stderr, is from a banner or from the login shell.
 const MARK: &str = "difato-output-follows";
 const AS_ROOT: &str = include_str!("scripts/as-root.sh");
@@ -40,12 +41,7 @@ const MAX_GREETING_BYTES: u64 = 1 << 20;
 /// How much of the end of a command's errors is shown.
 const MAX_ERROR_BYTES: u64 = 1000;
 
-/// Runs a command that reads `input`. Its output is dropped.
-pub(super) fn run(server: &ServerAddresses, words: &[impl AsRef<str>], input: File) -> Result<()> {
-    exchange(server, words, input.into(), drain)
-}
-
-/// The same without input.
+/// Runs a command without input. Its output is dropped.
 pub(super) fn run_plain(server: &ServerAddresses, words: &[impl AsRef<str>]) -> Result<()> {
     read(server, words, drain)
 }
@@ -55,8 +51,20 @@ pub(super) fn drain(output: &mut dyn Read) -> Result<()> {
 }
 
 /// What a command that has failed has said, and its exit code.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Failed(String, Option<i32>);
+
+impl Failed {
+    /// Takes the end of the `errors` of an ssh that has ended.
+    fn read(mut errors: File, status: ExitStatus) -> Result<Failed> {
+        let start = errors.metadata()?.len().saturating_sub(MAX_ERROR_BYTES);
+        let mut said = Vec::new();
+        errors.seek(SeekFrom::Start(start))?;
+        after_mark(errors.take(MAX_ERROR_BYTES))?.read_to_end(&mut said)?;
+        let said = one_line(&said).unwrap_or_else(|| format!("ssh ended with {status}"));
+        Ok(Failed(said, status.code()))
+    }
+}
 
 impl fmt::Display for Failed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -102,7 +110,7 @@ pub(crate) enum Prompts {
     Refused,
 }
 
-/// Like [`exchange`], but gives up soon on a machine that is down.
+/// Like [`exchange`], for a step that may have to do without prompts.
 pub(super) fn ask<T>(
     server: &ServerAddresses,
     prompts: Prompts,
@@ -111,27 +119,30 @@ pub(super) fn ask<T>(
     read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
     let machine = addresses::machine(&server.trusted);
-    call(&machine, (Login::Root, ASK_SECONDS, prompts), words, input, read)
+    call(&machine, Login::Root, prompts, words, input, read)
 }
 
 /// Runs a command as root on any machine. It reads `input`, and `read` takes its output.
+///
+/// This tries to log in even if that has failed before, so a caller can wait for a machine to return.
 pub fn converse<T>(
     machine: &str,
     words: &[&str],
     input: Stdio,
     read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
+    connections::forget_failure(machine);
     converse_as_root(machine, words, input, read)
 }
 
-/// The same for words of any type. The signature of [`converse`] is released.
+/// Like [`converse`] for words of any type, but it repeats no login that has failed.
 pub(super) fn converse_as_root<T>(
     machine: &str,
     words: &[impl AsRef<str>],
     input: Stdio,
     read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
-    call(machine, (Login::Root, CONNECT_SECONDS, Prompts::Allowed), words, input, read)
+    call(machine, Login::Root, Prompts::Allowed, words, input, read)
 }
 
 /// The same as the user who logs in.
@@ -141,7 +152,7 @@ pub(super) fn converse_as_user<T>(
     input: Stdio,
     read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
-    call(machine, (Login::User, CONNECT_SECONDS, Prompts::Allowed), words, input, read)
+    call(machine, Login::User, Prompts::Allowed, words, input, read)
 }
 
 /// Runs a command as the user who logs in. Returns the start of its output.
@@ -160,15 +171,16 @@ pub(super) fn run_as_user(
 
 /// Fails if sudo wants a password on any of these machines. Other trouble is left to the command.
 pub(crate) fn check_sudo(servers: &[ServerAddresses]) -> Result<()> {
-    for machine in servers.iter().map(|server| addresses::machine(&server.trusted)) {
-        let words = ["difato", "--version"];
-        let how = (Login::Root, PROBE_SECONDS, Prompts::Allowed);
-        let probe = call(&machine, how, &words, Stdio::null(), drain);
-        if let Some(why) = probe.err().filter(|error| error.is::<BadInput>()) {
-            return Err(bad_input(format!("the cluster was not changed, because {why}")));
-        }
+    let mut servers = servers.to_vec();
+    if stragglers::is_urgent() {
+        let late = stragglers::late_logins(&servers, servers.len() / 2 + 1, Prompts::Allowed);
+        servers.retain(|server| late.iter().all(|other| other.id != server.id));
     }
-    Ok(())
+    let probes = side_by_side(&servers, |server| run_plain(server, &["difato", "--version"]));
+    match probes.into_iter().filter_map(Result::err).find(|error| error.is::<BadInput>()) {
+        Some(why) => Err(bad_input(format!("the cluster was not changed, because {why}"))),
+        None => Ok(()),
+    }
 }
 
 /// A pipe that `write` fills meanwhile. The reader must notice an input that is cut off.
@@ -201,16 +213,16 @@ pub(super) fn command_line(login: Login, words: &[impl AsRef<str>]) -> String {
 
 fn call<T>(
     machine: &str,
-    (login, connect_seconds, prompts): (Login, u32, Prompts),
+    login: Login,
+    prompts: Prompts,
     words: &[impl AsRef<str>],
     input: Stdio,
     read: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
-    let mut errors = tempfile::tempfile().context("cannot create a temporary file")?;
-    let batch_mode = (prompts == Prompts::Refused).then_some("BatchMode=yes");
+    let arguments = connections::session_arguments(machine, prompts)?;
+    let errors = tempfile::tempfile().context("cannot create a temporary file")?;
     let mut child = Command::new("ssh")
-        .args(OPTIONS.into_iter().chain(batch_mode).flat_map(|option| ["-o", option]))
-        .args(["-o", &format!("ConnectTimeout={connect_seconds}"), "--", machine])
+        .args(arguments)
         .arg(command_line(login, words))
         .stdin(input)
         .stdout(Stdio::piped())
@@ -223,18 +235,18 @@ fn call<T>(
     if status.success() {
         return result;
     }
-    let start = errors.metadata()?.len().saturating_sub(MAX_ERROR_BYTES);
-    let mut said = Vec::new();
-    errors.seek(SeekFrom::Start(start))?;
-    after_mark(errors.take(MAX_ERROR_BYTES))?.read_to_end(&mut said)?;
-    let said = one_line(&said).unwrap_or_else(|| format!("ssh ended with {status}"));
+    let failure = Failed::read(errors, status)?;
+    if status.code() == Some(NO_CONNECTION) {
+        connections::note_loss(machine, &failure);
+    }
+    let said = &failure.0;
     if said.contains("sudo") && SUDO_ASKS.iter().any(|words| said.contains(words)) {
         return Err(bad_input(format!(
             "sudo on {machine} wants a password or a terminal; give your user NOPASSWD there, or \
              set `User root` for it in ~/.ssh/config"
         )));
     }
-    Err(Failed(said, status.code()).into())
+    Err(failure.into())
 }
 
 /// What follows the [`MARK`]. A command that is forced in `authorized_keys` prints none, and then

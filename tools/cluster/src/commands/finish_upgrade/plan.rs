@@ -20,6 +20,7 @@ use crate::health::legacy::fixed_keys;
 use crate::health::level::Level;
 use crate::health::{StatusReport, fit, large_limits, restarts, usage};
 use crate::remote::ssh;
+use crate::side_by_side::side_by_side;
 use crate::units::mebibytes;
 use crate::{addresses, remote};
 
@@ -98,6 +99,7 @@ impl Plan {
         // Such a cluster has had all these settings from its start.
         let is_recent = ClusterOrigin::of(cluster.id()).shares_keys();
         let mut restart_here = false;
+        let mut to_ask = Vec::new();
         for (server, report) in cluster.servers.iter().zip(reports) {
             let Ok(status) = report else { continue };
             let is_low = cluster.application == coordination::NAME
@@ -108,12 +110,18 @@ impl Plan {
                 restart_here |= must_restart || !self.settings.is_empty();
                 self.is_blocked |= is_low;
             } else if must_restart || !is_recent {
-                match remote::server::lacks_settings(server) {
-                    Ok(lacks) => self.restarts.extend((lacks || must_restart).then_some(*server)),
-                    Err(why) => {
-                        self.left.push(by_hand(server, status, lacks_file, &why));
-                        self.is_blocked |= is_low;
-                    }
+                to_ask.push((server, status, is_low, lacks_file));
+            }
+        }
+        let answers = side_by_side(&to_ask, |(server, ..)| remote::server::lacks_settings(server));
+        for ((server, status, is_low, lacks_file), answer) in to_ask.into_iter().zip(answers) {
+            match answer {
+                Ok(lacks) => {
+                    self.restarts.extend((lacks || is_low || lacks_file).then_some(*server))
+                }
+                Err(why) => {
+                    self.left.push(by_hand(server, status, lacks_file, &why));
+                    self.is_blocked |= is_low;
                 }
             }
         }

@@ -148,6 +148,7 @@ fn encrypt(args: &ReplaceKeysArgs, space: &str, flags: &[&str]) -> Result<()> {
         .arg("--dir")
         .arg(&args.dir)
         .args(["--", space])
+        .envs(ssh::connections_for_child())
         .output()?;
     let said = String::from_utf8_lossy(&ended.stderr);
     let mut lines = said.lines().map(|line| line.trim_start_matches("difato: "));

@@ -17,6 +17,7 @@ use crate::remote::machines::Visit;
 use crate::remote::upgrade::Upgrade;
 use crate::remote::{package, ssh};
 use crate::session::Operator;
+use crate::side_by_side::side_by_side;
 use crate::{catch_up, health, output, session};
 
 pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
@@ -28,8 +29,8 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
         .block_on(restarts::check(&operator))
         .map_err(|why| anyhow!("nothing was upgraded, because not all servers serve: {why}"))?;
     ssh::check_sudo(&cluster.servers)?;
-    let plans = cluster.servers.iter().map(|server| Upgrade::plan(server, &args.package));
-    for upgrade in plans.collect::<Result<Vec<_>>>().context("nothing was upgraded")? {
+    let plans = side_by_side(&cluster.servers, |server| Upgrade::plan(server, &args.package));
+    for upgrade in plans.into_iter().collect::<Result<Vec<_>>>().context("nothing was upgraded")? {
         let name = ssh::name(upgrade.server);
         let stopped = |why: String| {
             anyhow!("the upgrade stopped at {name}: {why}; correct that, and run it again")

@@ -39,6 +39,7 @@ fn encrypt(dir: &Path, space: &str, from: KeyId) -> Result<()> {
         .arg("--dir")
         .arg(dir)
         .args(["--", space])
+        .envs(crate::remote::ssh::connections_for_child())
         .status()?;
     // It also fails if it has only missed a machine.
     ensure!(opens(dir, space)?, "`difato space encrypt` has ended with {ended}");
