@@ -142,7 +142,7 @@ pub(crate) enum ClusterCommand {
     Fit(cluster_tools::fit::FitArgs),
     /// Save the keys that a restore needs in one file, and move the admin key into that file.
     SaveKeys(cluster_tools::save_keys::SaveKeysArgs),
-    /// Set up the hosts' daily backups over ssh, and make one now.
+    /// Set up the hosts' daily backups over ssh and make one now, or list them.
     Backups(cluster_tools::daily_backups::BackupsArgs),
     /// Put lost or damaged key files back into the operator's folder.
     RestoreKeys(cluster_tools::restore_keys::RestoreKeysArgs),

@@ -16,6 +16,7 @@ mod library;
 mod outcomes;
 mod plain_values;
 mod put_back;
+mod recreated;
 mod saved_keys;
 mod switching;
 
@@ -160,9 +161,6 @@ fn one_flag_encrypts_the_first_spaces_or_a_new_one() {
     user.fails("space create team/a --encrypted --client 0", &["exists"]);
     user.fails("space create denied --encrypted --client 1", &["client 1"]);
     assert_eq!(key_file::spaces(&Paths::new(&user.dir)), ["default", "etcd", "team/a"]);
-    // Backups still need the key of a deleted space, so a new one of that name has it too.
-    user.ok("space delete team/a --client 0");
-    assert_eq!(user.json("space create team/a --client 0")["encrypted"], true);
     assert_eq!(user.key_id("team/a"), key);
 }
 

@@ -139,15 +139,17 @@ class Policy(Accounts):
         root.LeaseRevoke(ID=lease)
         self.assertEqual(keys(root.Range(key=b"leased")), [])
 
-    def test_keys_that_are_put_back_without_their_users_get_a_warning(self):
+    def test_keys_that_are_put_back_without_their_users_are_refused(self):
         self.start()
         self.fill()
         backup, space = Path(tempfile.mkdtemp(), "backup"), f"--space={self.space}"
         difato("backup", backup)
         difato("space", "delete", self.space, "--client=0")
         difato("space", "create", self.space, "--client=0", "--encrypted")
-        said = difato("put-back", "--all", space, "--backup", backup, fails=True)
-        self.assertIn("the backup has users of etcd", said)
+        put_back = ("put-back", "--all", space, "--backup", backup, "--yes")
+        self.assertIn("the backup has users of etcd", difato(*put_back, fails=True))
+        self.assertEqual(difato("get", "--all", "--count", space).strip(), "0")
+        self.assertIn("Put back", difato(*put_back, "--allow-new-readers"))
 
     def test_snapshots_carry_users_while_authentication_is_off(self):
         self.start(enable=False)

@@ -7,7 +7,8 @@ use std::time::Duration;
 use coordination::limits::HOLD_US;
 use coordination_client::key_file::{self, KeyFile};
 use coordination_client::{
-    Batch, Compare, Delete, Error, Put, Range, Refusal, Space, SpaceRequest, Subject, Test, key,
+    Batch, Compare, Delete, Error, Put, Range, Refusal, Space, SpaceOptions, SpaceRequest, Subject,
+    Test, Who, key,
 };
 use futures_util::future::{poll_immediate, try_join, try_join_all};
 use futures_util::stream::{StreamExt, iter};
@@ -286,7 +287,7 @@ fn s14_a_client_that_has_switched_never_goes_back() {
         assert_eq!(space.get(key!["k"]).await?.unwrap().value, "genuine");
         // The servers now answer as liars would who have the old key.
         thief.ok("space delete s --client 0");
-        thief.ok("space create s --encrypted --client 0");
+        thief.connect(0).create_space("s", SpaceOptions::open_to(Who::All)).await?;
         thief.ok("put k forged --space s --client 0");
         assert!(matches!(space.get(key!["k"]).await, Err(Error::SpaceKey { .. })));
         Ok(())

@@ -11,9 +11,11 @@ mod one_sync;
 mod programs;
 mod real_ssh;
 mod replace_keys;
+mod revived_keys;
 mod serving;
 mod small_machines;
 mod steps;
+mod stored_backups;
 mod team;
 mod watchers;
 

@@ -41,6 +41,7 @@ pub(crate) mod repairs;
 pub(crate) mod replacement_cause;
 pub(crate) mod restarts;
 pub(crate) mod retention;
+pub(crate) mod revived_keys;
 pub(crate) mod slow_hosts;
 pub(crate) mod snapshot;
 pub(crate) mod usage;

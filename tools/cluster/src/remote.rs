@@ -11,5 +11,6 @@ pub(crate) mod package;
 mod scripts;
 pub(crate) mod server;
 pub(crate) mod ssh;
+pub(crate) mod stored_backups;
 pub(crate) mod unit;
 pub(crate) mod upgrade;

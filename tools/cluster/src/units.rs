@@ -34,7 +34,7 @@ pub(crate) fn admin_key(text: &str) -> Result<PublicKey, &'static str> {
 }
 
 /// Writes client ids as [`who`] reads them, such as `1,4-6`.
-pub(crate) fn list_clients(ids: &BTreeSet<u32>) -> String {
+pub fn list_clients(ids: &BTreeSet<u32>) -> String {
     let ids = Vec::from_iter(ids.iter().copied());
     let runs = ids.chunk_by(|one, next| one + 1 == *next).map(|run| match run {
         [first, .., last] => format!("{first}-{last}"),

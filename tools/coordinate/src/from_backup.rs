@@ -3,14 +3,17 @@
 
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
 use cluster_folder::cluster_text::first_id;
+use cluster_folder::saved_keys::SavedKeys;
 use cluster_folder::space_keys::SpaceKeys;
 use cluster_folder::state::backup::Backup;
 use cluster_folder::state::date;
 use cluster_folder::state::saved_space::{NotDecrypted, SpaceContents};
+use cluster_tools::daily_backups::stored;
 use cluster_tools::error::{BREAK_IN, bad_input};
 use cluster_tools::operator_folder::read_saved_keys;
 use cluster_tools::{output, units};
@@ -21,19 +24,22 @@ use shared_registers::ids::OrderNumber;
 use crate::keys;
 use crate::print::counted;
 
-/// How a backup is opened. The command has an argument `backup`.
+/// The group of a command's arguments that name its backup.
+pub(crate) const SOURCE: &str = "source";
+
+/// How a backup is opened. The command has the group [`SOURCE`].
 #[derive(Args)]
 pub(crate) struct BackupFlags {
     /// The file of `difato cluster save-keys`, if the folder lacks the space key of the backup.
-    #[arg(long, value_name = "FILE", requires = "backup")]
+    #[arg(long, value_name = "FILE", requires = SOURCE)]
     keys: Option<PathBuf>,
     /// Read only the backup's requests before this order number. Use this if a request crashes
     /// every guest.
-    #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
+    #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = SOURCE)]
     #[arg(allow_negative_numbers = true)]
     before: Option<OrderNumber>,
     /// Accept a backup from before the space was encrypted. No key proves its values.
-    #[arg(long, requires = "backup")]
+    #[arg(long, requires = SOURCE)]
     allow_plain: bool,
 }
 
@@ -65,8 +71,25 @@ impl BackupFlags {
             return Err(bad_input("a backup from - needs a pipe or a file as its input"));
         }
         let saved = self.keys.as_deref().map(read_saved_keys).transpose()?;
+        self.with_keys(Backup::read(file, self.before)?, file, saved, dir)
+    }
+
+    /// The same for the hosts' last backup up to a time, which is counted from 1970.
+    pub(crate) fn fetch(&self, latest: Duration, dir: &Path) -> Result<OpenBackup<'_>> {
+        let saved = self.keys.as_deref().map(read_saved_keys).transpose()?;
+        let backup = stored::last_up_to(dir, latest, self.before)?;
+        self.with_keys(backup, Path::new("the host's file"), saved, Some(dir))
+    }
+
+    /// `file` names the backup in messages.
+    fn with_keys(
+        &self,
+        mut backup: Backup,
+        file: &Path,
+        saved: Option<SavedKeys>,
+        dir: Option<&Path>,
+    ) -> Result<OpenBackup<'_>> {
         let mut space_keys = saved.as_ref().map(|it| it.space_keys()).unwrap_or_default();
-        let mut backup = Backup::read(file, self.before)?;
         let cluster = backup.settings().cluster()?;
         saved.iter().try_for_each(|saved| saved.check_cluster(&cluster, file))?;
         let at = file.display();

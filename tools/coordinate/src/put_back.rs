@@ -6,11 +6,13 @@
 //! | module | job |
 //! |---|---|
 //! | [`args`] | the flags |
+//! | `moment` | the time of `--backup-before` |
 //! | `scope` | the keys that they select |
 //! | `deletions` | finds the revision before a deletion |
 //! | `source` | reads the earlier entries and the present ones in step |
 //! | `plan` | decides what to write, and what to leave |
 //! | `checks` | refuses a plan for which the client lacks a right, or the space lacks room |
+//! | `readers` | refuses a plan that would give an entry more readers than it had |
 //! | `report` | shows the plan and the result |
 //! | `hints` | guesses the slip when nothing is found |
 //! | `writing` | carries the plan out, without overwriting a later change |
@@ -19,7 +21,9 @@ pub mod args;
 mod checks;
 mod deletions;
 mod hints;
+mod moment;
 mod plan;
+mod readers;
 mod report;
 mod scope;
 mod source;
@@ -40,16 +44,16 @@ use crate::{NO, print};
 pub fn run(args: &PutBackArgs) -> Result<()> {
     let (scope, place) = (Scope::of(args)?, &args.place);
     let (dir, runtime) = (place.target.dir()?, session::runtime()?);
-    let source = match (args.revision, &args.backup) {
-        (Some(revision), _) => Some(Source::Revision(revision)),
-        (None, Some(file)) => {
-            // Loading a large backup takes minutes.
-            runtime.block_on(place.connected(async |space| checks::may_read(space, &dir).await))?;
-            let opened = args.from_backup.open(file, Some(&dir))?;
-            Some(Source::Backup(opened.read(&place.name(), &scope.range)?))
-        }
-        (None, None) => None,
-    };
+    let mut source = args.revision.map(Source::Revision);
+    if args.backup.is_some() || args.backup_before.is_some() {
+        // Loading a large backup takes minutes.
+        runtime.block_on(place.connected(async |space| checks::may_read(space, &dir).await))?;
+    }
+    let from_file = args.backup.as_ref().map(|file| args.from_backup.open(file, Some(&dir)));
+    let from_host = args.backup_before.map(|latest| args.from_backup.fetch(latest, &dir));
+    if let Some(opened) = from_file.or(from_host) {
+        source = Some(Source::Backup(opened?.read(&place.name(), &scope.range)?));
+    }
     runtime.block_on(place.connected(async |space| {
         checks::may_read(space, &dir).await?;
         match &source {
@@ -72,15 +76,23 @@ async fn put_back(space: &Space, scope: &Scope, source: &Source, args: &PutBackA
         return Err(Exit::with(NO, text));
     }
     report::show_plan(&plan, source, as_json)?;
-    source.warn_of_lost_users(space).await?;
     if plan.writes.is_empty() {
         let text = format!("Nothing is missing that could be put back{other_revision}.");
         return print::result(as_json, &report::nothing_written(), &text);
     }
+    let check_readers = async || match source {
+        Source::Backup(saved) if !args.allow_new_readers => {
+            readers::check(space, &saved.contents, &plan.writes, &args.place.target.dir()?).await
+        }
+        _ => Ok(()),
+    };
+    check_readers().await?;
     checks::check(space, &plan).await?;
     if !args.yes {
         // The connection must go on while the operator thinks.
         spawn_blocking(|| question::ask("Carry out this plan? [y/N]")).await??;
+        // The rights may have changed meanwhile.
+        check_readers().await?;
     }
     let outcome = writing::carry_out(space, &scope.range, plan).await?;
     report::show_outcome(&outcome, as_json)

@@ -1,7 +1,7 @@
 //! `difato space` and `difato settings`. Flags go in, and the resulting options come out.
 
 pub mod args;
-mod encryption;
+pub(crate) mod encryption;
 pub(crate) mod limits;
 mod new_key;
 
@@ -39,7 +39,9 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
         SpaceCommand::Encrypt { name, force, .. } => {
             encryption::check_folder(&dir, name, *force).await?;
         }
-        SpaceCommand::Create { name, encrypted: true, .. } => {
+        SpaceCommand::Create { name, encrypted, plain: false, .. }
+            if *encrypted || encryption::has_key_file(&dir, name) =>
+        {
             encryption::check_folder(&dir, name, false).await?;
         }
         _ => {}
@@ -87,7 +89,7 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
             if key.exists() {
                 let at = key.display();
                 output::eprint(&format!(
-                    "{at} stays, for backups and for a new space of this name"
+                    "{at} stays, for backups; `difato space create` gives this name a new key"
                 ));
             } else if service.expects_encryption() {
                 // S3: running clients take the space for plain until then.
@@ -152,9 +154,10 @@ async fn create(
         true => check_growth(service, dir, options.bytes, wanted.history_bytes).await?,
         false => None,
     };
-    let space = match encrypted {
-        true => encryption::create(service, dir, name, options).await?,
-        false => service.create_space(name, options).await?,
+    let space = if encrypted || encryption::has_key_file(dir, name) {
+        encryption::create(service, dir, name, options).await?
+    } else {
+        service.create_space(name, options).await?
     };
     if flags.limits == LimitFlags::default() {
         return Ok((space, level));

@@ -54,6 +54,8 @@ pub struct Admin {
     pub client_0: ClientKeys,
     /// The first clients' public keys, if the saved keys have them.
     pub saved_publics: Option<Vec<PublicKey>>,
+    /// The version of the client list in the saved keys, if the admin key comes from there.
+    pub saved_client_list: Option<u32>,
 }
 
 impl Deref for Admin {
@@ -102,6 +104,9 @@ impl Admin {
             key,
             client_0,
             saved_publics: saved.and_then(SavedKeys::publics),
+            saved_client_list: saved
+                .filter(|saved| saved.cluster.admin_key() == Some(public))
+                .map(SavedKeys::client_list),
         })
     }
 

@@ -64,6 +64,7 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("catalog.promise",          &[]),
     ("seen.json",                &[Secret]),
     ("replacing-keys",           &[]),
+    ("revived-keys.toml",        &[Saved]),
     ("served-space",             &[]),
     ("etcd-users.toml",          &[]),
     ("programs/*",               &[Executable, InServerBundle]),

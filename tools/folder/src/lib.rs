@@ -29,6 +29,7 @@
 //! | [`key_claim`] | which process of a machine was the first to use a key |
 //! | [`bundle`], [`server_bundle`] | files on their way to another machine |
 //! | [`saved_keys`] | the file that an operator keeps for a disaster |
+//! | [`revived_keys`] | the note that a restore has brought replaced keys back |
 //! | [`admin`], [`plan_file`] | the operator's side of a change of generation |
 //! | [`host`], [`next`], `staging` | a host's side of it |
 //! | [`state`], [`registers`] | the replicated state, and backups of it |
@@ -90,6 +91,8 @@ pub mod registers;
 mod replace;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod retired;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod revived_keys;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod saved_keys;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]

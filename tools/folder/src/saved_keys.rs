@@ -45,6 +45,7 @@ use crate::machines::{self, Machines};
 use crate::new_folder::add_file;
 use crate::plan_file::replaces;
 use crate::replace::replace_outside;
+use crate::revived_keys::{self, RevivedKeys};
 use crate::space_keys::{SpaceKeys, is_key_file};
 use crate::state::cannot_create;
 use crate::state::loaded::is_damaged;
@@ -297,6 +298,7 @@ impl SavedKeys {
         if self.files.contains_key(one_sync::FILE) && !one_sync::is_allowed(paths) {
             folder.allow_one_sync()?;
         }
+        self.pass_on_revived_keys(folder)?;
         folder.take_clients_of(self)?;
         self.complete_inventory(folder)
     }
@@ -311,6 +313,13 @@ impl SavedKeys {
             }
         }
         folder.merge_machines(self.machines())
+    }
+
+    /// Gives the folder the note of a restore that another folder has made with older keys.
+    fn pass_on_revived_keys(&self, folder: &LockedFolder) -> Result<()> {
+        let copy = self.files.get(revived_keys::FILE);
+        let note = copy.and_then(|bytes| RevivedKeys::in_copy(bytes, &folder.cluster));
+        note.map_or(Ok(()), |note| folder.take_revived_keys(note))
     }
 
     fn backup_settings(&self) -> Option<BackupPolicy> {

@@ -5,6 +5,7 @@
 //! running clients may switch (S14).
 
 mod next;
+pub mod renewal;
 
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata, Permissions};

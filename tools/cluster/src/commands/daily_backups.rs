@@ -1,6 +1,8 @@
 //! `difato cluster backups`: the settings of the daily backups go in. Each host gets them, and
 //! tries them out with a backup.
 
+pub mod stored;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
@@ -36,6 +38,9 @@ pub struct BackupsArgs {
     /// Make backups again after --off.
     #[arg(long)]
     on: bool,
+    /// Only list the backups that the hosts keep, the oldest first.
+    #[arg(long, conflicts_with_all = ["ship", "every", "off", "on"])]
+    list: bool,
 }
 
 const HELP: &str = "\
@@ -49,6 +54,9 @@ const LEVEL_OF_PERIODS: u64 = 4;
 
 /// Runs `difato cluster backups`.
 pub fn run(args: &BackupsArgs) -> Result<()> {
+    if args.list {
+        return stored::print(&args.dir);
+    }
     let folder = Folder::open(&args.dir)?;
     folder.check_owner()?;
     let is_set_up = !folder.has_never_run();

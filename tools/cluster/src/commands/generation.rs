@@ -13,6 +13,7 @@
 //! | `host_program` | each host | stores and tries that program |
 //! | `description` | | what a plan will do |
 //! | `lost_folder` | | makes the operator's folder anew from the saved keys |
+//! | `newer_keys` | | keeps a restore from bringing replaced keys back unnoticed |
 //! | `replaced` | | keeps the generations that a restore replaces stopped |
 //! | `readiness` | | what a host checks before the seal |
 //!
@@ -27,6 +28,7 @@ pub(crate) mod finish;
 mod host_program;
 pub(crate) mod lost_folder;
 mod new_settings;
+mod newer_keys;
 pub(crate) mod offer;
 mod one_sync;
 pub mod planning;

@@ -8,7 +8,9 @@
 //! |---|---|
 //! | `plan` | the checks, and the text for the operator |
 //! | `steps` | replaces one kind of key |
+//! | `deleted_spaces` | replaces the keys that deleted spaces have left behind |
 
+mod deleted_spaces;
 mod plan;
 mod steps;
 
@@ -136,7 +138,9 @@ fn carry_out(args: &ReplaceKeysArgs, plan: &Plan) -> Result<()> {
     for space in &plan.spaces {
         steps::replace_space_key(args, space)?;
     }
+    deleted_spaces::replace_keys(args)?;
     let folder = Folder::lock(&args.dir)?;
+    folder.forget_revived_keys()?;
     folder.end_replacing_keys()?;
     // The earlier backups need the earlier space keys.
     let Folder { paths, cluster } = folder.unlock();

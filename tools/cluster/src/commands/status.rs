@@ -115,6 +115,7 @@ impl Check {
         let outdated = Outdated::find(&operator.cluster, &now.reports).await;
         let mut notes = operator_folder::warnings(dir, outdated.as_ref());
         notes.extend(comparison::warning(dir, &now.reports, outdated.is_some()));
+        notes.extend(health::revived_keys::warnings(dir, &now.reports));
         notes.extend(level::ignored_first_settings(dir, &now.reports));
         notes.extend(level::unfinished(dir, &now.reports));
         let not_shipped = || health::backups::not_shipped(dir, &now.reports);

@@ -1,6 +1,7 @@
 //! The command lines that change a server over ssh. Hosts of earlier releases understand all but
 //! the last.
 
+use std::fmt::Display;
 use std::io::Read;
 use std::process::Stdio;
 use std::time::Duration;
@@ -31,13 +32,16 @@ pub(crate) fn prepare(server: &ServerAddresses) -> Result<String> {
     Ok(decode(&bytes).unwrap_or_default())
 }
 
+/// The variable that stands for `difato restore --older-clients`.
+pub(crate) const OLDER_CLIENTS: &str = "DIFATO_RESTORE_OLDER_CLIENTS";
+
 /// How a host gets to its next generation.
 #[derive(Clone, Copy)]
 pub(crate) enum Switch {
     /// It waits this long for the seal, or starts empty and recovers.
     AtSeal { timeout: Duration, empty: bool },
-    /// It restores a backup, up to this request.
-    Restore { before: Option<OrderNumber> },
+    /// It restores a backup, up to this request. With `older_clients`, it gives up newer keys.
+    Restore { before: Option<OrderNumber>, older_clients: bool },
 }
 
 /// Switches a host, and starts its unit. `input` has a program of `program_bytes`, which may be 0,
@@ -49,9 +53,14 @@ pub(crate) fn switch(
     follow: impl FnOnce(&mut dyn Read) -> Result<()>,
 ) -> Result<()> {
     let words = match how {
-        Switch::Restore { before } => {
-            let mut words =
-                scripts::command(RESTORE_SERVER, &[&DIR, &UNIT, &program_bytes, &plan_bytes]);
+        Switch::Restore { before, older_clients } => {
+            // Release 0.6 would refuse a flag, even on a new machine that has no keys to give up.
+            let mut words = Vec::new();
+            if older_clients {
+                words.extend(["env".to_owned(), format!("{OLDER_CLIENTS}=true")]);
+            }
+            let arguments: [&dyn Display; 4] = [&DIR, &UNIT, &program_bytes, &plan_bytes];
+            words.extend(scripts::command(RESTORE_SERVER, &arguments));
             words.extend(before.map(|it| format!("--before={it}")));
             words
         }

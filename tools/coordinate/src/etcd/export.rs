@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use clap::Args;
+use clap::{ArgGroup, Args};
 use cluster_folder::state::saved_space::SpaceContents;
 use cluster_folder::state::{cannot_create, exists, now, parent_of, save_with};
 use cluster_tools::error::bad_input;
@@ -18,7 +18,7 @@ use etcd_snapshot::{Auth, Lease, Writer};
 use serde_json::json;
 
 use crate::args::Target;
-use crate::from_backup::{BackupFlags, SavedSpace};
+use crate::from_backup::{BackupFlags, SOURCE, SavedSpace};
 use crate::print::{self, counted};
 
 const DETAILS: &str = "\
@@ -28,7 +28,7 @@ not encrypted. With --keys, the command needs no cluster folder. See docs/tasks/
 
 /// `difato etcd export`.
 #[derive(Args)]
-#[command(after_help = DETAILS)]
+#[command(after_help = DETAILS, group = ArgGroup::new(SOURCE).arg("backup"))]
 pub(crate) struct ExportArgs {
     /// The backup, or - for standard input.
     backup: PathBuf,

@@ -4,7 +4,6 @@ use std::{fmt, slice, vec};
 
 use anyhow::Result;
 use cluster_tools::error::bad_input;
-use cluster_tools::output;
 use coordination_client::{Entry, Key, ListBuilder, Range, Revision, Space, SpaceInfo};
 
 use super::args::PutBackArgs;
@@ -37,7 +36,7 @@ impl Source {
             Source::Revision(revision) if revision < oldest => Err(bad_input(format!(
                 "revision {revision} is compacted, or from before a new space key; the history \
                  of space {name} begins at revision {oldest}, so give --backup with a backup from \
-                 before the mistake"
+                 before the mistake, or --backup-before with its time"
             ))),
             Source::Backup(saved) if saved.contents.key.is_some() && !space.is_encrypted()? => {
                 Err(bad_input(format!(
@@ -47,18 +46,6 @@ impl Source {
             }
             _ => Ok(()),
         }
-    }
-
-    /// A space that was created again has no users, so its front ends may admit everybody.
-    pub(super) async fn warn_of_lost_users(&self, space: &Space) -> Result<()> {
-        let had_users = matches!(self, Source::Backup(saved) if !saved.contents.policy.is_empty());
-        if had_users && space.policy().await?.is_none_or(|(policy, _)| policy.is_empty()) {
-            output::eprint(
-                "the backup has users of etcd, and the space has none, so anybody could read these \
-                 keys; `difato etcd export` and `difato etcd import` also bring the users back",
-            );
-        }
-        Ok(())
     }
 
     /// Its entries, and their number with those that this client may not read.

@@ -12,7 +12,7 @@ use cluster_tools::catch_up::{self, Comparison};
 use cluster_tools::error::bad_input;
 use cluster_tools::machines::{self, Missed};
 use cluster_tools::{operator_folder, output};
-use coordination_client::key_file::{self, KeyFile};
+use coordination_client::key_file;
 use coordination_client::limits::ENCRYPTION_LEVEL;
 use coordination_client::{Coordination, Error, Refusal, Space, SpaceOptions, Taken};
 use shared_registers::cluster::Paths;
@@ -29,15 +29,22 @@ pub(super) async fn check_level(service: &Coordination, dir: &Path) -> Result<()
     )))
 }
 
-/// Creates a space with a new key, or with the one that its name has here already.
-pub(super) async fn create(
+/// Whether a new space of this name is encrypted even without `--encrypted` (S2).
+pub(crate) fn has_key_file(dir: &Path, name: &str) -> bool {
+    key_file::path(&Paths::new(dir), name).exists()
+}
+
+/// Creates a space with a new key. It never gets the key of an earlier space of its name.
+pub(crate) async fn create(
     service: &Coordination,
     dir: &Path,
     name: &str,
     options: SpaceOptions,
 ) -> Result<Space> {
     check_level(service, dir).await?;
-    // A key file would block a plain space of this name.
+    // Of two commands in this folder, the second must find the space before it touches the key.
+    let folder = Folder::lock_as_owner(dir)?;
+    // A new key file would block the space that has this name.
     match service.space_unchecked(name).key_id().await {
         Err(Error::Refused(Refusal::NoSpace(_))) => {}
         Ok(None) => Err(bad_input(format!(
@@ -48,15 +55,7 @@ pub(super) async fn create(
         }
         Err(error) => Err(error)?,
     }
-    let folder = Folder::lock_as_owner(dir)?;
-    if KeyFile::load(&key_file::path(&folder.paths, name), name)?.is_some() {
-        drop(folder);
-        return Ok(service.create_space(name, options).await?);
-    }
-    let new = KeyFile::generate(name, 1)?;
-    // The folder stays locked. Otherwise another command could create the space with this key, and
-    // this one would then remove it as unused.
-    folder.set_space_key(&new)?;
+    let renewed = folder.renew_space_key(name)?;
     match service.create_space(name, options).await {
         Ok(space) => {
             let folder = folder.unlock();
@@ -65,7 +64,7 @@ pub(super) async fn create(
             Ok(space)
         }
         Err(error) if error.may_have_happened() => Err(error.into()),
-        Err(error) => folder.remove_unused_key(&new).and(Err(error.into())),
+        Err(error) => folder.undo_renewal(&renewed).and(Err(error.into())),
     }
 }
 

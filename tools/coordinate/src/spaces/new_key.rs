@@ -3,7 +3,6 @@
 //! The next key is on this machine's disk before the servers hear of it, and stays there after a
 //! failure. So whenever the command ends, no data is without its key.
 
-use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use cluster_folder::Folder;
 use cluster_folder::shell::quote_path;
+use cluster_folder::space_keys::renewal::highest_spare;
 use cluster_tools::error::{BREAK_IN, Exit, bad_input};
 use cluster_tools::session::Interrupt;
 use cluster_tools::{capacity, machines, output};
@@ -220,20 +220,10 @@ impl NewKey {
         let prepared = self.next()?.filter(|next| next.id.counter > used);
         let was_prepared = prepared.is_some();
         // A client that has a withdrawn key must take this one as newer.
-        let counter = used.max(self.highest_spare()).saturating_add(1);
+        let counter = used.max(highest_spare(&self.paths, self.space.name())).saturating_add(1);
         let next = prepared.map_or_else(|| KeyFile::generate(self.space.name(), counter), Ok)?;
         folder.set_next_key(&next)?;
         Ok((next, was_prepared))
-    }
-
-    fn highest_spare(&self) -> u32 {
-        let counter = |file: fs::DirEntry| {
-            let id: KeyId = file.file_name().to_str()?.rsplit('.').nth(1)?.parse().ok()?;
-            let is_own = file.path() == key_file::spare_path(&self.paths, self.space.name(), id);
-            is_own.then_some(id.counter)
-        };
-        let files = fs::read_dir(self.paths.dir().join(key_file::FOLDER)).into_iter().flatten();
-        files.flatten().filter_map(counter).max().unwrap_or(0)
     }
 
     async fn convert(&self, old: OldKey, new: &KeyFile) -> Result<Converted> {

@@ -21,6 +21,7 @@ use crate::files::cannot_replace;
 use crate::kinds::{Kind, Rule};
 use crate::machines::{self, Machines};
 use crate::plan_file::replaces;
+use crate::revived_keys::{self, RevivedKeys};
 use crate::shell::quote_path;
 use crate::space_keys::{SpaceKeys, is_key_file};
 use crate::state::{parent_of, read_whole};
@@ -112,6 +113,9 @@ impl LockedFolder {
                 files.insert(name, bytes);
             }
         }
+        files.retain(|name, bytes| {
+            name != revived_keys::FILE || RevivedKeys::in_copy(bytes, &self.cluster).is_some()
+        });
         if let Some(text) = server_settings::completed(paths)? {
             files.insert("server.toml".to_owned(), text.into_bytes().into());
         }
@@ -198,6 +202,7 @@ impl LockedFolder {
         }
         old.files.retain(|name, _| !rivals.contains(name));
         self.take_keys_of(old, list)?;
+        old.pass_on_revived_keys(self)?;
         old.complete_inventory(self).context("nothing was saved")
     }
 }

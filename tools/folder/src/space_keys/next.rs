@@ -73,7 +73,7 @@ impl LockedFolder {
     }
 
     /// Makes the next key the present one if a client has switched to it, and otherwise a spare.
-    fn preserve_next_key(&self, space: &str) -> Result<()> {
+    pub(super) fn preserve_next_key(&self, space: &str) -> Result<()> {
         let Some(next) = next_in(&self.paths, space)? else { return Ok(()) };
         let is_used = key_file::used_path(&self.paths, space, next.id).exists();
         if is_used && is_newer(&next, present_in(&self.paths, space)?.as_ref()) {

@@ -66,7 +66,8 @@ impl Backup {
         read().and_then(|archive| Backup::cut(archive, before)).map_err(refused)
     }
 
-    fn cut(mut archive: Archive, before: Option<OrderNumber>) -> Result<Backup> {
+    /// The backup in an archive that is read already, up to the request `before`.
+    pub fn cut(mut archive: Archive, before: Option<OrderNumber>) -> Result<Backup> {
         let for_hosts = Arc::new(archive.without_keys());
         if let Some(number) = before {
             let cut = decoding::cut(&archive.snapshot, &archive.config.cluster()?, number)?;
@@ -207,6 +208,12 @@ impl Backup {
     pub fn has_lost_clients(&self, saved: &SavedKeys) -> bool {
         let own = self.signed_list().map_or(0, |list| list.roster.version);
         self.archive.client_list() > own.max(saved.client_list())
+    }
+
+    /// The `clients.toml` that the cluster had.
+    pub fn clients(&self) -> Directory {
+        let text = self.archive.header.clients.as_deref();
+        text.and_then(|text| toml::from_str(text).ok()).unwrap_or_default()
     }
 
     /// Whether the two have rival client lists, so that a restore would lose changes of clients.

@@ -69,6 +69,9 @@ pub struct RestoreArgs {
     #[arg(long, value_name = "FILE",
           conflicts_with_all = ["trusted", "payload", "ring_bytes", "guests", "json"])]
     pub(crate) plan: Option<PathBuf>,
+    /// Accept the plan although this host has newer keys. Revoked or stolen keys work again.
+    #[arg(long, requires = "plan", env = crate::remote::server::OLDER_CLIENTS, hide_env = true)]
+    pub(crate) older_clients: bool,
     /// Restore only the requests before this order number, and drop the rest. If all guests keep
     /// crashing, `difato status` names the number.
     #[arg(long, value_name = "NUMBER", value_parser = crate::units::order_number)]

@@ -132,6 +132,11 @@ fn check_keys(saved: &SavedKeys, backup: &Backup, closed: &[&str]) -> Result<()>
         && (backup.settings().cluster()?.admin_key().is_some() || !saved.has_servers_keys())
     {
         "the admin key, or the servers' keys"
+    } else if backup.archive.client_list() > saved.client_list()
+        && saved.cluster.admin_key().is_some()
+        && saved.cluster.admin_key() != backup.settings().cluster()?.admin_key()
+    {
+        "the newest admin key"
     } else if !closed.is_empty() {
         &format!("the key of {}", name_spaces(closed))
     } else {

@@ -10,7 +10,8 @@ use crate::commands::generation::switch;
 pub fn run(args: &RestoreArgs) -> Result<()> {
     match &args.plan {
         Some(plan) => {
-            switch::restore(&args.file, args.before, &args.dir, plan, args.guest.as_deref())
+            let backup = (args.file.as_path(), args.before);
+            switch::restore(backup, &args.dir, plan, args.guest.as_deref(), args.older_clients)
         }
         None => same_keys::restore(args),
     }

@@ -6,9 +6,11 @@
 use std::net::SocketAddr;
 
 use anyhow::{Result, anyhow};
+use cluster_folder::clients::KeyFiles;
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::one_sync;
-use cluster_folder::saved_keys::USUAL_NAME;
+use cluster_folder::revived_keys::has_replaced_a_key;
+use cluster_folder::saved_keys::{SavedKeys, USUAL_NAME};
 use cluster_folder::shell::quote_path;
 use cluster_folder::state::archive::{DAMAGED, GuestKind};
 use cluster_folder::state::backup::Backup;
@@ -27,6 +29,7 @@ use super::finish_despite_signals;
 use crate::commands::backup::args::RestoreArgs;
 use crate::error::bad_input;
 use crate::health::operator_folder::read_saved_keys;
+use crate::health::revived_keys;
 use crate::local::guest::{runs_here, try_for_others, try_here};
 use crate::local::program_wish::ProgramWish;
 use crate::remote::{machines, next_steps, unit};
@@ -40,10 +43,11 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
     let mut backup = Backup::read_for(&args.dir, &args.file, args.before)?;
     if let Some(saved) = &saved {
         saved.check_cluster(&backup.settings().cluster()?, &args.file)?;
-        if backup.has_lost_clients(saved) {
+        if would_revive_keys(&backup, saved) {
             return Err(refused(
-                "it has a newer client list than the saved keys; give newer ones, or restore with \
-                 new keys and --older-clients, as in docs/tasks/restore.md",
+                "it has a newer client list than the saved keys, so revoked or stolen keys would \
+                 work again; give the newest saved keys, or restore with new keys and \
+                 --older-clients, as in docs/tasks/restore.md",
             ));
         }
         for id in backup.clients_without_key(saved) {
@@ -88,8 +92,17 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
     let closed = ClosedSpaces::find(&Paths::new(&args.dir), &encrypted)?;
     addresses::warnings(&cluster.servers).iter().for_each(|warning| output::eprint(warning));
     output::print(&summary(args, &cluster, &backup, &encrypted, &closed))?;
+    revived_keys::remind(&args.dir);
     let advice = machines::after_restore(&args.dir).filter(|_| !args.json);
     advice.map_or(Ok(()), |text| output::print(&text))
+}
+
+/// The new folder gets the newer of the two signed client lists, and a backup may have none.
+fn would_revive_keys(backup: &Backup, saved: &SavedKeys) -> bool {
+    let lists = backup.signed_list().into_iter().chain(saved.signed_list());
+    let newest = lists.max_by_key(|list| list.roster.version);
+    let own = newest.map(|list| list.directory(&saved.cluster)).unwrap_or_default();
+    backup.has_lost_clients(saved) || has_replaced_a_key(&backup.clients(), &own, &saved.cluster)
 }
 
 /// Sets a new cluster id, and what the flags give.

@@ -38,8 +38,8 @@ pub struct ChangeArgs {
     #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
     #[arg(allow_negative_numbers = true)]
     pub(crate) before: Option<OrderNumber>,
-    /// Restore although the backup has a newer client list than the folder or the saved keys. The
-    /// later additions, revocations and rotations of clients are lost.
+    /// Restore although the backup or a host shows newer keys than the folder and the saved keys
+    /// have. Revoked or stolen keys then work again, until `difato cluster replace-keys`.
     #[arg(long, requires = "backup")]
     pub(crate) older_clients: bool,
     #[command(flatten)]
@@ -119,8 +119,8 @@ pub struct PlanArgs {
     #[arg(long, value_name = "NUMBER", value_parser = units::order_number, requires = "backup")]
     #[arg(allow_negative_numbers = true)]
     pub(crate) before: Option<OrderNumber>,
-    /// Restore although the backup has a newer client list than the folder or the saved keys. The
-    /// later additions, revocations and rotations of clients are lost.
+    /// Restore although the backup or a host shows newer keys than the folder and the saved keys
+    /// have. Revoked or stolen keys then work again, until `difato cluster replace-keys`.
     #[arg(long, requires = "backup")]
     pub(crate) older_clients: bool,
     #[command(flatten)]

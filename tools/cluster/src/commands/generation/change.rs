@@ -25,18 +25,20 @@ use shared_registers::cluster::{Paths, ProgramDigest, ServerAddresses};
 
 use self::switching::UnfitProgram;
 use super::args::ChangeArgs;
+use super::newer_keys::NewerKeys;
 use super::offer::Offer;
 use super::{capacity, planning, program, replaced, restoring, sealing};
 use crate::catch_up::{self, confirming};
 use crate::commands::generation::description::describe;
 use crate::commands::generation::lost_folder;
 use crate::error::bad_input;
-use crate::health::{is_verified, operator_folder};
+use crate::health::{is_verified, operator_folder, revived_keys};
 use crate::local::program_wish::ProgramWish;
 use crate::question::confirm;
 use crate::remote::unit::{DIR, UNIT};
 use crate::remote::{everywhere, package, ssh};
 use crate::session::Operator;
+use crate::units::name_clients;
 use crate::{addresses, output, remote};
 
 /// Runs `difato cluster change`.
@@ -108,6 +110,7 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
     closed.describe(&args.dir).lines().for_each(say);
     remind_of_shipping(&admin.paths, &file);
     operator_folder::remind(&args.dir);
+    revived_keys::remind(&args.dir);
     reached
 }
 
@@ -229,13 +232,17 @@ fn plan(
     let unchanged = |error: anyhow::Error| error.context("the cluster was not changed");
     let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>().map_err(unchanged)?;
     let restored = backup.map(|it| it.describe()).unwrap_or_default();
-    let file = planning::make(admin, &offers, backup, args.older_clients, wish)?;
+    let file = planning::make(admin, &offers, backup, wish)?;
+    let mut leaving = Vec::new();
     if file.needs_seal() {
         sealing::check_sealable(admin, &file).map_err(unchanged)?;
         sealing::checkpoint_before_plan(admin, &file, wish, args.timeout)?;
     } else if backup.is_some() {
-        ssh::check_sudo(&replaced::to_disable(admin, &file))?;
+        leaving = replaced::to_disable(admin, &file);
+        ssh::check_sudo(&leaving)?;
     }
+    let newer_keys = NewerKeys::check(admin, backup, (&offers, &leaving), args.older_clients)?;
+    let restored = restored + &newer_keys.describe();
     let steps = describe(&file, admin, &offers) + &replaced::announce(admin, &file);
     // A new cluster has nothing but what this folder says.
     let is_new = file.plan().origin == Origin::Nothing;
@@ -247,6 +254,7 @@ fn plan(
         confirm()?;
     }
     confirming::confirm(&args.dir);
+    newer_keys.note(admin, backup)?;
     provide_wall(&file, args)?;
     // This needs the plan that is about to be overwritten.
     if args.backup.is_some() {
@@ -294,6 +302,13 @@ fn carry_out(
         say("The cluster serves with its new host keys.");
     }
     switched.check().and(started.map_err(|why| program::advise_way_back(why, admin, file)))?;
+    // This comes before any client machine is visited, because a revoked one must get nothing.
+    if backup.is_some() {
+        let revoked = Folder::lock(&args.dir)?.revoke_revived_clients()?;
+        if !revoked.is_empty() {
+            say(&format!("Revoking {} again.", name_clients(&revoked)));
+        }
+    }
     capacity::fit(admin, file)?;
     share_catalog(&args.dir, backup.is_some())?;
     everywhere::apply_if_changed(&admin.paths, &file.attachment.clients)?;

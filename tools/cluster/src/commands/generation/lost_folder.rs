@@ -8,6 +8,7 @@ use std::path::Path;
 use anyhow::Result;
 use client::directory;
 use cluster_folder::admin::{Admin, plan_path};
+use cluster_folder::clients::KeyFiles;
 use cluster_folder::plan_file::replaces;
 use cluster_folder::saved_keys::SavedKeys;
 use cluster_folder::state::backup::Backup;
@@ -17,7 +18,7 @@ use shared_registers::cluster::Paths;
 use shared_registers::ids::ClientId;
 
 use crate::catch_up::{self, Comparison};
-use crate::commands::generation::sealing;
+use crate::commands::generation::{newer_keys, sealing};
 use crate::error::bad_input;
 use crate::output;
 use crate::session::Operator;
@@ -87,8 +88,22 @@ pub(crate) fn complete(
         drop_lost_clients(&folder, backup, older_clients)?;
     }
     keys.complete(&mut folder)?;
-    backup.map_or(Ok(()), |backup| folder.take_clients_of(backup))?;
+    if let Some(backup) = backup {
+        if has_usable_list(&folder, backup, keys)? {
+            folder.take_clients_of(backup)?;
+        }
+        drop_lost_admin_key(&mut folder, (backup, keys), older_clients)?;
+    }
     warn_of_outdated_keys(&folder)
+}
+
+/// Whether the folder can go on with the backup's client list. Otherwise it keeps its own, and the
+/// operator must decide. A host's backup has that list, but not the key of client 0 that changes it.
+fn has_usable_list(folder: &Folder, backup: &Backup, saved: &SavedKeys) -> Result<bool> {
+    let Some(list) = backup.signed_list() else { return Ok(true) };
+    let has_signer =
+        folder.has_present_key(&list, 0) || !backup.clients_without_key(saved).contains(&0);
+    Ok(has_signer && folder.list()?.is_none_or(|own| own.is_related_to(&list)))
 }
 
 fn warn_of_outdated_keys(folder: &Folder) -> Result<()> {
@@ -111,10 +126,27 @@ fn drop_lost_clients(folder: &LockedFolder, backup: &Backup, older_clients: bool
     if older_clients {
         return folder.forget_later_clients();
     }
-    Err(bad_input(
-        "the backup has a newer client list than the saved keys; if there are no newer ones, give \
-         --older-clients, and then repeat all later revocations and rotations of clients",
-    ))
+    Err(newer_keys::refusal("the backup has a newer client list than the saved keys"))
+}
+
+/// A folder of `difato restore` names the backup's admin key, but no backup has that key's secret.
+fn drop_lost_admin_key(
+    folder: &mut LockedFolder,
+    (backup, saved): (&Backup, &SavedKeys),
+    older_clients: bool,
+) -> Result<()> {
+    let Some(older) = saved.admin_key().map(|key| key.public()) else { return Ok(()) };
+    let is_lost = folder.cluster.admin_key() == backup.settings().cluster()?.admin_key()
+        && backup.archive.client_list() > saved.client_list()
+        && folder.cluster.admin_key().is_some_and(|own| own != older)
+        && Admin::open(folder.paths.dir(), None).is_err();
+    if !is_lost {
+        return Ok(());
+    }
+    if older_clients {
+        return folder.trust_admin_key(&older);
+    }
+    Err(newer_keys::refusal("the backup has a newer admin key than the saved keys"))
 }
 
 fn follow_backup(admin: &Admin, backup: &Backup) -> Result<()> {

@@ -17,6 +17,7 @@ use shared_registers::cluster::{
 use shared_registers::crypto::{Digest, PublicKey};
 
 use super::args::PrepareArgs;
+use super::newer_keys::KnownToHost;
 use super::one_sync;
 use crate::error::bad_input;
 use crate::local::room::Room;
@@ -46,6 +47,9 @@ pub(super) struct Offer {
     /// Whether the host has the file `one-sync`. Missing if its release does not know that file.
     #[serde(skip)]
     pub(super) one_sync: Option<bool>,
+    /// Empty unless the host has a stopped server, and a release after 0.6.
+    #[serde(skip)]
+    pub(super) known: KnownToHost,
 }
 
 /// The server that a host has now.
@@ -94,8 +98,9 @@ impl Offer {
             word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_').then(|| word.to_owned())
         });
         let (room, one_sync) = (Room::find_in(text), one_sync::find_in(text));
+        let known = KnownToHost::find_in(text);
         let offer = parse_keys::<Offer>(text).ok();
-        let offer = offer.map(|offer| Offer { room, processor, one_sync, ..offer });
+        let offer = offer.map(|offer| Offer { room, processor, one_sync, known, ..offer });
         offer.filter(|it| HostSecret::is_public_half(&it.key)).ok_or_else(|| {
             bad_input(format!("{from} is damaged, or is not the output of `difato server prepare`"))
         })
@@ -152,13 +157,24 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
         })
     };
     let [trusted, payload] = [trusted, payload].map(|address| names::to_text(&address));
-    let server = host::present(&folder)?.map(describe).transpose()?;
+    let present = host::present(&folder)?;
+    let known = present.as_ref().and_then(|(cluster, _)| KnownToHost::comment(&paths, cluster));
+    let server = present.map(describe).transpose()?;
     let key = folder.make_next_key()?.public();
-    let offer =
-        Offer { key, trusted, payload, server, room: None, processor: None, one_sync: None };
+    let offer = Offer {
+        key,
+        trusted,
+        payload,
+        server,
+        room: None,
+        processor: None,
+        one_sync: None,
+        known: KnownToHost::default(),
+    };
     let offer = toml::to_string_pretty(&offer)?;
     let processor = format!("{PROCESSOR} {}", std::env::consts::ARCH);
     let comments = [processor, one_sync::to_comment(&paths), room.to_comment()];
+    let comments: Vec<String> = known.into_iter().chain(comments).collect();
     output::print(&(offer + &comments.join("\n")))
 }
 

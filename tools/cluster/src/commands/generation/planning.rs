@@ -21,6 +21,7 @@ use shared_registers::crypto::PublicKey;
 use shared_registers::limits::MAX_SERVERS;
 
 use super::args::PlanArgs;
+use super::newer_keys::NewerKeys;
 use super::offer::{Offer, PresentServer};
 use super::{capacity, program, replaced, restoring, sealing};
 use crate::commands::generation::description::describe;
@@ -53,12 +54,15 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     Folder::become_owner(&args.dir)?;
     let closed = restoring::closed_spaces(&admin, backup.as_ref())?.describe(admin.paths.dir());
     sealing::check_replaceable(&admin, backup.is_some())?;
-    let file = make(&admin, &offers, backup.as_ref(), args.older_clients, &wish)?;
+    let file = make(&admin, &offers, backup.as_ref(), &wish)?;
+    let newer_keys = NewerKeys::check(&admin, backup.as_ref(), (&offers, &[]), args.older_clients)?;
     if file.needs_seal() && wish.program.is_some() {
         sealing::checkpoint_before_plan(&admin, &file, &wish, PATIENCE)?;
     }
     let program = program::keep_file(&admin, &file, &wish)?;
-    let description = restored + &closed + &describe(&file, &admin, &offers);
+    let description =
+        restored + &newer_keys.describe() + &closed + &describe(&file, &admin, &offers);
+    newer_keys.note(&admin, backup.as_ref())?;
     restoring::block_spaces(&admin, backup.as_ref())?;
     let path = plan_path(&admin.paths);
     match PlanFile::read(&path) {
@@ -82,7 +86,9 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let step = match backup {
         Some(backup) => {
             files += &format!(" and {}", admin.lock()?.write_plan_backup(&backup)?.display());
-            format!("difato restore plan.backup --dir {} --plan plan.toml", unit::DIR)
+            let has_old_hosts = present_servers(&offers).next().is_some();
+            let flag = if args.older_clients && has_old_hosts { " --older-clients" } else { "" };
+            format!("difato restore plan.backup --dir {} --plan plan.toml{flag}", unit::DIR)
         }
         None => "difato server switch plan.toml".to_owned(),
     };
@@ -109,7 +115,6 @@ pub(super) fn make(
     admin: &Admin,
     offers: &[Offer],
     backup: Option<&LoadedBackup>,
-    older_clients: bool,
     wish: &ProgramWish,
 ) -> Result<PlanFile> {
     let facts = backup.map(|loaded| &loaded.facts);
@@ -135,16 +140,12 @@ pub(super) fn make(
     }
     let list = clients::signed_list(&admin.paths)?;
     let newest = present_servers(offers).map(|it| it.client_list).max().unwrap_or(0);
-    let advice = "has a newer client list than this folder; run `difato client apply` here with \
-                  the newest keys/clients.key";
-    if newest > list.version {
-        return Err(bad_input(format!("a host {advice}")));
-    }
-    if backup.is_some_and(|it| it.archive.client_list() > list.version) && !older_clients {
-        return Err(bad_input(format!(
-            "the backup {advice}; if that is lost, give --older-clients, and then repeat all later \
-             revocations and rotations of clients"
-        )));
+    // A restore has its own check, which the operator can overrule.
+    if newest > list.version && backup.is_none() {
+        return Err(bad_input(
+            "a host has a newer client list than this folder; run `difato client apply` here with \
+             the newest keys/clients.key",
+        ));
     }
     let stays = |offer: &Offer| staying.iter().any(|(it, _)| it.key == offer.key);
     let server_settings = match offers.iter().all(stays) {

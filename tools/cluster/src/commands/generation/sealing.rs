@@ -20,7 +20,7 @@ use super::checkpoint::{self, Checkpoint};
 use super::{capacity, lost_folder};
 use crate::error::bad_input;
 use crate::health::counters::Counters;
-use crate::health::{STATUS_TIMEOUT, StatusReport, is_verified, operator_folder};
+use crate::health::{STATUS_TIMEOUT, StatusReport, is_verified, operator_folder, revived_keys};
 use crate::local::program_wish::ProgramWish;
 use crate::remote::{machines, next_steps, ssh};
 use crate::session::Operator;
@@ -56,6 +56,7 @@ pub fn run(args: &SealArgs) -> Result<()> {
     lost_folder::update_saved_keys(&Folder::lock(&args.dir)?, saved.as_ref());
     capacity::fit(&admin, &file)?;
     operator_folder::remind(&args.dir);
+    revived_keys::remind(&args.dir);
     output::print(&format!(
         "The cluster serves with its new host keys. {}\nWhen `difato status` shows all servers, \
          run `difato server finish` on each host, and delete plan.* everywhere.",

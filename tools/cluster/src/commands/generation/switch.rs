@@ -52,7 +52,8 @@ enum Source {
     Seal,
     /// From the other servers.
     Recovery,
-    Backup(Box<Backup>),
+    /// With `older_clients`, the host gives up its own admin key and a newer client list.
+    Backup { backup: Box<Backup>, older_clients: bool },
 }
 
 pub(crate) fn run(args: &SwitchArgs) -> Result<()> {
@@ -65,11 +66,11 @@ pub(crate) fn run(args: &SwitchArgs) -> Result<()> {
 }
 
 pub(crate) fn restore(
-    backup: &Path,
-    before: Option<OrderNumber>,
+    (backup, before): (&Path, Option<OrderNumber>),
     dir: &Path,
     plan: &Path,
     guest: Option<&Path>,
+    older_clients: bool,
 ) -> Result<()> {
     let file = PlanFile::read(plan)?;
     let mut backup = Backup::read_for(dir, backup, before)?;
@@ -89,7 +90,8 @@ pub(crate) fn restore(
         );
     }
     backup.describe_dropped().lines().try_for_each(output::print)?;
-    switch(dir, &file, Source::Backup(Box::new(backup)), guest, RESTORE_PATIENCE)
+    let source = Source::Backup { backup: Box::new(backup), older_clients };
+    switch(dir, &file, source, guest, RESTORE_PATIENCE)
 }
 
 fn switch(
@@ -112,7 +114,7 @@ fn switch(
         // Building its files again would fork its stream (R3).
         Some((cluster, me)) if cluster.id() == file.new.id() => me,
         present => {
-            let next = Next::check(&paths, file, present, given.as_ref())?;
+            let next = Next::check(&paths, file, present, given.as_ref(), &source)?;
             next.build(source, &lock, &is_late).inspect_err(|_| lock.discard())?;
             next.me
         }
@@ -216,14 +218,18 @@ impl<'a> Next<'a> {
         file: &'a PlanFile,
         present: Option<(Cluster, ServerId)>,
         given: Option<&Program>,
+        source: &Source,
     ) -> Result<Next<'a>> {
+        // Root on this host has the last word on the admin key, as when that key is replaced (F8).
+        let gives_up_keys = matches!(source, Source::Backup { older_clients: true, .. });
         let refuse =
             |why: &str| Err(bad_input(format!("this server was not changed, because {why}")));
         if let Some((cluster, _)) = &present {
             if first_id(cluster) != first_id(&file.old) {
                 return refuse("the plan is for another cluster");
             }
-            if cluster.admin_key().is_some_and(|key| !file.signed.is_signed_by(&key)) {
+            let is_foreign = cluster.admin_key().is_some_and(|key| !file.signed.is_signed_by(&key));
+            if is_foreign && !gives_up_keys {
                 return refuse("the plan is not signed with this cluster's admin key");
             }
             if file.needs_seal() && clients::is_rival(paths, file)? {
@@ -264,9 +270,12 @@ impl<'a> Next<'a> {
             check_host(if has_new_settings { &next.paths } else { self.paths })?;
         }
         match (source, &self.old) {
-            (Source::Backup(backup), _) => {
+            (Source::Backup { backup, older_clients }, _) => {
                 self.try_program(backup.trial())?;
-                next.restore(&backup)?
+                next.restore(&backup)?;
+                if older_clients {
+                    Folder::lock_host(self.paths.dir())?.give_up_later_clients(self.file)?;
+                }
             }
             (Source::Seal, Some(old)) => {
                 let first = self.await_seal(&next, old, lock, is_late).map_err(blame_decoder)?;

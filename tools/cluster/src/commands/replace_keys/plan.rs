@@ -19,7 +19,8 @@ use crate::commands::members::{Change, chosen_ids};
 use crate::error::bad_input;
 use crate::health::comparison::own_list;
 use crate::health::differing::{REMEDY, SNAPSHOTS_DIFFER, snapshots_differ};
-use crate::health::{STATUS_TIMEOUT, capacity, level};
+use crate::health::{STATUS_TIMEOUT, capacity, level, revived_keys};
+use crate::output;
 use crate::remote::ssh::Prompts;
 use crate::remote::{catalog, client, machines, ssh};
 use crate::session::{self, Operator};
@@ -61,6 +62,7 @@ impl Plan {
     pub(super) fn new(args: &ReplaceKeysArgs) -> Result<Plan> {
         let comparison = catch_up::compare_with_hosts(&args.dir)?;
         let folder = Folder::open(&args.dir)?;
+        revived_keys::check_revoked_again(&folder)?;
         let servers = staying_servers(&folder, args)?;
         let list = own_list(&folder)?;
         let all = 0..list.roster.clients(folder.cluster.clients);
@@ -264,6 +266,15 @@ async fn check_spaces(service: &Coordination, folder: &Folder) -> Result<Vec<Str
     // S9: the folder says which spaces are encrypted. It has just caught up with their ids.
     for name in service.spaces().await?.into_iter().map(|info| info.name) {
         let Some(file) = keys.present().find(|file| file.space == name) else { continue };
+        // A restore has brought this space back without its key, so nobody here can copy it.
+        if file.key.is_none() {
+            output::eprint(&format!(
+                "the space {name:?} keeps its key, because {} lacks it; once you have found that \
+                 key, run `difato space encrypt` for the space",
+                dir.display()
+            ));
+            continue;
+        }
         let checked = service.space_unchecked(&name).check_conversion(file.key.clone()).await;
         let Some(with_copy) = checked.context("nothing was changed")? else {
             let finish = level::finish_command(dir);

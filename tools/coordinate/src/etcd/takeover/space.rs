@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::record::{Record, Rights};
+use crate::spaces::encryption;
 
 /// How long a roll-back waits for the cluster before it lets etcd serve.
 const ROLL_BACK_PATIENCE: Duration = Duration::from_secs(2);
@@ -122,8 +123,12 @@ impl Destination {
         let size =
             SpaceOptions { bytes, per_client: Some(bytes), ..SpaceOptions::open_to(Who::NOBODY) };
         let options = Rights::closed([]).applied_to(size);
-        self.runtime
-            .block_on(self.space.coordination().create_space(self.space.name(), options))?;
+        let (service, name) = (self.space.coordination(), self.space.name());
+        if encryption::has_key_file(&self.dir, name) {
+            self.runtime.block_on(encryption::create(service, &self.dir, name, options))?;
+        } else {
+            self.runtime.block_on(service.create_space(name, options))?;
+        }
         Ok(Rights::closed([]))
     }
 

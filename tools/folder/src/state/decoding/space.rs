@@ -6,9 +6,12 @@ use std::io::{self, ErrorKind};
 use coordination::limits::{
     CAPACITY_PER_LEASE, MAX_CAPACITY, MAX_LISTED_CLIENTS, MAX_MESSAGE_BYTES,
 };
-use coordination::{Bytes, Entry, Key, KeyId, LeaseId, Range, Revision, Service};
+use coordination::{
+    Answer, Bytes, Entry, Key, KeyId, LeaseId, QueryReply, Range, Request, Revision, Service, Who,
+};
 use guest_replica::decoder::Channel;
-use shared_registers::ids::Micros;
+use protocol::application::{Application, Query};
+use shared_registers::ids::{ClientId, Micros};
 
 use super::wire;
 use crate::state::limits::NAME_BYTES;
@@ -25,6 +28,8 @@ pub struct SpaceContents {
     pub unused_revision: Revision,
     /// The id of its key, if it is encrypted.
     pub key: Option<KeyId>,
+    /// The clients that had the right `read`.
+    pub readers: Who,
     /// Its policy, which is empty if it has none.
     pub policy: Bytes,
     /// The number of each lease, and its time in milliseconds.
@@ -39,6 +44,11 @@ pub(super) fn send(to: &mut Channel, service: &Service, name: &str, now: Micros)
     to.send_flag(space.is_some())?;
     let Some(space) = space else { return Ok(()) };
     to.send_number(service.restore_clock(now).0.max(space.revision + 1))?;
+    // If the service does not tell, every present reader counts as a new one.
+    match readers_of(service, name).unwrap_or(Who::NOBODY) {
+        Who::All => send_clients(to, None)?,
+        Who::Only(clients) => send_clients(to, Some(&Vec::from_iter(clients)))?,
+    }
     to.send_flag(space.protection.is_some())?;
     if let Some(protection) = space.protection {
         to.send_bytes(protection.key.to_string().as_bytes())?;
@@ -56,17 +66,36 @@ pub(super) fn send(to: &mut Channel, service: &Service, name: &str, now: Micros)
     to.send_flag(false)
 }
 
+/// Asks as client 0, which sees the options of all spaces without their keys.
+fn readers_of(service: &Service, name: &str) -> Option<Who> {
+    let mut after = None;
+    loop {
+        let request = Request::Spaces { after }.encode();
+        let reply = service.query(&Query::new(ClientId(0), &request, Micros(0)))?;
+        let Ok(Answer::Spaces { spaces, .. }) = QueryReply::decode(&reply)?.reply.answer else {
+            return None;
+        };
+        after = Some(spaces.last()?.name.clone());
+        if let Some(space) = spaces.into_iter().find(|space| space.name == name) {
+            return Some(space.options.read);
+        }
+    }
+}
+
+fn send_clients(to: &mut Channel, clients: Option<&[u32]>) -> io::Result<()> {
+    to.send_flag(clients.is_some())?;
+    let Some(clients) = clients else { return Ok(()) };
+    to.send_number(clients.len() as u64)?;
+    clients.iter().try_for_each(|client| to.send_number((*client).into()))
+}
+
 fn send_entry(to: &mut Channel, entry: &Entry) -> io::Result<()> {
     to.send_bytes(entry.key.as_bytes())?;
     to.send_bytes(&entry.value)?;
     for number in [entry.created, entry.changed, entry.version, entry.owner.into()] {
         to.send_number(number)?;
     }
-    to.send_flag(entry.readers.is_some())?;
-    if let Some(readers) = &entry.readers {
-        to.send_number(readers.len() as u64)?;
-        readers.iter().try_for_each(|reader| to.send_number((*reader).into()))?;
-    }
+    send_clients(to, entry.readers.as_deref())?;
     wire::send_optional(to, entry.lease.map(|lease| lease as u64))?;
     to.send_flag(entry.secret)
 }
@@ -77,6 +106,7 @@ pub(super) fn receive(from: &mut Channel, range: &Range) -> io::Result<Option<Sp
         return Ok(None);
     }
     let unused_revision = from.count(i64::MAX as usize)? as u64;
+    let readers = if from.flag()? { Who::only(clients(from)?) } else { Who::All };
     let (key, policy) = match from.flag()? {
         true => (Some(key_id(from)?), from.bytes(MAX_BYTES)?.into()),
         false => (None, Bytes::new()),
@@ -96,7 +126,7 @@ pub(super) fn receive(from: &mut Channel, range: &Range) -> io::Result<Option<Sp
             entries.push(entry);
         }
     }
-    Ok(Some(SpaceContents { unused_revision, key, policy, leases, entries }))
+    Ok(Some(SpaceContents { unused_revision, key, readers, policy, leases, entries }))
 }
 
 pub(super) fn key_id(from: &mut Channel) -> io::Result<KeyId> {

@@ -56,6 +56,7 @@ pub(super) struct Switches {
     program: Arc<Vec<u8>>,
     backup: Option<Arc<Archive>>,
     before: Option<OrderNumber>,
+    older_clients: bool,
     channel: (Sender<Event>, Receiver<Event>),
     /// Has only the last run of each server.
     states: BTreeMap<Run, State>,
@@ -75,6 +76,7 @@ pub(super) fn switch_all(
         program: program.map(|program| program.bytes.clone()).unwrap_or_default(),
         backup: backup.map(|it| it.for_hosts.clone()),
         before: args.before,
+        older_clients: args.older_clients,
         channel: channel(),
         states: BTreeMap::new(),
         any_has_switched: admin.cluster.id() == file.new.id(),
@@ -166,7 +168,7 @@ impl Switches {
             (self.channel.0.clone(), self.plan.clone(), self.backup.clone());
         let program = self.program.clone();
         let how = match backup {
-            Some(_) => Switch::Restore { before: self.before },
+            Some(_) => Switch::Restore { before: self.before, older_clients: self.older_clients },
             None => Switch::AtSeal { timeout, empty: is_empty },
         };
         thread::spawn(move || {

@@ -1,0 +1,117 @@
+//! Warns of replaced keys that a restore has brought back (G9), until they are replaced again.
+//!
+//! The restored cluster looks healthy to its servers, because it has lost all later history. Only
+//! the operator's folder knows better: it has the note of the restore, or a space's newer key.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::Result;
+use cluster_folder::Folder;
+use cluster_folder::revived_keys::RevivedKeys;
+use cluster_folder::saved_keys::USUAL_NAME;
+use cluster_folder::shell::quote_path;
+use cluster_folder::space_keys::SpaceKeys;
+use coordination::KeyId;
+use coordination::usage::keys_from_gauges;
+use shared_registers::ids::ClientId;
+
+use crate::error::bad_input;
+use crate::health::counters::Counters;
+use crate::health::warnings::Warning;
+use crate::health::{StatusReport, usage};
+use crate::output;
+use crate::units::{list_clients, name_clients};
+
+/// The warnings for the folder in `dir`, in the order in which their commands must run.
+pub(crate) fn warnings(dir: &Path, reports: &[StatusReport]) -> Vec<Warning> {
+    let Ok(folder) = Folder::open(dir) else { return Vec::new() };
+    let mut all: Vec<Warning> = revived_clients(&folder).into_iter().collect();
+    all.extend(earlier_space_keys(&folder, reports));
+    all.extend(all_keys(&folder));
+    all
+}
+
+/// Says on stderr what a restore with older keys has left to do.
+pub(crate) fn remind(dir: &Path) {
+    for warning in warnings(dir, &[]) {
+        output::eprint(&warning.to_string());
+    }
+}
+
+/// Fails while a revoked client is back, because `replace-keys` would send it a new key.
+pub(crate) fn check_revoked_again(folder: &Folder) -> Result<()> {
+    let Some(Warning { what, advice }) = revived_clients(folder) else { return Ok(()) };
+    Err(bad_input(format!("nothing was changed, because {what}; first {advice}")))
+}
+
+fn revived_clients(folder: &Folder) -> Option<Warning> {
+    let ids = RevivedKeys::of(folder)?.clients_to_revoke(folder);
+    let (dir, list) = (quote_path(folder.paths.dir()), list_clients(&ids));
+    (!ids.is_empty()).then(|| Warning {
+        what: format!("a restore has undone the revocation of {}", name_clients(&ids)),
+        advice: format!("run `difato client revoke --dir {dir} --ssh {list}`"),
+    })
+}
+
+fn all_keys(folder: &Folder) -> Option<Warning> {
+    RevivedKeys::of(folder)?;
+    let file = folder.saved_keys_path().unwrap_or(USUAL_NAME.into());
+    Some(Warning {
+        what: "a restore has used outdated keys, so revoked or stolen keys may work again"
+            .to_owned(),
+        advice: format!(
+            "revoke each client that must stay out, and run `difato cluster replace-keys --dir {} \
+             --keys {}`",
+            quote_path(folder.paths.dir()),
+            quote_path(&file)
+        ),
+    })
+}
+
+/// The spaces that `f + 1` guests report with an earlier key than the folder's, or as plain. The
+/// clients of this folder refuse them (S2), but whoever has kept the earlier key does not.
+fn earlier_space_keys(folder: &Folder, reports: &[StatusReport]) -> Vec<Warning> {
+    // Only the operator can mend that. A damaged key file has its own warning.
+    let is_operators = folder.paths.client_keys(ClientId(0)).exists();
+    let Some(keys) = SpaceKeys::read(&folder.paths).ok().filter(|_| is_operators) else {
+        return Vec::new();
+    };
+    let mut votes = BTreeMap::<(&str, Option<KeyId>), usize>::new();
+    // A guest of release 0.5 reports neither the id of its client list nor those of space keys.
+    for status in usage::current(reports).filter(|status| status.client_list_id().is_some()) {
+        let encrypted = keys_from_gauges(usage::gauges(status));
+        let spaces = usage::reported_by(status).into_keys();
+        let plain =
+            spaces.filter(|space| !encrypted.contains_key(space)).map(|space| (space, None));
+        for vote in plain.chain(encrypted.iter().map(|(space, id)| (*space, Some(*id)))) {
+            *votes.entry(vote).or_default() += 1;
+        }
+    }
+    votes.retain(|_, count| *count > reports.len() / 2);
+    let is_earlier = |(space, id): &(&str, Option<KeyId>)| {
+        let counter = id.map_or(0, |id| id.counter);
+        keys.present().any(|own| own.space == *space && own.id.counter > counter)
+    };
+    let earlier = votes.into_keys().filter(is_earlier);
+    earlier.map(|(space, id)| earlier_space_key(folder.paths.dir(), space, id)).collect()
+}
+
+fn earlier_space_key(dir: &Path, space: &str, id: Option<KeyId>) -> Warning {
+    let (what, from) = match id {
+        Some(id) => (format!("the space {space:?} has a replaced key again"), id.to_string()),
+        None => (format!("the space {space:?} is no longer encrypted"), "plain".to_owned()),
+    };
+    let flags = format!("--dir {} --client 0 --from {from}", quote_path(dir));
+    // A valid name needs no quotes, but may look like a flag.
+    let words = if space.starts_with('-') {
+        format!("{flags} -- {space}")
+    } else {
+        format!("{space} {flags}")
+    };
+    let advice = format!(
+        "clients refuse it; if you have restored an older backup, run `difato space encrypt \
+         {words}`, and otherwise suspect a break-in"
+    );
+    Warning { what, advice }
+}

@@ -1,0 +1,70 @@
+//! A fresh key for a name whose space does not exist (S4).
+//!
+//! The key of a deleted space stays in the folder, because backups need it. But `space encrypt`
+//! cannot replace the key of a space that is gone, and a thief may have that key. So a new space of
+//! the same name must not get it.
+
+use std::fs;
+
+use anyhow::Result;
+use coordination::KeyId;
+use coordination_client::key_file::{self, FOLDER, KeyFile};
+use shared_registers::cluster::Paths;
+
+use super::present_in;
+use crate::{LockedFolder, state};
+
+/// The start of 2026, in seconds since 1970.
+const COUNTER_EPOCH_SECONDS: u64 = 1_767_225_600;
+/// A clock that is centuries ahead must leave counters for later keys.
+const MAX_COUNTER_FROM_CLOCK: u64 = 1 << 31;
+
+/// The result of [`LockedFolder::renew_space_key`].
+pub struct RenewedKey {
+    new: KeyFile,
+    /// The file that was the present one before.
+    earlier: Option<KeyFile>,
+}
+
+/// The highest counter among the spare keys of a space, or 0.
+pub fn highest_spare(paths: &Paths, space: &str) -> u32 {
+    let counter = |file: fs::DirEntry| {
+        let id: KeyId = file.file_name().to_str()?.rsplit('.').nth(1)?.parse().ok()?;
+        (file.path() == key_file::spare_path(paths, space, id)).then_some(id.counter)
+    };
+    let files = fs::read_dir(paths.dir().join(FOLDER)).into_iter().flatten();
+    files.flatten().filter_map(counter).max().unwrap_or(0)
+}
+
+/// A client takes only a key with a higher counter than its own. Another folder may have given the
+/// deleted space keys that this one has never seen, and no server remembers them. So the counter
+/// jumps to the time, as revisions do at a restore.
+fn counter_after(highest_known: u32) -> u32 {
+    if highest_known == 0 {
+        return 1;
+    }
+    let seconds = (state::now().0 / 1_000_000).saturating_sub(COUNTER_EPOCH_SECONDS);
+    highest_known.saturating_add(1).max(seconds.min(MAX_COUNTER_FROM_CLOCK) as u32)
+}
+
+impl LockedFolder {
+    /// Makes a new key the present one of this name. All earlier keys stay as spares.
+    pub fn renew_space_key(&self, space: &str) -> Result<RenewedKey> {
+        // A damaged file may be all that is left of a key, so it must not be overwritten.
+        KeyFile::load(&key_file::path(&self.paths, space), space)?;
+        self.preserve_next_key(space)?;
+        let earlier = present_in(&self.paths, space)?;
+        let used = key_file::used_keys(&self.paths, space);
+        let known = earlier.iter().map(|file| file.id).chain(used).map(|id| id.counter);
+        let highest = known.fold(highest_spare(&self.paths, space), u32::max);
+        let new = KeyFile::generate(space, counter_after(highest))?;
+        self.set_space_key(&new)?;
+        Ok(RenewedKey { new, earlier })
+    }
+
+    /// Goes back to the earlier key. Call it only if the space has certainly not got the new one.
+    pub fn undo_renewal(&self, RenewedKey { new, earlier }: &RenewedKey) -> Result<()> {
+        earlier.as_ref().map_or(Ok(()), |earlier| self.set_space_key(earlier))?;
+        self.remove_unused_key(new)
+    }
+}
