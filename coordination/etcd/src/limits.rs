@@ -105,8 +105,8 @@ pub(crate) const LATENCY_MEMORY: Duration = Duration::from_secs(30);
 pub(crate) const WATCHED_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the cluster may be silent before its servers are asked whether they are there.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-/// How often the front end looks whether the servers refuse its key. It must notice that long before
-/// it considers the quorum lost, which takes [`REQUEST_TIMEOUT`].
+/// How often the front end looks whether the servers refuse its key. It must notice that
+/// long before it considers the quorum lost, which takes [`REQUEST_TIMEOUT`].
 pub(crate) const KEY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a cluster without the large limits is asked whether it has them now.
 pub(crate) const LIMITS_INTERVAL: Duration = Duration::from_secs(10);

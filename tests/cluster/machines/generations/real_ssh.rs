@@ -1,6 +1,6 @@
-//! Tests the connections of commands with OpenSSH itself. One sshd listens on the loopback addresses
-//! of all machines. Its forced command hands each session to the script that otherwise stands in for
-//! ssh, so the machines are the usual folders.
+//! Tests the connections of commands with OpenSSH itself. One sshd listens on the loopback
+//! addresses of all machines. Its forced command hands each session to the script that otherwise
+//! stands in for ssh, so the machines are the usual folders.
 
 use std::fs;
 use std::io::Write;

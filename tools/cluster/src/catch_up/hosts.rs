@@ -36,7 +36,7 @@ impl Urgency {
         Urgency(())
     }
 
-    /// Call this once the hosts have the revocation. A host that was only slow now gets the catalog.
+    /// Call this once the hosts have the revocation. A slow host then gets the catalog.
     pub(crate) fn end(self, dir: &Path) {
         drop(self);
         if HAS_PASSED_A_HOST.swap(false, Ordering::Relaxed)

@@ -124,7 +124,7 @@ pub(super) fn ask<T>(
 
 /// Runs a command as root on any machine. It reads `input`, and `read` takes its output.
 ///
-/// This tries to log in even if that has failed before, so a caller can wait for a machine to return.
+/// This tries to log in even if that has failed before, so a caller can wait for a machine.
 pub fn converse<T>(
     machine: &str,
     words: &[&str],

@@ -1,7 +1,7 @@
 //! What the user's configuration of ssh says about one machine.
 //!
 //! An option on the command line beats the configuration, so our time-outs would override the
-//! user's. `ssh -G` prints the settings in effect without connecting, and we add only what is unset.
+//! user's. `ssh -G` prints the settings in effect without connecting, and so shows what is unset.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};

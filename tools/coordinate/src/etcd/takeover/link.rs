@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Error, Result, anyhow};
 use cluster_tools::error::bad_input;
 use cluster_tools::output;
+use cluster_tools::side_by_side::side_by_side;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
@@ -299,13 +300,5 @@ pub(crate) fn on_each<I: Sync, T: Send>(
     items: &[I],
     work: impl Fn(&I) -> Result<T> + Sync,
 ) -> Result<Vec<T>> {
-    in_parallel(items, work).into_iter().collect()
-}
-
-pub(super) fn in_parallel<I: Sync, T: Send>(items: &[I], work: impl Fn(&I) -> T + Sync) -> Vec<T> {
-    thread::scope(|scope| {
-        let threads = Vec::from_iter(items.iter().map(|item| scope.spawn(|| work(item))));
-        let ended = threads.into_iter().map(|thread| thread.join());
-        ended.map(|result| result.unwrap_or_else(|panic| resume_unwind(panic))).collect()
-    })
+    side_by_side(items, work).into_iter().collect()
 }

@@ -14,11 +14,12 @@ use cluster_folder::shell::quote;
 use cluster_tools::error::bad_input;
 use cluster_tools::members::setup;
 use cluster_tools::output;
+use cluster_tools::side_by_side::side_by_side;
 use coordination_client::MoveDirection;
 use shared_registers::cluster::Paths;
 
 use super::agent::{Claim, Loaded, Step};
-use super::link::{Link, in_parallel, on_each};
+use super::link::{Link, on_each};
 use super::member::starts_in_turn;
 use super::order::{Action, Direction, World};
 use super::record::{Phase, Record, Rights, Side, Stored};
@@ -87,7 +88,7 @@ impl World for RealWorld<'_> {
         let results = match self.links.is_empty() {
             // ssh may ask for a password, so the first logins take turns.
             true => machines.iter().map(|machine| self.lock_or_install(machine, lock)).collect(),
-            false => in_parallel(&self.links, |link| match link.call(Step::Load) {
+            false => side_by_side(&self.links, |link| match link.call(Step::Load) {
                 Ok(Loaded { stored, .. }) => Ok((link.clone(), stored)),
                 Err(_) => lock(link.machine()),
             }),
@@ -134,7 +135,7 @@ impl World for RealWorld<'_> {
     fn store(&mut self, stored: &Stored) -> Vec<Result<()>> {
         self.progress.has_stored = true;
         let own = |link: &Link| Stored { machine: Some(link.machine().into()), ..stored.clone() };
-        in_parallel(&self.links, |link| link.call(Step::Store(own(link))))
+        side_by_side(&self.links, |link| link.call(Step::Store(own(link))))
     }
 
     fn act(&mut self, action: Action, record: &mut Record) -> Result<()> {
@@ -232,7 +233,7 @@ impl<'a> RealWorld<'a> {
     /// O11: what answers at each member's address now. It needs no lock.
     pub(super) fn probe(&self) -> Probe {
         let record = &self.progress.record;
-        let mut seen = in_parallel(&self.members(record), |member| {
+        let mut seen = side_by_side(&self.members(record), |member| {
             (member.link.machine().to_owned(), probe(member, record).unwrap_or(Seen::Unreached))
         });
         let serves = |seen: &Seen| *seen == Seen::Healthy(Side::FrontEnds);
@@ -417,7 +418,7 @@ impl<'a> RealWorld<'a> {
                 && it.link.call(Step::ReleaseFrontEnd(it.found.clone())).unwrap_or(false)
         };
         // The next step reports a failure.
-        if !in_parallel(members, release).contains(&false) {
+        if !side_by_side(members, release).contains(&false) {
             self.end_pause();
         }
         let started = on_all(members, Step::StartFrontEnd).inspect(|()| self.end_pause());

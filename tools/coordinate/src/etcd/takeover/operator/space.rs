@@ -4,19 +4,20 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
 use cluster_tools::members::setup;
+use cluster_tools::side_by_side::side_by_side;
 use coordination_client::{MoveDirection, MoveInfo, SpaceInfo};
 
 use super::{Member, RealWorld, reached};
 use crate::etcd::takeover::agent::{Loaded, Step};
 use crate::etcd::takeover::data;
-use crate::etcd::takeover::link::{in_parallel, on_each};
+use crate::etcd::takeover::link::on_each;
 use crate::etcd::takeover::record::{Phase, Record, Rights};
 use crate::etcd::takeover::space::is_closed;
 
 impl RealWorld<'_> {
     /// O10: fails if this run has lost all its machines, so that another may have overtaken it.
     pub(super) fn check_has_machine(&self) -> Result<()> {
-        let asked = in_parallel(&self.links, |link| link.call::<Loaded>(Step::Load).map(drop));
+        let asked = side_by_side(&self.links, |link| link.call::<Loaded>(Step::Load).map(drop));
         asked.into_iter().reduce(Result::or).unwrap_or(Ok(()))
     }
 
