@@ -52,8 +52,13 @@ impl Sim {
         let load = |word| file.load(word, Ordering::Relaxed);
         if self.disk_rng.random_bool(0.5) {
             let bit = 1 << self.disk_rng.random_range(0..64);
-            file.store(read::CONSUMED, load(read::CONSUMED) ^ bit, Ordering::Relaxed);
-            return Some(Tampered::Consumed);
+            let damaged = load(read::CONSUMED) ^ bit;
+            file.store(read::CONSUMED, damaged, Ordering::Relaxed);
+            // A kill can leave the previous value too, so the host must accept it (T4). The damage
+            // stays in the file, and the other checkers see whether it does harm.
+            let previous_crc = load(read::CONSUMED_CRCS) >> 32;
+            let is_previous = u64::from(crc32fast::hash(&damaged.to_le_bytes())) == previous_crc;
+            return (!is_previous).then_some(Tampered::Consumed);
         }
         let word = stream_word(writer, read::FIRST_SEQ);
         let before = load(word);
