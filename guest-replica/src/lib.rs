@@ -75,6 +75,8 @@ mod error;
 #[cfg(feature = "faulty-guest")]
 mod faulty;
 mod guest;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod in_force;
 mod keys;
 mod legacy;
 mod limits;

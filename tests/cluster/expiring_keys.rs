@@ -69,6 +69,17 @@ fn a_server_whose_file_went_back_to_fixed_keys_says_what_to_set() {
 }
 
 #[test]
+fn the_warning_about_fixed_keys_has_the_command_that_ends_it() {
+    let cluster = Builder::new(DIFATO).fixed_keys().start();
+    let dir = &cluster.folder.dir;
+    let said = run(dir, "status").done();
+    let command = format!("`difato cluster finish-upgrade --dir {} --expire-keys`", dir.display());
+    assert!(said.contains(&command), "{said}");
+    run(dir, "cluster finish-upgrade --expire-keys --yes").done();
+    until("the warning is gone", || !run(dir, "status").done().contains("fixed keys are"));
+}
+
+#[test]
 fn a_cluster_changes_over_while_it_serves() {
     let mut cluster = Builder::new(DIFATO).fixed_keys().start();
     let (dir, paths) = (cluster.folder.dir.clone(), cluster.folder.paths());

@@ -193,7 +193,7 @@ impl Guest<'_> {
     }
 
     /// The counters that only the operator gets, as many as fit into a frame beside the status: the
-    /// clients with fixed keys, and the application's gauges.
+    /// clients with fixed keys, the settings and open items, and the application's gauges.
     pub(super) fn private_counters(&self) -> impl Iterator<Item = (String, u64)> + use<> {
         let mut room = self.setup.cluster.limits.max_payload_bytes + GAUGE_BYTES;
         let all = self.core.replica().map(Replica::gauges).unwrap_or_default();
@@ -201,7 +201,8 @@ impl Guest<'_> {
         let used_one_last = |client| self.registers.files.used_fixed_key_last(client);
         let clients =
             fixed_clients::to_counters(self.connections.clients_with_fixed_keys(used_one_last));
-        clients.into_iter().chain(gauges).map_while(move |(name, value)| {
+        let in_force = crate::in_force::counters(&self.setup.cluster, &self.registers.write_header);
+        clients.into_iter().chain(in_force).chain(gauges).map_while(move |(name, value)| {
             // The name's length and the value take a word each.
             room = room.checked_sub(name.len() + 2 * size_of::<u64>())?;
             Some((name, value))

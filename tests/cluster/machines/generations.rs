@@ -5,6 +5,7 @@ mod checked_backups;
 mod client_machines;
 mod daily_backups;
 mod decoders;
+mod differences;
 mod disasters;
 mod lagging;
 mod one_sync;

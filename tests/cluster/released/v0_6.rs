@@ -41,6 +41,7 @@ fn the_servers_of_0_6_and_their_backup_open_whole() {
     until("the hosts report their catalog", || status("behind").contains("folder is behind"));
     let said = status("c");
     assert!(said.contains("app (client 8)") && !said.contains("folder is behind"), "{said}");
+    assert!(["may lack", "may be known", "in force"].iter().all(|it| !said.contains(it)), "{said}");
     drop(servers.map(stop));
 
     fs::remove_dir_all(&folder.dir).unwrap();

@@ -9,6 +9,7 @@
 //! | `generation` | follows the cluster to its present servers |
 //! | `hosts` | reads the hosts, and stores a catalog on a majority |
 //! | `merging` | brings the folder up to what the hosts have |
+//! | `open_items` | tells the hosts which steps are left to do, and learns that from them |
 //! | `secrets` | refuses a command whose keys the folder lacks |
 //! | `confirming` | the question about the first list of machines |
 
@@ -16,6 +17,7 @@ pub(crate) mod confirming;
 pub(crate) mod generation;
 mod hosts;
 mod merging;
+mod open_items;
 mod secrets;
 
 use std::path::{Path, PathBuf};
@@ -158,6 +160,7 @@ fn run(dir: &Path, goal: Goal) -> Result<Comparison> {
     }
     generation::follow_program(dir, &reports)?;
     comparison.later_keys = merging::note_space_keys(dir, &reports)?;
+    open_items::exchange(dir, &reports);
     Ok(comparison)
 }
 

@@ -11,6 +11,7 @@
 //! A compromised guest can report anything, so the result is only for people and scripts. No server
 //! acts on it.
 
+pub(crate) mod access;
 pub(crate) mod application;
 pub(crate) mod attention;
 pub(crate) mod backups;

@@ -7,6 +7,7 @@ pub(crate) mod daily_backups;
 pub(crate) mod everywhere;
 pub mod machines;
 pub(crate) mod next_steps;
+pub(crate) mod open_items;
 pub(crate) mod package;
 mod scripts;
 pub(crate) mod server;

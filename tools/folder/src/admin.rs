@@ -16,6 +16,7 @@ use crate::clients::operator_keys;
 use crate::cluster_text::ClusterText;
 use crate::creation::secret;
 use crate::error::bad_input;
+use crate::open_items::Item;
 use crate::plan_file::PlanFile;
 use crate::saved_keys::SavedKeys;
 use crate::shell::quote_path;
@@ -138,6 +139,7 @@ impl LockedFolder {
     }
 
     pub fn end_replacing_keys(&self) -> Result<()> {
+        self.change_open_items(|items| items.unshared.retain(|item| *item != Item::REPLACEMENT))?;
         Ok(steps::remove(&replacing_path(&self.paths))?)
     }
 
@@ -150,6 +152,7 @@ impl LockedFolder {
     /// has of the old servers. `cluster.toml` comes last.
     pub fn adopt(&mut self, file: &PlanFile) -> Result<()> {
         let own = ClusterText::load(&self.paths)?;
+        self.note_generation(file)?;
         self.move_to(file.next_settings(file.needs_seal().then_some(&own))?)
     }
 

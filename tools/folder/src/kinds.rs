@@ -62,6 +62,8 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("machines.toml",            &[Saved]),
     ("catalog.json",             &[Secret]),
     ("catalog.promise",          &[]),
+    ("catalog.items",            &[]),
+    ("open-items.json",          &[]),
     ("seen.json",                &[Secret]),
     ("replacing-keys",           &[]),
     ("revived-keys.toml",        &[Saved]),

@@ -23,6 +23,7 @@
 //! | [`machines`], [`etcd_users`] | the client machines; whether a front end there had users |
 //! | [`served_space`] | the space of that front end |
 //! | [`catalog`] | what the hosts keep for all operators, and a folder's view of it |
+//! | [`open_items`] | the steps that a change of access has left to do |
 //! | `key_scheme`, `legacy` | which key files a cluster has; fixed keys, and their end |
 //! | [`space_keys`] | the keys of encrypted spaces |
 //! | [`programs`] | the user's programs that a cluster names |
@@ -82,6 +83,8 @@ pub mod new_folder;
 pub mod next;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod one_sync;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod open_items;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod plan_file;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]

@@ -149,6 +149,7 @@ impl LockedFolder {
     /// Adds a machine, or replaces the one with its client id.
     pub fn list_machine(&self, machine: &Machine) -> Result<()> {
         let mut machines = Machines::load(&self.paths)?;
+        self.note_changed_machine(machines.of_client(machine.client), machine)?;
         match machines.all.iter_mut().find(|it| it.client == machine.client) {
             Some(listed) => *listed = machine.clone(),
             None => machines.all.push(machine.clone()),

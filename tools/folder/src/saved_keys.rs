@@ -288,6 +288,7 @@ impl SavedKeys {
             steps::remove(&directory::path(&folder.paths))?;
         }
         folder.merge_space_keys(self.space_keys())?;
+        folder.take_exposed(&self.files)?;
         let (paths, client_0) = (&folder.paths, folder.paths.client_keys(ClientId(0)));
         let files =
             self.files.iter().filter(|(it, _)| !Kind::of(it).is(Rule::Offline) && !is_key_file(it));

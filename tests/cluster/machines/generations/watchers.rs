@@ -19,7 +19,7 @@ fn watcher(fleet: &Fleet, command: &str) -> Running {
     running
 }
 
-fn get(from: &Running, path: &str) -> String {
+pub(super) fn get(from: &Running, path: &str) -> String {
     let said = from.stdout();
     let address = said.trim().trim_end_matches('/').rsplit('/').next().unwrap();
     let mut stream = TcpStream::connect(address).unwrap();

@@ -156,6 +156,7 @@ pub(super) fn merge(dir: &Path, hosts: &[HostFiles], goal: Goal) -> Result<Propo
     seen.is_confirmed |= has_nothing_to_confirm(&folder, &list);
     let merged = merge_inventory(&folder, &mut seen, theirs, hosts)?;
     keep(&folder, &seen);
+    super::open_items::note_edits(&folder, theirs);
     report_overruled(&merged.overruled, goal)?;
 
     let inventory = seen.is_confirmed.then_some(merged.inventory);

@@ -144,6 +144,7 @@ fn carry_out(args: &ReplaceKeysArgs, plan: &Plan) -> Result<()> {
     folder.end_replacing_keys()?;
     // The earlier backups need the earlier space keys.
     let Folder { paths, cluster } = folder.unlock();
+    remote::open_items::close_replacement(&args.dir);
     remote::daily_backups::begin(&cluster.servers, &paths);
     Ok(())
 }

@@ -26,14 +26,15 @@ use shared_registers::ids::ServerId;
 use self::tables::{Answer, Server, append_table, render, render_repairs, render_servers};
 use crate::commands::status::args::StatusArgs;
 use crate::error::{CheckFailed, Exit, OutputClosed, bad_input};
+use crate::health::access::lists::UnsentRotation;
 use crate::health::level::Level;
 use crate::health::outdated::Outdated;
 use crate::health::own_server::OwnServer;
 use crate::health::snapshot::Snapshot;
 use crate::health::warnings::Warning;
 use crate::health::{
-    STATUS_TIMEOUT, application, attention, comparison, crashes, level, operator_folder, retention,
-    usage, versions, walls,
+    STATUS_TIMEOUT, access, application, attention, comparison, crashes, level, operator_folder,
+    retention, usage, versions, walls,
 };
 use crate::local::fitting::fit_if_due;
 use crate::remote::unit;
@@ -111,15 +112,24 @@ impl Check {
 
     /// With client 0's key, this follows to a newer generation.
     async fn of_cluster(dir: &Path, operator: &Operator) -> Check {
-        let now = ask_all(dir, operator).await;
-        let outdated = Outdated::find(&operator.cluster, &now.reports).await;
-        let mut notes = operator_folder::warnings(dir, outdated.as_ref());
-        notes.extend(comparison::warning(dir, &now.reports, outdated.is_some()));
+        let mut now = ask_all(dir, operator).await;
+        let mut outdated = Outdated::find(&operator.cluster, &now.reports).await;
+        let unsent = match outdated {
+            Some(Outdated::Generation(_)) => None,
+            _ => UnsentRotation::find(dir, &now.reports).await,
+        };
+        let (refusal, earlier_reports) = match unsent {
+            Some(UnsentRotation { warning, reports }) => (Some(warning), reports),
+            None => (outdated.as_ref().map(|it| operator_folder::outdated(dir, it)), None),
+        };
+        let mut notes = operator_folder::warnings(dir);
+        notes.extend(comparison::warnings(dir, &now.reports, refusal.is_some()));
         notes.extend(health::revived_keys::warnings(dir, &now.reports));
         notes.extend(level::ignored_first_settings(dir, &now.reports));
         notes.extend(level::unfinished(dir, &now.reports));
         let not_shipped = || health::backups::not_shipped(dir, &now.reports);
         notes.extend(health::backups::not_applied(dir, &now.reports).or_else(not_shipped));
+        let mut cluster = operator.cluster.clone();
         if let Some(Outdated::Generation(signed)) = &outdated
             && let Ok(mut newer) = Operator::of_plan(dir, signed)
         {
@@ -128,11 +138,19 @@ impl Check {
             if let Some(program) = application::agreed_program(&reports) {
                 newer.cluster.application = program.to_application();
             }
-            let now = ask_all(dir, &newer).await;
-            let outdated = Outdated::find(&newer.cluster, &now.reports).await;
-            return Check { notes, ..Check::new(&newer.cluster, now.unless(outdated.as_ref())) };
+            now = ask_all(dir, &newer).await;
+            outdated = Outdated::find(&newer.cluster, &now.reports).await;
+            cluster = newer.cluster;
         }
-        Check { notes, ..Check::new(&operator.cluster, now.unless(outdated.as_ref())) }
+        let mut now = now.unless(outdated.as_ref());
+        // The verdict on an outdated folder is that one warning, so all others become notes.
+        let warnings = if now.outdated.is_some() { &mut notes } else { &mut now.warnings };
+        access::add_warnings(warnings, dir, earlier_reports.as_ref().unwrap_or(&now.reports));
+        match refusal {
+            Some(warning) if now.outdated.is_some() => now.outdated = Some(warning),
+            refusal => notes = refusal.into_iter().chain(notes).collect(),
+        }
+        Check { notes, ..Check::new(&cluster, now) }
     }
 
     fn json(&self) -> Vec<Server<'_>> {
@@ -158,8 +176,7 @@ impl Check {
         let steps =
             steps.into_iter().chain(attention::panics(&self.now, dir, &self.cluster.servers));
         let steps = steps.filter(|_| self.own_verdict.is_none()).map(|it| brief::item(&it));
-        let notes = self.notes.iter().filter(|_| self.now.outdated.is_none());
-        let warnings = notes.chain(&self.now.warnings).map(ToString::to_string);
+        let warnings = self.notes.iter().chain(&self.now.warnings).map(ToString::to_string);
         let verdict = self.own_verdict.clone().unwrap_or_else(|| self.now.verdict());
         let lines = steps.chain(self.now.loss()).chain(warnings).chain([verdict]);
         Vec::from_iter(lines).join("\n")

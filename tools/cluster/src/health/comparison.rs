@@ -18,8 +18,7 @@ use protocol::messages::Status;
 
 use crate::health::counters::Counters;
 use crate::health::warnings::Warning;
-use crate::health::{StatusReport, is_verified, usage};
-use crate::remote::next_steps;
+use crate::health::{StatusReport, is_verified, operator_folder, usage};
 
 /// What the guests say about a folder.
 #[derive(Debug, PartialEq)]
@@ -149,31 +148,34 @@ impl LaterKeys {
     }
 }
 
-/// The warning of `difato status` for an operator's folder that is behind.
-/// If the folder `is_outdated`, another warning has named the cause of refused keys.
-pub(crate) fn warning(dir: &Path, reports: &[StatusReport], is_outdated: bool) -> Option<Warning> {
-    let folder = Folder::open(dir).ok()?;
-    folder.signing_key(0).ok()?;
-    let (list, seen) = (own_list(&folder).ok()?, Seen::load(&folder.paths));
-    let lacking = LaterKeys::find(&folder, reports).lacking;
-    let lacking = Vec::from_iter(lacking.into_iter().map(|(space, _)| space));
-    // The servers may be yet to get a key that this folder has made.
-    let has_own_change =
-        seen.cluster_list != Some(list.roster.fingerprint()) && folder.has_present_key(&list, 0);
-    let is_explained = is_outdated || has_own_change || plan_path(&folder.paths).exists();
-    let why = match (Guests { reports, list: &list, seen: &seen }).verdict() {
-        Verdict::OtherClients => "clients were changed from another folder".to_owned(),
+/// The warnings of `difato status` for an operator's folder that is behind.
+/// If refused keys are `explained`, another warning has named their cause.
+pub(crate) fn warnings(dir: &Path, reports: &[StatusReport], is_explained: bool) -> Vec<Warning> {
+    let Ok(folder) = Folder::open(dir) else { return Vec::new() };
+    let Ok(list) = folder.signing_key(0).and_then(|_| own_list(&folder)) else { return Vec::new() };
+    let mut seen = Seen::load(&folder.paths);
+    // A folder from saved keys may be ahead of a list that it has only seen on the hosts.
+    if let Some(fingerprint) = seen.cluster_list {
+        seen.note_list(fingerprint);
+    }
+    let is_explained = is_explained || plan_path(&folder.paths).exists();
+    let missed = match (Guests { reports, list: &list, seen: &seen }).verdict() {
+        Verdict::OtherClients => Some("clients were changed from another folder"),
         Verdict::OtherInventory => {
-            "client machines or backups were changed from another folder".to_owned()
+            Some("client machines or backups were changed from another folder")
         }
-        Verdict::OtherKeys if !is_explained => "the servers refuse its keys".to_owned(),
-        _ if lacking.is_empty() => return None,
-        _ => format!("it lacks the key of {}", name_spaces(&lacking)),
+        Verdict::OtherKeys if !is_explained => Some("the servers refuse its keys"),
+        _ => None,
     };
-    Some(Warning {
+    let lacking = LaterKeys::find(&folder, reports).lacking;
+    let lacking: Vec<String> = lacking.into_iter().map(|(space, _)| space).collect();
+    let lacks_keys =
+        (!lacking.is_empty()).then(|| format!("it lacks the key of {}", name_spaces(&lacking)));
+    let warning = |why: String| Warning {
         what: format!("this folder is behind the cluster, because {why}"),
-        advice: format!("fetch the newest saved keys, and run `{}`", next_steps::restore_keys(dir)),
-    })
+        advice: operator_folder::fetch_keys_advice(dir),
+    };
+    missed.map(str::to_owned).into_iter().chain(lacks_keys).map(warning).collect()
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use cluster_folder::saved_keys::{SavedKeys, USUAL_NAME};
 use cluster_folder::shell::quote_path;
 use coordination_client::key_file::{self, KeyFile};
 use nix::unistd::{AccessFlags, access};
+use protocol::generation::Origin;
 use shared_registers::cluster::marks;
 use shared_registers::ids::ClientId;
 
@@ -20,27 +21,69 @@ use crate::health::warnings::Warning;
 use crate::remote::next_steps;
 use crate::{addresses, output};
 
-/// The most urgent warning about the folder in `dir`.
-pub(crate) fn warnings(dir: &Path, outdated: Option<&Outdated>) -> Vec<Warning> {
+/// The warnings about the folder in `dir`, the most urgent first.
+pub(crate) fn warnings(dir: &Path) -> Vec<Warning> {
     let Ok(folder) = Folder::open(dir) else { return Vec::new() };
-    let mut outdated = outdated.map(Outdated::warning);
-    if let Some(warning) = &mut outdated {
-        if plan_path(&folder.paths).exists() || replacing_path(&folder.paths).exists() {
-            warning.advice = "that change was interrupted; run the same command again".to_owned();
-        } else if folder.paths.client_keys(ClientId(0)).exists() {
-            let command = next_steps::restore_keys(dir);
-            warning.advice = format!("fetch the newest saved keys, and run `{command}`");
+    let mut all = Vec::from_iter(unfinished_change(&folder));
+    all.extend(unusable_space_keys(&folder));
+    // One command ends both.
+    all.extend(misplaced_keys(&folder).or_else(|| outdated_file(&folder)));
+    all.extend(lost_line(&folder));
+    all
+}
+
+/// The warning about an `outdated` folder, with the advice that fits the folder in `dir`.
+pub(crate) fn outdated(dir: &Path, outdated: &Outdated) -> Warning {
+    let mut warning = outdated.warning();
+    let Ok(folder) = Folder::open(dir) else { return warning };
+    if replacing_path(&folder.paths).exists() {
+        warning.advice = format!(
+            "`{}` was interrupted, so run it again; but if a colleague has replaced all keys \
+             since, {}",
+            replace_keys_command(&folder),
+            fetch_keys_advice(dir)
+        );
+    } else if plan_path(&folder.paths).exists() {
+        warning.advice = "that change was interrupted; run the same command again".to_owned();
+        if PlanFile::read(&plan_path(&folder.paths)).is_ok_and(|plan| plan.needs_seal()) {
+            warning.advice += &format!(": `{}`", change_command(&folder));
         }
+    } else if folder.paths.client_keys(ClientId(0)).exists() {
+        warning.advice = fetch_keys_advice(dir);
     }
-    outdated
-        .or_else(|| unfinished_replacement(&folder))
-        .or_else(|| unfinished_change(&folder))
-        .or_else(|| unusable_space_key(&folder))
-        .or_else(|| misplaced_keys(&folder))
-        .or_else(|| outdated_file(&folder))
-        .into_iter()
-        .chain(lost_line(&folder))
-        .collect()
+    warning
+}
+
+/// The folder's saved keys as a word of a command. It is the usual name if that is the same file.
+fn saved_keys_word(dir: &Path) -> String {
+    let noted = Folder::open(dir).ok().and_then(|folder| folder.saved_keys_path());
+    let usual = std::path::absolute(USUAL_NAME).ok();
+    let other = noted.filter(|file| Some(file) != usual.as_ref());
+    other.map_or(USUAL_NAME.to_owned(), |file| quote_path(&file))
+}
+
+pub(crate) fn restore_keys_command(dir: &Path) -> String {
+    format!("difato cluster restore-keys --dir {} {}", quote_path(dir), saved_keys_word(dir))
+}
+
+/// The advice for a folder that lacks what a colleague has made.
+pub(crate) fn fetch_keys_advice(dir: &Path) -> String {
+    format!("fetch the newest saved keys, and run `{}`", restore_keys_command(dir))
+}
+
+pub(crate) fn replace_keys_command(folder: &Folder) -> String {
+    let dir = folder.paths.dir();
+    format!("difato cluster replace-keys --dir {} --keys {}", quote_path(dir), saved_keys_word(dir))
+}
+
+/// The command that continues the folder's plan.
+fn change_command(folder: &Folder) -> String {
+    let dir = folder.paths.dir();
+    let command = format!("difato cluster change --dir {}", quote_path(dir));
+    match folder.saved_keys_path() {
+        Some(_) => format!("{command} --keys {}", saved_keys_word(dir)),
+        None => command,
+    }
 }
 
 /// An edit has taken a line from `cluster.toml`.
@@ -61,33 +104,36 @@ pub(crate) fn lost_line(folder: &Folder) -> Option<Warning> {
     Some(Warning { what, advice })
 }
 
-fn unfinished_replacement(folder: &Folder) -> Option<Warning> {
-    replacing_path(&folder.paths).exists().then(|| Warning {
-        what: "the replacement of all keys is unfinished, so old keys may still work".to_owned(),
-        advice: "run the same `difato cluster replace-keys` again".to_owned(),
-    })
-}
-
 /// The new generation serves, and the last steps are missing.
 fn unfinished_change(folder: &Folder) -> Option<Warning> {
     let plan = PlanFile::read(&plan_path(&folder.paths)).ok()?;
+    let command = if replacing_path(&folder.paths).exists() {
+        replace_keys_command(folder)
+    } else if matches!(plan.plan().origin, Origin::Backup(_)) {
+        // The folder does not know where the backup is.
+        change_command(folder) + " --backup FILE"
+    } else {
+        change_command(folder)
+    };
     (plan.new.id() == folder.cluster.id()).then(|| Warning {
         what: "a change is unfinished, so hosts may still have old keys and data".to_owned(),
-        advice: "repeat its command; without ssh, run `difato server finish` on each host, and \
-                 delete plan.* everywhere"
-            .to_owned(),
+        advice: format!(
+            "repeat its command, `{command}`; without ssh, run `difato server finish` on each \
+             host, and delete plan.* everywhere"
+        ),
     })
 }
 
-fn unusable_space_key(folder: &Folder) -> Option<Warning> {
-    key_file::spaces(&folder.paths).iter().find_map(|space| {
+fn unusable_space_keys(folder: &Folder) -> Vec<Warning> {
+    let warning = |space: &String| {
         let path = key_file::path(&folder.paths, space);
         // Whoever only asks for the status need not be allowed to read the keys.
         access(&path, AccessFlags::R_OK).ok()?;
         let sentence = KeyFile::load(&path, space).err()?.to_string();
         let (what, advice) = sentence.split_once("; ").unwrap_or((&sentence, "check that file"));
         Some(Warning { what: what.to_owned(), advice: advice.to_owned() })
-    })
+    };
+    key_file::spaces(&folder.paths).iter().filter_map(warning).collect()
 }
 
 fn misplaced_keys(folder: &Folder) -> Option<Warning> {

@@ -126,14 +126,14 @@ fn low_payload_limit(id: ServerId, status: &Status) -> Option<Finding> {
 }
 
 fn accepts_fixed_keys(reports: &[StatusReport]) -> Option<Warning> {
-    let servers = fixed_keys::servers(reports)?;
+    let what = fixed_keys::are_accepted(reports)?;
     let next = match fixed_keys::clients(reports) {
         _ if !fixed_keys::all_can_name_clients(reports) => "upgrade all servers".to_owned(),
         Some(clients) => format!("they are still used by {clients}"),
         None => "no client is known to use them".to_owned(),
     };
     Some(Warning {
-        what: format!("fixed keys are accepted by {servers}"),
+        what,
         advice: format!("a stolen one stays valid; {next}; see `difato keys --help`"),
     })
 }

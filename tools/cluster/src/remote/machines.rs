@@ -1,7 +1,7 @@
 //! Brings the listed client machines up to date, one at a time. The operator's folder goes in, and
 //! the machines that were missed come out. Progress goes to stderr.
 //!
-//! No record says what a machine has got. Each visit offers all of its present files, and the
+//! No record decides what a machine gets. Each visit offers all of its present files, and the
 //! machine itself refuses those of a restore that is not confirmed (G9).
 
 pub(crate) mod admission;
@@ -24,6 +24,7 @@ use zeroize::Zeroizing;
 
 use crate::output;
 use crate::remote::client::{self, Account, Start};
+use crate::remote::open_items::Receipts;
 use crate::remote::{next_steps, package, ssh};
 
 /// What the operator confirms before a restore reaches a machine (G9, A11).
@@ -134,6 +135,7 @@ impl Visit<'_> {
             handed_back::close_spaces(dir)?;
         }
         let guarded = self.guarded_spaces(&machines);
+        let mut receipts = Receipts::begin(dir, self);
         for machine in machines.active().filter(|it| is_chosen(it)) {
             // What stops one front end must not stop them all. After a restore, none serves anyway.
             let is_risky =
@@ -144,6 +146,7 @@ impl Visit<'_> {
                 self.visit(dir, machine, &guarded)
             };
             has_broken_one |= matches!(visited, Err(Miss::Broken(_)));
+            receipts.note(machine, visited.is_ok(), matches!(visited, Err(Miss::Unconfirmed)));
             match visited {
                 Ok(_) if self.is_quiet => {}
                 Ok(remarks) => output::eprint(&format!(
@@ -153,6 +156,7 @@ impl Visit<'_> {
                 Err(why) => missed.push((machine.name.clone(), why)),
             }
         }
+        receipts.end();
         Ok(Missed {
             dir: dir.to_owned(),
             package: self.package.map(Path::to_owned),

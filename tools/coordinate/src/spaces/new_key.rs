@@ -222,6 +222,7 @@ impl NewKey {
         // A client that has a withdrawn key must take this one as newer.
         let counter = used.max(highest_spare(&self.paths, self.space.name())).saturating_add(1);
         let next = prepared.map_or_else(|| KeyFile::generate(self.space.name(), counter), Ok)?;
+        folder.note_new_space_key(&next)?;
         folder.set_next_key(&next)?;
         Ok((next, was_prepared))
     }

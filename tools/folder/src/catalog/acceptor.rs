@@ -14,7 +14,7 @@ use crate::daily::notice::write_words;
 use crate::daily::settings::BackupPolicy;
 use crate::error::bad_input;
 use crate::state::read_whole;
-use crate::{LockedFolder, clients, folder};
+use crate::{LockedFolder, clients, folder, open_items};
 
 pub const CATALOG: &str = "catalog.json";
 /// Has the highest ballot that the host has promised, as a decimal number.
@@ -22,8 +22,8 @@ pub const PROMISE: &str = "catalog.promise";
 
 const OVERTAKEN: &str = "another command is changing the catalog";
 
-pub(crate) fn files(paths: &Paths) -> [PathBuf; 2] {
-    [CATALOG, PROMISE].map(|name| paths.dir().join(name))
+pub(crate) fn files(paths: &Paths) -> [PathBuf; 3] {
+    [CATALOG, PROMISE, open_items::host::FILE].map(|name| paths.dir().join(name))
 }
 
 /// A damaged file counts as none, so that the next change mends it.
@@ -37,11 +37,12 @@ pub fn highest_ballot(promise: &[u8], stored: Option<&SignedCatalog>) -> u64 {
     promised.max(stored.map(|it| it.ballot)).unwrap_or(0)
 }
 
-/// F4: lets the guest report which catalog its host has.
+/// F4: lets the guest report which catalog and which open items its host has.
 pub fn announce(paths: &Paths, id: ServerId) -> io::Result<()> {
     let lineage = stored(paths).map(|it| it.catalog.lineage()).unwrap_or_default();
     let words: [u64; write::CATALOG_NOTICE_WORDS] = [lineage.version.into(), lineage.id()];
-    write_words(paths, id, write::CATALOG_NOTICE, &words)
+    write_words(paths, id, write::CATALOG_NOTICE, &words)?;
+    open_items::host::announce(paths, id)
 }
 
 impl LockedFolder {

@@ -141,6 +141,7 @@ impl LockedFolder {
             }
             self.stage(client, &keys.client_file(self.cluster.n()))?;
         }
+        self.note_changed_clients(old, new)?;
         self.install(new)
     }
 

@@ -100,8 +100,10 @@ impl LockedFolder {
             self.go_back_to_listed_key(theirs, *id)?;
         }
         self.withdraw_next_keys()?;
+        let undone = Undone { added, rotated, revoked };
+        self.note_undone(&undone, own, theirs)?;
         self.install(theirs)?;
-        Ok(Undone { added, rotated, revoked })
+        Ok(undone)
     }
 
     /// Keeps a key that no list has under a name that no program reads.

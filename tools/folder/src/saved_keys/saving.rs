@@ -55,6 +55,7 @@ impl LockedFolder {
         }
         Machines::load(paths).context("nothing was saved")?;
         self.add_own_files(&mut files, path)?;
+        self.save_exposed(&mut files)?;
         let config = config.as_bytes().to_vec();
         let saved = SavedKeys { path: path.to_owned(), cluster: cluster.clone(), config, files };
         let lacking = match cluster.admin_key() {

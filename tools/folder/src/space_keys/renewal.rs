@@ -58,6 +58,7 @@ impl LockedFolder {
         let known = earlier.iter().map(|file| file.id).chain(used).map(|id| id.counter);
         let highest = known.fold(highest_spare(&self.paths, space), u32::max);
         let new = KeyFile::generate(space, counter_after(highest))?;
+        self.note_new_space_key(&new)?;
         self.set_space_key(&new)?;
         Ok(RenewedKey { new, earlier })
     }

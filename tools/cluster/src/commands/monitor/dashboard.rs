@@ -12,6 +12,7 @@ use coordination::waiters::Waits;
 use coordination_client::Coordination;
 use local_web::Site;
 use tokio::sync::{Mutex, watch};
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
 
 use super::limits::DASHBOARD_INTERVAL;
@@ -21,7 +22,8 @@ use super::{Monitor, announce};
 use crate::commands::monitor::args::DashboardArgs;
 use crate::error::bad_input;
 use crate::health::snapshot::Snapshot;
-use crate::health::{attention, liars, usage};
+use crate::health::warnings::Warning;
+use crate::health::{access, attention, liars, usage};
 use crate::session::until_interrupted;
 use crate::{environment, output};
 
@@ -85,8 +87,33 @@ pub(crate) struct Dashboard {
     viewer: Viewer,
     began: Instant,
     lies: liars::Memory,
+    differences: Differences,
     view: watch::Sender<View>,
     waits: watch::Sender<Waits>,
+}
+
+/// The warnings about access. Reading the folder looks up host names, so no round waits for them.
+#[derive(Default)]
+struct Differences {
+    found: Vec<Warning>,
+    search: Option<JoinHandle<Vec<Warning>>>,
+}
+
+impl Differences {
+    /// Takes the result of the last search if that has ended, and then begins the next one.
+    async fn update(&mut self, dir: &Path, now: &Snapshot) {
+        if let Some(search) = self.search.take_if(|search| search.is_finished()) {
+            self.found = search.await.unwrap_or_default();
+        }
+        if self.search.is_none() {
+            let (dir, reports) = (dir.to_owned(), now.reports.clone());
+            self.search = Some(spawn_blocking(move || {
+                let mut found = Vec::new();
+                access::add_warnings(&mut found, &dir, &reports);
+                found
+            }));
+        }
+    }
 }
 
 impl Dashboard {
@@ -97,7 +124,8 @@ impl Dashboard {
         let view = watch::Sender::new(View::new(matches!(viewer, Viewer::Demo(_)), has_client));
         let (began, waits) = (monitor.round_began, watch::Sender::default());
         let lies = liars::Memory::default();
-        let mut dashboard = Dashboard { monitor, viewer, began, lies, view, waits };
+        let differences = Differences::default();
+        let mut dashboard = Dashboard { monitor, viewer, began, lies, differences, view, waits };
         dashboard.publish(&first).await;
         Ok(dashboard)
     }
@@ -136,8 +164,12 @@ impl Dashboard {
             Viewer::Operator(None) => {}
         }
         let lies = self.lies.update(now, lies, self.monitor.round_began.into_std());
+        if matches!(self.viewer, Viewer::Operator(_)) {
+            self.differences.update(&self.monitor.dir, now).await;
+        }
         let cluster = &self.monitor.settings.cluster;
-        let attention = attention::find(now, &lies, &self.monitor.dir, &cluster.servers);
+        let mut attention = attention::find(now, &lies, &self.monitor.dir, &cluster.servers);
+        attention.extend(self.differences.found.iter().map(attention::Item::from));
         self.view.send_modify(|view| {
             view.update(now, self.monitor.round_began - self.began, seen_by_clients);
             view.set_addresses(cluster);

@@ -1,5 +1,5 @@
 //! The hidden commands through which an operator's folder changes a host's trust: `server catalog`
-//! (F3) and `server trust-admin-key` (F8). Their authority is root on the host.
+//! (F3, F9) and `server trust-admin-key` (F8). Their authority is root on the host.
 
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -21,11 +21,14 @@ pub struct CatalogArgs {
     #[arg(long)]
     dir: PathBuf,
     /// Store no catalog with a lower ballot from now on.
-    #[arg(long, value_name = "BALLOT", required_unless_present = "accept")]
+    #[arg(long, value_name = "BALLOT", required_unless_present_any = ["accept", "items"])]
     promise: Option<u64>,
     /// Store the signed catalog on stdin.
     #[arg(long, conflicts_with = "promise")]
     accept: bool,
+    /// Open and close the items that stdin names.
+    #[arg(long, conflicts_with_all = ["promise", "accept"])]
+    items: bool,
 }
 
 /// `difato server trust-admin-key`.
@@ -47,7 +50,11 @@ pub(super) fn run(args: &CatalogArgs) -> Result<()> {
     let mut bytes = Zeroizing::new(Vec::new());
     io::stdin().take(MAX_FILE_BYTES).read_to_end(&mut bytes).context("cannot read stdin")?;
     let folder = Folder::lock_as_owner(&args.dir)?;
-    folder.accept_catalog(&bytes)?;
+    if args.items {
+        folder.accept_open_items(&serde_json::from_slice(&bytes).context("cannot read stdin")?)?;
+    } else {
+        folder.accept_catalog(&bytes)?;
+    }
     // A server without a write file has no status either.
     let _ = acceptor::announce(&folder.paths, folder.only_server()?);
     Ok(())

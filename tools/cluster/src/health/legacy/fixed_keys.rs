@@ -2,11 +2,13 @@
 //! reports go in, and words for the operator come out.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use protocol::tickets::fixed_clients;
 
 use crate::health::counters::Counters;
-use crate::health::{StatusReport, is_verified};
+use crate::health::warnings::Warning;
+use crate::health::{StatusReport, is_verified, level};
 
 /// How many runs of consecutive ids are named.
 const RANGES_NAMED: usize = 64;
@@ -17,6 +19,21 @@ pub(crate) fn servers(reports: &[StatusReport]) -> Option<String> {
         report.as_ref().is_ok_and(|it| is_verified(it) && it.accepts_fixed_keys() != Some(0))
     };
     name("server", (0..).zip(reports).filter(|(_, it)| accepts(it)).map(|(id, _)| id).collect())
+}
+
+/// The clause of the warning, if servers accept fixed keys.
+pub(crate) fn are_accepted(reports: &[StatusReport]) -> Option<String> {
+    Some(format!("fixed keys are accepted by {}", servers(reports)?))
+}
+
+/// Gives that warning the command for the operator's folder in `dir`.
+pub(crate) fn add_command(warnings: &mut [Warning], dir: &Path, reports: &[StatusReport]) {
+    let what = are_accepted(reports);
+    if let Some(warning) = warnings.iter_mut().find(|warning| Some(&warning.what) == what.as_ref())
+    {
+        let finish = level::finish_command(dir);
+        warning.advice += &format!("; once no client uses them, run `{finish} --expire-keys`");
+    }
 }
 
 /// Whether every server that answers can name its clients with fixed keys.

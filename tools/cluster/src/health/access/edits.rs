@@ -1,0 +1,125 @@
+//! Hand edits of the operator's files that are not in force, and mistakes in them. No server reads
+//! these copies, so an edit changes nothing until a command takes it to the cluster.
+
+use cluster_folder::Folder;
+use cluster_folder::catalog::inventory::{Inventory, OwnFiles};
+use cluster_folder::catalog::seen::Seen;
+use cluster_folder::machines::{Machine, Machines};
+use cluster_folder::shell::{quote, quote_path};
+use guest_replica::in_force::{self, Setting};
+
+use super::{View, reported};
+use crate::health::warnings::Warning;
+use crate::health::{backups, operator_folder};
+use crate::remote::daily_backups;
+
+pub(super) fn warnings(view: &View) -> Vec<Warning> {
+    let mistakes = unreadable_machines(view).into_iter().chain(unknown_clients(view));
+    let edits = machines_edit(view).into_iter().chain(backups_edit(view));
+    let settings = in_force::settings(&view.folder.cluster);
+    let settings = settings.iter().filter_map(|setting| other_setting(view, setting));
+    mistakes.chain(edits).chain(settings).collect()
+}
+
+/// The catalog's inventory as the folder has last seen it, and the same with the folder's edits.
+/// `None` if there is no catalog to compare with (F5, F6).
+fn before_and_after_edits(folder: &Folder) -> Option<(Inventory, Inventory)> {
+    let seen = Seen::load(&folder.paths);
+    let has_catalog = seen.is_confirmed && seen.catalog.id() != 0;
+    let base = seen.inventory.filter(|_| has_catalog && folder.servers().next().is_none())?;
+    let edited = OwnFiles::read(&folder.paths).ok()?.merge(Some(&base), &base).inventory;
+    Some((base, edited))
+}
+
+/// The active machines whose entries differ from the catalog's, each after that of the catalog.
+pub(crate) fn edited_machines(folder: &Folder) -> Vec<(Option<Machine>, Machine)> {
+    let Some((base, edited)) = before_and_after_edits(folder) else { return Vec::new() };
+    let listed = Machines::load(&folder.paths).unwrap_or_default();
+    let with_old = |new: Machine| {
+        let old = base.machines.iter().find(|old| old.client == new.client).cloned();
+        (listed.is_active(&new) && old.as_ref() != Some(&new)).then_some((old, new))
+    };
+    edited.machines.into_iter().filter_map(with_old).collect()
+}
+
+fn unreadable_machines(view: &View) -> Option<Warning> {
+    let dir = view.folder.paths.dir();
+    let why = format!("{:#}", Machines::load(&view.folder.paths).err()?);
+    // The advice of that error has no command to paste.
+    let why = why.rsplit_once("; ").map_or(why.as_str(), |(cause, _)| cause);
+    // In a warning, backticks mark what to type.
+    let why = why.replace('`', "'");
+    let file = quote_path(&dir.join("machines.toml"));
+    let aside = quote_path(&dir.join("machines.toml.bad"));
+    Some(Warning {
+        what: "the list of client machines cannot be read, so no change reaches them".to_owned(),
+        advice: format!(
+            "{why}; correct that, or give up your edits with `mv {file} {aside} && {}`",
+            operator_folder::restore_keys_command(dir)
+        ),
+    })
+}
+
+fn unknown_clients(view: &View) -> Option<Warning> {
+    let clients = view.list.roster.clients(view.folder.cluster.clients);
+    let unknown = view.machines.all().iter().filter(|machine| machine.client >= clients);
+    let names: Vec<String> =
+        unknown.map(|machine| format!("{} (client {})", machine.name, machine.client)).collect();
+    (!names.is_empty()).then(|| Warning {
+        what: format!("machines.toml lists {}, but there is no such client", names.join(", ")),
+        advice: format!(
+            "correct the id, or remove the entry with `difato client update --dir {}`",
+            view.dir
+        ),
+    })
+}
+
+fn machines_edit(view: &View) -> Option<Warning> {
+    let mut edited = edited_machines(&view.folder);
+    // A machine that has come with the saved keys may be in a catalog that the folder has missed.
+    let seen = Seen::load(&view.folder.paths).catalog;
+    if reported::catalog_id(view.reports).is_some_and(|id| !seen.includes(id)) {
+        edited.retain(|(old, _)| old.is_some());
+    }
+    let names: Vec<&str> = edited.iter().map(|(_, new)| new.name.as_str()).collect();
+    let words: Vec<String> = names.iter().map(quote).collect();
+    (!edited.is_empty()).then(|| Warning {
+        what: format!("the edit of {} in machines.toml is not in force", names.join(", ")),
+        advice: format!("run `difato client update --dir {} {}`", view.dir, words.join(" ")),
+    })
+}
+
+/// The guests do not report the ship command, so only the catalog shows an edit of that.
+fn backups_edit(view: &View) -> Option<Warning> {
+    let dir = view.folder.paths.dir();
+    let (base, edited) = before_and_after_edits(&view.folder)?;
+    let is_edited = base.backups.is_some() && base.backups != edited.backups;
+    (is_edited && backups::not_applied(dir, view.reports).is_none()).then(|| Warning {
+        what: "the edit of backups.toml is not in force".to_owned(),
+        advice: format!("run `{}`", daily_backups::command(dir)),
+    })
+}
+
+/// Clients get their settings from this folder, and a change of the servers refuses a difference.
+fn other_setting(view: &View, setting: &Setting) -> Option<Warning> {
+    let Setting { name, is_limit, value, choices } = setting;
+    let in_force = reported::setting(view.reports, name).filter(|theirs| theirs != value)?;
+    let as_toml = |value: u64| match choices {
+        [] => Some(value.to_string()),
+        _ => choices.get(usize::try_from(value).ok()?).map(ToString::to_string),
+    };
+    let (own, theirs) = (as_toml(*value)?, as_toml(in_force)?);
+    // The file may lack the line. A byte order mark must stay at its start.
+    let place = if *is_limit { r"/^\s*\[limits\]/a" } else { r"/^\s*f\s*=/a" };
+    let (delete, add) = (format!(r"/^\s*{name}\s*=/d"), format!("{place} {name} = {theirs}"));
+    let file = quote_path(&view.folder.paths.cluster_toml());
+    Some(Warning {
+        what: format!("cluster.toml has {name} = {own}, but the servers run with {theirs}"),
+        advice: format!(
+            "take their value with `sed -i -e {} -e {} {file}`; or else give each server's \
+             cluster.toml yours, and restart the servers as docs/reference/configuration.md says",
+            quote(delete),
+            quote(add)
+        ),
+    })
+}

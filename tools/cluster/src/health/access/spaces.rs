@@ -1,0 +1,107 @@
+//! The space keys that should be replaced, or whose replacement has begun. Only the key that the
+//! guests report counts, so each warning ends with the switch, whichever folder makes that.
+
+use std::collections::BTreeMap;
+
+use cluster_folder::cluster_text::ClusterText;
+use cluster_folder::open_items::{Item, Kind, exposed, key_tag, may_have_key};
+use coordination::KeyId;
+use coordination_client::key_file::{self, KeyFile};
+
+use super::View;
+use crate::health::comparison::LaterKeys;
+use crate::health::usage;
+use crate::health::warnings::Warning;
+
+pub(super) fn warnings(view: &View) -> Vec<Warning> {
+    let mut all = Vec::new();
+    for space in LaterKeys::find(&view.folder, view.reports).unfinished {
+        all.push(Warning {
+            what: format!("the change of the key of the space {space:?} is unfinished"),
+            advice: format!(
+                "the space has switched, but this folder's clients may be refused; run `{}`",
+                encrypt_command(view, &space)
+            ),
+        });
+    }
+    all.extend(exposed_keys(view));
+    all.extend(prepared_keys(view));
+    all
+}
+
+fn encrypt_command(view: &View, space: &str) -> String {
+    // A valid name needs no quotes, but may look like a flag.
+    if space.starts_with('-') {
+        format!("difato space encrypt --dir {} --client 0 -- {space}", view.dir)
+    } else {
+        format!("difato space encrypt {space} --dir {} --client 0", view.dir)
+    }
+}
+
+fn exposed_keys(view: &View) -> Vec<Warning> {
+    let paths = &view.folder.paths;
+    // Of several items for one key, that of a revoked client comes first, and stays.
+    let mut causes = BTreeMap::<u64, Item>::new();
+    let items = exposed::load(paths).into_iter().chain(view.items.iter().copied());
+    for item in items.filter(|item| item.is_exposure()) {
+        causes.entry(item.subject()).and_modify(|cause| *cause = item.min(*cause)).or_insert(item);
+    }
+    let first = ClusterText::load(paths).and_then(|text| text.first_settings()).ok().flatten();
+    let first_keys = first.and_then(|settings| settings.keys);
+    let warning = |(space, id): (&String, &KeyId)| {
+        let is_first = first_keys.is_some_and(|keys| keys.contains(id));
+        let noted = causes.get(&key_tag(*id)).copied();
+        let cause = noted.or_else(|| is_first.then(|| first_withdrawn_client(view, space))?)?;
+        let client = cause.client();
+        let holder = if cause.is(Kind::KeyOfRevoked) {
+            format!("the revoked client {client}")
+        } else if cause.is(Kind::KeyOfRotated) {
+            format!("whoever has the old files of client {client}")
+        } else {
+            format!("the machine of client {client}, which no longer gets it")
+        };
+        Some(Warning {
+            what: format!("the key of the space {space:?} may be known to {holder}"),
+            advice: format!(
+                "that key opens new values too; run `{}`; if you have exported clients by hand, \
+                 first give --prepare, and export them again",
+                encrypt_command(view, space)
+            ),
+        })
+    };
+    view.reported.space_keys.iter().filter_map(warning).collect()
+}
+
+/// Earlier releases noted nothing. But the key with which a cluster began is older than every
+/// revocation and rotation, so the list itself shows who may have that key.
+fn first_withdrawn_client(view: &View, space: &str) -> Option<Item> {
+    let View { list, machines, folder, .. } = view;
+    let cause = |id: &u32| {
+        let is_rotated = *id < folder.cluster.clients || list.sealing_keys(*id).len() > 1;
+        let kind = match list.roster.is_revoked(*id) {
+            true => Kind::KeyOfRevoked,
+            false => is_rotated.then_some(Kind::KeyOfRotated)?,
+        };
+        let had_key = machines.of_client(*id).is_none_or(|machine| may_have_key(machine, space));
+        had_key.then(|| Item::new(kind, *id, 0))
+    };
+    list.roster.members.keys().filter_map(cause).min()
+}
+
+/// `--prepare`, or an interrupted command, has made a key to which the space has not switched.
+fn prepared_keys(view: &View) -> Vec<Warning> {
+    let paths = &view.folder.paths;
+    let existing = usage::spaces(view.reports);
+    let warning = |space: String| {
+        let next = KeyFile::load(&key_file::next_path(paths, &space), &space).ok()??;
+        let is_waiting = match view.reported.space_keys.get(&space) {
+            Some(in_force) => in_force.counter < next.id.counter,
+            None => existing.iter().any(|(name, _)| *name == space),
+        };
+        is_waiting.then(|| Warning {
+            what: format!("a new key of the space {space:?} is prepared, but not in force"),
+            advice: format!("once its clients have it, run `{}`", encrypt_command(view, &space)),
+        })
+    };
+    key_file::spaces_with_next_key(paths).into_iter().filter_map(warning).collect()
+}

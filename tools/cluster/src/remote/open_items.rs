@@ -1,0 +1,129 @@
+//! Takes the folder's open items to the hosts, and closes those that a command has done (F9).
+//!
+//! Nothing here fails or prints. An item that does not reach the hosts stays in the folder, whose
+//! `difato status` still shows it, and the next command tries again.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use cluster_folder::Folder;
+use cluster_folder::machines::Machine;
+use cluster_folder::open_items::host::{self, Difference};
+use cluster_folder::open_items::{Delivery, Item, Kind, OpenItems};
+use cluster_folder::retired;
+use shared_registers::cluster::{Paths, ServerAddresses};
+use shared_registers::ids::ServerId;
+
+use crate::addresses::is_local;
+use crate::remote::client::Start;
+use crate::remote::machines::Visit;
+use crate::remote::ssh::{self, Prompts};
+use crate::remote::unit::DIR;
+use crate::side_by_side::side_by_side;
+
+/// A host whose disk hangs must not hold up the command.
+const STEP_SECONDS: &str = "10";
+
+/// Changes the folder's items. The folder may be read-only, or belong to another user than root.
+pub(crate) fn change(dir: &Path, change: impl FnOnce(&mut OpenItems)) {
+    if let Ok(folder) = Folder::lock(dir)
+        && folder.check_owner().is_ok()
+    {
+        let _ = folder.change_open_items(change);
+    }
+}
+
+/// Gives the hosts what the folder has opened and closed. Without such items it uses no ssh.
+/// `obsolete` items are closed on the way, but are no reason to log in.
+pub(crate) fn share(dir: &Path, obsolete: &BTreeSet<Item>) {
+    let Ok(folder) = Folder::open(dir) else { return };
+    let Folder { paths, cluster } = &folder;
+    let items = OpenItems::load(paths);
+    let staying = items.on_hosts.difference(obsolete).filter(|item| !items.unshared.contains(item));
+    let room = host::MAX_ITEMS.saturating_sub(staying.count());
+    let opened: Vec<Item> = items.unshared.iter().copied().take(room).collect();
+    // The hosts of a trial have loopback addresses of their own, and no ssh.
+    let is_trial = |server: &ServerAddresses| {
+        is_local(&server.trusted) && server.trusted.ip() != server.payload.ip()
+    };
+    let has_hosts = folder.servers().next().is_none() && !cluster.servers.iter().all(is_trial);
+    if !has_hosts || items.hosts_are_older || (opened.is_empty() && items.closed.is_empty()) {
+        return;
+    }
+    let difference = Difference { opened, closed: items.closed.union(obsolete).copied().collect() };
+    let mut servers = cluster.servers.clone();
+    servers.retain(|server| !retired::is_retired(paths, cluster, ServerId(server.id)));
+    let stored = side_by_side(&servers, |server| store(server, &difference));
+    if stored.iter().flatten().count() <= cluster.f {
+        return;
+    }
+    change(dir, |items| {
+        for item in &difference.closed {
+            items.closed.remove(item);
+            items.on_hosts.remove(item);
+        }
+        for item in &difference.opened {
+            // Another command in this folder may have closed the item meanwhile.
+            if items.unshared.remove(item) {
+                items.on_hosts.insert(*item);
+            } else if !items.on_hosts.contains(item) {
+                items.closed.insert(*item);
+            }
+        }
+    });
+}
+
+fn store(server: &ServerAddresses, difference: &Difference) -> Result<()> {
+    let bytes = serde_json::to_vec(difference)?;
+    let input = ssh::feed(move |mut pipe| pipe.write_all(&bytes))?;
+    let words = ["timeout", STEP_SECONDS, "difato", "server", "catalog", "--dir", DIR, "--items"];
+    ssh::ask(server, Prompts::Refused, &words, input, ssh::drain)
+}
+
+/// Tells all operators that `difato cluster replace-keys` has ended.
+pub(crate) fn close_replacement(dir: &Path) {
+    change(dir, |items| items.close(|item| item == Item::REPLACEMENT));
+    share(dir, &BTreeSet::new());
+}
+
+/// Which machines have accepted their files in one [`Visit`].
+pub(crate) struct Receipts {
+    dir: PathBuf,
+    /// It is read before the first bundle is made, so that a change meanwhile stays open. `None`
+    /// if the visit brings no files.
+    delivery: Option<Delivery>,
+    reached: BTreeSet<u32>,
+    unconfirmed: BTreeSet<u32>,
+}
+
+impl Receipts {
+    pub(crate) fn begin(dir: &Path, visit: &Visit) -> Receipts {
+        let mut delivery = Delivery::read(&Paths::new(dir));
+        delivery.confirms_restore = visit.restore_is_confirmed;
+        delivery.starts_front_end = matches!(visit.restart, Some(Start::Enable));
+        Receipts {
+            dir: dir.to_owned(),
+            delivery: (!visit.skips_files).then_some(delivery),
+            reached: BTreeSet::new(),
+            unconfirmed: BTreeSet::new(),
+        }
+    }
+
+    /// A machine that `awaits_restore` has refused its files, because it has not followed a restore.
+    pub(crate) fn note(&mut self, machine: &Machine, is_reached: bool, awaits_restore: bool) {
+        self.reached.extend(is_reached.then_some(machine.client));
+        self.unconfirmed.extend(awaits_restore.then_some(machine.client));
+    }
+
+    /// Closes the items of the machines that were reached, here and on the hosts.
+    pub(crate) fn end(self) {
+        let Receipts { dir, delivery: Some(delivery), reached, unconfirmed } = self else { return };
+        change(&dir, |items| {
+            items.close(|item| reached.contains(&item.client()) && delivery.closes(item));
+            unconfirmed.iter().for_each(|client| items.open(Item::new(Kind::Restore, *client, 0)));
+        });
+        share(&dir, &BTreeSet::new());
+    }
+}

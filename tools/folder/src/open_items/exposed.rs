@@ -1,0 +1,64 @@
+//! `keys/spaces/exposed`: the space keys that somebody may have who should not.
+//!
+//! A key stays exposed for ever, and a restore can bring it back into use. So these items are never
+//! closed, and the saved keys have them too. The file lies beside the space keys, because only
+//! there release 0.6 accepts a file in the saved keys that it does not know.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Result;
+use coordination_client::key_file::FOLDER;
+use shared_registers::cluster::Paths;
+use zeroize::Zeroizing;
+
+use super::Item;
+use crate::state::read_whole;
+use crate::{LockedFolder, folder};
+
+const FILE: &str = "keys/spaces/exposed";
+/// The most items in the file. The oldest ones make room.
+const MAX_EXPOSURES: usize = 1 << 14;
+
+/// The files of the saved keys, by their paths in a folder.
+type Files = BTreeMap<String, Zeroizing<Vec<u8>>>;
+
+fn parse(bytes: &[u8]) -> Vec<Item> {
+    serde_json::from_slice(bytes).unwrap_or_default()
+}
+
+/// The folder's items, the oldest first. A damaged file counts as none.
+pub fn load(paths: &Paths) -> Vec<Item> {
+    parse(&read_whole(&paths.dir().join(FILE)).unwrap_or_default())
+}
+
+impl LockedFolder {
+    /// Adds these items. For each key and each kind, one client is enough to name the cause.
+    pub fn note_exposed(&self, new: impl IntoIterator<Item = Item>) -> Result<()> {
+        let without_client =
+            |item: Item| item.0 ^ (u64::from(item.client()) << super::SUBJECT_BITS);
+        let mut items = load(&self.paths);
+        let count = items.len();
+        let mut known: BTreeSet<u64> = items.iter().copied().map(without_client).collect();
+        items.extend(new.into_iter().filter(|item| known.insert(without_client(*item))));
+        if items.len() == count || !self.paths.dir().join(FOLDER).is_dir() {
+            return Ok(());
+        }
+        items.drain(..items.len().saturating_sub(MAX_EXPOSURES));
+        folder::write(&self.paths, &self.paths.dir().join(FILE), &serde_json::to_vec(&items)?)
+    }
+
+    /// Takes the items of the saved keys.
+    pub(crate) fn take_exposed(&self, saved: &Files) -> Result<()> {
+        self.note_exposed(saved.get(FILE).map(|bytes| parse(bytes)).unwrap_or_default())
+    }
+
+    /// Gives the folder and the saved keys each other's items.
+    pub(crate) fn save_exposed(&self, saved: &mut Files) -> Result<()> {
+        self.take_exposed(saved)?;
+        let items = load(&self.paths);
+        if !items.is_empty() {
+            saved.insert(FILE.to_owned(), serde_json::to_vec(&items)?.into());
+        }
+        Ok(())
+    }
+}
