@@ -151,6 +151,19 @@ class Policy(Accounts):
         self.assertEqual(difato("get", "--all", "--count", space).strip(), "0")
         self.assertIn("Put back", difato(*put_back, "--allow-new-readers"))
 
+    def test_keys_are_not_put_back_for_a_user_whose_role_has_grown(self):
+        self.start()
+        self.fill()
+        self.root.Put(key=b"private", value=b"1")
+        backup, space = Path(tempfile.mkdtemp(), "backup"), f"--space={self.space}"
+        difato("backup", backup)
+        difato("delete", "--all", space)
+        self.grant("app", "READ", key=b"private")
+        flags = (space, "--backup", backup, "--yes")
+        said = difato("put-back", "--all", *flags, fails=True)
+        self.assertIn('user "app" could then read bytes:private', said)
+        self.assertIn("Put back 1 entry", difato("put-back", "bytes:a/1", *flags))
+
     def test_snapshots_carry_users_while_authentication_is_off(self):
         self.start(enable=False)
         self.fill()
@@ -281,7 +294,7 @@ class Policy(Accounts):
                     self.assertIn("has older users", str(outcome(method, key=b"a/1")))
             self.assertIsNotNone(outcome(self.login, "app"))
 
-        # The space comes back with the same key: first without users, and then with the old ones.
+        # The space comes back: first without users, and then with the old ones.
         difato("space", "delete", self.space, "--client=0")
         difato("space", "create", self.space, "--client=0", "--encrypted", "--bytes=16MiB")
         check_refuses()

@@ -129,7 +129,7 @@ impl SwitchLock {
 
     /// Saves `ended/sealed.backup`, if the ended generation has the sealed state.
     pub fn save_sealed(&self) -> Result<()> {
-        planned::save_sealed(&staging::ended(&self.paths))
+        planned::save_sealed(&staging::ended(&self.paths), &self.paths)
     }
 }
 

@@ -194,7 +194,8 @@ fn g9_a_restore_that_is_refused_or_not_confirmed_blocks_no_space() {
         let said = fleet.try_run(&format!("{command} tuesday </dev/null"));
         assert_ne!(said.code, Some(0), "{said}");
     }
-    fleet.run(&format!("{CHANGE} monday"));
+    // The host knows that the key of this backup was replaced.
+    fleet.run(&format!("{CHANGE} monday --older-clients"));
     assert_eq!(fleet.run("difato get --dir c k"), "swordfish\n");
 }
 

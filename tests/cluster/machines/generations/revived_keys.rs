@@ -75,6 +75,7 @@ fn f8_no_stolen_key_opens_a_space_that_was_deleted_while_all_keys_were_replaced(
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn g9_no_restore_takes_keys_from_before_their_replacement_without_the_operators_word() {
     let fleet = Fleet::with_thief();
+    fleet.site.hook("case $command in *server?finish*) cp $MACHINE/ended/sealed.backup . ;; esac");
     fleet.run(&format!(
         "{REPLACE}; cp cluster.keys new.keys; difato backup --dir $M0 of-host
          difato backup --dir c --ssh whole; difato backup --dir c --ssh --no-keys bare"
@@ -85,6 +86,7 @@ fn g9_no_restore_takes_keys_from_before_their_replacement_without_the_operators_
     for (restore, trace) in [
         (format!("{RESTORE} bare --machines $M3"), "the backup has a newer client list"),
         (format!("{RESTORE} of-host --machines $M3"), "the backup has a newer client list"),
+        (format!("{RESTORE} sealed.backup --machines $M3"), "the backup has a newer client list"),
         (format!("{RESTORE} whole --machines $M3"), "the backup has a newer admin key"),
         (format!("difato restore whole --dir c; {RESTORE} whole"), "has a newer admin key"),
         (format!("difato restore bare --dir c; {RESTORE} bare"), "has a newer client list"),
@@ -97,6 +99,7 @@ fn g9_no_restore_takes_keys_from_before_their_replacement_without_the_operators_
         assert!(said.contains(WOULD_WORK), "{said}");
         fleet.run("test ! -e c/plan.toml -a ! -e $M3/cluster.toml -a ! -e c/revived-keys.toml");
     }
+    fleet.site.hook("");
     let same_keys = "difato restore bare --dir same --keys old.keys";
     fleet.ends_with(same_keys, 2, "stolen keys would work again");
 

@@ -132,7 +132,7 @@ fn open_read_file(paths: &Paths, id: ServerId) -> io::Result<File> {
 }
 
 /// Saves `sealed.backup` in the folder of an ended generation, if that has the sealed state.
-pub(crate) fn save_sealed(ended: &Paths) -> Result<()> {
+pub(crate) fn save_sealed(ended: &Paths, present: &Paths) -> Result<()> {
     let path = ended.dir().join(SEALED_BACKUP);
     let Some(cluster) = Cluster::load(ended).ok().filter(|_| !path.exists()) else { return Ok(()) };
     let mut hosts = ServerId::all(cluster.n()).flat_map(|id| LocalHost::open(ended, &cluster, id));
@@ -143,7 +143,9 @@ pub(crate) fn save_sealed(ended: &Paths) -> Result<()> {
             state => Some(state),
         });
     let Some(state) = state.transpose()? else { return Ok(()) };
-    let archive = super::archive_of((ended, &cluster), &stores, &state.content, super::now())?;
+    let mut archive = super::archive_of((ended, &cluster), &stores, &state.content, super::now())?;
+    // Without the client list, a restore could not tell that the operator's is outdated (G9).
+    archive.header.clients = crate::files::read_text(&client::directory::path(present)).ok();
     if decoding::successor(&archive.snapshot)?.is_some() {
         super::save(&archive, ended.dir(), &path)?;
     }

@@ -38,6 +38,7 @@ use crate::question::confirm;
 use crate::remote::unit::{DIR, UNIT};
 use crate::remote::{everywhere, package, ssh};
 use crate::session::Operator;
+use crate::side_by_side::side_by_side;
 use crate::units::name_clients;
 use crate::{addresses, output, remote};
 
@@ -230,7 +231,9 @@ fn plan(
         }
     }
     let unchanged = |error: anyhow::Error| error.context("the cluster was not changed");
-    let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>().map_err(unchanged)?;
+    // Before a restore, each host loads its state, which may take minutes.
+    let offers: Result<Vec<Offer>> = side_by_side(servers, prepare).into_iter().collect();
+    let offers = offers.map_err(unchanged)?;
     let restored = backup.map(|it| it.describe()).unwrap_or_default();
     let file = planning::make(admin, &offers, backup, wish)?;
     let mut leaving = Vec::new();

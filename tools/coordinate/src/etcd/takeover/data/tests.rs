@@ -26,6 +26,17 @@ fn named(name: &str) -> Key {
     key![name.as_bytes()]
 }
 
+#[test]
+fn s4_a_take_over_gives_a_deleted_space_a_fresh_key() {
+    let difato = Difato::new(Builder::encrypted);
+    let space = &difato.to.space;
+    let earlier = difato.done(space.key_id()).unwrap();
+    difato.done(space.coordination().delete_space(space.name()));
+    difato.to.rights_or_new().unwrap();
+    assert!(difato.done(space.key_id()).unwrap().counter > earlier.counter);
+    difato.done(difato.as_client(0).info());
+}
+
 /// An etcd with so many MiB in values of 8 KiB.
 fn filled(mebibytes: u64) -> Etcd {
     let change = |revision: u64| {
