@@ -7,6 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use client::directory;
 use guard::read_file::Streams;
 use guest_replica::offline::StoreWriter;
 use nix::errno::Errno;
@@ -22,6 +23,7 @@ use super::decoding::{self, Failure};
 use super::hosts::LocalHost;
 use super::read_file;
 use super::stores::Stores;
+use crate::files::read_text;
 use crate::staging::SEALED_BACKUP;
 
 /// A server of the next generation, and the folder of its files.
@@ -145,7 +147,7 @@ pub(crate) fn save_sealed(ended: &Paths, present: &Paths) -> Result<()> {
     let Some(state) = state.transpose()? else { return Ok(()) };
     let mut archive = super::archive_of((ended, &cluster), &stores, &state.content, super::now())?;
     // Without the client list, a restore could not tell that the operator's is outdated (G9).
-    archive.header.clients = crate::files::read_text(&client::directory::path(present)).ok();
+    archive.header.clients = read_text(&directory::path(present)).ok();
     if decoding::successor(&archive.snapshot)?.is_some() {
         super::save(&archive, ended.dir(), &path)?;
     }

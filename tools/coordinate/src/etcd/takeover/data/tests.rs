@@ -27,6 +27,7 @@ fn named(name: &str) -> Key {
 }
 
 #[test]
+#[ignore = "needs the program difato: .ci/run take-over-data"]
 fn s4_a_take_over_gives_a_deleted_space_a_fresh_key() {
     let difato = Difato::new(Builder::encrypted);
     let space = &difato.to.space;
@@ -34,7 +35,7 @@ fn s4_a_take_over_gives_a_deleted_space_a_fresh_key() {
     difato.done(space.coordination().delete_space(space.name()));
     difato.to.rights_or_new().unwrap();
     assert!(difato.done(space.key_id()).unwrap().counter > earlier.counter);
-    difato.done(difato.as_client(0).info());
+    difato.done(space.info());
 }
 
 /// An etcd with so many MiB in values of 8 KiB.
