@@ -7,6 +7,8 @@ mod daily_backups;
 mod decoders;
 mod differences;
 mod disasters;
+mod early_refusals;
+mod final_check;
 mod lagging;
 mod one_sync;
 mod programs;

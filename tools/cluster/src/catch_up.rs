@@ -11,6 +11,7 @@
 //! | `merging` | brings the folder up to what the hosts have |
 //! | `open_items` | tells the hosts which steps are left to do, and learns that from them |
 //! | `secrets` | refuses a command whose keys the folder lacks |
+//! | `settings` | names the settings in which the folder and a host differ |
 //! | `confirming` | the question about the first list of machines |
 
 pub(crate) mod confirming;
@@ -19,7 +20,9 @@ mod hosts;
 mod merging;
 mod open_items;
 mod secrets;
+pub(crate) mod settings;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
 
@@ -100,11 +103,22 @@ pub(crate) fn recall(dir: &Path) -> Result<()> {
     merging::recall(dir).map(drop)
 }
 
-/// A trial cluster starts as it is. Its hosts and guests have loopback addresses of their own.
-pub(crate) fn awaits_set_up(folder: &Folder) -> bool {
+/// Notes which versions of the client list these hosts have just confirmed.
+pub(crate) fn note_enforced(folder: &Folder, versions: BTreeMap<u16, u32>) {
+    merging::note(folder.paths.dir(), |_, seen| seen.note_enforced(&folder.cluster, versions));
+}
+
+/// The hosts and guests of a trial cluster have loopback addresses of their own.
+pub(crate) fn is_trial(folder: &Folder) -> bool {
     let mut servers = folder.cluster.servers.iter();
-    let is_trial = servers.all(|it| is_local(&it.trusted) && it.trusted.ip() != it.payload.ip());
-    folder.has_never_run() && KeyScheme::of(&folder.cluster) == KeyScheme::Expiring && !is_trial
+    servers.all(|it| is_local(&it.trusted) && it.trusted.ip() != it.payload.ip())
+}
+
+/// A trial cluster starts as it is.
+pub(crate) fn awaits_set_up(folder: &Folder) -> bool {
+    folder.has_never_run()
+        && KeyScheme::of(&folder.cluster) == KeyScheme::Expiring
+        && !is_trial(folder)
 }
 
 fn run(dir: &Path, goal: Goal) -> Result<Comparison> {
@@ -144,6 +158,9 @@ fn run(dir: &Path, goal: Goal) -> Result<Comparison> {
     let has_news = has_edits || (has_machines && !guests.use_own_list());
     let needs_hosts = goal != Goal::Compare || has_news || !guests.all_agree();
     let outcome = match needs_hosts && folder.servers().next().is_none() {
+        true if goal == Goal::Compare && is_trial(&folder) => {
+            Outcome::TooFew("the hosts of a trial cluster are not asked over ssh".to_owned())
+        }
         true => hosts::settle(dir, goal)?,
         false => Outcome::NotAsked,
     };

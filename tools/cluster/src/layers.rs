@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 /// From the top. All other modules are below these.
-const LAYERS: [&str; 5] = ["commands", "local", "catch_up", "health", "remote"];
+const LAYERS: [&str; 6] = ["commands", "local", "final_check", "catch_up", "health", "remote"];
 /// These may use other commands.
 const DISPATCHERS: [&str; 6] = [
     "commands/demo",

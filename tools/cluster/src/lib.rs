@@ -12,6 +12,7 @@
 //! |---|---|
 //! | `commands` | arguments, the order of the steps, and what is printed |
 //! | `local` | a cluster on this machine |
+//! | [`final_check`] | ends a command that changes access by trying the result |
 //! | [`catch_up`] | compares the operator's folder with the cluster, and brings it up to date |
 //! | `health` | status reports go in; the verdict, warnings and advice come out |
 //! | `remote` | ssh, the unit, and every command line that is sent to a host |
@@ -32,6 +33,8 @@ mod commands;
 pub mod environment;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod error;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod final_check;
 mod health;
 #[cfg(test)]
 mod layers;

@@ -9,7 +9,7 @@ use std::fs::File;
 use std::io;
 use std::io::{BufWriter, ErrorKind, IsTerminal, StdoutLock, Write};
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, Result};
 use guest_replica::log;
@@ -73,8 +73,42 @@ pub fn json_line(value: &Value) -> String {
 
 /// Prints a warning or an error on stderr. Write errors are ignored.
 pub fn eprint(what: &str) {
+    if let Some(held) = &mut *held_lines() {
+        return held.push(what.to_owned());
+    }
     // One write, so that the lines of several processes do not mix.
     let _ = io::stderr().write_all(format!("difato: {what}\n").as_bytes());
+}
+
+/// The lines of [`eprint`] that wait for the end of a [`HeldWarnings`].
+static HELD_LINES: Mutex<Option<Vec<String>>> = Mutex::new(None);
+
+fn held_lines() -> MutexGuard<'static, Option<Vec<String>>> {
+    HELD_LINES.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Holds all warnings back until it is dropped, for a command that learns its most urgent line late.
+pub(crate) struct HeldWarnings(());
+
+impl HeldWarnings {
+    pub(crate) fn begin() -> HeldWarnings {
+        *held_lines() = Some(Vec::new());
+        HeldWarnings(())
+    }
+
+    /// Prints the `first` line, if there is one, and then the warnings.
+    pub(crate) fn release_after(self, first: Option<&str>) {
+        if let Some((held, first)) = held_lines().as_mut().zip(first) {
+            held.insert(0, first.to_owned());
+        }
+    }
+}
+
+impl Drop for HeldWarnings {
+    fn drop(&mut self) {
+        let held = held_lines().take();
+        held.iter().flatten().for_each(|line| eprint(line));
+    }
 }
 
 /// Sends all that is printed to stderr instead. Returns the real stdout, for [`restore`].

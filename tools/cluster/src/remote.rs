@@ -1,5 +1,6 @@
 //! Other machines: ssh, the unit, and every command line that is sent to a host.
 
+pub(crate) mod access;
 pub(crate) mod backup;
 pub(crate) mod catalog;
 pub(crate) mod client;

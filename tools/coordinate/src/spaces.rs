@@ -1,6 +1,7 @@
 //! `difato space` and `difato settings`. Flags go in, and the resulting options come out.
 
 pub mod args;
+mod checking;
 pub(crate) mod encryption;
 pub(crate) mod limits;
 mod new_key;
@@ -46,6 +47,7 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
         }
         _ => {}
     }
+    let check = checking::begin(&args.command, &dir).await?;
     let make_room_and_show = async |space: &Space, info: &SpaceInfo, flags: &OptionFlags, level| {
         if let Some(level) = level {
             let free = info.options.bytes.saturating_sub(info.used_bytes);
@@ -98,7 +100,8 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
             print::result(as_json, &json!({ "deleted": name }), &format!("deleted space {name}"))
         }
     };
-    limits::advise_on_size(args.target.connected(work).await)
+    limits::advise_on_size(args.target.connected(work).await)?;
+    checking::finish(check).await
 }
 
 /// A key file would make the new space an encrypted one.

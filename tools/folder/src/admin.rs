@@ -111,6 +111,29 @@ impl Admin {
         })
     }
 
+    /// For a dry run, which must work also if the admin key is lost. No host trusts its key.
+    pub fn with_trial_key(dir: &Path, saved: Option<&SavedKeys>) -> Result<Admin> {
+        let folder = Folder::open(dir)?;
+        let client_0 = load_keys(&folder.paths.client_keys(ClientId(0)))?;
+        let saved_publics = saved.and_then(SavedKeys::publics);
+        Ok(Admin {
+            folder,
+            key: SigningKey::new(&secret()?),
+            client_0,
+            saved_publics,
+            saved_client_list: None,
+        })
+    }
+
+    /// The folder's `cluster.toml`, for a plan that [`Admin::key`] signs.
+    pub fn settings(&self) -> Result<ClusterText> {
+        let mut text = ClusterText::load(&self.paths)?;
+        if self.cluster.admin_key() != Some(self.key.public()) {
+            text.set_admin_key(&self.key.public())?;
+        }
+        Ok(text)
+    }
+
     /// Locks the folder for one step. Fails if another command has changed its generation.
     pub fn lock(&self) -> Result<LockedFolder> {
         let (folder, at) = (Folder::lock(self.paths.dir())?, self.paths.dir().display());

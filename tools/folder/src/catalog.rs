@@ -8,12 +8,14 @@
 //! | [`acceptor`] | a host's copy, and the ballots that order writers |
 //! | [`inventory`] | the machines and the settings, and how a folder's edits join them |
 //! | [`seen`] | what a folder has last seen of the cluster |
+//! | [`vetting`] | keeps bad entries of `machines.toml` out of the catalog |
 
 pub mod acceptor;
 pub mod inventory;
 pub mod seen;
 #[cfg(test)]
 mod tests;
+pub mod vetting;
 
 use anyhow::Result;
 use protocol::generation::fingerprint;

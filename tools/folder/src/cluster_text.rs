@@ -158,6 +158,14 @@ impl ClusterText {
         self.cluster().map(drop)
     }
 
+    /// Sets a line of `[limits]` to a value in the notation of TOML. The caller checks the result.
+    pub fn set_limit(&mut self, name: &str, value: &str) -> Result<()> {
+        self.edit(|file| {
+            set(&mut file["limits"][name], value.parse::<Value>()?.decorated(" ", ""));
+            Ok(())
+        })
+    }
+
     /// Makes `application` name a program (J1).
     pub fn set_program(&mut self, program: ProgramDigest) -> Result<()> {
         self.set_line("application", &program.to_application(), "")

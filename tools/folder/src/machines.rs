@@ -1,7 +1,8 @@
 //! `machines.toml`: the client machines that the operator's commands keep up to date.
 //!
 //! The machine of a revoked client stays in the file, so that its id keeps a name. It is not
-//! *active*, and gets no ssh, because it may be stolen.
+//! *active*, and gets no ssh, because it may be stolen. Neither is an entry active whose client
+//! does not exist.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -9,7 +10,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use client::directory;
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{Paths, decode};
+use shared_registers::cluster::{Cluster, Paths, decode};
 use shared_registers::limits::MAX_CLIENTS;
 
 use crate::catalog::seen::Seen;
@@ -61,6 +62,9 @@ pub struct Machines {
     all: Vec<Machine>,
     #[serde(skip)]
     revoked: BTreeSet<u32>,
+    /// The number of client ids, if the list is that of a cluster's folder.
+    #[serde(skip)]
+    clients: Option<u32>,
 }
 
 /// Checks the name of one machine, and takes off the spaces around it.
@@ -78,6 +82,12 @@ fn path(paths: &Paths) -> PathBuf {
     paths.dir().join(FILE)
 }
 
+/// The number of client ids that the folder knows. `None` if its files cannot tell.
+pub(crate) fn client_count(paths: &Paths) -> Option<u32> {
+    directory::check_present(paths).ok()?;
+    Some(Cluster::load(paths).ok()?.clients.max(directory::load(paths).ok()?.clients))
+}
+
 impl Machines {
     /// A folder without the file has no machines.
     pub fn load(paths: &Paths) -> Result<Machines> {
@@ -93,7 +103,8 @@ impl Machines {
             ))
         })?;
         directory::check_present(paths)?;
-        Ok(Machines { revoked: directory::load(paths)?.revoked, ..machines })
+        let revoked = directory::load(paths)?.revoked;
+        Ok(Machines { revoked, clients: client_count(paths), ..machines })
     }
 
     pub(crate) fn parse(bytes: &[u8]) -> Result<Machines, String> {
@@ -109,13 +120,22 @@ impl Machines {
         Ok(machines)
     }
 
-    /// The machines whose clients are not revoked.
+    /// The machines whose clients exist, and are not revoked.
     pub fn active(&self) -> impl Iterator<Item = &Machine> {
         self.all.iter().filter(|it| self.is_active(it))
     }
 
     pub fn is_active(&self, machine: &Machine) -> bool {
-        !self.revoked.contains(&machine.client)
+        !self.revoked.contains(&machine.client) && !self.is_unknown(machine)
+    }
+
+    /// The entries with an id that no client has. Only an edit by hand makes one.
+    pub fn unknown(&self) -> impl Iterator<Item = &Machine> {
+        self.all.iter().filter(|machine| self.is_unknown(machine))
+    }
+
+    pub(crate) fn is_unknown(&self, machine: &Machine) -> bool {
+        self.clients.is_some_and(|clients| machine.client >= clients)
     }
 
     /// Also those whose clients are revoked.
@@ -172,6 +192,9 @@ impl LockedFolder {
         };
         let mut new = Vec::from_iter(saved.all.into_iter().map(newest));
         new.retain(|it| own.of_client(it.client).is_none() && own.find(&it.name).is_none());
+        // Keys that an earlier release has saved may have an entry that was removed as bad.
+        let clients = client_count(&self.paths).unwrap_or(u32::MAX);
+        new.retain(|machine| machine.client < clients);
         if new.is_empty() {
             return Ok(());
         }

@@ -64,14 +64,17 @@ fn keep(folder: &LockedFolder, seen: &Seen) {
 /// have edits for the hosts' catalog.
 pub(super) fn recall(dir: &Path) -> Result<bool> {
     let folder = Folder::lock(dir)?;
-    let mut seen = Seen::load(&folder.paths);
     if folder.servers().next().is_some() {
         return Ok(false);
     }
+    // This comes before the folder catches up, because a colleague may have used such an id since.
+    let vetted = folder.undo_bad_entries()?;
+    vetted.undone.iter().for_each(|sentence| output::eprint(sentence));
+    let mut seen = Seen::load(&folder.paths);
     seen.note_list(own_list(&folder)?.roster.fingerprint());
     keep(&folder, &seen);
     let (Some(base), Ok(own)) = (&seen.inventory, OwnFiles::read(&folder.paths)) else {
-        return Ok(false);
+        return Ok(vetted.catalog_is_affected);
     };
     let Merged { inventory: merged, overruled } = own.merge(Some(base), base);
     for entry in overruled {
@@ -81,7 +84,8 @@ pub(super) fn recall(dir: &Path) -> Result<bool> {
         Folder::become_owner(dir)?;
         folder.set_inventory(&merged)?;
     }
-    Ok(seen.is_confirmed && seen.catalog.id() != 0 && merged != *base)
+    let has_edits = seen.is_confirmed && seen.catalog.id() != 0 && merged != *base;
+    Ok(has_edits || vetted.catalog_is_affected)
 }
 
 /// The guests have shown that the folder lacks nothing.
@@ -154,7 +158,8 @@ pub(super) fn merge(dir: &Path, hosts: &[HostFiles], goal: Goal) -> Result<Propo
     let theirs = newest.as_ref().map(|(signed, _)| &signed.catalog).filter(is_news);
     seen.is_confirmed |= theirs.is_some_and(|it| it.inventory.is_some());
     seen.is_confirmed |= has_nothing_to_confirm(&folder, &list);
-    let merged = merge_inventory(&folder, &mut seen, theirs, hosts)?;
+    let listed_then = newest.as_ref().map_or(&list, |(_, list)| list);
+    let merged = merge_inventory(&folder, &mut seen, theirs, listed_then, hosts)?;
     keep(&folder, &seen);
     super::open_items::note_edits(&folder, theirs);
     report_overruled(&merged.overruled, goal)?;
@@ -244,15 +249,22 @@ fn describe(Undone { added, rotated, revoked }: &Undone) -> String {
 }
 
 /// Writes the merged files, and makes the cluster's inventory the base of the next merge.
+/// `list` is the client list in the `catalog`.
 fn merge_inventory(
     folder: &LockedFolder,
     seen: &mut Seen,
     catalog: Option<&Catalog>,
+    list: &ClientList,
     hosts: &[HostFiles],
 ) -> Result<Merged> {
     let is_rival = catalog.is_some_and(|it| !it.lineage().includes(seen.catalog.id()));
     let base = seen.inventory.as_ref().filter(|_| !is_rival);
-    let signed = catalog.and_then(|it| it.inventory.clone());
+    let mut signed = catalog.and_then(|it| it.inventory.clone());
+    // An earlier release has let entries of unknown clients into the catalog.
+    if let Some(inventory) = &mut signed {
+        let clients = list.roster.clients(folder.cluster.clients);
+        inventory.machines.retain(|machine| machine.client < clients);
+    }
     let was_signed = signed.is_some() || (seen.is_confirmed && seen.catalog.id() != 0);
     let mut theirs = signed.or(seen.inventory.clone()).unwrap_or_default();
     if !was_signed || theirs.backups.is_none() {

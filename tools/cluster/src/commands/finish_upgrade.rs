@@ -226,11 +226,12 @@ fn expire_keys(args: &FinishUpgradeArgs, folder: &Folder) -> Result<()> {
         anyhow::Ok(())
     })?;
     let ssh = !ServerId::all(folder.cluster.n()).all(|id| Folder::host_runs(&folder.paths, id));
-    keys::legacy::expire(&ExpireArgs { dir: dir.clone(), ssh, force: false, admin_key: None })?;
+    let expiry = ExpireArgs { dir: dir.clone(), ssh, force: false, admin_key: None };
+    keys::legacy::expire(&expiry)?;
     // Guests read the admin key at their start, and `cluster change` needs that.
     if ssh {
         restart(args, &folder.cluster.servers, false).context("the fixed keys have ended, but you must restart the remaining servers yourself, one at a time")?;
     }
     operator_folder::remind(dir);
-    Ok(())
+    keys::legacy::check_expiry(&expiry)
 }

@@ -15,12 +15,13 @@ pub(super) mod sharing;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use client::directory::former_keys_path;
 use cluster_folder::clients::current_list;
 use cluster_folder::clients::list::{ClientList, NewKeys};
 use cluster_folder::machines::Machines;
 use cluster_folder::shell::quote_path;
+use cluster_folder::space_keys::SpaceKeys;
 use cluster_folder::{Folder, LockedFolder};
 use coordination_client::key_file;
 use protocol::limits::MAX_ROTATIONS;
@@ -30,9 +31,12 @@ use shared_registers::limits::MAX_CLIENTS;
 
 use crate::commands::members::args::{AnyClientCommand, ChangeArgs, ClientCommand};
 use crate::error::{BadInput, bad_input};
+use crate::final_check::{FinalCheck, HostSsh, hosts, revocations};
 use crate::health::operator_folder;
+use crate::output::HeldWarnings;
 use crate::remote::everywhere::{self, Applied};
 use crate::remote::machines::{self, Visit};
+use crate::remote::ssh;
 use crate::{catch_up, output};
 
 /// A change of the list.
@@ -70,10 +74,76 @@ pub fn run(command: ClientCommand) -> Result<()> {
 }
 
 fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
-    let urgency = matches!(change, Change::Revoke(_)).then(catch_up::Urgency::begin);
+    let dir = &args.folder.dir;
+    let is_revocation = matches!(change, Change::Revoke(_));
+    let held = is_revocation.then(HeldWarnings::begin);
+    let urgency = is_revocation.then(catch_up::Urgency::begin);
+    check_change(change, args)?;
+    let host_ssh = choose_ssh(change, args)?;
+    let mut check = FinalCheck::new(dir, host_ssh);
+    if matches!(change, Change::Rotate { .. })
+        && (args.ssh || servers::are_here(&Folder::open(dir)?))
+    {
+        check = check.note_access();
+    }
+
+    let (ids, stored) = store_and_tell(change, args)?;
+    let publishes = host_ssh != HostSsh::Unused && !args.force;
+    let published = if publishes { catch_up::publish(dir).map(drop) } else { Ok(()) };
+    let folder = Folder::open(dir)?;
+    let new = folder.list()?.unwrap_or(stored);
+    // The operator must hear that a revocation which is still stored is not in force.
+    if published.is_err() && !(is_revocation && ids.iter().all(|id| new.roster.is_revoked(*id))) {
+        return published;
+    }
+    // Print the new key files even if a host agent does not follow.
+    let followed = servers::await_local_hosts(&folder, new.roster.version);
+    let remote = match host_ssh {
+        _ if published.is_err() => None,
+        HostSsh::Required => Some(everywhere::apply(&folder)),
+        HostSsh::Tried => Some(everywhere::apply_on(&folder, &hosts::on_other_machines(&folder))),
+        HostSsh::Unused => None,
+    };
+    if let Some(urgency) = urgency {
+        urgency.end(dir);
+    }
+
+    let hosts = check.hosts(&folder)?;
+    let pending = revocations::after_change(&folder, &new, &ids, hosts).filter(|_| is_revocation);
+    if let Some(held) = held {
+        held.release_after(pending.as_ref().map(|pending| pending.warning.as_str()));
+    }
+    if matches!(change, Change::Rotate { .. }) && !args.folder.json {
+        let whose = if ids.len() == 1 { "key of client" } else { "keys of clients" };
+        let listed = Vec::from_iter(ids.iter().map(u32::to_string)).join(", ");
+        output::eprint(&format!("rotated the {whose} {listed}"));
+    }
+    let asked = (host_ssh != HostSsh::Unused).then_some(hosts);
+    let printed = report::changed(&folder, &new, &ids, asked, pending.as_ref(), args.folder.json);
+    let with_new_key = if is_revocation { BTreeSet::new() } else { ids };
+    let reached = reach_machines(&folder, remote.as_ref(), &with_new_key, &mut check);
+    operator_folder::remind(dir);
+    if !matches!(change, Change::Add(_)) {
+        remind_of_space_keys(&folder);
+    }
+
+    let mut sent = published.and(remote.map_or(Ok(()), |remote| remote.check(&folder)));
+    if host_ssh == HostSsh::Tried {
+        // Scripts that copy the list by other means rely on the exit code 0.
+        if let Err(why) = std::mem::replace(&mut sent, Ok(())) {
+            output::eprint(&format!("{why:#}"));
+        }
+    }
+    let so_far = both(reached, sent).and(followed).and(printed);
+    check.finish(|machine| with_new_key.contains(&machine.client), so_far)
+}
+
+/// F11: refuses what would otherwise fail once the change is stored.
+fn check_change(change: &Change, args: &ChangeArgs) -> Result<()> {
+    let dir = &args.folder.dir;
     // One host must not be able to block a revocation.
     if args.ssh && !args.force {
-        everywhere::check_sudo(&args.folder.dir).map_err(|why| match why.is::<BadInput>() {
+        everywhere::check_sudo(dir).map_err(|why| match why.is::<BadInput>() {
             true => bad_input(format!("{why}; --force goes on without that machine")),
             false => why,
         })?;
@@ -81,9 +151,42 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     if !args.force {
         compare(change, args)?;
     }
+    let paths = Paths::new(dir);
+    let unchanged = "nothing was changed";
+    match change {
+        // F10: no mistake in a file holds up a revocation, or a new key for client 0 alone.
+        Change::Revoke(_) => {}
+        Change::Rotate { ids, .. } if ids.iter().all(|id| *id == 0) => {}
+        Change::Rotate { ids, .. } => {
+            let listed = Machines::load(&paths).context(unchanged)?;
+            if listed.active().any(|machine| ids.contains(&machine.client)) {
+                SpaceKeys::read(&paths).context(unchanged)?;
+            }
+        }
+        Change::Add(_) => drop(Machines::load(&paths).context(unchanged)?),
+    }
+    Ok(())
+}
+
+/// F10: a revocation is urgent, so it tries the hosts unasked. With `--force` it does not, because
+/// a list that was compared with nothing may be a rival of the cluster's.
+fn choose_ssh(change: &Change, args: &ChangeArgs) -> Result<HostSsh> {
+    if args.ssh {
+        return Ok(HostSsh::Required);
+    }
+    let has_other_machines = !hosts::on_other_machines(&Folder::open(&args.folder.dir)?).is_empty();
+    if matches!(change, Change::Revoke(_)) && !args.force && has_other_machines {
+        ssh::never_prompt();
+        return Ok(HostSsh::Tried);
+    }
+    Ok(HostSsh::Unused)
+}
+
+/// [`store`], and a line for each next key of a space that the change has withdrawn.
+fn store_and_tell(change: &Change, args: &ChangeArgs) -> Result<(BTreeSet<u32>, ClientList)> {
     let folder = Folder::lock_as_owner(&args.folder.dir)?;
     let prepared = key_file::spaces_with_next_key(&folder.paths);
-    let (ids, mut new) = store(&folder, change, args.force)?;
+    let stored = store(&folder, change, args.force)?;
     for space in prepared.iter().filter(|it| !key_file::next_path(&folder.paths, it).exists()) {
         output::eprint(&format!(
             "the next key of the space {space:?} is withdrawn, because the old files of a client \
@@ -92,44 +195,25 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
             quote_path(&args.folder.dir)
         ));
     }
-    let mut folder = folder.unlock();
-    if args.ssh && !args.force {
-        catch_up::publish(&args.folder.dir)?;
-        folder = Folder::open(&args.folder.dir)?;
-        new = folder.list()?.unwrap_or(new);
-    }
-    // Print the new key files even if a host agent does not follow.
-    let followed = servers::await_local_hosts(&folder, new.roster.version);
-    let remote = args.ssh.then(|| everywhere::apply(&folder));
-    if let Some(urgency) = urgency {
-        urgency.end(&args.folder.dir);
-    }
-    if matches!(change, Change::Rotate { .. }) && !args.folder.json {
-        let whose = if ids.len() == 1 { "key of client" } else { "keys of clients" };
-        let listed = Vec::from_iter(ids.iter().map(u32::to_string)).join(", ");
-        output::eprint(&format!("rotated the {whose} {listed}"));
-    }
-    let printed = report::changed(&folder, &new, &ids, remote.as_ref(), args.folder.json);
-    let reached = reach_machines(&folder, remote.as_ref(), &ids);
-    operator_folder::remind(&args.folder.dir);
+    Ok(stored)
+}
+
+fn remind_of_space_keys(folder: &Folder) {
     let encrypted = key_file::spaces(&folder.paths);
-    if !encrypted.is_empty() && !matches!(change, Change::Add(_)) {
-        let dir = quote_path(&args.folder.dir);
-        let encrypt = format!("difato space encrypt NAME --dir {dir} --client 0");
-        let steps = match machines::are_listed(&args.folder.dir) {
-            Ok(true) => format!("run `{encrypt}`"),
-            _ => {
-                format!("run `{encrypt} --prepare`, export its clients again, and run `{encrypt}`")
-            }
-        };
-        output::eprint(&format!(
-            "if a client's files were stolen, the thief also has the keys of its encrypted spaces; \
-             for each, {steps} (this folder has {})",
-            encrypted.join(", ")
-        ));
+    if encrypted.is_empty() {
+        return;
     }
-    both(reached, remote.map_or(Ok(()), |remote| remote.check(&folder)))?;
-    printed.and(followed)
+    let dir = folder.paths.dir();
+    let encrypt = format!("difato space encrypt NAME --dir {} --client 0", quote_path(dir));
+    let steps = match machines::are_listed(dir) {
+        Ok(true) => format!("run `{encrypt}`"),
+        _ => format!("run `{encrypt} --prepare`, export its clients again, and run `{encrypt}`"),
+    };
+    output::eprint(&format!(
+        "if a client's files were stolen, the thief also has the keys of its encrypted spaces; for \
+         each, {steps} (this folder has {})",
+        encrypted.join(", ")
+    ));
 }
 
 /// A machine refuses its new key if the bundle has an earlier key of a space than it has.
@@ -153,6 +237,10 @@ pub(super) fn store(
 ) -> Result<(BTreeSet<u32>, ClientList)> {
     let (old, signer) = current_list(folder)?;
     let ids = chosen_ids(change, &old, folder.cluster.clients)?;
+    if matches!(change, Change::Add(_)) {
+        // An entry that names one of the new ids would otherwise get that client's key.
+        folder.undo_bad_entries()?.undone.iter().for_each(|sentence| output::eprint(sentence));
+    }
     let mut changes = BTreeMap::new();
     for id in ids.iter().filter(|id| !old.roster.is_revoked(**id)) {
         let revoke = matches!(change, Change::Revoke(_));
@@ -173,10 +261,14 @@ fn reach_machines(
     folder: &Folder,
     remote: Option<&Applied>,
     changed: &BTreeSet<u32>,
+    check: &mut FinalCheck,
 ) -> Result<()> {
     let dir = folder.paths.dir();
-    if !machines::are_listed(dir)? {
-        return Ok(());
+    match machines::are_listed(dir) {
+        Ok(true) => {}
+        Err(why) if changed.iter().any(|id| *id != 0) => return Err(why),
+        // The final check names a mistake in the file.
+        Ok(false) | Err(_) => return Ok(()),
     }
     // A new key that no server knows would stop a machine that works.
     if !servers::are_here(folder) && remote.is_none_or(|it| it.servers.is_empty()) {
@@ -186,6 +278,7 @@ fn reach_machines(
             quote_path(dir),
             machines::update_command(dir)
         ));
+        check.skip_machines("they do not have this change yet");
         return Ok(());
     }
     let own = Visit::default().make(dir, |it| changed.contains(&it.client))?;
@@ -266,8 +359,14 @@ fn apply(file: Option<&Path>, args: &ChangeArgs) -> Result<()> {
     let remote = args.ssh.then(|| everywhere::apply(&folder));
     // A machine whose key was ever rotated may lack the new one.
     let rotated = |id: &u32| former_keys_path(&folder.paths, ClientId(*id)).exists();
-    let rotated = list.roster.members.keys().copied().filter(rotated).collect();
-    let reached = reach_machines(&folder, remote.as_ref(), &rotated);
-    both(reached, remote.iter().try_for_each(|remote| remote.check(&folder)))?;
-    report::applied(&folder, &list, remote.as_ref(), args.folder.json)
+    let rotated: BTreeSet<u32> = list.roster.members.keys().copied().filter(rotated).collect();
+    let host_ssh = if args.ssh { HostSsh::Required } else { HostSsh::Unused };
+    let mut check = FinalCheck::new(&args.folder.dir, host_ssh);
+    let reached = reach_machines(&folder, remote.as_ref(), &rotated, &mut check);
+    let mut so_far = both(reached, remote.iter().try_for_each(|remote| remote.check(&folder)));
+    if so_far.is_ok() {
+        let asked = Some(check.hosts(&folder)?).filter(|_| args.ssh);
+        so_far = report::applied(&folder, &list, asked, args.folder.json);
+    }
+    check.finish(|machine| rotated.contains(&machine.client), so_far)
 }

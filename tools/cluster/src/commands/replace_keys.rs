@@ -7,7 +7,7 @@
 //! | module | job |
 //! |---|---|
 //! | `plan` | the checks, and the text for the operator |
-//! | `steps` | replaces one kind of key |
+//! | `steps` | the dry run, and the replacement of each kind of key |
 //! | `deleted_spaces` | replaces the keys that deleted spaces have left behind |
 
 mod deleted_spaces;
@@ -27,6 +27,7 @@ use self::plan::Plan;
 use crate::catch_up::{self, confirming};
 use crate::commands::generation::lost_folder;
 use crate::error::bad_input;
+use crate::final_check::{FinalCheck, HostSsh};
 use crate::health::operator_folder::read_saved_keys;
 use crate::question::confirm;
 use crate::remote::machines::Visit;
@@ -79,9 +80,16 @@ pub fn run(args: &ReplaceKeysArgs) -> Result<()> {
         let is_as_shown = plan.describe(args)? == shown;
         ensure!(is_as_shown, "nothing was changed, because the plan is outdated; run this again");
     }
+    steps::rehearse(args).context("no key was replaced")?;
     confirming::confirm(&args.dir);
+    let mut check = FinalCheck::new(&args.dir, HostSsh::Required).note_access();
     carry_out(args, &plan).context("the replacement is unfinished, so run this command again")?;
-    output::print(&plan.what_is_left(args))
+    let verdict = match check.hosts(&Folder::open(&args.dir)?)?.all_confirm() {
+        true => "All keys are replaced.",
+        false => "There are new keys, but not every host has confirmed them.",
+    };
+    let printed = output::print(&format!("{verdict} {}", plan.what_is_left(args)));
+    check.finish(|_| true, printed)
 }
 
 fn read_earlier_keys(args: &ReplaceKeysArgs) -> Result<Option<SavedKeys>> {

@@ -18,7 +18,7 @@ const AS_FRONT_END: &str = include_str!("scripts/as-front-end.sh");
 const FRONT_END_LOG_LINE: &str = include_str!("scripts/front-end-log-line.sh");
 const RESTART_FRONT_END: &str = include_str!("scripts/restart-front-end.sh");
 
-const FRONT_END_DIR: &str = "/var/lib/difato-etcd";
+pub(super) const FRONT_END_DIR: &str = "/var/lib/difato-etcd";
 /// The subcommand of `difato client` that takes a bundle. A release without it quotes this name in
 /// its error.
 pub(crate) const RECEIVE: &str = "receive";
@@ -29,10 +29,10 @@ const STEP_SECONDS: &str = "60";
 /// The exit code of `timeout`.
 const TIMED_OUT: i32 = 124;
 /// More than the answer of a folder with the keys of all clients.
-const MAX_ANSWER_BYTES: u64 = 1 << 20;
+pub(super) const MAX_ANSWER_BYTES: u64 = 1 << 20;
 
 /// Who has a client's folder on a listed machine.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Account {
     /// The user who logs in.
     User,

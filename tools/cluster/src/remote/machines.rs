@@ -26,6 +26,7 @@ use crate::output;
 use crate::remote::client::{self, Account, Start};
 use crate::remote::open_items::Receipts;
 use crate::remote::{next_steps, package, ssh};
+use crate::side_by_side::side_by_side;
 
 /// What the operator confirms before a restore reaches a machine (G9, A11).
 pub(crate) const RESTORE_CONDITIONS: &str = "the old servers and all programs that held locks are \
@@ -170,13 +171,13 @@ impl Visit<'_> {
         if !self.restore_is_confirmed && !matches!(self.restart, Some(Start::Enable)) {
             return Vec::new();
         }
-        let ask = |machine: &Machine| {
+        let ask = |machine: &&Machine| {
             let users = client::installed(&machine.name, Account::FrontEnd).ok()??.users?;
             let space = users.guarded_space(self.restore_is_confirmed)?;
             machine.front_end_spaces.contains(&space).then_some(space)
         };
         let serving = machines.active().filter(|it| it.front_end == Some(FrontEnd::Serving));
-        serving.filter_map(ask).collect()
+        side_by_side(&serving.collect::<Vec<_>>(), ask).into_iter().flatten().collect()
     }
 
     /// Returns the rest of the machine's line.

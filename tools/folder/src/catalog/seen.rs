@@ -1,11 +1,12 @@
 //! `seen.json`: what the operator's folder has last seen of the cluster. It is the base of the next
 //! merge. A folder without it takes the cluster's word for everything.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::Paths;
+use shared_registers::cluster::{Cluster, Paths};
 
 use super::Lineage;
 use super::inventory::Inventory;
@@ -29,6 +30,10 @@ pub struct Seen {
     pub is_confirmed: bool,
     /// The spaces, with their key ids, that a restore has brought back although no key opens them.
     pub closed_spaces: Vec<(String, String)>,
+    /// F9: by server id, the version of the client list that its host has last confirmed over ssh.
+    enforced: BTreeMap<u16, u32>,
+    /// The id of the generation to which those server ids belong.
+    enforced_in: String,
 }
 
 fn path(paths: &Paths) -> PathBuf {
@@ -56,6 +61,19 @@ impl Seen {
     /// The folder's earlier lists are no ancestors of its present one.
     pub fn forget_lists(&mut self) {
         self.lists.clear();
+        self.enforced.clear();
+    }
+
+    /// By server id, the version of the client list that each host has last confirmed.
+    pub fn enforced_versions(&self, cluster: &Cluster) -> BTreeMap<u16, u32> {
+        let is_same_generation = self.enforced_in == hex::encode(cluster.id().0);
+        if is_same_generation { self.enforced.clone() } else { BTreeMap::new() }
+    }
+
+    pub fn note_enforced(&mut self, cluster: &Cluster, versions: BTreeMap<u16, u32>) {
+        self.enforced = self.enforced_versions(cluster);
+        self.enforced.extend(versions);
+        self.enforced_in = hex::encode(cluster.id().0);
     }
 }
 

@@ -87,7 +87,8 @@ impl LockedFolder {
         let is_revived = |id: &u32| own.roster.is_revoked(*id) && !theirs.roster.is_revoked(*id);
         let revoked = ids().filter(is_revived).filter(is_same_client).collect();
 
-        let mut machines = Machines::load(&self.paths)?.all().to_vec();
+        // A mistake in that file must not hold up a revocation.
+        let mut machines = Machines::load(&self.paths).unwrap_or_default().all().to_vec();
         if machines.iter().any(|it| added.contains(&it.client)) {
             machines.retain(|it| !added.contains(&it.client));
             self.set_machines(machines)?;

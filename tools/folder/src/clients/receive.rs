@@ -69,6 +69,12 @@ impl Installed {
             || (self.admin_key.is_some() && self.admin_key == cluster.admin_key())
     }
 
+    /// Whether it has the same key for this client as the operator's folder.
+    pub fn has_key_of(&self, operator: &Folder, client: u32) -> bool {
+        let own = load_keys::<ClientKeys>(&operator.paths.client_keys(ClientId(client)));
+        own.is_ok_and(|own| self.clients.get(&client) == Some(&sealing_key(&own.signing)))
+    }
+
     /// Its clients that the operator's folder knows, and has not revoked.
     pub fn active_clients(&self, operator: &Folder) -> Result<Vec<u32>> {
         let revoked = directory::load(&operator.paths)?.revoked;

@@ -76,6 +76,16 @@ impl LockedFolder {
         Ok(saved)
     }
 
+    /// Fails if an update of the saved keys at this path would be refused, and leaves them as they
+    /// are. The cluster must just have confirmed the folder's clients.
+    pub fn check_saving(&self, path: &Path) -> Result<()> {
+        let (mut files, _) = self.earlier_files(path, true)?;
+        self.add_own_files(&mut files, path)?;
+        let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        let trial = tempfile::tempfile_in(parent_of(&target)?);
+        trial.map(drop).map_err(|error| crate::state::cannot_create(path, &error))
+    }
+
     /// Fails if the saved keys at this path would be lost with the folder.
     pub fn check_outside(&self, path: &Path) -> Result<()> {
         if !parent_of(path)?.canonicalize()?.starts_with(self.paths.dir().canonicalize()?) {

@@ -5,6 +5,7 @@
 
 mod clients;
 mod earlier_keys;
+pub(crate) mod rehearsal;
 mod switching;
 
 use std::path::Path;
@@ -49,7 +50,7 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
     let saved = args.keys.read()?;
     let read_backup = |file| restoring::load(&args.dir, file, args.before, saved.as_ref());
     let backup = args.backup.as_deref().map(read_backup).transpose()?;
-    let admin = lost_folder::open(
+    let mut admin = lost_folder::open(
         &args.dir,
         saved.as_ref(),
         backup.as_deref(),
@@ -58,6 +59,11 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
     )?;
     admin.check_owner()?;
     let servers = args.machines.as_deref().map(|words| servers(&admin, words)).transpose()?;
+    if backup.is_none() && !admin.has_never_run() && !plan_path(&admin.paths).exists() {
+        let staying = servers.as_ref().unwrap_or(&admin.cluster.servers);
+        catch_up::settings::check(&args.dir, staying, saved.as_ref())?;
+        admin = Admin::open(&args.dir, saved.as_ref())?;
+    }
     let mut closed = restoring::closed_spaces(&admin, backup.as_ref())?;
     let mut to_encrypt = Vec::new();
     if clients::follow_restore(args)? {
@@ -82,6 +88,7 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
     if planned.is_some() {
         finish_new_admin_key(&admin, &file);
     }
+    let check = clients::begin_check(args);
     carry_out(&admin, &file, (backup.as_deref(), program.as_ref()), args).map_err(|error| {
         if error.is::<UnfitProgram>() {
             return drop_plan(&args.dir, new_program).err().unwrap_or(bad_input(error.to_string()));
@@ -112,7 +119,7 @@ pub fn run(args: &ChangeArgs) -> Result<()> {
     remind_of_shipping(&admin.paths, &file);
     operator_folder::remind(&args.dir);
     revived_keys::remind(&args.dir);
-    reached
+    check.finish(|_| args.backup.is_some(), reached)
 }
 
 /// Forgets a plan whose program the hosts have refused, so that no later run continues it. The file

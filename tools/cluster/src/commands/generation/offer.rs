@@ -11,6 +11,7 @@ use cluster_folder::cluster_text::first_id;
 use cluster_folder::state::planned::StableSnapshots;
 use cluster_folder::{Folder, KeyScheme, clients, daily, host, server_settings};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use shared_registers::cluster::{
     Cluster, Paths, ProgramDigest, ServerAddresses, names, parse_keys,
 };
@@ -19,6 +20,7 @@ use shared_registers::crypto::{Digest, PublicKey};
 use super::args::PrepareArgs;
 use super::newer_keys::KnownToHost;
 use super::one_sync;
+use crate::catch_up::settings::{self, Settings};
 use crate::error::bad_input;
 use crate::local::room::Room;
 use crate::remote::unit;
@@ -27,6 +29,8 @@ use crate::{addresses, output};
 /// A comment in an offer begins with this. Earlier releases would refuse a further key, although
 /// they can still change a cluster that names no program.
 const PROCESSOR: &str = "# Runs named programs for the processor:";
+/// The same for the comment with the host's settings, as one line of JSON.
+const SETTINGS: &str = "# Has the settings:";
 
 /// What a host tells the operator.
 #[derive(Serialize, Deserialize)]
@@ -50,6 +54,9 @@ pub(super) struct Offer {
     /// Empty unless the host has a stopped server, and a release after 0.6.
     #[serde(skip)]
     pub(super) known: KnownToHost,
+    /// Serves only to name a difference. Missing on a new machine, and on an earlier release.
+    #[serde(skip)]
+    pub(super) settings: Option<Settings>,
 }
 
 /// The server that a host has now.
@@ -99,8 +106,11 @@ impl Offer {
         });
         let (room, one_sync) = (Room::find_in(text), one_sync::find_in(text));
         let known = KnownToHost::find_in(text);
+        let settings = text.lines().find_map(|line| line.strip_prefix(SETTINGS));
+        let settings = settings.and_then(|json| serde_json::from_str(json).ok());
         let offer = parse_keys::<Offer>(text).ok();
-        let offer = offer.map(|offer| Offer { room, processor, one_sync, known, ..offer });
+        let offer =
+            offer.map(|offer| Offer { room, processor, one_sync, known, settings, ..offer });
         offer.filter(|it| HostSecret::is_public_half(&it.key)).ok_or_else(|| {
             bad_input(format!("{from} is damaged, or is not the output of `difato server prepare`"))
         })
@@ -159,6 +169,8 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
     let [trusted, payload] = [trusted, payload].map(|address| names::to_text(&address));
     let present = host::present(&folder)?;
     let known = present.as_ref().and_then(|(cluster, _)| KnownToHost::comment(&paths, cluster));
+    let settings = present.as_ref().map(|(cluster, _)| json!(settings::shared(cluster)));
+    let settings = settings.map(|line| format!("{SETTINGS} {line}"));
     let server = present.map(describe).transpose()?;
     let key = folder.make_next_key()?.public();
     let offer = Offer {
@@ -170,11 +182,12 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
         processor: None,
         one_sync: None,
         known: KnownToHost::default(),
+        settings: None,
     };
     let offer = toml::to_string_pretty(&offer)?;
     let processor = format!("{PROCESSOR} {}", std::env::consts::ARCH);
     let comments = [processor, one_sync::to_comment(&paths), room.to_comment()];
-    let comments: Vec<String> = known.into_iter().chain(comments).collect();
+    let comments: Vec<String> = settings.into_iter().chain(known).chain(comments).collect();
     output::print(&(offer + &comments.join("\n")))
 }
 

@@ -16,7 +16,7 @@ use cluster_folder::state::backup::Backup;
 use cluster_folder::state::loaded::LoadedBackup;
 use cluster_folder::{Folder, clients, server_settings, state};
 use protocol::generation::{Origin, Plan, PlannedServer, SignedPlan, seal};
-use shared_registers::cluster::{Cluster, decode, marks};
+use shared_registers::cluster::{decode, marks};
 use shared_registers::crypto::PublicKey;
 use shared_registers::limits::MAX_SERVERS;
 
@@ -24,6 +24,7 @@ use super::args::PlanArgs;
 use super::newer_keys::NewerKeys;
 use super::offer::{Offer, PresentServer};
 use super::{capacity, program, replaced, restoring, sealing};
+use crate::catch_up::settings;
 use crate::commands::generation::description::describe;
 use crate::commands::generation::{lost_folder, new_settings};
 use crate::error::bad_input;
@@ -123,7 +124,7 @@ pub(super) fn make(
     let staying = if backup.is_some() { Vec::new() } else { staying(admin, offers)? };
     let (origin, mut settings) = match backup {
         Some(backup) => (Origin::Backup(backup.digest()), settings_of(admin, backup)?),
-        None => (origin(admin, offers, &staying)?, ClusterText::load(&admin.paths)?),
+        None => (origin(admin, offers, &staying)?, admin.settings()?),
     };
     settings.check_marks(&admin.paths)?;
     let next_program = match backup {
@@ -245,7 +246,7 @@ fn origin(admin: &Admin, offers: &[Offer], staying: &[Staying<'_>]) -> Result<Or
     if admin.has_never_run() && present_servers(offers).next().is_none() {
         return Ok(Origin::Nothing);
     }
-    check_staying(cluster, staying)?;
+    check_staying(admin, staying)?;
     if cluster.limits.max_payload_bytes < seal::BYTES {
         let least = seal::BYTES;
         return Err(bad_input(format!("a seal needs max_payload_bytes of at least {least}")));
@@ -255,17 +256,20 @@ fn origin(admin: &Admin, offers: &[Offer], staying: &[Staying<'_>]) -> Result<Or
 }
 
 /// G2: `f + 1` servers stay, so that a correct guest has the state and clients find it.
-fn check_staying(cluster: &Cluster, staying: &[Staying<'_>]) -> Result<()> {
-    let mut ids = BTreeSet::new();
+fn check_staying(folder: &Folder, staying: &[Staying<'_>]) -> Result<()> {
+    let (cluster, mut ids) = (&folder.cluster, BTreeSet::new());
     for (offer, server) in staying {
         let (old, new) = (cluster.server(server.id)?.1, offer.addresses(server.id)?);
+        let named = offer.settings.as_ref().and_then(|theirs| settings::difference(folder, theirs));
         let why = if (old.trusted, old.payload) != (new.trusted, new.payload) {
             "has other addresses than in this folder; name it as before, or stop it first \
              to move it"
         } else if !server.keys_expire {
             "still accepts fixed keys; run `difato keys expire` first"
         } else if !server.has_settings_of(cluster) {
-            "has other settings than this folder; make the copies of cluster.toml agree"
+            named.as_deref().unwrap_or(
+                "has other settings than this folder; make the copies of cluster.toml agree",
+            )
         } else {
             ids.insert(server.id);
             continue;

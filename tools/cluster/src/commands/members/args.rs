@@ -27,6 +27,9 @@ pub enum ClientCommand {
         change: ChangeArgs,
     },
     /// Refuse clients from now on. This cannot be undone.
+    ///
+    /// It tries the hosts over ssh even without --ssh, unless you give --force. With --ssh, ssh may
+    /// ask for a password, and a host that is missed makes the command fail.
     #[command(after_help = WHERE)]
     Revoke(ChosenArgs),
     /// Give clients new keys, and refuse their old ones.

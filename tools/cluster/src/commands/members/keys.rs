@@ -16,7 +16,7 @@ pub fn run(command: &KeysCommand) -> Result<()> {
             Some(dir) => legacy::prepare(&dir, args.admin_key),
             None => Err(bad_input("this user has no home folder; name a folder with --dir")),
         },
-        KeysCommand::Expire(args) => legacy::expire(args),
+        KeysCommand::Expire(args) => legacy::expire_and_check(args),
         KeysCommand::Share(args) => super::sharing::run(&args.dir),
     }
 }

@@ -16,8 +16,9 @@ use shared_registers::ids::ClientId;
 use shared_registers::limits::MAX_CLIENTS;
 
 use super::servers;
+use crate::final_check::hosts::Hosts;
+use crate::final_check::revocations::{self, NOT_IN_FORCE, Pending};
 use crate::output;
-use crate::remote::everywhere::Applied;
 
 #[derive(Serialize)]
 struct Report {
@@ -34,6 +35,9 @@ struct ClientRow {
     key_file: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     machine: Option<String>,
+    /// Set for a revoked client while a host has not confirmed that.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    not_yet_in_force: bool,
 }
 
 #[derive(Serialize)]
@@ -60,7 +64,8 @@ impl Report {
                 active && path.exists() && !has_outdated_key(folder, directory, ClientId(id));
             let key_file = works.then(|| path.display().to_string());
             let machine = machines.of_client(id).map(|it| it.name.clone());
-            ClientRow { id, state: if active { "active" } else { "revoked" }, key_file, machine }
+            let state = if active { "active" } else { "revoked" };
+            ClientRow { id, state, key_file, machine, not_yet_in_force: false }
         };
         let expected = list.map(|list| Notice::of(&list.roster)).unwrap_or_default();
         let hosts = servers::notices(folder).into_iter();
@@ -74,10 +79,17 @@ impl Report {
     }
 
     /// Replaces what the folder knows of the hosts by what they have just confirmed.
-    fn confirmed_by(mut self, remote: Option<&Applied>) -> Report {
-        if let Some(Applied { servers, .. }) = remote {
-            let row = |id: &u16| HostRow { id: *id, version: self.version, current: true };
-            self.hosts = servers.iter().map(row).collect();
+    fn confirmed_by(mut self, asked: Option<&Hosts>) -> Report {
+        if let Some(hosts) = asked {
+            let row = |(id, version)| HostRow { id, version, current: version == self.version };
+            self.hosts = hosts.versions().into_iter().map(row).collect();
+        }
+        self
+    }
+
+    fn marking(mut self, pending: Option<&Pending>) -> Report {
+        for row in &mut self.clients {
+            row.not_yet_in_force = pending.is_some_and(|pending| pending.clients.contains(&row.id));
         }
         self
     }
@@ -97,10 +109,12 @@ impl Report {
 
     fn client_lines(&self) -> String {
         let width = self.width();
-        let line = |ClientRow { id, state, key_file, machine }: &ClientRow| {
+        let line = |ClientRow { id, state, key_file, machine, not_yet_in_force }: &ClientRow| {
             let file = key_file.as_deref().unwrap_or_default();
             let machine = machine.as_deref().unwrap_or_default();
-            format!("{id:<6}  {state:<7}  {file:<width$}  {machine}").trim_end().to_owned()
+            let line = format!("{id:<6}  {state:<7}  {file:<width$}  {machine}");
+            let line = line.trim_end();
+            if *not_yet_in_force { format!("{line}  ({NOT_IN_FORCE})") } else { line.to_owned() }
         };
         Vec::from_iter(self.clients.iter().map(line)).join("\n")
     }
@@ -126,7 +140,6 @@ impl Report {
 
 /// Runs `difato client list`.
 pub(super) fn list(folder: &Folder, json: bool) -> Result<()> {
-    Machines::load(&folder.paths)?;
     let list = folder.list()?;
     let directory = match &list {
         Some(list) => list.directory(&folder.cluster),
@@ -134,19 +147,27 @@ pub(super) fn list(folder: &Folder, json: bool) -> Result<()> {
     };
     let clients = directory.clients.clamp(folder.cluster.clients, MAX_CLIENTS as u32);
     let report = Report::new(folder, list.as_ref(), &directory, 0..clients);
+    let notices = report.hosts.iter().map(|host| (host.id, host.version)).collect();
+    let pending = list.and_then(|list| revocations::without_ssh(folder, &list, notices));
+    if let Some(pending) = &pending {
+        output::eprint(&pending.warning);
+    }
+    let report = report.marking(pending.as_ref());
     let (clients, versions) = (report.client_lines(), report.version_lines());
-    report.print(json, format!("{}\n{clients}\n\n{versions}", report.head()))
+    report.print(json, format!("{}\n{clients}\n\n{versions}", report.head()))?;
+    // A mistake in that file comes last, because an operator may need the ids for a revocation.
+    Machines::load(&folder.paths).map(drop)
 }
 
 /// Prints the result of `difato client apply`.
 pub(super) fn applied(
     folder: &Folder,
     list: &ClientList,
-    remote: Option<&Applied>,
+    asked: Option<&Hosts>,
     json: bool,
 ) -> Result<()> {
     let report = Report::new(folder, Some(list), &list.directory(&folder.cluster), []);
-    let report = report.confirmed_by(remote);
+    let report = report.confirmed_by(asked);
     report.print(json, report.version_lines())
 }
 
@@ -155,15 +176,16 @@ pub(super) fn changed(
     folder: &Folder,
     list: &ClientList,
     ids: &BTreeSet<u32>,
-    remote: Option<&Applied>,
+    asked: Option<&Hosts>,
+    pending: Option<&Pending>,
     json: bool,
 ) -> Result<()> {
     let Folder { paths, cluster } = folder;
     let report = Report::new(folder, Some(list), &list.directory(cluster), ids.iter().copied());
-    let report = report.confirmed_by(remote);
+    let report = report.confirmed_by(asked).marking(pending);
     report.print(json, report.client_lines())?;
     let lags = report.hosts.is_empty() || report.hosts.iter().any(|host| !host.current);
-    if lags && remote.is_none() {
+    if lags && asked.is_none() {
         output::eprint(&format!(
             "on each host that does not use this folder, run `difato client apply FILE` with a \
              copy of {}, or run `difato client apply --dir {} --ssh` here",

@@ -16,6 +16,7 @@ use shared_registers::words::{MappedReadOnly, Words};
 
 use crate::addresses::span_machines;
 use crate::error::bad_input;
+use crate::final_check::hosts::own_notice;
 use crate::health::counters::Counters;
 use crate::health::{STATUS_TIMEOUT, is_verified};
 use crate::session::{self, Operator};
@@ -25,14 +26,6 @@ const FOLLOW_WITHIN: Duration = Duration::from_secs(15);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long a guest may take to show which release it runs.
 const STATUS_WITHIN: Duration = Duration::from_millis(500);
-
-/// The list that a host of this folder last gave its guest.
-fn own_notice(folder: &Folder, host: ServerId) -> Option<Notice> {
-    let Folder { paths, cluster } = folder;
-    let file = registers::open(paths, cluster, host)?;
-    let table: Table = slots::load(&file, &cluster.geometry(host), cluster.n())?;
-    Some(Notice::of(&table.roster))
-}
 
 /// The last known list of each host. Empty if no host has run in this folder.
 pub(super) fn notices(folder: &Folder) -> BTreeMap<ServerId, Notice> {

@@ -18,6 +18,7 @@ use super::machine::space_names;
 use super::{Change, both, servers, store};
 use crate::catch_up::{self, Comparison};
 use crate::error::bad_input;
+use crate::final_check::{FinalCheck, HostSsh};
 use crate::health::operator_folder;
 use crate::local::fitting::fit_if_due;
 use crate::remote::client::{self, Account, Start};
@@ -50,8 +51,16 @@ pub(super) fn run(args: &SetupArgs) -> Result<()> {
         return both(told, started);
     }
     let front_end = if args.etcd { describe_front_end(&machine, args) } else { String::new() };
-    output::print(&format!("{} is set up as client {}.{front_end}", machine.name, machine.client))?;
-    told
+    let done = format!("{} is set up as client {}.{front_end}", machine.name, machine.client);
+    let printed = output::print(&done);
+    // With --id, and for an id from the cluster's start, the hosts had nothing to learn.
+    let has_told_hosts = args.id.is_none() && machine.client >= folder.cluster.clients;
+    let host_ssh = if has_told_hosts { HostSsh::Required } else { HostSsh::Tried };
+    let mut check = FinalCheck::new(&args.dir, host_ssh);
+    if !gets_new_id {
+        check = check.only_machines_of([machine.client].into());
+    }
+    check.finish(|other| other.client == machine.client, told.and(printed))
 }
 
 fn describe_front_end(machine: &Machine, args: &SetupArgs) -> String {
@@ -95,7 +104,10 @@ pub(super) fn update(args: &UpdateArgs) -> Result<()> {
         restore_is_confirmed: args.confirm_restore,
         ..Visit::default()
     };
-    visit.make(&args.dir, is_chosen)?.check("the update")
+    let updated = visit.make(&args.dir, is_chosen)?.check("the update");
+    let chosen = machines.active().filter(|machine| is_chosen(machine));
+    let check = FinalCheck::new(&args.dir, HostSsh::Tried);
+    check.only_machines_of(chosen.map(|machine| machine.client).collect()).finish(|_| true, updated)
 }
 
 /// Installs the package on a machine that lacks difato, or whose release is too old to be listed.

@@ -12,8 +12,8 @@ use cluster_folder::{Folder, KeyScheme};
 use coordination_client::Coordination;
 use shared_registers::cluster::ServerAddresses;
 
-use super::{ReplaceKeysArgs, steps};
-use crate::catch_up::{self, confirming};
+use super::{ReplaceKeysArgs, read_earlier_keys, steps};
+use crate::catch_up::{self, confirming, settings};
 use crate::commands::generation::change;
 use crate::commands::members::{Change, chosen_ids};
 use crate::error::bad_input;
@@ -24,6 +24,7 @@ use crate::output;
 use crate::remote::ssh::Prompts;
 use crate::remote::{catalog, client, machines, ssh};
 use crate::session::{self, Operator};
+use crate::side_by_side::side_by_side;
 use crate::units::name_clients;
 
 pub(super) struct Plan {
@@ -64,6 +65,7 @@ impl Plan {
         let folder = Folder::open(&args.dir)?;
         revived_keys::check_revoked_again(&folder)?;
         let servers = staying_servers(&folder, args)?;
+        settings::check(&args.dir, &servers, read_earlier_keys(args)?.as_ref())?;
         let list = own_list(&folder)?;
         let all = 0..list.roster.clients(folder.cluster.clients);
         let ids = BTreeSet::from_iter(all.filter(|id| !list.roster.is_revoked(*id)));
@@ -80,7 +82,9 @@ impl Plan {
             ))
         })?;
         comparison.check_spaces_of(&Vec::from_iter(&machines))?;
-        machines.iter().try_for_each(|machine| check_machine(args, machine))?;
+        side_by_side(&machines, |machine| check_machine(args, machine))
+            .into_iter()
+            .collect::<Result<()>>()?;
         let is_unlisted = |id: &u32| *id != 0 && listed.of_client(*id).is_none();
         Ok(Plan {
             servers,
@@ -134,7 +138,7 @@ impl Plan {
         Ok(text + &confirming::question(&args.dir)?)
     }
 
-    /// The last lines of the command.
+    /// What the command cannot do itself.
     pub(super) fn what_is_left(&self, args: &ReplaceKeysArgs) -> String {
         let (dir, file) = (quote_path(&args.dir), args.keys.display());
         let mut steps = vec![
@@ -165,7 +169,7 @@ impl Plan {
              open the earlier backups."
                 .to_owned(),
         );
-        format!("All keys are replaced. This is left to you:\n* {}", steps.join("\n* "))
+        format!("This is left to you:\n* {}", steps.join("\n* "))
     }
 }
 
@@ -179,9 +183,10 @@ fn staying_servers(folder: &Folder, args: &ReplaceKeysArgs) -> Result<Vec<Server
     if servers.len() <= folder.cluster.f {
         return Err(bad_input("nothing was changed, because most present servers must stay"));
     }
-    for server in &servers {
+    let answers = side_by_side(&servers, |server| catalog::read(server, None, Prompts::Allowed));
+    for (server, answer) in servers.iter().zip(answers) {
         let name = ssh::name(server);
-        let host = catalog::read(server, None, Prompts::Allowed).map_err(|why| {
+        let host = answer.map_err(|why| {
             anyhow!(
                 "nothing was changed, because {name} does not answer ({why:#}); correct that, or \
                  if it is dead, replace it with --machines"

@@ -17,6 +17,7 @@ use crate::commands::generation::args::{ChangeArgs, KeysArg, ProgramArgs};
 use crate::commands::generation::change;
 use crate::commands::members::{self, Change};
 use crate::error::BREAK_IN;
+use crate::final_check::IS_A_STEP;
 use crate::health::counters::Counters;
 use crate::health::{self, STATUS_TIMEOUT, StatusReport};
 use crate::remote::client::Start;
@@ -107,11 +108,27 @@ fn await_steady(
     }
 }
 
+/// F11: tries all that a later step could refuse, while no key is replaced yet.
+pub(super) fn rehearse(args: &ReplaceKeysArgs) -> Result<()> {
+    Folder::lock(&args.dir)?.check_saving(&args.keys)?;
+    // A machine that refuses its present files would refuse the new ones too.
+    let quietly = Visit { is_quiet: true, ..Visit::default() };
+    quietly.make(&args.dir, |_| true)?.check("a trial with the present keys")?;
+    let has_file = read_earlier_keys(args)?.is_some();
+    change::rehearsal::rehearse(&change_args(args, has_file))
+}
+
 /// Starts the next generation, which also has another operator's key.
 pub(super) fn replace_host_keys(args: &ReplaceKeysArgs) -> Result<()> {
-    change::run(&ChangeArgs {
+    change::run(&change_args(args, true))?;
+    say("All servers have new host keys.");
+    save(args)
+}
+
+fn change_args(args: &ReplaceKeysArgs, with_saved_keys: bool) -> ChangeArgs {
+    ChangeArgs {
         dir: args.dir.clone(),
-        keys: KeysArg { keys: Some(args.keys.clone()) },
+        keys: KeysArg { keys: with_saved_keys.then(|| args.keys.clone()) },
         machines: args.machines.clone(),
         package: args.package.clone(),
         backup: None,
@@ -122,9 +139,7 @@ pub(super) fn replace_host_keys(args: &ReplaceKeysArgs) -> Result<()> {
         confirm_restore: false,
         timeout: args.timeout,
         is_a_step: true,
-    })?;
-    say("All servers have new host keys.");
-    save(args)
+    }
 }
 
 pub(super) fn replace_space_key(args: &ReplaceKeysArgs, space: &str) -> Result<()> {
@@ -149,6 +164,7 @@ fn encrypt(args: &ReplaceKeysArgs, space: &str, flags: &[&str]) -> Result<()> {
         .arg(&args.dir)
         .args(["--", space])
         .envs(ssh::connections_for_child())
+        .env(IS_A_STEP, "1")
         .output()?;
     let said = String::from_utf8_lossy(&ended.stderr);
     let mut lines = said.lines().map(|line| line.trim_start_matches("difato: "));

@@ -11,13 +11,17 @@ use serde_json::Value;
 use shared_registers::cluster::Paths;
 
 use crate::remote::client;
+use crate::side_by_side::side_by_side;
 use crate::{output, session};
 
 /// A backup from before a hand-back has the rights of the front ends. This takes them away again.
 pub(crate) fn close_spaces(dir: &Path) -> Result<()> {
     let mut returned = BTreeMap::new();
-    for machine in Machines::load(&Paths::new(dir))?.active().filter(|it| it.front_end.is_some()) {
-        match client::take_over_record(&machine.name) {
+    let listed = Machines::load(&Paths::new(dir))?;
+    let machines: Vec<_> = listed.active().filter(|it| it.front_end.is_some()).collect();
+    let records = side_by_side(&machines, |machine| client::take_over_record(&machine.name));
+    for (machine, record) in machines.iter().zip(records) {
+        match record {
             Ok(record) => returned.extend(returned_space(&record)),
             Err(why) => output::eprint(&format!(
                 "cannot ask {} whether it has handed a space back to etcd: {why:#}",

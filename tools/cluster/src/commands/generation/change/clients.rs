@@ -9,6 +9,7 @@ use shared_registers::cluster::Paths;
 
 use super::say;
 use crate::commands::generation::args::ChangeArgs;
+use crate::final_check::{FinalCheck, HostSsh};
 use crate::remote::client::Start;
 use crate::remote::machines::{self, RESTORE_CONDITIONS, Visit};
 
@@ -38,6 +39,18 @@ pub(super) fn question(args: &ChangeArgs) -> Result<String> {
 pub(super) fn follow_restore(args: &ChangeArgs) -> Result<bool> {
     let is_confirmed = !args.yes || args.confirm_restore;
     Ok(args.backup.is_some() && is_confirmed && machines::are_listed(&args.dir)?)
+}
+
+/// Call it before the switch. Before a restore, no machine can show what it reads.
+pub(super) fn begin_check(args: &ChangeArgs) -> FinalCheck {
+    let mut check = FinalCheck::new(&args.dir, HostSsh::Required);
+    if args.backup.is_none() && !args.is_a_step {
+        return check.note_access();
+    }
+    if args.yes && !args.confirm_restore {
+        check.skip_machines("the restore is not confirmed for them");
+    }
+    check
 }
 
 /// Fails if a machine cannot work, because a confirmed restore has missed it.

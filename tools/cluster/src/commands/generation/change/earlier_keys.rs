@@ -40,6 +40,7 @@ fn encrypt(dir: &Path, space: &str, from: KeyId) -> Result<()> {
         .arg(dir)
         .args(["--", space])
         .envs(crate::remote::ssh::connections_for_child())
+        .env(crate::final_check::IS_A_STEP, "1")
         .status()?;
     // It also fails if it has only missed a machine.
     ensure!(opens(dir, space)?, "`difato space encrypt` has ended with {ended}");

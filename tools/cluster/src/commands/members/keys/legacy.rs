@@ -18,11 +18,13 @@ use shared_registers::ids::{ClientId, ServerId};
 use super::args::ExpireArgs;
 use crate::commands::members::servers;
 use crate::error::bad_input;
+use crate::final_check::{FinalCheck, HostSsh};
 use crate::health::counters::Counters;
 use crate::health::legacy::fixed_keys;
 use crate::health::{STATUS_TIMEOUT, StatusReport, is_verified};
 use crate::remote::ssh::{self, Prompts};
 use crate::remote::{catalog, everywhere};
+use crate::side_by_side::side_by_side;
 use crate::{catch_up, output, session};
 
 pub(crate) fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
@@ -64,6 +66,24 @@ pub(crate) fn prepare(dir: &Path, admin_key: Option<PublicKey>) -> Result<()> {
     ))
 }
 
+/// Runs `difato keys expire`.
+pub(crate) fn expire_and_check(args: &ExpireArgs) -> Result<()> {
+    expire(args)?;
+    check_expiry(args)
+}
+
+/// A machine that `keys prepare` has missed is locked out now. With `--force`, that was accepted.
+pub(crate) fn check_expiry(args: &ExpireArgs) -> Result<()> {
+    let mut check =
+        FinalCheck::new(&args.dir, if args.ssh { HostSsh::Tried } else { HostSsh::Unused });
+    if !args.ssh {
+        check.skip_machines("that takes --ssh");
+    }
+    // A read before the change could use a fixed key, and the hosts would then refuse the change.
+    let check = if args.force { check } else { check.assume_access() };
+    check.finish(|_| false, Ok(()))
+}
+
 pub(crate) fn expire(args: &ExpireArgs) -> Result<()> {
     if args.ssh {
         everywhere::check_sudo(&args.dir)?;
@@ -103,8 +123,8 @@ pub(crate) fn expire(args: &ExpireArgs) -> Result<()> {
 /// The hosts are about to get the folder's admin key. That must not replace a colleague's.
 fn check_admin_key(Folder { paths, cluster }: &Folder) -> Result<()> {
     // The command itself names a host that does not answer.
-    let hosts = cluster.servers.iter().flat_map(|it| catalog::read(it, None, Prompts::Allowed));
-    for host in hosts {
+    let hosts = side_by_side(&cluster.servers, |it| catalog::read(it, None, Prompts::Allowed));
+    for host in hosts.into_iter().flatten() {
         if host.cluster.admin_key().is_some_and(|key| Some(key) != cluster.admin_key()) {
             return Err(bad_input(format!(
                 "nothing was changed, because {} has an admin key that {} lacks; run this in the \

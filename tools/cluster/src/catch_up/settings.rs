@@ -1,0 +1,102 @@
+//! Compares the settings in `cluster.toml` that the operator's folder and all hosts must share before
+//! a plan, and names each difference (F11).
+//!
+//! A host's file is not signed, so a folder never takes a value on the hosts' word alone. It takes
+//! a limit from the saved keys, once the hosts show that this is the value in use.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::Result;
+use cluster_folder::Folder;
+use cluster_folder::saved_keys::SavedKeys;
+use serde_json::{Value, json};
+use shared_registers::cluster::{Cluster, ServerAddresses};
+
+use crate::error::bad_input;
+use crate::output;
+use crate::remote::ssh::Prompts;
+use crate::remote::{catalog, ssh};
+use crate::side_by_side::side_by_side;
+
+/// The values by their names in `cluster.toml`. JSON writes each of them as TOML does.
+pub(crate) type Settings = BTreeMap<String, Value>;
+
+fn limits(cluster: &Cluster) -> Settings {
+    serde_json::from_value(json!(cluster.limits)).expect("a struct becomes an object")
+}
+
+/// A program is left out, because another folder may have changed it, and the hosts know better.
+pub(crate) fn shared(cluster: &Cluster) -> Settings {
+    let mut all = limits(cluster);
+    all.insert("clients".to_owned(), json!(cluster.clients));
+    all.insert("client_auth".to_owned(), json!(cluster.client_auth));
+    all.insert("lease_clock".to_owned(), json!(cluster.lease_clock));
+    if cluster.program().is_none() {
+        all.insert("application".to_owned(), json!(cluster.application.to_ascii_lowercase()));
+    }
+    all
+}
+
+/// Completes a sentence that begins with a host's name. `None` if the host has the same values.
+pub(crate) fn difference(folder: &Folder, hosts: &Settings) -> Option<String> {
+    let (mut theirs, mut ours) = (Vec::new(), Vec::new());
+    for (name, own) in shared(&folder.cluster) {
+        if let Some(other) = hosts.get(&name).filter(|other| **other != own) {
+            theirs.push(format!("`{name} = {}`", output::json_line(other)));
+            ours.push(format!("`{name} = {own}`"));
+        }
+    }
+    let file = folder.paths.cluster_toml();
+    let file = file.display();
+    (!theirs.is_empty()).then(|| {
+        format!(
+            "has other settings than this folder: {}, where {file} has {}; if the host is right, \
+             write its value into {file}; otherwise correct the host's cluster.toml, and restart it",
+            theirs.join(" and "),
+            ours.join(" and ")
+        )
+    })
+}
+
+/// Fails if one of these servers has other settings than the folder, after the folder has taken what
+/// it may from the `saved` keys. A host that is new or does not answer is left to the command.
+pub(crate) fn check(
+    dir: &Path,
+    servers: &[ServerAddresses],
+    saved: Option<&SavedKeys>,
+) -> Result<()> {
+    let mut folder = Folder::open(dir)?;
+    let mut present = folder.cluster.servers.clone();
+    present.retain(|server| servers.iter().any(|other| other.trusted == server.trusted));
+    let answers = side_by_side(&present, |server| catalog::read(server, None, Prompts::Allowed));
+    let mut hosts: Vec<_> = answers.into_iter().flatten().collect();
+    hosts.retain(|host| host.cluster.id() == folder.cluster.id());
+
+    let own = limits(&folder.cluster);
+    let mut taken = saved.map(|saved| limits(&saved.cluster)).unwrap_or_default();
+    taken.retain(|name, value| {
+        let all_use_it = hosts.iter().all(|host| limits(&host.cluster)[name] == *value);
+        own[name] != *value && hosts.len() > folder.cluster.f && all_use_it
+    });
+    if !taken.is_empty() {
+        let mut locked = Folder::lock_as_owner(dir)?;
+        locked.edit(|text| {
+            taken.iter().try_for_each(|(name, value)| text.set_limit(name, &value.to_string()))
+        })?;
+        folder = locked.unlock();
+        for (name, value) in &taken {
+            output::eprint(&format!(
+                "this folder has taken `{name} = {value}` from the saved keys"
+            ));
+        }
+    }
+
+    for host in &hosts {
+        if let Some(why) = difference(&folder, &shared(&host.cluster)) {
+            let name = ssh::name(&host.server);
+            return Err(bad_input(format!("nothing was changed, because {name} {why}")));
+        }
+    }
+    Ok(())
+}
