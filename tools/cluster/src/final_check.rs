@@ -1,4 +1,4 @@
-//! The last step of each command that changes access (F9). It tries the result end to end.
+//! The last step of each command that changes access (F10). It tries the result end to end.
 //!
 //! A step can succeed and still have no effect: a host agent keeps its old list, or a login keeps a
 //! key that the command has replaced. So the check believes no earlier step. It asks the hosts and

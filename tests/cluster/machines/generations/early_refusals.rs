@@ -1,5 +1,5 @@
-//! Tests that bad entries of `machines.toml` reach no catalog and block nothing (F6, F10), and that
-//! commands refuse before their first change (F11).
+//! Tests that bad entries of `machines.toml` reach no catalog and block nothing (F6, F11), and that
+//! commands refuse before their first change (F12).
 
 use std::fs;
 
@@ -80,7 +80,7 @@ fn f6_a_bad_entry_that_is_in_the_catalog_can_be_removed() {
 }
 
 #[test]
-fn f10_an_unreadable_list_of_machines_blocks_all_but_a_revocation() {
+fn f11_an_unreadable_list_of_machines_blocks_all_but_a_revocation() {
     let fleet = Fleet::with_two_folders();
     fleet.run("cp c/machines.toml whole; echo 'client = = 4' >>c/machines.toml");
     for command in ["add", "rotate 4"] {
@@ -103,7 +103,7 @@ fn f10_an_unreadable_list_of_machines_blocks_all_but_a_revocation() {
 
 #[test]
 #[ignore = "takes 15 s or more: .ci/run slow"]
-fn f11_a_colleagues_setting_is_named_and_comes_only_from_the_saved_keys() {
+fn f12_a_colleagues_setting_is_named_and_comes_only_from_the_saved_keys() {
     let fleet = Fleet::with_two_folders();
     fleet.run("sed -i 's/^client_rate = 0/client_rate = 1000/' {d,$M0,$M1,$M2}/cluster.toml");
     let named = "`client_rate = 1000`, where c/cluster.toml has `client_rate = 0`; if the host is \
@@ -120,7 +120,7 @@ fn f11_a_colleagues_setting_is_named_and_comes_only_from_the_saved_keys() {
 }
 
 #[test]
-fn f11_no_key_is_replaced_if_a_later_step_would_refuse() {
+fn f12_no_key_is_replaced_if_a_later_step_would_refuse() {
     let fleet = Fleet::with_two_folders();
     let with_new_machine = format!("{REPLACE} --machines $M0,$M1,$M3");
     fleet.is_refused_in_time(&format!("touch $M3.down; {with_new_machine}"), 1, "no route");

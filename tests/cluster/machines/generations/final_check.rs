@@ -1,5 +1,5 @@
-//! Tests that a command which changes access tries its result (F9), and that a revocation does not
-//! wait for `--ssh` (F10). Hooks let a step report success without having any effect.
+//! Tests that a command which changes access tries its result (F10), and that a revocation does not
+//! wait for `--ssh` (F11). Hooks let a step report success without having any effect.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -44,7 +44,7 @@ fn assert_has(said: &str, words: &str) {
 }
 
 #[test]
-fn f10_a_revocation_reaches_the_hosts_without_the_flag_and_without_prompts() {
+fn f11_a_revocation_reaches_the_hosts_without_the_flag_and_without_prompts() {
     let fleet = Fleet::with_two_folders();
     fleet.site.log_ssh();
     let said = fleet.ends_with("difato client revoke --dir c 4", 0, "is in force on all 3 hosts");
@@ -71,7 +71,7 @@ fn f10_a_revocation_reaches_the_hosts_without_the_flag_and_without_prompts() {
 }
 
 #[test]
-fn f10_a_revocation_that_misses_a_host_says_so_first_until_that_ends() {
+fn f11_a_revocation_that_misses_a_host_says_so_first_until_that_ends() {
     let fleet = Fleet::with_two_folders();
     let list = |flags: &str| fleet.try_run(&format!("difato client list --dir c {flags}"));
     let first_line =
@@ -104,7 +104,7 @@ fn f10_a_revocation_that_misses_a_host_says_so_first_until_that_ends() {
 }
 
 #[test]
-fn f10_a_trial_cluster_gets_no_ssh() {
+fn f11_a_trial_cluster_gets_no_ssh() {
     let site = Site::new();
     site.log_ssh();
     let said = site.run("difato cluster init c --clients 4 $WALL; difato client revoke --dir c 1");
@@ -116,7 +116,7 @@ fn f10_a_trial_cluster_gets_no_ssh() {
 }
 
 #[test]
-fn f9_a_list_that_is_only_on_a_hosts_disk_is_not_in_force() {
+fn f10_a_list_that_is_only_on_a_hosts_disk_is_not_in_force() {
     let fleet = Fleet::with_machine();
     fleet.site.hook(
         "case $MACHINE:$command in *1:*client?apply*) cat >$MACHINE/keys/clients.key; exit ;; esac",
@@ -137,7 +137,7 @@ fn f9_a_list_that_is_only_on_a_hosts_disk_is_not_in_force() {
 }
 
 #[test]
-fn f9_a_machine_that_cannot_read_with_the_new_keys_fails_the_command() {
+fn f10_a_machine_that_cannot_read_with_the_new_keys_fails_the_command() {
     let fleet = Fleet::with_two_folders();
     for (command, unreadable) in [
         ("space encrypt etcd --client 0", "the space etcd"),
@@ -156,7 +156,7 @@ fn f9_a_machine_that_cannot_read_with_the_new_keys_fails_the_command() {
 }
 
 #[test]
-fn f9_a_front_end_is_tried_and_so_is_a_login_that_the_list_has_lost() {
+fn f10_a_front_end_is_tried_and_so_is_a_login_that_the_list_has_lost() {
     let fleet = Fleet::with_machine();
     let site = &fleet.site;
     site.hook(
@@ -190,7 +190,7 @@ fn f9_a_front_end_is_tried_and_so_is_a_login_that_the_list_has_lost() {
 
 #[test]
 #[ignore = "takes 15 s or more: .ci/run slow"]
-fn f9_changes_of_all_keys_and_restores_end_by_trying_the_machines() {
+fn f10_changes_of_all_keys_and_restores_end_by_trying_the_machines() {
     let fleet = Fleet::with_two_folders();
     let change = "difato cluster change --dir c --keys cluster.keys --yes";
     let works = "checked: the login on a can read the spaces default, etcd\n";

@@ -1,5 +1,5 @@
 //! Compares the settings in `cluster.toml` that the operator's folder and all hosts must share before
-//! a plan, and names each difference (F11).
+//! a plan, and names each difference (F12).
 //!
 //! A host's file is not signed, so a folder never takes a value on the hosts' word alone. It takes
 //! a limit from the saved keys, once the hosts show that this is the value in use.

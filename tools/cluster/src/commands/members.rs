@@ -138,7 +138,7 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     check.finish(|machine| with_new_key.contains(&machine.client), so_far)
 }
 
-/// F11: refuses what would otherwise fail once the change is stored.
+/// F12: refuses what would otherwise fail once the change is stored.
 fn check_change(change: &Change, args: &ChangeArgs) -> Result<()> {
     let dir = &args.folder.dir;
     // One host must not be able to block a revocation.
@@ -154,7 +154,7 @@ fn check_change(change: &Change, args: &ChangeArgs) -> Result<()> {
     let paths = Paths::new(dir);
     let unchanged = "nothing was changed";
     match change {
-        // F10: no mistake in a file holds up a revocation, or a new key for client 0 alone.
+        // F11: no mistake in a file holds up a revocation, or a new key for client 0 alone.
         Change::Revoke(_) => {}
         Change::Rotate { ids, .. } if ids.iter().all(|id| *id == 0) => {}
         Change::Rotate { ids, .. } => {
@@ -168,7 +168,7 @@ fn check_change(change: &Change, args: &ChangeArgs) -> Result<()> {
     Ok(())
 }
 
-/// F10: a revocation is urgent, so it tries the hosts unasked. With `--force` it does not, because
+/// F11: a revocation is urgent, so it tries the hosts unasked. With `--force` it does not, because
 /// a list that was compared with nothing may be a rival of the cluster's.
 fn choose_ssh(change: &Change, args: &ChangeArgs) -> Result<HostSsh> {
     if args.ssh {

@@ -207,7 +207,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn f9_a_list_on_the_disk_counts_only_for_a_stopped_host() {
+    fn f10_a_list_on_the_disk_counts_only_for_a_stopped_host() {
         let key = SigningKey::new(&Secret::new([1; 32]));
         let revoke = |list: &ClientList, id| list.changed(&[(id, None)].into(), &key);
         let own = revoke(&ClientList::new(key.public()), 1);

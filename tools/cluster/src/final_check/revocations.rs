@@ -1,4 +1,4 @@
-//! Finds the revocations that are stored in the folder, and that a host may still lack (F10). Such
+//! Finds the revocations that are stored in the folder, and that a host may still lack (F11). Such
 //! a host accepts the revoked key from its guest, so the operator must not take them for done.
 
 use std::collections::{BTreeMap, BTreeSet};

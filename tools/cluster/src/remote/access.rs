@@ -1,4 +1,4 @@
-//! The questions of the final check (F9): which client list a host enforces, and what an account of
+//! The questions of the final check (F10): which client list a host enforces, and what an account of
 //! a client machine can read. They change nothing, and machines of earlier releases answer them too.
 
 use std::io::{Read, Write};

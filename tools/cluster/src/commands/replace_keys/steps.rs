@@ -108,7 +108,7 @@ fn await_steady(
     }
 }
 
-/// F11: tries all that a later step could refuse, while no key is replaced yet.
+/// F12: tries all that a later step could refuse, while no key is replaced yet.
 pub(super) fn rehearse(args: &ReplaceKeysArgs) -> Result<()> {
     Folder::lock(&args.dir)?.check_saving(&args.keys)?;
     // A machine that refuses its present files would refuse the new ones too.

@@ -1,4 +1,4 @@
-//! A dry run of `cluster change`, up to its plan (F11). `cluster replace-keys` changes the servers
+//! A dry run of `cluster change`, up to its plan (F12). `cluster replace-keys` changes the servers
 //! only after it has replaced other keys, and a refusal then would leave it half done.
 
 use anyhow::Result;
