@@ -18,6 +18,7 @@ use crate::creation::secret;
 use crate::error::bad_input;
 use crate::open_items::Item;
 use crate::plan_file::PlanFile;
+use crate::revived_keys::RevivedKeys;
 use crate::saved_keys::SavedKeys;
 use crate::shell::quote_path;
 use crate::{Folder, LockedFolder, folder, host, staging, steps};
@@ -156,6 +157,8 @@ impl LockedFolder {
 
     /// F8: gives the folder a new admin key, and notes that all other keys are yet to follow.
     pub fn begin_replacing_keys(&mut self) -> Result<()> {
+        // A damaged note counts for the folder's admin key, and must not pass on to the new one.
+        RevivedKeys::of(self).map_or(Ok(()), |note| self.take_revived_keys(note))?;
         folder::write(&self.paths, &replacing_path(&self.paths), b"")?;
         folder::write_toml(&self.paths, &key_path(&self.paths), &AdminKeys { admin: secret()? })?;
         self.trust_admin_key(&load_key(&self.paths)?.public())
