@@ -29,7 +29,8 @@ pub(crate) const FILE: &str = "revived-keys.toml";
 
 #[derive(Serialize, Deserialize)]
 pub struct RevivedKeys {
-    admin_key: PublicKey,
+    /// The admin key of the restore.
+    pub admin_key: PublicKey,
     /// The clients that are known to have been revoked before the restore.
     #[serde(default)]
     revoked: BTreeSet<u32>,

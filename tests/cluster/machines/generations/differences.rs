@@ -191,6 +191,13 @@ fn f9_a_space_key_that_a_withdrawn_client_had_is_shown_to_all_until_it_is_replac
     fleet.warns("bare", ETCD_IS_KNOWN);
     fleet.mend("new", ETCD_IS_KNOWN);
     fleet.is_over("bare c d", "may be known");
+
+    // Older saved keys take no record away.
+    fleet.run(&format!(
+        "{HOSTS_DOWN}; difato client revoke --dir new --force 1; rm new/open-items.json
+         difato cluster restore-keys --dir new cluster.keys"
+    ));
+    fleet.warns("new", &format!("{ETCD_IS_KNOWN} the revoked client 1"));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use cluster_folder::catalog::Catalog;
 use cluster_folder::open_items::{Item, Kind, exposed, key_tag};
 use cluster_folder::revived_keys::RevivedKeys;
 use cluster_folder::{Folder, LockedFolder};
+use protocol::generation::fingerprint;
 
 use crate::health::StatusReport;
 use crate::health::access::edits::edited_machines;
@@ -34,7 +35,8 @@ pub(super) fn exchange(dir: &Path, reports: &[StatusReport]) {
         return;
     }
     let _ = folder.note_exposed(reported.items.iter().copied().filter(|item| item.is_exposure()));
-    let revived = reported.if_revived.filter(|_| RevivedKeys::of(&folder).is_some());
+    let revived = RevivedKeys::of(&folder).map(|note| fingerprint(note.admin_key.bytes()));
+    let revived = revived.map(|admin_key| Item::new(Kind::RevivedKeys, 0, admin_key));
     let paths = folder.unlock().paths;
     let replacement = replacing_path(&paths).exists().then_some(Item::REPLACEMENT);
     let in_force: BTreeSet<u64> = reported.space_keys.values().copied().map(key_tag).collect();

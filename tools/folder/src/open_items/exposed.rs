@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use coordination_client::key_file::FOLDER;
-use shared_registers::cluster::Paths;
+use serde::{Deserialize, Serialize};
+use shared_registers::cluster::{Paths, decode};
 use zeroize::Zeroizing;
 
 use super::Item;
@@ -22,8 +23,15 @@ const MAX_EXPOSURES: usize = 1 << 14;
 /// The files of the saved keys, by their paths in a folder.
 type Files = BTreeMap<String, Zeroizing<Vec<u8>>>;
 
+/// It is TOML, because `restore-keys` takes any other file in `keys` for damaged, and replaces it.
+#[derive(Serialize, Deserialize)]
+struct Lines {
+    items: Vec<Item>,
+}
+
 fn parse(bytes: &[u8]) -> Vec<Item> {
-    serde_json::from_slice(bytes).unwrap_or_default()
+    let lines = decode(bytes).ok().and_then(|text| toml::from_str::<Lines>(&text).ok());
+    lines.map(|lines| lines.items).unwrap_or_default()
 }
 
 /// The folder's items, the oldest first. A damaged file counts as none.
@@ -44,7 +52,7 @@ impl LockedFolder {
             return Ok(());
         }
         items.drain(..items.len().saturating_sub(MAX_EXPOSURES));
-        folder::write(&self.paths, &self.paths.dir().join(FILE), &serde_json::to_vec(&items)?)
+        folder::write_toml(&self.paths, &self.paths.dir().join(FILE), &Lines { items })
     }
 
     /// Takes the items of the saved keys.
@@ -57,7 +65,7 @@ impl LockedFolder {
         self.take_exposed(saved)?;
         let items = load(&self.paths);
         if !items.is_empty() {
-            saved.insert(FILE.to_owned(), serde_json::to_vec(&items)?.into());
+            saved.insert(FILE.to_owned(), toml::to_string(&Lines { items })?.into_bytes().into());
         }
         Ok(())
     }
