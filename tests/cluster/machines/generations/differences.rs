@@ -113,6 +113,11 @@ fn f9_a_folder_that_is_ahead_names_each_change_and_each_host_that_lacks_it() {
     fleet.cannot_read("a");
     fleet.run(FETCH);
     fleet.is_over("d", "lacks the present key");
+
+    // One command catches up with Ann's list, and then goes ahead of that.
+    fleet.run("difato client add --dir c --ssh; difato client add --dir d");
+    assert!(!fleet.status_without_ssh("d").contains("is behind"));
+    fleet.mend("d", "the addition of client 8 is not in force");
 }
 
 #[test]

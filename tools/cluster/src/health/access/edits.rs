@@ -1,6 +1,7 @@
 //! Hand edits of the operator's files that are not in force, and mistakes in them. No server reads
 //! these copies, so an edit changes nothing until a command takes it to the cluster.
 
+use client::directory;
 use cluster_folder::Folder;
 use cluster_folder::catalog::inventory::{Inventory, OwnFiles};
 use cluster_folder::catalog::seen::Seen;
@@ -43,8 +44,13 @@ pub(crate) fn edited_machines(folder: &Folder) -> Vec<(Option<Machine>, Machine)
 }
 
 fn unreadable_machines(view: &View) -> Option<Warning> {
-    let dir = view.folder.paths.dir();
-    let why = format!("{:#}", Machines::load(&view.folder.paths).err()?);
+    let (paths, dir) = (&view.folder.paths, view.folder.paths.dir());
+    let why = format!("{:#}", Machines::load(paths).err()?);
+    let what = "the list of client machines cannot be read, so no change reaches them".to_owned();
+    // The list needs `clients.toml`, whose errors have their own advice.
+    if directory::check_present(paths).is_err() || directory::load(paths).is_err() {
+        return Some(Warning { what, advice: why });
+    }
     // The advice of that error has no command to paste.
     let why = why.rsplit_once("; ").map_or(why.as_str(), |(cause, _)| cause);
     // In a warning, backticks mark what to type.
@@ -52,7 +58,7 @@ fn unreadable_machines(view: &View) -> Option<Warning> {
     let file = quote_path(&dir.join("machines.toml"));
     let aside = quote_path(&dir.join("machines.toml.bad"));
     Some(Warning {
-        what: "the list of client machines cannot be read, so no change reaches them".to_owned(),
+        what,
         advice: format!(
             "{why}; correct that, or give up your edits with `mv {file} {aside} && {}`",
             operator_folder::restore_keys_command(dir)
@@ -61,16 +67,16 @@ fn unreadable_machines(view: &View) -> Option<Warning> {
 }
 
 fn unknown_clients(view: &View) -> Option<Warning> {
-    let clients = view.list.roster.clients(view.folder.cluster.clients);
-    let unknown = view.machines.all().iter().filter(|machine| machine.client >= clients);
-    let names: Vec<String> =
-        unknown.map(|machine| format!("{} (client {})", machine.name, machine.client)).collect();
+    let describe = |machine: &Machine| format!("{} (client {})", machine.name, machine.client);
+    let names: Vec<String> = view.machines.unknown().map(describe).collect();
+    // A folder with servers of its own compares nothing, so no command removes the entry there.
+    let removal = match view.folder.servers().next() {
+        Some(_) => "delete the entry".to_owned(),
+        None => format!("remove the entry with `difato client update --dir {}`", view.dir),
+    };
     (!names.is_empty()).then(|| Warning {
         what: format!("machines.toml lists {}, but there is no such client", names.join(", ")),
-        advice: format!(
-            "correct the id, or remove the entry with `difato client update --dir {}`",
-            view.dir
-        ),
+        advice: format!("correct the id, or {removal}"),
     })
 }
 
