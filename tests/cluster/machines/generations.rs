@@ -11,6 +11,7 @@ mod early_refusals;
 mod final_check;
 mod lagging;
 mod one_sync;
+mod previous_release;
 mod programs;
 mod real_ssh;
 mod replace_keys;

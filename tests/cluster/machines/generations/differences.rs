@@ -17,6 +17,7 @@ const ETCD_IS_KNOWN: &str = "the key of the space \"etcd\" may be known to";
 const FRONT_END: &str = r#"
     case $command in
         *difato-etcd*enable) echo true; exit ;;
+        *runuser*--limit*) echo 99; sed 's/.*/0 /'; exit ;;
         *runuser*--describe) echo null; exit ;;
         *runuser*) echo '"current"'; exit ;;
     esac"#;

@@ -208,3 +208,29 @@ fn f10_changes_of_all_keys_and_restores_end_by_trying_the_machines() {
     fleet.site.hook(A_DROPS_BUNDLES);
     fleet.ends_with(&format!("{change} --backup backup --confirm-restore"), 1, open);
 }
+
+#[test]
+fn f10_a_stopped_cluster_leaves_only_the_keys_to_compare() {
+    let fleet = Fleet::with_machine();
+    fleet.stop("$M0 $M1 $M2");
+    let rotate = "difato client rotate --dir c --ssh 4";
+    let said =
+        fleet.ends_with(rotate, 0, "checked: the login on a has the present key of client 4");
+    assert_has(&said, "not checked: what the client machines can read, because too few servers");
+    assert_has(&said, "is stored for the next start of all 3 hosts");
+    fleet.site.hook(A_DROPS_BUNDLES);
+    fleet.ends_with(rotate, 1, "still open: the login on a lacks the present key of client 4");
+}
+
+#[test]
+fn f10_the_end_of_fixed_keys_names_a_machine_that_it_has_locked_out() {
+    let fleet = Fleet::new();
+    fleet.run("difato cluster init c --machines $M0,$M1,$M2 --clients 4 --fixed-keys");
+    fleet.install(3);
+    fleet.run("difato client setup --dir c a; difato keys prepare --dir c");
+    let expire = "difato keys expire --dir c --ssh";
+    let said = fleet.ends_with(expire, 1, "still open: the login on a cannot read");
+    assert_has(&said, "difato keys prepare");
+    fleet.run("ssh a difato keys prepare");
+    fleet.ends_with(expire, 0, "checked: the login on a can read");
+}
