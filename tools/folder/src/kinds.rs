@@ -66,7 +66,6 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("open-items.json",          &[]),
     ("seen.json",                &[Secret]),
     ("replacing-keys",           &[]),
-    ("revived-keys.toml",        &[Saved]),
     ("served-space",             &[]),
     ("etcd-users.toml",          &[]),
     ("programs/*",               &[Executable, InServerBundle]),

@@ -1,9 +1,12 @@
-//! `revived-keys.toml`: the note that a restore has brought back keys which had been replaced (G9).
+//! `keys/spaces/revived`: the note that a restore has brought back replaced keys (G9).
 //!
 //! The restored cluster cannot know that, because it has lost the newer keys. So the operator's
 //! folder keeps this note, and the saved keys carry it to other folders. The note names the admin
 //! key of the restore. `cluster replace-keys` retires that key, and so ends every copy of the note,
 //! also those in old saved keys.
+//!
+//! The file lies beside the space keys, because release 0.6 refuses to update saved keys that have
+//! an unknown file anywhere else.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -25,7 +28,7 @@ use crate::space_keys::SpaceKeys;
 use crate::state::read_whole;
 use crate::{Folder, LockedFolder, clients, folder, kept, steps};
 
-pub(crate) const FILE: &str = "revived-keys.toml";
+pub(crate) const FILE: &str = "keys/spaces/revived";
 
 #[derive(Serialize, Deserialize)]
 pub struct RevivedKeys {
@@ -127,6 +130,7 @@ impl LockedFolder {
         let closed: BTreeSet<_> = seen.closed_spaces.iter().chain(&note.closed_spaces).collect();
         seen.closed_spaces = closed.into_iter().cloned().collect();
         self.set_seen(&seen)?;
+        self.create_spaces_folder()?;
         folder::write_toml(&self.paths, &path(&self.paths), &note)
     }
 

@@ -131,6 +131,11 @@ fn admin_key_in(bytes: &[u8], cluster: &Cluster) -> Option<SigningKey> {
     Some(key).filter(|key| Some(key.public()) == cluster.admin_key())
 }
 
+/// Whether a folder joins this file of the saved keys with its own, and so never just copies it.
+fn is_merged(name: &str) -> bool {
+    is_key_file(name) || name == revived_keys::FILE
+}
+
 /// Whether a file of the saved keys has the form that its name requires.
 fn is_whole(name: &str, bytes: &[u8]) -> bool {
     let is_clients = name.starts_with("keys/client-") && !name.ends_with(".former.key");
@@ -291,7 +296,7 @@ impl SavedKeys {
         folder.take_exposed(&self.files)?;
         let (paths, client_0) = (&folder.paths, folder.paths.client_keys(ClientId(0)));
         let files =
-            self.files.iter().filter(|(it, _)| !Kind::of(it).is(Rule::Offline) && !is_key_file(it));
+            self.files.iter().filter(|(it, _)| !Kind::of(it).is(Rule::Offline) && !is_merged(it));
         let mut files = Vec::from_iter(files.map(|(name, bytes)| (paths.dir().join(name), bytes)));
         files.retain(|(path, _)| !client_0.exists() && !path.exists());
         files.sort_by_key(|(path, _)| *path == client_0);

@@ -288,6 +288,12 @@ impl LockedFolder {
     }
 
     fn write_space_key(&self, path: &Path, file: &KeyFile) -> Result<()> {
+        self.create_spaces_folder()?;
+        folder::write(&self.paths, path, file.to_text().as_bytes())
+    }
+
+    /// Creates `keys/spaces`, which a cluster without encrypted spaces lacks.
+    pub(crate) fn create_spaces_folder(&self) -> Result<()> {
         let (keys, spaces) = (self.paths.keys(), self.paths.dir().join(FOLDER));
         // A client that cannot look into the folder is blocked from every space.
         let like_keys = |keys: Metadata| {
@@ -300,6 +306,6 @@ impl LockedFolder {
                 .and_then(|()| steps::sync(&keys))
                 .map_err(|error| cannot_replace(&spaces, error))?;
         }
-        folder::write(&self.paths, path, file.to_text().as_bytes())
+        Ok(())
     }
 }

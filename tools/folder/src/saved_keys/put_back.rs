@@ -13,7 +13,7 @@ use shared_registers::cluster::{Paths, load_keys};
 use shared_registers::ids::ClientId;
 
 use super::forms::{self, Files};
-use super::{SavedKeys, is_whole, short};
+use super::{SavedKeys, is_merged, is_whole, short};
 use crate::clients::{KeyFiles, operator_keys};
 use crate::error::bad_input;
 use crate::kinds::{self, Kind, Rule};
@@ -179,7 +179,7 @@ impl SavedKeys {
             let kind = Kind::of(name);
             let runs_here = folder.servers().any(|id| Some(u32::from(id.0)) == kind.id);
             let is_wanted = name.starts_with("keys/")
-                && !is_key_file(name)
+                && !is_merged(name)
                 && !outdated.contains(&name.as_str())
                 && (with_offline || runs_here || !kind.is(Rule::Offline));
             let path = paths.dir().join(name);

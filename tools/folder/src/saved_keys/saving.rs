@@ -124,9 +124,12 @@ impl LockedFolder {
                 files.insert(name, bytes);
             }
         }
-        files.retain(|name, bytes| {
-            name != revived_keys::FILE || RevivedKeys::in_copy(bytes, &self.cluster).is_some()
-        });
+        // The folder has taken the file's note, unless that has ended.
+        files.remove(revived_keys::FILE);
+        if let Some(note) = RevivedKeys::of(self) {
+            files
+                .insert(revived_keys::FILE.to_owned(), toml::to_string(&note)?.into_bytes().into());
+        }
         if let Some(text) = server_settings::completed(paths)? {
             files.insert("server.toml".to_owned(), text.into_bytes().into());
         }
