@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context, Result};
+use cluster_folder::Folder;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::SockaddrStorage;
 use shared_registers::cluster::{ServerAddresses, names};
@@ -55,6 +56,12 @@ pub(crate) fn is_local(address: &SocketAddr) -> bool {
     let ip = address.ip().to_canonical();
     let name = names::name_of(address).unwrap_or_default();
     ip.is_loopback() || ip.is_unspecified() || format!(".{name}").contains(".localhost:")
+}
+
+/// The hosts and guests of a trial cluster have loopback addresses of their own, and no ssh.
+pub(crate) fn is_trial(folder: &Folder) -> bool {
+    let mut servers = folder.cluster.servers.iter();
+    servers.all(|server| is_local(&server.trusted) && server.trusted.ip() != server.payload.ip())
 }
 
 const HOST_PORT: u16 = 7000;

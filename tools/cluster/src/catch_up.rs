@@ -36,7 +36,7 @@ use shared_registers::ids::ClientId;
 
 use self::hosts::Outcome;
 pub(crate) use self::hosts::Urgency;
-use crate::addresses::is_local;
+pub(crate) use crate::addresses::is_trial;
 use crate::error::bad_input;
 use crate::health::comparison::{Guests, LaterKeys, Verdict, own_list};
 use crate::health::{STATUS_TIMEOUT, StatusReport};
@@ -106,12 +106,6 @@ pub(crate) fn recall(dir: &Path) -> Result<()> {
 /// Notes which versions of the client list these hosts have just confirmed.
 pub(crate) fn note_enforced(folder: &Folder, versions: BTreeMap<u16, u32>) {
     merging::note(folder.paths.dir(), |_, seen| seen.note_enforced(&folder.cluster, versions));
-}
-
-/// The hosts and guests of a trial cluster have loopback addresses of their own.
-pub(crate) fn is_trial(folder: &Folder) -> bool {
-    let mut servers = folder.cluster.servers.iter();
-    servers.all(|it| is_local(&it.trusted) && it.trusted.ip() != it.payload.ip())
 }
 
 /// A trial cluster starts as it is.

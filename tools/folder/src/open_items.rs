@@ -17,6 +17,7 @@ mod changes;
 pub mod exposed;
 pub mod host;
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -34,6 +35,11 @@ const SUBJECT_BITS: u32 = 40;
 const CLIENT_BITS: u32 = 16;
 /// The most items in each set of a folder. That is several for each possible client.
 const MAX_ITEMS: usize = 1 << 15;
+/// The hosts' last slots are kept for the items that say that an old key still works. Otherwise
+/// many dead machines could hide those from the other operators.
+const SLOTS_FOR_OLD_KEYS: usize = 32;
+/// The very last of these slots are kept for the items that concern all keys at once.
+const SLOTS_FOR_ALL_KEYS: usize = 4;
 
 /// What is open. The numbers are stored, so they never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,6 +113,17 @@ impl Item {
         Kind::EXPOSURES.into_iter().any(|kind| self.is(kind))
     }
 
+    /// The item goes to the hosts only while they have fewer items than this.
+    fn usable_slots(self) -> usize {
+        if self.is(Kind::Replacement) || self.is(Kind::RevivedKeys) {
+            host::MAX_ITEMS
+        } else if Kind::OF_MACHINES.into_iter().any(|kind| self.is(kind)) {
+            host::MAX_ITEMS - SLOTS_FOR_OLD_KEYS
+        } else {
+            host::MAX_ITEMS - SLOTS_FOR_ALL_KEYS
+        }
+    }
+
     pub fn client(self) -> u32 {
         ((self.0 >> SUBJECT_BITS) % (1 << CLIENT_BITS)) as u32
     }
@@ -153,6 +170,20 @@ impl OpenItems {
         if self.unshared.len() < MAX_ITEMS {
             self.unshared.insert(item);
         }
+    }
+
+    /// The unshared items for which the hosts have room once they have dropped the `obsolete` ones.
+    /// The most important items come first.
+    pub fn to_share(&self, obsolete: &BTreeSet<Item>) -> Vec<Item> {
+        let staying =
+            self.on_hosts.difference(obsolete).filter(|item| !self.unshared.contains(item));
+        let mut waiting: Vec<Item> = self.unshared.iter().copied().collect();
+        waiting.sort_by_key(|item| Reverse(item.usable_slots()));
+        let with_slots = waiting.into_iter().zip(staying.count()..);
+        with_slots
+            .take_while(|(item, slot)| *slot < item.usable_slots())
+            .map(|(item, _)| item)
+            .collect()
     }
 
     /// Closes the items for which `is_done` holds.

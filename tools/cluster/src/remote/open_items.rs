@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::machines::Machine;
-use cluster_folder::open_items::host::{self, Difference};
+use cluster_folder::open_items::host::Difference;
 use cluster_folder::open_items::{Delivery, Item, Kind, OpenItems};
 use cluster_folder::retired;
 use shared_registers::cluster::{Paths, ServerAddresses};
 use shared_registers::ids::ServerId;
 
-use crate::addresses::is_local;
+use crate::addresses::is_trial;
 use crate::remote::client::Start;
 use crate::remote::machines::Visit;
 use crate::remote::ssh::{self, Prompts};
@@ -41,14 +41,8 @@ pub(crate) fn share(dir: &Path, obsolete: &BTreeSet<Item>) {
     let Ok(folder) = Folder::open(dir) else { return };
     let Folder { paths, cluster } = &folder;
     let items = OpenItems::load(paths);
-    let staying = items.on_hosts.difference(obsolete).filter(|item| !items.unshared.contains(item));
-    let room = host::MAX_ITEMS.saturating_sub(staying.count());
-    let opened: Vec<Item> = items.unshared.iter().copied().take(room).collect();
-    // The hosts of a trial have loopback addresses of their own, and no ssh.
-    let is_trial = |server: &ServerAddresses| {
-        is_local(&server.trusted) && server.trusted.ip() != server.payload.ip()
-    };
-    let has_hosts = folder.servers().next().is_none() && !cluster.servers.iter().all(is_trial);
+    let opened = items.to_share(obsolete);
+    let has_hosts = folder.servers().next().is_none() && !is_trial(&folder);
     if !has_hosts || items.hosts_are_older || (opened.is_empty() && items.closed.is_empty()) {
         return;
     }

@@ -142,11 +142,17 @@ impl LockedFolder {
             items.close(|item| revoked.contains(&item.client()) && !item.is_exposure());
             items.close(|item| rotated.contains(&item.client()) && item.is(Kind::UndoneRotation));
             for &Machine { client, .. } in &machines {
-                if rotated.contains(&client) {
-                    items.open(Item::new(Kind::ClientKey, client, version.into()));
+                let kind = if rotated.contains(&client) {
+                    Kind::ClientKey
                 } else if others_need_list && !new.roster.is_revoked(client) {
-                    items.open(Item::new(Kind::ClientList, client, version.into()));
-                }
+                    Kind::ClientList
+                } else {
+                    continue;
+                };
+                // The new list has all that the earlier ones had. So one item is enough, however
+                // many rotations a dead machine misses.
+                items.close(|earlier| earlier.is(kind) && earlier.client() == client);
+                items.open(Item::new(kind, client, version.into()));
             }
         })
     }
@@ -183,7 +189,13 @@ impl LockedFolder {
         let machines = self.listed_machines();
         let users = machines.iter().filter(|machine| uses_key(machine, &file.space));
         let tag = key_tag(file.id);
-        self.open_items(users.map(|machine| Item::new(Kind::SpaceKey, machine.client, tag)))
+        // A machine that lacks a replaced key also has an item for the key that has replaced it.
+        let Tags { current, delivered } = Tags::read(&self.paths);
+        let is_replaced = |tag: u64| delivered.contains(&tag) && !current.contains_key(&tag);
+        self.change_open_items(|items| {
+            items.close(|item| item.is(Kind::SpaceKey) && is_replaced(item.subject()));
+            users.for_each(|machine| items.open(Item::new(Kind::SpaceKey, machine.client, tag)));
+        })
     }
 
     /// Notes what a machine gains and loses if its entry changes from `old` to `new`.
