@@ -2,6 +2,7 @@
 //! (F8), or with a restore from outdated saved keys (G9).
 
 use coordination_client::{Coordination, SpaceOptions, Who};
+use testing::processes::until;
 use tokio::runtime::Runtime;
 
 use super::Fleet;
@@ -97,7 +98,7 @@ fn g9_no_restore_takes_keys_from_before_their_replacement_without_the_operators_
         fleet.lose_folder_and_newer_keys();
         let said = fleet.ends_with(&restore, 2, trace);
         assert!(said.contains(WOULD_WORK), "{said}");
-        fleet.run("test ! -e c/plan.toml -a ! -e $M3/cluster.toml -a ! -e c/revived-keys.toml");
+        fleet.run("test ! -e c/plan.toml -a ! -e $M3/cluster.toml -a ! -e c/keys/spaces/revived");
     }
     fleet.site.hook("");
     let same_keys = "difato restore bare --dir same --keys old.keys";
@@ -116,7 +117,7 @@ fn g9_after_older_clients_the_status_demands_new_keys_in_every_folder_until_they
     let fleet = Fleet::with_thief();
     fleet.run(&format!(
         "cp -a c d; difato client revoke --dir c --ssh 4; {REPLACE}
-         difato backup --dir c --ssh --no-keys bare"
+         difato backup --dir c --ssh --no-keys bare; cp c/keys/spaces/etcd.key found.key"
     ));
     assert!(!fleet.thief_rules());
     fleet.lose_folder_and_newer_keys();
@@ -137,9 +138,17 @@ fn g9_after_older_clients_the_status_demands_new_keys_in_every_folder_until_they
     for dir in ["c", "d", "rebuilt"] {
         assert!(fleet.status_of(dir).contains("`difato cluster replace-keys --dir"), "{dir}");
     }
+    // Release 0.6 updates saved keys only if each file that it does not know is in `keys/spaces`.
+    assert_eq!(fleet.run("tar -tf cluster.keys | grep revived"), "keys/spaces/revived\n");
     // The newer space keys are lost, and that must not keep the thief in.
     let replace = format!("{} --yes", printed(&fleet.status_of("rebuilt"), "replace-keys --dir"));
-    fleet.ends_with(&replace, 0, "\"vault\" keeps its key");
+    let said = fleet.try_run(&replace);
+    assert_eq!(said.code, Some(1), "{said}");
+    assert!(said.stdout.contains("The space vault will keep its key"), "{said}");
+    assert!(said.stdout.contains("There are new keys, but not for the encrypted"), "{said}");
+    assert!(!said.stdout.contains("All keys are replaced"), "{said}");
+    let last_line = said.stderr.lines().last().unwrap();
+    assert!(last_line.contains("still open: the space \"vault\" keeps its key"), "{said}");
     fleet.run(
         "for dir in c d; do for file in cluster.keys marked.keys; do
              difato cluster restore-keys --dir $dir $file
@@ -150,6 +159,35 @@ fn g9_after_older_clients_the_status_demands_new_keys_in_every_folder_until_they
         assert!(!fleet.status_of(dir).contains("replace-keys"), "{dir}");
     }
     assert!(!fleet.thief_rules());
+
+    // Each space that has kept its key stays in sight, even when that key has been found.
+    fleet.run("difato cluster restore-keys --dir rebuilt found.key");
+    for (space, verb) in [("etcd", "encrypt"), ("vault", "delete")] {
+        let warning = format!("the key of the space \"{space}\" may be known");
+        for dir in ["c", "rebuilt"] {
+            assert!(fleet.status_of(dir).contains(&warning), "{dir}: {warning}");
+        }
+        fleet.run(printed(&fleet.status_of("rebuilt"), &format!("space {verb} {space}")));
+        until("the warning ends", || !fleet.status_of("rebuilt").contains(&warning));
+    }
+}
+
+#[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
+fn g9_the_note_of_a_restore_reaches_a_folder_that_has_no_space_keys() {
+    let fleet = Fleet::new();
+    fleet.init("--f 0 --machines $M0");
+    fleet.change("");
+    fleet.run(
+        "difato cluster save-keys --dir c cluster.keys; cp cluster.keys old.keys; cp -a c d
+         difato client rotate --dir c --ssh 1; difato backup --dir c --ssh --no-keys bare",
+    );
+    fleet.lose_folder_and_newer_keys();
+    fleet.run(&format!(
+        "{RESTORE} bare --older-clients; test ! -e d/keys/spaces
+         difato cluster restore-keys --dir d cluster.keys"
+    ));
+    assert!(fleet.status_of("d").contains("a restore has used outdated keys"));
 }
 
 #[test]
@@ -172,7 +210,7 @@ fn g9_a_restore_without_ssh_names_the_revocation_that_it_has_undone() {
     let status = fleet.status_of("c");
     assert!(!status.contains("undone") && status.contains("replace-keys"), "{status}");
     // An emptied note still counts.
-    assert!(fleet.run(": >c/revived-keys.toml; difato status --dir c").contains("replace-keys"));
+    assert!(fleet.run(": >c/keys/spaces/revived; difato status --dir c").contains("replace-keys"));
     assert!(
         !fleet.run(&format!("{REPLACE} >said; difato status --dir c")).contains("replace-keys")
     );

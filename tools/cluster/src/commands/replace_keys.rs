@@ -22,13 +22,14 @@ use clap::Args;
 use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path, replacing_path};
 use cluster_folder::saved_keys::SavedKeys;
+use cluster_folder::state::closed_spaces::name_spaces;
 
 use self::plan::Plan;
 use crate::catch_up::{self, confirming};
 use crate::commands::generation::lost_folder;
-use crate::error::bad_input;
+use crate::error::{CheckFailed, OutputClosed, bad_input};
 use crate::final_check::{FinalCheck, HostSsh};
-use crate::health::operator_folder::read_saved_keys;
+use crate::health::operator_folder::{lacking_space_key_advice, read_saved_keys};
 use crate::question::confirm;
 use crate::remote::machines::Visit;
 use crate::remote::{self, everywhere, package};
@@ -84,12 +85,30 @@ pub fn run(args: &ReplaceKeysArgs) -> Result<()> {
     confirming::confirm(&args.dir);
     let mut check = FinalCheck::new(&args.dir, HostSsh::Required).note_access();
     carry_out(args, &plan).context("the replacement is unfinished, so run this command again")?;
-    let verdict = match check.hosts(&Folder::open(&args.dir)?)?.all_confirm() {
-        true => "All keys are replaced.",
-        false => "There are new keys, but not every host has confirmed them.",
+    let hosts_confirm = check.hosts(&Folder::open(&args.dir)?)?.all_confirm();
+    let closed = &plan.spaces.closed;
+    let verdict = if !hosts_confirm {
+        "There are new keys, but not every host has confirmed them.".to_owned()
+    } else if !closed.is_empty() {
+        format!("There are new keys, but not for {}.", name_spaces(closed))
+    } else {
+        "All keys are replaced.".to_owned()
     };
     let printed = output::print(&format!("{verdict} {}", plan.what_is_left(args)));
-    check.finish(|_| true, printed)
+    let checked = check.finish(|_| true, printed);
+    // `status` goes on warning of these spaces, because the rotation of client 0 has noted their
+    // keys as exposed (F9).
+    for space in closed {
+        output::eprint(&format!(
+            "still open: the space {space:?} keeps its key, because this folder lacks it; {}",
+            lacking_space_key_advice(&args.dir, space)
+        ));
+    }
+    match checked {
+        Err(error) if !error.is::<OutputClosed>() => Err(error),
+        _ if !closed.is_empty() => Err(CheckFailed.into()),
+        checked => checked,
+    }
 }
 
 fn read_earlier_keys(args: &ReplaceKeysArgs) -> Result<Option<SavedKeys>> {
@@ -143,7 +162,7 @@ fn carry_out(args: &ReplaceKeysArgs, plan: &Plan) -> Result<()> {
     }
     steps::restart_servers(args, plan)?;
     steps::replace_host_keys(args)?;
-    for space in &plan.spaces {
+    for space in &plan.spaces.open {
         steps::replace_space_key(args, space)?;
     }
     deleted_spaces::replace_keys(args)?;

@@ -76,6 +76,27 @@ pub(crate) fn replace_keys_command(folder: &Folder) -> String {
     format!("difato cluster replace-keys --dir {} --keys {}", quote_path(dir), saved_keys_word(dir))
 }
 
+/// `difato space VERB` as client 0. `more_flags` is empty, or begins with a blank.
+pub(crate) fn space_command(verb: &str, space: &str, dir: &Path, more_flags: &str) -> String {
+    let flags = format!("--dir {} --client 0{more_flags}", quote_path(dir));
+    // A valid name needs no quotes, but may look like a flag.
+    if space.starts_with('-') {
+        format!("difato space {verb} {flags} -- {space}")
+    } else {
+        format!("difato space {verb} {space} {flags}")
+    }
+}
+
+/// The advice for a space that needs a new key, if the folder lacks the present one.
+pub(crate) fn lacking_space_key_advice(dir: &Path, space: &str) -> String {
+    format!(
+        "once you have got that key back from newer saved keys or from a client, run `{}`; if no \
+         copy is left, the values are lost, so run `{}`, and create the space again",
+        space_command("encrypt", space, dir, ""),
+        space_command("delete", space, dir, "")
+    )
+}
+
 /// The command that continues the folder's plan.
 fn change_command(folder: &Folder) -> String {
     let dir = folder.paths.dir();

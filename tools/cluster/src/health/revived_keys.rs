@@ -3,23 +3,23 @@
 //! The restored cluster looks healthy to its servers, because it has lost all later history. Only
 //! the operator's folder knows better: it has the note of the restore, or a space's newer key.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::revived_keys::RevivedKeys;
-use cluster_folder::saved_keys::USUAL_NAME;
 use cluster_folder::shell::quote_path;
 use cluster_folder::space_keys::SpaceKeys;
 use coordination::KeyId;
 use coordination::usage::keys_from_gauges;
+use protocol::messages::Status;
 use shared_registers::ids::ClientId;
 
 use crate::error::bad_input;
+use crate::health::access::reported::vouched;
 use crate::health::counters::Counters;
 use crate::health::warnings::Warning;
-use crate::health::{StatusReport, usage};
+use crate::health::{StatusReport, operator_folder, usage};
 use crate::output;
 use crate::units::{list_clients, name_clients};
 
@@ -56,15 +56,12 @@ fn revived_clients(folder: &Folder) -> Option<Warning> {
 
 fn all_keys(folder: &Folder) -> Option<Warning> {
     RevivedKeys::of(folder)?;
-    let file = folder.saved_keys_path().unwrap_or(USUAL_NAME.into());
     Some(Warning {
         what: "a restore has used outdated keys, so revoked or stolen keys may work again"
             .to_owned(),
         advice: format!(
-            "revoke each client that must stay out, and run `difato cluster replace-keys --dir {} \
-             --keys {}`",
-            quote_path(folder.paths.dir()),
-            quote_path(&file)
+            "revoke each client that must stay out, and run `{}`",
+            operator_folder::replace_keys_command(folder)
         ),
     })
 }
@@ -77,24 +74,23 @@ fn earlier_space_keys(folder: &Folder, reports: &[StatusReport]) -> Vec<Warning>
     let Some(keys) = SpaceKeys::read(&folder.paths).ok().filter(|_| is_operators) else {
         return Vec::new();
     };
-    let mut votes = BTreeMap::<(&str, Option<KeyId>), usize>::new();
-    // A guest of release 0.5 reports neither the id of its client list nor those of space keys.
-    for status in usage::current(reports).filter(|status| status.client_list_id().is_some()) {
-        let encrypted = keys_from_gauges(usage::gauges(status));
-        let spaces = usage::reported_by(status).into_keys();
-        let plain =
-            spaces.filter(|space| !encrypted.contains_key(space)).map(|space| (space, None));
-        for vote in plain.chain(encrypted.iter().map(|(space, id)| (*space, Some(*id)))) {
-            *votes.entry(vote).or_default() += 1;
-        }
-    }
-    votes.retain(|_, count| *count > reports.len() / 2);
     let is_earlier = |(space, id): &(&str, Option<KeyId>)| {
         let counter = id.map_or(0, |id| id.counter);
         keys.present().any(|own| own.space == *space && own.id.counter > counter)
     };
-    let earlier = votes.into_keys().filter(is_earlier);
+    let earlier = vouched(reports, reported_keys).filter(is_earlier);
     earlier.map(|(space, id)| earlier_space_key(folder.paths.dir(), space, id)).collect()
+}
+
+/// The spaces that a guest reports, each with the id of its key, or with `None` if it is plain.
+fn reported_keys(status: &Status) -> Vec<(&str, Option<KeyId>)> {
+    // A guest of release 0.5 reports neither the id of its client list nor those of space keys.
+    if status.catching_up.is_some() || status.client_list_id().is_none() {
+        return Vec::new();
+    }
+    let encrypted = keys_from_gauges(usage::gauges(status));
+    let spaces = usage::reported_by(status).into_keys().chain(encrypted.keys().copied());
+    spaces.map(|space| (space, encrypted.get(space).copied())).collect()
 }
 
 fn earlier_space_key(dir: &Path, space: &str, id: Option<KeyId>) -> Warning {
@@ -102,16 +98,10 @@ fn earlier_space_key(dir: &Path, space: &str, id: Option<KeyId>) -> Warning {
         Some(id) => (format!("the space {space:?} has a replaced key again"), id.to_string()),
         None => (format!("the space {space:?} is no longer encrypted"), "plain".to_owned()),
     };
-    let flags = format!("--dir {} --client 0 --from {from}", quote_path(dir));
-    // A valid name needs no quotes, but may look like a flag.
-    let words = if space.starts_with('-') {
-        format!("{flags} -- {space}")
-    } else {
-        format!("{space} {flags}")
-    };
+    let command = operator_folder::space_command("encrypt", space, dir, &format!(" --from {from}"));
     let advice = format!(
-        "clients refuse it; if you have restored an older backup, run `difato space encrypt \
-         {words}`, and otherwise suspect a break-in"
+        "clients refuse it; if you have restored an older backup, or if a client with outdated \
+         keys has created the space again, run `{command}`, and otherwise suspect a break-in"
     );
     Warning { what, advice }
 }

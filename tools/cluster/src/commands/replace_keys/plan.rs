@@ -20,7 +20,6 @@ use crate::error::bad_input;
 use crate::health::comparison::own_list;
 use crate::health::differing::{REMEDY, SNAPSHOTS_DIFFER, snapshots_differ};
 use crate::health::{STATUS_TIMEOUT, capacity, level, revived_keys};
-use crate::output;
 use crate::remote::ssh::Prompts;
 use crate::remote::{catalog, client, machines, ssh};
 use crate::session::{self, Operator};
@@ -33,9 +32,19 @@ pub(super) struct Plan {
     pub(super) machines: Vec<Machine>,
     /// The other active clients, except client 0.
     pub(super) unlisted: BTreeSet<u32>,
-    pub(super) spaces: Vec<String>,
+    pub(super) spaces: Spaces,
     /// The clients with which the cluster began. All later ones were added by someone.
     first_clients: u32,
+}
+
+/// The encrypted spaces.
+#[derive(Default)]
+pub(super) struct Spaces {
+    /// These get a new key.
+    pub(super) open: Vec<String>,
+    /// A restore has brought these back without their keys, so nobody here can copy their values.
+    /// That is no reason to refuse: the keys may be lost, and a thief must still be shut out.
+    pub(super) closed: Vec<String>,
 }
 
 /// The checks that need no other machine.
@@ -117,8 +126,12 @@ impl Plan {
                 text += &format!("\n  {}, {origin}, without a listed machine", name_clients(&ids));
             }
         }
-        for space in &self.spaces {
+        for space in &self.spaces.open {
             text += &format!("\n  the space {space}, which loses its history");
+        }
+        for space in &self.spaces.closed {
+            text +=
+                &format!("\nThe space {space} will keep its key, because this folder lacks it.");
         }
         let file = args.keys.display();
         text += &match args.keys.exists() {
@@ -255,9 +268,9 @@ fn check_machine(args: &ReplaceKeysArgs, machine: &Machine) -> Result<()> {
 }
 
 /// Fails unless each can get a new key while it is in use.
-async fn encrypted_spaces(folder: &Folder) -> Result<Vec<String>> {
+async fn encrypted_spaces(folder: &Folder) -> Result<Spaces> {
     if folder.cluster.application != coordination::NAME {
-        return Ok(Vec::new());
+        return Ok(Spaces::default());
     }
     let service = Coordination::connect(folder.paths.dir(), Some(0))?;
     let spaces = check_spaces(&service, folder).await;
@@ -265,19 +278,20 @@ async fn encrypted_spaces(folder: &Folder) -> Result<Vec<String>> {
     spaces
 }
 
-async fn check_spaces(service: &Coordination, folder: &Folder) -> Result<Vec<String>> {
+async fn check_spaces(service: &Coordination, folder: &Folder) -> Result<Spaces> {
     let (dir, keys) = (folder.paths.dir(), SpaceKeys::read(&folder.paths)?);
-    let mut names = Vec::new();
+    let mut spaces = Spaces::default();
     // S9: the folder says which spaces are encrypted. It has just caught up with their ids.
     for name in service.spaces().await?.into_iter().map(|info| info.name) {
-        let Some(file) = keys.present().find(|file| file.space == name) else { continue };
-        // A restore has brought this space back without its key, so nobody here can copy it.
+        let Some(file) = keys.present().find(|file| file.space == name) else {
+            // The servers' word leads only to a warning here.
+            if let Ok(Some(_)) = service.space_unchecked(&name).key_id().await {
+                spaces.closed.push(name);
+            }
+            continue;
+        };
         if file.key.is_none() {
-            output::eprint(&format!(
-                "the space {name:?} keeps its key, because {} lacks it; once you have found that \
-                 key, run `difato space encrypt` for the space",
-                dir.display()
-            ));
+            spaces.closed.push(name);
             continue;
         }
         let checked = service.space_unchecked(&name).check_conversion(file.key.clone()).await;
@@ -286,7 +300,7 @@ async fn check_spaces(service: &Coordination, folder: &Folder) -> Result<Vec<Str
             bail!("nothing was changed, because programs would stop; first run `{finish}`");
         };
         capacity::check_copy(dir, &name, with_copy)?;
-        names.push(name);
+        spaces.open.push(name);
     }
-    Ok(names)
+    Ok(spaces)
 }

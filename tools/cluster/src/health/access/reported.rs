@@ -35,7 +35,7 @@ fn verified(reports: &[StatusReport]) -> impl Iterator<Item = &Status> {
 }
 
 /// What `f + 1` guests name. A guest that repeats itself still has one vote.
-fn vouched<'a, T: Ord, I: IntoIterator<Item = T>>(
+pub(crate) fn vouched<'a, T: Ord, I: IntoIterator<Item = T>>(
     reports: &'a [StatusReport],
     named_by: impl Fn(&'a Status) -> I,
 ) -> impl Iterator<Item = T> {

@@ -10,8 +10,8 @@ use coordination_client::key_file::{self, KeyFile};
 
 use super::View;
 use crate::health::comparison::LaterKeys;
-use crate::health::usage;
 use crate::health::warnings::Warning;
+use crate::health::{operator_folder, usage};
 
 pub(super) fn warnings(view: &View) -> Vec<Warning> {
     let mut all = Vec::new();
@@ -30,12 +30,7 @@ pub(super) fn warnings(view: &View) -> Vec<Warning> {
 }
 
 fn encrypt_command(view: &View, space: &str) -> String {
-    // A valid name needs no quotes, but may look like a flag.
-    if space.starts_with('-') {
-        format!("difato space encrypt --dir {} --client 0 -- {space}", view.dir)
-    } else {
-        format!("difato space encrypt {space} --dir {} --client 0", view.dir)
-    }
+    operator_folder::space_command("encrypt", space, view.folder.paths.dir(), "")
 }
 
 fn exposed_keys(view: &View) -> Vec<Warning> {
@@ -48,6 +43,7 @@ fn exposed_keys(view: &View) -> Vec<Warning> {
     }
     let first = ClusterText::load(paths).and_then(|text| text.first_settings()).ok().flatten();
     let first_keys = first.and_then(|settings| settings.keys);
+    let lacking = LaterKeys::find(&view.folder, view.reports).lacking;
     let warning = |(space, id): (&String, &KeyId)| {
         let is_first = first_keys.is_some_and(|keys| keys.contains(id));
         let noted = causes.get(&key_tag(*id)).copied();
@@ -60,14 +56,18 @@ fn exposed_keys(view: &View) -> Vec<Warning> {
         } else {
             format!("the machine of client {client}, which no longer gets it")
         };
-        Some(Warning {
-            what: format!("the key of the space {space:?} may be known to {holder}"),
-            advice: format!(
+        let advice = if lacking.contains(&(space.clone(), *id)) {
+            let advice = operator_folder::lacking_space_key_advice(paths.dir(), space);
+            format!("that key opens new values too, and this folder lacks it; {advice}")
+        } else {
+            format!(
                 "that key opens new values too; run `{}`; if you have exported clients by hand, \
                  first give --prepare, and export them again",
                 encrypt_command(view, space)
-            ),
-        })
+            )
+        };
+        let what = format!("the key of the space {space:?} may be known to {holder}");
+        Some(Warning { what, advice })
     };
     view.reported.space_keys.iter().filter_map(warning).collect()
 }
