@@ -3,6 +3,7 @@
 
 use coordination_client::key_file;
 use shared_registers::cluster::Paths;
+use testing::processes::until;
 
 use super::{PASSWORD, User, assert_sentence, builder};
 
@@ -46,6 +47,44 @@ fn s4_clients_take_the_fresh_key_from_a_folder_that_has_missed_the_last_keys() {
     colleague.export_to("app", "--id 3");
     app.ok("put k v --space s");
     assert_eq!(colleague.ok("get k --space s"), "v");
+}
+
+#[test]
+fn s4_a_client_that_creates_a_space_again_locks_nobody_out_and_revives_no_key_unnoticed() {
+    let cluster = builder().start();
+    let user = User::of(&cluster);
+    user.ok("settings --creators 3 --client 0");
+    user.ok("space create jobs --encrypted --administer 0,3 --client 0");
+    let (app, other) = (user.export_to("app", "--id 3"), user.export_to("other", "--id 4"));
+    for flag in ["", "--encrypted"] {
+        app.ok("space delete jobs");
+        let created = app.command(&format!("space create jobs {flag} --administer 0,3")).run();
+        assert!(created.code == Some(0) && created.stderr.contains("space encrypt"), "{created}");
+        assert_eq!(app.key_text("jobs"), user.key_text("jobs"));
+        app.ok("put k v --space jobs");
+        assert_eq!(other.ok("get k --space jobs"), "v");
+    }
+    let mend = |words: &str| {
+        let mut warning = None;
+        until(words, || {
+            let status = user.command("status").run().stdout;
+            warning = status.split_once(words).map(|(_, advice)| advice.to_owned());
+            warning.is_some()
+        });
+        user.script(warning.unwrap().split('`').nth(1).unwrap()).done();
+        until("the warning ends", || !user.command("status").run().stdout.contains(words));
+    };
+
+    // A revoked client has the key of the deleted space.
+    app.ok("space delete jobs");
+    user.ok("client revoke 4");
+    app.ok("space create jobs --administer 0,3");
+    mend("the key of the space \"jobs\" may be known to the revoked client 4");
+
+    // The application has missed the key that the operator has just made.
+    user.ok("space delete jobs --client 0");
+    app.ok("space create jobs");
+    mend("the space \"jobs\" has a replaced key again");
 }
 
 #[test]

@@ -91,7 +91,7 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
             if key.exists() {
                 let at = key.display();
                 output::eprint(&format!(
-                    "{at} stays, for backups; `difato space create` gives this name a new key"
+                    "{at} stays, for backups; the operator's `difato space create` makes a new key"
                 ));
             } else if service.expects_encryption() {
                 // S3: running clients take the space for plain until then.

@@ -16,6 +16,7 @@ use coordination_client::key_file;
 use coordination_client::limits::ENCRYPTION_LEVEL;
 use coordination_client::{Coordination, Error, Refusal, Space, SpaceOptions, Taken};
 use shared_registers::cluster::Paths;
+use shared_registers::ids::ClientId;
 use tokio::task::spawn_blocking;
 
 pub(super) async fn check_level(service: &Coordination, dir: &Path) -> Result<()> {
@@ -34,7 +35,8 @@ pub(crate) fn has_key_file(dir: &Path, name: &str) -> bool {
     key_file::path(&Paths::new(dir), name).exists()
 }
 
-/// Creates a space with a new key. It never gets the key of an earlier space of its name.
+/// Creates a space with a new key. Only on a client's machine does it get the key that its name has
+/// there already.
 pub(crate) async fn create(
     service: &Coordination,
     dir: &Path,
@@ -42,6 +44,10 @@ pub(crate) async fn create(
     options: SpaceOptions,
 ) -> Result<Space> {
     check_level(service, dir).await?;
+    let is_operators = Paths::new(dir).client_keys(ClientId(0)).exists();
+    if !is_operators && has_key_file(dir, name) {
+        return create_with_shared_key(service, name, options).await;
+    }
     // Of two commands in this folder, the second must find the space before it touches the key.
     let folder = Folder::lock_as_owner(dir)?;
     // A new key file would block the space that has this name.
@@ -66,6 +72,23 @@ pub(crate) async fn create(
         Err(error) if error.may_have_happened() => Err(error.into()),
         Err(error) => folder.undo_renewal(&renewed).and(Err(error.into())),
     }
+}
+
+/// A key that a client made would reach neither the other clients nor the saved keys, so it would
+/// lock them out. The libraries take the shared key too. So `replace-keys` replaces that key while
+/// the space is gone, and `status` warns if it is exposed or outdated (S4).
+async fn create_with_shared_key(
+    service: &Coordination,
+    name: &str,
+    options: SpaceOptions,
+) -> Result<Space> {
+    let space = service.create_space(name, options).await?;
+    output::eprint(&format!(
+        "the space {name:?} has the key that this folder had for its name, because a new key would \
+         not reach the other clients from here; for a fresh key, ask the operator to run `difato \
+         space encrypt {name} --client 0`"
+    ));
+    Ok(space)
 }
 
 /// Compares the folder with the cluster, while any connection to the cluster stays alive.
