@@ -2,6 +2,8 @@
 //! access that is in force, and that its command ends the difference (F9). `c` is Ann's folder, and
 //! `d` is Bob's.
 
+use cluster_folder::open_items::{Item, Kind, OpenItems};
+use shared_registers::cluster::Paths;
 use testing::processes::until;
 
 use super::Fleet;
@@ -119,6 +121,77 @@ fn f9_a_folder_that_is_ahead_names_each_change_and_each_host_that_lacks_it() {
     fleet.run("difato client add --dir c --ssh; difato client add --dir d");
     assert!(!fleet.status_without_ssh("d").contains("is behind"));
     fleet.mend("d", "the addition of client 8 is not in force");
+}
+
+#[test]
+fn f9_a_revocation_that_a_silent_server_has_not_confirmed_is_shown() {
+    let fleet = Fleet::with_two_folders();
+    fleet.run("difato client revoke --dir c --ssh 5");
+    fleet.stop("$M2");
+    // The server has confirmed this revocation, and a new folder knows nothing against it.
+    fleet.run(&format!("{SAVE}; difato cluster restore-keys --dir new cluster.keys"));
+    for dir in ["c", "new"] {
+        let said = fleet.try_run(&format!("difato status --dir {dir}"));
+        assert!(said.stdout.contains("server 2") && !said.stdout.contains("revocation"), "{said}");
+    }
+    fleet.ends_with("touch $M2.down; difato client revoke --dir c --ssh 4", 1, "not yet in force");
+    let said = fleet.try_run("difato status --dir c").stdout;
+    let warning = "the revocation of client 4 is not confirmed by server 2";
+    let (_, advice) = said.split_once(warning).expect(&said);
+    fleet.run(&format!("{ALL_UP}; {}", advice.split('`').nth(1).unwrap()));
+    let said = fleet.try_run("difato status --dir c");
+    assert!(!said.stdout.contains("revocation"), "{said}");
+}
+
+#[test]
+fn f9_dead_machines_do_not_crowd_an_exposed_key_out_of_the_hosts_items() {
+    let fleet = Fleet::with_two_folders();
+    let paths = Paths::new(fleet.site.file("c"));
+    fleet.run("touch b.down");
+    for _ in 0..3 {
+        fleet.try_run("difato client rotate --dir c --ssh 4");
+        fleet.try_run("difato space encrypt default --dir c --client 0 --force");
+    }
+    let mut items = OpenItems::load(&paths);
+    let count = |kind| items.on_hosts.iter().filter(|item| item.is(kind)).count();
+    // The earlier of the two space keys was in force when the later one was noted.
+    assert_eq!((count(Kind::ClientList), count(Kind::SpaceKey)), (1, 2));
+
+    // These items stand for more dead machines than the hosts have slots.
+    items.unshared.extend((100..300).map(|client| Item::new(Kind::ClientKey, client, 1)));
+    let json = serde_json::to_vec(&items).unwrap();
+    std::fs::write(paths.dir().join("open-items.json"), json).unwrap();
+    fleet.run(&format!("{SAVE}; {FETCH}"));
+    assert!(OpenItems::load(&paths).on_hosts.len() > 90);
+    fleet.run("difato client revoke --dir c --ssh 4");
+    fleet.warns("d", &format!("{DEFAULT_IS_KNOWN} the revoked client 4"));
+}
+
+#[test]
+fn f12_the_advice_for_a_setting_fits_the_file_and_cautions_against_a_weaker_value() {
+    let fleet = Fleet::with_two_folders();
+    let advice = |name: &str| {
+        let said = fleet.status_without_ssh("c");
+        let (_, rest) = said.split_once(&format!("cluster.toml has {name} =")).expect(&said);
+        rest.split_once("configuration.md").unwrap().0.to_owned()
+    };
+    // The limits become dotted keys, so that the file has no such table.
+    fleet.run(
+        r#"sed -n '/^\[limits\]/,/^\[/s/^[a-z_]* =/limits.&/p' c/cluster.toml >limits
+           sed -i '/^limits.window/d; /^limits.client_rate/d' limits
+           printf 'limits.window = 3\nlimits.client_rate = 500\n' >>limits
+           echo 'client_auth = "signature"' >>limits
+           sed -i '/^\[limits\]/,/^\[/{/^[a-z]/d}; /^client_auth/d' c/cluster.toml
+           sed -i '/^\[limits\]/d; /^f = /r limits' c/cluster.toml"#,
+    );
+    let all = ["window", "client_rate", "client_auth"].map(advice);
+    let has_caution = all.each_ref().map(|advice| advice.contains("protects less"));
+    assert_eq!(has_caution, [false, true, true], "{all:?}");
+    for advice in all {
+        fleet.run(advice.split('`').nth(1).unwrap());
+    }
+    fleet.has_no_difference("c");
+    assert!(!fleet.status_without_ssh("c").contains("cluster.toml has"));
 }
 
 #[test]
@@ -332,7 +405,10 @@ fn f9_machines_that_have_not_followed_a_restore_or_a_move_are_shown() {
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn f9_a_colleague_sees_and_finishes_a_replacement_of_all_keys() {
     let fleet = Fleet::with_two_folders();
-    fleet.site.hook("case $MACHINE:$command in b:*receive) kill -9 0 ;; esac");
+    // The rehearsal visits the machine too, before any key is replaced.
+    fleet.site.hook(
+        "case $MACHINE:$command in b:*receive) [ ! -e c/replacing-keys ] || kill -9 0 ;; esac",
+    );
     let replace = "setsid --wait difato cluster replace-keys --dir c --keys cluster.keys --yes";
     assert_ne!(fleet.try_run(replace).code, Some(0));
     fleet.site.hook("");

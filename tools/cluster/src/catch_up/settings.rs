@@ -10,6 +10,7 @@ use std::path::Path;
 use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::saved_keys::SavedKeys;
+use guest_replica::in_force::{self, Setting};
 use serde_json::{Value, json};
 use shared_registers::cluster::{Cluster, ServerAddresses};
 
@@ -22,16 +23,23 @@ use crate::side_by_side::side_by_side;
 /// The values by their names in `cluster.toml`. JSON writes each of them as TOML does.
 pub(crate) type Settings = BTreeMap<String, Value>;
 
-fn limits(cluster: &Cluster) -> Settings {
-    serde_json::from_value(json!(cluster.limits)).expect("a struct becomes an object")
+/// The name and the value of a setting that guests report too.
+fn entry(Setting { name, value, choices, .. }: Setting) -> (String, Value) {
+    let value = match choices {
+        [] => json!(value),
+        _ => choices[value as usize].parse().expect("JSON reads each choice as TOML does"),
+    };
+    (name.to_owned(), value)
 }
 
+fn limits(cluster: &Cluster) -> Settings {
+    in_force::settings(cluster).into_iter().filter(|setting| setting.is_limit).map(entry).collect()
+}
+
+/// The settings that guests report, and the application, for which `status` has a line of its own.
 /// A program is left out, because another folder may have changed it, and the hosts know better.
 pub(crate) fn shared(cluster: &Cluster) -> Settings {
-    let mut all = limits(cluster);
-    all.insert("clients".to_owned(), json!(cluster.clients));
-    all.insert("client_auth".to_owned(), json!(cluster.client_auth));
-    all.insert("lease_clock".to_owned(), json!(cluster.lease_clock));
+    let mut all: Settings = in_force::settings(cluster).into_iter().map(entry).collect();
     if cluster.program().is_none() {
         all.insert("application".to_owned(), json!(cluster.application.to_ascii_lowercase()));
     }

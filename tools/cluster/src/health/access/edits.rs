@@ -1,10 +1,13 @@
 //! Hand edits of the operator's files that are not in force, and mistakes in them. No server reads
 //! these copies, so an edit changes nothing until a command takes it to the cluster.
 
+use std::path::Path;
+
 use client::directory;
 use cluster_folder::Folder;
 use cluster_folder::catalog::inventory::{Inventory, OwnFiles};
 use cluster_folder::catalog::seen::Seen;
+use cluster_folder::files::read_text;
 use cluster_folder::machines::{Machine, Machines};
 use cluster_folder::shell::{quote, quote_path};
 use guest_replica::in_force::{self, Setting};
@@ -108,24 +111,61 @@ fn backups_edit(view: &View) -> Option<Warning> {
 
 /// Clients get their settings from this folder, and a change of the servers refuses a difference.
 fn other_setting(view: &View, setting: &Setting) -> Option<Warning> {
-    let Setting { name, is_limit, value, choices } = setting;
+    let Setting { name, value, choices, .. } = setting;
     let in_force = reported::setting(view.reports, name).filter(|theirs| theirs != value)?;
     let as_toml = |value: u64| match choices {
         [] => Some(value.to_string()),
         _ => choices.get(usize::try_from(value).ok()?).map(ToString::to_string),
     };
     let (own, theirs) = (as_toml(*value)?, as_toml(in_force)?);
-    // The file may lack the line. A byte order mark must stay at its start.
-    let place = if *is_limit { r"/^\s*\[limits\]/a" } else { r"/^\s*f\s*=/a" };
-    let (delete, add) = (format!(r"/^\s*{name}\s*=/d"), format!("{place} {name} = {theirs}"));
-    let file = quote_path(&view.folder.paths.cluster_toml());
+    let edit = match sed_command(&view.folder.paths.cluster_toml(), setting, &theirs) {
+        Some(command) => format!("take their value with `{command}`"),
+        None => "write their value into that file".to_owned(),
+    };
+    // F12: only guests vouch for the value, so the operator must decide whether it is right.
+    let caution = if is_weaker(setting, in_force) {
+        "their value protects less than yours, so first read a server's cluster.toml over ssh, and \
+         find out who has chosen it; only if the weaker value is intended, "
+    } else {
+        ""
+    };
     Some(Warning {
         what: format!("cluster.toml has {name} = {own}, but the servers run with {theirs}"),
         advice: format!(
-            "take their value with `sed -i -e {} -e {} {file}`; or else give each server's \
-             cluster.toml yours, and restart the servers as docs/reference/configuration.md says",
-            quote(delete),
-            quote(add)
+            "{caution}{edit}; or else give each server's cluster.toml yours, and restart the \
+             servers as docs/reference/configuration.md says"
         ),
     })
+}
+
+/// Whether the value `other` gives up a protection that the folder's value has.
+fn is_weaker(own: &Setting, other: u64) -> bool {
+    if own.name == "client_rate" {
+        // A rate of 0 means no limit.
+        own.value != 0 && (other == 0 || other > own.value)
+    } else {
+        // The weaker choice comes first: `mac`, `process`, and no clock for leases.
+        !own.choices.is_empty() && other < own.value
+    }
+}
+
+/// A command that gives the setting this value, whether or not `file` has its line. `None` if the
+/// limits are an inline table, in which a setting has no line of its own.
+fn sed_command(file: &Path, setting: &Setting, value: &str) -> Option<String> {
+    let (text, name) = (read_text(file).ok()?, setting.name);
+    let has_line =
+        |start: &str| text.lines().any(|line| line.replace([' ', '\t'], "").starts_with(start));
+    // Nothing is added before the first line, because a byte order mark must stay at the start.
+    let add = if !setting.is_limit {
+        format!(r"/^\s*f\s*=/a {name} = {value}")
+    } else if has_line("[limits]") {
+        format!(r"/^\s*\[\s*limits\s*\]/a {name} = {value}")
+    } else if has_line("limits=") {
+        return None;
+    } else {
+        // A dotted key needs no header. The commands for two limits would each add one.
+        format!(r"/^\s*f\s*=/a limits.{name} = {value}")
+    };
+    let delete = format!(r"/^\s*\(limits\.\)\?{name}\s*=/d");
+    Some(format!("sed -i -e {} -e {} {}", quote(delete), quote(add), quote_path(file)))
 }

@@ -8,6 +8,7 @@ use client::{StatusError, directory};
 use cluster_folder::Folder;
 use cluster_folder::catalog::seen::Seen;
 use cluster_folder::open_items::{Item, Kind};
+use cluster_folder::retired::is_retired;
 use cluster_folder::shell::quote_path;
 use protocol::messages::Status;
 use shared_registers::cluster::ClientKeys;
@@ -36,6 +37,7 @@ fn apply_command(folder: &Folder) -> String {
 
 pub(super) fn warnings(view: &View) -> Vec<Warning> {
     let mut all = not_in_force(view);
+    all.extend(unconfirmed(view));
     all.extend(odd_servers(view));
     all.extend(undone(view));
     all.extend(lacking_keys(view));
@@ -60,34 +62,59 @@ fn servers_without_own_list(view: &View) -> Vec<(ServerId, u64)> {
     answers(view.reports).filter_map(lacks).collect()
 }
 
+/// The servers whose guests say nothing, each with the version that its host has last confirmed to
+/// this folder over ssh (F11).
+fn silent_servers(view: &View) -> Vec<(ServerId, u64)> {
+    let Folder { paths, cluster } = &view.folder;
+    let confirmed = Seen::load(paths).enforced_versions(cluster);
+    // A folder that has never asked the hosts has no reason to doubt one of them.
+    if confirmed.is_empty() {
+        return Vec::new();
+    }
+    let is_silent = |report: &StatusReport| match report {
+        Ok(status) => !is_verified(status),
+        // A server that refuses the folder's key has its own warning.
+        Err(why) => !why.is_mismatch(),
+    };
+    // Only the hosts on other machines are noted, and nobody asks a retired one.
+    let is_asked = |id: ServerId| !paths.read_file(id).exists() && !is_retired(paths, cluster, id);
+    let servers = ServerId::all(view.reports.len()).zip(view.reports);
+    let silent = servers.filter(|(id, report)| is_silent(report) && is_asked(*id));
+    silent.map(|(id, _)| (id, confirmed.get(&id.0).copied().unwrap_or(0).into())).collect()
+}
+
+/// The last change of a client that the folder's list has.
+fn change_of(view: &View, client: u32) -> &'static str {
+    if view.list.roster.is_revoked(client) {
+        "revocation"
+    } else if client < view.folder.cluster.clients || view.list.sealing_keys(client).len() > 1 {
+        "rotation"
+    } else {
+        "addition"
+    }
+}
+
+/// Names the clients with this `change`, and the servers whose list `versions` are from before it.
+fn who_lacks(view: &View, change: &str, versions: &[(ServerId, u64)]) -> Option<(String, String)> {
+    let (mut clients, mut servers) = (BTreeSet::new(), BTreeSet::new());
+    let members = view.list.roster.members.iter();
+    for (id, member) in members.filter(|(id, _)| change_of(view, **id) == change) {
+        for (server, _) in versions.iter().filter(|(_, has)| *has < member.version.into()) {
+            clients.insert(*id);
+            servers.insert(*server);
+        }
+    }
+    let servers: Vec<ServerId> = servers.into_iter().collect();
+    (!clients.is_empty()).then(|| (name_clients(&clients), inflect("<servers>", &servers)))
+}
+
 /// One warning for the revocations, one for the rotations, and one for the additions.
 fn not_in_force(view: &View) -> Vec<Warning> {
     let lagging = servers_without_own_list(view);
-    let (roster, first_clients) = (&view.list.roster, view.folder.cluster.clients);
-    let change_of = |id: u32| {
-        if roster.is_revoked(id) {
-            "revocation"
-        } else if id < first_clients || view.list.sealing_keys(id).len() > 1 {
-            "rotation"
-        } else {
-            "addition"
-        }
-    };
     let warning = |(change, effect): (&str, &str)| {
-        let (mut clients, mut servers) = (BTreeSet::new(), BTreeSet::new());
-        for (id, member) in roster.members.iter().filter(|(id, _)| change_of(**id) == change) {
-            for (server, _) in lagging.iter().filter(|(_, has)| *has < member.version.into()) {
-                clients.insert(*id);
-                servers.insert(*server);
-            }
-        }
-        let servers: Vec<ServerId> = servers.into_iter().collect();
-        (!clients.is_empty()).then(|| Warning {
-            what: format!(
-                "the {change} of {} is not in force on {}",
-                name_clients(&clients),
-                inflect("<servers>", &servers)
-            ),
+        let (clients, servers) = who_lacks(view, change, &lagging)?;
+        Some(Warning {
+            what: format!("the {change} of {clients} is not in force on {servers}"),
             advice: format!("{effect}; run `{}`", apply_command(&view.folder)),
         })
     };
@@ -97,6 +124,23 @@ fn not_in_force(view: &View) -> Vec<Warning> {
         ("addition", "the new key may be refused"),
     ];
     changes.into_iter().filter_map(warning).collect()
+}
+
+/// A compromised guest can hide an old list by saying nothing, and its host then still accepts the
+/// old keys (K3). A colleague may have reached that host meanwhile, so this claims less.
+fn unconfirmed(view: &View) -> Vec<Warning> {
+    let silent = silent_servers(view);
+    let warning = |change: &str| {
+        let (clients, servers) = who_lacks(view, change, &silent)?;
+        Some(Warning {
+            what: format!("the {change} of {clients} is not confirmed by {servers}"),
+            advice: format!(
+                "the old key may still work there; once ssh gets through, run `{}`",
+                apply_command(&view.folder)
+            ),
+        })
+    };
+    ["revocation", "rotation"].into_iter().filter_map(warning).collect()
 }
 
 /// The servers that differ from most others, in a way that the folder's list does not explain.
