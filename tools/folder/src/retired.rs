@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Result};
 use nix::unistd::{Uid, User};
-use shared_registers::cluster::{Cluster, Paths, Retired};
+use shared_registers::cluster::{Cluster, Paths, Retired, ServerAddresses};
 use shared_registers::ids::ServerId;
 use shared_registers::layout;
 use shared_registers::layout::{LinkState, floor_from_word, floor_word, hint_word, read};
@@ -68,6 +68,15 @@ pub fn floors(paths: &Paths, cluster: &Cluster, list: &Retired) -> Vec<u32> {
         }
     }
     floors
+}
+
+impl Folder {
+    /// The servers that are not retired. A retired one may be dead or stolen, so no command asks it.
+    pub fn present_servers(&self) -> Vec<ServerAddresses> {
+        let mut servers = self.cluster.servers.clone();
+        servers.retain(|server| !is_retired(&self.paths, &self.cluster, ServerId(server.id)));
+        servers
+    }
 }
 
 impl LockedFolder {

@@ -7,10 +7,9 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use cluster_folder::Folder;
 use cluster_folder::cluster_text::first_id;
-use cluster_folder::{Folder, retired};
 use shared_registers::cluster::ServerAddresses;
-use shared_registers::ids::ServerId;
 
 use super::{Goal, confirming, generation, merging};
 use crate::output;
@@ -123,9 +122,7 @@ pub(super) fn settle(dir: &Path, goal: Goal) -> Result<Outcome> {
     let (mut trouble, mut last_ballot) = (String::new(), None);
     for attempt in 1..=ATTEMPTS {
         let folder = Folder::open(dir)?;
-        let Folder { paths, cluster } = &folder;
-        let mut servers = cluster.servers.clone();
-        servers.retain(|server| !retired::is_retired(paths, cluster, ServerId(server.id)));
+        let (cluster, servers) = (&folder.cluster, folder.present_servers());
         let mut round = Round::ask(&folder, &servers, None, goal);
         if generation::follow_hosts(&folder, &round.hosts)? {
             continue;

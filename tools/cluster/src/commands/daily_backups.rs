@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use clap::Args;
+use cluster_folder::Folder;
 use cluster_folder::daily::notice::Mode;
 use cluster_folder::daily::period::Period;
 use cluster_folder::daily::settings::{self, BackupPolicy};
-use cluster_folder::{Folder, retired};
-use shared_registers::ids::ServerId;
 
 use crate::error::bad_input;
 use crate::health::level::{self, Level};
@@ -73,9 +72,7 @@ pub fn run(args: &BackupsArgs) -> Result<()> {
             check_upgrade_is_finished(&args.dir)?;
         }
     }
-    let Folder { paths, cluster } = &Folder::open(&args.dir)?;
-    let mut servers = cluster.servers.clone();
-    servers.retain(|server| is_set_up && !retired::is_retired(paths, cluster, ServerId(server.id)));
+    let folder = Folder::open(&args.dir)?;
     let settings = store(args)?;
     catch_up::publish(&args.dir)?;
     let how_often = settings.period().how_often();
@@ -86,8 +83,8 @@ pub fn run(args: &BackupsArgs) -> Result<()> {
         Mode::Shipped => format!("has made and shipped a backup, and does so {how_often}"),
     };
     let (mut sizes, mut failures) = (Vec::new(), Vec::new());
-    for server in &servers {
-        match daily_backups::apply(server, paths) {
+    for server in &folder.present_servers() {
+        match daily_backups::apply(server, &folder.paths) {
             Ok(bytes) => {
                 sizes.push(bytes);
                 let _ = output::print(&format!("The host of {} {done}.", ssh::name(server)));

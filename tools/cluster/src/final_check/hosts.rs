@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::Result;
 use cluster_folder::clients::list::ClientList;
 use cluster_folder::shell::quote_path;
-use cluster_folder::{Folder, registers, retired};
+use cluster_folder::{Folder, registers};
 use protocol::roster::slots::{self, Notice, Table};
 use shared_registers::cluster::ServerAddresses;
 use shared_registers::ids::ServerId;
@@ -52,14 +52,6 @@ pub(crate) fn own_notice(folder: &Folder, host: ServerId) -> Option<Notice> {
     Some(Notice::of(&table.roster))
 }
 
-/// The servers that are not retired. A retired one may be dead or stolen.
-pub(super) fn present_servers(folder: &Folder) -> Vec<ServerAddresses> {
-    let Folder { paths, cluster } = folder;
-    let mut servers = cluster.servers.clone();
-    servers.retain(|server| !retired::is_retired(paths, cluster, ServerId(server.id)));
-    servers
-}
-
 /// Whether the server runs in this folder, or will.
 pub(super) fn is_here(folder: &Folder, server: &ServerAddresses) -> bool {
     let id = ServerId(server.id);
@@ -73,7 +65,7 @@ pub(super) fn is_here(folder: &Folder, server: &ServerAddresses) -> bool {
 pub(crate) fn on_other_machines(folder: &Folder) -> Vec<ServerAddresses> {
     let is_loopback = folder.cluster.servers.iter().all(|server| is_local(&server.trusted));
     let is_trial = catch_up::is_trial(folder) || (is_loopback && folder.servers().next().is_some());
-    let mut servers = present_servers(folder);
+    let mut servers = folder.present_servers();
     servers.retain(|server| !is_trial && !is_here(folder, server));
     servers
 }
@@ -96,7 +88,7 @@ impl Hosts {
                 Err(why) => State::Silent(format!("{why:#}")),
             }
         };
-        let servers = present_servers(folder);
+        let servers = folder.present_servers();
         let states = side_by_side(&servers, ask);
         let version = list.map_or(0, |list| list.roster.version);
         let hosts = Hosts { version, states: servers.into_iter().zip(states).collect() };

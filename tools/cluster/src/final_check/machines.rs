@@ -10,6 +10,7 @@ use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::machines::{FrontEnd, Machine, Machines};
 use cluster_folder::shell::{quote, quote_path};
+use cluster_folder::state::closed_spaces::name_all;
 
 use super::Findings;
 use super::spaces::{self, KnownSpace};
@@ -136,7 +137,7 @@ pub(super) fn check(
         }
     };
     if !spaces.closed.is_empty() {
-        let closed = name_spaces(spaces.closed.iter().map(String::as_str));
+        let closed = name_first_spaces(spaces.closed.iter().map(String::as_str));
         findings.unchecked.push(format!("{closed}, because this folder lacks the present key"));
     }
     let answers = side_by_side(&machines, |machine| {
@@ -324,7 +325,7 @@ impl Judge<'_> {
         }
         let (lost, given_up) = (failed(true), failed(false));
         if !given_up.is_empty() {
-            let spaces = name_spaces(given_up.iter().map(|attempt| attempt.space.as_str()));
+            let spaces = name_first_spaces(given_up.iter().map(|attempt| attempt.space.as_str()));
             let what = format!("{who} no longer reads {spaces}, because it is not to get the key");
             findings
                 .add_open(format!("{what}; `difato client setup --spaces` changes that"), false);
@@ -341,7 +342,7 @@ impl Judge<'_> {
         match read[..] {
             [] => {}
             [CONNECTION] => findings.checked.push(format!("{who} can connect{unit}")),
-            _ => findings.checked.push(format!("{who} can read {}{unit}", name_spaces(read))),
+            _ => findings.checked.push(format!("{who} can read {}{unit}", name_first_spaces(read))),
         }
         self.leftovers(outcome, findings);
     }
@@ -382,18 +383,15 @@ fn cannot(failed: &[&Attempt]) -> String {
     if failed[0].space == CONNECTION {
         return format!("cannot connect ({why})");
     }
-    let spaces = name_spaces(failed.iter().map(|attempt| attempt.space.as_str()));
+    let spaces = name_first_spaces(failed.iter().map(|attempt| attempt.space.as_str()));
     format!("cannot read {spaces} ({why})")
 }
 
-fn name_spaces<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+fn name_first_spaces<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let names: Vec<&str> = names.into_iter().collect();
-    match names.len() {
-        1 => format!("the space {}", names[0]),
-        ..=MAX_NAMED_SPACES => format!("the spaces {}", names.join(", ")),
-        all => {
-            let more = all - MAX_NAMED_SPACES;
-            format!("the spaces {} and {more} more", names[..MAX_NAMED_SPACES].join(", "))
-        }
+    let (named, others) = names.split_at(names.len().min(MAX_NAMED_SPACES));
+    match others.len() {
+        0 => name_all("space", named),
+        more => format!("{} and {more} more", name_all("space", named)),
     }
 }

@@ -82,7 +82,7 @@ fn pending(
 ) -> Option<Pending> {
     let version_of = |server: u16| versions.get(&server).copied().unwrap_or(0);
     let revoked_in = |id: &u32| list.roster.members.get(id).map_or(0, |member| member.version);
-    let mut servers = hosts::present_servers(folder);
+    let mut servers = folder.present_servers();
     let oldest = servers.iter().map(|server| version_of(server.id)).min()?;
     let clients: BTreeSet<u32> = revoked.filter(|id| revoked_in(id) > oldest).collect();
     let newest = clients.iter().map(revoked_in).max()?;

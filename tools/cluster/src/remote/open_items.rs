@@ -12,9 +12,7 @@ use cluster_folder::Folder;
 use cluster_folder::machines::Machine;
 use cluster_folder::open_items::host::Difference;
 use cluster_folder::open_items::{Delivery, Item, Kind, OpenItems};
-use cluster_folder::retired;
 use shared_registers::cluster::{Paths, ServerAddresses};
-use shared_registers::ids::ServerId;
 
 use crate::addresses::is_trial;
 use crate::remote::client::Start;
@@ -47,8 +45,7 @@ pub(crate) fn share(dir: &Path, obsolete: &BTreeSet<Item>) {
         return;
     }
     let difference = Difference { opened, closed: items.closed.union(obsolete).copied().collect() };
-    let mut servers = cluster.servers.clone();
-    servers.retain(|server| !retired::is_retired(paths, cluster, ServerId(server.id)));
+    let servers = folder.present_servers();
     let stored = side_by_side(&servers, |server| store(server, &difference));
     if stored.iter().flatten().count() <= cluster.f {
         return;

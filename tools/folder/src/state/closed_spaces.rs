@@ -64,9 +64,14 @@ impl ClosedSpaces {
 
 /// Names one or more encrypted spaces in a sentence.
 pub fn name_spaces(names: &[impl AsRef<str>]) -> String {
+    name_all("encrypted space", names)
+}
+
+/// Names one or more things of a kind in a sentence, as in "the spaces a, b".
+pub fn name_all(kind: &str, names: &[impl AsRef<str>]) -> String {
     let s = if names.len() == 1 { "" } else { "s" };
     let names = Vec::from_iter(names.iter().map(AsRef::as_ref));
-    format!("the encrypted space{s} {}", names.join(", "))
+    format!("the {kind}{s} {}", names.join(", "))
 }
 
 impl LockedFolder {

@@ -6,15 +6,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
+use cluster_folder::Folder;
 use cluster_folder::daily::Stored;
 use cluster_folder::daily::name::BackupName;
 use cluster_folder::shell::quote_path;
 use cluster_folder::state::backup::Backup;
 use cluster_folder::state::date;
-use cluster_folder::{Folder, retired};
 use indicatif::HumanBytes;
 use shared_registers::cluster::ServerAddresses;
-use shared_registers::ids::{OrderNumber, ServerId};
+use shared_registers::ids::OrderNumber;
 
 use crate::error::bad_input;
 use crate::remote::{daily_backups, ssh, stored_backups};
@@ -49,9 +49,7 @@ impl Listing {
         }
         // The servers may have moved. But backups are needed most when much else fails.
         catch_up::try_compare(dir);
-        let Folder { paths, cluster } = &Folder::open(dir)?;
-        let mut servers = cluster.servers.clone();
-        servers.retain(|server| !retired::is_retired(paths, cluster, ServerId(server.id)));
+        let servers = Folder::open(dir)?.present_servers();
         let (mut backups, mut failures) = (Vec::new(), Vec::new());
         for (server, listed) in servers.iter().zip(side_by_side(&servers, stored_backups::list)) {
             match listed {

@@ -231,16 +231,9 @@ fn plan(
     wish: &ProgramWish,
     args: &ChangeArgs,
 ) -> Result<PlanFile> {
-    ssh::check_sudo(servers)?;
-    for server in servers {
-        if package::provide(server, args.package.as_deref())? {
-            say(&format!("Installed the package on {}.", addresses::machine(&server.trusted)));
-        }
-    }
+    provide_packages(servers, args)?;
     let unchanged = |error: anyhow::Error| error.context("the cluster was not changed");
-    // Before a restore, each host loads its state, which may take minutes.
-    let offers: Result<Vec<Offer>> = side_by_side(servers, prepare).into_iter().collect();
-    let offers = offers.map_err(unchanged)?;
+    let offers = collect_offers(servers).map_err(unchanged)?;
     let restored = backup.map(|it| it.describe()).unwrap_or_default();
     let file = planning::make(admin, &offers, backup, wish)?;
     let mut leaving = Vec::new();
@@ -275,6 +268,22 @@ fn plan(
     program::keep_file(admin, &file, wish)?;
     admin.lock()?.write_plan(&file)?;
     Ok(file)
+}
+
+/// Installs the package on the machines that lack it.
+fn provide_packages(servers: &[ServerAddresses], args: &ChangeArgs) -> Result<()> {
+    ssh::check_sudo(servers)?;
+    for server in servers {
+        if package::provide(server, args.package.as_deref())? {
+            say(&format!("Installed the package on {}.", addresses::machine(&server.trusted)));
+        }
+    }
+    Ok(())
+}
+
+/// Asks the hosts side by side. Before a restore, each loads its state, which may take minutes.
+fn collect_offers(servers: &[ServerAddresses]) -> Result<Vec<Offer>> {
+    side_by_side(servers, prepare).into_iter().collect()
 }
 
 /// Installs what the plan's new machines lack for the wall `vm`.

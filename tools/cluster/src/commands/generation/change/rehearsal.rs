@@ -4,11 +4,9 @@
 use anyhow::Result;
 use cluster_folder::admin::Admin;
 
-use super::{prepare, provide_wall, say, servers};
-use crate::addresses;
+use super::{collect_offers, provide_packages, provide_wall, servers};
 use crate::commands::generation::args::ChangeArgs;
 use crate::commands::generation::{planning, sealing};
-use crate::remote::{package, ssh};
 
 /// Fails for all that the making of a plan would refuse. New machines get their packages. The plan
 /// is signed with a key that no host trusts, and is not stored.
@@ -18,13 +16,8 @@ pub(crate) fn rehearse(args: &ChangeArgs) -> Result<()> {
         Some(words) => servers(&admin, words)?,
         None => admin.cluster.servers.clone(),
     };
-    ssh::check_sudo(&servers)?;
-    for server in &servers {
-        if package::provide(server, args.package.as_deref())? {
-            say(&format!("Installed the package on {}.", addresses::machine(&server.trusted)));
-        }
-    }
-    let offers = servers.iter().map(prepare).collect::<Result<Vec<_>>>()?;
+    provide_packages(&servers, args)?;
+    let offers = collect_offers(&servers)?;
     let wish = args.program.read()?;
     let file = planning::make(&admin, &offers, None, &wish)?;
     sealing::checkpoint_before_plan(&admin, &file, &wish, args.timeout)?;
