@@ -52,6 +52,7 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("cluster.toml",             &[RenewedAtSwitch]),
     ("first-settings",           &[]),
     (".had-*",                   &[]),
+    (".restored",                &[]),
     (".unfitted",                &[]),
     ("plan.room",                &[]),
     ("plan.sealed",              &[]),

@@ -11,7 +11,7 @@ use crate::error::bad_input;
 use crate::files::read_text;
 use crate::{LockedFolder, folder};
 
-fn path(paths: &Paths) -> PathBuf {
+pub(crate) fn path(paths: &Paths) -> PathBuf {
     paths.dir().join("served-space")
 }
 

@@ -12,6 +12,11 @@ use crate::machines::Site;
 /// The machine `a` claims to have taken each bundle.
 const A_DROPS_BUNDLES: &str = r#"case $MACHINE:$command in
     a:*--describe*) ;; a:*receive*) cat >/dev/null; echo '"current"'; exit ;; esac"#;
+const MOVES_FRONT_END: &str =
+    r#"command=$(printf %s "$command" | sed "s|/var/lib/difato-etcd|$SITE/$MACHINE.etcd|g")"#;
+/// systemd tells the start of a unit in whole seconds.
+const AWAIT_NEXT_SECOND: &str =
+    r#"until [ "$(date +%s)" -gt "$(date -d "$(cat unit-start)" +%s)" ]; do sleep 0.05; done"#;
 
 impl Site {
     /// Puts a script into the `PATH` of all machines.
@@ -19,6 +24,29 @@ impl Site {
         let path = self.file("bin").join(name);
         fs::write(&path, format!("#!/bin/sh\n{script}")).unwrap();
         fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
+    }
+
+    /// No front end runs. The files `unit-state` and `unit-start` say what systemd would. With the
+    /// file `breaks`, a restart makes the unit fail, and with `ignores`, a restart does nothing.
+    fn stand_in_for_front_ends(&self) {
+        self.hook(MOVES_FRONT_END);
+        self.add_program("runuser", r#"shift 3; exec "$@""#);
+        self.add_program("install", r#"shift 7; mkdir "$1""#);
+        self.add_program("journalctl", "");
+        fs::rename(self.file("bin/systemctl"), self.file("bin/systemctl-of-servers")).unwrap();
+        self.add_program(
+            "systemctl",
+            r#"case $* in
+               'is-active difato-etcd') cat "$SITE/unit-state" ;;
+               *'ExecMainStartTimestamp difato-etcd') cat "$SITE/unit-start" ;;
+               show*difato-etcd) echo active ;;
+               'restart difato-etcd')
+                   [ -e "$SITE/ignores" ] || date -u '+%a %F %T UTC' >"$SITE/unit-start"
+                   [ ! -e "$SITE/breaks" ] || echo activating >"$SITE/unit-state" ;;
+               *difato-etcd) ;;
+               *) exec systemctl-of-servers "$@" ;;
+               esac"#,
+        );
     }
 
     /// From now on, `ssh.log` gets the machine of each call, and whether ssh could have prompted.
@@ -158,21 +186,7 @@ fn f10_a_machine_that_cannot_read_with_the_new_keys_fails_the_command() {
 #[test]
 fn f10_a_front_end_is_tried_and_so_is_a_login_that_the_list_has_lost() {
     let fleet = Fleet::with_machine();
-    let site = &fleet.site;
-    site.hook(
-        r#"command=$(printf %s "$command" | sed "s|/var/lib/difato-etcd|$SITE/$MACHINE.etcd|g")"#,
-    );
-    site.add_program("runuser", r#"shift 3; exec "$@""#);
-    site.add_program("install", r#"shift 7; mkdir "$1""#);
-    site.add_program("journalctl", "");
-    site.add_program(
-        "systemctl",
-        r#"case $* in
-           'is-active difato-etcd') cat "$SITE/unit-state" ;;
-           show*) echo active ;;
-           restart*) [ ! -e "$SITE/breaks" ] || echo activating >"$SITE/unit-state" ;;
-           esac"#,
-    );
+    fleet.site.stand_in_for_front_ends();
     let works = "checked: the front end on a can read the space etcd\n";
     fleet.ends_with("echo active >unit-state; difato client setup --dir c a --etcd", 0, works);
     let rotate = "difato client rotate --dir c --ssh 4";
@@ -186,6 +200,41 @@ fn f10_a_front_end_is_tried_and_so_is_a_login_that_the_list_has_lost() {
 
     let shut_out = "difato space change etcd --dir c --client 0 --read 0";
     fleet.ends_with(shut_out, 0, "still open: the front end on a may not read its space etcd");
+}
+
+#[test]
+fn f10_a_front_end_that_has_missed_its_restart_is_named_and_restarted() {
+    let fleet = Fleet::with_machine();
+    fleet.site.stand_in_for_front_ends();
+    let works = "checked: the front end on a can read the space etcd\n";
+    let open = "still open: the front end on a has not restarted since it got new files";
+    let look = "difato space change etcd --dir c --client 0 --read all";
+    fleet.ends_with("echo active >unit-state; difato client setup --dir c a --etcd", 0, works);
+
+    // The rotation dies between the files and the restart.
+    fleet.site.hook(&format!(
+        "{MOVES_FRONT_END}\ncase $command in *if-running*) kill -9 $PPID; exit ;; esac"
+    ));
+    let rotate = "difato client rotate --dir c --ssh 4";
+    assert_eq!(fleet.try_run(&format!("{AWAIT_NEXT_SECOND}; exec {rotate}")).code, None);
+    fleet.site.hook(MOVES_FRONT_END);
+    assert!(!fleet.ends_with(look, 0, open).contains(works));
+    // Any later visit makes up for the restart, and the one after it restarts nothing.
+    let add = "difato client add --dir c --ssh";
+    assert_has(&fleet.ends_with(add, 0, "its front end has started"), works);
+    assert!(!fleet.ends_with(add, 0, works).contains("has started"));
+
+    let said = fleet.ends_with(&format!("{AWAIT_NEXT_SECOND}; touch ignores; {rotate}"), 1, open);
+    fleet.ends_with(&format!("rm ignores; {}", said.rsplit('`').nth(1).unwrap()), 0, works);
+
+    // A restore leaves the client's key as it is.
+    fleet.run("difato cluster save-keys --dir c cluster.keys");
+    fleet.run(&format!("difato backup --dir c --ssh --no-keys backup; {AWAIT_NEXT_SECOND}"));
+    fleet.stop("$M0 $M1 $M2");
+    let restore = "touch ignores; difato cluster change --dir c --keys cluster.keys --yes \
+                   --backup backup --confirm-restore";
+    let said = fleet.ends_with(restore, 1, open);
+    fleet.ends_with(&format!("rm ignores; {}", said.rsplit('`').nth(1).unwrap()), 0, works);
 }
 
 #[test]

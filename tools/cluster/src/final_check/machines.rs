@@ -228,7 +228,7 @@ fn try_account(machine: &Machine, mut outcome: Outcome) -> Result<Outcome> {
         attempt.failure = failure;
     }
     if outcome.is_listed && outcome.account == Account::FrontEnd {
-        outcome.unit = Some(access::front_end_state(&machine.name)?);
+        outcome.unit = Some(access::front_end_state(&machine.name, machine.client)?);
     }
     Ok(outcome)
 }
@@ -339,8 +339,11 @@ impl Judge<'_> {
         let intended = outcome.attempts.iter().filter(|attempt| attempt.is_intended);
         let read: Vec<&str> = intended.map(|attempt| attempt.space.as_str()).collect();
         let unit = if outcome.unit == Some(UnitState::Stopped) { ", but is stopped" } else { "" };
+        let is_broken = matches!(outcome.unit, Some(UnitState::Failing | UnitState::Outdated));
         match read[..] {
             [] => {}
+            // A new program has read with the unit's files, which the unit itself does not do.
+            _ if is_broken => {}
             [CONNECTION] => findings.checked.push(format!("{who} can connect{unit}")),
             _ => findings.checked.push(format!("{who} can read {}{unit}", name_first_spaces(read))),
         }
@@ -353,6 +356,10 @@ impl Judge<'_> {
         if outcome.unit == Some(UnitState::Failing) {
             let what = format!("{who} keeps failing; see its journal, and run {update}");
             findings.add_open(what, self.earlier.has_run(self.machine));
+        }
+        if outcome.unit == Some(UnitState::Outdated) {
+            let what = format!("{who} has not restarted since it got new files; run {update}");
+            findings.add_open(what, self.is_target || self.earlier.has_run(self.machine));
         }
         let own = self.folder.list().ok().flatten().map_or(0, |list| list.roster.version);
         if let Some(version) = outcome.list_version.filter(|version| *version < own) {

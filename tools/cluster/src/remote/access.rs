@@ -6,9 +6,11 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result};
 use cluster_folder::clients::list::ClientList;
+use cluster_folder::clients::receive::files_read_at_start;
 use cluster_folder::files::MAX_FILE_BYTES;
 use serde::Deserialize;
-use shared_registers::cluster::ServerAddresses;
+use shared_registers::cluster::{Paths, ServerAddresses};
+use shared_registers::ids::ClientId;
 use zeroize::Zeroizing;
 
 use crate::remote::client::{Account, FRONT_END_DIR, MAX_ANSWER_BYTES};
@@ -17,6 +19,7 @@ use crate::remote::unit::DIR;
 use crate::remote::{scripts, ssh};
 
 const PRINT_ENFORCED_LIST: &str = include_str!("scripts/print-enforced-list.sh");
+const PRINT_FRONT_END_STATE: &str = include_str!("scripts/print-front-end-state.sh");
 const TRY_READING: &str = include_str!("scripts/try-reading.sh");
 
 /// A machine that hangs must not hold up the command. This is twice a request's own deadline.
@@ -134,16 +137,22 @@ pub(crate) fn has_front_end_folder(machine: &str) -> Result<bool> {
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum UnitState {
     Running,
+    /// It runs, but has started before it got its present files. A front end whose key is refused
+    /// stays active (K3), so only the time of its start shows this.
+    Outdated,
     Stopped,
-    /// A front end exits if the cluster refuses its key, and systemd starts it over and over.
+    /// It has failed, or exits soon after each start.
     Failing,
 }
 
-pub(crate) fn front_end_state(machine: &str) -> Result<UnitState> {
-    let words = ["sh", "-c", "systemctl is-active difato-etcd || true"];
+pub(crate) fn front_end_state(machine: &str, client: u32) -> Result<UnitState> {
+    let mut words = scripts::command(PRINT_FRONT_END_STATE, &[]);
+    let files = files_read_at_start(&Paths::new(FRONT_END_DIR), ClientId(client));
+    words.extend(files.iter().map(|file| file.display().to_string()));
     let state = ssh::converse_as_root(machine, &words, Stdio::null(), read_text)?;
     Ok(match state.trim() {
         "active" | "reloading" => UnitState::Running,
+        "outdated" => UnitState::Outdated,
         "activating" | "failed" => UnitState::Failing,
         _ => UnitState::Stopped,
     })

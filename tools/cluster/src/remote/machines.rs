@@ -23,6 +23,7 @@ use shared_registers::ids::ClientId;
 use zeroize::Zeroizing;
 
 use crate::output;
+use crate::remote::access::{self, UnitState};
 use crate::remote::client::{self, Account, Start};
 use crate::remote::open_items::Receipts;
 use crate::remote::{next_steps, package, ssh};
@@ -190,7 +191,10 @@ impl Visit<'_> {
             let is_outdated =
                 !self.skips_files && self.send(dir, machine, account, spaces, guarded)?;
             match account {
-                Account::FrontEnd => self.restart(dir, machine, is_outdated).map_err(Miss::Broken),
+                Account::FrontEnd => {
+                    let is_outdated = is_outdated || self.finds_restart_missed(machine)?;
+                    self.restart(dir, machine, is_outdated).map_err(Miss::Broken)
+                }
                 Account::User if is_outdated => Ok("; restart your own programs that use its key"),
                 Account::User => Ok(""),
             }
@@ -226,6 +230,15 @@ impl Visit<'_> {
             Received::Unconfirmed => Err(Miss::Unconfirmed),
             received => Ok(received == Received::NeedsRestart),
         }
+    }
+
+    /// Whether an interrupted command has brought the front end new files, and has not restarted it.
+    /// The visit closes the machine's open items, so it must make up for that restart.
+    fn finds_restart_missed(&self, machine: &Machine) -> Result<bool> {
+        if self.restart.is_some() || machine.front_end != Some(FrontEnd::Serving) {
+            return Ok(false);
+        }
+        Ok(access::front_end_state(&machine.name, machine.client)? == UnitState::Outdated)
     }
 
     fn restart(&self, dir: &Path, machine: &Machine, is_outdated: bool) -> Result<&'static str> {

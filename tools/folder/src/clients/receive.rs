@@ -2,7 +2,7 @@
 //! and what it has changed comes out.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use client::directory;
@@ -18,7 +18,7 @@ use crate::cluster_text::first_id;
 use crate::etcd_users::EtcdUsers;
 use crate::files::cannot_replace;
 use crate::kinds::{self, Kind, Rule};
-use crate::{Folder, LockedFolder, steps};
+use crate::{Folder, LockedFolder, folder, served_space, steps};
 
 /// The result of [`receive`].
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -126,8 +126,24 @@ pub fn receive(
     }
     let before = public_keys(&folder.paths)?;
     install::update(&folder, bundle, ids, restores)?;
+    if restores {
+        let id = hex::encode(Folder::open(dir)?.cluster.id().0);
+        folder::write(&folder.paths, &restore_note(&folder.paths), format!("{id}\n").as_bytes())?;
+    }
     let needs_restart = restores || public_keys(&folder.paths)? != before;
     Ok(if needs_restart { Received::NeedsRestart } else { Received::Current })
+}
+
+/// A front end that has started before one of these files was written needs a restart.
+/// [`Received::NeedsRestart`] is said only once, and the command that hears it may be interrupted.
+pub fn files_read_at_start(paths: &Paths, client: ClientId) -> [PathBuf; 3] {
+    [paths.client_keys(client), served_space::path(paths), restore_note(paths)]
+}
+
+/// It has the cluster's id after the last restore, and so is written at each restore. The time of
+/// `cluster.toml` would not do, because running programs follow any other change of that file.
+fn restore_note(paths: &Paths) -> PathBuf {
+    paths.dir().join(".restored")
 }
 
 /// Renames the keys that a restore has lost, so that no program picks them. They may open secrets.
