@@ -25,6 +25,7 @@ pub(crate) mod settings;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Once;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
 use cluster_folder::admin::plan_path;
@@ -43,6 +44,9 @@ use crate::health::{STATUS_TIMEOUT, StatusReport};
 use crate::remote::next_steps;
 use crate::session::Operator;
 use crate::{output, session};
+
+/// Whether the last comparison of this command has shown that its folder is current.
+static WAS_CURRENT: AtomicBool = AtomicBool::new(false);
 
 /// How far a command goes.
 #[derive(Clone, Copy, PartialEq)]
@@ -115,7 +119,25 @@ pub(crate) fn awaits_set_up(folder: &Folder) -> bool {
         && !is_trial(folder)
 }
 
+/// Whether this command may rely on the folder to have all revocations. Otherwise a machine that the
+/// folder lists may be in the hands of a thief.
+pub(crate) fn is_known_current(folder: &Folder) -> bool {
+    is_original(folder) || WAS_CURRENT.load(Ordering::Relaxed)
+}
+
+/// A folder in which a server runs is no copy.
+fn is_original(folder: &Folder) -> bool {
+    folder.servers().any(|id| Folder::host_runs(&folder.paths, id))
+}
+
 fn run(dir: &Path, goal: Goal) -> Result<Comparison> {
+    let compared = compare_for(dir, goal);
+    let is_current = compared.as_ref().is_ok_and(|comparison| comparison.is_current);
+    WAS_CURRENT.store(is_current, Ordering::Relaxed);
+    compared
+}
+
+fn compare_for(dir: &Path, goal: Goal) -> Result<Comparison> {
     let folder = Folder::open(dir)?;
     let mut comparison = Comparison {
         dir: dir.to_owned(),
@@ -124,9 +146,7 @@ fn run(dir: &Path, goal: Goal) -> Result<Comparison> {
         hosts_lag: false,
         later_keys: LaterKeys::default(),
     };
-    // A folder in which a server runs is no copy.
-    let is_original = folder.servers().any(|id| Folder::host_runs(&folder.paths, id));
-    if is_original || !folder.paths.client_keys(ClientId(0)).exists() {
+    if is_original(&folder) || !folder.paths.client_keys(ClientId(0)).exists() {
         return Ok(comparison);
     }
     if folder.has_never_run() {

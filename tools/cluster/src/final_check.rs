@@ -113,9 +113,11 @@ impl FinalCheck {
         Some(check)
     }
 
-    /// For a command that needs no ssh at all. Nothing in this process prompts from now on.
-    pub fn without_prompts(self) -> FinalCheck {
+    /// For a command that takes no files to the machines, and needs no further ssh. Nothing in this
+    /// process prompts from now on.
+    pub fn without_visits(mut self) -> FinalCheck {
         ssh::never_prompt();
+        self.scope.is_without_visits = true;
         self
     }
 

@@ -6,6 +6,7 @@ pub(crate) mod encryption;
 pub(crate) mod limits;
 mod new_key;
 
+use std::cell::Cell;
 use std::path::Path;
 
 use anyhow::Result;
@@ -48,7 +49,10 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
         _ => {}
     }
     let check = checking::begin(&args.command, &dir).await?;
+    // A command that is refused has no result to try, but one that fails after its change has.
+    let has_changed = Cell::new(false);
     let make_room_and_show = async |space: &Space, info: &SpaceInfo, flags: &OptionFlags, level| {
+        has_changed.set(true);
         if let Some(level) = level {
             let free = info.options.bytes.saturating_sub(info.used_bytes);
             let history = flags.limits.history.and_then(|size| size.0);
@@ -58,7 +62,7 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
     };
     let work = async |service: &Coordination| match &args.command {
         SpaceCommand::Encrypt { name, from, prepare, force } => {
-            NewKey::new(service.space_unchecked(name), &dir, as_json)
+            NewKey::new(service.space_unchecked(name), &dir, as_json, &has_changed)
                 .run(*from, *prepare, *force)
                 .await
         }
@@ -100,8 +104,8 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
             print::result(as_json, &json!({ "deleted": name }), &format!("deleted space {name}"))
         }
     };
-    limits::advise_on_size(args.target.connected(work).await)?;
-    checking::finish(check).await
+    let so_far = limits::advise_on_size(args.target.connected(work).await);
+    checking::finish(check.filter(|_| has_changed.get()), so_far).await
 }
 
 /// A key file would make the new space an encrypted one.

@@ -96,6 +96,10 @@ fn f11_an_unreadable_list_of_machines_blocks_all_but_a_revocation() {
         let said = fleet.ends_with(&revoke, 0, "is in force on all 3 hosts");
         assert!(said.contains("still open: no client machine has this change"), "{said}");
     }
+    // This command has no files for the machines, so none of them lacks anything.
+    let change = "difato space change default --dir c --client 0 --read all";
+    let said = fleet.ends_with(change, 0, "not checked: the client machines, because");
+    assert!(said.contains("has a mistake") && !said.contains("still open"), "{said}");
     fleet.ends_with("ssh a difato get k", 2, "revoked");
     fleet.run("cp whole c/machines.toml; difato client update --dir c");
     fleet.works("b");

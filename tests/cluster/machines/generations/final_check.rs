@@ -259,6 +259,47 @@ fn f10_changes_of_all_keys_and_restores_end_by_trying_the_machines() {
 }
 
 #[test]
+fn f10_no_check_contacts_a_machine_that_another_folder_has_revoked() {
+    let fleet = Fleet::with_two_folders();
+    fleet.run("cp -a c e; cp -a c f; difato client revoke --dir d --ssh 4");
+    fleet.site.log_ssh();
+    let has_called_a = || fleet.site.read("ssh.log").lines().any(|call| call.starts_with("a "));
+    let change = "difato space change default --client 0 --read all";
+    fleet.ends_with(&format!("{change} --dir c"), 0, "checked: the login on b can read");
+    let create = "difato space create open --dir e --client 0 --plain --read 0,4,5";
+    fleet.ends_with(create, 0, "checked: the login on b can read the space open");
+    assert!(!has_called_a());
+
+    // A folder that cannot catch up still changes the space.
+    let unchecked = "not checked: the client machines, because this folder was not compared";
+    fleet.ends_with(&format!("touch $M0.down $M1.down $M2.down; {change} --dir f"), 0, unchecked);
+    assert!(!has_called_a() && !fleet.site.read("ssh.log").contains("prompts"));
+}
+
+#[test]
+fn f10_a_command_that_has_missed_a_machine_still_tries_its_result() {
+    let fleet = Fleet::with_two_folders();
+    let encrypt = "difato space encrypt etcd --dir c --client 0";
+    let refused = fleet.ends_with(&format!("touch a.down; {encrypt}"), 1, "space is unchanged");
+    assert!(!refused.contains("checked"), "{refused}");
+    let said = fleet.ends_with(&format!("{encrypt} --force"), 1, "its new key has missed a");
+    assert_has(&said, "checked: the login on b can read the space etcd");
+    assert_has(&said, "still open: a cannot be asked");
+
+    fleet.site.hook(
+        "case $MACHINE:$command in x:*--describe*) ;; x:*60?difato?client?receive*) exit 1; esac",
+    );
+    let said = fleet.ends_with("difato client setup --dir c x", 1, "the set-up has stopped at x");
+    assert_has(&said, "is in force on all 3 hosts");
+    assert_has(&said, "still open: the login on x cannot read");
+
+    // A machine that does not get the key of the space may be away.
+    fleet.site.hook("");
+    fleet.run("difato client revoke --dir c 4 6; difato client setup --dir c y --spaces default");
+    fleet.ends_with(&format!("touch y.down; {encrypt}"), 0, "not checked: y cannot be asked");
+}
+
+#[test]
 fn f10_a_stopped_cluster_leaves_only_the_keys_to_compare() {
     let fleet = Fleet::with_machine();
     fleet.stop("$M0 $M1 $M2");
@@ -278,8 +319,12 @@ fn f10_the_end_of_fixed_keys_names_a_machine_that_it_has_locked_out() {
     fleet.install(3);
     fleet.run("difato client setup --dir c a; difato keys prepare --dir c");
     let expire = "difato keys expire --dir c --ssh";
+    fleet.site.log_ssh();
     let said = fleet.ends_with(expire, 1, "still open: the login on a cannot read");
+    let calls = fleet.site.read("ssh.log");
+    assert!(calls.contains("a batch") && !calls.contains("a prompts"), "{calls}");
     assert_has(&said, "difato keys prepare");
     fleet.run("ssh a difato keys prepare");
     fleet.ends_with(expire, 0, "checked: the login on a can read");
+    fleet.ends_with(&format!("touch a.down; {expire}"), 0, "not checked: a cannot be asked");
 }

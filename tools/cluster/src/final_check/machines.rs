@@ -1,5 +1,6 @@
 //! Lets the login and the front end of each listed machine read their spaces, with their own files
-//! and over their own network. The machine of a revoked client is never contacted.
+//! and over their own network. The machine of a revoked client is never contacted. Another folder
+//! may have revoked it, so no machine is asked unless this folder is known to be current.
 //!
 //! An account that `machines.toml` leaves out is tried too if it has the machine's key. It gets no
 //! new keys, so a command would otherwise lock it out unnoticed.
@@ -14,6 +15,7 @@ use cluster_folder::state::closed_spaces::name_all;
 
 use super::Findings;
 use super::spaces::{self, KnownSpace};
+use crate::catch_up;
 use crate::health::comparison::own_list;
 use crate::remote::access::{self, UnitState};
 use crate::remote::client::{self, Account};
@@ -30,6 +32,8 @@ const CONNECTION: &str = "";
 pub(super) struct Scope {
     pub(super) clients: Option<BTreeSet<u32>>,
     pub(super) space: Option<String>,
+    /// Whether the command has no files for any machine.
+    pub(super) is_without_visits: bool,
 }
 
 /// What worked before the change, and so must work afterwards.
@@ -87,7 +91,7 @@ fn chosen(folder: &Folder, scope: &Scope) -> Result<Vec<Machine>> {
 /// Tries all that the rights allow. What cannot be tried counts as no access.
 pub(super) fn present_access(folder: &Folder, scope: &Scope) -> EarlierAccess {
     let machines = chosen(folder, scope).unwrap_or_default();
-    if machines.is_empty() {
+    if machines.is_empty() || !catch_up::is_known_current(folder) {
         return EarlierAccess::Unknown;
     }
     let Ok(spaces) = spaces::ask(folder, scope.space.as_deref()) else {
@@ -118,12 +122,19 @@ pub(super) fn check(
     let machines = match chosen(folder, scope) {
         Ok(machines) if machines.is_empty() => return,
         Ok(machines) => machines,
+        Err(why) if scope.is_without_visits => {
+            return findings.unchecked.push(format!("the client machines, because {why:#}"));
+        }
         Err(why) => {
             let update = update_command(folder.paths.dir());
             let what = format!("no client machine has this change, because {why:#}");
             return findings.add_open(format!("{what}; then run `{update}`"), false);
         }
     };
+    if !catch_up::is_known_current(folder) {
+        let why = "this folder was not compared with the cluster, and may lack a revocation";
+        return findings.unchecked.push(format!("the client machines, because {why}"));
+    }
     let judge = |machine| Judge { folder, machine, earlier, is_target: is_target(machine) };
     let spaces = match spaces::ask(folder, scope.space.as_deref()) {
         Ok(spaces) => spaces,

@@ -3,6 +3,7 @@
 //! The next key is on this machine's disk before the servers hear of it, and stays there after a
 //! failure. So whenever the command ends, no data is without its key.
 
+use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,15 +46,22 @@ const WITHDRAWN_LATE: Error = Error::Usage(
 type OldKey = Option<Arc<SpaceKey>>;
 
 /// One run of the command.
-pub(super) struct NewKey {
+pub(super) struct NewKey<'a> {
     space: Space,
     paths: Paths,
     as_json: bool,
+    /// The run sets it once the space and the folder have the new key, even if it fails later.
+    has_switched: &'a Cell<bool>,
 }
 
-impl NewKey {
-    pub(super) fn new(space: Space, dir: &Path, as_json: bool) -> NewKey {
-        NewKey { space, paths: Paths::new(dir), as_json }
+impl<'a> NewKey<'a> {
+    pub(super) fn new(
+        space: Space,
+        dir: &Path,
+        as_json: bool,
+        has_switched: &'a Cell<bool>,
+    ) -> Self {
+        NewKey { space, paths: Paths::new(dir), as_json, has_switched }
     }
 
     pub(super) async fn run(
@@ -146,6 +154,7 @@ impl NewKey {
         let folder = Folder::lock_as_owner(self.paths.dir())?;
         let is_next = self.next()?.is_some_and(|next| next.id == key.id);
         folder.set_space_key(key)?;
+        self.has_switched.set(true);
         Ok(is_next)
     }
 

@@ -47,12 +47,13 @@ pub(super) fn run(args: &SetupArgs) -> Result<()> {
         others.warn("the new list of clients");
     }
     operator_folder::remind(&args.dir);
-    if started.is_err() {
-        return both(told, started);
-    }
-    let front_end = if args.etcd { describe_front_end(&machine, args) } else { String::new() };
-    let done = format!("{} is set up as client {}.{front_end}", machine.name, machine.client);
-    let printed = output::print(&done);
+    let so_far = if started.is_ok() {
+        let front_end = if args.etcd { describe_front_end(&machine, args) } else { String::new() };
+        let done = format!("{} is set up as client {}.{front_end}", machine.name, machine.client);
+        told.and(output::print(&done))
+    } else {
+        both(told, started)
+    };
     // With --id, and for an id from the cluster's start, the hosts had nothing to learn.
     let has_told_hosts = args.id.is_none() && machine.client >= folder.cluster.clients;
     let host_ssh = if has_told_hosts { HostSsh::Required } else { HostSsh::Tried };
@@ -60,7 +61,7 @@ pub(super) fn run(args: &SetupArgs) -> Result<()> {
     if !gets_new_id {
         check = check.only_machines_of([machine.client].into());
     }
-    check.finish(|other| other.client == machine.client, told.and(printed))
+    check.finish(|other| other.client == machine.client, so_far)
 }
 
 fn describe_front_end(machine: &Machine, args: &SetupArgs) -> String {

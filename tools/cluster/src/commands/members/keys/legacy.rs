@@ -74,8 +74,8 @@ pub(crate) fn expire_and_check(args: &ExpireArgs) -> Result<()> {
 
 /// A machine that `keys prepare` has missed is locked out now. With `--force`, that was accepted.
 pub(crate) fn check_expiry(args: &ExpireArgs) -> Result<()> {
-    let mut check =
-        FinalCheck::new(&args.dir, if args.ssh { HostSsh::Tried } else { HostSsh::Unused });
+    let host_ssh = if args.ssh { HostSsh::Tried } else { HostSsh::Unused };
+    let mut check = FinalCheck::new(&args.dir, host_ssh).without_visits();
     if !args.ssh {
         check.skip_machines("that takes --ssh");
     }
