@@ -296,7 +296,8 @@ fn f10_a_command_that_has_missed_a_machine_still_tries_its_result() {
     // A machine that does not get the key of the space may be away.
     fleet.site.hook("");
     fleet.run("difato client revoke --dir c 4 6; difato client setup --dir c y --spaces default");
-    fleet.ends_with(&format!("touch y.down; {encrypt}"), 0, "not checked: y cannot be asked");
+    let said = fleet.ends_with(&format!("touch y.down; {encrypt}"), 0, "key has missed y");
+    assert!(said.ends_with("checked: the login on b can read the space etcd\n"), "{said}");
 }
 
 #[test]

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::machines::{FrontEnd, Machine, Machines};
+use cluster_folder::open_items::{Kind, OpenItems};
 use cluster_folder::shell::{quote, quote_path};
 use cluster_folder::state::closed_spaces::name_all;
 
@@ -19,7 +20,7 @@ use crate::catch_up;
 use crate::health::comparison::own_list;
 use crate::remote::access::{self, UnitState};
 use crate::remote::client::{self, Account};
-use crate::remote::machines::{accounts, update_command};
+use crate::remote::machines::{RESTORE_CONDITIONS, accounts, update_command};
 use crate::side_by_side::side_by_side;
 
 /// A line names this many spaces, and counts the others.
@@ -274,8 +275,16 @@ impl Judge<'_> {
         }
     }
 
+    /// Completes "run". A machine that has not followed a restore refuses a plain update (G9).
     fn update(&self) -> String {
-        format!("`{} {}`", update_command(self.folder.paths.dir()), quote(&self.machine.name))
+        let paths = &self.folder.paths;
+        let command = format!("{} {}", update_command(paths.dir()), quote(&self.machine.name));
+        let items = OpenItems::load(paths);
+        let mut open = items.unshared.iter().chain(&items.on_hosts);
+        if open.any(|item| item.is(Kind::Restore) && item.client() == self.machine.client) {
+            return format!("`{command} --confirm-restore` if {RESTORE_CONDITIONS}");
+        }
+        format!("`{command}`")
     }
 
     fn silence(&self, why: &anyhow::Error, findings: &mut Findings) {
