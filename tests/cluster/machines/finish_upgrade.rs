@@ -27,8 +27,10 @@ fn one_command_takes_all_switches_and_ends_fixed_keys_only_if_told() {
     let status = || site.run("difato status --dir c").done();
     site.run("difato client export --dir c --id 1 --to app; ssh app difato put k v").done();
     site.run(r"printf '!<arch>\ndebian-binary\ndifato' >new.deb").done();
-    let named = FINISH.trim_start_matches("exec ");
-    assert!(run("exec difato server upgrade --dir c new.deb").done().contains(named));
+    let command = FINISH.trim_start_matches("exec ");
+    assert!(run("exec difato server upgrade --dir c new.deb").done().contains(command));
+    // The warning about fixed keys names the same command with a further flag.
+    let named = &format!("`{command}`");
     assert!(status().contains(named));
 
     let asked = run(FINISH);
