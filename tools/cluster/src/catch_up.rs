@@ -119,8 +119,8 @@ pub(crate) fn awaits_set_up(folder: &Folder) -> bool {
         && !is_trial(folder)
 }
 
-/// Whether this command may rely on the folder to have all revocations. Otherwise a machine that the
-/// folder lists may be in the hands of a thief.
+/// Whether this command may rely on the folder to have all revocations. Otherwise a machine that
+/// the folder lists may be in the hands of a thief.
 pub(crate) fn is_known_current(folder: &Folder) -> bool {
     is_original(folder) || WAS_CURRENT.load(Ordering::Relaxed)
 }

@@ -71,7 +71,7 @@ pub fn floors(paths: &Paths, cluster: &Cluster, list: &Retired) -> Vec<u32> {
 }
 
 impl Folder {
-    /// The servers that are not retired. A retired one may be dead or stolen, so no command asks it.
+    /// The servers that are not retired. A retired one may be dead or stolen.
     pub fn present_servers(&self) -> Vec<ServerAddresses> {
         let mut servers = self.cluster.servers.clone();
         servers.retain(|server| !is_retired(&self.paths, &self.cluster, ServerId(server.id)));

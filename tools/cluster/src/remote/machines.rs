@@ -232,7 +232,7 @@ impl Visit<'_> {
         }
     }
 
-    /// Whether an interrupted command has brought the front end new files, and has not restarted it.
+    /// Whether an interrupted command has brought the front end new files without a restart.
     /// The visit closes the machine's open items, so it must make up for that restart.
     fn finds_restart_missed(&self, machine: &Machine) -> Result<bool> {
         if self.restart.is_some() || machine.front_end != Some(FrontEnd::Serving) {
