@@ -46,7 +46,7 @@ const SLOTS_FOR_ALL_KEYS: usize = 4;
 pub enum Kind {
     /// The client's machine lacks the key from the client list whose version is the subject.
     ClientKey = 1,
-    /// The machine lacks that list, and so encrypts secrets for the old key of another client.
+    /// The machine lacks that list, and so shares secrets with other keys than the present ones.
     ClientList = 2,
     /// The machine lacks the space key whose [`key_tag`] is the subject.
     SpaceKey = 3,

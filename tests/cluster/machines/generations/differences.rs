@@ -61,7 +61,7 @@ impl Fleet {
 
     /// Runs the command of a warning, and checks that the warning has ended.
     #[track_caller]
-    fn mend(&self, dir: &str, words: &str) {
+    pub(super) fn mend(&self, dir: &str, words: &str) {
         self.run(&self.warns(dir, words));
         self.is_over(dir, words);
     }

@@ -85,6 +85,15 @@ fn f1_neither_a_host_nor_a_machine_takes_a_rival_list() {
 }
 
 #[test]
+fn f9_a_machine_that_has_missed_a_new_client_or_a_revocation_is_named() {
+    let fleet = Fleet::with_two_folders();
+    for change in ["add", "revoke 4"] {
+        fleet.run(&format!("touch b.down; difato client {change} --dir c --ssh; rm b.down"));
+        fleet.mend("c", "b (client 5) may lack the new list of clients");
+    }
+}
+
+#[test]
 fn f2_a_new_space_key_follows_the_clusters_list_of_machines() {
     let fleet = Fleet::with_two_folders();
     fleet.run("difato client revoke --dir c --ssh 4; difato client setup --dir c e");
@@ -103,6 +112,22 @@ fn f2_a_new_space_key_follows_the_clusters_list_of_machines() {
     fleet.works("e");
     assert!(!fleet.run("difato status --dir d").contains("is behind"));
     assert!(fleet.run("difato status --dir c").contains("lacks the key of the encrypted space"));
+}
+
+#[test]
+fn s4_machines_take_the_key_of_a_space_whose_deleted_namesake_the_folder_has_missed() {
+    let fleet = Fleet::with_two_folders();
+    let plain_at_first = "create t --dir d --client 0; difato space encrypt t";
+    for (space, creation) in [("s", "create s --encrypted"), ("t", plain_at_first)] {
+        // The counters of the keys come from the clock, in whole seconds.
+        fleet.run(&format!(
+            "difato space create {space} --encrypted --dir c --client 0; created=$(date +%s)
+             difato space delete {space} --dir c --client 0
+             until [ $(date +%s) -gt $created ]; do sleep 0.1; done
+             difato space {creation} --dir d --client 0
+             ssh a difato put k v --space {space}"
+        ));
+    }
 }
 
 #[test]

@@ -114,7 +114,7 @@ impl LockedFolder {
         self.open_items(super::exposed::load(&self.paths).into_iter().skip(known))
     }
 
-    /// Notes what follows from the revocations and rotations that lead from `old` to `new`.
+    /// Notes what follows from the changes that lead from `old` to `new`.
     pub(crate) fn note_changed_clients(&self, old: &ClientList, new: &ClientList) -> Result<()> {
         let (machines, tags) = (self.listed_machines(), Tags::read(&self.paths));
         let (known, version) = (old.roster.clients(self.cluster.clients), new.roster.version);
@@ -137,7 +137,7 @@ impl LockedFolder {
         self.expose(exposures)?;
 
         // `replace-keys` rotates one client after the other, and visits all machines at its end.
-        let others_need_list = !rotated.is_empty() && !replacing_path(&self.paths).exists();
+        let others_need_list = !replacing_path(&self.paths).exists();
         self.change_open_items(|items| {
             items.close(|item| revoked.contains(&item.client()) && !item.is_exposure());
             items.close(|item| rotated.contains(&item.client()) && item.is(Kind::UndoneRotation));

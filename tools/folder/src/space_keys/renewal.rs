@@ -12,6 +12,7 @@ use coordination_client::key_file::{self, FOLDER, KeyFile};
 use shared_registers::cluster::Paths;
 
 use super::present_in;
+use crate::catalog::seen::Seen;
 use crate::{LockedFolder, state};
 
 /// The start of 2026, in seconds since 1970.
@@ -40,11 +41,14 @@ pub fn highest_spare(paths: &Paths, space: &str) -> u32 {
 /// deleted space keys that this one has never seen, and no server remembers them. So the counter
 /// jumps to the time, as revisions do at a restore.
 fn counter_after(highest_known: u32) -> u32 {
-    if highest_known == 0 {
-        return 1;
-    }
     let seconds = (state::now().0 / 1_000_000).saturating_sub(COUNTER_EPOCH_SECONDS);
     highest_known.saturating_add(1).max(seconds.min(MAX_COUNTER_FROM_CLOCK) as u32)
+}
+
+/// The counter for a name of which the folder has never had a key. If the hosts have a catalog, a
+/// colleague may have given the listed machines keys of a deleted space of that name.
+pub fn first_counter(paths: &Paths) -> u32 {
+    if Seen::load(paths).catalog.id() == 0 { 1 } else { counter_after(0) }
 }
 
 impl LockedFolder {
@@ -57,7 +61,9 @@ impl LockedFolder {
         let used = key_file::used_keys(&self.paths, space);
         let known = earlier.iter().map(|file| file.id).chain(used).map(|id| id.counter);
         let highest = known.fold(highest_spare(&self.paths, space), u32::max);
-        let new = KeyFile::generate(space, counter_after(highest))?;
+        let counter =
+            if highest == 0 { first_counter(&self.paths) } else { counter_after(highest) };
+        let new = KeyFile::generate(space, counter)?;
         self.note_new_space_key(&new)?;
         self.set_space_key(&new)?;
         Ok(RenewedKey { new, earlier })

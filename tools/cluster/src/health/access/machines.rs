@@ -76,7 +76,9 @@ fn update(view: &View, kind: Kind, thing: &str, clients: &BTreeSet<u32>) -> Warn
     let advice = if awaits_restore {
         format!("if {RESTORE_CONDITIONS}, run `{command} --confirm-restore`")
     } else if kind == Kind::ClientList {
-        format!("until then, new secrets are encrypted for a replaced key; run `{command}`")
+        format!(
+            "until then, its secrets miss new clients, or are open to replaced keys; run `{command}`"
+        )
     } else {
         format!("run `{command}`")
     };
