@@ -34,7 +34,7 @@ use self::reported::Reported;
 use crate::health::comparison::own_list;
 use crate::health::legacy::fixed_keys;
 use crate::health::warnings::Warning;
-use crate::health::{StatusReport, moves, operator_folder};
+use crate::health::{StatusReport, moves, operator_folder, revived_keys};
 
 /// An operator's folder, beside what the guests report.
 struct View<'a> {
@@ -101,10 +101,13 @@ pub(crate) fn add_warnings(warnings: &mut Vec<Warning>, dir: &Path, reports: &[S
     let Some(view) = View::new(dir, reports) else { return };
     fixed_keys::add_command(warnings, dir, reports);
     moves::add_commands(warnings, dir, &view.machines, reports);
+    warnings.extend(revived_keys::revived_clients(&view.folder));
     warnings.extend(view.unfinished_replacement());
-    warnings.extend(view.revived_keys());
     warnings.extend(edits::warnings(&view));
     warnings.extend(lists::warnings(&view));
     warnings.extend(machines::warnings(&view));
+    // A machine that has not followed a restore refuses new keys, so those come after it.
+    warnings.extend(revived_keys::keys_to_replace(&view.folder, reports));
+    warnings.extend(view.revived_keys());
     warnings.extend(spaces::warnings(&view));
 }

@@ -23,18 +23,15 @@ use crate::health::{StatusReport, operator_folder, usage};
 use crate::output;
 use crate::units::{list_clients, name_clients};
 
-/// The warnings for the folder in `dir`, in the order in which their commands must run.
-pub(crate) fn warnings(dir: &Path, reports: &[StatusReport]) -> Vec<Warning> {
-    let Ok(folder) = Folder::open(dir) else { return Vec::new() };
-    let mut all: Vec<Warning> = revived_clients(&folder).into_iter().collect();
-    all.extend(earlier_space_keys(&folder, reports));
-    all.extend(all_keys(&folder));
-    all
+/// The warnings whose commands make new keys, in the order in which those must run.
+pub(super) fn keys_to_replace(folder: &Folder, reports: &[StatusReport]) -> Vec<Warning> {
+    earlier_space_keys(folder, reports).into_iter().chain(all_keys(folder)).collect()
 }
 
 /// Says on stderr what a restore with older keys has left to do.
 pub(crate) fn remind(dir: &Path) {
-    for warning in warnings(dir, &[]) {
+    let Ok(folder) = Folder::open(dir) else { return };
+    for warning in revived_clients(&folder).into_iter().chain(all_keys(&folder)) {
         output::eprint(&warning.to_string());
     }
 }
@@ -45,7 +42,7 @@ pub(crate) fn check_revoked_again(folder: &Folder) -> Result<()> {
     Err(bad_input(format!("nothing was changed, because {what}; first {advice}")))
 }
 
-fn revived_clients(folder: &Folder) -> Option<Warning> {
+pub(super) fn revived_clients(folder: &Folder) -> Option<Warning> {
     let ids = RevivedKeys::of(folder)?.clients_to_revoke(folder);
     let (dir, list) = (quote_path(folder.paths.dir()), list_clients(&ids));
     (!ids.is_empty()).then(|| Warning {
