@@ -100,6 +100,8 @@ pub(crate) struct Driver {
     listening: Option<Listening>,
     /// By server, from the first roll call on.
     presences: Vec<roll_call::Presence>,
+    /// Until then the roll call excuses absent servers, because they change their generation.
+    change_ends: Option<Instant>,
     pub(crate) news: NewsFeed,
     queue: RequestQueue,
     timer: Pin<Box<Sleep>>,
@@ -159,6 +161,7 @@ impl Driver {
             receives_until: now,
             listening: None,
             presences: Vec::new(),
+            change_ends: None,
             news: NewsFeed::new(config.servers.len()),
             queue: RequestQueue::new(&config),
             timer: Box::pin(sleep_until(now + IDLE)),

@@ -83,6 +83,9 @@ impl Driver {
         let Some(candidate) = Candidate::new(&offered, &self.config.cluster, &admin) else {
             return;
         };
+        if let Some(server) = self.presences.get_mut(from.index()) {
+            server.shows_change = true;
+        }
         if self.probes.iter().any(|probe| probe.candidate.signed() == candidate.signed()) {
             return;
         }

@@ -5,6 +5,7 @@ pub(crate) mod survey;
 
 use std::time::Duration;
 
+use protocol::generation::SEALED_FOR;
 use protocol::messages::{Status, ToServer};
 use tokio::time::Instant;
 
@@ -17,6 +18,8 @@ const INTERVAL: Duration = Duration::from_millis(900);
 const PATIENCE: Duration = Duration::from_millis(1400);
 /// How long a host may stand still, as it does in a slow sync.
 const HOST_STILL_MS: u64 = 5000;
+/// How long the servers may be away after they have shown a change of generation.
+const CHANGE_PAUSE: Duration = Duration::from_secs(30);
 
 /// What is known of one server.
 #[derive(Default)]
@@ -34,6 +37,8 @@ pub(super) struct Presence {
     reached_hosts: Option<u64>,
     /// `None` while it catches up.
     term: Option<u64>,
+    /// Whether the server has reported a seal, or has sent the plan of the next generation.
+    pub(super) shows_change: bool,
 }
 
 impl Presence {
@@ -56,6 +61,7 @@ impl Presence {
         self.reached_hosts = counter("host_connected_to");
         self.term = status.catching_up.is_none().then_some(status.term.0);
         let peers = self.reached_hosts.map_or(f, |mask| mask.count_ones() as usize);
+        self.shows_change = counter(SEALED_FOR).is_some_and(|next| next != 0);
         self.unanswered -= 1;
         self.silent_since = None;
         self.is_cut_off =
@@ -83,6 +89,12 @@ fn confirmed<'a>(
     times.into_iter().nth_back(if is_broken(Canary::TrustsOne) { 0 } else { f })
 }
 
+/// Whether `f + 1` servers, and so a correct one, show that their generation has ended.
+fn is_changing(servers: &[Presence], f: usize) -> bool {
+    let witnesses = servers.iter().filter(|server| server.shows_change).count();
+    witnesses > if is_broken(Canary::OneShowsAChange) { 0 } else { f }
+}
+
 impl Driver {
     fn ask_for_statuses(&mut self, now: Instant) {
         let time = self.micros_at(now);
@@ -103,6 +115,14 @@ impl Driver {
 
     fn roll_call(&mut self, now: Instant) -> Option<Duration> {
         self.ask_for_statuses(now);
+        // All servers restart for a new generation. That pause is planned, so it counts as a slow
+        // cluster and not as a lost quorum, which would end etcd's watches for good.
+        if is_changing(&self.presences, self.config.f) {
+            self.change_ends = Some(now + CHANGE_PAUSE);
+        }
+        if self.change_ends.is_some_and(|end| now < end) {
+            return Some(CHANGE_PAUSE);
+        }
         let servers = self.connections.iter().zip(&self.presences);
         let connected = servers.filter_map(|(link, server)| link.is_open().then_some(server));
         confirmed(connected, self.config.f, now)
@@ -127,6 +147,7 @@ enum Canary {
     OneMayAccuse,
     BelievesItsOwnWord,
     OneNamesTheTerm,
+    OneShowsAChange,
 }
 
 #[cfg(not(test))]
@@ -179,6 +200,14 @@ mod tests {
             assert_eq!(confirmed_ms(&[1500, 0, 1500].map(syncing)), Some(1500));
             assert_eq!(confirmed_ms(&[2, u64::MAX, 1].map(syncing)), Some(2));
             assert_eq!(confirmed_ms(&[saying("lag_ms", u64::MAX), syncing(1)]), Some(1));
+        });
+    }
+
+    #[test]
+    fn z10_a_liar_cannot_feign_a_change_of_generation() {
+        catches(Canary::OneShowsAChange, || {
+            let sealed = |next: [u64; 3]| is_changing(&next.map(|id| saying(SEALED_FOR, id)), 1);
+            assert!(sealed([7, 0, 7]) && !sealed([0, 7, 0]));
         });
     }
 

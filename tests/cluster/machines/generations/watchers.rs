@@ -99,3 +99,27 @@ fn a_servers_folder_shows_that_server() {
         });
     }
 }
+
+#[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
+fn z10_a_watch_that_requires_a_leader_outlasts_the_pause_of_a_change() {
+    let fleet = Fleet::running();
+    let front_end = fleet.site.script("exec difato etcd --dir app --listen $M3:2379").spawn();
+    until("the front end serves", || front_end.stdout().ends_with('\n'));
+    let etcdctl = |words: &str| {
+        let flags = "--endpoints $M3:2379 --dial-timeout 60s --command-timeout 60s";
+        fleet.site.script(&format!("exec etcdctl {flags} {words}"))
+    };
+    etcdctl("put counter before").run().done();
+    let watch = etcdctl("watch counter --rev 1").spawn();
+    until("the watch runs", || watch.stdout().contains("before"));
+
+    // The pause is longer than a front end waits for servers that are there.
+    fleet.site.hook(r#"case $command in *server*switch*) sleep 8 ;; esac"#);
+    fleet.change("");
+    etcdctl("put counter after").run().done();
+    until("the watch goes on or ends", || {
+        watch.stdout().contains("after") || !watch.stderr().is_empty()
+    });
+    assert_eq!(watch.stderr(), "");
+}
