@@ -26,6 +26,9 @@ use crate::new_folder::add_file;
 use crate::state::read_whole;
 use crate::{LockedFolder, folder, steps};
 
+/// In the refusal of a bundle that has an earlier key of a space than the folder.
+pub const NOT_OLDER: &str = "is not older than the bundle's";
+
 /// The key files of a folder, of a bundle, or of the saved keys.
 #[derive(Clone, Default)]
 pub struct SpaceKeys {
@@ -251,13 +254,20 @@ impl LockedFolder {
     ///
     /// # Errors
     ///
-    /// If one is older than this folder's, or another with the same counter.
-    pub(crate) fn newer_space_keys(&self, offered: &SpaceKeys) -> Result<Vec<KeyFile>> {
+    /// If one is older than this folder's, or another with the same counter, unless the folder
+    /// `takes_older` keys.
+    pub(crate) fn newer_space_keys(
+        &self,
+        offered: &SpaceKeys,
+        takes_older: bool,
+    ) -> Result<Vec<KeyFile>> {
         let mut newer = Vec::new();
         for file in offered.present() {
             match present_in(&self.paths, &file.space)? {
                 Some(own) if own.id == file.id && (own.key.is_some() || file.key.is_none()) => {}
-                Some(own) if own.id != file.id && own.id.counter >= file.id.counter => {
+                Some(own)
+                    if own.id != file.id && own.id.counter >= file.id.counter && !takes_older =>
+                {
                     let advice = match own.key.is_some() && own.id.counter > file.id.counter {
                         true => {
                             "it may be the only copy, so give it to `difato cluster restore-keys` \
@@ -267,7 +277,7 @@ impl LockedFolder {
                     };
                     return Err(bad_input(format!(
                         "nothing was changed, because {} has another key for the space {:?}, which \
-                         is not older than the bundle's; {advice}",
+                         {NOT_OLDER}; {advice}",
                         key_file::path(&self.paths, &file.space).display(),
                         file.space
                     )));

@@ -1,7 +1,9 @@
 //! Tests that no replaced key comes back into use unnoticed: with a space that is created again
 //! (F8), or with a restore from outdated saved keys (G9).
 
+use coordination_client::key_file::{self, KeyFile};
 use coordination_client::{Coordination, SpaceOptions, Who};
+use shared_registers::cluster::Paths;
 use testing::processes::until;
 use tokio::runtime::Runtime;
 
@@ -239,4 +241,37 @@ fn g9_a_replaced_space_key_does_not_return_unnoticed_with_an_older_backup() {
     }
     assert!(!fleet.status_of("c").contains("--from"));
     assert_eq!(fleet.run("ssh a difato get --space vault k"), "old\n");
+}
+
+#[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
+fn g9_machines_and_colleagues_with_later_keys_follow_a_restore_with_older_ones() {
+    let fleet = Fleet::with_thief();
+    fleet.run(&format!(
+        "{REPLACE}; difato client add --dir c --ssh; difato cluster save-keys --dir c cluster.keys
+         cp -a c d; cp cluster.keys later.keys
+         difato client export --dir c --id 1 | difato client install - --dir by-hand"
+    ));
+    fleet.lose_folder_and_newer_keys();
+    fleet.run(&format!("{RESTORE} early --older-clients"));
+    fleet.works("a");
+    fleet.run("grep -F \"$(grep ^key d/keys/spaces/vault.key)\" a.home/.config/difato/keys/spaces/*.spare");
+    fleet.run(&format!("{} --yes", printed(&fleet.status_of("c"), "replace-keys --dir")));
+    fleet.works("a");
+    assert!(!fleet.thief_rules());
+    // No machine that was missed may take the new key for an older one than its own.
+    let counter = |dir: &str| {
+        let paths = Paths::new(fleet.site.file(dir));
+        KeyFile::load(&key_file::path(&paths, "vault"), "vault").unwrap().unwrap().id.counter
+    };
+    assert!(counter("c") > counter("by-hand"));
+
+    // The colleague's folder has a client that the restore has lost, and so have its saved keys.
+    let status = fleet.try_run("difato status --dir d");
+    assert!(status.code == Some(2) && !status.stdout.contains("cannot order"), "{status}");
+    fleet.run(
+        "difato cluster restore-keys --dir d later.keys
+         difato cluster restore-keys --dir d cluster.keys; difato client add --dir d --ssh",
+    );
+    assert_eq!(fleet.run("difato get --dir d --space vault k"), "old\n");
 }

@@ -1,13 +1,13 @@
 //! `difato cluster restore-keys`: the saved keys go in, and the operator's folder gets the key
 //! files that it has lost.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use clap::Args;
 use cluster_folder::Folder;
 use cluster_folder::clients::FORKED;
-use cluster_folder::saved_keys::{PutBack, put_back};
+use cluster_folder::saved_keys::{PutBack, SavedKeys, put_back};
 use cluster_folder::shell::quote_path;
 use cluster_folder::space_keys::SpaceKeys;
 use shared_registers::cluster::Paths;
@@ -51,7 +51,11 @@ pub fn run(args: &RestoreKeysArgs) -> Result<()> {
     catch_up::try_compare(&args.dir);
     // Only now may the folder be as new as the file, and note that as its saved keys.
     if args.file.is_file() && Folder::open(&args.dir)?.saved_keys_are_outdated() {
-        put_back(&args.dir, &args.file, args.all)?;
+        // The cluster may just have decided against the file's client list.
+        let again = put_back(&args.dir, &args.file, args.all);
+        if !SavedKeys::read(&args.file).is_ok_and(|saved| has_rival_list(&saved, &args.dir)) {
+            again?;
+        }
     }
     operator_folder::warn_if_readable(&args.file);
     let at = args.dir.display();
@@ -76,6 +80,10 @@ pub fn run(args: &RestoreKeysArgs) -> Result<()> {
     }
     operator_folder::remind(&args.dir);
     Ok(())
+}
+
+fn has_rival_list(saved: &SavedKeys, dir: &Path) -> bool {
+    Folder::open(dir).and_then(|folder| saved.is_rival_of(&folder)).unwrap_or(false)
 }
 
 /// A client that switches leaves the old key in `NAME.key`.

@@ -17,7 +17,7 @@ use crate::health::{STATUS_TIMEOUT, StatusReport, is_verified};
 pub(crate) enum Outdated {
     /// Most servers of this newer plan run it.
     Generation(Box<SignedPlan>),
-    /// The folder has a plan's `cluster.toml`, and an `operator.key` that most servers refuse.
+    /// The folder has a plan's `cluster.toml`, and keys that most servers refuse.
     OperatorKey,
 }
 
@@ -32,6 +32,7 @@ impl Outdated {
             |id: ServerId| reports[id.index()].as_ref().is_err_and(StatusError::is_mismatch);
         let refusing = Vec::from_iter(guests.filter(|(id, _)| refuses(*id)));
         let mut plans = client::query_plans(cluster, refusing, STATUS_TIMEOUT).await;
+        let knows_signer = !plans.is_empty();
         plans.retain(|signed| replaces(&signed.plan, cluster));
         plans.sort_by_key(|signed| Reverse(signed.plan.time));
         plans.dedup();
@@ -44,7 +45,12 @@ impl Outdated {
                 return Some(Outdated::Generation(Box::new(signed)));
             }
         }
-        let is_wrong_key = |it: &&StatusReport| matches!(it, Err(StatusError::WrongKey));
+        // After `replace-keys`, the guests show a plan whose admin key this folder does not know.
+        let is_wrong_key = |report: &&StatusReport| match report {
+            Err(StatusError::WrongKey) => true,
+            Err(why @ StatusError::Unreachable(_)) => why.is_mismatch() && !knows_signer,
+            _ => false,
+        };
         let most_refuse = reports.iter().filter(is_wrong_key).count() > cluster.f;
         (most_refuse && !cluster.plan().is_empty()).then_some(Outdated::OperatorKey)
     }

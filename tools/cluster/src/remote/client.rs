@@ -22,8 +22,9 @@ pub(super) const FRONT_END_DIR: &str = "/var/lib/difato-etcd";
 /// The subcommand of `difato client` that takes a bundle. A release without it quotes this name in
 /// its error.
 pub(crate) const RECEIVE: &str = "receive";
-/// The same holds for this flag of it.
+/// The same holds for these flags of it.
 const SERVE: &str = "--serve";
+const OLDER_KEYS: &str = "--older-keys";
 /// A machine that hangs must not hold up the others for longer.
 const STEP_SECONDS: &str = "60";
 /// The exit code of `timeout`.
@@ -79,18 +80,19 @@ pub(crate) fn installed(machine: &str, account: Account) -> Result<Option<Instal
 }
 
 /// Offers a bundle to a listed machine. A front end of a `guarded` space gets `--require-auth`. It
-/// may also be told which space to `serve`.
+/// may also be told which space to `serve`. `takes_older_keys` counts only with a confirmed restore.
 pub(super) fn send(
     machine: &str,
     account: Account,
     bundle: Zeroizing<Vec<u8>>,
-    restore_is_confirmed: bool,
+    (restore_is_confirmed, takes_older_keys): (bool, bool),
     guarded: &[String],
     serve: Option<&str>,
 ) -> Result<Received> {
     let input = ssh::feed(move |mut pipe| pipe.write_all(&bundle))?;
     let mut flags = Vec::from_iter(guarded.iter().map(|space| format!("--guarded={space}")));
     flags.extend(restore_is_confirmed.then(|| "--confirm-restore".to_owned()));
+    flags.extend(takes_older_keys.then(|| OLDER_KEYS.to_owned()));
     flags.extend(serve.map(|space| format!("{SERVE}={space}")));
     receive(machine, account, &flags, input)
 }
@@ -147,7 +149,7 @@ fn receive<T: DeserializeOwned>(
     answer.map_err(|error| match ssh::exit_code(&error) {
         Some(TIMED_OUT) => anyhow!("{} is still busy after {STEP_SECONDS} s", account.folder()),
         Some(127) => anyhow!("it lacks difato, so add --package with the file difato.deb"),
-        Some(2) if is_unknown(&error, RECEIVE) || is_unknown(&error, SERVE) => {
+        Some(2) if [RECEIVE, SERVE, OLDER_KEYS].iter().any(|word| is_unknown(&error, word)) => {
             anyhow!("its release is too old, so add --package with the file difato.deb")
         }
         _ => error,

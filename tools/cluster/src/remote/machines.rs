@@ -16,8 +16,9 @@ use cluster_folder::bundle::{Party, Writer};
 use cluster_folder::clients::install::check_keys;
 use cluster_folder::clients::receive::Received;
 use cluster_folder::machines::{FrontEnd, Machine, Machines};
+use cluster_folder::revived_keys::RevivedKeys;
 use cluster_folder::shell::{quote, quote_path};
-use cluster_folder::space_keys::SpaceKeys;
+use cluster_folder::space_keys::{NOT_OLDER, SpaceKeys};
 use shared_registers::cluster::Paths;
 use shared_registers::ids::ClientId;
 use zeroize::Zeroizing;
@@ -223,10 +224,26 @@ impl Visit<'_> {
         spaces: Option<&[String]>,
         guarded: &[String],
     ) -> Result<bool, Miss> {
-        let bundle = bundle(dir, machine.client, spaces)?;
         let serve = self.serve.filter(|_| matches!(account, Account::FrontEnd));
         let is_confirmed = self.restore_is_confirmed;
-        match client::send(&machine.name, account, bundle, is_confirmed, guarded, serve)? {
+        let offer = |takes_older_keys: bool| {
+            let (bundle, restore) =
+                (bundle(dir, machine.client, spaces)?, (is_confirmed, takes_older_keys));
+            client::send(&machine.name, account, bundle, restore, guarded, serve)
+        };
+        // After `--older-clients`, a machine that kept its later keys could not be reached by the
+        // `replace-keys` that must follow. Release 0.6 lacks the flag, so it is sent only if needed.
+        let has_revived_keys =
+            || Folder::open(dir).is_ok_and(|folder| RevivedKeys::of(&folder).is_some());
+        let received = match offer(false) {
+            Err(why)
+                if is_confirmed && why.to_string().contains(NOT_OLDER) && has_revived_keys() =>
+            {
+                offer(true)?
+            }
+            other => other?,
+        };
+        match received {
             Received::Unconfirmed => Err(Miss::Unconfirmed),
             received => Ok(received == Received::NeedsRestart),
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use cluster_folder::Folder;
 use cluster_folder::shell::quote_path;
-use cluster_folder::space_keys::renewal::{first_counter, highest_spare};
+use cluster_folder::space_keys::renewal::{highest_spare, next_counter};
 use cluster_tools::error::{BREAK_IN, Exit, bad_input};
 use cluster_tools::session::Interrupt;
 use cluster_tools::{capacity, machines, output};
@@ -229,10 +229,8 @@ impl<'a> NewKey<'a> {
         let prepared = self.next()?.filter(|next| next.id.counter > used);
         let was_prepared = prepared.is_some();
         // A client that has a withdrawn key must take this one as newer.
-        let counter = match used.max(highest_spare(&self.paths, self.space.name())) {
-            0 => first_counter(&self.paths),
-            highest => highest.saturating_add(1),
-        };
+        let counter =
+            next_counter(&folder, used.max(highest_spare(&self.paths, self.space.name())));
         let next = prepared.map_or_else(|| KeyFile::generate(self.space.name(), counter), Ok)?;
         folder.note_new_space_key(&next)?;
         folder.set_next_key(&next)?;

@@ -48,7 +48,7 @@ pub fn install(dir: &Path, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Result<()
     if !Paths::new(dir).cluster_toml().exists() {
         return new_folder::create(dir, |paths| unpack(bundle, paths, ids));
     }
-    if update(&Folder::lock_as_owner(dir)?, bundle, ids, false)? {
+    if update(&Folder::lock_as_owner(dir)?, bundle, ids, Restore::Unconfirmed)? {
         return Ok(());
     }
     Err(bad_input(format!(
@@ -64,14 +64,24 @@ fn unpack(bundle: Bundle<'_>, to: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
     sync_all(to.dir(), ids.len()).context("cannot sync the new files to their disk")
 }
 
+/// What the operator has said about a bundle that may be of a restored cluster (G9).
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Restore {
+    Unconfirmed,
+    Confirmed,
+    /// The restore has used outdated keys, so the folder may have later keys of spaces.
+    WithOlderKeys,
+}
+
 /// Adds the bundle's keys to a folder of the same cluster, and replaces the rotated ones. Only a
 /// confirmed restore can bring an older client list. Returns whether anything was new.
 pub(super) fn update(
     folder: &LockedFolder,
     bundle: Bundle<'_>,
     ids: &BTreeSet<u32>,
-    is_confirmed_restore: bool,
+    restore: Restore,
 ) -> Result<bool> {
+    let is_confirmed_restore = restore != Restore::Unconfirmed;
     let (paths, at) = (&folder.paths, folder.paths.dir().display());
     let restores = is_restored(folder, &bundle.cluster)?;
     let is_later = is_confirmed_restore || is_later_generation(folder, &bundle.cluster)?;
@@ -116,7 +126,7 @@ pub(super) fn update(
         )));
     }
     let offered = SpaceKeys::read(&new)?;
-    let spaces = folder.newer_space_keys(&offered)?;
+    let spaces = folder.newer_space_keys(&offered, restore == Restore::WithOlderKeys)?;
     let next = folder.newer_next_keys(&offered)?;
     if restores {
         folder.keep_requiring_users()?;
@@ -141,6 +151,9 @@ pub(super) fn update(
     }
     fs::create_dir_all(paths.keys()).map_err(cannot)?;
     // These come first, so that no new client is ever here without them.
+    if restore == Restore::WithOlderKeys {
+        folder.forget_switches(&offered)?;
+    }
     spaces.iter().try_for_each(|file| folder.set_space_key(file))?;
     next.iter().try_for_each(|file| folder.set_next_key(file))?;
     (files.iter().try_for_each(|(new, old)| move_into_place(paths, new, old)))

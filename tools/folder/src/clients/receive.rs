@@ -12,7 +12,7 @@ use shared_registers::cluster::{ClientKeys, Cluster, Paths, load_keys};
 use shared_registers::crypto::PublicKey;
 use shared_registers::ids::ClientId;
 
-use super::install::{self, is_restored};
+use super::install::{self, Restore, is_restored};
 use crate::bundle::Bundle;
 use crate::cluster_text::first_id;
 use crate::etcd_users::EtcdUsers;
@@ -116,16 +116,33 @@ pub fn receive(
     ids: &BTreeSet<u32>,
     restore_is_confirmed: bool,
 ) -> Result<Received> {
+    let restore = if restore_is_confirmed { Restore::Confirmed } else { Restore::Unconfirmed };
+    receive_as(dir, bundle, ids, restore)
+}
+
+/// Like [`receive`], for a confirmed restore with outdated keys. The bundle's keys of spaces replace
+/// later ones, which stay as spares.
+pub fn receive_older_keys(dir: &Path, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Result<Received> {
+    receive_as(dir, bundle, ids, Restore::WithOlderKeys)
+}
+
+fn receive_as(
+    dir: &Path,
+    bundle: Bundle<'_>,
+    ids: &BTreeSet<u32>,
+    restore: Restore,
+) -> Result<Received> {
     if !Paths::new(dir).cluster_toml().exists() {
         return install::install(dir, bundle, ids).map(|()| Received::Current);
     }
     let folder = Folder::lock_as_owner(dir)?;
     let restores = is_restored(&folder, &bundle.cluster)?;
-    if restores && !restore_is_confirmed {
+    if restores && restore == Restore::Unconfirmed {
         return Ok(Received::Unconfirmed);
     }
     let before = public_keys(&folder.paths)?;
-    install::update(&folder, bundle, ids, restores)?;
+    // Once the machine has followed the restore, it takes nothing older.
+    install::update(&folder, bundle, ids, if restores { restore } else { Restore::Unconfirmed })?;
     if restores {
         let id = hex::encode(Folder::open(dir)?.cluster.id().0);
         folder::write(&folder.paths, &restore_note(&folder.paths), format!("{id}\n").as_bytes())?;

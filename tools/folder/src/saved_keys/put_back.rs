@@ -204,9 +204,14 @@ impl SavedKeys {
         let lists = folder.list().ok().flatten().into_iter().chain(self.signed_list());
         let newest = lists.max_by_key(|list| list.roster.version);
         let changed = newest.map(|list| list.roster.members).unwrap_or_default();
+        // The key of a client that only a rival list has would keep that id from being added.
+        let is_rival = self.is_rival_of(folder).unwrap_or(false);
+        let known = machines::client_count(&folder.paths).filter(|_| is_rival);
         for (name, id, keys) in short::clients(&self.files) {
             let public = SigningKey::new(&keys.signing).public();
-            if changed.get(&id).is_some_and(|it| it.key.is_some_and(|key| key != public)) {
+            if known.is_some_and(|count| id >= count)
+                || changed.get(&id).is_some_and(|it| it.key.is_some_and(|key| key != public))
+            {
                 names.push(name);
             }
         }

@@ -72,6 +72,19 @@ impl LockedFolder {
         Ok(())
     }
 
+    /// Keeps the next keys of these spaces only as spares, and removes the notes that clients have
+    /// switched. Otherwise the clients would refuse the earlier keys that a restore has brought back.
+    pub(crate) fn forget_switches(&self, restored: &SpaceKeys) -> Result<()> {
+        for space in restored.present.keys() {
+            next_in(&self.paths, space)?.iter().try_for_each(|next| self.add_spare_key(next))?;
+            for id in key_file::used_keys(&self.paths, space) {
+                remove(&key_file::used_path(&self.paths, space, id))?;
+            }
+            remove(&key_file::next_path(&self.paths, space))?;
+        }
+        Ok(())
+    }
+
     /// Makes the next key the present one if a client has switched to it, and otherwise a spare.
     pub(super) fn preserve_next_key(&self, space: &str) -> Result<()> {
         let Some(next) = next_in(&self.paths, space)? else { return Ok(()) };

@@ -13,7 +13,8 @@ use shared_registers::cluster::Paths;
 
 use super::present_in;
 use crate::catalog::seen::Seen;
-use crate::{LockedFolder, state};
+use crate::revived_keys::RevivedKeys;
+use crate::{Folder, LockedFolder, state};
 
 /// The start of 2026, in seconds since 1970.
 const COUNTER_EPOCH_SECONDS: u64 = 1_767_225_600;
@@ -45,10 +46,16 @@ fn counter_after(highest_known: u32) -> u32 {
     highest_known.saturating_add(1).max(seconds.min(MAX_COUNTER_FROM_CLOCK) as u32)
 }
 
-/// The counter for a name of which the folder has never had a key. If the hosts have a catalog, a
-/// colleague may have given the listed machines keys of a deleted space of that name.
-pub fn first_counter(paths: &Paths) -> u32 {
-    if Seen::load(paths).catalog.id() == 0 { 1 } else { counter_after(0) }
+/// The counter for the next key of a space. It jumps only where clients may have keys that the folder
+/// has never seen: after a restore with outdated keys, or if the name is new to the folder, and a
+/// colleague may have deleted a space of that name.
+pub fn next_counter(folder: &Folder, highest_known: u32) -> u32 {
+    let has_colleagues = Seen::load(&folder.paths).catalog.id() != 0;
+    if RevivedKeys::of(folder).is_some() || (highest_known == 0 && has_colleagues) {
+        counter_after(highest_known)
+    } else {
+        highest_known.saturating_add(1)
+    }
 }
 
 impl LockedFolder {
@@ -61,8 +68,7 @@ impl LockedFolder {
         let used = key_file::used_keys(&self.paths, space);
         let known = earlier.iter().map(|file| file.id).chain(used).map(|id| id.counter);
         let highest = known.fold(highest_spare(&self.paths, space), u32::max);
-        let counter =
-            if highest == 0 { first_counter(&self.paths) } else { counter_after(highest) };
+        let counter = if highest == 0 { next_counter(self, 0) } else { counter_after(highest) };
         let new = KeyFile::generate(space, counter)?;
         self.note_new_space_key(&new)?;
         self.set_space_key(&new)?;

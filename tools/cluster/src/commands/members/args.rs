@@ -159,6 +159,9 @@ pub struct ReceiveArgs {
     /// Accept the bundle of a restored cluster.
     #[arg(long)]
     pub(crate) confirm_restore: bool,
+    /// With that bundle, also accept earlier keys of spaces.
+    #[arg(long, requires = "confirm_restore")]
+    pub(crate) older_keys: bool,
 }
 
 const WHERE: &str = "\

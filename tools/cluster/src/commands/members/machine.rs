@@ -108,7 +108,11 @@ pub(super) fn receive(args: &ReceiveArgs) -> Result<()> {
     if let Some(parent) = dir.parent() {
         fs::create_dir_all(parent).map_err(|error| cannot_replace(parent, error))?;
     }
-    let received = clients::receive::receive(&dir, bundle, &ids, args.confirm_restore)?;
+    let received = if args.older_keys {
+        clients::receive::receive_older_keys(&dir, bundle, &ids)?
+    } else {
+        clients::receive::receive(&dir, bundle, &ids, args.confirm_restore)?
+    };
     if args.front_end {
         let folder = Folder::lock(&dir)?;
         folder.begin_noting_users(&args.guarded)?;

@@ -24,7 +24,7 @@ use crate::remote::ssh::Prompts;
 use crate::remote::{catalog, client, machines, ssh};
 use crate::session::{self, Operator};
 use crate::side_by_side::side_by_side;
-use crate::units::name_clients;
+use crate::units::{list_clients, name_clients};
 
 pub(super) struct Plan {
     /// The present servers that stay.
@@ -217,8 +217,9 @@ fn staying_servers(folder: &Folder, args: &ReplaceKeysArgs) -> Result<Vec<Server
     }
     match steps::trouble(&reports, &servers) {
         Some(why) => bail!(
-            "nothing was changed, because the cluster must serve on all its servers, but {why}; a \
-             change that a colleague has begun can be finished only from that folder"
+            "nothing was changed, because the cluster must serve on all its servers, but {why}; \
+             correct that, or replace a dead server with --machines; if a colleague has begun a \
+             change, only that folder can finish it"
         ),
         None => Ok(servers),
     }
@@ -239,9 +240,10 @@ fn check_client_keys(folder: &Folder, ids: &BTreeSet<u32>) -> Result<()> {
         "nothing was changed, because {} lacks the present key of {}{machines}; fetch the newest \
          saved keys; if no colleague knows such a client, revoke it with `difato client revoke \
          --dir {at} --ssh ID`; if only its key is lost, run `difato client rotate --dir {at} --ssh \
-         --lose-secrets ID`",
+         --lose-secrets {}`",
         dir.display(),
         name_clients(&lacking),
+        list_clients(&lacking),
         at = quote_path(dir)
     )))
 }

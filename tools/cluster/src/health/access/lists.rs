@@ -9,6 +9,7 @@ use cluster_folder::Folder;
 use cluster_folder::catalog::seen::Seen;
 use cluster_folder::open_items::{Item, Kind};
 use cluster_folder::retired::is_retired;
+use cluster_folder::revived_keys::RevivedKeys;
 use cluster_folder::shell::quote_path;
 use protocol::messages::Status;
 use shared_registers::cluster::ClientKeys;
@@ -205,9 +206,13 @@ fn undone(view: &View) -> Vec<Warning> {
 /// The folder's own programs, or a listed machine, depend on a key that another folder has made.
 fn lacking_keys(view: &View) -> Option<Warning> {
     let View { folder, list, machines, dir, .. } = view;
-    // An operator may have moved the key of an unlisted client away on purpose.
+    // An operator may have moved the key of an unlisted client away on purpose. But after a restore
+    // with outdated keys, the `replace-keys` that is due needs all.
+    let needs_all = RevivedKeys::of(folder).is_some();
     let is_needed = |id: &u32| {
-        machines.of_client(*id).is_some() || folder.paths.client_keys(ClientId(*id)).exists()
+        needs_all
+            || machines.of_client(*id).is_some()
+            || folder.paths.client_keys(ClientId(*id)).exists()
     };
     let changed = list.roster.members.keys().copied().filter(|id| !list.roster.is_revoked(*id));
     let lacking: BTreeSet<u32> =
