@@ -64,7 +64,10 @@ fn plan_text(plan: &Plan, source: &Source) -> Vec<String> {
         (unchanged, "Unchanged".to_owned()),
         (leased, "Skipped, because they had or have a lease".to_owned()),
         (secrets, "Skipped, because they are other clients' secrets".to_owned()),
-        (unreadable, format!("Skipped, because client {client} may not read them")),
+        (
+            unreadable,
+            format!("Skipped, because client {client} may not read them (--client names a reader)"),
+        ),
         (damaged, "Skipped, because their values do not open".to_owned()),
     ];
     lines.extend(left.iter().filter(|it| it.0 > 0).map(|(count, why)| format!("{why}: {count}")));
