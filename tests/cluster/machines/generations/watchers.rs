@@ -114,8 +114,13 @@ fn z10_a_watch_that_requires_a_leader_outlasts_the_pause_of_a_change() {
     let watch = etcdctl("watch counter --rev 1").spawn();
     until("the watch runs", || watch.stdout().contains("before"));
 
-    // The pause is longer than a front end waits for servers that are there.
-    fleet.site.hook(r#"case $command in *server*switch*) sleep 8 ;; esac"#);
+    fleet.run(
+        "for m in $M0 $M1 $M2; do difato server prepare --dir $m >$m.pub; done
+         difato cluster plan --dir c $M0.pub $M1.pub $M2.pub",
+    );
+    fleet.seal();
+    // The pause outlasts the 5.6 s that a front end gives to servers which are there.
+    assert_ne!(etcdctl("put lost never --command-timeout 8s").run().code, Some(0));
     fleet.change("");
     etcdctl("put counter after").run().done();
     until("the watch goes on or ends", || {
