@@ -108,8 +108,12 @@ impl Machines {
     }
 
     pub(crate) fn parse(bytes: &[u8]) -> Result<Machines, String> {
-        let parsed = toml::from_str::<Machines>(&decode(bytes)?);
-        let mut machines = parsed.map_err(|why| why.message().trim().replace('\n', ", "))?;
+        let text = decode(bytes)?;
+        let mut machines = toml::from_str::<Machines>(&text).map_err(|why| {
+            let before = why.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            let line = before.matches('\n').count() + 1;
+            format!("{}, in line {line}", why.message().trim().replace('\n', ", "))
+        })?;
         let mut ids = BTreeSet::new();
         for Machine { name, client, .. } in &mut machines.all {
             *name = parse_name(name).map_err(|why| format!("{why}, and not {name:?}"))?;
@@ -127,6 +131,13 @@ impl Machines {
 
     pub fn is_active(&self, machine: &Machine) -> bool {
         !self.revoked.contains(&machine.client) && !self.is_unknown(machine)
+    }
+
+    /// The revoked client whose entry has the same name as this active one.
+    pub(crate) fn revoked_namesake(&self, machine: &Machine) -> Option<u32> {
+        let revoked = self.all.iter().filter(|other| self.revoked.contains(&other.client));
+        let mut namesakes = revoked.filter(|other| other.name.eq_ignore_ascii_case(&machine.name));
+        namesakes.next().filter(|_| self.is_active(machine)).map(|other| other.client)
     }
 
     /// The entries with an id that no client has. Only an edit by hand makes one.

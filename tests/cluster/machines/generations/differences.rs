@@ -437,3 +437,17 @@ fn f9_a_colleague_learns_of_a_restore_with_outdated_keys_from_the_hosts() {
     fleet.run(&format!("{} --yes", fleet.warns("new", "a restore has used outdated keys")));
     fleet.is_over("new", "outdated keys");
 }
+
+#[test]
+fn f9_one_server_with_another_setting_is_named() {
+    let fleet = Fleet::running();
+    fleet.run(
+        "sed -i 's/^client_rate = 0/client_rate = 70/' $M2/cluster.toml
+         ssh $M2 systemctl restart difato-server",
+    );
+    fleet.await_all();
+    let warning = "server 2 runs with client_rate = 70, but most others with 0";
+    fleet.run(&fleet.warns("c", warning));
+    fleet.await_all();
+    fleet.is_over("c", warning);
+}

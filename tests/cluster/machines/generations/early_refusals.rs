@@ -62,6 +62,18 @@ fn f6_a_bad_edit_of_the_machines_reaches_no_catalog() {
     let update = "difato client update --dir c";
     fleet.ends_with(&format!("{misspell}; {update}"), 0, r#"no key for the space "defualt""#);
     fleet.run("cmp c/machines.toml whole; ! grep defualt $M0/catalog.json");
+
+    let renumber = "sed -i 's/client = 5/client = 77/' c/machines.toml";
+    fleet.ends_with(
+        &format!("{renumber}; {update}"),
+        0,
+        "is undone, because there is no client 77",
+    );
+    fleet.run("cmp c/machines.toml whole; difato client revoke --dir c --ssh 4");
+    fleet.site.hook(r#"[ "$MACHINE" != a ] || touch visited"#);
+    let rename = r#"sed -i 's/name = "b"/name = "a"/' c/machines.toml"#;
+    fleet.ends_with(&format!("{rename}; {update}"), 0, "the machine of the revoked client 4");
+    fleet.run("cmp c/machines.toml whole; test ! -e visited");
 }
 
 #[test]
@@ -84,11 +96,7 @@ fn f11_an_unreadable_list_of_machines_blocks_all_but_a_revocation() {
     let fleet = Fleet::with_two_folders();
     fleet.run("cp c/machines.toml whole; echo 'client = = 4' >>c/machines.toml");
     for command in ["add", "rotate 4"] {
-        fleet.is_refused_in_time(
-            &format!("difato client {command} --dir c --ssh"),
-            2,
-            "has a mistake",
-        );
+        fleet.is_refused_in_time(&format!("difato client {command} --dir c --ssh"), 2, "in line ");
     }
     assert!(fleet.try_run("difato client list --dir c").stdout.contains("4       active"));
     for words in ["4", "3 --ssh"] {
@@ -118,7 +126,10 @@ fn f12_a_colleagues_setting_is_named_and_comes_only_from_the_saved_keys() {
         fleet.is_refused_in_time(command, 2, named);
     }
     fleet.run("difato cluster save-keys --dir d cluster.keys");
-    fleet.ends_with(REPLACE, 0, "has taken `client_rate = 1000` from the saved keys");
+    // A folder that is behind must not take the value out of the saved keys again.
+    let taken = "has taken `client_rate = 1000` from the saved keys";
+    fleet.ends_with("cp -a c e; difato cluster save-keys --dir e cluster.keys", 0, taken);
+    fleet.ends_with(REPLACE, 0, taken);
     assert_eq!(fleet.cluster("c").limits.client_rate, 1000);
     fleet.works("a");
 }

@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use serde_json::Value;
 
 use super::Fleet;
+use super::disasters::printed;
 use crate::machines::Site;
 
 /// The machine `a` claims to have taken each bundle.
@@ -199,7 +200,10 @@ fn f10_a_front_end_is_tried_and_so_is_a_login_that_the_list_has_lost() {
     fleet.works("a");
 
     let shut_out = "difato space change etcd --dir c --client 0 --read 0";
-    fleet.ends_with(shut_out, 0, "still open: the front end on a may not read its space etcd");
+    let open = "still open: the front end on a may not read its space etcd";
+    let advice = fleet.ends_with(shut_out, 0, open);
+    fleet.ends_with(printed(&advice, "space change"), 0, "the front end on a can read");
+    fleet.ends_with(shut_out, 0, open);
 }
 
 #[test]

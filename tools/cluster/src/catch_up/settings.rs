@@ -16,6 +16,7 @@ use shared_registers::cluster::{Cluster, ServerAddresses};
 
 use crate::error::bad_input;
 use crate::output;
+use crate::remote::catalog::HostFiles;
 use crate::remote::ssh::Prompts;
 use crate::remote::{catalog, ssh};
 use crate::side_by_side::side_by_side;
@@ -74,37 +75,58 @@ pub(crate) fn check(
     servers: &[ServerAddresses],
     saved: Option<&SavedKeys>,
 ) -> Result<()> {
-    let mut folder = Folder::open(dir)?;
-    let mut present = folder.cluster.servers.clone();
-    present.retain(|server| servers.iter().any(|other| other.trusted == server.trusted));
-    let answers = side_by_side(&present, |server| catalog::read(server, None, Prompts::Allowed));
-    let mut hosts: Vec<_> = answers.into_iter().flatten().collect();
-    hosts.retain(|host| host.cluster.id() == folder.cluster.id());
-
-    let own = limits(&folder.cluster);
-    let mut taken = saved.map(|saved| limits(&saved.cluster)).unwrap_or_default();
-    taken.retain(|name, value| {
-        let all_use_it = hosts.iter().all(|host| limits(&host.cluster)[name] == *value);
-        own[name] != *value && hosts.len() > folder.cluster.f && all_use_it
-    });
-    if !taken.is_empty() {
-        let mut locked = Folder::lock_as_owner(dir)?;
-        locked.edit(|text| {
-            taken.iter().try_for_each(|(name, value)| text.set_limit(name, &value.to_string()))
-        })?;
-        folder = locked.unlock();
-        for (name, value) in &taken {
-            output::eprint(&format!(
-                "this folder has taken `{name} = {value}` from the saved keys"
-            ));
-        }
-    }
-
+    let hosts = ask(&Folder::open(dir)?, servers, Prompts::Allowed);
+    saved.map_or(Ok(()), |saved| take_limits(dir, &hosts, saved))?;
+    let folder = Folder::open(dir)?;
     for host in &hosts {
         if let Some(why) = difference(&folder, &shared(&host.cluster)) {
             let name = ssh::name(&host.server);
             return Err(bad_input(format!("nothing was changed, because {name} {why}")));
         }
+    }
+    Ok(())
+}
+
+/// Call this before the folder's `cluster.toml` replaces the one in the `saved` keys. A colleague may
+/// have saved a limit that these servers use, and a restore would otherwise lose it.
+pub(crate) fn keep_saved_limits(
+    dir: &Path,
+    servers: &[ServerAddresses],
+    saved: &SavedKeys,
+) -> Result<()> {
+    let folder = Folder::open(dir)?;
+    if limits(&folder.cluster) == limits(&saved.cluster) {
+        return Ok(());
+    }
+    take_limits(dir, &ask(&folder, servers, Prompts::Refused), saved)
+}
+
+/// Those of the servers that answer, and belong to the folder's generation.
+fn ask(folder: &Folder, servers: &[ServerAddresses], prompts: Prompts) -> Vec<HostFiles> {
+    let mut present = folder.cluster.servers.clone();
+    present.retain(|server| servers.iter().any(|other| other.trusted == server.trusted));
+    let answers = side_by_side(&present, |server| catalog::read(server, None, prompts));
+    let mut hosts: Vec<_> = answers.into_iter().flatten().collect();
+    hosts.retain(|host| host.cluster.id() == folder.cluster.id());
+    hosts
+}
+
+/// Gives the folder each limit of the saved keys that all of these hosts, a majority, use.
+fn take_limits(dir: &Path, hosts: &[HostFiles], saved: &SavedKeys) -> Result<()> {
+    let Folder { cluster, .. } = Folder::open(dir)?;
+    let (own, mut taken) = (limits(&cluster), limits(&saved.cluster));
+    taken.retain(|name, value| {
+        let all_use_it = hosts.iter().all(|host| limits(&host.cluster)[name] == *value);
+        own[name] != *value && hosts.len() > cluster.f && all_use_it
+    });
+    if taken.is_empty() {
+        return Ok(());
+    }
+    Folder::lock_as_owner(dir)?.edit(|text| {
+        taken.iter().try_for_each(|(name, value)| text.set_limit(name, &value.to_string()))
+    })?;
+    for (name, value) in &taken {
+        output::eprint(&format!("this folder has taken `{name} = {value}` from the saved keys"));
     }
     Ok(())
 }

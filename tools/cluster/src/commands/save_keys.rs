@@ -8,9 +8,11 @@ use clap::Args;
 use cluster_folder::Folder;
 use cluster_folder::admin::plan_path;
 use cluster_folder::plan_file::PlanFile;
+use cluster_folder::saved_keys::SavedKeys;
 use protocol::generation::Origin;
 
 use crate::error::bad_input;
+use crate::final_check::hosts;
 use crate::health::{STATUS_TIMEOUT, operator_folder};
 use crate::session::Operator;
 use crate::{catch_up, environment, output, session};
@@ -41,6 +43,10 @@ pub fn run(args: &SaveKeysArgs) -> Result<()> {
     }
     check_is_set_up(&args.dir)?;
     let comparison = catch_up::compare(&args.dir)?;
+    if let Some(saved) = args.file.is_file().then(|| SavedKeys::read(&args.file).ok()).flatten() {
+        let servers = hosts::on_other_machines(&Folder::open(&args.dir)?);
+        catch_up::settings::keep_saved_limits(&args.dir, &servers, &saved)?;
+    }
     let folder = Folder::lock_as_owner(&args.dir)?;
     let moved = operator_folder::name_keys(&folder.misplaced_keys());
     let saved = folder.save_compared_keys(&args.file, comparison.is_current)?;

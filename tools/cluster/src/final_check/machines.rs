@@ -14,14 +14,18 @@ use cluster_folder::open_items::{Kind, OpenItems};
 use cluster_folder::shell::{quote, quote_path};
 use cluster_folder::state::closed_spaces::name_all;
 
+use coordination_client::Who;
+
 use super::Findings;
 use super::spaces::{self, KnownSpace};
 use crate::catch_up;
 use crate::health::comparison::own_list;
+use crate::health::operator_folder::space_command;
 use crate::remote::access::{self, UnitState};
 use crate::remote::client::{self, Account};
 use crate::remote::machines::{RESTORE_CONDITIONS, accounts, update_command};
 use crate::side_by_side::side_by_side;
+use crate::units::list_clients;
 
 /// A line names this many spaces, and counts the others.
 const MAX_NAMED_SPACES: usize = 5;
@@ -319,9 +323,13 @@ impl Judge<'_> {
         let Machine { client, front_end, front_end_spaces, .. } = self.machine;
         let served = spaces.iter().find(|space| Some(&space.name) == front_end_spaces.first());
         let Some(space) = served.filter(|_| *front_end == Some(FrontEnd::Serving)) else { return };
-        if !space.readers.includes(*client) {
+        if let Who::Only(readers) = &space.readers
+            && !readers.contains(client)
+        {
             let (who, name) = (self.name(Account::FrontEnd), &space.name);
-            let advice = format!("name client {client} in `difato space change {name} --read`");
+            let flag = format!(" --read {}", list_clients(&(readers | &[*client].into())));
+            let command = space_command("change", name, self.folder.paths.dir(), &flag);
+            let advice = format!("if it should, run `{command}`");
             findings.add_open(format!("{who} may not read its space {name}; {advice}"), false);
         }
     }
@@ -347,8 +355,7 @@ impl Judge<'_> {
         if !given_up.is_empty() {
             let spaces = name_first_spaces(given_up.iter().map(|attempt| attempt.space.as_str()));
             let what = format!("{who} no longer reads {spaces}, because it is not to get the key");
-            findings
-                .add_open(format!("{what}; `difato client setup --spaces` changes that"), false);
+            findings.checked.push(format!("{what}; `difato client setup --spaces` changes that"));
         }
         if !lost.is_empty() {
             let is_assumed = matches!(self.earlier, EarlierAccess::AsListed);

@@ -22,7 +22,7 @@ pub struct Vetted {
 
 impl LockedFolder {
     /// Removes the entries of unknown clients, also from the note of the catalog, and undoes the edits
-    /// that name unknown spaces. A file that cannot be read stays as it is.
+    /// that name unknown spaces or revoked machines. A file that cannot be read stays as it is.
     pub fn undo_bad_entries(&self) -> Result<Vetted> {
         let mut vetted = Vetted::default();
         let mut seen = Seen::load(&self.paths);
@@ -38,14 +38,30 @@ impl LockedFolder {
             let entry = format!("the entry of {} in machines.toml", machine.name);
             if own.is_unknown(machine) {
                 let client = machine.client;
-                vetted.undone.push(format!(
-                    "{entry} is removed, because there is no client {client}; `difato client setup` \
-                     adds a machine"
-                ));
+                // The entry that the catalog has for that machine comes back at the next merge.
+                let is_edit = noted.iter().any(|before| before.name == machine.name);
+                vetted.undone.push(if is_edit {
+                    format!("the edit of {entry} is undone, because there is no client {client}")
+                } else {
+                    format!(
+                        "{entry} is removed, because there is no client {client}; `difato client \
+                         setup` adds a machine"
+                    )
+                });
                 continue;
             }
             let mut machine = machine.clone();
-            if let Some(before) = noted.iter().find(|before| before.client == machine.client)
+            let before = noted.iter().find(|before| before.client == machine.client);
+            if let Some(before) = before.filter(|before| before.name != machine.name)
+                && let Some(revoked) = own.revoked_namesake(&machine)
+            {
+                vetted.undone.push(format!(
+                    "the edit of `name` in {entry} is undone, because that is the machine of the \
+                     revoked client {revoked}; if you have reinstalled it, run `difato client setup`"
+                ));
+                machine.name.clone_from(&before.name);
+            }
+            if let Some(before) = before
                 && let Some(space) = self.unknown_space(&machine, before)
             {
                 vetted.undone.push(format!(

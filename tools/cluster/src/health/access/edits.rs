@@ -11,18 +11,21 @@ use cluster_folder::files::read_text;
 use cluster_folder::machines::{Machine, Machines};
 use cluster_folder::shell::{quote, quote_path};
 use guest_replica::in_force::{self, Setting};
+use shared_registers::cluster::ServerAddresses;
 
 use super::{View, reported};
 use crate::health::warnings::Warning;
-use crate::health::{backups, operator_folder};
+use crate::health::{StatusReport, backups, is_verified, operator_folder};
 use crate::remote::daily_backups;
+use crate::remote::unit::{DIR, UNIT};
 
 pub(super) fn warnings(view: &View) -> Vec<Warning> {
     let mistakes = unreadable_machines(view).into_iter().chain(unknown_clients(view));
     let edits = machines_edit(view).into_iter().chain(backups_edit(view));
     let settings = in_force::settings(&view.folder.cluster);
-    let settings = settings.iter().filter_map(|setting| other_setting(view, setting));
-    mistakes.chain(edits).chain(settings).collect()
+    let of_folder = settings.iter().filter_map(|setting| other_setting(view, setting));
+    let of_servers = settings.iter().flat_map(|setting| odd_servers(view, setting));
+    mistakes.chain(edits).chain(of_folder).chain(of_servers).collect()
 }
 
 /// The catalog's inventory as the folder has last seen it, and the same with the folder's edits.
@@ -111,13 +114,9 @@ fn backups_edit(view: &View) -> Option<Warning> {
 
 /// Clients get their settings from this folder, and a change of the servers refuses a difference.
 fn other_setting(view: &View, setting: &Setting) -> Option<Warning> {
-    let Setting { name, value, choices, .. } = setting;
+    let Setting { name, value, .. } = setting;
     let in_force = reported::setting(view.reports, name).filter(|theirs| theirs != value)?;
-    let as_toml = |value: u64| match choices {
-        [] => Some(value.to_string()),
-        _ => choices.get(usize::try_from(value).ok()?).map(ToString::to_string),
-    };
-    let (own, theirs) = (as_toml(*value)?, as_toml(in_force)?);
+    let (own, theirs) = (as_toml(setting, *value)?, as_toml(setting, in_force)?);
     let edit = match sed_command(&view.folder.paths.cluster_toml(), setting, &theirs) {
         Some(command) => format!("take their value with `{command}`"),
         None => "write their value into that file".to_owned(),
@@ -136,6 +135,40 @@ fn other_setting(view: &View, setting: &Setting) -> Option<Warning> {
              servers as docs/reference/configuration.md says"
         ),
     })
+}
+
+/// The servers that say that they run with another value than the majority. A plan would refuse them.
+fn odd_servers(view: &View, setting: &Setting) -> Vec<Warning> {
+    let name = setting.name;
+    let Some(usual) = reported::setting(view.reports, name) else { return Vec::new() };
+    let warning = |(server, report): (&ServerAddresses, &StatusReport)| {
+        let status = report.as_ref().ok().filter(|status| is_verified(status))?;
+        let odd = reported::own_setting(status, name).filter(|own| *own != usual)?;
+        let (odd, usual) = (as_toml(setting, odd)?, as_toml(setting, usual)?);
+        let edit = format!(r"s/^\(\s*\(limits\.\)\?{name}\s*=\).*/\1 {usual}/");
+        let steps =
+            format!("sudo sed -i '{edit}' {DIR}/cluster.toml && sudo systemctl restart {UNIT}");
+        Some(Warning {
+            what: format!(
+                "server {} runs with {name} = {odd}, but most others with {usual}",
+                server.id
+            ),
+            advice: format!(
+                "unless you are changing it on all servers, run `ssh {} {}`",
+                server.trusted.ip(),
+                quote(steps)
+            ),
+        })
+    };
+    view.folder.cluster.servers.iter().zip(view.reports).filter_map(warning).collect()
+}
+
+/// A value as `cluster.toml` has it. `None` if a guest has reported no valid choice.
+fn as_toml(setting: &Setting, value: u64) -> Option<String> {
+    match setting.choices {
+        [] => Some(value.to_string()),
+        choices => choices.get(usize::try_from(value).ok()?).map(ToString::to_string),
+    }
 }
 
 /// Whether the value `other` gives up a protection that the folder's value has.

@@ -56,8 +56,12 @@ fn items(status: &Status) -> impl Iterator<Item = Item> {
 
 /// The value of a setting of `cluster.toml` with which `f + 1` guests run.
 pub(super) fn setting(reports: &[StatusReport], name: &str) -> Option<u64> {
-    let counter = format!("{SETTING}{name}");
-    vouched(reports, |status| by_name(status, &counter)).next()
+    vouched(reports, |status| own_setting(status, name)).next()
+}
+
+/// The value with which one guest says that it runs.
+pub(super) fn own_setting(status: &Status, name: &str) -> Option<u64> {
+    by_name(status, &format!("{SETTING}{name}"))
 }
 
 /// The id of the catalog that `f + 1` hosts have.
