@@ -12,29 +12,26 @@ from __future__ import annotations
 import re
 import shutil
 
+import access
+from findings import Check
 from machines import Fault, Machine, Result
 from model import SavedKeys, includes
 from world import ENCRYPT_CALLS, Advice, ClientMachine, World
 
 SAVE_KEYS = "difato cluster save-keys --dir c cluster.keys"
 MAX_ERRORS_IN_A_ROW = 6
-
-
-def named_commands(result: Result) -> list[str]:
-    """Those in backticks, and those on an indented line."""
-    found = re.findall(r"`(difato [^`]+)`|^ +(difato .+)$", result.text, re.MULTILINE)
-    return [quoted or indented for quoted, indented in found]
+THOROUGH_CHANCE = 0.2
 
 
 def named(result: Result, start: str) -> str:
-    found = [command for command in named_commands(result) if command.startswith(start)]
+    found = [command for command in result.named_commands() if command.startswith(start)]
     result.expect(found, f"the message does not name `{start}`")
     return found[0]
 
 
 def remember(world: World, result: Result, space: str = "", but: tuple[str, ...] = ()) -> None:
     """Notes the reminders of an operator's command. The caller runs those that begin with `but`."""
-    for command in named_commands(result):
+    for command in result.named_commands():
         about = re.match(r"difato space encrypt ([a-z]\S*)", command)
         reminder = Advice(command, world.operator, about[1] if about else space)
         if not command.startswith(but) and reminder not in world.reminders:
@@ -87,6 +84,45 @@ def follow(world: World, advice: Advice) -> None:
             result.expect(result.ok, "a command that a message has named fails")
 
 
+def findings(world: World) -> Check:
+    def tolerated() -> tuple[str, ...]:
+        begun = {name for name, space in world.spaces.items() if space.interrupted}
+        begun |= {file.stem.replace("+", "/") for file in world.operator.folder.rglob("*.next")}
+        return tuple(map(access.encrypt, begun | world.access.doubtful_spaces()))
+
+    def differences() -> list[access.Difference]:
+        return world.access.differences(world.operator, world.spaces)
+
+    return Check(world.access, world.operator, differences, tolerated)
+
+
+def follow_finding(world: World, command: str) -> None:
+    """For a command of `status`, the operator may use ssh to the hosts."""
+    world.counts["followed findings"] += 1
+    if command.startswith(access.ENCRYPT):
+        return encrypt(world, command.split()[3], command)
+    for server in world.servers:
+        server.must("rm no-ssh")
+    remember(world, world.operator.must(command))
+    for server in world.servers:
+        server.must("touch no-ssh")
+
+
+def reach_forgotten_hosts(world: World) -> None:
+    _, commands = findings(world).compare()
+    follow_finding(world, next(it for it in commands if it.startswith(access.APPLY)))
+
+
+def end_all_differences(world: World) -> None:
+    findings(world).run(lambda command: follow_finding(world, command), is_thorough=True)
+
+
+def check(world: World) -> None:
+    is_thorough = world.chance(THOROUGH_CHANCE)
+    findings(world).run(lambda command: follow_finding(world, command), is_thorough)
+    world.check_markers()
+
+
 def applies(world: World, advice: Advice) -> bool:
     """Whether the condition holds under which messages name this command."""
     if advice.command == "difato space encrypt --help" or "--from" in advice.command:
@@ -116,7 +152,7 @@ def insist(world: World, machine: Machine, line: str, name: str) -> Result:
         if "copy the new cluster.toml" in result.stderr:
             machine.must(f"cp {world.operator.folder}/cluster.toml {machine.folder}")
             continue
-        offered = [Advice(command, machine, name) for command in named_commands(result)]
+        offered = [Advice(command, machine, name) for command in result.named_commands()]
         fitting = [advice for advice in offered if applies(world, advice)]
         result.expect(fitting, "an error names no command that fits")
         follow(world, fitting[0])
@@ -151,7 +187,7 @@ def save_keys(world: World, line: str = SAVE_KEYS) -> None:
     status.expect("save-keys" not in said, "`status` asks for keys that were just saved")
     copy = world.root / f"safe/{len(world.saved)}.keys"
     shutil.copy(world.operator.home / "cluster.keys", copy)
-    world.saved.append(SavedKeys(copy, world.time, set(world.clients)))
+    world.saved.append(SavedKeys(copy, world.time, set(world.clients), world.access.decisions()))
     world.reminders = [it for it in world.reminders if "save-keys" not in it.command]
 
 
@@ -176,7 +212,7 @@ def export(
         app.lacks = set()
         app.has_next = set(world.prepared)
     if "Try:" in result.stdout:
-        try_example(world, app, named_commands(result)[0])
+        try_example(world, app, result.named_commands()[0])
     return exported
 
 
@@ -201,6 +237,10 @@ def encrypt(world: World, name: str, line: str = "", may_stop: bool = False) -> 
         world.note_new_key(name)
         world.forget_next_keys({name})
     drop_reminders_to_encrypt(world, name)
+    replaced = world.access.used_keys(name)
+    if space.interrupted:
+        # The interrupted run may have switched already, and this one then only finishes it.
+        replaced -= world.access.working
     result = world.maybe_kill(world.operator, line, ENCRYPT_CALLS, chance=0.5)
     if result.killed and may_stop:
         space.interrupted = True
@@ -216,6 +256,8 @@ def encrypt(world: World, name: str, line: str = "", may_stop: bool = False) -> 
     if "--prepare" in line:
         world.prepared.add(name)
     else:
+        world.access.withdrawn |= replaced
+        world.access.expect_refused(replaced)
         space.encrypted = True
         space.interrupted = False
         space.rolled_back = False

@@ -6,7 +6,7 @@ import advice
 import files
 from machines import Machine, record
 from model import Entry, Space, includes, listed
-from world import PUT_CALLS, Advice, ClientMachine, World
+from world import PUT_CALLS, WITNESS, Advice, ClientMachine, World
 
 SPACE_NAMES = ["db", "vault", "team/a.b"]
 KEYS = [f"entry/{letter}" for letter in "abcde"]
@@ -59,7 +59,7 @@ def put_misspelt(world: World) -> None:
     value = world.marker(hidden=True)
     result = machine.run(f"difato put {KEYS[0]} {value} --space {name}x --client {client}")
     result.expect(not result.ok, "a put to a missing space succeeds")
-    for command in advice.named_commands(result)[:1]:
+    for command in result.named_commands()[:1]:
         advice.follow(world, Advice(command, machine, ""))
 
 
@@ -85,7 +85,8 @@ def create_space(world: World) -> None:
     flags = ["--encrypted", "--encrypted", "", "" if world.is_release_0_4 else "--plain"]
     flag = "--encrypted" if name in world.keyed else world.random.choice(flags)
     line = f"difato space create {name} --client 0 {flag}"
-    result = world.complete(world.operator, line, done="exists already")
+    with world.access.replacing(world.access.keys("space", name)):
+        result = world.complete(world.operator, line, done="exists already")
     result.expect(flag or "encrypt" in result.stderr, "a plain space is made without a warning")
     world.spaces[name] = Space(encrypted=flag == "--encrypted")
     if flag == "--encrypted":
@@ -109,9 +110,10 @@ def change_rights(world: World) -> None:
     space = world.spaces[name]
     writers = None if world.chance(0.3) else world.some_clients()
     readers = world.some_clients() if world.chance(0.3) else writers
-    flags = f"--users {listed(writers)}"
+    read, add = listed(readers, WITNESS), listed(writers, WITNESS)
+    flags = f"--users {add}"
     if readers != writers:
-        flags = f"--read {listed(readers)} --add {listed(writers)} --take {listed(writers)}"
+        flags = f"--read {read} --add {add} --take {add}"
     advice.insist(world, world.operator, f"difato space change {name} --client 0 {flags}", name)
     space.readers = readers
     space.writers = writers
@@ -140,7 +142,10 @@ def export_client(world: World) -> None:
 
 
 def change_clients(world: World, change: str) -> None:
-    """Changes the list, and takes it to the hosts, as docs/tasks/client-keys.md says."""
+    """Changes the list, and takes it to the hosts, as docs/tasks/client-keys.md says.
+
+    The operator may forget one host or all, and learns of that only from `status`.
+    """
     operator = world.operator
     client_list = operator.folder / "keys/clients.key"
     line = f"difato client {change}"
@@ -153,11 +158,16 @@ def change_clients(world: World, change: str) -> None:
         if after["version"] == before["version"]:
             result = operator.run(line)
     advice.remember(world, result.check(), but=("difato client apply",))
-    for server in world.servers:
-        world.complete(server, f"difato client apply {server.fetch(client_list)}")
     world.clients_changed = world.time
     world.outdate_apps()
     world.forget_next_keys(world.prepared)
+    told = world.random.sample(world.servers, world.random.choice([3, 3, 3, 2, 0]))
+    # A new key that only some hosts have may wait for the sequencer's host.
+    with world.access.paused():
+        for server in told:
+            world.complete(server, f"difato client apply {server.fetch(client_list)}")
+    if len(told) < len(world.servers):
+        advice.reach_forgotten_hosts(world)
 
 
 def add_client(world: World) -> None:
@@ -172,6 +182,7 @@ def add_client(world: World) -> None:
 
 def rotate_client(world: World) -> None:
     client = world.random.choice([0, *(app.client for app in world.apps)])
+    world.access.rotate(client)
     change_clients(world, f"rotate {client}")
     if client == 0:
         world.administrator_rotated = world.time
@@ -181,8 +192,9 @@ def revoke_client(world: World) -> None:
     if len(world.apps) == 1:
         add_client(world)
     app = world.apps.pop(world.random.randrange(len(world.apps)))
-    change_clients(world, f"revoke {app.client}")
+    world.access.revoke(app.client, app)
     world.clients.remove(app.client)
+    change_clients(world, f"revoke {app.client}")
     result = app.run(f"difato put {KEYS[0]} {world.marker(hidden=True)}")
     result.expect(not result.ok, "a revoked client writes")
 

@@ -38,7 +38,8 @@ def back_up(world: World) -> None:
     result = world.operator.run(f"difato backup --check {file}")
     result.expect(result.ok, "`backup` has succeeded, and `backup --check` refuses its file")
     spaces = copy.deepcopy(world.spaces)
-    world.backups.append(Backup(file, world.time, spaces, dict(world.keyed), world.clients_changed))
+    keyed, decisions = dict(world.keyed), world.access.decisions()
+    world.backups.append(Backup(file, world.time, spaces, keyed, world.clients_changed, decisions))
 
 
 def any_backup(world: World) -> Backup:
@@ -74,11 +75,11 @@ def plan_restore(world: World, backup: Backup, keys: SavedKeys) -> Result:
     if backup.has_newer_clients(keys) and "give --older-clients" in plan.stderr:
         world.counts["followed messages"] += 1
         plan = world.operator.run(f"{line} --older-clients")
+        world.access.accept_older_clients()
     return plan.expect(plan.ok, "a backup cannot be restored")
 
 
-def bring_back(world: World, backup: Backup, keys: SavedKeys, loses_folder: bool) -> Result:
-    """Restores a backup on the world's servers. Returns what `cluster plan` has said."""
+def restore_servers(world: World, backup: Backup, keys: SavedKeys, loses_folder: bool) -> Result:
     operator = world.operator
     for server in world.servers:
         server.stop()
@@ -106,12 +107,28 @@ def bring_back(world: World, backup: Backup, keys: SavedKeys, loses_folder: bool
     world.reminders.clear()
     generations.seal(world, plan)
     generations.finish(world)
+    return plan
+
+
+def bring_back(world: World, backup: Backup, keys: SavedKeys, loses_folder: bool) -> Result:
+    """Restores a backup on the world's servers. Returns what `cluster plan` has said."""
+    world.access.expect_restore()
+    with world.access.paused():
+        plan = restore_servers(world, backup, keys, loses_folder)
     world.counts["restores"] += 1
     world.spaces = copy.deepcopy(backup.spaces)
     for name, space in world.spaces.items():
         space.rolled_back |= space.interrupted or world.keyed.get(name, -1) >= backup.time
     world.outdate_apps()
     world.forget_next_keys(world.prepared)
+    return plan
+
+
+def bring_back_from_two_files(world: World, backup: Backup, keys: SavedKeys) -> Result:
+    """`status` must show the differences. Without ssh, nobody can end them with `replace-keys`."""
+    world.access.forget_all_but(keys.decisions, backup.decisions)
+    plan = bring_back(world, backup, keys, loses_folder=True)
+    advice.findings(world).compare()
     return plan
 
 
@@ -190,7 +207,7 @@ def prove_backups(world: World) -> None:
     del world.servers[1:]
     for backup in world.backups:
         for keys in backup.approved or [newest]:
-            plan = bring_back(world, backup, keys, loses_folder=True)
+            plan = bring_back_from_two_files(world, backup, keys)
             (listing,) = world.operator.must("difato client list --json").objects()
             revoked = {it["id"] for it in listing["clients"] if it["state"] == "revoked"}
             world.clients = keys.clients - revoked
@@ -209,6 +226,6 @@ def restore_with_oldest_keys(world: World) -> None:
     keys = next(it for it in world.saved if it.time > world.administrator_rotated)
     for backup in world.backups[-1:]:
         if doubtful := backup.needs_newer(keys):
-            plan = bring_back(world, backup, keys, loses_folder=True)
+            plan = bring_back_from_two_files(world, backup, keys)
             for name in sorted(doubtful):
                 check_blocked(world, plan, name)

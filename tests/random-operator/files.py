@@ -14,6 +14,10 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+# Each value is a marker: one of these, and a number. No server may ever have a hidden one.
+HIDDEN = "marker-of-a-value-that-only-clients-may-see-"
+VISIBLE = "marker-in-the-open-"
+
 
 def written_parts(path: Path) -> Iterator[bytes]:
     """A file without its holes, which are most of a server's rings and disks."""
@@ -57,6 +61,14 @@ def assignments(table: dict[str, Any]) -> list[str]:
 def read_text(path: Path) -> str:
     is_wide = path.read_bytes().startswith((b"\xff\xfe", b"\xfe\xff"))
     return path.read_text("utf-16" if is_wide else "utf-8-sig")
+
+
+def read_toml(path: Path) -> dict[str, Any]:
+    """A missing file counts as empty."""
+    try:
+        return tomllib.loads(read_text(path))
+    except FileNotFoundError:
+        return {}
 
 
 TOML_STYLES = ["without comments", "sorted, with inline tables", "by Notepad", "in UTF-16"]

@@ -7,8 +7,8 @@ import contextlib
 import advice
 import daily
 import files
+from files import VISIBLE
 from machines import TIMEOUT_S, Fault, Result
-from model import VISIBLE
 from servers import await_serving, cut_power
 from world import FIRST_CLIENTS, World
 
@@ -31,6 +31,7 @@ def hand_out_plan(world: World) -> None:
 
 
 def seal(world: World, plan: Result) -> None:
+    world.access.withdrawn |= world.access.keys("operator")
     sealed = world.complete(world.operator, advice.named(plan, "difato cluster seal"))
     # Of the two ways for clients that the message offers, this operator takes `client export`.
     advice.remember(world, sealed, but=(*PLAN_STEPS, "difato client setup"))
@@ -45,7 +46,7 @@ def finish(world: World) -> None:
     world.operator.must("rm c/plan.*")
 
 
-def set_up(world: World) -> None:
+def start_cluster(world: World) -> None:
     operator = world.operator
     trusted = ",".join(server.trusted for server in world.servers)
     payload = ",".join(server.payload for server in world.servers)
@@ -53,7 +54,7 @@ def set_up(world: World) -> None:
         f"difato cluster init c --encrypted --clients {FIRST_CLIENTS} --capacity 64MiB "
         f"--trusted {trusted} --payload {payload}"
     )
-    early, late = world.apps
+    early = world.apps[0]
     operator.must(f"difato client export --id {early.client} --to {early.name}")
     if world.chance(0.5):
         plan = world.complete(operator, f"difato cluster plan {offers(world)}")
@@ -69,6 +70,12 @@ def set_up(world: World) -> None:
             server.must("difato server install --dir s bundle")
             server.boot()
         await_serving(operator, world.servers)
+
+
+def set_up(world: World) -> None:
+    with world.access.paused():
+        start_cluster(world)
+    late = world.apps[1]
     advice.save_keys(world)
     advice.export(world, late)
     for name in world.spaces:
@@ -82,7 +89,7 @@ def new_server_keys(world: World) -> None:
     line = f"difato cluster plan --keys cluster.keys {offers(world)}"
     plan = world.complete(world.operator, line)
     hand_out_plan(world)
-    with contextlib.ExitStack() as stack:
+    with world.access.paused(), contextlib.ExitStack() as stack:
         line = advice.named(plan, "difato server switch") + " --dir s"
         switches = [server.start(line) for server in world.servers]
         for switch in switches:
@@ -103,6 +110,7 @@ def restart_servers(world: World) -> None:
     for server in chosen:
         server.boot()
     await_serving(world.operator, world.servers)
+    world.access.try_keys()
 
 
 def power_failure(world: World) -> None:
@@ -114,3 +122,4 @@ def power_failure(world: World) -> None:
     await_serving(world.operator, world.servers)
     late.boot()
     await_serving(world.operator, world.servers)
+    world.access.try_keys()

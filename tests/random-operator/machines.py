@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -14,13 +16,6 @@ from framework.background import LoggedProcess
 
 TIMEOUT_S = 120
 KILLED = (-9, 128 + 9)
-
-# It stands in for ssh in `client export --to`, and reaches only the folders beside the caller's.
-SSH = """#!/bin/sh
-while [ "$1" != -- ]; do shift; done
-cd "$HOME/../$2" || exit 255
-exec env -u DIFATO_DIR HOME="$PWD" sh -c "$3"
-"""
 
 
 class Fault(Exception):
@@ -49,6 +44,11 @@ class Result:
     def objects(self) -> list[Any]:
         return [json.loads(line) for line in self.stdout.splitlines()]
 
+    def named_commands(self) -> list[str]:
+        """Those in backticks, and those on an indented line."""
+        found = re.findall(r"`(difato [^`]+)`|^ +(difato .+)$", self.text, re.MULTILINE)
+        return [quoted or indented for quoted, indented in found]
+
     def expect(self, holds: object, otherwise: str) -> Result:
         if not holds:
             raise Fault(f"{otherwise}\n$ {self.line}\n{self.text}[exit code {self.code}]")
@@ -56,13 +56,6 @@ class Result:
 
     def check(self) -> Result:
         return self.expect(self.ok, "a command of the manual has failed")
-
-
-def install_programs(root: Path, difato: Path) -> None:
-    (root / "bin").mkdir()
-    (root / "bin/difato").symlink_to(difato)
-    (root / "bin/ssh").write_text(SSH)
-    (root / "bin/ssh").chmod(0o755)
 
 
 def record(root: Path, text: str) -> None:
@@ -81,15 +74,21 @@ class Machine:
         self.folder = self.home / (folder or ".config/difato")
         variables = [f"HOME={self.home}", f"PATH={root}/bin:/usr/bin:/bin", f"DIFATO_DIR={folder}"]
         self.shell = ["env", "-i", "-C", self.home, *variables, "sh", "-c"]
+        self.after_command: Callable[[str], None] = lambda line: None
 
-    def run(self, line: str) -> Result:
+    def run(self, line: str, is_brief: bool = False) -> Result:
+        """If it `is_brief`, the standard output loses all lines without a backtick."""
         record(self.root, f"{self.name}$ {line}")
         began = time.monotonic()
         done = commands.capture(*self.shell, f"exec {line}", timeout_s=TIMEOUT_S, stdin="")
         result = Result(line, done.returncode, done.stdout, done.stderr)
+        if is_brief:
+            result.stdout = "".join(re.findall(r".*`.*\n", done.stdout))
         seconds = time.monotonic() - began
         record(self.root, f"{result.text}[exit code {result.code} after {seconds:.2f} s]")
-        return result.expect("panicked at" not in result.stderr, "a command has panicked")
+        result.expect("panicked at" not in result.stderr, "a command has panicked")
+        self.after_command(line)
+        return result
 
     def must(self, line: str) -> Result:
         return self.run(line).check()

@@ -5,9 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from pathlib import Path
 
-# Each value is a marker: one of these, and a number. No server may ever have a hidden one.
-HIDDEN = "marker-of-a-value-that-only-clients-may-see-"
-VISIBLE = "marker-in-the-open-"
+from access import Decisions
 
 # `None` stands for all clients.
 Clients = set[int] | None
@@ -17,8 +15,8 @@ def includes(clients: Clients, client: int) -> bool:
     return clients is None or client in clients
 
 
-def listed(clients: Clients) -> str:
-    return "all" if clients is None else ",".join(map(str, sorted(clients)))
+def listed(clients: Clients, *more: int) -> str:
+    return "all" if clients is None else ",".join(map(str, sorted({*clients, *more})))
 
 
 @dataclass
@@ -53,6 +51,7 @@ class SavedKeys:
     # It has the keys of all steps before this one.
     time: int
     clients: set[int]
+    decisions: Decisions
 
 
 @dataclass
@@ -63,6 +62,7 @@ class Backup:
     # When each space, and the clients, had last got new keys.
     keyed: dict[str, int]
     clients_changed: int
+    decisions: Decisions
     # The saved keys with which `backup --check` has approved it.
     approved: list[SavedKeys] = field(default_factory=list)
 

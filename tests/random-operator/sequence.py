@@ -17,9 +17,12 @@ import advice
 import daily
 import disasters
 import generations
+import stand_ins
 import team
+import team_advice
+import team_disasters
 import undo
-from machines import Fault, install_programs, record
+from machines import Fault, record
 from team_world import TeamWorld
 from world import World
 
@@ -59,9 +62,15 @@ WEIGHTS: dict[Step, float] = {
 }
 LAST_STEPS: list[Step] = [
     advice.follow_reminders,
+    advice.end_all_differences,
     daily.audit,
     disasters.prove_backups,
     disasters.restore_with_oldest_keys,
+]
+LAST_TEAM_STEPS: list[team.TeamStep] = [
+    team_disasters.end_all_differences,
+    team_disasters.lose_all_folders,
+    team_disasters.restore_with_older_keys,
 ]
 
 
@@ -83,21 +92,26 @@ def draw(weights: Mapping[S, float], seed: int, length: int, only: list[str]) ->
 
 def new_root(difato: Path, seed: int) -> Path:
     root = Path(tempfile.mkdtemp(prefix=f"difato-operator-{seed}-"))
-    install_programs(root, difato)
+    stand_ins.install(root, difato)
     return root
 
 
 def run(difato: Path, seed: int, length: int, only: list[str]) -> Outcome:
-    steps = [generations.set_up, *draw(WEIGHTS, seed, length, only), *LAST_STEPS]
-    return play(World(new_root(difato, seed), seed), steps, World.check_markers)
+    steps = [generations.set_up, *draw(WEIGHTS, seed, length, only)]
+    checked = [(step, advice.check) for step in steps]
+    last = [(step, World.check_markers) for step in LAST_STEPS]
+    return play(World(new_root(difato, seed), seed), [*checked, *last])
 
 
 def run_team(difato: Path, seed: int, length: int, only: list[str]) -> Outcome:
-    steps = [team.set_up, *draw(team.WEIGHTS, seed, length, only), team.lose_all_folders]
-    return play(TeamWorld(new_root(difato, seed), seed), steps, TeamWorld.check)
+    steps = [team.set_up, *draw(team.WEIGHTS, seed, length, only)]
+    checked = [(step, team_advice.check) for step in steps]
+    last = [(step, TeamWorld.check_revoked_machines) for step in LAST_TEAM_STEPS]
+    return play(TeamWorld(new_root(difato, seed), seed), [*checked, *last])
 
 
-def play(world: W, steps: Sequence[Callable[[W], None]], check: Callable[[W], None]) -> Outcome:
+def play(world: W, steps: Sequence[tuple[Callable[[W], None], Callable[[W], None]]]) -> Outcome:
+    """Each step comes with the check that follows it."""
     root = world.root
     with contextlib.ExitStack() as stack:
         for server in world.servers:
@@ -105,7 +119,9 @@ def play(world: W, steps: Sequence[Callable[[W], None]], check: Callable[[W], No
             for folder in ("registers", "ended", "next"):
                 stack.callback(shutil.rmtree, server.folder / folder, ignore_errors=True)
             stack.callback(server.stop)
-        for step in steps:
+        if isinstance(world, TeamWorld):
+            stack.callback(world.front_end.stop)
+        for step, check in steps:
             title = f"step {world.time}, {step.__name__}"
             record(root, f"\n## {title}")
             try:
@@ -116,4 +132,5 @@ def play(world: W, steps: Sequence[Callable[[W], None]], check: Callable[[W], No
                 return Outcome(world.seed, world.counts, f"{title}: {why}\nSee {root}/transcript")
             world.next_step()
     shutil.rmtree(root)
+    world.counts["tried keys"] = world.access.thief.tries
     return Outcome(world.seed, world.counts)

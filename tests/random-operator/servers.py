@@ -6,6 +6,7 @@ import contextlib
 import os
 import shutil
 import signal
+from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Address
 from pathlib import Path
 
@@ -27,6 +28,7 @@ class Server(Machine):
         self.address = str(IPv4Address(f"127.{64 * (number + 1)}.0.0") + os.getpid())
         self.trusted = f"{self.address}:{FIRST_PORT}"
         self.payload = f"{self.address}:{FIRST_PORT + 1}"
+        (root / self.address).symlink_to(self.home)
         self.process: LoggedProcess | None = None
 
     def boot(self) -> None:
@@ -40,6 +42,15 @@ class Server(Machine):
     def erase(self) -> None:
         self.stop()
         shutil.rmtree(self.folder, ignore_errors=True)
+
+
+@contextlib.contextmanager
+def without_ssh(machines: Sequence[Machine]) -> Iterator[None]:
+    for machine in machines:
+        machine.must("touch no-ssh")
+    yield
+    for machine in machines:
+        machine.must("rm no-ssh")
 
 
 def with_descendants(pids: list[int]) -> list[int]:

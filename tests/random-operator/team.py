@@ -7,64 +7,27 @@ import shutil
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
-from machines import Fault, Machine, Result
-from servers import await_serving
+import team_advice
+import team_disasters
+from access import client_list
+from files import read_toml
+from machines import Machine, Result, record
+from servers import await_serving, without_ssh
+from team_advice import SAVE, insist, keep_copy, make_key, note_new_key, set_client_rate
 from team_world import SAVED_KEYS, App, TeamWorld
 
-SAVE = f"difato cluster save-keys {SAVED_KEYS}"
-FETCH = f"difato cluster restore-keys {SAVED_KEYS}"
-MAX_APPS = 3
-MAX_SPACES = 2
-MAX_TRIES = 5
-
-
-def keep_copy(world: TeamWorld) -> None:
-    world.older_keys.append(world.root / f"safe/{len(world.older_keys)}.keys")
-    shutil.copy(world.root / "safe/cluster.keys", world.older_keys[-1])
-
-
-def ask_colleagues_to_save(world: TeamWorld) -> None:
-    """A folder that lacks the key of client 0 can save its own keys only after it has got that."""
-    pending = [*world.operators, *world.visitors]
-    for _ in range(MAX_TRIES):
-        pending = [operator for operator in pending if not operator.run(SAVE).ok]
-        if not pending:
-            world.visitors.clear()
-            return keep_copy(world)
-        for operator in pending:
-            operator.run(FETCH)
-    raise Fault(f"the folder of {pending[0].name} cannot save its keys")
-
-
-def insist(world: TeamWorld, operator: Machine, line: str, first: Result | None = None) -> Result:
-    """Runs a command, and does what its refusals say."""
-    result = first or operator.run(line)
-    for _ in range(MAX_TRIES):
-        if result.ok:
-            return result
-        world.counts["refusals"] += 1
-        if "newest saved keys" in result.stderr or "restore-keys" in result.stderr:
-            ask_colleagues_to_save(world)
-            operator.must(FETCH)
-        else:
-            names_a_rival = re.search("another (folder|command)|two folders", result.stderr)
-            result.expect(names_a_rival, "a refusal names no remedy")
-            if "two folders" in result.stderr:
-                operator.must(FETCH)
-        result = operator.run(line)
-    return result.expect(result.ok, "the advice goes round in a circle")
-
-
-def make_key(world: TeamWorld, line: str, operator: Machine | None = None) -> Result:
-    """Its operator often saves the new key only when a colleague asks for it."""
-    operator = operator or world.any_operator()
-    result = insist(world, operator, line)
-    if operator not in [*world.operators, *world.visitors]:
-        world.visitors.append(operator)
-    if world.chance(0.4):
-        insist(world, operator, SAVE)
-        keep_copy(world)
-    return result
+# Besides the front end.
+MAX_APPS = 2
+SPACE = "vault"
+NOT_IN_FORCE = "not yet in force"
+# What people get wrong when they add a machine to machines.toml by hand.
+BAD_ENTRIES = [
+    'name = "ghost"\nclient = 77\nuser = true',
+    'name = "ghost"\nclient = 77\nuser = true\nfront_end = "serving"',
+    'name = "ghost"\nclient = 0\nuser = true',
+    'name = "ghost"\nclient = 3\nuser = true',
+    "name = ghost\nclient = 2",
+]
 
 
 def set_up(world: TeamWorld) -> None:
@@ -75,24 +38,32 @@ def set_up(world: TeamWorld) -> None:
         "difato cluster init c --encrypted --clients 3 --capacity 64MiB "
         f"--trusted {trusted} --payload {payload}"
     )
-    for server in world.servers:
-        server.boot()
-    first.must("difato cluster change --yes")
-    first.must("difato put greeting default")
+    with world.access.paused():
+        for server in world.servers:
+            server.boot()
+        first.must("difato cluster change --yes")
+    for space in world.spaces:
+        first.must(f"difato put greeting {space} --space {space}")
     first.must(SAVE)
     keep_copy(world)
     set_shipping(world, first)
-    add_machine(world, first)
+    front_end = world.front_end
+    front_end.boot()
+    front_end.client = client_of(first.must(f"difato client setup {front_end.name} --etcd"))
     add_machine(world, first)
     first.must(SAVE)
     shutil.copytree(first.folder, second.folder)
 
 
-def note_machine(world: TeamWorld, app: App, result: Result) -> None:
+def client_of(result: Result) -> int:
     found = re.search(r"set up as client (\d+)", result.stdout)
     assert found
-    app.client = int(found[1])
-    taken = [other.client for other in [*world.apps, *world.revoked]]
+    return int(found[1])
+
+
+def note_machine(world: TeamWorld, app: App, result: Result) -> None:
+    app.client = client_of(result)
+    taken = [other.client for other in [*world.machines(), *world.revoked]]
     result.expect(app.client not in taken, "two machines have one id")
     world.apps.append(app)
 
@@ -105,44 +76,92 @@ def add_machine(world: TeamWorld, operator: Machine | None = None) -> None:
 
 def add_two_machines_at_once(world: TeamWorld) -> None:
     while len(world.apps) > MAX_APPS - 2:
-        revoke_machine(world, leave=0)
+        revoke(world, world.any_operator(), "--ssh")
     apps = [App(world.root, world.new_name("app")) for _ in world.operators]
     lines = [f"difato client setup {app.name}" for app in apps]
-    with ThreadPoolExecutor() as pool:
+    with world.access.paused(), ThreadPoolExecutor() as pool:
         results = list(pool.map(Machine.run, world.operators, lines))
     for operator, app, line, result in zip(world.operators, apps, lines, results, strict=True):
         note_machine(world, app, insist(world, operator, line, first=result))
 
 
-def revoke_machine(world: TeamWorld, leave: int = 1) -> None:
-    """One host may be out of reach. It gets the change afterwards."""
-    if len(world.apps) <= leave:
-        return
+def revoke(world: TeamWorld, operator: Machine, flag: str, unreachable: int = 0) -> None:
+    """The command must say just what is true. `status` then leads to the missed hosts."""
+    access = world.access
     app = world.apps.pop(world.random.randrange(len(world.apps)))
-    operator = world.any_operator()
-    line = f"difato client revoke --ssh {app.client}"
-    result = None
-    if world.chance(0.3):
-        cut = world.random.choice(world.servers).home / "no-ssh"
-        cut.touch()
-        result = operator.run(line)
-        cut.unlink()
-        if "the change is stored, but not in effect on" in result.stderr:
-            world.check_is_refused(app.folder)
-            result = insist(world, world.any_operator(), "difato client apply --ssh")
-    insist(world, operator, line, first=result)
+    line = f"difato client revoke {flag} {app.client}"
+    access.revoke(app.client, app)
     app.last_files = app.files()
+    with without_ssh(world.random.sample(world.servers, unreachable)):
+        result = operator.run(line)
+        is_stored = app.client in read_toml(operator.folder / "clients.toml").get("revoked", [])
+        listing = operator.run("difato client list") if is_stored and unreachable else None
+    if not listing:
+        result = insist(world, operator, line, first=None if unreachable else result)
+    else:
+        world.without_ssh.add(operator)
     world.revoked.append(app)
+    works = access.working & access.keys("client", app.client)
+    lags = any(client_list(it.folder) != client_list(operator.folder) for it in world.servers)
+    if works or lags:
+        result.expect(NOT_IN_FORCE in result.text, "a revocation is reported, but is not in force")
+        result.expect(listing, "a revocation misses a host that answers")
+        result.expect(result.ok != bool(flag), "a revocation that misses a host has the wrong code")
+        result.expect(
+            not works or unreachable > 1, "a key works, though most hosts have revoked it"
+        )
+        assert listing
+        listing.expect(NOT_IN_FORCE in listing.text, "a listed revocation is not in force")
+    else:
+        result.expect(NOT_IN_FORCE not in result.text, "a revocation in force is denied")
+
+
+def revoke_machine(world: TeamWorld) -> None:
+    """The operator may forget --ssh, and one host or all may be out of reach."""
+    if not world.apps:
+        add_machine(world)
+    flag = world.random.choice(["--ssh", ""])
+    revoke(world, world.any_operator(), flag, unreachable=world.random.choice([0, 0, 1, 3]))
+
+
+def slow_down_front_end(world: TeamWorld) -> None:
+    """The servers then refuse its old key for 2 s, before the new one arrives."""
+    if world.chance(0.5):
+        world.front_end.must("touch slow-ssh")
+
+
+def rotate(world: TeamWorld, client: int) -> None:
+    old_keys = world.access.keys("client", client)
+    world.access.rotate(client)
+    flag = "--ssh" if world.chance(0.7) else ""
+    make_key(world, f"difato client rotate {flag} {client}")
+    if flag:
+        world.access.expect_refused(old_keys)
 
 
 def rotate_machine(world: TeamWorld) -> None:
-    app = world.random.choice(world.apps)
-    world.steal(app)
-    make_key(world, f"difato client rotate --ssh {app.client}")
+    app = world.random.choice(world.machines())
+    if app is world.front_end:
+        slow_down_front_end(world)
+    rotate(world, app.client)
+
+
+def rotate_unreachable_machine(world: TeamWorld) -> None:
+    """The machine stays locked out until `status` leads to it."""
+    app, operator = world.random.choice(world.machines()), world.any_operator()
+    line = f"difato client rotate --ssh {app.client}"
+    old_keys = world.access.keys("client", app.client)
+    world.access.rotate(app.client)
+    with without_ssh([app]):
+        result = operator.run(line)
+    result.expect(not result.ok, "a rotation succeeds, though it has locked its machine out")
+    if old_keys & world.access.working:
+        insist(world, operator, line, first=result)
+    note_new_key(world, operator)
 
 
 def rotate_client_0(world: TeamWorld) -> None:
-    make_key(world, "difato client rotate --ssh 0")
+    rotate(world, 0)
 
 
 def add_clients_without_ssh(world: TeamWorld) -> None:
@@ -153,15 +172,21 @@ def add_clients_without_ssh(world: TeamWorld) -> None:
 
 
 def replace_space_key(world: TeamWorld) -> None:
-    make_key(world, f"difato space encrypt {world.random.choice(world.spaces)} --client 0")
+    space = world.random.choice(world.spaces)
+    line = f"difato space encrypt {space} --client 0"
+    team_advice.replace_space_key(world, world.any_operator(), space, line)
 
 
-def create_space(world: TeamWorld) -> None:
-    if len(world.spaces) < MAX_SPACES:
-        name, operator = world.new_name("space"), world.any_operator()
-        make_key(world, f"difato space create {name} --client 0 --encrypted", operator)
-        operator.must(f"difato put greeting {name} --space {name} --client 0")
-        world.spaces.append(name)
+def create_or_delete_space(world: TeamWorld) -> None:
+    operator = world.any_operator()
+    if SPACE in world.spaces:
+        insist(world, operator, f"difato space delete {SPACE} --client 0")
+        world.spaces.remove(SPACE)
+        return
+    with world.access.replacing(world.access.keys("space", SPACE)):
+        make_key(world, f"difato space create {SPACE} --client 0 --encrypted", operator)
+    operator.must(f"difato put greeting {SPACE} --space {SPACE} --client 0")
+    world.spaces.append(SPACE)
 
 
 def set_shipping(world: TeamWorld, operator: Machine | None = None) -> None:
@@ -192,30 +217,55 @@ def empty_a_file(world: TeamWorld) -> None:
     (world.random.choice(world.operators).folder / name).write_text("")
 
 
+def mistype_a_machine(world: TeamWorld) -> None:
+    """A bad entry must block no revocation, and must stay away once it is deleted."""
+    if not world.apps:
+        add_machine(world)
+    operator = world.any_operator()
+    file = operator.folder / "machines.toml"
+    entry = f"\n[[machine]]\n{world.random.choice(BAD_ENTRIES)}\n"
+    record(world.root, f"# {file} gets the lines {entry!r}")
+    with file.open("a") as text:
+        text.write(entry)
+    if world.chance(0.5):
+        operator.run("difato client update")
+    revoke(world, operator, "--ssh")
+    record(world.root, f"# {file} loses those lines")
+    entries = re.split(r"(?m)^(?=\[\[machine)", file.read_text())
+    file.write_text("".join(entry for entry in entries if "ghost" not in entry))
+    for colleague in dict.fromkeys([operator, *world.operators]):
+        insist(world, colleague, "difato client update")
+
+
+def change_a_setting(world: TeamWorld) -> None:
+    """One operator edits the hosts and the own folder, and tells no colleague."""
+    operator = world.any_operator()
+    insist(world, operator, "difato client apply --ssh")
+    rate = 10_000 + world.time
+    set_client_rate(operator, rate)
+    for host in world.servers:
+        set_client_rate(host, rate)
+        host.stop()
+        host.boot()
+        await_serving(operator, world.servers)
+    world.access.try_keys()
+
+
 def change_servers(world: TeamWorld) -> None:
     operator = world.any_operator()
-    insist(world, operator, f"difato cluster change --keys {SAVED_KEYS} --yes")
-    await_serving(operator, list(world.servers))
+    with world.access.replacing(world.access.keys("operator")):
+        insist(world, operator, f"difato cluster change --keys {SAVED_KEYS} --yes")
+    await_serving(operator, world.servers)
 
 
 def replace_all_keys(world: TeamWorld) -> None:
     operator = world.any_operator()
     if "replace-keys" not in operator.must("difato help cluster").text:
         return
-    world.steal(world.random.choice(world.apps))
-    insist(world, operator, f"difato cluster replace-keys --keys {SAVED_KEYS} --yes")
+    slow_down_front_end(world)
+    with world.access.replacing(world.access.keys()):
+        insist(world, operator, f"difato cluster replace-keys --keys {SAVED_KEYS} --yes")
     keep_copy(world)
-
-
-def lose_all_folders(world: TeamWorld) -> None:
-    """The shared file alone must be enough, once everybody has saved."""
-    ask_colleagues_to_save(world)
-    heir = Machine(world.root, "heir", "c")
-    heir.must(FETCH)
-    heir.must("difato client update")
-    heir.must("difato client add --ssh")
-    for folder in [*(app.folder for app in world.revoked), *world.stolen]:
-        world.check_is_refused(folder)
 
 
 TeamStep = Callable[[TeamWorld], None]
@@ -225,16 +275,21 @@ WEIGHTS: dict[TeamStep, float] = {
     add_two_machines_at_once: 1,
     revoke_machine: 3,
     rotate_machine: 2,
+    rotate_unreachable_machine: 0.7,
     rotate_client_0: 1,
     add_clients_without_ssh: 2,
     replace_space_key: 3,
-    create_space: 1,
+    create_or_delete_space: 3,
     set_shipping: 2,
     make_backups: 1.5,
     update_machines: 1,
     save_keys: 2,
     fetch_older_keys: 1,
     empty_a_file: 1.5,
+    mistype_a_machine: 1,
+    change_a_setting: 1,
     change_servers: 1,
-    replace_all_keys: 0.4,
+    replace_all_keys: 0.8,
+    team_disasters.back_up: 1,
+    team_disasters.restore: 1,
 }

@@ -3,57 +3,34 @@
 from __future__ import annotations
 
 import re
-import shutil
 import tarfile
 import tomllib
 from collections import Counter
+from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 
+import watch
+from access import APPLY, UPDATE, Access, Difference
+from files import read_toml
+from framework.background import LoggedProcess
 from machines import Fault, Machine
-from servers import Server
+from servers import FIRST_PORT, Server
+from watch import Watch
 
 SAVED_KEYS = "../safe/cluster.keys"
+# No machine has this client, and no step revokes it.
+WITNESS = 1
 
-# Each host is root on its machine, and a loop stands in for its unit.
-PROGRAMS = {
-    "ssh": """
-        while [ "$1" != -- ]; do shift; done
-        cd "$HOME/../$2" && [ ! -e no-ssh ] || exit 255
-        command=$(printf %s "$3" | sed 's|/var/lib/difato-server|s|')
-        exec env -u DIFATO_DIR HOME="$PWD" sh -c "$command"
-    """,
-    "id": "echo 0",
-    "dpkg": "",
-    "systemctl": """
-        case $* in
-        'enable --now difato-server') touch enabled ;;
-        'restart difato-server')
-            old=$(cat pid)
-            kill "$old"
-            while [ "$(cat pid)" = "$old" ]; do sleep 0.05; done
-            ;;
-        esac
-    """,
-    "unit": """
-        trap 'kill $!; wait; exit' TERM
-        until [ -e enabled ]; do sleep 0.05; done
-        while :; do
-            difato server run --rejuvenate off --supervised-by $$ &
-            echo $! >pid
-            wait $! || sleep 0.1
-        done
-    """,
-}
+
+def clients_version(machine: Machine) -> int:
+    return int(read_toml(machine.folder / "clients.toml").get("version", 0))
 
 
 class Host(Server):
-    def __init__(self, root: Path, number: int) -> None:
-        super().__init__(root, number)
-        (root / self.address).symlink_to(self.home)
-
     def boot(self) -> None:
-        self.process = self.start("unit")
+        run = "difato server run --rejuvenate off --supervised-by SUPERVISOR"
+        self.process = self.start(f"unit {run}")
 
 
 class App(Machine):
@@ -67,6 +44,45 @@ class App(Machine):
         return {path: path.read_bytes() for path in self.folder.rglob("*") if path.is_file()}
 
 
+class FrontEnd(App):
+    """A machine with the unit `difato-etcd`, and a program that watches one key through it."""
+
+    def __init__(self, root: Path, host: str) -> None:
+        super().__init__(root, "front-end")
+        self.address = f"{host}:{FIRST_PORT + 2}"
+        self.unit: LoggedProcess | None = None
+        self.watch: Watch | None = None
+        self.written: list[str] = []
+
+    def boot(self) -> None:
+        self.unit = self.start(f"unit difato etcd --dir front --listen {self.address}")
+
+    def check_watch(self, value: str) -> None:
+        if not self.watch:
+            self.watch = Watch(self.address)
+            self.watch.expect([])
+        self.must(f"difato put bytes:{watch.KEY} {value} --space etcd")
+        self.written.append(value)
+        self.watch.expect(self.written)
+
+    def close_watch(self) -> None:
+        if self.watch:
+            self.watch.close()
+        self.watch = None
+        self.written = []
+
+    def stop(self) -> None:
+        self.close_watch()
+        if self.unit:
+            self.unit.stop()
+
+
+@dataclass
+class Backup:
+    file: Path
+    spaces: list[str]
+
+
 class TeamWorld:
     def __init__(self, root: Path, seed: int) -> None:
         self.root = root
@@ -74,20 +90,23 @@ class TeamWorld:
         self.time = 0
         self.random = Random(seed)
         self.counts: Counter[str] = Counter()
-        for name, script in PROGRAMS.items():
-            (root / "bin" / name).write_text(f"#!/bin/sh\n{script}")
-            (root / "bin" / name).chmod(0o755)
         (root / "safe").mkdir()
-        self.servers = [Host(root, number) for number in range(3)]
-        self.operators = [Machine(root, name, "c") for name in ("first", "second")]
+        self.servers: list[Server] = [Host(root, number) for number in range(3)]
+        self.access = Access(root, self.servers, WITNESS)
+        self.operators = [self.new_operator(name) for name in ("first", "second")]
+        # The one who has taken the last step. Only that folder may know of it.
+        self.actor = self.operators[0]
         # Those with a folder from older saved keys. They may have made a key.
         self.visitors: list[Machine] = []
+        # Those who have changed the clients while the hosts were not asked, or out of reach.
+        self.without_ssh: set[Machine] = set()
         self.older_keys: list[Path] = []
+        self.backups: list[Backup] = []
+        # No step revokes the front end, so it is not among the other machines.
+        self.front_end = FrontEnd(root, self.servers[0].address)
         self.apps: list[App] = []
         self.revoked: list[App] = []
-        # Copies of a machine's folder whose key was replaced.
-        self.stolen: list[Path] = []
-        self.spaces = ["default"]
+        self.spaces = ["default", "etcd"]
         self.ship = ""
         self.saved_secrets: set[str] = set()
 
@@ -102,45 +121,58 @@ class TeamWorld:
         self.counts[f"{kind}s"] += 1
         return f"{kind}-{self.counts[f'{kind}s']}"
 
+    def new_operator(self, name: str) -> Machine:
+        operator = Machine(self.root, name, "c")
+        operator.after_command = self.access.after_command
+        return operator
+
     def any_operator(self) -> Machine:
         if not self.chance(0.2):
-            return self.random.choice(self.operators)
-        visitor = Machine(self.root, self.new_name("visitor"), "c")
-        visitor.must(f"difato cluster restore-keys {self.random.choice(self.older_keys)}")
-        self.visitors.append(visitor)
-        return visitor
+            self.actor = self.random.choice(self.operators)
+            return self.actor
+        self.actor = self.new_operator(self.new_name("visitor"))
+        self.actor.must(f"difato cluster restore-keys {self.random.choice(self.older_keys)}")
+        self.visitors.append(self.actor)
+        return self.actor
 
-    def steal(self, app: App) -> None:
-        self.stolen.append(self.root / self.new_name("stolen folder").replace(" ", "-"))
-        shutil.copytree(app.folder, self.stolen[-1])
+    def machines(self) -> list[App]:
+        return [self.front_end, *self.apps]
+
+    def locked_out(self) -> list[Difference]:
+        def reads(app: App, space: str) -> bool:
+            return app.run(f"difato get greeting --space {space}").stdout == f"{space}\n"
+
+        return [
+            Difference(f"{app.name} is locked out", (UPDATE, APPLY), is_urgent=True)
+            for app in self.machines()
+            if not all(reads(app, space) for space in self.spaces)
+        ]
+
+    def outdated_machines(self) -> list[Difference]:
+        """These would still encrypt secrets for withdrawn keys."""
+        newest = max(clients_version(host) for host in self.servers)
+        return [
+            Difference(f"{app.name} has an older list of clients", (UPDATE, APPLY))
+            for app in self.machines()
+            if clients_version(app) < newest
+        ]
 
     def check(self) -> None:
-        for app in self.apps:
-            for space in self.spaces:
-                result = app.run(f"difato get greeting --space {space}")
-                result.expect(result.stdout == f"{space}\n", "a working machine is locked out")
-        for app in self.revoked:
-            if app.files() != app.last_files:
-                raise Fault(f"the revoked machine {app.name} has got new files")
-        for folder in [*(app.folder for app in self.revoked), *self.stolen][-3:]:
-            self.check_is_refused(folder)
+        self.front_end.check_watch(f"step-{self.time}")
+        self.check_revoked_machines()
         for host in self.servers:
             settings = tomllib.loads((host.folder / "backups.toml").read_text())
             if settings.get("ship", "") != self.ship or not settings.get("daily", True):
                 raise Fault(f"{host.name} does not ship with {self.ship!r}\n{settings}")
         self.check_saved_keys()
 
-    def check_is_refused(self, folder: Path) -> None:
-        """The thief knows the present servers, because their plan is public."""
-        thief = self.root / "thief"
-        shutil.rmtree(thief, ignore_errors=True)
-        shutil.copytree(folder, thief)
-        shutil.copy(self.servers[0].folder / "cluster.toml", thief)
-        result = self.operators[0].run(f"difato space list --dir {thief}")
-        result.expect("revoked or rotated" in result.stderr, "an old key works again")
+    def check_revoked_machines(self) -> None:
+        for app in self.revoked:
+            if app.files() != app.last_files:
+                raise Fault(f"the revoked machine {app.name} has got new files")
 
     def check_saved_keys(self) -> None:
-        clients = "|".join(str(it) for it in [0, *(app.client for app in self.apps)])
+        clients = "|".join(str(it) for it in [0, *(app.client for app in self.machines())])
         needed = re.compile(rf"keys/(spaces/.*|client-({clients})(\.former)?\.key)")
         everywhere: set[str] = set()
         of_needed: set[str] = set()

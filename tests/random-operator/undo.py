@@ -32,10 +32,11 @@ def run_put_back(world: World, line: str) -> Result:
     result = world.maybe_kill(world.operator, line, PUT_CALLS)
     if result.killed:
         result = world.operator.run(line)
-    for flag, value in ("--keys", world.saved[-1].file), ("--allow-plain", ""):
-        if f"give {flag}" in result.stderr:
+    for flag in (f"--keys {world.saved[-1].file}", "--allow-plain", "--allow-new-readers"):
+        if not result.ok and f"give {flag.split()[0]}" in result.stderr:
             world.counts["followed messages"] += 1
-            result = world.operator.run(f"{line} {flag} {value}")
+            line += f" {flag}"
+            result = world.operator.run(line)
     return result
 
 

@@ -8,11 +8,15 @@ from pathlib import Path
 from random import Random
 
 import files
+from access import Access
+from files import HIDDEN, VISIBLE
 from machines import Fault, Machine, Result
-from model import HIDDEN, VISIBLE, Backup, SavedKeys, Space
+from model import Backup, SavedKeys, Space
 from servers import Server
 
 FIRST_CLIENTS = 5
+# This client keeps its key and its rights, and only the thief uses it.
+WITNESS = 4
 KILL_CHANCE = 0.25
 # System calls at which commands are killed, and about how often a command makes each.
 FILE_CALLS = [("fsync", 2), ("fsync", 8), ("/^rename", 3)]
@@ -49,6 +53,11 @@ class World:
         self.counts: Counter[str] = Counter()
         self.operator = Machine(root, "operator", "c")
         self.servers = [Server(root, number) for number in range(3)]
+        self.access = Access(root, self.servers, WITNESS)
+        for machine in [self.operator, *self.servers]:
+            machine.after_command = self.access.after_command
+        for server in self.servers:
+            (server.home / "no-ssh").touch()
         self.apps = [ClientMachine(root, client) for client in (1, 2)]
         (root / "backups").mkdir()
         (root / "safe").mkdir()
@@ -56,7 +65,7 @@ class World:
         self.spaces = {name: Space(encrypted=True) for name in ("default", "etcd")}
         self.last_space = "default"
         # The clients that are not revoked.
-        self.clients = set(range(FIRST_CLIENTS))
+        self.clients = set(range(FIRST_CLIENTS)) - {WITNESS}
         self.clients_changed = -1
         self.administrator_rotated = -1
         # When each name last got a key. A key outlives its space.
