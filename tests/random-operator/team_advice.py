@@ -95,6 +95,13 @@ def follow(world: TeamWorld, operator: Machine, command: str) -> None:
     if command.startswith(RESTORE_KEYS):
         ask_colleagues_to_save(world)
         operator.must(re.sub(r"\S+$", SAVED_KEYS, command))
+    elif "--from" in command:
+        with world.access.replacing(world.access.used_keys(command.split()[3])):
+            result = operator.run(command)
+            # A later finding leads to the machines that have not followed the restore.
+            if "--confirm-restore" not in result.stderr:
+                insist(world, operator, command, first=result)
+        note_new_key(world, operator)
     elif command.startswith(ENCRYPT):
         replace_space_key(world, operator, command.split()[3], command)
     else:

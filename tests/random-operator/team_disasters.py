@@ -97,7 +97,7 @@ def restore_with_older_keys(world: TeamWorld) -> None:
         for app in world.machines():
             shutil.rmtree(app.folder)
         shutil.rmtree(world.front_end.home / "front")
-    # Nobody has the newer keys of clients any more. The machines wait for the restore's confirmation.
+    # The newer keys of clients are lost. The machines still wait for the restore's confirmation.
     for command in rescuer.run("difato status", is_brief=True).named_commands():
         if "--lose-secrets" in command:
             with access.paused():

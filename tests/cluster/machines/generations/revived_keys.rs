@@ -275,3 +275,25 @@ fn g9_machines_and_colleagues_with_later_keys_follow_a_restore_with_older_ones()
     );
     assert_eq!(fleet.run("difato get --dir d --space vault k"), "old\n");
 }
+
+#[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
+fn f12_lost_keys_from_earlier_rotations_are_named_and_do_not_stop_the_replacement() {
+    let fleet = Fleet::with_thief();
+    fleet.run("difato client rotate --dir c --ssh 1; rm c/keys/client-1.former.key");
+    let said = fleet.run("difato cluster replace-keys --dir c --keys new.keys --yes");
+    assert!(said.contains("lacks earlier keys of client 1") && !fleet.thief_rules(), "{said}");
+}
+
+#[test]
+fn g9_the_commands_of_the_status_end_an_unconfirmed_restore_in_their_order() {
+    let fleet = Fleet::with_thief();
+    fleet.run("difato space encrypt default --dir c --client 0");
+    fleet.stop("$M0");
+    fleet.run("difato cluster restore --dir c --keys cluster.keys --yes early");
+    let status = fleet.status_of("c");
+    assert!(status.find("--from") < status.find("--confirm-restore"), "{status}");
+    fleet.ends_with(printed(&status, "--from"), 1, "the space has switched");
+    fleet.run(printed(&status, "--confirm-restore"));
+    fleet.works("a");
+}

@@ -105,9 +105,11 @@ pub(crate) fn add_warnings(warnings: &mut Vec<Warning>, dir: &Path, reports: &[S
     warnings.extend(view.unfinished_replacement());
     warnings.extend(edits::warnings(&view));
     warnings.extend(lists::warnings(&view));
+    // After a restore, a front end cannot start before its space has a key that clients accept. And
+    // `replace-keys` cannot start before the machines have followed.
+    warnings.extend(revived_keys::earlier_space_keys(&view.folder, reports));
     warnings.extend(machines::warnings(&view));
-    // A machine that has not followed a restore refuses new keys, so those come after it.
-    warnings.extend(revived_keys::keys_to_replace(&view.folder, reports));
+    warnings.extend(revived_keys::all_keys(&view.folder));
     warnings.extend(view.revived_keys());
     warnings.extend(spaces::warnings(&view));
 }

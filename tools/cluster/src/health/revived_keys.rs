@@ -23,11 +23,6 @@ use crate::health::{StatusReport, operator_folder, usage};
 use crate::output;
 use crate::units::{list_clients, name_clients};
 
-/// The warnings whose commands make new keys, in the order in which those must run.
-pub(super) fn keys_to_replace(folder: &Folder, reports: &[StatusReport]) -> Vec<Warning> {
-    earlier_space_keys(folder, reports).into_iter().chain(all_keys(folder)).collect()
-}
-
 /// Says on stderr what a restore with older keys has left to do.
 pub(crate) fn remind(dir: &Path) {
     let Ok(folder) = Folder::open(dir) else { return };
@@ -51,7 +46,7 @@ pub(super) fn revived_clients(folder: &Folder) -> Option<Warning> {
     })
 }
 
-fn all_keys(folder: &Folder) -> Option<Warning> {
+pub(super) fn all_keys(folder: &Folder) -> Option<Warning> {
     RevivedKeys::of(folder)?;
     Some(Warning {
         what: "a restore has used outdated keys, so revoked or stolen keys may work again"
@@ -65,7 +60,7 @@ fn all_keys(folder: &Folder) -> Option<Warning> {
 
 /// The spaces that `f + 1` guests report with an earlier key than the folder's, or as plain. The
 /// clients of this folder refuse them (S2), but whoever has kept the earlier key does not.
-fn earlier_space_keys(folder: &Folder, reports: &[StatusReport]) -> Vec<Warning> {
+pub(super) fn earlier_space_keys(folder: &Folder, reports: &[StatusReport]) -> Vec<Warning> {
     // Only the operator can mend that. A damaged key file has its own warning.
     let is_operators = folder.paths.client_keys(ClientId(0)).exists();
     let Some(keys) = SpaceKeys::read(&folder.paths).ok().filter(|_| is_operators) else {

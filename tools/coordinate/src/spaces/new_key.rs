@@ -70,6 +70,9 @@ impl<'a> NewKey<'a> {
         only_prepares: bool,
         force: bool,
     ) -> Result<()> {
+        // `--from` follows a restore. No machine can use the space until the switch, so one that is
+        // missed loses nothing by it. A front end cannot even follow the restore before.
+        let force = force || from.is_some();
         let name = self.space.name();
         let dir = self.paths.dir();
         check_level(self.space.coordination(), dir).await?;

@@ -52,6 +52,16 @@ impl Folder {
         super::stored_list(&self.paths)
     }
 
+    /// Whether the folder lacks a key that this client had before its present one. A rotation then
+    /// needs `lose_secrets`.
+    pub fn lacks_former_keys(&self, list: &ClientList, client: u32) -> Result<bool> {
+        let history = self.key_history(list, client);
+        let former = directory::former_keys(&self.paths, ClientId(client))?.signing;
+        let is_kept = |public| former.iter().any(|key| sealing_key(key) == public);
+        let mut earlier = history.into_iter().rev().skip(1);
+        Ok(!self.cluster.sealing_keys.is_empty() && !earlier.all(is_kept))
+    }
+
     /// Like [`Folder::check`]. It also notices a client that two folders have added with other keys.
     pub fn check_list(&self, new: &ClientList, allow_fork: bool) -> Result<()> {
         self.check(&new.roster, allow_fork)?;

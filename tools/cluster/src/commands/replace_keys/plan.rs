@@ -32,6 +32,9 @@ pub(super) struct Plan {
     pub(super) machines: Vec<Machine>,
     /// The other active clients, except client 0.
     pub(super) unlisted: BTreeSet<u32>,
+    /// The clients whose keys from before earlier rotations are lost here. That is no reason to
+    /// refuse, because a thief must still be shut out.
+    pub(super) without_former_keys: BTreeSet<u32>,
     pub(super) spaces: Spaces,
     /// The clients with which the cluster began. All later ones were added by someone.
     first_clients: u32,
@@ -94,11 +97,18 @@ impl Plan {
         side_by_side(&machines, |machine| check_machine(args, machine))
             .into_iter()
             .collect::<Result<()>>()?;
+        let mut without_former_keys = BTreeSet::new();
+        for id in &ids {
+            if folder.lacks_former_keys(&list, *id)? {
+                without_former_keys.insert(*id);
+            }
+        }
         let is_unlisted = |id: &u32| *id != 0 && listed.of_client(*id).is_none();
         Ok(Plan {
             servers,
             unlisted: ids.into_iter().filter(is_unlisted).collect(),
             machines,
+            without_former_keys,
             spaces: session::runtime()?.block_on(encrypted_spaces(&folder))?,
             first_clients: folder.cluster.clients,
         })
@@ -132,6 +142,13 @@ impl Plan {
         for space in &self.spaces.closed {
             text +=
                 &format!("\nThe space {space} will keep its key, because this folder lacks it.");
+        }
+        if !self.without_former_keys.is_empty() {
+            text += &format!(
+                "\nThis folder lacks earlier keys of {}, so secrets from before those rotations will \
+                 not open. If newer saved keys have them, stop here, and fetch those.",
+                name_clients(&self.without_former_keys)
+            );
         }
         let file = args.keys.display();
         text += &match args.keys.exists() {

@@ -42,7 +42,9 @@ pub(super) fn save(args: &ReplaceKeysArgs) -> Result<()> {
 
 /// Gives these clients new keys. Their old ones stop working.
 pub(super) fn rotate(args: &ReplaceKeysArgs, plan: &Plan, ids: BTreeSet<u32>) -> Result<()> {
-    members::store(&Folder::lock(&args.dir)?, &Change::Rotate { ids, lose_secrets: false }, false)?;
+    // The plan has made sure of the present keys, and has named the clients that lack earlier ones.
+    let rotation = Change::Rotate { ids, lose_secrets: !plan.without_former_keys.is_empty() };
+    members::store(&Folder::lock(&args.dir)?, &rotation, false)?;
     save(args)?;
     let is_published = catch_up::publish(&args.dir)?.hosts_keep_catalog;
     ensure!(is_published, "too few hosts answer");

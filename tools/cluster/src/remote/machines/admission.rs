@@ -71,8 +71,8 @@ async fn options(space: &Space, dir: &Path) -> Result<Option<SpaceOptions>> {
     let options = match space.info().await {
         Err(Error::Refused(Refusal::NoSpace(_))) => return Ok(None),
         Err(Error::SpaceKey { .. }) => bail!(
-            "this folder's key does not open the space {name}; see \"After a restore\" in \
-             docs/tasks/encryption.md"
+            "this folder's key does not open the space {name}; first run the command that `difato \
+             status` prints for that space, or see \"After a restore\" in docs/tasks/encryption.md"
         ),
         info => info?.options,
     };
