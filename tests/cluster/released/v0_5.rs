@@ -100,7 +100,8 @@ fn the_front_ends_of_0_5_stay_listed_and_remember_their_users() {
     script(&folder, "cp taken-over/*.toml c").run().done();
     let paths = paths(&folder, "c");
     let machines = Machines::load(&paths).unwrap();
-    let machine = machines.find("10.0.0.11").unwrap();
+    // The list is from another cluster, whose client ids this one lacks.
+    let machine = machines.all().iter().find(|machine| machine.name == "10.0.0.11").unwrap();
     assert_eq!(machine.front_end, Some(FrontEnd::Serving));
     assert_eq!(machine.front_end_spaces, ["etcd"]);
     let users = EtcdUsers::load(&paths).unwrap().unwrap();

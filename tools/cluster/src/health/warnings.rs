@@ -16,6 +16,7 @@ use shared_registers::limits::SLOW_SYNC_MS;
 use crate::health::counters::Counters;
 use crate::health::finding::{self, Finding};
 use crate::health::legacy::fixed_keys;
+pub(super) use crate::health::legacy::fixed_keys::add_command as add_command_for_fixed_keys;
 use crate::health::level::Level;
 use crate::health::walls::{Resource, ServerWall, WallKind, has_wall_vm};
 use crate::health::{

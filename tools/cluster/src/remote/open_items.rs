@@ -111,10 +111,14 @@ impl Receipts {
     /// Closes the items of the machines that were reached, here and on the hosts.
     pub(crate) fn end(self) {
         let Receipts { dir, delivery: Some(delivery), reached, unconfirmed } = self else { return };
-        change(&dir, |items| {
-            items.close(|item| reached.contains(&item.client()) && delivery.closes(item));
-            unconfirmed.iter().for_each(|client| items.open(Item::new(Kind::Restore, *client, 0)));
-        });
+        if !reached.is_empty() || !unconfirmed.is_empty() {
+            change(&dir, |items| {
+                items.close(|item| reached.contains(&item.client()) && delivery.closes(item));
+                for client in &unconfirmed {
+                    items.open(Item::new(Kind::Restore, *client, 0));
+                }
+            });
+        }
         share(&dir, &BTreeSet::new());
     }
 }

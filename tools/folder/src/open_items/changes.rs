@@ -109,9 +109,10 @@ impl LockedFolder {
 
     /// The hosts get these items too, so that colleagues need no saved keys to see them.
     fn expose(&self, items: Vec<Item>) -> Result<()> {
-        let known = super::exposed::load(&self.paths).len();
-        self.note_exposed(items)?;
-        self.open_items(super::exposed::load(&self.paths).into_iter().skip(known))
+        let news = super::exposed::news(&super::exposed::load(&self.paths), items);
+        // The note comes last, because the run after a crash skips what is noted.
+        self.open_items(news.clone())?;
+        self.note_exposed(news)
     }
 
     /// Notes what follows from the changes that lead from `old` to `new`.

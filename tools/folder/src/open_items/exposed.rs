@@ -39,15 +39,20 @@ pub fn load(paths: &Paths) -> Vec<Item> {
     parse(&read_whole(&paths.dir().join(FILE)).unwrap_or_default())
 }
 
+/// Those of the `new` items that add something to the `known` ones. For each key and each kind, one
+/// client is enough to name the cause.
+pub(super) fn news(known: &[Item], new: impl IntoIterator<Item = Item>) -> Vec<Item> {
+    let without_client = |item: Item| item.0 ^ (u64::from(item.client()) << super::SUBJECT_BITS);
+    let mut known: BTreeSet<u64> = known.iter().copied().map(without_client).collect();
+    new.into_iter().filter(|item| known.insert(without_client(*item))).collect()
+}
+
 impl LockedFolder {
-    /// Adds these items. For each key and each kind, one client is enough to name the cause.
+    /// Adds these items to the folder's file.
     pub fn note_exposed(&self, new: impl IntoIterator<Item = Item>) -> Result<()> {
-        let without_client =
-            |item: Item| item.0 ^ (u64::from(item.client()) << super::SUBJECT_BITS);
         let mut items = load(&self.paths);
         let count = items.len();
-        let mut known: BTreeSet<u64> = items.iter().copied().map(without_client).collect();
-        items.extend(new.into_iter().filter(|item| known.insert(without_client(*item))));
+        items.extend(news(&items, new));
         if items.len() == count || !self.paths.dir().join(FOLDER).is_dir() {
             return Ok(());
         }

@@ -217,7 +217,7 @@ impl Connection {
             })?;
         Ok(socket.map(|socket| {
             let arguments = self.session_arguments(Some(&socket), Prompts::Refused);
-            let quoted: Vec<_> = arguments.iter().map(|argument| quote(argument)).collect();
+            let quoted: Vec<_> = arguments.iter().map(quote).collect();
             format!("ProxyCommand=ssh -W '[%h]:%p' {}", quoted.join(" ").replace('%', "%%"))
         }))
     }
