@@ -87,7 +87,8 @@ fn held_lines() -> MutexGuard<'static, Option<Vec<String>>> {
     HELD_LINES.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Holds all warnings back until it is dropped, for a command that learns its most urgent line late.
+/// Holds all warnings back until it is dropped, for a command that learns its most urgent line
+/// late.
 pub(crate) struct HeldWarnings(());
 
 impl HeldWarnings {

@@ -78,7 +78,8 @@ impl RevivedKeys {
             || plan.is_some_and(|signed| signed.is_signed_by(&self.admin_key))
     }
 
-    /// The clients that were revoked before the restore, and that this folder has not revoked again.
+    /// The clients that were revoked before the restore, and that this folder has not revoked
+    /// again.
     pub fn clients_to_revoke(&self, folder: &Folder) -> BTreeSet<u32> {
         let own = directory::load(&folder.paths).unwrap_or_default();
         still_active(&self.revoked, &own, &folder.cluster)

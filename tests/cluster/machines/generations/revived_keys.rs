@@ -255,7 +255,10 @@ fn g9_machines_and_colleagues_with_later_keys_follow_a_restore_with_older_ones()
     fleet.lose_folder_and_newer_keys();
     fleet.run(&format!("{RESTORE} early --older-clients"));
     fleet.works("a");
-    fleet.run("grep -F \"$(grep ^key d/keys/spaces/vault.key)\" a.home/.config/difato/keys/spaces/*.spare");
+    fleet.run(
+        r#"later=$(grep ^key d/keys/spaces/vault.key)
+           grep -F "$later" a.home/.config/difato/keys/spaces/*.spare"#,
+    );
     fleet.run(&format!("{} --yes", printed(&fleet.status_of("c"), "replace-keys --dir")));
     fleet.works("a");
     assert!(!fleet.thief_rules());

@@ -212,8 +212,8 @@ fn a_damaged_length_does_not_stop_the_simulator() {
     passes(850_016_579, &Options::default());
 }
 
-/// T4: a flipped bit turned `CONSUMED` into its previous value, as a kill can leave it. The host was
-/// right to go on, but the simulator expected it to recover.
+/// T4: a flipped bit turned `CONSUMED` into its previous value, as a kill can leave it. The host
+/// was right to go on, but the simulator expected it to recover.
 #[test]
 fn t4_the_previous_position_in_the_write_file_is_no_damage() {
     passes(860_001_379, &Options::default());

@@ -1,5 +1,5 @@
-//! Compares the settings in `cluster.toml` that the operator's folder and all hosts must share before
-//! a plan, and names each difference (F12).
+//! Compares the settings in `cluster.toml` that the operator's folder and all hosts must share
+//! before a plan, and names each difference (F12).
 //!
 //! A host's file is not signed, so a folder never takes a value on the hosts' word alone. It takes
 //! a limit from the saved keys, once the hosts show that this is the value in use.
@@ -68,8 +68,8 @@ pub(crate) fn difference(folder: &Folder, hosts: &Settings) -> Option<String> {
     })
 }
 
-/// Fails if one of these servers has other settings than the folder, after the folder has taken what
-/// it may from the `saved` keys. A host that is new or does not answer is left to the command.
+/// Fails if one of these servers has other settings than the folder, after the folder has taken
+/// what it may from the `saved` keys. A host that is new or does not answer is left to the command.
 pub(crate) fn check(
     dir: &Path,
     servers: &[ServerAddresses],
@@ -87,8 +87,8 @@ pub(crate) fn check(
     Ok(())
 }
 
-/// Call this before the folder's `cluster.toml` replaces the one in the `saved` keys. A colleague may
-/// have saved a limit that these servers use, and a restore would otherwise lose it.
+/// Call this before the folder's `cluster.toml` replaces the one in the `saved` keys. A colleague
+/// may have saved a limit that these servers use, and a restore would otherwise lose it.
 pub(crate) fn keep_saved_limits(
     dir: &Path,
     servers: &[ServerAddresses],

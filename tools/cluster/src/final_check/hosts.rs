@@ -132,11 +132,14 @@ impl Hosts {
                 if are_all { format!("all {} hosts", names.len()) } else { names.join(", ") };
             match state {
                 State::Enforces => findings.checked.push(format!("{list} is in force on {hosts}")),
-                State::Stopped => findings
-                    .checked
-                    .push(format!("{list} is stored for the next start of {hosts}")),
+                State::Stopped => {
+                    findings.checked.push(format!("{list} is stored for the next start of {hosts}"))
+                }
                 State::Lags(version) => findings.add_open(
-                    format!("only version {version} of the client list is in force on {hosts}; run {apply}"),
+                    format!(
+                        "only version {version} of the client list is in force on {hosts}; run \
+                         {apply}"
+                    ),
                     is_required,
                 ),
                 State::HasRival => findings.add_open(
@@ -147,7 +150,9 @@ impl Hosts {
                     is_required,
                 ),
                 State::Silent(why) if is_required => findings.add_open(
-                    format!("{list} is not confirmed by {hosts} ({why}); correct that, and run {apply}"),
+                    format!(
+                        "{list} is not confirmed by {hosts} ({why}); correct that, and run {apply}"
+                    ),
                     true,
                 ),
                 State::Silent(why) => {

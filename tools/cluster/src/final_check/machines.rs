@@ -391,8 +391,8 @@ impl Judge<'_> {
         let own = self.folder.list().ok().flatten().map_or(0, |list| list.roster.version);
         if let Some(version) = outcome.list_version.filter(|version| *version < own) {
             let what = format!(
-                "{who} has version {version} of the client list, and so may encrypt secrets for old \
-                 keys; run {update}"
+                "{who} has version {version} of the client list, and so may encrypt secrets for \
+                 old keys; run {update}"
             );
             findings.add_open(what, false);
         }

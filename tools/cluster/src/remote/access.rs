@@ -1,5 +1,6 @@
-//! The questions of the final check (F10): which client list a host enforces, and what an account of
-//! a client machine can read. They change nothing, and machines of earlier releases answer them too.
+//! The questions of the final check (F10): which client list a host enforces, and what an account
+//! of a client machine can read. They change nothing, and machines of earlier releases answer them
+//! too.
 
 use std::io::{Read, Write};
 use std::process::Stdio;

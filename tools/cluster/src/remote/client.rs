@@ -80,7 +80,8 @@ pub(crate) fn installed(machine: &str, account: Account) -> Result<Option<Instal
 }
 
 /// Offers a bundle to a listed machine. A front end of a `guarded` space gets `--require-auth`. It
-/// may also be told which space to `serve`. `takes_older_keys` counts only with a confirmed restore.
+/// may also be told which space to `serve`. `takes_older_keys` counts only with a confirmed
+/// restore.
 pub(super) fn send(
     machine: &str,
     account: Account,

@@ -232,7 +232,8 @@ impl Visit<'_> {
             client::send(&machine.name, account, bundle, restore, guarded, serve)
         };
         // After `--older-clients`, a machine that kept its later keys could not be reached by the
-        // `replace-keys` that must follow. Release 0.6 lacks the flag, so it is sent only if needed.
+        // `replace-keys` that must follow. Release 0.6 lacks the flag, so it is sent only if
+        // needed.
         let has_revived_keys =
             || Folder::open(dir).is_ok_and(|folder| RevivedKeys::of(&folder).is_some());
         let received = match offer(false) {

@@ -102,7 +102,8 @@ impl Receipts {
         }
     }
 
-    /// A machine that `awaits_restore` has refused its files, because it has not followed a restore.
+    /// A machine that `awaits_restore` has refused its files, because it has not followed a
+    /// restore.
     pub(crate) fn note(&mut self, machine: &Machine, is_reached: bool, awaits_restore: bool) {
         self.reached.extend(is_reached.then_some(machine.client));
         self.unconfirmed.extend(awaits_restore.then_some(machine.client));

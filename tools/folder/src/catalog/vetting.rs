@@ -1,8 +1,8 @@
 //! Checks the entries of `machines.toml` before they reach the catalog (F6).
 //!
-//! What a file lacks is never an edit, so an entry that has reached the catalog comes back into every
-//! folder. An entry for an id that no client has could not even be revoked, and its machine would get
-//! the key of whichever client is later added under that id.
+//! What a file lacks is never an edit, so an entry that has reached the catalog comes back into
+//! every folder. An entry for an id that no client has could not even be revoked, and its machine
+//! would get the key of whichever client is later added under that id.
 
 use anyhow::Result;
 use coordination_client::key_file;
@@ -21,8 +21,9 @@ pub struct Vetted {
 }
 
 impl LockedFolder {
-    /// Removes the entries of unknown clients, also from the note of the catalog, and undoes the edits
-    /// that name unknown spaces or revoked machines. A file that cannot be read stays as it is.
+    /// Removes the entries of unknown clients, also from the note of the catalog, and undoes the
+    /// edits that name unknown spaces or revoked machines. A file that cannot be read stays as it
+    /// is.
     pub fn undo_bad_entries(&self) -> Result<Vetted> {
         let mut vetted = Vetted::default();
         let mut seen = Seen::load(&self.paths);
@@ -57,7 +58,8 @@ impl LockedFolder {
             {
                 vetted.undone.push(format!(
                     "the edit of `name` in {entry} is undone, because that is the machine of the \
-                     revoked client {revoked}; if you have reinstalled it, run `difato client setup`"
+                     revoked client {revoked}; if you have reinstalled it, run `difato client \
+                     setup`"
                 ));
                 machine.name.clone_from(&before.name);
             }

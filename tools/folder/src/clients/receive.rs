@@ -120,8 +120,8 @@ pub fn receive(
     receive_as(dir, bundle, ids, restore)
 }
 
-/// Like [`receive`], for a confirmed restore with outdated keys. The bundle's keys of spaces replace
-/// later ones, which stay as spares.
+/// Like [`receive`], for a confirmed restore with outdated keys. The bundle's keys of spaces
+/// replace later ones, which stay as spares.
 pub fn receive_older_keys(dir: &Path, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Result<Received> {
     receive_as(dir, bundle, ids, Restore::WithOlderKeys)
 }

@@ -73,7 +73,8 @@ impl LockedFolder {
     }
 
     /// Keeps the next keys of these spaces only as spares, and removes the notes that clients have
-    /// switched. Otherwise the clients would refuse the earlier keys that a restore has brought back.
+    /// switched. Otherwise the clients would refuse the earlier keys that a restore has brought
+    /// back.
     pub(crate) fn forget_switches(&self, restored: &SpaceKeys) -> Result<()> {
         for space in restored.present.keys() {
             next_in(&self.paths, space)?.iter().try_for_each(|next| self.add_spare_key(next))?;

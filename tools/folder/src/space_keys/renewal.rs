@@ -13,8 +13,7 @@ use shared_registers::cluster::Paths;
 
 use super::present_in;
 use crate::catalog::seen::Seen;
-use crate::revived_keys::RevivedKeys;
-use crate::{Folder, LockedFolder, state};
+use crate::{Folder, LockedFolder, revived_keys, state};
 
 /// The start of 2026, in seconds since 1970.
 const COUNTER_EPOCH_SECONDS: u64 = 1_767_225_600;
@@ -46,12 +45,14 @@ fn counter_after(highest_known: u32) -> u32 {
     highest_known.saturating_add(1).max(seconds.min(MAX_COUNTER_FROM_CLOCK) as u32)
 }
 
-/// The counter for the next key of a space. It jumps only where clients may have keys that the folder
-/// has never seen: after a restore with outdated keys, or if the name is new to the folder, and a
-/// colleague may have deleted a space of that name.
+/// The counter for the next key of a space. It jumps only where clients may have keys that the
+/// folder has never seen: after a restore with outdated keys, or if the name is new to the folder,
+/// and a colleague may have deleted a space of that name.
 pub fn next_counter(folder: &Folder, highest_known: u32) -> u32 {
     let has_colleagues = Seen::load(&folder.paths).catalog.id() != 0;
-    if RevivedKeys::of(folder).is_some() || (highest_known == 0 && has_colleagues) {
+    // When `replace-keys` reaches the spaces, the note has ended, but its file is still there.
+    let was_restored = folder.paths.dir().join(revived_keys::FILE).exists();
+    if was_restored || (highest_known == 0 && has_colleagues) {
         counter_after(highest_known)
     } else {
         highest_known.saturating_add(1)

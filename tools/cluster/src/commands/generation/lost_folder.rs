@@ -98,7 +98,8 @@ pub(crate) fn complete(
 }
 
 /// Whether the folder can go on with the backup's client list. Otherwise it keeps its own, and the
-/// operator must decide. A host's backup has that list, but not the key of client 0 that changes it.
+/// operator must decide. A host's backup has that list, but not the key of client 0 that changes
+/// it.
 fn has_usable_list(folder: &Folder, backup: &Backup, saved: &SavedKeys) -> Result<bool> {
     let Some(list) = backup.signed_list() else { return Ok(true) };
     let has_signer =

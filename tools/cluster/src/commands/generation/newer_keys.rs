@@ -1,8 +1,8 @@
 //! Keeps a restore from bringing replaced keys back unnoticed (G9).
 //!
 //! The restored cluster trusts the keys of the operator's folder, which may come from old saved
-//! keys. If those were replaced after a theft, the restore would let the thief in again. So it first
-//! looks for traces of newer keys, in the backup and on the hosts that have kept their files.
+//! keys. If those were replaced after a theft, the restore would let the thief in again. So it
+//! first looks for traces of newer keys, in the backup and on the hosts that have kept their files.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -145,8 +145,8 @@ impl Plan {
         }
         if !self.without_former_keys.is_empty() {
             text += &format!(
-                "\nThis folder lacks earlier keys of {}, so secrets from before those rotations will \
-                 not open. If newer saved keys have them, stop here, and fetch those.",
+                "\nThis folder lacks earlier keys of {}, so secrets from before those rotations \
+                 will not open. If newer saved keys have them, stop here, and fetch those.",
                 name_clients(&self.without_former_keys)
             );
         }

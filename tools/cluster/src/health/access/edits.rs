@@ -137,7 +137,8 @@ fn other_setting(view: &View, setting: &Setting) -> Option<Warning> {
     })
 }
 
-/// The servers that say that they run with another value than the majority. A plan would refuse them.
+/// The servers that say that they run with another value than the majority. A plan would refuse
+/// them.
 fn odd_servers(view: &View, setting: &Setting) -> Vec<Warning> {
     let name = setting.name;
     let Some(usual) = reported::setting(view.reports, name) else { return Vec::new() };

@@ -77,7 +77,8 @@ fn update(view: &View, kind: Kind, thing: &str, clients: &BTreeSet<u32>) -> Warn
         format!("if {RESTORE_CONDITIONS}, run `{command} --confirm-restore`")
     } else if kind == Kind::ClientList {
         format!(
-            "until then, its secrets miss new clients, or are open to replaced keys; run `{command}`"
+            "until then, its secrets miss new clients, or are open to replaced keys; run \
+             `{command}`"
         )
     } else {
         format!("run `{command}`")
