@@ -140,14 +140,17 @@ class Access:
         self.thief.harvest()
         if not self.can_try():
             return
-        before, self.working = self.working, self.thief.try_all(likely=self.working)
+        hosts_differ = len({client_list(server.folder) for server in self.servers}) > 1
+        before, self.working = self.working, self.thief.try_all(self.working, hosts_differ)
         self.has_worked |= self.working
         for verb, keys in ("works", self.working - before), ("fails", before - self.working):
             if keys:
                 record(self.root, f"# now {verb}: {names(keys)}")
         if revived := self.working & self.dead:
             raise Fault(f"a withdrawn key works again\n{names(revived)}")
-        if len({(key.kind, key.owner) for key in self.working}) < len(self.working):
+        # A host that has missed a rotation answers the old operator key. That is a difference.
+        owners = {(key.kind, key.owner) for key in self.working}
+        if len(owners) < len(self.working) and not hosts_differ:
             raise Fault(f"two keys of one owner work\n{names(self.working)}")
 
     @contextlib.contextmanager

@@ -26,6 +26,8 @@ SIDE_BY_SIDE = 4
 PROBE = "probe"
 # Servers do not refuse an id that they have never heard of, so its client would try for 15 s.
 UNKNOWN_ID_TIMEOUT_S = 0.3
+# The same holds for a new key that the sequencer's host lacks, while the other hosts have it.
+SPLIT_TIMEOUT_S = 3
 
 
 @dataclass(eq=False)
@@ -85,6 +87,7 @@ class Thief:
         # Parsing all files after each command would take longer than the command.
         self.by_content: dict[bytes, Key | None] = {}
         self.known_ids = 0
+        self.hosts_differ = False
         self.tries = 0
 
     def keys(self, kind: str = "", owner: object = "") -> set[Key]:
@@ -124,8 +127,9 @@ class Thief:
             (key.folder / f"keys/client-{self.witness}.key").symlink_to("../../witness.key")
         return key
 
-    def try_all(self, likely: set[Key]) -> set[Key]:
+    def try_all(self, likely: set[Key], hosts_differ: bool) -> set[Key]:
         """Returns the keys that work. The `likely` ones get the first turn at writing a value."""
+        self.hosts_differ = hosts_differ
         # The thief knows the present servers, because their plan is public.
         shutil.copy(self.servers[0].folder / "cluster.toml", self.home)
         self.known_ids = statistics.median_low(map(count_ids, self.servers))
@@ -150,11 +154,12 @@ class Thief:
         return Result(" ".join(command), done.returncode, done.stdout, done.stderr)
 
     def is_admitted(self, key: Key) -> bool:
-        """For an id that the servers know, silence is a fault, and never counts as a refusal."""
-        if key.kind == "client" and int(key.owner) >= self.known_ids:
+        """If all hosts have one list, and that has the key's id, then silence is a fault."""
+        is_unknown = key.kind == "client" and int(key.owner) >= self.known_ids
+        if is_unknown or (key.kind == "client" and self.hosts_differ and key.owner != self.witness):
             with contextlib.suppress(subprocess.TimeoutExpired):
-                words = ["space", "list", "--client", key.owner]
-                return self.run(key, *words, timeout_s=UNKNOWN_ID_TIMEOUT_S).ok
+                timeout_s = UNKNOWN_ID_TIMEOUT_S if is_unknown else SPLIT_TIMEOUT_S
+                return self.run(key, "space", "list", "--client", key.owner, timeout_s=timeout_s).ok
             return False
         if key.kind == "operator":
             result = self.run(key, "status", "--json")
