@@ -88,7 +88,10 @@ def findings(world: World) -> Check:
     def tolerated() -> tuple[str, ...]:
         begun = {name for name, space in world.spaces.items() if space.interrupted}
         begun |= {file.stem.replace("+", "/") for file in world.operator.folder.rglob("*.next")}
-        return tuple(map(access.encrypt, begun | world.access.doubtful_spaces()))
+        # After a restore from old saved keys, the folder may lack a rotated client's new key.
+        files = (world.operator.folder / f"keys/client-{client}.key" for client in world.clients)
+        fetch = [] if all(map(world.access.works, files)) else [access.RESTORE_KEYS]
+        return (*fetch, *map(access.encrypt, begun | world.access.doubtful_spaces()))
 
     def differences() -> list[access.Difference]:
         return world.access.differences(world.operator, world.spaces)
