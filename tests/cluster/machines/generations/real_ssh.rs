@@ -217,7 +217,9 @@ fn connections_are_private_come_back_after_a_drop_and_end_with_a_killed_command(
     // The session ends when it can no longer write.
     ssh.fleet.site.hook("touch $MACHINE.waits; while echo; do sleep 0.1; done; exit");
     for signal in [Signal::SIGKILL, Signal::SIGINT] {
-        let command = ssh.script("exec difato client apply --dir c --ssh").spawn();
+        // Tests that run in the background of a script inherit that SIGINT is ignored.
+        let apply = "exec env --default-signal=INT difato client apply --dir c --ssh";
+        let command = ssh.script(apply).spawn();
         until("all have a session", || ssh.fleet.try_run("ls {$M0,$M1,$M2}.waits").code == Some(0));
         let folders = fs::read_dir(ssh.fleet.site.file("tmp")).unwrap().flatten();
         let modes: Vec<u32> =
@@ -305,6 +307,9 @@ fn a_watch_and_a_waiting_lock_outlast_new_keys_that_reach_their_front_end_slowly
     until("the second lock waits", || queue().matches("job/").count() == 2);
 
     let replace = ssh.script(&format!("exec {REPLACE}")).spawn();
+    // Each of the command's checks before its first change takes a slow step on that machine.
+    until("the plan is made", || replace.stdout().contains("Plan:"));
+    until("the replacement has begun", || site.file("c/replacing-keys").exists());
     until("the front end has restarted", || unit.stdout().lines().count() == 2);
     until("a put succeeds", || etcdctl("put counter after").run().code == Some(0));
     until("the watch has gone on", || watch.stdout().contains("after"));

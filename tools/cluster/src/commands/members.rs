@@ -36,7 +36,7 @@ use crate::health::operator_folder;
 use crate::output::HeldWarnings;
 use crate::remote::everywhere::{self, Applied};
 use crate::remote::machines::{self, Visit};
-use crate::remote::ssh;
+use crate::remote::{open_items, ssh};
 use crate::{catch_up, output};
 
 /// A change of the list.
@@ -106,6 +106,9 @@ fn make(change: &Change, args: &ChangeArgs) -> Result<()> {
     };
     if let Some(urgency) = urgency {
         urgency.end(dir);
+        if host_ssh != HostSsh::Unused {
+            open_items::share(dir, &BTreeSet::new());
+        }
     }
 
     let hosts = check.hosts(&folder)?;

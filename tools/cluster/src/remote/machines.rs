@@ -10,9 +10,11 @@ pub mod ready_line;
 
 use std::path::{Path, PathBuf};
 
+use ::client::directory;
 use anyhow::{Result, anyhow, bail};
 use cluster_folder::Folder;
 use cluster_folder::bundle::{Party, Writer};
+use cluster_folder::clients::has_outdated_key;
 use cluster_folder::clients::install::check_keys;
 use cluster_folder::clients::receive::Received;
 use cluster_folder::machines::{FrontEnd, Machine, Machines};
@@ -281,7 +283,8 @@ impl Visit<'_> {
 fn bundle(dir: &Path, client: u32, spaces: Option<&[String]>) -> Result<Zeroizing<Vec<u8>>> {
     let folder = Folder::lock(dir)?;
     let ids = [client].into();
-    if !folder.paths.client_keys(ClientId(client)).exists() {
+    let is_outdated = has_outdated_key(&folder, &directory::load(&folder.paths)?, ClientId(client));
+    if is_outdated || !folder.paths.client_keys(ClientId(client)).exists() {
         bail!(
             "{} lacks the key of client {client}, so fetch the newest saved keys, and run `{}`",
             dir.display(),

@@ -36,6 +36,10 @@ pub(crate) fn change(dir: &Path, change: impl FnOnce(&mut OpenItems)) {
 /// Gives the hosts what the folder has opened and closed. Without such items it uses no ssh.
 /// `obsolete` items are closed on the way, but are no reason to log in.
 pub(crate) fn share(dir: &Path, obsolete: &BTreeSet<Item>) {
+    // A revocation must not wait here for a silent host. It shares its items once it is in force.
+    if ssh::stragglers::is_urgent() {
+        return;
+    }
     let Ok(folder) = Folder::open(dir) else { return };
     let Folder { paths, cluster } = &folder;
     let items = OpenItems::load(paths);
