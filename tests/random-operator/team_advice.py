@@ -56,7 +56,7 @@ def insist(world: TeamWorld, operator: Machine, line: str, first: Result | None 
         if "client_rate" in result.stderr:
             result.expect(working <= world.access.working, "a refusal comes after the first change")
             set_client_rate(operator, client_rate(world.servers[0]))
-        elif re.search("new(er|est) saved keys|restore-keys", result.stderr):
+        elif re.search("new(er|est) saved keys|restore-keys|client-0.key do not match", result.stderr):
             ask_colleagues_to_save(world)
             operator.must(FETCH)
         else:

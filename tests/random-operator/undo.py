@@ -52,6 +52,9 @@ def put_back(world: World, name: str, client: int, source: str, earlier: dict[st
         present = space.entries.get(key)
         if any(it and it.secret and it.owner != client for it in (old, present)):
             continue
+        # The client would become the owner, and so a new reader.
+        if client != old.owner and not includes(old.readers, client):
+            continue
         if not present or (
             overwrite and includes(present.readers, client) and present.value != old.value
         ):

@@ -283,7 +283,8 @@ fn a_watch_and_a_waiting_lock_outlast_new_keys_that_reach_their_front_end_slowly
     site.hook(
         r#"case $MACHINE:$command in a:*receive*)
                key=a.home/.config/difato/keys/client-4.key; before=$(cat $key)
-               sleep 2; sh -c "$command"; status=$?
+               cmp -s $key c/keys/client-4.key || sleep 2
+               sh -c "$command"; status=$?
                [ "$before" = "$(cat $key)" ] || { sleep 2; kill $(cat front.pid); }
                exit $status
            esac"#,
@@ -307,12 +308,14 @@ fn a_watch_and_a_waiting_lock_outlast_new_keys_that_reach_their_front_end_slowly
     until("the second lock waits", || queue().matches("job/").count() == 2);
 
     let replace = ssh.script(&format!("exec {REPLACE}")).spawn();
-    // Each of the command's checks before its first change takes a slow step on that machine.
     until("the plan is made", || replace.stdout().contains("Plan:"));
     until("the replacement has begun", || site.file("c/replacing-keys").exists());
     until("the front end has restarted", || unit.stdout().lines().count() == 2);
     until("a put succeeds", || etcdctl("put counter after").run().code == Some(0));
     until("the watch has gone on", || watch.stdout().contains("after"));
+    for step in ["Restarted server 2", "new host keys", "All keys are replaced"] {
+        until(step, || replace.stdout().contains(step));
+    }
     replace.wait().done();
     assert_eq!(waiter.stdout(), "");
     holder.stop(Signal::SIGINT);
