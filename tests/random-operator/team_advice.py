@@ -13,6 +13,7 @@ from team_world import SAVED_KEYS, TeamWorld
 
 SAVE = f"difato cluster save-keys {SAVED_KEYS}"
 FETCH = f"{RESTORE_KEYS} {SAVED_KEYS}"
+NEEDS_SAVED_KEYS = "new(er|est) saved keys|restore-keys|client-0.key do not match"
 MAX_TRIES = 5
 THOROUGH_CHANCE = 0.2
 
@@ -56,7 +57,7 @@ def insist(world: TeamWorld, operator: Machine, line: str, first: Result | None 
         if "client_rate" in result.stderr:
             result.expect(working <= world.access.working, "a refusal comes after the first change")
             set_client_rate(operator, client_rate(world.servers[0]))
-        elif re.search("new(er|est) saved keys|restore-keys|client-0.key do not match", result.stderr):
+        elif re.search(NEEDS_SAVED_KEYS, result.stderr):
             ask_colleagues_to_save(world)
             operator.must(FETCH)
         else:
