@@ -10,7 +10,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use cluster_folder::daily::name::BackupName;
 use guest_replica::backup_notice::FIRST_WORD;
 use testing::processes::command::CommandOutput;
-use testing::processes::until;
+use testing::processes::poll;
 
 use super::Fleet;
 use crate::DIFATO;
@@ -120,14 +120,15 @@ fn with_shipper(fleet: &Fleet, socket: &UnixListener, script: &str) -> CommandOu
     fleet.run("mkdir -p shipper/.elsewhere tmp");
     std::thread::scope(|scope| {
         let script = scope.spawn(|| fleet.try_run(script));
-        until("the script has ended", || {
+        // A script makes several backups, so it gets as long as `try_run` gives it.
+        poll("the script has ended", Duration::from_secs(300), Duration::from_millis(10), || {
             if let Ok((stream, _)) = socket.accept() {
                 let mut shipper = Command::new(DIFATO);
                 shipper.args(["server", "ship-backup"]).current_dir(fleet.site.file("shipper"));
                 shipper.env("DIFATO_PRIVATE_FOLDERS", fleet.site.file("tmp"));
                 shipper.stdin(OwnedFd::from(stream)).status().unwrap();
             }
-            script.is_finished()
+            script.is_finished().then_some(())
         });
         script.join().unwrap()
     })
