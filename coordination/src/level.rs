@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::limits::{CAPACITY_PER_LEASE, LEASES_PER_CLIENT};
 
 /// The highest level that this release knows. Level 1 has the large limits, and a capacity.
-pub const LEVEL: u32 = 4;
+pub const LEVEL: u32 = 5;
 /// From this level on, spaces can be encrypted, and batches can be wide.
 pub const ENCRYPTION_LEVEL: u32 = 2;
 /// From this level on, leases are renewed in bundles, and their number follows the capacity.
@@ -19,6 +19,9 @@ pub const LIVE_CONVERSION_LEVEL: u32 = 3;
 pub const RECEIPT_LEVEL: u32 = 4;
 /// From this level on, the service decides the outcome of a take-over or a hand-back.
 pub const MOVE_LEVEL: u32 = 4;
+/// From this level on, undoing a move keeps the rights that others have set since, and the members
+/// of a move can report that they serve the other side.
+pub const MOVE_NOTES_LEVEL: u32 = 5;
 
 /// The level of the service, and how much of its capacity is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -48,7 +48,8 @@ pub struct MoveInfo {
 /// One step of a move. Variants and fields keep their order.
 ///
 /// A step has no effect unless its request names the latest move, and that is undecided. `Show`,
-/// `Begin` and `Settled` say how they differ. Members may send only `Show`, `Undo` and `Settled`.
+/// `Begin`, `Settled` and `Dissent` say how they differ. Members may send only `Show`, `Undo`,
+/// `Settled` and `Dissent`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum MoveStep {
@@ -62,7 +63,8 @@ pub enum MoveStep {
         direction: MoveDirection,
         /// The clients that may undo it.
         members: BTreeSet<u32>,
-        /// The space gets the four rights of these options if the move is undone.
+        /// The space gets the four rights of these options if the move is undone. From level 5 on,
+        /// a right that somebody has changed outside of the move stays as it was set.
         if_undone: SpaceOptions,
     },
     /// Replaces the options of the space.
@@ -84,4 +86,7 @@ pub enum MoveStep {
     Undo,
     /// Notes that the sender has followed the outcome. Client 0 says so for everybody.
     Settled,
+    /// From level 5 on: notes that an operator has made the sender, a member, serve the side that
+    /// the outcome has not chosen. Its next `Settled` takes that back.
+    Dissent,
 }

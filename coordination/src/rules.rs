@@ -35,6 +35,8 @@ pub(crate) struct Rules {
     pub(crate) knows_filters: bool,
     /// The steps of a move exist.
     pub(crate) knows_moves: bool,
+    /// A move notes the rights that it has given, and the members that go against its outcome.
+    pub(crate) keeps_move_notes: bool,
     /// A lease ends when the clock reaches its end, even if no request follows.
     pub(crate) expires_without_request: bool,
     /// Y9: the hosts may use records that release 0.5 cannot read.
@@ -92,6 +94,7 @@ pub(crate) const SMALL: Rules = Rules {
     keeps_receipts: false,
     knows_filters: false,
     knows_moves: false,
+    keeps_move_notes: false,
     expires_without_request: false,
     allows_marks: false,
     total_bytes: TOTAL_BYTES,
@@ -165,7 +168,9 @@ const LEVEL_4: Rules = Rules {
     ..LEVEL_3
 };
 
-static LEVELS: [Rules; LEVEL as usize] = [LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4];
+const LEVEL_5: Rules = Rules { level: 5, keeps_move_notes: true, ..LEVEL_4 };
+
+static LEVELS: [Rules; LEVEL as usize] = [LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5];
 
 impl Rules {
     /// The row of a level above 0, if this release knows it.

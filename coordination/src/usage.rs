@@ -1,7 +1,7 @@
 //! How full the spaces are, for the operator. A server turns each space's [`Usage`] into gauges of
 //! its status. The operator's tools turn them back, and trust none of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::limits::{MAX_SPACES, REPORTED_SPACES};
 use crate::validation::name;
@@ -103,6 +103,51 @@ impl Unfinished {
             let is_inward = Self::DIRECTIONS.iter().position(|it| *it == direction)? == 1;
             let (_, awaits) = Self::STAGES.into_iter().find(|(it, _)| *it == stage)?;
             Some((space, Unfinished { is_inward, awaits }))
+        };
+        gauges.filter_map(parse).take(REPORTED_SPACES).collect()
+    }
+}
+
+/// Members of a move serve the side that its outcome has not chosen (O13). The gauge is
+/// `dissent:KIND:NAME`, which is 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub enum Dissent {
+    /// No member has reported that it follows the outcome.
+    Unopposed,
+    /// Other members follow the outcome, so both sides serve.
+    Split,
+}
+
+impl Dissent {
+    const KINDS: [(&str, Dissent); 2] =
+        [("unopposed", Dissent::Unopposed), ("split", Dissent::Split)];
+
+    pub(crate) fn of(info: &MoveInfo, dissenters: &BTreeSet<u32>) -> Option<Dissent> {
+        if dissenters.is_empty() {
+            return None;
+        }
+        let none_follows = info.members.is_subset(&info.unsettled);
+        Some(if none_follows { Dissent::Unopposed } else { Dissent::Split })
+    }
+
+    /// The gauge for the space with this name.
+    pub fn to_gauge(self, space: &str) -> (String, u64) {
+        let (kind, _) = Self::KINDS[self as usize];
+        (format!("dissent:{kind}:{space}"), 1)
+    }
+
+    /// The dissents in one server's gauges, by their spaces. Skips invalid names, and returns at
+    /// most [`REPORTED_SPACES`].
+    pub fn from_gauges<'a>(
+        gauges: impl Iterator<Item = (&'a str, u64)>,
+    ) -> BTreeMap<&'a str, Dissent> {
+        let parse = |(gauge, _): (&'a str, u64)| {
+            let (kind, space) = gauge.strip_prefix("dissent:")?.split_once(':')?;
+            name(space).ok()?;
+            let (_, dissent) = Self::KINDS.into_iter().find(|(word, _)| *word == kind)?;
+            Some((space, dissent))
         };
         gauges.filter_map(parse).take(REPORTED_SPACES).collect()
     }

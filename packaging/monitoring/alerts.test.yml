@@ -32,6 +32,20 @@ tests:
           - {labels: '{alertname="DifatoCannotOrder"}', value: 1}
           - {labels: '{alertname="DifatoFrequentSequencerChanges"}', value: 1}
 
+  - name: etcd serves beside the front ends
+    interval: 1m
+    input_series:
+      - {series: 'up{job="difato"}', values: 1x20}
+      - {series: 'difato_service_split_spaces', values: 0x19 1}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 19m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="DifatoEtcdServesToo"}', value: 1}
+
   - name: one slow sync and a space that drops its oldest entries wake nobody
     interval: 1m
     input_series:

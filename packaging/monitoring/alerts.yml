@@ -37,6 +37,15 @@ groups:
             Correct the program, take a backup, and restore it with `--guest FIXED --replay`.
             See "The snapshots differ" in docs/tasks/troubleshooting.md.
 
+      - alert: DifatoEtcdServesToo
+        expr: difato_service_split_spaces > 0
+        labels: {severity: critical}
+        annotations:
+          summary: After a take-over or hand-back, etcd and the front ends both serve.
+          description: >-
+            Their data can differ, so stop the programs that write. `difato status` names the
+            space. See "If both sides serve" in docs/tasks/moving-from-etcd.md.
+
       - alert: DifatoExporterDown
         expr: up{job="difato"} == 0 or absent(up{job="difato"})
         for: 2m

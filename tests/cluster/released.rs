@@ -184,7 +184,7 @@ fn a_trial_of_937869b_finishes_its_upgrade_by_the_printed_steps() {
     restore(&folder, &[&back_up(&folder, "backup").0, "--ring-bytes", "64MiB"]);
     let said = finish();
     assert!(said.code == Some(1) && said.stdout.contains("difato cluster up"), "{said}");
-    assert!(finish().done().contains("The level is 4"));
+    assert!(finish().done().contains("The level is 5"));
     let expected = std::fs::read_to_string(released("expected-937869b.txt")).unwrap();
     let read = read_coordination_state(&folder, "restored");
     assert!(expected.ends_with(&read), "{read}");
@@ -258,7 +258,7 @@ fn the_servers_of_b4d88ef_and_their_backup_open_whole() {
         let said = script(&folder, "difato cluster finish-upgrade --dir c --yes").run();
         if said.code == Some(0) { Ok(said.stdout) } else { Err(said.to_string()) }
     });
-    assert!(finished.contains("The level is 4") && !finished.contains("ssh"), "{finished}");
+    assert!(finished.contains("The level is 5") && !finished.contains("ssh"), "{finished}");
     assert_eq!(run(&read_all), read);
     drop(servers.map(stop));
 

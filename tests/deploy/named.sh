@@ -66,7 +66,7 @@ upgrade_servers() {
 }
 
 finish_upgrade() {
-    expect 'The level is 4' page 'Finish the upgrade'
+    expect 'The level is 5' page 'Finish the upgrade'
     [[ $said == *'The upgrade is finished.'* ]]
     print_pause "finish-upgrade"
     all_active 3

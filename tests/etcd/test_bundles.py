@@ -115,7 +115,7 @@ class Writes(OwnCluster):
         self.start_cluster("--older-servers")
         for _ in range(2):
             self.assertGreaterEqual(self.cost(self.put_all)["ordered"], len(KEYS))
-        self.assertIn("The level is 4", difato("cluster", "finish-upgrade", "--yes"))
+        self.assertIn("The level is 5", difato("cluster", "finish-upgrade", "--yes"))
         self.until_bundled()
         until(lambda: self.cost(put_singly)["ordered"] == 20)
 

@@ -151,7 +151,7 @@ class OwnCluster(Accounts):
         ids = range(1, 1501)
         grant_all(self.a, ids)
         self.assertGreaterEqual(self.requests_to_renew(ids), len(ids))
-        self.assertIn("The level is 4", difato("cluster", "finish-upgrade", "--yes"))
+        self.assertIn("The level is 5", difato("cluster", "finish-upgrade", "--yes"))
         until(lambda: self.requests_to_renew(ids) < len(ids) / 10)
 
         def renewals():

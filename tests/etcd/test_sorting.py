@@ -253,5 +253,5 @@ class Upgrade(OwnCluster):
 
         self.assertGreater(cost(self.root.endpoint, newest), 300_000)
         self.root.Lock(name=b"lock")
-        self.assertIn("The level is 4", difato("cluster", "finish-upgrade", "--yes"))
+        self.assertIn("The level is 5", difato("cluster", "finish-upgrade", "--yes"))
         until(lambda: cost(self.root.endpoint, newest) < 30_000)

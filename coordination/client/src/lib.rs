@@ -255,13 +255,14 @@ pub mod admin {
 pub mod raw {
     #[doc(no_inline)]
     pub use client::ClientConfig;
+    #[doc(hidden)]
+    pub use coordination::level::{MOVE_LEVEL, MOVE_NOTES_LEVEL};
     #[doc(inline)]
     pub use coordination::{
         Answer, Filter, Guard, QueryReply, Reply, Request, SortBy, SpaceIdentity, SpaceRequest,
         Stamp,
     };
-    #[doc(hidden)]
-    pub use coordination::{MoveDirection, MoveInfo, MoveOutcome, MoveStep, level::MOVE_LEVEL};
+    pub use coordination::{MoveDirection, MoveInfo, MoveOutcome, MoveStep};
 
     pub use crate::feed::Feed;
     pub use crate::pages::Pages;

@@ -1,4 +1,4 @@
-//! Ways to break the rules of level 4, which the unit tests must notice.
+//! Ways to break the rules of levels 4 and 5, which the unit tests must notice.
 
 pub(super) use crate::canary::is_broken;
 
@@ -22,4 +22,10 @@ pub(super) enum ServiceCanary {
     SkipsWhatDoesNotFit,
     /// U21: a compaction by revisions does not wait.
     CompactsAtOnce,
+    /// O8: undoing a move also reverts a right that somebody else has set last.
+    RevertsOthersRights,
+    /// O8: a move forgets a right that somebody else has set before the move's own change.
+    ForgetsOthersRights,
+    /// O13: a member that goes against the outcome counts as settled.
+    DissentSettles,
 }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::leases::Lease;
-use super::moving::Move;
+use super::moving::{Move, Notes};
 use super::space::SpaceId;
 use super::store::{ItemId, Store};
 use super::tickets::{Handle, Pending};
@@ -32,6 +32,8 @@ pub(super) enum Item<'a> {
     Hold(SpaceId, u64),
     /// From level 4 on: the latest move of the space with this name.
     Move(&'a str, Cow<'a, Move>),
+    /// From level 5 on, in the place of `Move`.
+    NotedMove(&'a str, Cow<'a, Move>, Cow<'a, Notes>),
 }
 
 /// The entries of a mass deletion, among those that are current before it.

@@ -1,11 +1,12 @@
 //! Runs the steps of a move, and keeps the latest move of each space (O8).
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use super::Service;
+use super::canary::{ServiceCanary, is_broken};
 use super::items::Item;
 use super::protection::Caller;
 use super::retention::Retention;
@@ -13,7 +14,7 @@ use super::rights::require;
 use super::space::SpaceId;
 use super::store::ItemId;
 use crate::limits::{MAX_LISTED_CLIENTS, MAX_SPACES, REPORTED_SPACES};
-use crate::usage::Unfinished;
+use crate::usage::{Dissent, Unfinished};
 use crate::validation::{self, at_most};
 use crate::{
     Action, Capacity, Error, ImportStep, Measure, MoveInfo, MoveOutcome, MoveStep, Request,
@@ -29,6 +30,48 @@ pub(super) struct Move {
     space: SpaceId,
     /// Whether all that the space holds is from this move.
     has_cleared: bool,
+    /// They are stored beside the move, so that its item keeps the bytes of level 4.
+    #[serde(skip)]
+    notes: Notes,
+}
+
+/// What a move keeps from level 5 on.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Notes {
+    /// The options as the move has found them, or has left them last. A right that differs from
+    /// these was set by somebody else. `None` in a move that began below level 5.
+    known: Option<SpaceOptions>,
+    /// The members that serve the side that the outcome has not chosen.
+    dissenters: BTreeSet<u32>,
+}
+
+impl Move {
+    pub(super) fn with(self, notes: Notes) -> Move {
+        Move { notes, ..self }
+    }
+
+    /// O8: makes each right that somebody else has set the one that an undoing leaves.
+    fn adopt_others_rights(&mut self, now: &SpaceOptions) {
+        let Some(known) = &self.notes.known else {
+            // What such a move has changed is not on record. It has taken rights away only if the
+            // space is closed, so an open space keeps all that it has.
+            if now.take != Who::NOBODY {
+                self.if_undone = now.clone();
+            }
+            return;
+        };
+        let rights = [
+            (&mut self.if_undone.read, &known.read, &now.read),
+            (&mut self.if_undone.add, &known.add, &now.add),
+            (&mut self.if_undone.take, &known.take, &now.take),
+            (&mut self.if_undone.administer, &known.administer, &now.administer),
+        ];
+        for (if_undone, known, now) in rights {
+            if now != known {
+                *if_undone = now.clone();
+            }
+        }
+    }
 }
 
 /// At most [`MAX_SPACES`], each with its item.
@@ -46,7 +89,8 @@ impl Service {
         let client = caller.client;
         let latest = self.moves.get(name).map(|(_, it)| it.clone());
         let is_member = latest.as_ref().is_some_and(|it| it.info.members.contains(&client));
-        let is_for_members = matches!(step, MoveStep::Show | MoveStep::Undo | MoveStep::Settled);
+        let is_for_members =
+            matches!(step, MoveStep::Show | MoveStep::Undo | MoveStep::Settled | MoveStep::Dissent);
         require(client, client == 0 || (is_member && is_for_members), Action::Administer)?;
         match (step, latest) {
             (MoveStep::Show, _) => {}
@@ -56,8 +100,12 @@ impl Service {
                 if is_next {
                     let unsettled = members.clone();
                     let info = MoveInfo { id, direction, outcome: None, members, unsettled };
-                    let space = self.spaces.get(self.visible_space(0, name)?).shown_id();
-                    self.begin_move(name, Move { info, if_undone, space, has_cleared: false })?;
+                    let space = self.spaces.get(self.visible_space(0, name)?);
+                    let known = self.rules.keeps_move_notes.then(|| space.options.clone());
+                    let notes = Notes { known, ..Notes::default() };
+                    let space = space.shown_id();
+                    let new = Move { info, if_undone, space, has_cleared: false, notes };
+                    self.begin_move(name, new)?;
                 }
             }
             (step, Some(mut own)) if own.info.id == id => {
@@ -93,12 +141,29 @@ impl Service {
         let is_decided = own.info.outcome.is_some();
         match step {
             MoveStep::Settled if is_decided => {
-                own.info.unsettled.retain(|other| caller.client != 0 && *other != caller.client);
+                let is_left = |other: &u32| caller.client != 0 && *other != caller.client;
+                own.info.unsettled.retain(is_left);
+                own.notes.dissenters.retain(is_left);
+            }
+            // After a run has settled the move for everybody, a report that comes late is outdated.
+            MoveStep::Dissent if is_decided && own.info.unsettled.contains(&caller.client) => {
+                if is_broken(ServiceCanary::DissentSettles) {
+                    own.info.unsettled.remove(&caller.client);
+                } else if caller.client != 0 {
+                    own.notes.dissenters.insert(caller.client);
+                }
             }
             _ if is_decided => {}
             MoveStep::Change(options) => {
                 self.validate_options(name, &options)?;
-                self.apply_options((space?, name), options);
+                let id = space?;
+                if self.rules.keeps_move_notes {
+                    if !is_broken(ServiceCanary::ForgetsOthersRights) {
+                        own.adopt_others_rights(&self.spaces.get(id).options);
+                    }
+                    own.notes.known = Some(options.clone());
+                }
+                self.apply_options((id, name), options);
             }
             MoveStep::Limit(limits) => self.change_limits(0, space?, limits)?,
             MoveStep::Clear => {
@@ -121,14 +186,17 @@ impl Service {
                 space.into_iter().for_each(|id| self.undo_move((id, name), own));
                 own.info.outcome = Some(MoveOutcome::Undone);
             }
-            MoveStep::Show | MoveStep::Begin { .. } | MoveStep::Settled => {}
+            MoveStep::Show | MoveStep::Begin { .. } | MoveStep::Settled | MoveStep::Dissent => {}
         }
         Ok(())
     }
 
     /// Nobody may use an outdated copy, so a space that cannot be cleared stays closed. One that
     /// somebody has opened by hand is no copy any more, and stays as it is.
-    fn undo_move(&mut self, (mut id, name): (SpaceId, &str), own: &Move) {
+    fn undo_move(&mut self, (mut id, name): (SpaceId, &str), own: &mut Move) {
+        if self.rules.keeps_move_notes && !is_broken(ServiceCanary::RevertsOthersRights) {
+            own.adopt_others_rights(&self.spaces.get(id).options);
+        }
         if own.has_cleared {
             let is_closed = self.spaces.get(id).options.take == Who::NOBODY;
             let Some(Ok(empty)) = is_closed.then(|| self.clear_space((id, name))) else { return };
@@ -168,10 +236,20 @@ impl Service {
     }
 
     fn keep_move(&mut self, name: &str, new: Move) {
-        let item = self.store.insert(&Item::Move(name, Cow::Borrowed(&new)));
+        let item = if self.rules.keeps_move_notes {
+            Item::NotedMove(name, Cow::Borrowed(&new), Cow::Borrowed(&new.notes))
+        } else {
+            Item::Move(name, Cow::Borrowed(&new))
+        };
+        let item = self.store.insert(&item);
         if let Some((old, _)) = self.moves.insert(name.to_owned(), (item, new)) {
             self.store.remove(old);
         }
+    }
+
+    /// Takes a move from a snapshot. Returns `None` if the snapshot has two for one space.
+    pub(super) fn index_move(&mut self, name: &str, item: ItemId, latest: Move) -> Option<()> {
+        self.moves.insert(name.to_owned(), (item, latest)).is_none().then_some(())
     }
 
     /// A backup does not know how its moves have ended.
@@ -185,6 +263,9 @@ impl Service {
         let unfinished = self.moves.iter().filter_map(|(name, (_, it))| {
             Unfinished::of(&it.info).map(|state| state.to_gauge(name))
         });
-        unfinished.take(REPORTED_SPACES)
+        let dissents = self.moves.iter().filter_map(|(name, (_, it))| {
+            Dissent::of(&it.info, &it.notes.dissenters).map(|dissent| dissent.to_gauge(name))
+        });
+        unfinished.take(REPORTED_SPACES).chain(dissents.take(REPORTED_SPACES))
     }
 }

@@ -201,11 +201,9 @@ impl Service {
             Item::Hold(space, ends_us) => {
                 self.spaces.try_get_mut(space)?.hold = Some(Hold { item: id, ends_us });
             }
-            Item::Move(name, latest) => {
-                self.moves
-                    .insert(name.to_owned(), (id, latest.into_owned()))
-                    .is_none()
-                    .then_some(())?;
+            Item::Move(name, latest) => self.index_move(name, id, latest.into_owned())?,
+            Item::NotedMove(name, latest, notes) => {
+                self.index_move(name, id, latest.into_owned().with(notes.into_owned()))?;
             }
             Item::Ticket(handle, pending) => {
                 self.spaces.try_get_mut(pending.space)?;

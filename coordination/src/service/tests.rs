@@ -1,6 +1,7 @@
-//! The rules of level 4, with their canaries.
+//! The rules of levels 4 and 5, with their canaries.
 
 mod filters;
+mod moves;
 
 use protocol::application::OrderId;
 use protocol::limits::SMALL_REPLY_BYTES;

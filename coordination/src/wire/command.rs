@@ -8,7 +8,9 @@ use crate::codec::parse_message;
 use crate::level::LEVEL;
 use crate::limits::{MAX_CAPACITY, MAX_MESSAGE_BYTES};
 use crate::rules::Rules;
-use crate::{Envelope, Error, ImportStep, LargeRequest, Measure, Mistake, Request, StaleQuery};
+use crate::{
+    Envelope, Error, ImportStep, LargeRequest, Measure, Mistake, MoveStep, Request, StaleQuery,
+};
 
 /// How a payload has reached the service.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,6 +82,7 @@ fn is_known(request: &LargeRequest, client: u32, rules: &Rules) -> bool {
         LargeRequest::Bundle(_) => rules.knows_bundled_writes,
         LargeRequest::LevelWithCopy(_) => rules.converts_live,
         LargeRequest::Recall { .. } => rules.keeps_receipts,
+        LargeRequest::Move { step: MoveStep::Dissent, .. } => rules.keeps_move_notes,
         LargeRequest::Move { .. } => rules.knows_moves,
         LargeRequest::Import { step, .. } => match step {
             ImportStep::Begin { .. }

@@ -15,7 +15,8 @@ use crate::support::*;
 const RECORDED: &str = include_str!("digests.txt");
 const SIZES: Sizes =
     Sizes { segment_bytes: 256, history_changes: 24, page_bytes: 100, reply_bytes: 400 };
-const ROWS: [Row; 6] = [Row::Small, Row::Large, Row::Level1, Row::Level2, Row::Level3, Row::Level4];
+const ROWS: [Row; 7] =
+    [Row::Small, Row::Large, Row::Level1, Row::Level2, Row::Level3, Row::Level4, Row::Level5];
 
 /// What the seeded requests must reach, in a row and in all later ones.
 const OUTCOMES: [(Row, &str); 5] = [
@@ -47,7 +48,7 @@ fn seeded_requests_give_the_recorded_bytes_in_every_row_and_across_every_switch(
     let mut lines = Vec::new();
     let mut reached = BTreeSet::new();
     // The bits of a seed choose the rows that follow the first.
-    for seed in (0..8).chain([8, 9, 10, 12, 16, 18, 20, 24]) {
+    for seed in (0..8).chain([8, 9, 10, 12, 16, 18, 20, 24, 32, 33, 34, 36, 40, 48]) {
         let mut recorder = Recorder::new(Service::with_sizes(SIZES), seed);
         for (index, row) in ROWS.into_iter().enumerate() {
             if index == 0 || seed & (1 << (index - 1)) != 0 {
@@ -80,6 +81,7 @@ fn requests_at_the_real_limits_give_the_recorded_bytes_from_every_first_state() 
         at_level(2),
         at_level(3),
         at_level(4),
+        at_level(5),
     ];
     let lines = first_states.map(|service| {
         let mut recorder = Recorder::new(service, 0);
@@ -147,4 +149,24 @@ fn filters_give_the_recorded_bytes() {
         format!("filters {:?} {}", recorder.row(), recorder.digests())
     });
     assert_recorded("filters", &lines);
+}
+
+#[test]
+fn moves_give_the_recorded_bytes() {
+    let lines = [4, 5].map(|level| {
+        let mut recorder = Recorder::new(Service::at_level(level, DEFAULT_CAPACITY).unwrap(), 0);
+        let step = |step| LargeRequest::Move { space: DEFAULT_SPACE.into(), id: 7, step }.encode();
+        let users = |clients: &[u32]| SpaceOptions::open_to(Who::only(clients.iter().copied()));
+        let change = Request::Space(DEFAULT_SPACE.into(), SpaceRequest::Change(users(&[1])));
+        let (direction, members) = (MoveDirection::Outward, BTreeSet::from([1, 2]));
+        let begin = MoveStep::Begin { after: None, direction, members, if_undone: users(&[1, 2]) };
+        recorder.send(0, &step(begin));
+        recorder.send(0, &step(MoveStep::Change(users(&[0, 1, 2]))));
+        recorder.send(0, &change.encode());
+        recorder.send(1, &step(MoveStep::Undo));
+        recorder.send(1, &step(MoveStep::Dissent));
+        recorder.send(2, &step(MoveStep::Settled));
+        format!("moves {:?} {}", recorder.row(), recorder.digests())
+    });
+    assert_recorded("moves", &lines);
 }

@@ -94,7 +94,7 @@ fn an_upgrade_keeps_the_data_and_says_beforehand_if_history_will_go() {
     assert_eq!(shell.json("settings")["level"], 0);
     assert!(!shell.ok("cluster finish-upgrade --yes").contains("history"));
     assert_eq!(shell.ok("get k0 --revision 2").len(), 1 << 20);
-    assert_eq!(shell.json("settings")["level"], 4);
+    assert_eq!(shell.json("settings")["level"], 5);
 }
 
 /// Replaces a guest. Only one that reads a snapshot can refuse its level.
@@ -118,7 +118,7 @@ fn u19_an_upgrade_ends_only_when_guests_start_from_a_snapshot_with_its_level() {
     }
     let said = shell.command("cluster finish-upgrade --yes --timeout 1s").run();
     assert_ended(&said, 1, "no checkpoint has become stable");
-    assert!(said.stdout.contains("The level is 4") && !said.stdout.contains("finished"), "{said}");
+    assert!(said.stdout.contains("The level is 5") && !said.stdout.contains("finished"), "{said}");
     for store in &stores {
         fs::remove_file(store).unwrap();
         fs::rename(store.with_extension("away"), store).unwrap();
@@ -133,6 +133,6 @@ fn u19_an_upgrade_ends_only_when_guests_start_from_a_snapshot_with_its_level() {
     for id in cluster.ids() {
         assert!(next_guest_reads_a_snapshot(&mut cluster, id));
     }
-    assert_eq!(shell.json("settings")["level"], 4);
+    assert_eq!(shell.json("settings")["level"], 5);
     assert_eq!(shell.ok("get k"), "v");
 }

@@ -45,7 +45,7 @@ pub(super) fn assert_opens_whole(release: &str, copy_keys: &str) {
         let said = script(&folder, "difato cluster finish-upgrade --dir c --yes").run();
         if said.code == Some(0) { Ok(said.stdout) } else { Err(said.to_string()) }
     });
-    assert!(finished.contains("A stable checkpoint has level 4"), "{finished}");
+    assert!(finished.contains("A stable checkpoint has level 5"), "{finished}");
     assert!(read.starts_with(&read_state(&folder, "servers")));
     drop(servers.map(stop));
 

@@ -30,7 +30,7 @@ pub(crate) mod legacy;
 pub(crate) mod level;
 pub(crate) mod liars;
 pub(crate) mod lost;
-mod moves;
+pub(crate) mod moves;
 pub mod operator_folder;
 pub mod outages;
 pub(crate) mod outdated;

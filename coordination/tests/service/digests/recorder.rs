@@ -21,6 +21,7 @@ pub(super) enum Row {
     Level2,
     Level3,
     Level4,
+    Level5,
 }
 
 pub(super) struct Recorder {
@@ -73,6 +74,7 @@ impl Recorder {
             2 => Row::Level2,
             3 => Row::Level3,
             4 => Row::Level4,
+            5 => Row::Level5,
             level => panic!("level {level} has no row"),
         }
     }
@@ -85,6 +87,7 @@ impl Recorder {
             Row::Level2 => LargeRequest::Level { level: 2, capacity: 1 << 20 },
             Row::Level3 => LargeRequest::Level { level: 3, capacity: 1 << 20 },
             Row::Level4 => LargeRequest::Level { level: 4, capacity: 1 << 20 },
+            Row::Level5 => LargeRequest::Level { level: 5, capacity: 1 << 20 },
         };
         self.send(0, &request.encode()).answer.unwrap();
     }
@@ -148,6 +151,9 @@ impl Recorder {
 
     fn decode(&mut self, bytes: &[u8]) -> Reply {
         if let Ok((reply, _)) = Reply::decode_with_bundle(bytes) {
+            return reply;
+        }
+        if let Ok((reply, _)) = Reply::decode_with_move(bytes) {
             return reply;
         }
         if let Ok((reply, _)) = Reply::decode_with_level(bytes) {

@@ -1,18 +1,29 @@
-//! Unfinished take-overs and hand-backs (O8). Status reports go in, and a warning comes out for
-//! each move that `f + 1` servers report.
+//! Warns of take-overs and hand-backs that are unfinished (O8), or whose machines go against the
+//! outcome (O13). A guest can invent a move, so only what `f + 1` servers report counts.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use cluster_folder::machines::{FrontEnd, Machine, Machines};
 use cluster_folder::shell::{quote, quote_path};
-use coordination::usage::{Awaited, Unfinished};
+use coordination::usage::{Awaited, Dissent, Unfinished};
 
 use crate::health::warnings::Warning;
 use crate::health::{StatusReport, usage};
 
 pub(super) fn warnings(reports: &[StatusReport]) -> Vec<Warning> {
-    unfinished(reports).map(|(space, state)| warning(space, state)).collect()
+    let dissents = BTreeMap::from_iter(dissents(reports));
+    let describe = |(space, state)| match dissents.get(space) {
+        Some(Dissent::Split) => split_warning(space),
+        Some(_) => overruled_warning(space, state),
+        None => warning(space, state),
+    };
+    unfinished(reports).map(describe).collect()
+}
+
+/// The number of spaces for which both etcd and the front ends serve.
+pub(crate) fn split_spaces(reports: &[StatusReport]) -> usize {
+    dissents(reports).filter(|(_, dissent)| *dissent == Dissent::Split).count()
 }
 
 /// Gives those warnings their commands for the operator's folder in `dir`.
@@ -42,12 +53,43 @@ pub(super) fn add_commands(
 }
 
 fn unfinished(reports: &[StatusReport]) -> impl Iterator<Item = (&str, Unfinished)> {
+    let claims = usage::current(reports).map(usage::gauges).flat_map(Unfinished::from_gauges);
+    confirmed(claims, reports.len())
+}
+
+fn dissents(reports: &[StatusReport]) -> impl Iterator<Item = (&str, Dissent)> {
+    let claims = usage::current(reports).map(usage::gauges).flat_map(Dissent::from_gauges);
+    confirmed(claims, reports.len())
+}
+
+/// The claims that a majority of the servers make.
+fn confirmed<T: Ord>(claims: impl Iterator<Item = T>, servers: usize) -> impl Iterator<Item = T> {
     let mut votes = BTreeMap::<_, usize>::new();
-    for said in usage::current(reports).flat_map(|it| Unfinished::from_gauges(usage::gauges(it))) {
-        *votes.entry(said).or_default() += 1;
+    for claim in claims {
+        *votes.entry(claim).or_default() += 1;
     }
-    votes.retain(|_, count| *count > reports.len() / 2);
+    votes.retain(|_, count| *count > servers / 2);
     votes.into_keys()
+}
+
+fn split_warning(space: &str) -> Warning {
+    Warning {
+        what: format!("etcd and the front ends both serve in the place of the space {space}"),
+        advice:
+            "their data can differ, so stop the programs that write; `sudo difato etcd settle` \
+                 on each of etcd's machines says which side is right, and \
+                 docs/tasks/moving-from-etcd.md#if-both-sides-serve has the steps"
+                .to_owned(),
+    }
+}
+
+fn overruled_warning(space: &str, state: Unfinished) -> Warning {
+    Warning {
+        advice: "a side was chosen by hand against the cluster's outcome; once all of etcd's \
+                 machines have that side, run the command again, so that the cluster follows"
+            .to_owned(),
+        ..warning(space, state)
+    }
 }
 
 fn warning(space: &str, Unfinished { is_inward, awaits }: Unfinished) -> Warning {
@@ -95,5 +137,24 @@ mod tests {
         let mut found = warnings(&["a"; 3].map(report));
         add_commands(&mut found, Path::new("my c"), &Machines::default(), &["a"; 3].map(report));
         assert!(found[0].advice.ends_with(": `difato etcd hand-back --dir 'my c'`"), "{found:?}");
+    }
+
+    #[test]
+    fn o13_two_sides_that_serve_are_not_called_an_unfinished_move() {
+        let report = |dissent: Option<Dissent>| {
+            let unfinished = Unfinished { is_inward: true, awaits: Awaited::Members }.to_gauge("a");
+            let gauges = [unfinished].into_iter().chain(dissent.map(|kind| kind.to_gauge("a")));
+            let counters = gauges.map(|(name, value)| (format!("{GAUGE_PREFIX}{name}"), value));
+            Ok(Status { counters: counters.collect(), ..Status::default() })
+        };
+        let said = |dissents: [Option<Dissent>; 3]| {
+            let reports = dissents.map(report);
+            let texts: Vec<String> = warnings(&reports).iter().map(Warning::to_string).collect();
+            (texts.concat(), split_spaces(&reports))
+        };
+        let (split, unopposed) = (Some(Dissent::Split), Some(Dissent::Unopposed));
+        assert!(matches!(said([split, split, None]), (text, 1) if text.contains("both serve")));
+        assert!(matches!(said([split, None, None]), (text, 0) if text.contains("not all")));
+        assert!(matches!(said([unopposed; 3]), (text, 0) if text.contains("against")));
     }
 }

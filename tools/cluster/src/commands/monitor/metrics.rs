@@ -21,7 +21,7 @@ use crate::health::fit;
 use crate::health::level::Level;
 use crate::health::snapshot::Snapshot;
 use crate::health::walls::ServerWall;
-use crate::health::{Cause, backups, differing, is_verified, retention, usage};
+use crate::health::{Cause, backups, differing, is_verified, moves, retention, usage};
 
 type Labels = Vec<(&'static str, String)>;
 
@@ -153,6 +153,8 @@ fn add_spaces(to: &mut Scope, of: &Snapshot) {
     }
     if let Some(level) = Level::of(&of.reports) {
         to.number("service_level", level.level, "The level of the coordination service");
+        let split = moves::split_spaces(&of.reports) as u64;
+        to.number("service_split_spaces", split, "Spaces whose etcd and front ends both serve");
         to.number("service_footprint_bytes", level.footprint_bytes, "Stored bytes with history");
         if let Some(capacity) = level.capacity() {
             let small = fit::too_small(&of.reports, capacity).len() as u64;
