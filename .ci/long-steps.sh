@@ -145,7 +145,8 @@ step_guide() { install_parts guide; }
 # covers: .ci/install
 step_take_over() {
     take_over_data /usr/bin
-    install_parts patroni etcd-units interruptions abandoned from-0.5
+    install_parts patroni etcd-units interruptions abandoned stalled failed-etcd last-resort \
+        from-0.5 from-0.6
 }
 
 # the take-over from kubeadm

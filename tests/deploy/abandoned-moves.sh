@@ -63,7 +63,7 @@ an_unknown_outcome_is_not_guessed() {
     for name in server{0..2}; do as_root "$name" systemctl stop difato-server; done
     signal_move KILL
     for name in "${members[@]}"; do
-        await expect 'difato etcd settle --serve etcd' as_root "$name" journalctl --unit difato-etcd-settle
+        await expect 'does not know the outcome' as_root "$name" journalctl --unit difato-etcd-settle
         expect_failure '' as_root "$name" pgrep -x etcd
     done
     # The first member waits for a quorum in vain.
@@ -120,7 +120,7 @@ a_hand_back_that_has_slept_leaves_the_space_open() {
     signal_at restoring STOP "$hand_back"
     settled_for difato-etcd etcd
     signal_move CONT
-    move_ends_with 'the hand-back was undone; the front ends serve on 10.0.0.11, 10.0.0.12, 10.0.0.13'
+    move_ends_with $'the hand-back was undone\ndifato: now: the front ends serve on 10.0.0.11, 10.0.0.12, 10.0.0.13'
     served_by difato-etcd etcd
 }
 
@@ -164,15 +164,10 @@ a_take_over_that_is_killed_at_its_end_is_finished() {
 }
 
 abandoned() {
-    local check
-    start_writers 0 "ETCDCTL_ENDPOINTS=$endpoints" ETCDCTL_CACERT=/etc/etcd/ca.crt "$login"
-    for check in killed_take_overs_are_undone a_reboot_does_not_end_the_undoing \
+    run_checks killed_take_overs_are_undone a_reboot_does_not_end_the_undoing \
         a_user_from_under_the_alarm_is_not_imported_silently an_unknown_outcome_is_not_guessed \
         a_committed_take_over_is_finished an_etcd_that_would_not_serve_gets_no_hand_back \
         killed_hand_backs_are_undone a_hand_back_that_has_slept_leaves_the_space_open \
         a_committed_hand_back_is_finished a_restore_keeps_the_space_closed \
-        a_short_drop_does_not_end_a_take_over a_take_over_that_is_killed_at_its_end_is_finished; do
-        say "${check//_/ }"
-        while_writing "$check"
-    done
+        a_short_drop_does_not_end_a_take_over a_take_over_that_is_killed_at_its_end_is_finished
 }

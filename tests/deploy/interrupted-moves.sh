@@ -40,6 +40,16 @@ mend() {
     as_root "$1" systemctl daemon-reload
 }
 
+# usage: run_checks FUNCTION...   Clients write throughout, and no answered write may be lost.
+run_checks() {
+    local check
+    start_writers 0 "ETCDCTL_ENDPOINTS=$endpoints" ETCDCTL_CACERT=/etc/etcd/ca.crt "$login"
+    for check; do
+        say "${check//_/ }"
+        while_writing "$check"
+    done
+}
+
 a_used_space_and_a_no_change_nothing() {
     expect_failure 'no take-over' operator "$hand_back"
     expect '' operator 'difato put --dir c --space etcd mine 1'
@@ -51,7 +61,7 @@ a_used_space_and_a_no_change_nothing() {
 
 ctrl_c_undoes_a_take_over() {
     signal_at 'stopping etcd' INT "$take_over $machines"
-    move_ends_with 'interrupted; the take-over was undone'
+    move_ends_with $'interrupted\ndifato: the take-over was undone'
     served_by etcd difato-etcd
 }
 
@@ -78,7 +88,7 @@ two_machines_let_etcd_serve_again() {
     as_root etcd2 pkill -fx '/bin/sleep 600'
     reboot_machine etcd1
     as_root etcd2 systemctl stop ssh
-    expect_failure 'steps are left; etcd serves on 10.0.0.11, 10.0.0.12, and no probe has reached 10.0.0.13' operator "$login $take_over $machines"
+    expect_failure $'steps are left\ndifato: now: etcd serves on 10.0.0.11, 10.0.0.12, and no probe has reached 10.0.0.13' operator "$login $take_over $machines"
     endpoint=${endpoints%%,*} await root_etcdctl put served etcd
     as_root etcd2 systemctl start ssh
     expect 'etcd serves' operator "$login $hand_back"
@@ -89,7 +99,7 @@ a_front_end_that_cannot_start_undoes_a_take_over() {
     signal_at 'pausing' STOP "$take_over $machines"
     break_unit etcd2 difato-etcd ExecStartPre=/bin/false
     signal_move CONT
-    move_ends_with 'the take-over was undone; etcd serves on'
+    move_ends_with $'the take-over was undone\ndifato: now: etcd serves on'
     mend etcd2 difato-etcd
     served_by etcd difato-etcd
 }
@@ -148,17 +158,12 @@ a_space_that_was_made_anew_is_not_opened() {
 }
 
 interruptions() {
-    local check
     operator 'cp -a c early'
-    start_writers 0 "ETCDCTL_ENDPOINTS=$endpoints" ETCDCTL_CACERT=/etc/etcd/ca.crt "$login"
-    for check in a_used_space_and_a_no_change_nothing ctrl_c_undoes_a_take_over \
+    run_checks a_used_space_and_a_no_change_nothing ctrl_c_undoes_a_take_over \
         a_new_user_undoes_a_take_over two_machines_let_etcd_serve_again \
         a_front_end_that_cannot_start_undoes_a_take_over \
         after_the_switch_a_second_run_only_finishes a_closed_terminal_undoes_a_hand_back \
         a_killed_hand_back_is_finished_from_an_old_folder a_silent_run_loses_its_machines \
-        a_slow_answer_is_no_silence; do
-        say "${check//_/ }"
-        while_writing "$check"
-    done
+        a_slow_answer_is_no_silence
     a_space_that_was_made_anew_is_not_opened
 }

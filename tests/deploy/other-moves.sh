@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The parts `pause` and `from-0.5` of from-patroni. They use abandoned-moves.sh.
+# The parts `pause`, `from-0.5` and `from-0.6` of from-patroni. They use abandoned-moves.sh.
 # shellcheck disable=SC2154 # from-patroni sets the variables
 
 # 100 MiB move over an operator's link of 20 Mbit/s. It prints the pause.
@@ -36,4 +36,27 @@ from_0_5() {
     expect '' operator 'difato cluster finish-upgrade --dir c --yes'
     served_by difato-etcd etcd
     while_writing killed_at 'starting etcd' "$hand_back" etcd difato-etcd
+}
+
+# The commands and the machines of 0.6.0 and of this release work with each other, at level 4.
+from_0_6() {
+    local old_take_over="$login ./old-difato ${take_over#difato } $machines --yes"
+    start_writers 0 "ETCDCTL_ENDPOINTS=$endpoints" ETCDCTL_CACERT=/etc/etcd/ca.crt "$login"
+    operator 'cp /usr/bin/difato old-difato'
+    while_writing expect 'writes paused for' operator "$old_take_over"
+    give_operator "$new_package" new.deb
+    expect 'Setting up difato' operator 'sudo apt install -y ./new.deb'
+    stays_shut_out_after 'restoring a snapshot as a trial'
+    while_writing expect "etcd's machines have release 0.6.0" operator "$hand_back"
+    served_by etcd difato-etcd
+    while_writing expect 'writes paused for' operator "$login $take_over $machines"
+    operator 'mv new.deb difato.deb'
+    expect '' page Upgrade
+    expect '' operator 'difato client update --dir c --package difato.deb'
+    while_writing a_member_vanishes_in_a_hand_back
+    expect '' operator 'difato cluster finish-upgrade --dir c --yes'
+    while_writing expect 'writes paused for' operator "./old-${hand_back} --yes"
+    served_by etcd difato-etcd
+    while_writing expect 'writes paused for' operator "$old_take_over"
+    served_by difato-etcd etcd
 }

@@ -43,8 +43,8 @@ pub use fingerprint::{Digest, Fingerprint, KeyHashes};
 pub use reader::{Changes, Snapshot, Summary};
 pub use sizes::Sizes;
 pub use users::{Auth, Permission, Role, User};
-pub use wal::{Logged, next_logged};
-pub use writer::{Output, Writer};
+pub use wal::{Log, Logged, next_logged};
+pub use writer::{Output, Writer, write_with_hash};
 
 /// A write or a deletion.
 #[derive(Clone, Debug, PartialEq, Eq)]

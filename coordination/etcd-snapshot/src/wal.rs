@@ -3,12 +3,15 @@
 //! etcd answers a request once it is in the log, and writes its database up to 100 ms later. So
 //! only the log shows what a member did last.
 
+mod whole;
+
 use std::io::{self, Read};
 
 use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 
+pub use self::whole::Log;
 use crate::limits::MAX_LOG_RECORD_BYTES;
 
 /// The kind of the records that hold an entry.
@@ -36,6 +39,8 @@ pub enum Logged {
 struct Record {
     #[prost(int64, tag = 1)]
     kind: i64,
+    #[prost(uint32, tag = 2)]
+    checksum: u32,
     #[prost(bytes = "bytes", tag = 3)]
     data: Bytes,
 }
@@ -44,6 +49,8 @@ struct Record {
 struct Entry {
     #[prost(int32, tag = 1)]
     kind: i32,
+    #[prost(uint64, tag = 2)]
+    term: u64,
     #[prost(uint64, tag = 3)]
     index: u64,
     #[prost(bytes = "bytes", tag = 4)]
@@ -97,24 +104,28 @@ fn next_record(file: &mut dyn Read) -> io::Result<Option<Record>> {
 }
 
 impl Entry {
+    fn changes_members(&self) -> bool {
+        self.kind != 0
+    }
+
     fn meaning(&self) -> Logged {
-        if self.kind != 0 {
+        if self.changes_members() {
             return Logged::Members;
         }
         match Request::decode(&self.request[..]).ok().and_then(|request| request.alarm) {
             Some(Alarm { action: 1, member }) => Logged::Raise(member),
             Some(Alarm { action: 2, .. }) => Logged::Disarm,
-            _ if changes_users(&self.request) => Logged::Users,
+            _ if has_field(&self.request, &USER_CHANGES) => Logged::Users,
             _ => Logged::Other,
         }
     }
 }
 
-fn changes_users(mut request: &[u8]) -> bool {
+fn has_field(mut request: &[u8], fields: &[u32]) -> bool {
     while let Ok((field, kind)) = decode_key(&mut request)
         && skip_field(kind, field, &mut request, DecodeContext::default()).is_ok()
     {
-        if USER_CHANGES.contains(&field) {
+        if fields.contains(&field) {
             return true;
         }
     }

@@ -109,14 +109,28 @@ impl Output {
     pub fn write(&self, out: &mut impl Write) -> io::Result<()> {
         let mut hashing = Hashing(Context::new(&SHA256), out);
         self.0.write(&mut hashing)?;
-        hashing.flush()?;
-        let Hashing(hash, out) = hashing;
+        hashing.finish()
+    }
+}
+
+/// Makes a snapshot of the file `member/snap/db` of a stopped member.
+#[doc(hidden)]
+pub fn write_with_hash(database: &mut dyn io::Read, out: &mut dyn Write) -> io::Result<()> {
+    let mut hashing = Hashing(Context::new(&SHA256), out);
+    io::copy(database, &mut hashing)?;
+    hashing.finish()
+}
+
+struct Hashing<W>(Context, W);
+
+impl<W: Write> Hashing<W> {
+    fn finish(mut self) -> io::Result<()> {
+        self.flush()?;
+        let Hashing(hash, mut out) = self;
         out.write_all(hash.finish().as_ref())?;
         out.flush()
     }
 }
-
-struct Hashing<W>(Context, W);
 
 impl<W: Write> Write for Hashing<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

@@ -88,11 +88,13 @@ fn held_lines() -> MutexGuard<'static, Option<Vec<String>>> {
 }
 
 /// Holds all warnings back until it is dropped, for a command that learns its most urgent line
-/// late.
-pub(crate) struct HeldWarnings(());
+/// late, or that must not wait for its terminal.
+#[doc(hidden)]
+pub struct HeldWarnings(());
 
 impl HeldWarnings {
-    pub(crate) fn begin() -> HeldWarnings {
+    /// Only one may exist at a time.
+    pub fn begin() -> HeldWarnings {
         *held_lines() = Some(Vec::new());
         HeldWarnings(())
     }

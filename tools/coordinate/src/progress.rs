@@ -14,6 +14,7 @@ pub(crate) struct Progress {
     bar: ProgressBar,
     /// `None` while there is a bar.
     last_line: Option<Mutex<Instant>>,
+    print: fn(&str),
 }
 
 impl Progress {
@@ -22,7 +23,17 @@ impl Progress {
         let style = style.expect("the template is valid").progress_chars("##-");
         let bar = ProgressBar::no_length().with_style(style);
         let is_log = bar.is_hidden() || !io::stderr().is_terminal();
-        Progress { bar, last_line: is_log.then(|| Mutex::new(Instant::now())) }
+        Progress {
+            bar,
+            last_line: is_log.then(|| Mutex::new(Instant::now())),
+            print: output::eprint,
+        }
+    }
+
+    /// Shows only lines, and drops those that a stopped terminal does not take. A bar would wait.
+    pub(crate) fn without_waiting() -> Progress {
+        let last_line = Some(Mutex::new(Instant::now()));
+        Progress { bar: ProgressBar::hidden(), last_line, print: output::eprint_nonblocking }
     }
 
     pub(crate) fn begin(&self, step: &'static str, total: u64) {
@@ -40,7 +51,7 @@ impl Progress {
         if last_line.elapsed() >= LINE_INTERVAL && !self.bar.is_finished() {
             *last_line = Instant::now();
             let percent = done.saturating_mul(100) / self.bar.length().unwrap_or(1);
-            output::eprint(&format!("{}: {}%", self.bar.prefix(), percent.min(100)));
+            (self.print)(&format!("{}: {}%", self.bar.prefix(), percent.min(100)));
         }
     }
 

@@ -116,7 +116,7 @@ pub(super) async fn run(target: &Target, space: &str, args: &ImportArgs) -> Resu
         let mut interrupt = Interrupt::new()?;
         let begin = async |space: &Space, oldest| Ok(space.import(oldest).await?);
         let (import, contents) =
-            send_all(&input, &guarded, policy, begin, interrupt.wait()).await?;
+            send_all(&input, &guarded, policy, begin, Progress::new(), interrupt.wait()).await?;
         // No signal ends this short step, so that the outcome is known.
         finish(import, contents.revision, &contents.leases, &guarded).await?;
         // The import has taken effect, whatever becomes of this request.
@@ -162,10 +162,11 @@ pub(super) async fn open(
     begin: impl AsyncFnOnce(&Space, u64) -> Result<Import>,
     interrupted: impl Future,
 ) -> Result<OpenImport> {
+    let progress = Progress::without_waiting();
     let flags = format!(" --dir {}", quote_path(dir));
     let input = Arc::new(Input { flags, ..Input::new(UNNAMED.as_ref(), file)? });
     let (space, policy) = users::prepare(&input, space.clone(), false).await?;
-    let (import, contents) = send_all(&input, &space, policy, begin, interrupted).await?;
+    let (import, contents) = send_all(&input, &space, policy, begin, progress, interrupted).await?;
     Ok(OpenImport { import, space, revision: contents.revision })
 }
 
@@ -199,9 +200,10 @@ async fn send_all(
     space: &Space,
     policy: Option<Vec<u8>>,
     begin: impl AsyncFnOnce(&Space, u64) -> Result<Import>,
+    progress: Progress,
     interrupted: impl Future,
 ) -> Result<(Import, Contents)> {
-    let progress = Arc::new(Progress::new());
+    let progress = Arc::new(progress);
     let mut running = None;
     let prepare = async {
         let room = Room::of_empty(space).await?;

@@ -20,6 +20,14 @@ pub(super) const MAX_PASSWORD_LINE_BYTES: u64 = 4096;
 pub(super) const MEMBER_START_PATIENCE: Duration = Duration::from_secs(120);
 /// How often it is asked meanwhile.
 pub(super) const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often systemd is asked meanwhile whether etcd's unit has failed.
+pub(super) const UNIT_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The earliest deadline of a pause.
+pub(super) const LEAST_PAUSE_DEADLINE: Duration = Duration::from_secs(30);
+/// A deadline is at least so many times the estimate of its pause.
+pub(super) const DEADLINE_FACTOR: u32 = 3;
+/// The speed at which a plan expects a take-over from the files of stopped members.
+pub(super) const FROM_FILES_BYTES_PER_S: f64 = 5e6;
 /// While programs cannot reach the space, a lease with less time left than this is renewed.
 pub(super) const KEPT_LEASE_TIME: Duration = Duration::from_secs(120);
 /// The most revisions of history that go back to etcd.
@@ -28,8 +36,9 @@ pub(super) const EXPORTED_REVISIONS: u64 = 100_000;
 pub(super) const EXPORTED_HISTORY_BYTES: usize = 16 << 20;
 /// How often the way back begins to read the space, if compactions overtake it.
 pub(super) const EXPORT_ATTEMPTS: usize = 4;
-/// How long a machine that settles alone waits for etcd's quorum, before a run may lock it.
-pub(super) const LONE_THAW_PATIENCE: Duration = Duration::from_secs(10);
+/// How long a machine that settles alone waits for etcd, before a run may lock it. A run that can
+/// go back to the front ends waits as long.
+pub(super) const SHORT_START_PATIENCE: Duration = Duration::from_secs(10);
 /// A take-over pauses writes once copying the latest changes takes less than this.
 pub(super) const CAUGHT_UP: Duration = Duration::from_secs(1);
 /// It also does so after this many rounds.

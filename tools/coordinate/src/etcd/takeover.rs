@@ -1,4 +1,4 @@
-//! `difato etcd take-over` and `difato etcd hand-back` (O1 to O12).
+//! `difato etcd take-over` and `difato etcd hand-back` (O1 to O15).
 //!
 //! | module | purpose |
 //! |---|---|
@@ -6,7 +6,8 @@
 //! | `operator`, `space` | what each step does from the operator's machine |
 //! | `checks`, `plan`, `report` | the checks across machines, and the texts before and after |
 //! | `link`, `wire`, `agent`, `types` | carry steps to etcd's machines |
-//! | `lock`, `settler`, `question` | how such a machine serves one run, and goes on without it |
+//! | `lock`, `deadline`, `settler`, `question` | how such a machine serves one run, and goes on
+//! without it |
 //! | `member`, `kubeadm` | find, stop and start etcd and the front end on one machine |
 //! | `data` | pauses writes, and copies and compares the data |
 
@@ -14,6 +15,7 @@ mod agent;
 pub(super) mod args;
 mod checks;
 mod data;
+mod deadline;
 mod kubeadm;
 mod link;
 mod lock;
@@ -41,9 +43,10 @@ use std::time::Duration;
 use anyhow::{Context, Error, Result, bail};
 use cluster_folder::Folder;
 use cluster_folder::machines::Machines;
+use cluster_folder::shell::{quote, quote_path};
 use cluster_tools::error::bad_input;
 use cluster_tools::{catch_up, operator_folder, output};
-use coordination_client::Coordination;
+use coordination_client::{Coordination, ETCD_SPACE};
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
 use tokio::runtime::{Handle, Runtime};
@@ -73,7 +76,7 @@ pub(super) fn run(target: &Target, space: &str, command: &Command) -> Result<()>
 }
 
 fn dispatch(target: &Target, space: &str, command: &Command) -> Result<()> {
-    let (direction, named, package, yes) = match command {
+    let (direction, named, package, asked) = match command {
         Command::MemberSteps => return agent::run(),
         Command::Settle(it) => return settler::settle_now(it.serve),
         Command::SettleWhenSilent => return settler::settle_when_silent(),
@@ -81,8 +84,10 @@ fn dispatch(target: &Target, space: &str, command: &Command) -> Result<()> {
         Command::CheckMachine { flags } => return member::check_machine(flags),
         Command::CopyCertificates => return member::copy_certificates(),
         Command::RenewKubeadmCertificates => return kubeadm::renew_certificates(),
-        Command::TakeOver(it) => (Direction::TakeOver, &it.machines, it.package.clone(), it.yes),
-        Command::HandBack(it) => (Direction::HandBack, &it.machines, None, it.yes),
+        Command::TakeOver(it) => {
+            (Direction::TakeOver, &it.machines, it.package.clone(), &it.common)
+        }
+        Command::HandBack(it) => (Direction::HandBack, &it.machines, None, &it.common),
     };
     let dir = target.dir()?;
     let _only_run = exclude_other_runs(&dir)?;
@@ -100,7 +105,8 @@ fn dispatch(target: &Target, space: &str, command: &Command) -> Result<()> {
         direction,
         machines,
         package,
-        yes,
+        yes: asked.yes,
+        pause_deadline: asked.pause_deadline,
         quota_raised: matches!(command, Command::HandBack(it) if it.quota_raised),
         allows_plain_http: matches!(command, Command::TakeOver(it) if it.allow_plain_http),
         json: target.json,
@@ -172,34 +178,47 @@ fn connect(runtime: &Handle, dir: &Path, space: &str) -> Result<Destination> {
             while signals.recv().await.is_some() {
                 // Without the password, no roll-back could call etcd either.
                 if data::leave_prompt() {
-                    output::eprint("interrupted; if writes are paused, run this command again");
+                    output::eprint_nonblocking(
+                        "interrupted; if writes are paused, run this command again",
+                    );
                     std::process::exit(crate::INTERRUPTED.into());
                 }
                 interrupt.send_replace(true);
-                output::eprint("interrupted; wait until etcd or the front ends serve");
+                output::eprint_nonblocking("interrupted; wait until etcd or the front ends serve");
             }
         });
     }
     Ok(cluster)
 }
 
+/// The command that takes these machines over into this space.
+fn take_over_command(options: &Options, cluster: &Destination) -> String {
+    let (machines, dir) = (quote(options.machines.join(",")), quote_path(&cluster.dir));
+    let space = match cluster.space.name() {
+        ETCD_SPACE => String::new(),
+        other => format!(" --space {}", quote(other)),
+    };
+    format!("difato etcd take-over --machines {machines}{space} --dir {dir}")
+}
+
 fn carry_out(options: &Options, cluster: &Destination) -> Result<()> {
     let mut world = RealWorld::new(options, cluster);
     let result = order::run(&mut world, options.direction);
+    world.end_steps();
     // The hosts get the list of machines only now, so that no pause waits for them.
     if world.has_stored()
         && let Err(why) = catch_up::publish(&cluster.dir)
     {
         output::eprint(&format!("{why:#}"));
     }
-    result.map_err(|failure| report::explain(failure, options.direction, || world.probe()))?;
+    let go_back = take_over_command(options, cluster);
+    let explain = |failure| report::explain(failure, options.direction, &go_back, || world.probe());
+    result.map_err(explain)?;
     if world.has_stored() {
         operator_folder::remind(&cluster.dir);
     }
     let probe = world.probe();
-    if let Some(error) = report::unless_served(&probe, options.direction) {
-        return Err(error);
-    }
+    report::check_served(&probe, options.direction, &go_back)?;
     let seen = report::describe(&probe);
     let serving = if options.direction == Direction::TakeOver { "difato" } else { "etcd" };
     output::print(&match (world.pause(), world.has_stored()) {

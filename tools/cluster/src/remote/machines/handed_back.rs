@@ -50,7 +50,9 @@ fn returned_space(stored: &Value) -> Option<(String, u64)> {
     let record = &stored["record"];
     let is_back = match record["phase"].as_str()? {
         // A later take-over keeps the id, until it has the data in another space.
-        "returned" | "handed_back" | "taking" | "etcd" => true,
+        "returned" | "handed_back" | "etcd" => true,
+        // A take-over from etcd's files may have reopened the very same space.
+        "taking" => stored["alone"]["side"] != "front_ends",
         "returning" => stored["alone"]["side"] == "etcd",
         _ => false,
     };
@@ -95,6 +97,7 @@ mod tests {
         for (phase, side) in [("serving", None), ("returning", None), ("switched", None)] {
             assert_eq!(returned(phase, side), None);
         }
+        assert_eq!(returned("taking", Some("front_ends")), None);
         assert_eq!(returned_space(&Value::Null), None);
     }
 }

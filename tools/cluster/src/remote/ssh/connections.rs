@@ -60,6 +60,25 @@ pub(crate) fn never_prompt() {
     NEVER_PROMPTS.store(true, Ordering::Relaxed);
 }
 
+/// Does the same until it is dropped, for steps that must not wait for a person.
+#[doc(hidden)]
+pub struct NoPrompts {
+    were_refused: bool,
+}
+
+impl NoPrompts {
+    /// Refuses prompts from now on.
+    pub fn begin() -> NoPrompts {
+        NoPrompts { were_refused: NEVER_PROMPTS.swap(true, Ordering::Relaxed) }
+    }
+}
+
+impl Drop for NoPrompts {
+    fn drop(&mut self) {
+        NEVER_PROMPTS.store(self.were_refused, Ordering::Relaxed);
+    }
+}
+
 /// Logs in unless the connection is open. Returns the arguments of ssh for a session on it.
 pub(super) fn session_arguments(machine: &str, prompts: Prompts) -> Result<Vec<String>> {
     let prompts = if NEVER_PROMPTS.load(Ordering::Relaxed) { Prompts::Refused } else { prompts };

@@ -1,10 +1,10 @@
 //! `difato etcd member-steps`: runs the operator's steps on a machine of etcd, one at a time.
 //!
 //! It holds the machine's lock until it ends (O2). If the operator's command goes away, the step in
-//! progress still ends first. The command of release 0.5.0 may drive it too, so the steps of that
-//! release keep their form.
+//! progress still ends first, unless a pause reaches its deadline (O14). The commands of releases
+//! 0.5.0 and 0.6.0 may drive it too, so the steps of those releases keep their form.
 
-mod silence;
+mod watchdog;
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
@@ -17,8 +17,8 @@ use cluster_tools::output;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, to_value};
 
-pub(super) use self::silence::MAX_SILENCE;
-use self::silence::Watched;
+pub(super) use self::watchdog::MAX_SILENCE;
+use self::watchdog::Watched;
 use super::data::Identity;
 use super::kubeadm::Pod;
 use super::lock::{self, Lock};
@@ -26,7 +26,8 @@ use super::member::Trial;
 use super::record::Stored;
 use super::types::{FRONT_END_DIR, Found, FrontEnd, NewEtcd, STATE_DIR};
 use super::wire::{self, StepError, Stream};
-use super::{cluster_id, data, member, question, settler};
+use super::{cluster_id, data, deadline, member, question, settler};
+use crate::etcd::limits::{MEMBER_START_PATIENCE, SHORT_START_PATIENCE};
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Step {
@@ -69,6 +70,32 @@ pub(crate) enum Step {
     FinishHandBack(Pod),
     Probe(Found),
     Data(data::Step),
+    /// Sets the deadline of the pause that is about to begin (O14).
+    LimitPause(Duration),
+    /// Says for how long the run with this token has not heard from the most silent machine.
+    Pulse {
+        token: u64,
+        silence: Duration,
+    },
+    /// The steps of a take-over after a hand-back whose etcd has failed (O15).
+    StartRestoredBriefly(Found, NewEtcd),
+    AwaitEtcdBriefly(Found),
+    CheckRestoredInPlace(Found, NewEtcd),
+    PrepareAgain(Found, FrontEnd),
+}
+
+impl Step {
+    /// Whether the machine could do no more by itself to end the pause, even if this step fails.
+    fn ends_pause(&self) -> bool {
+        match self {
+            Step::Data(step) => step.thaws(),
+            Step::StartFrontEnd(_)
+            | Step::StartRestored(..)
+            | Step::StartRestoredBriefly(..)
+            | Step::AwaitEtcdBriefly(_) => true,
+            _ => false,
+        }
+    }
 }
 
 /// What a run gives each machine. It has no `Debug`, because it can hold a key.
@@ -86,6 +113,9 @@ pub(super) struct Loaded {
     /// It is false on a machine with release 0.5.0, which ends at a step that it does not know.
     #[serde(default)]
     pub(super) knows_moves: bool,
+    /// It is false with release 0.6.0 too, which lacks the steps of O14 and O15.
+    #[serde(default)]
+    pub(super) knows_deadlines: bool,
 }
 
 impl From<data::Step> for Step {
@@ -97,7 +127,7 @@ impl From<data::Step> for Step {
 pub(super) fn run() -> Result<()> {
     let mut to = Watched(File::from(output::divert_to_stderr()?));
     let mut from = Watched(io::stdin());
-    silence::exit_after_silence(lock::forget_unneeded_secrets);
+    watchdog::start();
     let mut agent = Agent::default();
     let ended = agent.serve_all(&mut from, &mut to);
     lock::forget_unneeded_secrets();
@@ -106,22 +136,27 @@ pub(super) fn run() -> Result<()> {
 
 #[derive(Default)]
 struct Agent {
+    /// It comes first, so that it is dropped under the lock.
+    trial: Option<Trial>,
     lock: Option<Lock>,
     /// The command of release 0.5.0 claims no machine.
     is_claimed: bool,
-    trial: Option<Trial>,
 }
 
 impl Agent {
     fn serve_all(&mut self, from: &mut dyn Read, to: &mut dyn Write) -> Result<()> {
         loop {
-            let step = match wire::receive_message(from) {
+            let step: Step = match wire::receive_message(from) {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
                 step => step?,
             };
             let result = wire::send_stream(to, |output| {
                 let mut input = Stream::new(from);
-                let result = self.serve(step, &mut input, output);
+                let ends_pause = step.ends_pause() && self.lock.is_some();
+                let mut result = self.serve(step, &mut input, output);
+                if ends_pause {
+                    result = deadline::end().and(result);
+                }
                 io::copy(&mut input, &mut io::sink()).map(|_| result)
             })?;
             let answer = result.map_err(|error| StepError {
@@ -136,18 +171,33 @@ impl Agent {
         let dir = Path::new(STATE_DIR);
         match step {
             Step::Load => {
-                return Ok(to_value(Loaded { stored: Stored::load(dir)?, knows_moves: true })?);
+                let stored = Stored::load(dir)?;
+                return Ok(to_value(Loaded { stored, knows_moves: true, knows_deadlines: true })?);
             }
             Step::ClusterId => return Ok(to_value(cluster_id(Path::new(FRONT_END_DIR))?)?),
             Step::Probe(found) => return Ok(to_value(member::probe(&found)?)?),
-            Step::Lock(patience) => self.lock = Some(Lock::take(patience)?),
+            Step::Pulse { token, silence } if lock::was_last_held_by(token) => {
+                deadline::note_pulse(silence)?;
+            }
+            Step::Pulse { .. } => {}
+            Step::Lock(patience) => {
+                self.lock = Some(Lock::take(patience)?);
+                settler::settle_if_out_of_time()?;
+            }
             Step::Resume(claim, patience) => {
                 self.lock = Some(Lock::resume(claim.token, patience)?);
                 self.claim(&claim)?;
             }
             _ if self.lock.is_none() => bail!("this step needs the machine's lock"),
-            Step::Claim(claim) => self.claim(&claim)?,
+            Step::Claim(claim) => {
+                // This run could get stuck too, while it settles what an earlier one has left.
+                if Stored::load(dir)?.may_be_paused() {
+                    deadline::begin_unless_set()?;
+                }
+                self.claim(&claim)?;
+            }
             Step::Store(stored) => self.store(stored)?,
+            Step::LimitPause(limit) => deadline::begin(limit)?,
             Step::Client => return Ok(question::client()?.into()),
             Step::Inspect => return Ok(to_value(member::inspect(false)?)?),
             Step::InspectAllowingPlainHttp => return Ok(to_value(member::inspect(true)?)?),
@@ -160,13 +210,23 @@ impl Agent {
             }
             Step::StartTrial(found, new) => {
                 self.trial = None;
+                // That unit removes the trial, even if this process is killed.
+                settler::enable()?;
                 self.trial = Trial::start(&found, &new)?;
                 return Ok(self.trial.is_some().into());
             }
             Step::AwaitTrial => {
                 self.trial.as_mut().context("the trial was cut off")?.await_quorum()?
             }
-            Step::EndTrial => self.trial = None,
+            Step::EndTrial => {
+                self.trial = None;
+                member::remove_trial()?;
+            }
+            Step::PrepareAgain(found, front_end) => member::prepare_again(&found, &front_end)?,
+            Step::CheckRestoredInPlace(found, new) => {
+                member::check_restored_in_place(&found, &new)?
+            }
+            Step::AwaitEtcdBriefly(found) => data::await_etcd_briefly(&found.access, dir)?,
             Step::Prepare(found, front_end) => member::prepare(&found, &front_end)?,
             Step::CheckV2(found) => member::check_v2(&found)?,
             Step::StopEtcd(found) => member::stop_etcd(&found)?,
@@ -181,8 +241,14 @@ impl Agent {
             Step::Restore(found, new) => member::restore(&found, &new, input)?,
             Step::DiscardRestored(found, new) => member::discard_restored(&found, &new)?,
             // etcd may have run for weeks since, and its old data may be gone.
-            Step::StartRestored(..) if Stored::load(dir)?.has_followed_alone() => {}
-            Step::StartRestored(found, new) => member::start_restored(&found, &new)?,
+            Step::StartRestored(..) | Step::StartRestoredBriefly(..)
+                if Stored::load(dir)?.has_followed_alone() => {}
+            Step::StartRestored(found, new) => {
+                member::start_restored(&found, &new, MEMBER_START_PATIENCE)?;
+            }
+            Step::StartRestoredBriefly(found, new) => {
+                member::start_restored(&found, &new, SHORT_START_PATIENCE)?;
+            }
             Step::FinishTakeOver(pod) => pod.finish_take_over()?,
             Step::PreparePod(pod) => pod.prepare_start()?,
             Step::FinishHandBack(pod) => pod.finish_hand_back()?,
@@ -197,7 +263,9 @@ impl Agent {
             settler::enable()?;
             identity.keep(Path::new(STATE_DIR))?;
         }
-        lock::name_holder(claim.token)
+        lock::name_holder(claim.token)?;
+        watchdog::enforce_deadline();
+        Ok(())
     }
 
     fn store(&self, new: Stored) -> Result<()> {
@@ -213,7 +281,11 @@ impl Agent {
             settler::enable()?;
         }
         new.save(dir)?;
-        if new.record.phase.is_settled() { data::forget_users(dir) } else { Ok(()) }
+        if new.record.phase.is_settled() {
+            deadline::end()?;
+            data::forget_users(dir)?;
+        }
+        Ok(())
     }
 }
 

@@ -1,26 +1,32 @@
 //! The arguments of `difato etcd take-over` and `difato etcd hand-back`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use cluster_tools::units;
 
 use super::record::Side;
+use crate::etcd::limits::LEAST_PAUSE_DEADLINE;
 
 const TAKE_OVER: &str = "\
 Run it in the operator's folder. It reaches the machines with ssh and sudo, checks etcd, shows its
 plan with the expected pause, and asks. Programs need not be stopped, and etcd's data is never
-deleted. If it is cut off, etcd's machines finish or undo the move by themselves. Like etcdctl, it
-reads ETCDCTL_USER, ETCDCTL_PASSWORD, ETCDCTL_CERT and ETCDCTL_KEY. See
+deleted. If it is cut off or the pause reaches its deadline, etcd's machines finish or undo the move
+by themselves. It also goes back to the front ends if etcd has failed after a hand-back. Like
+etcdctl, it reads ETCDCTL_USER, ETCDCTL_PASSWORD, ETCDCTL_CERT and ETCDCTL_KEY. See
 docs/tasks/moving-from-etcd.md.";
 
 const HAND_BACK: &str = "\
-It ends all writes to the space, restores it into a fresh folder for each member, and starts etcd.
-If it is cut off, etcd's machines finish or undo the move by themselves. Like etcdctl, it reads
-ETCDCTL_CERT and ETCDCTL_KEY. See docs/tasks/moving-from-etcd.md.";
+It tries etcd's unit, ends all writes to the space, restores it into a fresh folder for each member,
+and starts etcd. If it is cut off or the pause reaches its deadline, etcd's machines finish or undo
+the move by themselves. Like etcdctl, it reads ETCDCTL_CERT and ETCDCTL_KEY. See
+docs/tasks/moving-from-etcd.md.";
 
 const SETTLE: &str = "\
-Run it as root on one of etcd's machines. It needs no cluster folder. The unit difato-etcd-settle
-does the same by itself, so you need this command only if that unit's log asks for it. See
+Run it as root on one of etcd's machines. It needs no cluster folder, and says whether the machine
+knows the outcome. The unit difato-etcd-settle does the same by itself, so you need this command
+only if that unit's log asks for it. It refuses a --serve that goes against a known outcome. See
 docs/tasks/moving-from-etcd.md.";
 
 /// The subcommands of `difato etcd` that work on etcd's machines.
@@ -69,9 +75,8 @@ pub(crate) struct TakeOverArgs {
     /// Accept members that serve other machines without TLS. Their front ends then do so too.
     #[arg(long)]
     pub(super) allow_plain_http: bool,
-    /// Carry out the plan without asking.
-    #[arg(long)]
-    pub(super) yes: bool,
+    #[command(flatten)]
+    pub(super) common: MoveArgs,
 }
 
 #[derive(Args)]
@@ -82,14 +87,30 @@ pub(crate) struct HandBackArgs {
     /// Confirm that you have raised etcd's quota, which was too low for the data.
     #[arg(long)]
     pub(super) quota_raised: bool,
+    #[command(flatten)]
+    pub(super) common: MoveArgs,
+}
+
+#[derive(Args)]
+pub(crate) struct MoveArgs {
+    /// Allow a longer pause before it is ended [default: 30s, or three times the estimate].
+    #[arg(long, value_name = "TIME", value_parser = pause_deadline)]
+    pub(super) pause_deadline: Option<Duration>,
     /// Carry out the plan without asking.
     #[arg(long)]
     pub(super) yes: bool,
 }
 
+fn pause_deadline(text: &str) -> Result<Duration, String> {
+    match units::time(text)? {
+        time if time >= LEAST_PAUSE_DEADLINE => Ok(time),
+        _ => Err(format!("it can only lengthen the deadline of {LEAST_PAUSE_DEADLINE:?}")),
+    }
+}
+
 #[derive(Args)]
 pub(crate) struct SettleArgs {
-    /// Who serves if the cluster cannot tell the outcome. Choose the same on all machines.
+    /// Who serves if this machine cannot learn the outcome. First ask every machine without it.
     #[arg(long, value_name = "SIDE")]
     pub(super) serve: Option<Side>,
 }

@@ -2,16 +2,19 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `steps`, `survey`, `last_state` | the work on a member's machine |
+//! | `steps`, `survey`, `last_state`, `files` | the work on a member's machine |
 //! | `secrets` | what that machine keeps of the operator's access to etcd |
 //! | `calls`, `login` | the operator's side of those steps |
 //! | `space` | sizes the space, and keeps its leases |
 //! | `inward` | from etcd into the space, with the comparison |
 //! | `outward` | from the space into a snapshot |
+//! | `fall_back` | from the files of an etcd that has failed into the space |
 //!
 //! A snapshot holds secrets. So its files have no name, and vanish even if the command is killed.
 
 mod calls;
+mod fall_back;
+mod files;
 mod inward;
 mod last_state;
 mod login;
@@ -30,16 +33,17 @@ use anyhow::{Error, Result, anyhow};
 use cluster_tools::error::Exit;
 
 pub(crate) use self::calls::{await_etcd, check_users, status, thaw};
+pub(crate) use self::fall_back::{Files, check_members_unchanged, compare_files, import_files};
 pub(crate) use self::inward::{
     Copied, Copying, confirm, copy, freeze_and_copy, read_back, rehearse,
 };
-pub(crate) use self::login::leave_prompt;
+pub(crate) use self::login::{NoPasswordPrompt, is_prompting, leave_prompt};
 pub(crate) use self::outward::{
     Exported, Prepared, check_quota, confirm_export, export, measure, prepare_export,
 };
 pub(crate) use self::secrets::{Identity, forget_secrets};
 pub(crate) use self::space::{fit_space, keep_leases};
-pub(crate) use self::steps::{Step, check_quorum, get, serve, thaw_alone};
+pub(crate) use self::steps::{Step, await_etcd_briefly, check_quorum, get, serve, thaw_alone};
 pub(crate) use self::survey::forget_users;
 use super::space::Destination;
 use super::types::Found;
@@ -61,6 +65,13 @@ pub(crate) struct Rehearsal {
     /// Sentences for the plan.
     pub(crate) notes: Vec<String>,
     wanted: WantedSpace,
+}
+
+impl Rehearsal {
+    /// For a move that cannot be rehearsed, because etcd has failed.
+    pub(crate) fn guessed(pause: Duration) -> Rehearsal {
+        Rehearsal { pause, ..Rehearsal::default() }
+    }
 }
 
 /// Patroni writes `/NAMESPACE/SCOPE/initialize` once, and keeps it.

@@ -3,12 +3,14 @@
 //!
 //! After a drop it connects again and repeats the step, unless the run has lost the machine (O10).
 
+mod calls;
+mod connection;
+
 use std::fs::File;
-use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read, Seek, Write};
+use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::FileExt;
-use std::panic::resume_unwind;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, anyhow};
@@ -18,11 +20,14 @@ use cluster_tools::side_by_side::side_by_side;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+pub(super) use self::calls::{awaited_machines, cut};
+pub(super) use self::connection::Connection;
+use self::connection::is_drop;
 use super::agent::{Claim, Loaded, MAX_SILENCE, Step};
 use super::data::no_room;
 use super::record::Stored;
 use super::settler::GRACE;
-use super::wire::{self, BEAT_INTERVAL, StepError, Stream};
+use super::wire::{BEAT_INTERVAL, StepError};
 
 /// How long a run waits for a machine's lock. The machine may not have missed an earlier connection
 /// yet, or may be settling by itself.
@@ -35,6 +40,7 @@ const MAX_REPEATS: usize = 3;
 pub(crate) struct Link {
     machine: Arc<str>,
     state: Arc<Mutex<State>>,
+    knows_deadlines: bool,
 }
 
 struct State {
@@ -43,12 +49,6 @@ struct State {
     /// What a new connection resumes, unless Ctrl-C has ended the last one. A machine with release
     /// 0.5.0 takes no claim.
     claim: Option<(Claim, watch::Receiver<bool>)>,
-}
-
-struct Connection {
-    to: PipeWriter,
-    from: PipeReader,
-    ssh: JoinHandle<Result<u64>>,
 }
 
 /// The streams of a step. They are files, so that the step can be repeated.
@@ -74,15 +74,18 @@ impl Link {
         claim: &Claim,
         interrupt: watch::Receiver<bool>,
     ) -> Result<(Link, Stored)> {
-        let link = Link::open(machine)?;
+        let mut link = Link::open(machine)?;
         if let Err(why) = link.call::<()>(Step::Lock(Duration::from_secs(1))) {
             if !link.is_open() {
                 return Err(why);
             }
-            output::eprint(&format!("waiting for another run to end on {machine}"));
+            output::eprint_nonblocking(&format!(
+                "waiting for {machine}, which settles a move or serves another run"
+            ));
             link.call::<()>(Step::Lock(LOCK_PATIENCE))?;
         }
-        let Loaded { stored, knows_moves } = link.call(Step::Load)?;
+        let Loaded { stored, knows_moves, knows_deadlines } = link.call(Step::Load)?;
+        link.knows_deadlines = knows_deadlines;
         if knows_moves {
             link.call::<()>(Step::Claim(claim.clone()))?;
             link.state().claim = Some((claim.clone(), interrupt));
@@ -100,6 +103,7 @@ impl Link {
         Link {
             machine: machine.into(),
             state: Arc::new(Mutex::new(State { connection, claim: None })),
+            knows_deadlines: false,
         }
     }
 
@@ -118,6 +122,11 @@ impl Link {
     /// Whether the machine was locked, and knows the steps that have come after release 0.5.0.
     pub(super) fn knows_moves(&self) -> bool {
         self.state().claim.is_some()
+    }
+
+    /// The same for the steps that have come after release 0.6.0.
+    pub(super) fn knows_deadlines(&self) -> bool {
+        self.knows_deadlines
     }
 
     pub(crate) fn call<T: DeserializeOwned>(&self, step: impl Into<Step>) -> Result<T> {
@@ -147,21 +156,19 @@ impl Link {
     }
 }
 
+/// The text keeps its line breaks, because it can end with the lines of a log.
 fn refusal(machine: &str, StepError { text, is_bad_input }: &StepError) -> Error {
-    let text = format!("{machine}: {}", text.replace(char::is_control, " "));
+    let text = format!("{machine}: {}", text.replace(|c: char| c.is_control() && c != '\n', " "));
     if *is_bad_input { bad_input(text) } else { anyhow!(text) }
-}
-
-fn is_drop(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::BrokenPipe | ErrorKind::UnexpectedEof)
 }
 
 impl State {
     /// Replaces the connection on which this error has occurred, or notes why it has ended.
     fn recover(&mut self, machine: &str, error: io::Error, may_resume: bool) -> Result<()> {
         let lost = std::mem::replace(&mut self.connection, Err(String::new()));
-        let may_resume = may_resume && is_drop(&error);
-        let why = lost.expect("it was just used").close(error);
+        let lost = lost.expect("it was just used");
+        let may_resume = may_resume && is_drop(&error) && !lost.is_cut();
+        let why = lost.close(error);
         let resumed = match self.claim.as_ref().filter(|_| may_resume) {
             Some((claim, interrupt)) => resume(machine, claim, interrupt, why),
             None => Err(why),
@@ -192,48 +199,13 @@ fn resume(
         let step = Step::Resume(claim.clone(), LOCK_PATIENCE);
         match connection.exchange::<()>(&step, Streams::default()) {
             Ok(Ok(())) => {
-                output::eprint(&format!("connected to {machine} again"));
+                output::eprint_nonblocking(&format!("connected to {machine} again"));
                 return Ok(connection);
             }
             Ok(Err(refused)) => return Err(anyhow!(refused.text.replace(char::is_control, " "))),
+            Err(error) if connection.is_cut() => return Err(connection.close(error)),
             Err(error) => why = connection.close(error),
         }
-    }
-}
-
-impl Connection {
-    fn open(machine: &str) -> Result<Connection> {
-        let (input, to) = io::pipe().context("cannot create a pipe")?;
-        let (from, mut output) = io::pipe().context("cannot create a pipe")?;
-        let name = machine.to_owned();
-        let ssh = thread::spawn(move || {
-            let words = ["difato", "etcd", "member-steps"];
-            cluster_tools::converse(&name, &words, input.into(), move |answers| {
-                Ok(io::copy(answers, &mut output)?)
-            })
-        });
-        Ok(Connection { to, from, ssh })
-    }
-
-    fn exchange<T: DeserializeOwned>(
-        &mut self,
-        step: &Step,
-        streams: Streams<'_>,
-    ) -> io::Result<Result<T, StepError>> {
-        wire::send_message(&mut self.to, step)?;
-        wire::send_stream(&mut self.to, |to| io::copy(&mut streams.reader(), to))?;
-        io::copy(&mut Stream::new(&mut self.from), &mut streams.writer()?)?;
-        wire::receive_message(&mut self.from)
-    }
-
-    /// Returns what ssh has said, if that explains the `error`.
-    fn close(self, error: io::Error) -> Error {
-        drop((self.to, self.from));
-        if !is_drop(&error) {
-            return error.into();
-        }
-        let ended = self.ssh.join().unwrap_or_else(|panic| resume_unwind(panic));
-        ended.err().unwrap_or_else(|| anyhow!("the connection has ended"))
     }
 }
 
@@ -286,7 +258,7 @@ fn beat(machine: &str, state: &Weak<Mutex<State>>) {
         let Some(state) = state.upgrade() else { return };
         let Ok(mut state) = state.lock() else { return };
         let Ok(connection) = &mut state.connection else { return };
-        if let Err(error) = wire::send_beat(&mut connection.to)
+        if let Err(error) = connection.send_beat()
             && state.claim.is_some()
         {
             // The next step reports a failure.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 
@@ -18,6 +18,10 @@ use super::types::STATE_DIR;
 /// A reboot deletes it, so no run continues across one.
 const HOLDER: &str = "/run/difato-take-over.holder";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const OTHER_RUN: &str = "another take-over or hand-back is at work here, or --machines has two \
+    names for this machine; an interrupted run releases the machine when its last step has ended";
+const SETTLING: &str = "this machine is settling a move by itself, and a step of that takes long; \
+    see `journalctl -u difato-etcd-settle`";
 
 /// Whether this process has the lock, and may use it.
 static IS_HOLDER: AtomicBool = AtomicBool::new(false);
@@ -35,11 +39,10 @@ impl Lock {
 
     /// Locks it for the run that has had it last.
     pub(super) fn resume(token: u64, patience: Duration) -> Result<Lock> {
-        let is_holder = || fs::read_to_string(HOLDER).is_ok_and(|it| it == token.to_string());
         let overtaken = "this run has lost the machine to another run, a time-out or a reboot";
-        ensure!(is_holder(), overtaken);
+        ensure!(was_last_held_by(token), overtaken);
         let lock = Lock::wait(Path::new(STATE_DIR), patience)?;
-        ensure!(is_holder(), overtaken);
+        ensure!(was_last_held_by(token), overtaken);
         Ok(lock)
     }
 
@@ -60,11 +63,9 @@ impl Lock {
             if let Some(lock) = Lock::if_free(dir)? {
                 return Ok(lock);
             }
-            ensure!(
-                start.elapsed() < patience,
-                "another take-over or hand-back is at work here, or --machines has two names for \
-                 this machine; an interrupted run releases the machine when its last step has ended"
-            );
+            if start.elapsed() >= patience {
+                bail!(if was_last_held_by(0) { SETTLING } else { OTHER_RUN });
+            }
             thread::sleep(POLL_INTERVAL);
         }
     }
@@ -74,6 +75,10 @@ impl Drop for Lock {
     fn drop(&mut self) {
         IS_HOLDER.store(false, Ordering::Relaxed);
     }
+}
+
+pub(super) fn was_last_held_by(token: u64) -> bool {
+    fs::read_to_string(HOLDER).is_ok_and(|holder| holder == token.to_string())
 }
 
 /// The caller has the lock. No run has the token 0.

@@ -12,7 +12,9 @@
 //! | `tool`, `folders` | restore a snapshot beside the old data |
 //! | `initial_check` | keeps starting members from waiting for each other |
 //! | `placement` | checks that the unit starts etcd on that data |
-//! | `launch`, `trial` | start etcd on throwaway data before a hand-back |
+//! | `launch`, `trial` | run etcd's unit on throwaway data before a hand-back |
+//! | `replay` | applies the log of an etcd that has failed to a copy of its database |
+//! | `journal` | the end of a log, for an error |
 //! | `probe` | asks whoever answers at the member's address |
 //! | `guard` | keeps a front end from serving beside etcd |
 //! | `system` | runs programs, and changes files durably |
@@ -23,10 +25,12 @@ mod folders;
 mod front_end;
 mod guard;
 mod initial_check;
+mod journal;
 mod launch;
 mod placement;
 mod probe;
 pub(super) mod process;
+mod replay;
 pub(super) mod system;
 #[cfg(test)]
 mod tests;
@@ -55,8 +59,10 @@ use self::guard::note_stop;
 pub(crate) use self::initial_check::starts_in_turn;
 pub(crate) use self::probe::{check_v2, probe};
 use self::process::Process;
+pub(crate) use self::replay::replay;
+use self::system::Properties;
 use self::tool::Tool;
-pub(crate) use self::trial::Trial;
+pub(crate) use self::trial::{Trial, remove_trial};
 use super::kubeadm;
 use super::record::Side;
 use super::types::{Found, FrontEnd, NewEtcd, Seen, Starter};
@@ -138,6 +144,32 @@ pub(crate) fn prepare(found: &Found, front_end: &FrontEnd) -> Result<()> {
     front_end::set_up(found, front_end)
 }
 
+/// The same after a hand-back, whose etcd need not run. The first take-over has kept its tools.
+pub(crate) fn prepare_again(found: &Found, front_end: &FrontEnd) -> Result<()> {
+    front_end::set_up(found, front_end)
+}
+
+/// Whether the member has served other machines without TLS.
+pub(crate) fn has_plain_http(found: &Found) -> bool {
+    variables::has_plain_http(&Effective::recorded(found))
+}
+
+/// Fails if systemd has given up on a start of etcd. The kubelet never does.
+pub(crate) fn check_not_failed(found: &Found) -> Result<()> {
+    match &found.starter {
+        Starter::Unit(name) => unit::check_not_failed(name, &Properties::of(name)?),
+        Starter::StaticPod(_) => Ok(()),
+    }
+}
+
+/// Fails unless the member's folders are those that this way back has restored.
+pub(crate) fn check_restored_in_place(found: &Found, new: &NewEtcd) -> Result<()> {
+    for (fresh, live) in Folders::new(found, new)?.moves() {
+        ensure!(!fresh.exists(), "{} has not replaced {}", fresh.display(), live.display());
+    }
+    Ok(())
+}
+
 /// Returns when the member has ended, and nothing can start it again.
 pub(crate) fn stop_etcd(found: &Found) -> Result<()> {
     match &found.starter {
@@ -150,8 +182,14 @@ pub(crate) fn stop_etcd(found: &Found) -> Result<()> {
 /// Undoes [`stop_etcd`] and [`prepare`]. The member starts on its old data.
 pub(crate) fn resume_etcd(found: &Found) -> Result<()> {
     front_end::stop_if_running()?;
+    replay::remove_copy(found)?;
     match &found.starter {
-        Starter::Unit(name) => unit::start(name, &found.installed)?,
+        Starter::Unit(name) => {
+            // etcd would begin an empty store, and take writes.
+            let member = found.data_dir.join("member");
+            ensure!(member.is_dir(), "etcd's data is missing from {}", member.display());
+            unit::start(name, &found.installed)?;
+        }
         Starter::StaticPod(pod) => pod.resume()?,
     }
     front_end::remove()?;
@@ -170,9 +208,10 @@ pub(crate) fn release_front_end(found: &Found) -> Result<bool> {
 
 /// Checks that a snapshot of this size can be restored and served. Changes nothing.
 pub(crate) fn check_way_back(found: &Found, bytes: u64) -> Result<()> {
+    remove_trial()?;
     match &found.starter {
         Starter::Unit(name) => {
-            launch::remove_stand_in(name)?;
+            launch::stop(name)?;
             unit::check_can_start(name)?;
             placement::check_unchanged(name, found)?;
         }
@@ -202,15 +241,16 @@ pub(crate) fn discard_restored(found: &Found, new: &NewEtcd) -> Result<()> {
     }
 }
 
-/// Starts the member on the restored data, and undoes [`prepare`].
-pub(crate) fn start_restored(found: &Found, new: &NewEtcd) -> Result<()> {
+/// Starts the member on the restored data, and undoes [`prepare`]. A unit has the time `patience`
+/// to open that data.
+pub(crate) fn start_restored(found: &Found, new: &NewEtcd, patience: Duration) -> Result<()> {
     let folders = Folders::new(found, new)?;
     front_end::stop_if_running()?;
     match &found.starter {
         Starter::Unit(name) => {
             folders.move_into_place()?;
             unit::start(name, &found.installed)?;
-            placement::check_started(name, found)?;
+            placement::check_started(name, found, patience)?;
         }
         Starter::StaticPod(pod) => pod.start_on(&folders.fresh_member(), &new.token)?,
     }

@@ -1,27 +1,28 @@
 //! What each action of the [order](super::order) does to the real machines and the cluster.
 
+mod listing;
+mod pause;
 mod plans;
+mod pulses;
 mod space;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use cluster_folder::Folder;
-use cluster_folder::machines::{self, Machine, Machines};
+use anyhow::{Context, Error, Result, anyhow, ensure};
 use cluster_folder::shell::quote;
 use cluster_tools::error::bad_input;
 use cluster_tools::members::setup;
-use cluster_tools::output;
+use cluster_tools::output::{self, HeldWarnings};
 use cluster_tools::side_by_side::side_by_side;
 use coordination_client::MoveDirection;
-use shared_registers::cluster::Paths;
 
+use self::pause::Pause;
 use super::agent::{Claim, Loaded, Step};
 use super::link::{Link, on_each};
 use super::member::starts_in_turn;
-use super::order::{Action, Direction, World};
+use super::order::{Action, Direction, Route, World};
 use super::record::{Phase, Record, Rights, Side, Stored};
 use super::report::Probe;
 use super::space::{Destination, is_closed};
@@ -44,6 +45,7 @@ pub(super) struct Options {
     pub(super) machines: Vec<String>,
     pub(super) package: Option<PathBuf>,
     pub(super) yes: bool,
+    pub(super) pause_deadline: Option<Duration>,
     pub(super) quota_raised: bool,
     pub(super) allows_plain_http: bool,
     pub(super) json: bool,
@@ -60,8 +62,8 @@ struct Progress {
     copied: Option<data::Copied>,
     prepared: Option<data::Prepared>,
     exported: Option<data::Exported>,
-    paused_at: Option<Instant>,
-    pause: Option<Duration>,
+    /// That of the plan.
+    deadline: Duration,
     /// Whether etcd takes writes again after an undone take-over.
     has_thawed: bool,
     users_have_changed: bool,
@@ -76,22 +78,34 @@ pub(super) struct RealWorld<'a> {
     /// One for each machine of the options.
     links: Vec<Link>,
     progress: Progress,
+    pause: Pause,
+    /// Printing a warning would wait for a terminal that is stopped, so steps only collect them.
+    held_warnings: Option<HeldWarnings>,
 }
 
 impl World for RealWorld<'_> {
     fn connect(&mut self) -> Vec<Result<Stored>> {
+        let is_out_of_time = self.pause.give_up();
         self.cluster.interrupt.send_replace(false);
         self.progress.has_thawed = false;
+        if is_out_of_time {
+            let close = |link: &Link| Link::failed(link.machine(), &anyhow!("it was given up"));
+            self.links = self.links.iter().map(close).collect();
+        }
         let machines = &self.options.machines;
         let (claim, interrupt) = (&self.options.claim, &self.cluster.interrupt);
         let lock = |machine: &str| Link::lock(machine, claim, interrupt.subscribe());
+        let lock_again = |link: &Link| {
+            ensure!(!self.pause.is_lost(link.machine()), "{} does not answer", link.machine());
+            match link.call(Step::Load) {
+                Ok(Loaded { stored, .. }) => Ok((link.clone(), stored)),
+                Err(_) => lock(link.machine()),
+            }
+        };
         let results = match self.links.is_empty() {
             // ssh may ask for a password, so the first logins take turns.
             true => machines.iter().map(|machine| self.lock_or_install(machine, lock)).collect(),
-            false => side_by_side(&self.links, |link| match link.call(Step::Load) {
-                Ok(Loaded { stored, .. }) => Ok((link.clone(), stored)),
-                Err(_) => lock(link.machine()),
-            }),
+            false => side_by_side(&self.links, lock_again),
         };
         let links = machines.iter().zip(&results).map(|(machine, result)| match result {
             Ok((link, _)) => link.clone(),
@@ -106,6 +120,9 @@ impl World for RealWorld<'_> {
             return Err(super::no_take_over("these machines"));
         }
         self.progress.record = record.clone();
+        if !record.phase.is_settled() {
+            self.pause.find_begun();
+        }
         // A restore changes the id, also in the folders of the front ends.
         let id = cluster_id(&self.cluster.dir)?;
         let follows = |link: &Link| link.call::<Vec<u8>>(Step::ClusterId).is_ok_and(|it| it == id);
@@ -134,23 +151,34 @@ impl World for RealWorld<'_> {
 
     fn store(&mut self, stored: &Stored) -> Vec<Result<()>> {
         self.progress.has_stored = true;
+        self.pause.note("writing the record");
         let own = |link: &Link| Stored { machine: Some(link.machine().into()), ..stored.clone() };
-        side_by_side(&self.links, |link| link.call(Step::Store(own(link))))
+        let results = side_by_side(&self.links, |link| link.call(Step::Store(own(link))));
+        results.into_iter().map(|result| result.map_err(|why| self.explain(why))).collect()
     }
 
     fn act(&mut self, action: Action, record: &mut Record) -> Result<()> {
-        if let Some(line) = announcement(action) {
-            let since = self.progress.paused_at.map(|start| start.elapsed().as_secs_f64());
-            self.say(&since.map_or(line.into(), |since| format!("{line} (after {since:.1} s)")));
+        if matches!(action, Action::Plan(_)) {
+            self.end_steps();
+        } else if self.held_warnings.is_none() {
+            self.held_warnings = Some(HeldWarnings::begin());
         }
-        let result = self.carry_out(action, record);
+        match announcement(action) {
+            Some(activity) => self.pause.announce(activity),
+            None => self.pause.note(quiet_activity(action)),
+        }
+        let result = match self.pause.overrun() {
+            Some(overrun) => Err(Error::msg(overrun)),
+            None => self.carry_out(action, record),
+        };
         self.progress.record = record.clone();
         // Ctrl-C also ends ssh, so it explains whatever has failed.
-        self.cluster.check_interrupt().and(result)
+        self.cluster.check_interrupt().and(result).map_err(|why| self.explain(why))
     }
 
     fn undo(&mut self, record: &Record) -> Result<Side> {
         let id = record.move_id.context("the record names no move")?;
+        self.pause.note("asking for the outcome");
         let forgotten = "the cluster no longer knows this move, as after a restore";
         let outcome = self.cluster.undo(id).and_then(|outcome| outcome.context(forgotten));
         outcome.map(|outcome| record.side_after(outcome)).context(
@@ -158,15 +186,27 @@ impl World for RealWorld<'_> {
              says how to go on without the cluster",
         )
     }
+
+    fn failed_members(&mut self, record: &Record) -> Option<usize> {
+        let is_same = record.machines().len() == self.links.len()
+            && record.space == self.cluster.space.name()
+            && self.members(record).len() == self.links.len();
+        let has_all = self.links.iter().all(|link| link.is_open() && link.knows_deadlines());
+        if !(is_same && has_all && self.progress.is_ours && self.cluster.knows_moves().ok()?) {
+            return None;
+        }
+        self.pause.note("probing etcd");
+        Some(self.probe().iter().filter(|(_, seen)| *seen != Seen::Healthy(Side::Etcd)).count())
+    }
 }
 
 fn announcement(action: Action) -> Option<&'static str> {
     Some(match action {
-        Action::Begin(Direction::TakeOver) => "preparing the front ends",
+        Action::Begin(Route::FromRunningEtcd | Route::FromFiles) => "preparing the front ends",
         Action::Copy => "copying the data while writes go on",
         Action::Freeze => "pausing etcd's writes",
-        Action::StopEtcd => "stopping etcd",
-        Action::Confirm => "comparing the data",
+        Action::StopEtcd | Action::StopFailedEtcd => "stopping etcd",
+        Action::Confirm | Action::AdoptFiles => "comparing the data",
         Action::TryFrontEnds => "trying the front ends",
         Action::Commit(_) => "committing the move",
         Action::StartFrontEnds => "starting the front ends",
@@ -177,6 +217,17 @@ fn announcement(action: Action) -> Option<&'static str> {
         Action::StartRestored => "starting etcd",
         _ => return None,
     })
+}
+
+/// The words for a step that is named only if it takes long.
+fn quiet_activity(action: Action) -> &'static str {
+    match action {
+        Action::LimitPause => "setting the deadline",
+        Action::Thaw => "letting etcd take writes",
+        Action::CloseSpace => "closing the space",
+        Action::OpenSpace => "opening the space",
+        _ => "finishing the move",
+    }
 }
 
 /// Runs a step on all machines at the same time.
@@ -222,19 +273,40 @@ fn reached(members: &[Member]) -> Vec<Member> {
 
 impl<'a> RealWorld<'a> {
     pub(super) fn new(options: &'a Options, cluster: &'a Destination) -> Self {
-        RealWorld { options, cluster, links: Vec::new(), progress: Progress::default() }
+        RealWorld {
+            options,
+            cluster,
+            links: Vec::new(),
+            progress: Progress::default(),
+            pause: Pause::new(options.json, cluster.interrupt.clone()),
+            held_warnings: None,
+        }
     }
 
     /// For how long writes have paused, if this run has seen both ends.
     pub(super) fn pause(&self) -> Option<Duration> {
-        self.progress.pause
+        self.pause.length()
+    }
+
+    /// No step is left that could end a pause, so the command may wait for its terminal again.
+    pub(super) fn end_steps(&mut self) {
+        self.pause.leave();
+        self.held_warnings = None;
+    }
+
+    /// When the time of the pause is over, steps fail in many ways, which all have that one cause.
+    fn explain(&self, why: Error) -> Error {
+        self.pause.overrun().map_or(why, Error::msg)
     }
 
     /// O11: what answers at each member's address now. It needs no lock.
     pub(super) fn probe(&self) -> Probe {
         let record = &self.progress.record;
+        let pause = &self.pause;
         let mut seen = side_by_side(&self.members(record), |member| {
-            (member.link.machine().to_owned(), probe(member, record).unwrap_or(Seen::Unreached))
+            let machine = member.link.machine();
+            let seen = if pause.is_lost(machine) { None } else { probe(member, record).ok() };
+            (machine.to_owned(), seen.unwrap_or(Seen::Unreached))
         });
         let serves = |seen: &Seen| *seen == Seen::Healthy(Side::FrontEnds);
         if seen.iter().any(|(_, it)| serves(it))
@@ -250,7 +322,7 @@ impl<'a> RealWorld<'a> {
         self.progress.has_stored
     }
 
-    /// A closed terminal must not end a run.
+    /// Waits for the terminal, so it is not for a pause. A closed terminal must not end a run.
     pub(super) fn say(&self, line: &str) {
         let line = line.replace(char::is_control, " ");
         if self.options.json || output::print(&line).is_err() {
@@ -288,28 +360,19 @@ impl<'a> RealWorld<'a> {
         let new = record.new_etcd();
         let progress = &mut self.progress;
         match action {
-            Action::Plan(Direction::TakeOver) => self.plan_take_over(record)?,
-            Action::Plan(Direction::HandBack) => self.plan_hand_back(members, record)?,
-            Action::Begin(Direction::TakeOver) => self.begin_take_over(record)?,
-            Action::Begin(Direction::HandBack) if !self.links.iter().all(Link::knows_moves) => {
-                cluster.leave_move();
-                record.move_id = None;
-            }
-            Action::Begin(Direction::HandBack) => {
-                let rights = || record.rights.clone().context("the record names no clients");
-                let (id, _) = cluster.begin(MoveDirection::Outward, || self.clients(), rights)?;
-                record.move_id = id;
-            }
+            Action::Plan(Route::FromRunningEtcd) => self.plan_take_over(record)?,
+            Action::Plan(Route::FromFiles) => self.plan_from_files(members, record)?,
+            Action::Plan(Route::ToEtcd) => self.plan_hand_back(members, record)?,
+            Action::Begin(route) => self.begin(route, record)?,
             Action::PrepareFrontEnds => self.prepare_front_ends(members, record)?,
             Action::Copy => progress.copying = Some(data::copy(members, cluster)?),
+            Action::LimitPause => self.limit_pause(members, record)?,
             Action::Freeze => {
-                progress.paused_at = Some(Instant::now());
-                data::freeze_and_copy(
-                    members,
-                    cluster,
-                    progress.copying.as_mut().expect("it was begun"),
-                )?;
+                let copying = progress.copying.as_mut().expect("it was begun");
+                data::freeze_and_copy(members, cluster, copying)?;
             }
+            Action::StopFailedEtcd => on_all(members, Step::StopEtcd)?,
+            Action::AdoptFiles => self.adopt_files(members, record)?,
             Action::StopEtcd => {
                 // The alarm does not keep a member from being added, or the v2 store from changing.
                 // These checks also show that the run still has all machines (O10).
@@ -342,6 +405,11 @@ impl<'a> RealWorld<'a> {
                 progress.copied = None;
                 start_etcd(members, Step::ResumeEtcd)?;
             }
+            // A take-over from files raises no alarm.
+            Action::Thaw if record.has_restored_etcd() => {
+                on_all(members, Step::AwaitEtcdBriefly)?;
+                self.pause.leave();
+            }
             Action::Thaw => self.thaw(members)?,
             Action::DiscardCopy | Action::ForgetFrontEnds | Action::Conclude
                 if !progress.is_ours => {}
@@ -350,10 +418,7 @@ impl<'a> RealWorld<'a> {
                 on_pods(members, Step::PreparePod)?;
                 progress.prepared = Some(data::prepare_export(cluster)?);
             }
-            Action::StopFrontEnds => {
-                progress.paused_at = Some(Instant::now());
-                on_all(members, Step::StopFrontEnd)?;
-            }
+            Action::StopFrontEnds => on_all(members, Step::StopFrontEnd)?,
             Action::CloseSpace => cluster.close()?,
             Action::Restore => self.restore(members, &new)?,
             Action::DiscardRestored => {
@@ -362,7 +427,7 @@ impl<'a> RealWorld<'a> {
             Action::StartRestored => self.start_restored(members, &new)?,
             Action::ForgetFrontEnds => {
                 self.check_has_machine()?;
-                self.mark_serving(false).and(self.exclude_others(record))?;
+                self.mark_serving(false).and(self.list_others(record))?;
             }
             Action::Conclude => {
                 // The report rests on the probe, and `status` shows what is left.
@@ -382,15 +447,57 @@ impl<'a> RealWorld<'a> {
         all.pop().context("etcd has no member")
     }
 
+    /// Whether the machines end a pause that lasts too long (O14).
+    fn is_deadline_enforced(&self, record: &Record) -> bool {
+        record.move_id.is_some() && self.links.iter().all(Link::knows_deadlines)
+    }
+
+    fn begin(&self, route: Route, record: &mut Record) -> Result<()> {
+        if route != Route::ToEtcd {
+            self.begin_take_over(route, record)?;
+        } else if self.links.iter().all(Link::knows_moves) {
+            let rights = || record.rights.clone().context("the record names no clients");
+            (record.move_id, _) =
+                self.cluster.begin(MoveDirection::Outward, || self.clients(), rights)?;
+        } else {
+            self.cluster.leave_move();
+            record.move_id = None;
+        }
+        if self.is_deadline_enforced(record) {
+            self.pause.send_pulses(&self.options.machines, self.options.claim.token);
+        }
+        Ok(())
+    }
+
+    fn limit_pause(&mut self, members: &[Member], record: &Record) -> Result<()> {
+        let deadline = self.progress.deadline;
+        self.pause.begin(deadline);
+        if self.is_deadline_enforced(record) {
+            on_all(members, |_| Step::LimitPause(deadline))?;
+        }
+        Ok(())
+    }
+
     fn prepare_front_ends(&self, members: &[Member], record: &Record) -> Result<()> {
-        let front_end = FrontEnd {
-            space: record.space.clone(),
-            requires_auth: record.has_auth,
-            client_urls: members.iter().flat_map(|it| it.found.client_urls.clone()).collect(),
-            etcd_version: record.etcd_version.clone(),
-            allows_plain_http: self.options.allows_plain_http,
-        };
-        on_all(members, |found| Step::Prepare(found, front_end.clone()))
+        let mut front_end: FrontEnd = record.front_end();
+        front_end.allows_plain_http |= self.options.allows_plain_http;
+        let step = if record.has_restored_etcd() { Step::PrepareAgain } else { Step::Prepare };
+        on_all(members, |found| step(found, front_end.clone()))
+    }
+
+    fn adopt_files(&mut self, members: &[Member], record: &mut Record) -> Result<()> {
+        self.progress.copied = Some(match data::compare_files(members, self.cluster)? {
+            data::Files::Unchanged(copied) => {
+                self.pause.announce("reopening the space, because etcd's files show no change");
+                copied
+            }
+            data::Files::Changed(files) => {
+                self.pause.announce("importing etcd's files, because they differ from the space");
+                data::import_files(members, self.cluster, files)?
+            }
+        });
+        record.copy = self.cluster.info().map(|info| (info.id, info.entries))?;
+        Ok(())
     }
 
     fn thaw(&mut self, members: &[Member]) -> Result<()> {
@@ -398,7 +505,7 @@ impl<'a> RealWorld<'a> {
         ensure!(!reached.is_empty(), "no machine answers");
         data::thaw(&reached)?;
         self.progress.has_thawed = true;
-        self.progress.paused_at = None;
+        self.pause.leave();
         reached.retain(|member| member.link.knows_moves());
         if let Some(warning) = data::check_users(&reached)? {
             self.progress.users_have_changed = true;
@@ -419,25 +526,33 @@ impl<'a> RealWorld<'a> {
         };
         // The next step reports a failure.
         if !side_by_side(members, release).contains(&false) {
-            self.end_pause();
+            self.pause.end();
         }
-        let started = on_all(members, Step::StartFrontEnd).inspect(|()| self.end_pause());
+        let started = on_all(members, Step::StartFrontEnd).inspect(|()| self.pause.end());
         drop(keeper);
         self.check_has_machine()?;
-        let listed = self.mark_serving(true).and(self.exclude_others(record));
+        let listed = self.mark_serving(true).and(self.list_others(record));
         started.and(listed).and(on_pods(members, Step::FinishTakeOver))
     }
 
     fn start_restored(&mut self, members: &[Member], new: &NewEtcd) -> Result<()> {
         self.progress.exported = None;
-        let started = start_etcd(members, |found| Step::StartRestored(found, new.clone()));
+        // A take-over goes back to the front ends if etcd does not come up soon (O15).
+        let is_brief = self.options.direction == Direction::TakeOver
+            && self.links.iter().all(Link::knows_deadlines);
+        let start = if is_brief { Step::StartRestoredBriefly } else { Step::StartRestored };
+        let started = start_etcd(members, |found| start(found, new.clone()));
         let reached = reached(members);
         // A machine that answers can be repaired. Only a lost one is passed over.
         if started.is_err() && (reached.len() == members.len() || reached.is_empty()) {
             return started;
         }
-        data::await_etcd(&reached)?;
-        self.end_pause();
+        if is_brief {
+            on_all(&reached, Step::AwaitEtcdBriefly)?;
+        } else {
+            data::await_etcd(&reached)?;
+        }
+        self.pause.end();
         started.and(on_pods(members, Step::FinishHandBack))
     }
 
@@ -450,45 +565,5 @@ impl<'a> RealWorld<'a> {
         };
         on_each(members, restore)?;
         data::confirm_export(self.cluster, file)
-    }
-
-    fn end_pause(&mut self) {
-        if let Some(start) = self.progress.paused_at.take() {
-            self.progress.pause = Some(start.elapsed());
-        }
-    }
-
-    /// The listed front ends of the space that are not on etcd's machines.
-    fn other_front_ends(&self, record: &Record) -> Result<Vec<Machine>> {
-        let listed = Machines::load(&Paths::new(&self.cluster.dir))?;
-        let others = listed.active().filter(|it| {
-            it.front_end == Some(machines::FrontEnd::Serving)
-                && it.front_end_spaces.contains(&record.space)
-                && !self.options.machines.iter().any(|own| own.eq_ignore_ascii_case(&it.name))
-        });
-        Ok(others.cloned().collect())
-    }
-
-    /// Notes who has lost the space in a move, so that no restore or upgrade starts them.
-    fn exclude_others(&self, record: &Record) -> Result<()> {
-        if !matches!(record.phase, Phase::Switched | Phase::Returned) {
-            return Ok(());
-        }
-        let folder = Folder::lock(&self.cluster.dir)?;
-        for mut other in self.other_front_ends(record)? {
-            // One with the keys of several spaces may serve another of them.
-            if other.front_end_spaces.len() == 1 {
-                other.front_end = Some(machines::FrontEnd::Excluded);
-                folder.list_machine(&other)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn mark_serving(&self, serves: bool) -> Result<()> {
-        // A folder from older saved keys lacks these machines, and must still finish a run.
-        let listed = Machines::load(&Paths::new(&self.cluster.dir))?;
-        let mut machines = self.options.machines.iter().filter(|it| listed.find(it).is_some());
-        machines.try_for_each(|machine| setup::mark_serving(&self.cluster.dir, machine, serves))
     }
 }

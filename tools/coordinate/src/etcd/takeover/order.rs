@@ -1,4 +1,4 @@
-//! The order of the steps in both directions (O1 to O6, O8 to O11). It does no I/O of its own.
+//! The order of the steps in both directions (O1 to O6, O8 to O15). It does no I/O of its own.
 //!
 //! A run that fails does what a second run would do: it connects anew, reads the record, and
 //! settles what that has left open. [`alone`] is what a machine does if no run comes.
@@ -7,9 +7,9 @@ pub(super) mod alone;
 #[cfg(test)]
 mod tests;
 
-use anyhow::{Error, Result};
+use anyhow::{Error, Result, bail, ensure};
 
-use super::record::{Alone, Phase, Record, Side, Stage, Stored};
+use super::record::{Phase, Record, Side, Stage, Stored};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Direction {
@@ -26,21 +26,42 @@ impl Direction {
     }
 }
 
+/// The three kinds of move.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Route {
+    FromRunningEtcd,
+    /// O15: after a hand-back whose etcd has failed.
+    FromFiles,
+    ToEtcd,
+}
+
+impl Route {
+    pub(super) fn direction(self) -> Direction {
+        if self == Route::ToEtcd { Direction::HandBack } else { Direction::TakeOver }
+    }
+}
+
 /// A step. One for the machines is done on all that answer, and fails unless it is done on all.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Action {
     /// Checks all machines, asks the operator, and fills in the record. It disturbs nobody.
-    Plan(Direction),
-    /// Begins the move in the cluster. A take-over also closes and empties the space.
-    Begin(Direction),
+    Plan(Route),
+    /// Begins the move in the cluster. A take-over also closes the space, and one from a running
+    /// etcd empties it.
+    Begin(Route),
     PrepareFrontEnds,
     /// Copies etcd while it takes writes.
     Copy,
+    /// Gives each machine the deadline of the pause.
+    LimitPause,
     /// Raises the alarm, and copies the last changes.
     Freeze,
     StopEtcd,
     /// Completes the copy, and compares it with the disks of the stopped members.
     Confirm,
+    StopFailedEtcd,
+    /// Makes the space hold what the files of the stopped members do.
+    AdoptFiles,
     /// Starts the front ends, but holds them back from serving.
     TryFrontEnds,
     /// Asks the cluster to decide for the other side. Fails unless it does.
@@ -74,6 +95,9 @@ pub(super) trait World {
     fn act(&mut self, action: Action, record: &mut Record) -> Result<()>;
     /// Asks the cluster to undo the record's move. Returns the side of its first decision.
     fn undo(&mut self, record: &Record) -> Result<Side>;
+    /// On how many of the record's machines etcd does not serve. `None` unless the run has them
+    /// all, and can take over from their files.
+    fn failed_members(&mut self, record: &Record) -> Option<usize>;
 }
 
 /// How a run has failed.
@@ -94,21 +118,32 @@ pub(super) enum Failure {
 /// Moves the service, or finishes a move.
 pub(super) fn run(world: &mut impl World, direction: Direction) -> Result<(), Failure> {
     let mut run = Run::begin(world).map_err(Failure::Unread)?;
-    if let Err(why) = run.settle() {
-        // A front end that cannot start must not bar the way back.
-        if direction == Direction::TakeOver || run.side() != Some(Side::FrontEnds) {
-            return Err(Failure::Unsettled(run.side(), why));
-        }
+    let settled = run.settle();
+    let route = match direction {
+        Direction::TakeOver if run.has_etcd_failed() => Route::FromFiles,
+        Direction::TakeOver => Route::FromRunningEtcd,
+        Direction::HandBack => Route::ToEtcd,
+    };
+    // A side that cannot start must not bar the move away from it.
+    let leaves_failed_side = match route {
+        Route::FromRunningEtcd => false,
+        Route::FromFiles => true,
+        Route::ToEtcd => run.side() == Some(Side::FrontEnds),
+    };
+    if let Some(why) = settled.err().filter(|_| !leaves_failed_side) {
+        return Err(Failure::Unsettled(run.side(), why));
     }
     if run.has_arrived(direction) {
         return Ok(());
     }
-    run.act(Action::Plan(direction)).map_err(Failure::Refused)?;
-    let Err(cause) = run.switch(direction).and_then(|()| run.settle()) else { return Ok(()) };
+    run.act(Action::Plan(route)).map_err(Failure::Refused)?;
+    let Err(cause) = run.switch(route).and_then(|()| run.settle()) else { return Ok(()) };
     let unsettled = |side, why: Error| {
-        let cause = format!("{cause:#}");
-        let is_same = cause == format!("{why:#}");
-        Failure::Unsettled(side, if is_same { why } else { why.context(cause + "; after that") })
+        let (cause, why) = (format!("{cause:#}"), format!("{why:#}"));
+        // A log's lines may differ between two failures of one step.
+        let is_same = cause.lines().next() == why.lines().next();
+        let text = if is_same { why } else { format!("{cause}\nafter that, {why}") };
+        Failure::Unsettled(side, Error::msg(text))
     };
     let known_run = run.known_run;
     let mut run = Run::begin(world).map_err(|why| unsettled(None, why))?;
@@ -131,32 +166,85 @@ fn all<T>(results: Vec<Result<T>>) -> Result<Vec<T>> {
     results.into_iter().collect()
 }
 
+/// O13: fails if a side that was chosen by hand may not be the one that serves everywhere. A run
+/// would otherwise stop one of two sides, and drop its writes.
+///
+/// `copies` are those with the record's move. Returns whether the choice stands in for an outcome.
+fn check_choices(
+    world: &mut impl World,
+    record: &Record,
+    copies: &[&Stored],
+    machines: usize,
+) -> Result<bool> {
+    let chosen = copies.iter().find_map(|copy| copy.chosen_side());
+    let Some(chosen) = chosen.filter(|_| !record.phase.is_settled()) else { return Ok(false) };
+    let count = |side| {
+        let has_side = |copy: &&&Stored| copy.chosen_side().or(copy.known_side()) == Some(side);
+        copies.iter().filter(has_side).count()
+    };
+    if count(chosen.other()) > 0 {
+        bail!(
+            "etcd's machines follow different sides, so both may have taken writes; see \
+             docs/tasks/moving-from-etcd.md#if-both-sides-serve"
+        );
+    }
+    if copies.iter().any(|copy| copy.known_side() == Some(chosen)) {
+        return Ok(false);
+    }
+    if count(chosen) == machines {
+        return Ok(true);
+    }
+    ensure!(
+        world.undo(record).is_ok_and(|outcome| outcome == chosen),
+        "a side was chosen by hand, but not all of etcd's machines are known to have it; run `sudo \
+         difato etcd settle` on each, and see \
+         docs/tasks/moving-from-etcd.md#if-the-cluster-fails-at-the-commit"
+    );
+    Ok(false)
+}
+
 /// [`majority`] or [`all`].
 type Enough = fn(Vec<Result<()>>) -> Result<Vec<()>>;
 
 struct Run<'a, W> {
     world: &'a mut W,
+    machines: usize,
     /// The newest copy, with this run's number as `last_run`.
     stored: Stored,
     /// The record with what the steps have added since it was stored.
     record: Record,
     /// The highest run number that this run has read or stored.
     known_run: u64,
-    /// What some machine has done about the record's move by itself.
-    alone: Option<Alone>,
+    /// The outcome of the record's move, if machines have followed one by themselves.
+    followed: Option<Side>,
+    /// Whether that is only the operator's choice, with which the cluster may not agree.
+    is_by_hand: bool,
 }
 
 impl<'a, W: World> Run<'a, W> {
     fn begin(world: &'a mut W) -> Result<Self> {
-        let copies = majority(world.connect())?;
+        let answers = world.connect();
+        let machines = answers.len();
+        let copies = majority(answers)?;
         let known_run = copies.iter().map(|copy| copy.last_run).max().unwrap_or(0);
         let newest = copies.iter().max_by_key(|copy| copy.version).cloned().unwrap_or_default();
         let record = newest.record.clone();
         world.recognise(&record)?;
-        let of_move = copies.iter().filter(|copy| copy.record.move_id == record.move_id);
-        let alone = of_move.filter_map(|copy| copy.alone).max_by_key(|it| it.is_by_hand);
+        let of_move: Vec<&Stored> =
+            copies.iter().filter(|copy| copy.record.move_id == record.move_id).collect();
+        let followed = of_move.iter().find_map(|copy| copy.alone).map(|alone| alone.side);
+        let is_by_hand = check_choices(world, &record, &of_move, machines)?;
         let stored = Stored { last_run: known_run.saturating_add(1), alone: None, ..newest };
-        Ok(Run { world, stored, record, known_run, alone })
+        Ok(Run { world, machines, stored, record, known_run, followed, is_by_hand })
+    }
+
+    /// O15: after a hand-back that is complete, one member that fails is etcd's own trouble.
+    fn has_etcd_failed(&mut self) -> bool {
+        if !self.stored.record.has_restored_etcd() {
+            return false;
+        }
+        let needed = if self.phase().is_settled() { self.machines } else { 1 };
+        self.world.failed_members(&self.record).is_some_and(|failed| failed >= needed)
     }
 
     fn phase(&self) -> Phase {
@@ -199,21 +287,26 @@ impl<'a, W: World> Run<'a, W> {
     }
 
     /// O3, O6: all steps up to the record from which the other side has the data.
-    fn switch(&mut self, direction: Direction) -> Result<()> {
+    fn switch(&mut self, route: Route) -> Result<()> {
         use Action::*;
-        let (moving, actions, moved): (_, &[Action], _) = match direction {
-            Direction::TakeOver => (
+        let (moving, actions, moved): (_, &[Action], _) = match route {
+            Route::FromRunningEtcd => (
                 Phase::Taking,
-                &[PrepareFrontEnds, Copy, Freeze, StopEtcd, Confirm, TryFrontEnds],
+                &[PrepareFrontEnds, Copy, LimitPause, Freeze, StopEtcd, Confirm, TryFrontEnds],
                 Phase::Switched,
             ),
-            Direction::HandBack => (
+            Route::FromFiles => (
+                Phase::Taking,
+                &[PrepareFrontEnds, LimitPause, StopFailedEtcd, AdoptFiles, TryFrontEnds],
+                Phase::Switched,
+            ),
+            Route::ToEtcd => (
                 Phase::Returning,
-                &[PrepareWayBack, StopFrontEnds, CloseSpace, Restore],
+                &[PrepareWayBack, LimitPause, StopFrontEnds, CloseSpace, Restore],
                 Phase::Returned,
             ),
         };
-        self.act(Begin(direction))?;
+        self.act(Begin(route))?;
         self.record.stage = Stage::Open;
         self.write(moving, all)?;
         actions.iter().try_for_each(|action| self.act(*action))?;
@@ -221,19 +314,19 @@ impl<'a, W: World> Run<'a, W> {
             // O9: from here on, no machine undoes the move without asking the cluster.
             self.record.stage = Stage::Committing;
             self.write(moving, all)?;
-            self.act(Commit(direction))?;
+            self.act(Commit(route.direction()))?;
         }
         self.write(moved, majority)
     }
 
     /// O8: learns the outcome of a move that may have been committed.
     fn decide(&mut self) -> Result<()> {
-        let side = match self.alone {
-            Some(alone) => alone.side,
+        let side = match self.followed {
+            Some(side) => side,
             None => self.world.undo(&self.record)?,
         };
         // The cluster may not agree with an operator's choice, so the record alone counts.
-        if self.alone.is_some_and(|alone| alone.is_by_hand) {
+        if self.is_by_hand {
             self.record.move_id = None;
         }
         self.record.decide(side);

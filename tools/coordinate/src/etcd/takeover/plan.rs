@@ -1,14 +1,16 @@
-//! The text of the two plans. What the checks have found goes in, and lines come out.
+//! The text of the plans. What the checks have found goes in, and lines come out.
 
 use std::time::Duration;
 
 use anyhow::Result;
 use indicatif::HumanBytes;
 
+use super::agent::MAX_SILENCE;
 use super::data::Rehearsal;
 use super::member::election_timeout;
 use super::record::Record;
-use super::types::Starter;
+use super::types::{Found, Starter};
+use crate::etcd::limits::{DEADLINE_FACTOR, LEAST_PAUSE_DEADLINE};
 use crate::print::counted;
 
 /// The allowance for stopping one side and starting the other, without etcd's election. No
@@ -19,8 +21,36 @@ const TO_PODS: Duration = Duration::from_millis(3500);
 /// Above this pause, a primary of Patroni may step down.
 const PATRONI_SECONDS: u64 = 5;
 
+pub(super) struct Plan {
+    pub(super) lines: Vec<String>,
+    /// How long the pause may last (O14).
+    pub(super) deadline: Duration,
+}
+
+impl Plan {
+    /// Adds the deadline for a pause with this estimate. `asked` is that of the flag.
+    fn new(mut lines: Vec<String>, estimate: Duration, asked: Option<Duration>) -> Plan {
+        let whole_seconds = |time: Duration| Duration::from_secs_f64(time.as_secs_f64().ceil());
+        let least = LEAST_PAUSE_DEADLINE.max(DEADLINE_FACTOR * whole_seconds(estimate));
+        let deadline = least.max(whole_seconds(asked.unwrap_or_default()));
+        lines.push(format!(
+            "The pause has a deadline of {} s, which --pause-deadline can lengthen. At that time, \
+             or when a machine has been silent for {} s, the move is undone unless it is \
+             committed.",
+            deadline.as_secs(),
+            MAX_SILENCE.as_secs()
+        ));
+        Plan { lines, deadline }
+    }
+}
+
 /// `outdated` is the number of keys that the last way back has left in the space.
-pub(super) fn take_over(record: &Record, data: &Rehearsal, outdated: u64) -> Result<Vec<String>> {
+pub(super) fn take_over(
+    record: &Record,
+    data: &Rehearsal,
+    outdated: u64,
+    deadline: Option<Duration>,
+) -> Result<Plan> {
     let pause = data.pause + TO_FRONT_ENDS;
     let space = &record.space;
     let mut lines = vec!["Front ends replace these members of etcd:".to_owned()];
@@ -43,6 +73,13 @@ pub(super) fn take_over(record: &Record, data: &Rehearsal, outdated: u64) -> Res
             notes.extend(pod.check_pause(pause)?);
         }
     }
+    if !record.members.iter().all(|(_, found)| has_extensive_metrics(found)) {
+        notes.push(
+            "etcd's alert etcdGRPCRequestsSlow can now fire. A front end always exports its \
+             series, and etcd does so only with --metrics=extensive."
+                .into(),
+        );
+    }
     for note in notes.iter().map(|note| format!("note: {note}")) {
         if !lines.contains(&note) {
             lines.push(note);
@@ -53,10 +90,39 @@ pub(super) fn take_over(record: &Record, data: &Rehearsal, outdated: u64) -> Res
         "If the take-over must be undone after etcd's stop, etcd's election adds about {} s.",
         election(record).as_secs_f64().ceil()
     ));
-    Ok(lines)
+    Ok(Plan::new(lines, pause, deadline))
 }
 
-pub(super) fn hand_back(record: &Record, data: &Rehearsal) -> Vec<String> {
+fn has_extensive_metrics(found: &Found) -> bool {
+    found.settings.iter().any(|(name, value)| name == "metrics" && value.trim() == "extensive")
+}
+
+/// `seen` says who serves now.
+pub(super) fn from_files(
+    record: &Record,
+    data: &Rehearsal,
+    seen: &str,
+    deadline: Option<Duration>,
+) -> Plan {
+    let space = &record.space;
+    let mut lines = vec![
+        format!("etcd has failed after the hand-back: {seen}."),
+        "Front ends with the settings of the earlier take-over replace these members:".to_owned(),
+    ];
+    lines.extend(members(record));
+    lines.extend([
+        "All members are stopped and disabled, and their data is kept.".to_owned(),
+        format!(
+            "If their files have no other keys, leases or users, the space {space} is reopened."
+        ),
+        "Otherwise its contents are replaced with those of the files.".to_owned(),
+        "The clients that could use the space before the hand-back can do so again.".to_owned(),
+    ]);
+    lines.extend(data.notes.iter().map(|note| format!("note: {note}")));
+    Plan::new(lines, data.pause + TO_FRONT_ENDS, deadline)
+}
+
+pub(super) fn hand_back(record: &Record, data: &Rehearsal, deadline: Option<Duration>) -> Plan {
     let has_pod = record.members.iter().any(|(_, it)| matches!(it.starter, Starter::StaticPod(_)));
     let pause = data.pause + election(record) + if has_pod { TO_PODS } else { TO_UNITS };
     let mut lines = vec!["These members of etcd replace their front ends:".to_owned()];
@@ -70,7 +136,7 @@ pub(super) fn hand_back(record: &Record, data: &Rehearsal) -> Vec<String> {
     }
     lines.extend(data.notes.iter().map(|note| format!("note: {note}")));
     lines.extend(about_pause(pause, &data.lease_ttls, data.has_patroni));
-    lines
+    Plan::new(lines, pause, deadline)
 }
 
 /// Each member waits for a random time between one and two of its time-outs.
@@ -123,6 +189,18 @@ fn about_pause(pause: Duration, lease_ttls: &[u64], has_patroni: bool) -> Vec<St
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn o14_the_deadline_is_30_s_or_three_estimates_and_a_flag_only_lengthens_it() {
+        for (estimate_ms, asked, expected) in
+            [(2000, None, 30), (10_001, None, 33), (2000, Some(45), 45), (20_000, Some(45), 60)]
+        {
+            let estimate = Duration::from_millis(estimate_ms);
+            let plan = Plan::new(Vec::new(), estimate, asked.map(Duration::from_secs));
+            assert_eq!(plan.deadline, Duration::from_secs(expected));
+            assert!(plan.lines[0].contains(&format!("a deadline of {expected} s")));
+        }
+    }
 
     #[test]
     fn the_plan_warns_of_short_leases_and_above_5_s_of_patroni() {

@@ -11,7 +11,8 @@ use coordination_client::{MoveOutcome, SpaceOptions, Who};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::types::{Found, NewEtcd, Peer};
+use super::member;
+use super::types::{Found, FrontEnd, NewEtcd, Peer};
 
 const FILE: &str = "record.json";
 const FORMAT: u64 = 1;
@@ -57,6 +58,23 @@ pub(crate) enum Side {
     FrontEnds,
 }
 
+impl Side {
+    pub(super) fn other(self) -> Side {
+        match self {
+            Side::Etcd => Side::FrontEnds,
+            Side::FrontEnds => Side::Etcd,
+        }
+    }
+
+    /// The value of `--serve`.
+    pub(super) fn flag(self) -> &'static str {
+        match self {
+            Side::Etcd => "etcd",
+            Side::FrontEnds => "front-ends",
+        }
+    }
+}
+
 /// Whether a move in the phase `taking` or `returning` may have been committed (O9).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -77,6 +95,15 @@ pub(super) struct Alone {
     /// Whether an operator has chosen the side, because the outcome was unknown.
     pub(super) is_by_hand: bool,
     pub(super) progress: Progress,
+    /// Whether the other side may run here, because an operator had chosen that one (O13).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) corrects_choice: bool,
+}
+
+impl Alone {
+    pub(super) fn first(side: Side, is_by_hand: bool) -> Alone {
+        Alone { side, is_by_hand, progress: Progress::Decided, corrects_choice: false }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -110,6 +137,20 @@ impl Rights {
         Rights { read, add: Who::NOBODY, take: Who::NOBODY, administer: Who::NOBODY }
     }
 
+    /// These rights, with those to read and to write for further clients.
+    pub(super) fn with_users(mut self, users: &[u32]) -> Rights {
+        for right in [&mut self.read, &mut self.add, &mut self.take] {
+            if let Who::Only(clients) = right {
+                clients.extend(users);
+            }
+        }
+        self
+    }
+
+    pub(super) fn lets_write(&self, client: u32) -> bool {
+        self.add.includes(client)
+    }
+
     pub(super) fn of(options: SpaceOptions) -> Rights {
         let SpaceOptions { read, add, take, administer, .. } = options;
         Rights { read, add, take, administer }
@@ -140,7 +181,7 @@ pub(super) struct Record {
     pub(super) earlier_rights: Option<Rights>,
     /// The id of the space that has the data, and its number of keys when it was last seen.
     pub(super) copy: (u64, u64),
-    /// The token of the latest way back.
+    /// The token of the latest way back. A take-over from a running etcd empties it.
     pub(super) token: String,
     /// The id of the space that the latest way back has copied.
     pub(super) returned_space: Option<u64>,
@@ -177,11 +218,13 @@ impl Record {
 
     /// Who has the data if the move has this outcome.
     pub(super) fn side_after(&self, outcome: MoveOutcome) -> Side {
-        match (self.side_before(), outcome) {
-            (side, MoveOutcome::Undone) => side,
-            (Side::Etcd, _) => Side::FrontEnds,
-            (Side::FrontEnds, _) => Side::Etcd,
-        }
+        let before = self.side_before();
+        if outcome == MoveOutcome::Undone { before } else { before.other() }
+    }
+
+    /// O15: whether etcd has the data, in the folders that a way back has restored.
+    pub(super) fn has_restored_etcd(&self) -> bool {
+        self.side() == Some(Side::Etcd) && !self.token.is_empty()
     }
 
     /// Notes the outcome of the move.
@@ -191,6 +234,18 @@ impl Record {
             (Phase::Returning, Side::Etcd) => self.phase = Phase::Returned,
             (Phase::Taking | Phase::Returning, _) => self.stage = Stage::Undone,
             _ => {}
+        }
+    }
+
+    pub(super) fn front_end(&self) -> FrontEnd {
+        let members = || self.members.iter().map(|(_, found)| found);
+        FrontEnd {
+            space: self.space.clone(),
+            requires_auth: self.has_auth,
+            client_urls: members().flat_map(|found| found.client_urls.clone()).collect(),
+            etcd_version: self.etcd_version.clone(),
+            // A take-over accepts such a member only with that flag.
+            allows_plain_http: members().any(member::has_plain_http),
         }
     }
 
@@ -225,6 +280,28 @@ impl Stored {
     /// Whether the machine has started the right side by itself.
     pub(super) fn has_followed_alone(&self) -> bool {
         self.alone.is_some_and(|alone| alone.progress != Progress::Decided)
+    }
+
+    /// Whether writes may be paused here until a run or the machine takes a step.
+    pub(super) fn may_be_paused(&self) -> bool {
+        self.is_due() && !self.has_followed_alone()
+    }
+
+    /// The outcome, if the machine knows it without asking the cluster. The reader has its lock.
+    pub(super) fn known_side(&self) -> Option<Side> {
+        let learnt = self.alone.filter(|alone| !alone.is_by_hand);
+        learnt.map(|alone| alone.side).or(self.record.side())
+    }
+
+    /// The side that an operator has chosen here.
+    pub(super) fn chosen_side(&self) -> Option<Side> {
+        self.alone.filter(|alone| alone.is_by_hand).map(|alone| alone.side)
+    }
+
+    /// The member of the machine that has this copy.
+    pub(super) fn own_member(&self) -> Option<&Found> {
+        let mut members = self.record.members.iter();
+        members.find(|(name, _)| Some(name) == self.machine.as_ref()).map(|(_, found)| found)
     }
 
     /// The copy that a run's write leaves on this machine.

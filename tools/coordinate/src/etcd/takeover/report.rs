@@ -1,12 +1,18 @@
-//! The last lines of a run. Its result and what the probe has seen go in (O11).
+//! The last lines of a run. They say only what a probe has seen (O11).
+//!
+//! An operator reads a failure while production is down. So it has short lines in a fixed order:
+//! what happened, who serves now, and what to do.
 
-use anyhow::{Error, anyhow};
+use anyhow::{Error, Result};
 use cluster_tools::error::{BadInput, Exit};
+use cluster_tools::output;
 
 use super::UNFINISHED;
 use super::order::{Direction, Failure};
 use super::record::Side;
 use super::types::Seen;
+
+const AGAIN: &str = "remove the cause, and run this command again";
 
 /// What a take-over changes for monitoring.
 pub(super) const MONITORING: [&str; 4] = [
@@ -37,28 +43,83 @@ pub(super) fn describe(probe: &[(String, Seen)]) -> String {
     Vec::from_iter(clauses).join(", and ")
 }
 
-/// The error of a run that has no step left, unless its goal serves everywhere.
-pub(super) fn unless_served(probe: &Probe, direction: Direction) -> Option<Error> {
-    let is_served = probe.iter().all(|(_, seen)| *seen == Seen::Healthy(direction.goal()));
+/// Prints all lines but the last, and returns that as the error. An error is always one line.
+pub(super) fn in_lines(code: u8, text: &str) -> Error {
+    let (first_lines, last) = text.rsplit_once('\n').unwrap_or(("", text));
+    first_lines.lines().for_each(output::eprint);
+    Exit::with(code, last.to_owned())
+}
+
+/// Fails unless the goal of a run that has no step left serves everywhere. `go_back` is the command
+/// that takes the machines over.
+pub(super) fn check_served(probe: &Probe, direction: Direction, go_back: &str) -> Result<()> {
+    match unserved(probe, direction, go_back) {
+        Some(text) => Err(in_lines(UNFINISHED, &text)),
+        None => Ok(()),
+    }
+}
+
+fn unserved(probe: &Probe, direction: Direction, go_back: &str) -> Option<String> {
+    if probe.iter().all(|(_, seen)| *seen == Seen::Healthy(direction.goal())) {
+        return None;
+    }
     let unit = if direction == Direction::TakeOver { "difato-etcd" } else { "etcd" };
-    let text = format!("no step is left, but {}; see the log of {unit} there", describe(probe));
-    (!is_served).then(|| Exit::with(UNFINISHED, text))
+    let mut text = format!(
+        "no step is left, but not every machine serves\nnow: {}\n\
+         to do: see the log of {unit} there",
+        describe(probe)
+    );
+    if direction == Direction::HandBack && probe.iter().all(|(_, seen)| has_failed(*seen)) {
+        text += &format!("\nor go back to the front ends: {go_back}");
+    }
+    Some(text)
+}
+
+fn has_failed(seen: Seen) -> bool {
+    matches!(seen, Seen::Nobody | Seen::Unhealthy(Side::Etcd))
 }
 
 /// Adds who serves now, and what to do. `probe` runs only if this run has changed something.
 pub(super) fn explain(
     failure: Failure,
     direction: Direction,
+    go_back: &str,
     probe: impl FnOnce() -> Probe,
 ) -> Error {
-    let command = if direction == Direction::TakeOver { "take-over" } else { "hand-back" };
-    let (code, why, state) = match failure {
+    let code_of = |why: &Error| if why.is::<BadInput>() { 2 } else { 1 };
+    let (code, text) = match failure {
+        // The lines of a log must not be joined into one.
+        Failure::Refused(why) if format!("{why:#}").contains('\n') => {
+            (code_of(&why), format!("{why:#}\nnothing was moved\nto do: {AGAIN}"))
+        }
         Failure::Refused(why) => return why,
         Failure::Unread(why) if why.is::<BadInput>() => return why,
-        Failure::Unread(why) => return anyhow!("{why:#}; this run has changed nothing"),
-        Failure::Undone(why) => (1, why, format!("the {command} was undone")),
-        Failure::Overtaken(why) => (1, why, "another run has overtaken this one".into()),
+        Failure::Unread(why) => (1, format!("{why:#}\nthis run has changed nothing")),
+        failure => after_changes(failure, direction, go_back, &probe()),
+    };
+    in_lines(code, &text)
+}
+
+fn after_changes(
+    failure: Failure,
+    direction: Direction,
+    go_back: &str,
+    probe: &Probe,
+) -> (u8, String) {
+    let command = if direction == Direction::TakeOver { "take-over" } else { "hand-back" };
+    let mut to_do = AGAIN.to_owned();
+    let (code, why, state) = match failure {
+        Failure::Overtaken(why) => {
+            to_do = "nothing; `difato status` shows whether that run has left steps".into();
+            (1, why, "another run has overtaken this one".into())
+        }
         Failure::Unsettled(side, why) => {
+            let is_any_down = probe.iter().any(|(_, seen)| has_failed(*seen));
+            let are_all_reached = probe.iter().all(|(_, seen)| *seen != Seen::Unreached);
+            let is_handed_back = direction == Direction::HandBack && side == Some(Side::Etcd);
+            if is_handed_back && is_any_down && are_all_reached {
+                to_do += &format!("\nor go back to the front ends: {go_back}");
+            }
             let state = match side {
                 Some(Side::FrontEnds) => "the space has the data, but steps are left",
                 Some(Side::Etcd) => "etcd has the data, but steps are left",
@@ -66,32 +127,43 @@ pub(super) fn explain(
             };
             (UNFINISHED, why, state.into())
         }
+        Failure::Undone(why) | Failure::Refused(why) | Failure::Unread(why) => {
+            (1, why, format!("the {command} was undone"))
+        }
     };
-    let again =
-        if code == UNFINISHED { "; remove the cause, and run this command again" } else { "" };
-    Exit::with(code, format!("{why:#}; {state}; {}{again}", describe(&probe())))
+    (code, format!("{why:#}\n{state}\nnow: {}\nto do: {to_do}", describe(probe)))
 }
 
 #[cfg(test)]
 mod tests {
+    use anyhow::anyhow;
+
     use super::*;
+
+    fn probe(last: Seen) -> Probe {
+        let healthy = Seen::Healthy(Side::Etcd);
+        [("a", healthy), ("b", last), ("c", healthy)].map(|(at, seen)| (at.into(), seen)).into()
+    }
 
     #[test]
     fn o11_a_run_reports_only_what_its_probe_has_seen() {
-        let probe = |last| {
-            let healthy = Seen::Healthy(Side::Etcd);
-            Vec::from([("a", healthy), ("b", last), ("c", healthy)].map(|(at, it)| (at.into(), it)))
-        };
-        let error =
-            |last| unless_served(&probe(last), Direction::HandBack).map(|it| it.to_string());
+        let error = |last| unserved(&probe(last), Direction::HandBack, "BACK");
         assert_eq!(error(Seen::Healthy(Side::Etcd)), None);
-        assert!(error(Seen::Nobody).unwrap().contains("serves on a, c, and nothing serves on b;"));
+        assert!(error(Seen::Nobody).unwrap().contains("serves on a, c, and nothing serves on b\n"));
         assert!(error(Seen::Healthy(Side::FrontEnds)).unwrap().contains("front ends serve on b"));
-        let undone = Failure::Undone(anyhow!("why"));
-        let text = explain(undone, Direction::HandBack, || probe(Seen::Unreached)).to_string();
-        assert!(
-            text.ends_with("undone; etcd serves on a, c, and no probe has reached b"),
-            "{text}"
-        );
+    }
+
+    #[test]
+    fn a_failure_says_what_happened_who_serves_and_what_to_do() {
+        let said =
+            |failure, last| after_changes(failure, Direction::HandBack, "BACK", &probe(last));
+        let lines = "why\nthe hand-back was undone\n\
+                     now: etcd serves on a, c, and no probe has reached b\n\
+                     to do: remove the cause, and run this command again";
+        assert_eq!(said(Failure::Undone(anyhow!("why")), Seen::Unreached), (1, lines.into()));
+        let failed = || Failure::Unsettled(Some(Side::Etcd), anyhow!("why"));
+        let (code, text) = said(failed(), Seen::Nobody);
+        assert!(code == UNFINISHED && text.ends_with("\nor go back to the front ends: BACK"));
+        assert!(!said(failed(), Seen::Unreached).1.contains("BACK"), "that needs all machines");
     }
 }

@@ -1,12 +1,12 @@
 //! `difato etcd settle`, and the unit `difato-etcd-settle`: one of etcd's machines settles a move
-//! whose run has ended (O9). The [order](super::order::alone) says how.
+//! whose run has ended or is out of time (O9, O14). The [order](super::order::alone) says how.
 
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Error, Result, anyhow};
-use cluster_tools::error::{Exit, bad_input};
+use anyhow::{Context, Result, anyhow};
+use cluster_tools::error::{BadInput, bad_input};
 use cluster_tools::output;
 use coordination_client::MoveStep;
 use nix::unistd::geteuid;
@@ -14,9 +14,10 @@ use nix::unistd::geteuid;
 use super::lock::{self, Lock};
 use super::member::system::{set_enabled, systemctl};
 use super::order::alone::{self, Machine, Trouble};
-use super::record::{Phase, Record, Side, Stored};
+use super::record::{Alone, Phase, Record, Side, Stored};
 use super::types::{Found, STATE_DIR, Starter};
-use super::{UNFINISHED, data, member, question, report};
+use super::{UNFINISHED, data, deadline, member, question, report};
+use crate::etcd::limits::SHORT_START_PATIENCE;
 
 const UNIT: &str = "difato-etcd-settle.service";
 /// For so long, a run that has lost its connection may come back.
@@ -26,6 +27,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How long the command waits for an attempt of the unit.
 const LOCK_PATIENCE: Duration = Duration::from_secs(45);
+const MANUAL: &str = "docs/tasks/moving-from-etcd.md";
 
 /// Starts the unit, now and at each boot. The caller has the machine's lock.
 pub(super) fn enable() -> Result<()> {
@@ -44,22 +46,38 @@ pub(super) fn settle_when_silent() -> Result<()> {
             next_attempt = Instant::now() + GRACE;
             continue;
         };
+        member::remove_trial()?;
         let mut stored = Stored::load(dir)?;
         if !stored.is_due() {
             data::forget_secrets(dir);
+            deadline::end()?;
             return set_enabled(UNIT, false);
         }
-        if Instant::now() < next_attempt {
+        if Instant::now() < next_attempt && !deadline::has_passed() {
             continue;
         }
         lock::name_holder(0)?;
-        let line = attempt(&mut stored, None).unwrap_or_else(|why| format!("{why:#}"));
-        if line != last_trouble {
-            output::eprint(&line);
+        let text = attempt(&mut stored, None).unwrap_or_else(|why| format!("{why:#}"));
+        // The lines of a log differ from one failure to the next.
+        if text.lines().next() != last_trouble.lines().next() {
+            text.lines().for_each(output::eprint);
         }
-        last_trouble = line;
+        last_trouble = text;
         next_attempt = Instant::now() + RETRY_INTERVAL;
     }
+}
+
+/// O14: a run that has just got the lock must not put off the machine's own end of the pause.
+pub(super) fn settle_if_out_of_time() -> Result<()> {
+    if deadline::time_left().is_none_or(|left| left >= deadline::LEAST_USEFUL_TIME) {
+        return Ok(());
+    }
+    let mut stored = Stored::load(Path::new(STATE_DIR))?;
+    if stored.is_due() {
+        // The run repeats the steps, and reports what fails.
+        let _ = attempt(&mut stored, None);
+    }
+    deadline::end()
 }
 
 /// `difato etcd settle`.
@@ -70,47 +88,110 @@ pub(super) fn settle_now(by_hand: Option<Side>) -> Result<()> {
         ));
     }
     let dir = Path::new(STATE_DIR);
-    if !Stored::load(dir)?.is_due() {
-        return output::print("no move is left for this machine to settle");
+    let is_own_job = |stored: &Stored| stored.is_due() || stored.chosen_side().is_some();
+    let mut stored = Stored::load(dir)?;
+    if !is_own_job(&stored) {
+        return describe_known(&stored, by_hand);
     }
     let _lock = Lock::take(LOCK_PATIENCE)?;
-    let mut stored = Stored::load(dir)?;
-    if !stored.is_due() {
-        return output::print("the move was settled meanwhile");
+    stored = Stored::load(dir)?;
+    if !is_own_job(&stored) {
+        return describe_known(&stored, by_hand);
     }
-    let line = attempt(&mut stored, by_hand);
+    let text = attempt(&mut stored, by_hand);
     lock::forget_unneeded_secrets();
-    output::print(&line.map_err(|why| Exit::with(UNFINISHED, format!("{why:#}")))?)
+    match text {
+        Ok(text) => output::print(&text),
+        Err(why) => {
+            let code = if why.is::<BadInput>() { 2 } else { UNFINISHED };
+            Err(report::in_lines(code, &format!("{why:#}")))
+        }
+    }
 }
 
-/// Returns a line with the outcome, and with what a probe has seen.
+/// The answer of a machine that has nothing to do by itself.
+fn describe_known(stored: &Stored, by_hand: Option<Side>) -> Result<()> {
+    if stored.record.members.is_empty() {
+        let none = "this machine has no record of a take-over";
+        return if by_hand.is_some() { Err(bad_input(none)) } else { output::print(none) };
+    }
+    let side = stored.known_side().context("the record names no move")?;
+    if by_hand.is_some_and(|chosen| chosen != side) {
+        return Err(report::in_lines(2, &refusal(side)));
+    }
+    let left = match stored.record.phase.is_settled() || stored.alone.is_some() {
+        true => "no move is left for this machine to settle",
+        false => "this machine cannot settle this move by itself; run its command again",
+    };
+    output::print(&format!("{}\n{left}", knowledge(side)))
+}
+
+fn knowledge(side: Side) -> String {
+    let who = if side == Side::Etcd { "etcd has" } else { "the front ends have" };
+    format!("this machine knows the outcome: {who} the data (--serve {})", side.flag())
+}
+
+fn refusal(right: Side) -> String {
+    format!(
+        "{}\nso it refuses --serve {}; choose --serve {} on the other machines too",
+        knowledge(right),
+        right.other().flag(),
+        right.flag()
+    )
+}
+
+/// Returns lines with what the machine knows, what it has done, and what a probe has seen.
 fn attempt(stored: &mut Stored, by_hand: Option<Side>) -> Result<String> {
-    let mut members = stored.record.members.iter();
-    let own = members.find(|(name, _)| Some(name) == stored.machine.as_ref());
-    let mut machine = ThisMachine(own.context("the record does not name this machine")?.1.clone());
+    let own = stored.own_member().context("the record does not name this machine")?;
+    let mut machine = ThisMachine(own.clone());
     let before = stored.record.side_before();
     let command = if before == Side::Etcd { "take-over" } else { "hand-back" };
-    let outcome = match alone::settle(&mut machine, stored, by_hand) {
-        Err(Trouble::UnknownOutcome(why)) => return Err(unknown_outcome(command, &why)),
-        Err(Trouble::Step(why)) if stored.has_followed_alone() => {
-            format!("the {command} is settled here, but the cluster is not told yet ({why:#})")
+    deadline::end()?;
+    let (outcome, done) = match alone::settle(&mut machine, stored, by_hand) {
+        Err(Trouble::UnknownOutcome(why)) => {
+            return Err(anyhow!(
+                "this machine does not know the outcome of the {command} ({why:#})\n\
+                 it starts neither side, and asks the cluster again\n\
+                 bring the cluster back; if you cannot, first run `sudo difato etcd settle` on \
+                 every machine, and see {MANUAL}#if-the-cluster-fails-at-the-commit"
+            ));
         }
-        Err(Trouble::Step(why)) => format!("steps of the {command} are left ({why:#})"),
-        Ok(side) if side == before => format!("the {command} is undone on this machine"),
-        Ok(_) => format!("the {command} is finished on this machine"),
+        Err(Trouble::KnownOutcome(right)) => return Err(bad_input(refusal(right))),
+        Err(Trouble::EarlierChoice(side)) => {
+            return Err(bad_input(format!(
+                "--serve {} was chosen here earlier, and that side may have taken writes\n\
+                 only the cluster's outcome can replace it; see {MANUAL}#if-both-sides-serve",
+                side.flag()
+            )));
+        }
+        Err(Trouble::Step(why)) if stored.has_followed_alone() => (
+            None,
+            format!("the {command} is settled here, but the cluster is not told yet ({why:#})"),
+        ),
+        Err(Trouble::Step(why)) => (None, format!("steps of the {command} are left: {why:#}")),
+        Ok(outcome) if stored.own_record().side() == Some(before) => {
+            (outcome, format!("the {command} is undone on this machine"))
+        }
+        Ok(outcome) => (outcome, format!("the {command} is finished on this machine")),
+    };
+    let known = match (outcome.or(stored.known_side()), stored.chosen_side()) {
+        (Some(right), Some(chosen)) if right != chosen => format!(
+            "{}\nbut --serve {} was chosen here; unless all machines have that side, see \
+             {MANUAL}#if-both-sides-serve",
+            knowledge(right),
+            chosen.flag()
+        ),
+        (Some(right), _) => knowledge(right),
+        (None, Some(chosen)) => format!(
+            "this machine does not know the outcome, and follows the choice --serve {}",
+            chosen.flag()
+        ),
+        (None, None) => "this machine does not know the outcome".to_owned(),
     };
     let seen = report::describe(&[("this machine".into(), member::probe(&machine.0)?)]);
-    let line = format!("{outcome}; {seen}");
-    if stored.has_followed_alone() { Ok(line) } else { Err(anyhow!(line)) }
-}
-
-fn unknown_outcome(command: &str, why: &Error) -> Error {
-    anyhow!(
-        "the {command} was cut off at its decision, and this machine cannot learn the outcome \
-         ({why:#}), so it starts neither side; if you cannot bring the cluster back, keep its \
-         servers stopped until all of etcd's machines have the same side: run `sudo difato etcd \
-         settle --serve etcd` here, or `--serve front-ends` if another machine's front end serves"
-    )
+    // The unit logs a text only if its first line is new, and that is the one that changes most.
+    let text = format!("{done}\n{known}\n{seen}");
+    if stored.has_followed_alone() { Ok(text) } else { Err(anyhow!(text)) }
 }
 
 struct ThisMachine(Found);
@@ -125,9 +206,19 @@ impl Machine for ThisMachine {
         Ok(outcome.map(|outcome| record.side_after(outcome)))
     }
 
-    fn follow(&mut self, record: &Record) -> Result<()> {
+    fn outcome(&mut self, record: &Record) -> Result<Option<Side>> {
+        let Some(latest) = question::own_move(record)? else { return Ok(None) };
+        Ok(Some(record.side_after(latest.outcome.context("the move is still undecided")?)))
+    }
+
+    fn follow(&mut self, record: &Record, alone: Alone) -> Result<()> {
         let found = &self.0;
         let pod = if let Starter::StaticPod(pod) = &found.starter { Some(pod) } else { None };
+        if alone.corrects_choice && alone.side == Side::FrontEnds {
+            // The start of etcd has removed the front end's settings.
+            member::stop_etcd(found)?;
+            member::prepare_again(found, &record.front_end())?;
+        }
         match record.phase {
             Phase::Taking => {
                 member::resume_etcd(found)?;
@@ -141,18 +232,27 @@ impl Machine for ThisMachine {
             }
             Phase::Returning => {
                 member::start_front_end()?;
-                member::discard_restored(found, &record.new_etcd())?;
+                // The cluster may turn out to have committed the move.
+                if !alone.is_by_hand {
+                    member::discard_restored(found, &record.new_etcd())?;
+                }
                 pod.map_or(Ok(()), |pod| pod.finish_take_over())
             }
             Phase::Returned => {
-                member::start_restored(found, &record.new_etcd())?;
+                member::start_restored(found, &record.new_etcd(), SHORT_START_PATIENCE)?;
                 pod.map_or(Ok(()), |pod| pod.finish_hand_back())
             }
             Phase::Etcd | Phase::Serving | Phase::HandedBack => Ok(()),
         }
     }
 
-    fn report(&mut self, record: &Record) -> Result<()> {
-        question::step(record, MoveStep::Settled).map(drop)
+    fn report(&mut self, record: &Record, follows_outcome: bool) -> Result<()> {
+        let step = match follows_outcome {
+            true => MoveStep::Settled,
+            false if question::takes_dissent()? => MoveStep::Dissent,
+            // At level 4, `status` then says that this machine has not followed the outcome.
+            false => return Ok(()),
+        };
+        question::step(record, step).map(drop)
     }
 }

@@ -84,7 +84,7 @@ fn first<M>(members: &[M]) -> Result<&M> {
     members.first().context("no machine is named")
 }
 
-fn spool() -> Result<File> {
+pub(super) fn spool() -> Result<File> {
     tempfile::tempfile().map_err(no_room)
 }
 
@@ -125,9 +125,7 @@ pub(crate) fn copy(members: &[impl Machine], to: &Destination) -> Result<Copying
     let index = call(source, Call::Snapshot { is_last: false }, Some(&file))?;
     let auth = Snapshot::open(file.try_clone()?).and_then(|it| it.auth(MAX_POLICY_BYTES));
     let passwords = Digest::of_passwords(auth.map_err(unreadable)?);
-    let begin = async |space: &Space, oldest| to.import(space, oldest).await;
-    let opened = import::open(file, &to.space, &to.dir, begin, to.interrupted());
-    let mut copying = Copying { import: to.runtime.block_on(opened)?, passwords, index };
+    let mut copying = Copying { import: open_import(file, to)?, passwords, index };
     for _ in 0..CATCH_UP_ROUNDS {
         let began = Instant::now();
         copying.catch_up(source, to, false)?;
@@ -136,6 +134,11 @@ pub(crate) fn copy(members: &[impl Machine], to: &Destination) -> Result<Copying
         }
     }
     Ok(copying)
+}
+
+pub(super) fn open_import(snapshot: File, to: &Destination) -> Result<OpenImport> {
+    let begin = async |space: &Space, oldest| to.import(space, oldest).await;
+    to.runtime.block_on(import::open(snapshot, &to.space, &to.dir, begin, to.interrupted()))
 }
 
 impl Copying {
@@ -196,7 +199,7 @@ pub(crate) fn confirm(
     to: &Destination,
     copying: Copying,
 ) -> Result<Copied> {
-    let (source, space) = (first(members)?, &to.space);
+    let source = first(members)?;
     let leases = spool()?;
     let states = on_each(members, |member| {
         let output = Some(&leases).filter(|_| member.name() == source.name());
@@ -215,9 +218,20 @@ pub(crate) fn confirm(
             )));
         }
     }
-    let leases = leases_in(&leases)?;
-    to.runtime.block_on(copying.import.finish(&leases))?;
-    let copied = Copied { leases: leases.len(), _keeper: LeaseKeeper::start(to, space.clone()) };
+    complete(source, to, copying.import, &leases_in(&leases)?, etcd)
+}
+
+/// Finishes the import with the leases. Fails unless `source` then reads the state `etcd` back.
+pub(super) fn complete(
+    source: &impl Machine,
+    to: &Destination,
+    import: OpenImport,
+    leases: &[Lease],
+    etcd: Fingerprint,
+) -> Result<Copied> {
+    let space = &to.space;
+    to.runtime.block_on(import.finish(leases))?;
+    let copied = Copied::new(leases.len(), LeaseKeeper::start(to, space.clone()));
     let held = source.read_space(to)?;
     let granted = |it: &Lease| Lease { ttl_s: import::lease_ms(it, space).div_ceil(1000), ..*it };
     let expected = Fingerprint {
@@ -249,6 +263,10 @@ fn last_state(member: &impl Machine, after: u64, output: Option<&File>) -> Resul
 }
 
 impl Copied {
+    pub(super) fn new(leases: usize, keeper: LeaseKeeper) -> Copied {
+        Copied { leases, _keeper: keeper }
+    }
+
     /// Nothing else can change in a closed space.
     pub(crate) fn check_leases(&self, to: &Destination) -> Result<()> {
         if to.runtime.block_on(leases_of(&to.space))?.len() != self.leases {

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{BufReader, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use coordination_etcd::moving::ALARM_MEMBER;
@@ -32,36 +32,58 @@ pub(super) enum Late {
 
 /// The copy has the log up to the index `after`. The `output` gets the leases.
 pub(super) fn read(found: &Found, after: u64, output: &mut dyn Write) -> Result<LastState> {
-    let member = match &found.starter {
-        Starter::StaticPod(pod) => pod.kept_member(),
-        Starter::Unit(_) => found.data_dir.join("member"),
-    };
-    let database = read_database(&member.join("snap/db"), output)?;
-    let log = setting(found, "wal-dir").map_or_else(|| member.join("wal"), Into::into);
+    let path = member_folder(found).join("snap/db");
+    let (opened, database) = fingerprint(open_stopped(&path)?, &path)?;
+    write_leases(&opened, output)?;
+    let log = log_folder(found);
     let late = read_log(&log, after);
     let late = late.with_context(|| format!("cannot read etcd's log in {}", log.display()))?;
     Ok(LastState { database, late })
 }
 
-fn read_database(path: &Path, output: &mut dyn Write) -> Result<Fingerprint> {
+/// The stop of a static pod moves this folder aside.
+pub(super) fn member_folder(found: &Found) -> PathBuf {
+    match &found.starter {
+        Starter::StaticPod(pod) if pod.kept_member().exists() => pod.kept_member(),
+        _ => found.data_dir.join("member"),
+    }
+}
+
+pub(super) fn log_folder(found: &Found) -> PathBuf {
+    setting(found, "wal-dir").map_or_else(|| member_folder(found).join("wal"), Into::into)
+}
+
+/// Opens a database that no etcd has open.
+pub(super) fn open_stopped(path: &Path) -> Result<File> {
     let shown = path.display();
     let file = File::open(path).with_context(|| format!("cannot read {shown}"))?;
     if flock(&file, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK) {
         bail!("{shown} is locked, so etcd still runs; find out what has started it");
     }
-    let unreadable = |why| anyhow!("{shown} {why}");
-    let database = Snapshot::open_database(file).map_err(unreadable)?;
-    let fingerprint = database.fingerprint().map_err(unreadable)?;
-    write_leases(&database, output).map(|()| fingerprint)
+    Ok(file)
 }
 
-fn read_log(folder: &Path, after: u64) -> Result<Option<Late>> {
+/// `path` names the database in an error.
+pub(super) fn fingerprint(file: File, path: &Path) -> Result<(Snapshot<File>, Fingerprint)> {
+    let unreadable = |why| anyhow!("{} {why}", path.display());
+    let database = Snapshot::open_database(file).map_err(unreadable)?;
+    let fingerprint = database.fingerprint().map_err(unreadable)?;
+    Ok((database, fingerprint))
+}
+
+/// The files of a log in their order, each with the index of its first entry.
+pub(super) fn log_files(folder: &Path) -> Result<Vec<(PathBuf, u64)>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();
         files.extend(first_index(&path).map(|first| (path, first)));
     }
     files.sort();
+    Ok(files)
+}
+
+fn read_log(folder: &Path, after: u64) -> Result<Option<Late>> {
+    let files = log_files(folder)?;
     let start = files.iter().rposition(|(_, first)| *first <= after.saturating_add(1));
     let mut has_alarm = false;
     // The file before may end with the alarm.

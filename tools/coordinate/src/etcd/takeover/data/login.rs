@@ -2,9 +2,10 @@
 
 use std::env;
 use std::io::{self, IsTerminal};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Error, Result};
+use anyhow::{Error, Result, ensure};
 use cluster_tools::error::bad_input;
 use nix::sys::termios::{SetArg, Termios, tcgetattr, tcsetattr};
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,28 @@ pub(super) static GIVEN: Mutex<Option<Login>> = Mutex::new(None);
 
 /// The terminal's earlier settings, while the prompt waits.
 static BEFORE_PROMPT: Mutex<Option<Termios>> = Mutex::new(None);
+
+static IS_PROMPT_REFUSED: AtomicBool = AtomicBool::new(false);
+
+/// While this exists, a step that would ask for the password fails instead (O14).
+pub(crate) struct NoPasswordPrompt(());
+
+impl NoPasswordPrompt {
+    pub(crate) fn begin() -> NoPasswordPrompt {
+        IS_PROMPT_REFUSED.store(true, Ordering::Relaxed);
+        NoPasswordPrompt(())
+    }
+}
+
+impl Drop for NoPasswordPrompt {
+    fn drop(&mut self) {
+        IS_PROMPT_REFUSED.store(false, Ordering::Relaxed);
+    }
+}
+
+pub(crate) fn is_prompting() -> bool {
+    BEFORE_PROMPT.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+}
 
 /// Lets the terminal show its input again. Returns whether the prompt was waiting.
 pub(crate) fn leave_prompt() -> bool {
@@ -58,6 +81,10 @@ impl Login {
         if !line.is_empty() {
             return login(name, line.as_bytes());
         }
+        ensure!(
+            !IS_PROMPT_REFUSED.load(Ordering::Relaxed),
+            "etcd's authentication was switched on during the take-over"
+        );
         if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
             return Err(bad_input(format!(
                 "etcd's authentication is on, and a snapshot needs the password of its user \

@@ -105,7 +105,7 @@ pub(crate) fn check_quota(members: &[impl Machine], rehearsal: &Rehearsal) -> Re
 }
 
 /// Lets the operator's client read, and renew all leases.
-fn admit_operator(to: &Destination) -> Result<()> {
+pub(super) fn admit_operator(to: &Destination) -> Result<()> {
     let mut options = to.info()?.options;
     for right in [&mut options.read, &mut options.add] {
         if let Who::Only(clients) = right {

@@ -9,16 +9,19 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use cluster_tools::session;
 use coordination_etcd::moving::{Endpoint, ListedMember, MemberClient, MemberError};
-use etcd_snapshot::Snapshot;
+use etcd_snapshot::{Fingerprint, Snapshot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, from_value, json};
 use tokio::time::sleep;
 
 use super::inward::unreadable;
 use super::login::Login;
-use super::{last_state, secrets, survey};
-use crate::etcd::limits::{LONE_THAW_PATIENCE, MEMBER_POLL_INTERVAL, MEMBER_START_PATIENCE};
+use super::{files, last_state, secrets, survey};
+use crate::etcd::limits::{
+    MEMBER_POLL_INTERVAL, MEMBER_START_PATIENCE, SHORT_START_PATIENCE, UNIT_POLL_INTERVAL,
+};
 use crate::etcd::takeover::member;
+use crate::etcd::takeover::record::Stored;
 use crate::etcd::takeover::types::{Access, Found, NewEtcd, Peer, Status, unrecognised};
 
 /// It has no `Debug`, because it can hold a password.
@@ -38,11 +41,20 @@ pub(crate) enum Step {
     LastState { found: Box<Found>, after: u64 },
     /// Restores the input as the way back does, and removes the result.
     TryRestore(Box<Found>),
+    /// The answer is a `LogSummary`.
+    SummarizeLog(Box<Found>),
+    /// The answer is the fingerprint of a stopped member after all of its log. Unless that is
+    /// `known`, the output gets a snapshot.
+    FinalState { found: Box<Found>, known: Box<Fingerprint> },
 }
 
 impl Step {
     pub(crate) fn freezes(&self) -> bool {
         matches!(self, Step::Call { call: Call::Freeze | Call::Changes { is_last: true, .. }, .. })
+    }
+
+    pub(crate) fn thaws(&self) -> bool {
+        matches!(self, Step::Call { call: Call::Thaw, .. })
     }
 
     pub(crate) fn keep_login(&self, dir: &Path) -> Result<()> {
@@ -93,12 +105,16 @@ pub(crate) fn serve(
 ) -> Result<Value> {
     Ok(match step {
         Step::Call { access, login, call, data_dir } => {
+            // A later run must not leave the alarm raised while it asks for the password.
+            let login = login.or_else(|| secrets::kept_login(dir).filter(|_| call == Call::Thaw));
             let member =
                 Running { access: &access, login: login.as_ref(), data_dir: &data_dir, dir };
             json!(member.call(call, MEMBER_START_PATIENCE, output)?)
         }
         Step::LastState { found, after } => json!(last_state::read(&found, after, output)?),
         Step::TryRestore(found) => try_restore(&found, input).map(Value::from)?,
+        Step::SummarizeLog(found) => json!(files::summarize_log(&found)?),
+        Step::FinalState { found, known } => json!(files::final_state(&found, &known, output)?),
     })
 }
 
@@ -107,7 +123,7 @@ pub(crate) fn thaw_alone(found: &Found, dir: &Path) -> Result<Option<String>> {
     let login = secrets::kept_login(dir);
     let member =
         Running { access: &found.access, login: login.as_ref(), data_dir: &found.data_dir, dir };
-    let call = |call| member.call(call, LONE_THAW_PATIENCE, &mut io::sink());
+    let call = |call| member.call(call, SHORT_START_PATIENCE, &mut io::sink());
     match (call(Call::Thaw)?, login.is_some()) {
         (Called::Answer(_), _) => {}
         // The login is kept before the alarm is raised through this machine.
@@ -170,6 +186,7 @@ impl Running<'_> {
     fn call(&self, call: Call, patience: Duration, output: &mut dyn Write) -> Result<Called> {
         session::runtime()?.block_on(async {
             let began = Instant::now();
+            let mut unit_checked = began;
             let may_be_starting = matches!(call, Call::Thaw | Call::AwaitQuorum);
             loop {
                 let error = match self.connect(call).await {
@@ -182,6 +199,11 @@ impl Running<'_> {
                 };
                 if !may_be_starting || began.elapsed() >= patience {
                     return Err(call.failure(self.access, &error));
+                }
+                if unit_checked.elapsed() >= UNIT_POLL_INTERVAL {
+                    let stored = Stored::load(self.dir)?;
+                    stored.own_member().map_or(Ok(()), member::check_not_failed)?;
+                    unit_checked = Instant::now();
                 }
                 sleep(MEMBER_POLL_INTERVAL).await;
             }
@@ -290,6 +312,12 @@ impl Call {
 pub(crate) fn check_quorum(access: &Access, dir: &Path) -> Result<()> {
     let member = Running { access, login: None, data_dir: dir, dir };
     member.call(Call::AwaitQuorum, Duration::ZERO, &mut io::sink()).map(drop)
+}
+
+/// The same for a member that may be starting.
+pub(crate) fn await_etcd_briefly(access: &Access, dir: &Path) -> Result<()> {
+    let member = Running { access, login: None, data_dir: dir, dir };
+    member.call(Call::AwaitQuorum, SHORT_START_PATIENCE, &mut io::sink()).map(drop)
 }
 
 async fn status(client: &MemberClient) -> Result<Status, MemberError> {

@@ -2,6 +2,8 @@
 
 mod bed;
 
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
 use std::sync::Mutex;
 use std::thread;
 use std::time::Instant;
@@ -195,6 +197,76 @@ fn every_answered_write_moves_into_the_space_and_back() {
     let watch = back.command(0, &format!("watch --rev {watched} watched")).spawn();
     until("the watch goes on", || watch.stdout().starts_with("PUT\nwatched\nfirst\nDELETE\n"));
     assert_same(&mut back, &difato);
+}
+
+/// Takes over from the files of the stopped members. Returns whether they had to be imported.
+fn adopt(etcd: &Etcd, to: &Destination) -> Result<bool> {
+    to.begin(MoveDirection::Inward, || Ok([1].into()), || Ok(Rights::closed([])))?;
+    match compare_files(&etcd.members, to)? {
+        Files::Unchanged(_) => Ok(false),
+        Files::Changed(files) => import_files(&etcd.members, to, files).map(|_| true),
+    }
+}
+
+#[test]
+#[ignore = "needs etcd: .ci/run take-over-data"]
+fn o15_the_files_of_killed_members_have_every_answered_write() {
+    let difato = Difato::new(Builder::encrypted);
+    let to = &difato.to;
+    admit(&difato);
+    let space = difato.as_client(1);
+    let lease = difato.done(space.grant_lease(None, Duration::from_secs(600))).number;
+    difato.done(space.put(named("before"), "v").lease(lease));
+    let prepared = prepare_export(to).unwrap();
+    to.close().unwrap();
+    let exported = export(to, prepared).unwrap();
+    let mut etcd = Etcd::new(Some(&mut exported.as_input().reader()));
+    let database = |etcd: &Etcd, index: usize| etcd.members[index].data_dir.join("member/snap/db");
+    fails(adopt(&etcd, to), "etcd still runs");
+    etcd.kill();
+    assert!(!adopt(&etcd, to).unwrap());
+
+    // Each of these is the only change, and none but a put raises the revision.
+    for line in ["lease grant 500", "user add u:pw", "user passwd u --interactive=false"] {
+        etcd.start();
+        await_etcd(&etcd.members).unwrap();
+        etcd.command(2, line).stdin(b"new\n").run().done();
+        etcd.kill();
+        assert!(adopt(&etcd, to).unwrap(), "{line}");
+    }
+    assert_eq!(difato.done(to.space.leases()).len(), 2);
+
+    // etcd writes its database only now and then, so a kill can leave it this far behind.
+    let outdated = [0, 1, 2].map(|index| fs::read(database(&etcd, index)).unwrap());
+    etcd.start();
+    await_etcd(&etcd.members).unwrap();
+    etcd.kill_member(0);
+    await_etcd(&etcd.members[1..]).unwrap();
+    (0..5).for_each(|count| _ = etcd.ask(&format!("put after/{count} v")).done());
+    etcd.kill();
+    (0..3).for_each(|index| fs::write(database(&etcd, index), &outdated[index]).unwrap());
+    let damage_log = |index: usize| {
+        let files = last_state::log_files(&etcd.members[index].data_dir.join("member/wal"));
+        let file = File::options().write(true).open(&files.unwrap()[0].0).unwrap();
+        file.write_all_at(b"damage", 100).unwrap();
+    };
+    damage_log(2);
+    assert!(adopt(&etcd, to).unwrap());
+    assert_eq!(difato.done(to.space.info()).entries, 6);
+    assert_eq!(fs::read(database(&etcd, 1)).unwrap(), outdated[1], "only a copy is changed");
+    assert_eq!(etcd.members[1].data_dir.read_dir().unwrap().count(), 1);
+    damage_log(1);
+    fails(adopt(&etcd, to), "too few members have a log");
+}
+
+#[test]
+#[ignore = "needs etcd: .ci/run take-over-data"]
+fn o15_files_do_not_count_once_etcd_has_other_members() {
+    let etcd = filled(0);
+    check_members_unchanged(&etcd.members).unwrap();
+    let add = "member add learner --learner --peer-urls=http://127.0.0.1:1";
+    until("etcd takes a member", || etcd.ask(add).code == Some(0));
+    fails(check_members_unchanged(&etcd.members), "members were changed");
 }
 
 async fn write_until_denied(space: coordination_client::Space, writer: usize) -> Vec<String> {

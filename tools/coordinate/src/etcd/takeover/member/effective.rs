@@ -207,6 +207,10 @@ impl Effective {
     pub(super) fn check_files_exist(&self) -> Result<()> {
         let mut needed = self.0.iter().filter(|(name, _)| is_path(name) && *name != "wal-dir");
         match needed.find(|(_, path)| !Path::new(path).exists()) {
+            Some((name, path)) if name == "data-dir" => Err(bad_input(format!(
+                "etcd's data directory {path} is missing; mount its disk, or make it again as an \
+                 empty folder with mode 700 that belongs to etcd's user"
+            ))),
             Some((name, path)) => {
                 Err(bad_input(format!("{path}, which is etcd's --{name}, is missing; put it back")))
             }

@@ -66,7 +66,7 @@ pub(crate) fn check_room(data_dir: &Path, snapshot_bytes: u64) -> Result<()> {
 }
 
 /// The settings that make this machine one member of the new cluster.
-pub(super) fn membership(found: &Found, new: &NewEtcd) -> Result<[(String, String); 4]> {
+fn membership(found: &Found, new: &NewEtcd) -> Result<[(String, String); 4]> {
     let name = &found.name;
     let own = new.peers.iter().find(|peer| peer.name == *name);
     let own = own.with_context(|| format!("etcd had no member with the name {name}"))?;
@@ -116,7 +116,7 @@ impl<'a> Folders<'a> {
     }
 
     /// Each fresh folder, with the path at which etcd expects it.
-    fn moves(&self) -> impl Iterator<Item = (PathBuf, PathBuf)> {
+    pub(super) fn moves(&self) -> impl Iterator<Item = (PathBuf, PathBuf)> {
         let log = self.log.iter().map(|log| (log.work.join("wal"), log.live.clone()));
         log.chain([(self.fresh_member(), self.found.data_dir.join("member"))])
     }

@@ -9,7 +9,7 @@ use cluster_tools::error::bad_input;
 
 use super::effective::Effective;
 use super::system::{self, Properties, command, run, systemctl};
-use super::variables;
+use super::{journal, variables};
 use crate::etcd::takeover::types::{FRONT_END_DIR, Found, FrontEnd};
 
 const UNIT: &str = "difato-etcd.service";
@@ -81,14 +81,12 @@ fn check_cluster_answers() -> Result<()> {
     run(&mut request).map(drop).context("a front end here would not reach the cluster")
 }
 
-/// Waits until the unit is ready. The error has the unit's last words.
+/// Waits until the unit is ready. The error has the end of the unit's log.
 fn launch(verb: &str, unit: &str) -> Result<()> {
     let Err(why) = systemctl(&[verb, unit]) else { return Ok(()) };
-    let mut journal = command("journalctl");
-    journal.args(["--quiet", "--output=cat", "--lines=1", "--since=-2min"]);
-    match run(journal.arg(format!("_SYSTEMD_UNIT={unit}"))) {
-        Ok(line) if !line.is_empty() => Err(anyhow!("{unit} did not start: {}", line.trim())),
-        _ => Err(why),
+    match journal::of_unit(unit) {
+        log if log.is_empty() => Err(why),
+        log => Err(anyhow!("{unit} did not start; its log ends with:{log}")),
     }
 }
 
@@ -98,6 +96,10 @@ pub(crate) fn is_held() -> bool {
 
 pub(super) fn is_active() -> Result<bool> {
     Ok(Properties::of(UNIT)?.get("ActiveState") == "active")
+}
+
+pub(super) fn is_stopped() -> Result<bool> {
+    Ok(Properties::of(UNIT)?.is_stopped())
 }
 
 /// Returns when the front end has its ports, and has read the space. It stays disabled.

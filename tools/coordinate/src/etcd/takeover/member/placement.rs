@@ -6,13 +6,14 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use cluster_tools::error::bad_input;
 
 use super::effective::Effective;
 use super::process::{Process, is_same_file};
-use super::system::systemctl;
-use super::unit;
+use super::system::{Properties, systemctl};
+use super::{journal, unit};
+use crate::etcd::limits::UNIT_POLL_INTERVAL;
 use crate::etcd::takeover::types::Found;
 
 /// The settings that say where etcd has its data, and where it is reached.
@@ -25,8 +26,6 @@ const SETTINGS: [&str; 7] = [
     "listen-client-urls",
     "listen-peer-urls",
 ];
-/// How long etcd may take from the start of its unit until it opens its database.
-const START_PATIENCE: Duration = Duration::from_secs(90);
 const START_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Each mention of those settings in the unit, its files of variables, and etcd's own file.
@@ -67,8 +66,10 @@ pub(super) fn check_unchanged(unit: &str, found: &Found) -> Result<()> {
 }
 
 /// A script can hide a change from [`check_unchanged`]. This stops an etcd that opens other data.
-pub(super) fn check_started(name: &str, found: &Found) -> Result<()> {
+/// etcd has the time `patience` to open its database.
+pub(super) fn check_started(name: &str, found: &Found, patience: Duration) -> Result<()> {
     let start = Instant::now();
+    let mut unit_checked = start;
     let database = Path::new("member/snap/db");
     loop {
         let files = Process::find().ok().and_then(|etcd| fs::read_dir(etcd.entry("fd")).ok());
@@ -83,7 +84,13 @@ pub(super) fn check_started(name: &str, found: &Found) -> Result<()> {
             }
             _ => sleep(START_INTERVAL),
         }
-        ensure!(start.elapsed() < START_PATIENCE, "etcd does not start; see the log of {name}");
+        if unit_checked.elapsed() >= UNIT_POLL_INTERVAL {
+            unit::check_not_failed(name, &Properties::of(name)?)?;
+            unit_checked = Instant::now();
+        }
+        if start.elapsed() >= patience {
+            bail!("{name} has not started etcd yet; its log ends with:{}", journal::of_unit(name));
+        }
     }
 }
 

@@ -9,12 +9,13 @@ use anyhow::Result;
 use serde_json::Value;
 
 use super::effective::Effective;
-use super::front_end;
 use super::process::Process;
+use super::system::Properties;
+use super::{front_end, unit};
 use crate::etcd::limits::MEMBER_POLL_INTERVAL;
 use crate::etcd::takeover::data;
 use crate::etcd::takeover::record::Side;
-use crate::etcd::takeover::types::{Access, Found, STATE_DIR, Seen, unrecognised};
+use crate::etcd::takeover::types::{Access, Found, STATE_DIR, Seen, Starter, unrecognised};
 
 /// How long a side that has just been started may take to become healthy.
 const PATIENCE: Duration = Duration::from_secs(8);
@@ -37,10 +38,17 @@ pub(crate) fn probe(found: &Found) -> Result<Seen> {
         let is_healthy = || get(found, "/health").is_ok_and(|(status, _)| status == 200);
         match side {
             Some(side) if !is_held && is_healthy() => return Ok(Seen::Healthy(side)),
+            None if is_nothing_starting(found)? => return Ok(Seen::Nobody),
             _ if start.elapsed() < PATIENCE => sleep(MEMBER_POLL_INTERVAL),
             _ => return Ok(side.map_or(Seen::Nobody, Seen::Unhealthy)),
         }
     }
+}
+
+/// Whether the kubelet is about to start a pod cannot be seen.
+fn is_nothing_starting(found: &Found) -> Result<bool> {
+    let Starter::Unit(name) = &found.starter else { return Ok(false) };
+    Ok(unit::has_failed(&Properties::of(name)?) && front_end::is_stopped()?)
 }
 
 /// Refuses an etcd whose v2 API is in use, because a front end has none.

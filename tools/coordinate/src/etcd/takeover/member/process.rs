@@ -49,19 +49,10 @@ impl Process {
         })
     }
 
-    /// Its user, its group, and its further groups.
-    pub(super) fn account(&self) -> Result<(u32, u32, Vec<String>)> {
+    pub(super) fn user(&self) -> Result<u32> {
         let status = self.read("status")?;
-        let ids = |name| {
-            status
-                .lines()
-                .find_map(|line| line.strip_prefix(name))
-                .unwrap_or_default()
-                .split_whitespace()
-        };
-        let first =
-            |name| ids(name).next().and_then(|id| id.parse().ok()).context("etcd has no account");
-        Ok((first("Uid:")?, first("Gid:")?, ids("Groups:").map(Into::into).collect()))
+        let ids = status.lines().find_map(|line| line.strip_prefix("Uid:")).unwrap_or_default();
+        ids.split_whitespace().next().and_then(|id| id.parse().ok()).context("etcd has no user")
     }
 
     /// Kubespray puts the variables of `etcdctl` among etcd's own.

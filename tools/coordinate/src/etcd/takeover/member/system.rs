@@ -1,15 +1,18 @@
 //! Runs the machine's programs within a time limit, and changes its files durably.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, Result, bail};
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
 use tempfile::NamedTempFile;
 
 /// Where programs are looked for, whatever `sudo` has made of the variable.
@@ -22,6 +25,35 @@ const MAX_SECONDS: u32 = 300;
 const TIMED_OUT: i32 = 124;
 /// How many of a program's last lines an error repeats.
 const MAX_ERROR_LINES: usize = 3;
+
+/// The process groups of the programs that are running.
+static RUNNING: Mutex<BTreeSet<Pid>> = Mutex::new(BTreeSet::new());
+
+fn running() -> MutexGuard<'static, BTreeSet<Pid>> {
+    RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Kills the programs of the step in progress, for a process that is about to exit. They would
+/// otherwise go on under the next holder of the lock. Whoever runs another one waits for ever.
+pub(crate) fn kill_programs() {
+    let groups = running();
+    for group in groups.iter() {
+        // It may have ended just now.
+        let _ = killpg(*group, Signal::SIGKILL);
+    }
+    std::mem::forget(groups);
+}
+
+fn output_of(command: &mut Command) -> io::Result<Output> {
+    let mut groups = running();
+    let child = command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let group = Pid::from_raw(child.id().cast_signed());
+    groups.insert(group);
+    drop(groups);
+    let output = child.wait_with_output();
+    running().remove(&group);
+    output
+}
 
 /// A command for [`run`]. It inherits no variables, because etcd's tools read them as flags.
 pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
@@ -45,7 +77,7 @@ pub(super) fn command_as(program: impl AsRef<OsStr>, account: Option<Account>) -
 /// Returns what the command prints.
 pub(crate) fn run(command: &mut Command) -> Result<String> {
     let words = Vec::from_iter(command.get_args().skip(2).map(OsStr::to_string_lossy)).join(" ");
-    let output = command.output().with_context(|| format!("cannot run `{words}`"))?;
+    let output = output_of(command).with_context(|| format!("cannot run `{words}`"))?;
     if output.status.code() == Some(TIMED_OUT) {
         bail!("`{words}` did not end within {MAX_SECONDS} s");
     }
@@ -91,6 +123,10 @@ impl Properties {
 
     pub(super) fn is_stopped(&self) -> bool {
         matches!(self.get("ActiveState"), "inactive" | "failed")
+    }
+
+    pub(super) fn awaits_restart(&self) -> bool {
+        self.get("SubState").starts_with("auto-restart")
     }
 }
 

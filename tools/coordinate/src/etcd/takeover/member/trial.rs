@@ -1,122 +1,219 @@
-//! Starts etcd on throwaway data before a hand-back's pause (O11). It has its real settings and
-//! peer addresses, but serves clients only on a free port of loopback.
+//! Runs etcd once before a hand-back's pause, so that no move is committed to an etcd that cannot
+//! serve (O11).
+//!
+//! That etcd has its real settings and peer addresses. Programs cannot reach it, because it takes
+//! clients only on a free port of loopback. Whoever finds that port gets nothing either: its data
+//! is an empty snapshot in which authentication is on, and which has no user.
 
 use std::fs::{self, File};
 use std::net::TcpListener;
-use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Error, Result, anyhow};
 use cluster_tools::error::bad_input;
+use etcd_snapshot::{Auth, Writer};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use super::effective::{Effective, LISTENERS, variable};
-use super::launch::Launch;
+use super::effective::{Effective, LISTENERS};
+use super::folders::Folders;
+use super::launch::{self, Launch};
 use super::process::is_same_file;
-use super::{election_timeout, folders};
+use super::system::{self, Properties};
+use super::tool::kept_etcd;
+use super::{election_timeout, journal, unit};
 use crate::etcd::limits::MEMBER_POLL_INTERVAL;
-use crate::etcd::takeover::types::{Access, Found, NewEtcd, STATE_DIR};
+use crate::etcd::takeover::types::{Access, Found, NewEtcd, STATE_DIR, Starter};
 use crate::etcd::takeover::{data, kubeadm};
 
 /// How long the members may take to start, besides their elections.
 const START_PATIENCE: Duration = Duration::from_secs(15);
-/// Variables with which systemd talks to the real unit.
-const OF_SYSTEMD: [&str; 2] = ["NOTIFY_SOCKET", "JOURNAL_STREAM"];
-/// How much of the last line of etcd's log an error repeats.
-const MAX_SHOWN_CHARS: usize = 400;
 
-/// A running etcd. It ends when this is dropped, and with this process.
+/// A running etcd. It ends when this is dropped.
 pub(crate) struct Trial {
-    etcd: Child,
+    runner: Runner,
     access: Access,
     patience: Duration,
     peer_urls: String,
-    folder: TempDir,
+}
+
+enum Runner {
+    Unit(String),
+    /// The program of a static pod, outside of its container, and the file with its log.
+    Program(Child, File),
+}
+
+/// This file names the member for as long as a trial may have left something.
+fn note_path() -> PathBuf {
+    Path::new(STATE_DIR).join("trial.json")
+}
+
+/// Removes all that a trial has left, also if it was killed or the machine has rebooted.
+pub(crate) fn remove_trial() -> Result<()> {
+    let Ok(note) = fs::read(note_path()) else { return Ok(()) };
+    let (found, new): (Found, NewEtcd) = serde_json::from_slice(&note)?;
+    if let Starter::Unit(name) = &found.starter {
+        launch::stop(name)?;
+    }
+    let folders = Folders::new(&found, &new)?;
+    for (_, live) in folders.moves() {
+        // This succeeds only for the empty mount point in the place of deleted data.
+        let _ = fs::remove_dir(live);
+    }
+    folders.discard()?;
+    system::remove(&note_path())
 }
 
 impl Trial {
     /// `None` if this machine has no program of etcd outside of its container.
     pub(crate) fn start(found: &Found, new: &NewEtcd) -> Result<Option<Trial>> {
-        let Some(launch) = Launch::of(found)? else { return Ok(None) };
-        let mut settings = Effective::from_words(&launch.arguments, &launch.variables)?;
-        let config = settings.path("config-file").map(|path| launch.folder.join(path));
-        if let Some(path) = &config {
-            settings = Effective::from_file(path)?;
-        }
-        check_data_dir(&launch, &settings, found)?;
-        let folder = tempfile::Builder::new().prefix("difato-trial-").tempdir_in("/var/tmp")?;
+        remove_trial()?;
+        system::write(&note_path(), &serde_json::to_vec(&(found, new))?[..], 0o600)?;
         let scheme = found.access.url.split(':').next().unwrap_or_default();
         let url = free_url(scheme)?;
-        let mut changes = changes(&settings, folder.path(), &url)?;
-        changes.extend(folders::membership(found, new)?);
-        if let Some(path) = config {
-            let copy = folder.path().join("etcd.yaml");
-            fs::write(&copy, changed_file(&fs::read_to_string(path)?, &changes))?;
-            changes = vec![("config-file".into(), copy.to_string_lossy().into())];
-        }
-        let log = File::create(folder.path().join("log"))?;
-        chown(folder.path(), Some(launch.user), Some(launch.group))?;
-        let etcd = command(&launch, &changes).stdout(log.try_clone()?).stderr(log).spawn();
+        let runner = match run(found, new, &url) {
+            Ok(Some(runner)) => runner,
+            Ok(None) => return remove_trial().map(|()| None),
+            Err(why) => return remove_trial().and(Err(would_not_start(&why))),
+        };
         let own = new.peers.iter().filter(|peer| peer.name == found.name);
         Ok(Some(Trial {
-            etcd: etcd.context("cannot run setpriv")?,
+            runner,
             access: Access { url, ..found.access.clone() },
             patience: START_PATIENCE + 4 * election_timeout(found),
             peer_urls: Vec::from_iter(own.flat_map(|peer| peer.peer_urls.clone())).join(","),
-            folder,
         }))
     }
 
-    /// Fails unless this member has joined a quorum.
+    /// Fails unless this member has joined a quorum, and systemd counts its unit as started.
     pub(crate) fn await_quorum(&mut self) -> Result<()> {
         let start = Instant::now();
-        while let Err(why) = data::check_quorum(&self.access, Path::new(STATE_DIR)) {
-            if self.etcd.try_wait()?.is_some() {
-                return Err(bad_input(format!(
-                    "etcd would not start; in a trial with its present settings, it has ended \
-                     with: {}",
-                    self.last_words()
-                )));
+        loop {
+            let has_started = self.runner.has_started().map_err(|why| would_not_start(&why))?;
+            let is_late = start.elapsed() >= self.patience;
+            match data::check_quorum(&self.access, Path::new(STATE_DIR)) {
+                Ok(()) if has_started => return Ok(()),
+                Ok(()) if is_late => {
+                    let why = anyhow!("etcd runs, but its unit does not become active");
+                    return Err(would_not_start(&why));
+                }
+                Err(why) if is_late => {
+                    return Err(bad_input(format!(
+                        "etcd would find no quorum, as a trial has shown ({why}); check that the \
+                         other members reach {}, and the certificates of the peers{}",
+                        self.peer_urls,
+                        self.access.certificate_hint()
+                    )));
+                }
+                _ => sleep(MEMBER_POLL_INTERVAL),
             }
-            if start.elapsed() >= self.patience {
-                return Err(bad_input(format!(
-                    "etcd would find no quorum, as a trial has shown ({why}); check that the other \
-                     members reach {}, and the certificates of the peers{}",
-                    self.peer_urls,
-                    self.access.certificate_hint()
-                )));
-            }
-            sleep(MEMBER_POLL_INTERVAL);
         }
-        Ok(())
     }
+}
 
-    /// A fatal error may be followed by a stack, and a wrong flag by the help.
-    fn last_words(&self) -> String {
-        let log = cluster_folder::files::read_text(&self.folder.path().join("log"));
-        let log = log.unwrap_or_default();
-        let is_cause =
-            |line: &&str| ["invalid", "fatal", " C | "].iter().any(|it| line.contains(it));
-        let line = log.lines().find(is_cause).or(log.lines().last()).unwrap_or("nothing");
-        let fields: Value = serde_json::from_str(line).unwrap_or_default();
-        let text = match fields["msg"].as_str().zip(fields["error"].as_str()) {
-            Some((what, why)) => format!("{what}: {why}"),
-            None => line.to_owned(),
-        };
-        text.chars().take(MAX_SHOWN_CHARS).collect()
+fn would_not_start(why: &Error) -> Error {
+    bad_input(format!("etcd would not start, as a trial has shown: {why:#}"))
+}
+
+impl Runner {
+    /// Fails if etcd has ended.
+    fn has_started(&mut self) -> Result<bool> {
+        match self {
+            Runner::Unit(name) => {
+                let state = Properties::of(name)?;
+                unit::check_not_failed(name, &state)?;
+                Ok(state.get("ActiveState") == "active")
+            }
+            Runner::Program(etcd, log) => match etcd.try_wait()? {
+                None => Ok(true),
+                Some(_) => Err(anyhow!("its log ends with:{}", journal::of_file(log))),
+            },
+        }
     }
 }
 
 impl Drop for Trial {
     fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.etcd.kill();
-        let _ = self.etcd.wait();
+        if let Runner::Program(etcd, _) = &mut self.runner {
+            // It may have ended by itself.
+            let _ = etcd.kill();
+            let _ = etcd.wait();
+        }
+        // The unit `difato-etcd-settle` tries again.
+        let _ = remove_trial();
     }
+}
+
+fn run(found: &Found, new: &NewEtcd, url: &str) -> Result<Option<Runner>> {
+    let folders = Folders::new(found, new)?;
+    let restore = || super::restore(found, new, &mut &locked_snapshot()?[..]);
+    match &found.starter {
+        Starter::Unit(name) => {
+            restore()?;
+            let launch = launch::start(name, found, &Vec::from_iter(folders.moves()))?;
+            let (settings, file) = settings_of(&launch, found)?;
+            let changes = changes(&settings, url)?;
+            match file {
+                Some(path) => {
+                    let text = changed_file(&fs::read_to_string(&path)?, &changes);
+                    launch::proceed_with_file(name, &path, &text)?;
+                }
+                None => launch::proceed(&changes)?,
+            }
+            Ok(Some(Runner::Unit(name.clone())))
+        }
+        // Release 0.5.0 has not kept the program.
+        Starter::StaticPod(_) if !kept_etcd().exists() => Ok(None),
+        Starter::StaticPod(pod) => {
+            let Some(arguments) = pod.arguments_on_host()? else { return Ok(None) };
+            restore()?;
+            let launch = Launch { arguments, variables: Vec::new(), folder: "/".into() };
+            run_outside_of_pod(&launch, found, &folders.fresh_member(), url).map(Some)
+        }
+    }
+}
+
+fn locked_snapshot() -> Result<Vec<u8>> {
+    let mut writer = Writer::new(Vec::new());
+    writer.set_auth(Auth { is_enabled: true, revision: 1, ..Auth::default() });
+    let mut snapshot = Vec::new();
+    writer.finish(1, &[])?.write(&mut snapshot)?;
+    Ok(snapshot)
+}
+
+/// The kubelet starts a pod only for good, so its program runs here as a child of this process.
+fn run_outside_of_pod(launch: &Launch, found: &Found, member: &Path, url: &str) -> Result<Runner> {
+    let (settings, file) = settings_of(launch, found)?;
+    let data_dir = system::parent(member);
+    let mut changes = changes(&settings, url)?;
+    changes.push(("data-dir".into(), data_dir.to_string_lossy().into()));
+    // A log file's folder may exist only in the container.
+    changes.extend(settings.get("log-outputs").map(|_| ("log-outputs".into(), "stderr".into())));
+    if let Some(path) = file {
+        let copy = data_dir.with_file_name("etcd.yaml");
+        fs::write(&copy, changed_file(&fs::read_to_string(path)?, &changes))?;
+        changes = vec![("config-file".into(), copy.to_string_lossy().into())];
+    }
+    let log = tempfile::tempfile()?;
+    let mut etcd = Command::new("/usr/bin/setpriv");
+    etcd.args(["--pdeathsig=KILL", "--"]).arg(kept_etcd()).args(&launch.arguments);
+    etcd.args(changes.iter().map(|(name, value)| format!("--{name}={value}")));
+    etcd.env_clear().current_dir(&launch.folder).stdin(Stdio::null());
+    let etcd = etcd.stdout(log.try_clone()?).stderr(log.try_clone()?).spawn();
+    Ok(Runner::Program(etcd.context("cannot run setpriv")?, log))
+}
+
+/// The settings that etcd would get, and its configuration file if it has one.
+fn settings_of(launch: &Launch, found: &Found) -> Result<(Effective, Option<PathBuf>)> {
+    let mut settings = Effective::from_words(&launch.arguments, &launch.variables)?;
+    let file = settings.path("config-file").map(|path| launch.folder.join(path));
+    if let Some(path) = &file {
+        settings = Effective::from_file(path)?;
+    }
+    check_data_dir(launch, &settings, found)?;
+    Ok((settings, file))
 }
 
 /// With another data directory, etcd would begin an empty store, and take writes.
@@ -139,23 +236,17 @@ fn free_url(scheme: &str) -> Result<String> {
     Ok(format!("{scheme}://{}", port.map_err(|why| anyhow!("cannot find a free port: {why}"))?))
 }
 
-/// The settings that differ in the trial. Only some releases know those that are not set.
-fn changes(settings: &Effective, folder: &Path, url: &str) -> Result<Vec<(String, String)>> {
-    let within = |name| folder.join(name).to_string_lossy().into_owned();
-    let mut all = vec![
-        ("data-dir", within("data")),
-        ("listen-client-urls", url.into()),
-        ("advertise-client-urls", url.into()),
-        ("initial-cluster-state", "new".into()),
-    ];
-    let mut if_set = vec![("wal-dir", within("wal")), ("log-outputs", "stderr".into())];
-    for name in &LISTENERS[1..] {
-        if_set.push((name, free_url("http")?));
+/// The addresses for clients, which the front end has. Only some releases know those that are not
+/// set. etcd wants an advertised address beside one that it listens on.
+fn changes(settings: &Effective, url: &str) -> Result<Vec<(String, String)>> {
+    let mut changes = vec![(LISTENERS[0].to_owned(), url.to_owned())];
+    if settings.get("advertise-client-urls").is_none() {
+        changes.push(("advertise-client-urls".into(), url.into()));
     }
-    let of_discovery = ["discovery", "discovery-srv", "discovery-token", "discovery-endpoints"];
-    if_set.extend(of_discovery.map(|name| (name, String::new())));
-    all.extend(if_set.into_iter().filter(|(name, _)| settings.get(name).is_some()));
-    Ok(all.into_iter().map(|(name, value)| (name.into(), value)).collect())
+    for name in LISTENERS[1..].iter().filter(|name| settings.get(name).is_some()) {
+        changes.push(((*name).to_owned(), free_url("http")?));
+    }
+    Ok(changes)
 }
 
 /// etcd's configuration file with these changes.
@@ -173,27 +264,6 @@ fn changed_file(text: &str, changes: &[(String, String)]) -> String {
             changes.fold(text.to_owned(), |text, (name, value)| format!("{text}\n{name}: {value}"))
         }
     }
-}
-
-/// A repeated flag replaces the earlier one, but etcd refuses a flag beside its variable.
-fn command(launch: &Launch, changes: &[(String, String)]) -> Command {
-    let mut command = Command::new("/usr/bin/setpriv");
-    command.args([format!("--reuid={}", launch.user), format!("--regid={}", launch.group)]);
-    command.arg(match launch.groups.is_empty() {
-        true => "--clear-groups".into(),
-        false => format!("--groups={}", launch.groups.join(",")),
-    });
-    command.args(["--pdeathsig=KILL", "--"]).arg(&launch.program).args(&launch.arguments);
-    command.args(changes.iter().map(|(name, value)| format!("--{name}={value}")));
-    let variables = launch.variables.iter().filter_map(|it| it.split_once('='));
-    command.env_clear().envs(variables);
-    for name in
-        changes.iter().map(|(name, _)| variable("ETCD", name)).chain(OF_SYSTEMD.map(Into::into))
-    {
-        command.env_remove(name);
-    }
-    command.current_dir(&launch.folder).stdin(Stdio::null());
-    command
 }
 
 #[cfg(test)]

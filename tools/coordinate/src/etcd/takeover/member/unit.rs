@@ -5,26 +5,32 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use cluster_tools::error::bad_input;
 
-use super::Installed;
 use super::process::{Process, is_same_file};
 use super::system::{self, Properties, UNITS_DIR, systemctl};
+use super::{Installed, journal};
 use crate::etcd::takeover::types::unrecognised;
 
 /// The relations that need etcd's unit to stay active: its property, and the other unit's setting.
 const TIGHT_BONDS: [(&str, &str); 3] =
     [("BoundBy", "BindsTo"), ("RequisiteOf", "Requisite"), ("UpheldBy", "Upholds")];
+/// Drop-ins apply in the order of their names.
+pub(super) const FENCE_FILE: &str = "zz-difato.conf";
 const FENCE: &str = "\
 # `difato etcd take-over` has replaced this etcd, so its data is out of date and it must not start.
 # `difato etcd hand-back` gives it the current data, and removes this file.
 [Unit]
 ConditionPathExists=!/
-RefuseManualStop=no
 
+";
+/// The rest of that drop-in. It ends within the section of the service.
+pub(super) const QUICK_STOP: &str = "\
 # The last stop runs no command that could remove the member or its data. It kills etcd, which
 # would wait 7 s for its watches. etcd's log holds every answered write.
+[Unit]
+RefuseManualStop=no
 [Service]
 ExecStop=
 ExecStopPost=
@@ -33,9 +39,8 @@ KillSignal=SIGKILL
 SuccessExitStatus=SIGKILL
 ";
 
-/// Drop-ins apply in the order of their names.
 fn fence(unit: &str) -> PathBuf {
-    format!("{UNITS_DIR}/{unit}.d/zz-difato.conf").into()
+    format!("{UNITS_DIR}/{unit}.d/{FENCE_FILE}").into()
 }
 
 /// Returns the name of the unit whose main process is this etcd.
@@ -95,7 +100,7 @@ fn has_files(runtime_directory: &str) -> bool {
 
 /// Fences and disables the unit, and then stops it. Units that require it go on running.
 pub(super) fn stop(name: &str, installed: &Installed) -> Result<()> {
-    system::write(&fence(name), FENCE.as_bytes(), 0o644)?;
+    system::write(&fence(name), [FENCE, QUICK_STOP].concat().as_bytes(), 0o644)?;
     if installed.was_enabled {
         system::set_enabled(name, false)?;
     }
@@ -122,8 +127,33 @@ pub(super) fn start(name: &str, installed: &Installed) -> Result<()> {
         system::set_enabled(name, true)?;
     }
     system::remove(&fence(name))?;
+    start_as_loaded(name)
+}
+
+/// Starts the unit with its present drop-ins, and does not wait.
+pub(super) fn start_as_loaded(name: &str) -> Result<()> {
     systemctl(&["daemon-reload"])?;
+    // A start would only wait for that restart, and the unit would seem to have failed again.
+    if Properties::of(name)?.awaits_restart() {
+        systemctl(&["stop", "--job-mode=ignore-dependencies", "--", name])?;
+    }
     // Earlier starts must not count against the unit's limit. This fails if there were none.
     let _ = systemctl(&["reset-failed", "--", name]);
     systemctl(&["start", "--no-block", "--", name]).map(drop)
+}
+
+/// Whether the unit has ended or has crashed since [`start_as_loaded`].
+pub(super) fn has_failed(state: &Properties) -> bool {
+    let has_ended = state.is_stopped() && state.get("Job").is_empty();
+    let has_restarted = state.get("NRestarts").parse().is_ok_and(|count: u32| count > 0);
+    let is_restarting = has_restarted && state.get("ActiveState") != "active";
+    has_ended || is_restarting || state.awaits_restart()
+}
+
+/// The error has the end of the unit's log.
+pub(super) fn check_not_failed(name: &str, state: &Properties) -> Result<()> {
+    if has_failed(state) {
+        bail!("{name} has failed; its log ends with:{}", journal::of_unit(name));
+    }
+    Ok(())
 }

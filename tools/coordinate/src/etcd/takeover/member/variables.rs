@@ -118,6 +118,12 @@ pub(super) fn check(settings: &Effective, allows_plain_http: bool) -> Result<Vec
     Ok(notes)
 }
 
+/// Whether a front end with these settings needs `--allow-plain-http`.
+pub(super) fn has_plain_http(settings: &Effective) -> bool {
+    let for_clients = LISTENERS.into_iter().filter(|name| *name != "listen-metrics-urls");
+    for_clients.flat_map(|name| settings.urls(name)).any(|url| is_exposed(&url))
+}
+
 fn is_exposed(url: &str) -> bool {
     let address = url.strip_prefix("http://").and_then(|rest| rest.to_socket_addrs().ok()?.next());
     address.is_some_and(|address| !address.ip().is_loopback())

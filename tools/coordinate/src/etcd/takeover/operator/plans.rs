@@ -1,7 +1,7 @@
 //! The checks and rehearsals before a move, and the question to the operator.
 
 use std::io::{self, IsTerminal};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, bail, ensure};
 use cluster_folder::machines::Machine;
@@ -10,12 +10,14 @@ use cluster_tools::error::bad_input;
 use coordination_client::MoveDirection;
 
 use super::{Member, RealWorld, on_all};
+use crate::etcd::limits::FROM_FILES_BYTES_PER_S;
 use crate::etcd::takeover::agent::Step;
-use crate::etcd::takeover::link::on_each;
+use crate::etcd::takeover::link::{Link, on_each};
+use crate::etcd::takeover::plan::Plan;
 use crate::etcd::takeover::record::{Phase, Record, Rights};
 use crate::etcd::takeover::space::is_closed;
 use crate::etcd::takeover::types::{Found, NewEtcd};
-use crate::etcd::takeover::{checks, cluster_id, data, plan};
+use crate::etcd::takeover::{checks, cluster_id, data, plan, report};
 
 impl RealWorld<'_> {
     fn inspect(&self) -> Result<Vec<(String, Found)>> {
@@ -31,18 +33,32 @@ impl RealWorld<'_> {
         self.links.iter().find(|it| it.is_open() && !it.knows_moves()).map(|it| it.machine())
     }
 
-    /// The note for a move that the machines cannot settle by themselves.
-    fn without_moves(&self) -> Result<Option<String>> {
+    /// The notes on what an unfinished upgrade leaves unprotected.
+    fn upgrade_notes(&self) -> Result<Vec<String>> {
         let dir = quote_path(&self.cluster.dir);
-        let remedy = match self.outdated_machine() {
-            Some(_) => format!("difato client update --dir {dir} --package difato.deb"),
-            None if self.cluster.knows_moves()? => return Ok(None),
-            None => format!("difato cluster finish-upgrade --dir {dir}"),
-        };
-        Ok(Some(format!(
-            "If this command is cut off, writes stay paused until you run it again. To let etcd's \
-             machines settle that by themselves, first run `{remedy}`."
-        )))
+        let update = format!("difato client update --dir {dir} --package difato.deb");
+        let finish = format!("difato cluster finish-upgrade --dir {dir}");
+        if self.outdated_machine().is_some() || !self.cluster.knows_moves()? {
+            let remedy = if self.outdated_machine().is_some() { update } else { finish };
+            return Ok(vec![format!(
+                "If this command is cut off, writes stay paused until you run it again. To let \
+                 etcd's machines settle that by themselves, first run `{remedy}`."
+            )]);
+        }
+        let mut notes = Vec::new();
+        if !self.links.iter().all(Link::knows_deadlines) {
+            notes.push(format!(
+                "etcd's machines have release 0.6.0, so only this command watches the deadline, \
+                 and no trial runs etcd's real unit. To change that, first run `{update}`."
+            ));
+        }
+        if !self.cluster.keeps_later_rights()? {
+            notes.push(format!(
+                "Undoing this move would also revert changes that you make to the space's rights \
+                 meanwhile. To keep those, first run `{finish}`."
+            ));
+        }
+        Ok(notes)
     }
 
     pub(super) fn plan_take_over(&mut self, record: &mut Record) -> Result<()> {
@@ -75,7 +91,7 @@ impl RealWorld<'_> {
         self.say(&format!("examining a snapshot of etcd {}", status.version));
         let mut rehearsal = data::rehearse(&members, cluster)?;
         rehearsal.notes.extend(troubles);
-        rehearsal.notes.extend(self.without_moves()?);
+        rehearsal.notes.extend(self.upgrade_notes()?);
         for Machine { name, .. } in self.other_front_ends(record)? {
             rehearsal.notes.push(format!(
                 "The front end on {name} will no longer serve this space. To admit it afterwards, \
@@ -84,7 +100,7 @@ impl RealWorld<'_> {
                 quote(&name)
             ));
         }
-        self.ask(&plan::take_over(record, &rehearsal, outdated)?)?;
+        self.ask(plan::take_over(record, &rehearsal, outdated, self.options.pause_deadline)?)?;
         self.progress.rehearsal = Some(rehearsal);
         let mut pairs = self.inspect()?.into_iter().zip(&record.members);
         let is_same = pairs.all(|((_, now), (_, before))| now.settings == before.settings);
@@ -106,6 +122,7 @@ impl RealWorld<'_> {
         // The operator's client needs rights to read the space.
         let present = || Ok(Rights::of(cluster.info()?.options));
         let trial = cluster.begin(MoveDirection::Outward, || self.clients(), present)?;
+        self.pause.announce("restoring a snapshot as a trial");
         let measured = data::measure(members, cluster);
         cluster.abandon(trial)?;
         let mut rehearsal = measured?;
@@ -113,20 +130,47 @@ impl RealWorld<'_> {
             data::check_quota(members, &rehearsal)?;
         }
         rehearsal.notes.extend(untried);
-        rehearsal.notes.extend(self.without_moves()?);
+        rehearsal.notes.extend(self.upgrade_notes()?);
         for Machine { name, .. } in self.other_front_ends(record)? {
             rehearsal.notes.push(format!("The front end on {name} will no longer serve."));
         }
-        self.ask(&plan::hand_back(record, &rehearsal))?;
+        self.ask(plan::hand_back(record, &rehearsal, self.options.pause_deadline))?;
+        // The answer may have taken hours, in which somebody has changed etcd's unit.
+        if !self.options.yes {
+            on_all(members, |found| Step::CheckWayBack(found, bytes))?;
+            self.try_etcd(members, record)?;
+        }
         let info = cluster.info()?;
         record.copy = (info.id, info.entries);
         record.returned_space = Some(info.id);
-        // The operator may have admitted further clients, which a roll-back must not shut out.
-        if !is_closed(&info) {
+        // The operator may have changed the rights, which a roll-back must not revert. Only an
+        // unfinished move can have closed the space otherwise.
+        if !is_closed(&info) || record.phase == Phase::Serving {
             record.rights = Some(Rights::of(info.options));
         }
         let now = humantime::format_rfc3339_millis(SystemTime::now()).to_string();
         record.token = now.replace([':', '.'], "-");
+        Ok(())
+    }
+
+    /// O15: the front ends get the settings of the earlier take-over, because no etcd may run.
+    pub(super) fn plan_from_files(
+        &mut self,
+        members: &[Member],
+        record: &mut Record,
+    ) -> Result<()> {
+        let cluster = self.cluster;
+        on_all(members, |found| Step::CheckRestoredInPlace(found, record.new_etcd()))?;
+        data::check_members_unchanged(members)?;
+        let troubles = cluster.runtime.block_on(cluster_tools::check_ready(&cluster.dir))?;
+        let bytes = cluster.check_free(record)?.map_or(0, |info| info.used_bytes);
+        let importing = Duration::from_secs_f64(bytes as f64 / FROM_FILES_BYTES_PER_S);
+        let mut guess = data::Rehearsal::guessed(importing);
+        guess.notes.extend(troubles);
+        guess.notes.extend(self.upgrade_notes()?);
+        let seen = report::describe(&self.probe());
+        self.ask(plan::from_files(record, &guess, &seen, self.options.pause_deadline))?;
+        record.cluster = cluster_id(&cluster.dir)?;
         Ok(())
     }
 
@@ -138,7 +182,7 @@ impl RealWorld<'_> {
         if self.outdated_machine().is_some() {
             return Ok(Some(untried.into()));
         }
-        self.say("trying etcd on throwaway data");
+        self.pause.announce("trying etcd on throwaway data");
         let new = NewEtcd { token: "trial".into(), ..record.new_etcd() };
         let start = |it: &Member| it.link.call(Step::StartTrial(it.found.clone(), new.clone()));
         let tried =
@@ -150,8 +194,9 @@ impl RealWorld<'_> {
         tried.and_then(|note| ended.map(|()| note))
     }
 
-    fn ask(&self, plan: &[String]) -> Result<()> {
-        plan.iter().for_each(|line| self.say(line));
+    fn ask(&mut self, plan: Plan) -> Result<()> {
+        self.progress.deadline = plan.deadline;
+        plan.lines.iter().for_each(|line| self.say(line));
         if self.options.yes {
             return Ok(());
         }

@@ -11,7 +11,8 @@ use super::{Member, RealWorld, reached};
 use crate::etcd::takeover::agent::{Loaded, Step};
 use crate::etcd::takeover::data;
 use crate::etcd::takeover::link::on_each;
-use crate::etcd::takeover::record::{Phase, Record, Rights};
+use crate::etcd::takeover::order::Route;
+use crate::etcd::takeover::record::{Phase, Record, Rights, Stage};
 use crate::etcd::takeover::space::is_closed;
 
 impl RealWorld<'_> {
@@ -28,16 +29,18 @@ impl RealWorld<'_> {
         Ok(on_each(&Vec::from_iter(links), |link| link.call(Step::Client))?.into_iter().collect())
     }
 
-    /// Gives each machine a client id. Closes and empties the space, unless somebody has begun to
-    /// use it since the plan.
-    pub(super) fn begin_take_over(&self, record: &mut Record) -> Result<()> {
+    /// Gives each machine a client id. Closes the space, unless somebody has begun to use it since
+    /// the plan. Only a take-over from files may still need what the space holds.
+    pub(super) fn begin_take_over(&self, route: Route, record: &mut Record) -> Result<()> {
         let (cluster, package) = (self.cluster, self.options.package.as_deref());
         let clients = self.options.machines.iter().map(|machine| {
             cluster.check_interrupt()?;
             setup::prepare_front_end(&cluster.dir, machine, package, &record.space)
         });
         let clients: Vec<u32> = clients.collect::<Result<_>>()?;
-        record.rights = Some(Rights::only(clients.clone()));
+        // Going back gives the space the users that it had before the hand-back.
+        let users = record.rights.take().unwrap_or_else(|| Rights::only(Vec::new()));
+        record.rights = Some(users.with_users(&clients));
         let members = || {
             let held = self.clients()?;
             ensure!(held.len() == clients.len(), "not all of etcd's machines answer");
@@ -49,6 +52,9 @@ impl RealWorld<'_> {
         let reserve = || {
             cluster.admit(Rights::closed(clients))?;
             cluster.check_free(record)?;
+            if route == Route::FromFiles {
+                return Ok(());
+            }
             cluster.clear()?;
             data::fit_space(
                 self.progress.rehearsal.as_ref().expect("the plan comes first"),
@@ -65,14 +71,14 @@ impl RealWorld<'_> {
         self.cluster.abandon(begun)
     }
 
-    /// The decision of the record's move has opened it already, unless a restore has come since.
+    /// The decision of the record's move has opened it already, unless a restore has come since. If
+    /// it is closed all the same, the operator has closed it.
     pub(super) fn open_space(&self, record: &Record) -> Result<()> {
         self.cluster.check_has_copy(record)?;
-        if let Some(id) = record.move_id {
-            self.cluster.undo(id)?;
-            if !is_closed(&self.cluster.info()?) {
-                return Ok(());
-            }
+        if let Some(id) = record.move_id
+            && (self.cluster.undo(id)?.is_some() || !is_closed(&self.cluster.info()?))
+        {
+            return Ok(());
         }
         self.change_space(record.rights.clone().context("the record names no clients")?, || Ok(()))
     }
@@ -83,7 +89,10 @@ impl RealWorld<'_> {
             return self.cluster.undo(id).map(drop);
         }
         self.cluster.rights_or_new()?;
-        if !is_closed(&self.cluster.info()?) {
+        let info = self.cluster.info()?;
+        // O13: the cluster has committed the move, but an operator has chosen etcd everywhere.
+        let is_overruled = record.stage == Stage::Undone && info.id == record.copy.0;
+        if !is_closed(&info) && !is_overruled {
             return Ok(());
         }
         // A run that has to finish the undoing would refuse a space that is in use.
@@ -104,7 +113,7 @@ impl RealWorld<'_> {
             return Ok(());
         }
         if latest.outcome.is_none() {
-            cluster.undo(latest.id)?;
+            cluster.undo_left_over(&latest)?;
         }
         cluster.mark_settled(latest.id)?;
         // An operator has chosen etcd by hand, and the cluster has opened the space again.

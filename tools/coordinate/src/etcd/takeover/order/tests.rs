@@ -5,6 +5,7 @@ mod model;
 use std::collections::HashSet;
 use std::panic::catch_unwind;
 
+use self::model::time::{DEADLINE_S, SILENCE_S};
 use self::model::{Broken, Fault, MACHINES, Model};
 use super::Direction::{self, HandBack, TakeOver};
 use crate::etcd::takeover::record::Side;
@@ -130,6 +131,150 @@ fn front_ends_started_by_hand(broken: Option<Broken>) {
     }
 }
 
+/// Runs the command with the fault at each of its steps, and lets the machines finish afterwards.
+fn assert_outage_is_bounded(start: &Model, direction: Direction, fault: Fault, bound: u64) {
+    for step in 0..start.at_end_of(direction, None).0.steps() {
+        let (mut model, _) = start.at_end_of(direction, Some((step, fault)));
+        model.wait(2 * DEADLINE_S);
+        let outage = model.longest_outage();
+        assert!(
+            outage <= bound && model.write(false),
+            "{outage} s, {fault:?} at {step}: {model:?}"
+        );
+    }
+}
+
+fn outages(broken: Option<Broken>) {
+    let vanishing = [0, 1, 2].map(|machine| (Fault::Vanishes(machine), SILENCE_S));
+    let others = FAULTS.map(|fault| (fault, SILENCE_S));
+    for (start, direction) in moves_in(true, broken) {
+        for (fault, bound) in [&vanishing[..], &others, &[(Fault::Stuck, DEADLINE_S)]].concat() {
+            assert_outage_is_bounded(&start, direction, fault, bound);
+        }
+    }
+}
+
+/// The second run finds the deadline of the first, or none after a reboot.
+fn outages_in_later_runs(broken: Option<Broken>) {
+    for (start, direction) in moves_in(true, broken).into_iter().take(2) {
+        for mut killed in start.after_each(direction, &[Fault::Killed]) {
+            assert_outage_is_bounded(&killed, direction, Fault::Stuck, DEADLINE_S);
+            killed.reboot_all();
+            assert_outage_is_bounded(&killed, direction, Fault::Stuck, DEADLINE_S);
+        }
+    }
+}
+
+/// The states in which the cluster is down, and a machine cannot learn the outcome.
+fn without_outcome(broken: Option<Broken>) -> Vec<Model> {
+    let mut all = Vec::new();
+    for (start, direction) in moves_in(true, broken) {
+        for ended in start.after_each(direction, &[Fault::Killed, Fault::ClusterFails]) {
+            for before_outage in 0..MACHINES {
+                let mut model = ended.clone();
+                model.run_timers(before_outage);
+                model.cluster_is_down = true;
+                model.run_timers(MACHINES);
+                all.extend(model.needs_operator().then_some(model));
+            }
+        }
+    }
+    distinct(all.into_iter())
+}
+
+fn last_resorts(broken: Option<Broken>) {
+    for mut model in without_outcome(broken) {
+        model.follow_last_resort();
+        model.cluster_is_down = false;
+        model.run_timers(MACHINES);
+        model.assert_one_side_serves_everywhere();
+        assert!(!model.reports_split());
+        model.assert_both_commands_succeed();
+    }
+}
+
+/// The operator chooses etcd without asking, although a machine knows better.
+fn careless_choices(broken: Option<Broken>) {
+    let mut splits = 0;
+    for mut model in without_outcome(broken) {
+        model.is_split = true;
+        if model.choose_everywhere(Side::Etcd) == 0 {
+            continue;
+        }
+        splits += 1;
+        model.cluster_is_down = false;
+        model.run_timers(MACHINES);
+        assert!(model.reports_split(), "{model:?}");
+        for direction in [TakeOver, HandBack] {
+            let (after, result) = model.at_end_of(direction, None);
+            assert!(result.is_err() && after.state() == model.state(), "a run has picked a side");
+        }
+        assert_eq!(model.choose_everywhere(Side::FrontEnds), 0);
+        model.is_split = false;
+        assert!(!model.reports_split());
+        model.assert_served(Side::FrontEnds);
+        model.assert_both_commands_succeed();
+    }
+    assert!(splits > 0);
+}
+
+fn changed_rights(broken: Option<Broken>) {
+    let [_, (start, direction), _] = moves_in(true, broken);
+    for killed in start.after_each(direction, &[Fault::Killed]) {
+        for settled in [0, MACHINES] {
+            let mut model = killed.clone();
+            model.run_timers(settled);
+            model.shut_out_a_user();
+            model.after(TakeOver, None);
+            for mut model in model.after_each(direction, &[Fault::Fails]) {
+                model.write(false);
+            }
+        }
+    }
+}
+
+fn etcds_that_fail(broken: Option<Broken>) {
+    let [_, (start, direction), _] = moves_in(true, broken);
+    for failed in start.after_each(direction, &[Fault::EtcdBreaks]) {
+        for mut model in failed.after_each(TakeOver, &FAULTS) {
+            model.run_timers(MACHINES);
+            let (mut model, has_succeeded) = model.after(TakeOver, None);
+            assert!(has_succeeded, "{model:?}");
+            model.assert_served(Side::FrontEnds);
+        }
+    }
+}
+
+#[test]
+fn o8_no_run_gives_a_client_its_rights_back() {
+    changed_rights(None);
+}
+
+#[test]
+fn o13_an_operator_may_follow_the_last_resort_at_any_step() {
+    last_resorts(None);
+}
+
+#[test]
+fn o13_a_choice_against_the_outcome_is_refused_reported_and_can_be_corrected() {
+    careless_choices(None);
+}
+
+#[test]
+fn o14_the_time_in_which_nobody_serves_is_bounded() {
+    outages(None);
+}
+
+#[test]
+fn o14_a_later_run_cannot_lengthen_that_time() {
+    outages_in_later_runs(None);
+}
+
+#[test]
+fn o15_a_take_over_goes_back_whenever_etcd_fails() {
+    etcds_that_fail(None);
+}
+
 #[test]
 fn o5_a_run_that_fails_at_any_step_leaves_one_side_serving() {
     failing_runs(None);
@@ -173,7 +318,7 @@ fn o12_a_front_end_may_be_started_at_any_time() {
 #[test]
 fn each_broken_rule_is_caught() {
     type Check = fn(Option<Broken>);
-    let checks: [(Broken, Check); 14] = [
+    let checks: [(Broken, Check); 21] = [
         (Broken::O1Record, failing_runs),
         (Broken::O2Number, different_majorities),
         (Broken::O3NoStop, failing_runs),
@@ -188,6 +333,13 @@ fn each_broken_rule_is_caught() {
         (Broken::O10Space, sleeping_runs),
         (Broken::O11Untried, sides_that_cannot_start),
         (Broken::O12Unchecked, front_ends_started_by_hand),
+        (Broken::O8RevertsAll, changed_rights),
+        (Broken::O13Unasked, last_resorts),
+        (Broken::O13Unreported, careless_choices),
+        (Broken::O14Deadline, outages),
+        (Broken::O14Silence, outages),
+        (Broken::O14LaterRun, outages_in_later_runs),
+        (Broken::O15Uncompared, etcds_that_fail),
     ];
     for (rule, check) in checks {
         assert!(catch_unwind(|| check(Some(rule))).is_err(), "{rule:?} goes unnoticed");

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use coordination_client::{
-    Import, MOVE_LEVEL, MoveDirection, MoveInfo, MoveOutcome, MoveStep, Revision, Space,
-    SpaceLimits, SpaceOptions, Who,
+    Import, MOVE_LEVEL, MOVE_NOTES_LEVEL, MoveDirection, MoveInfo, MoveOutcome, MoveStep, Revision,
+    Space, SpaceLimits, SpaceOptions, Who,
 };
 use tokio::time::timeout;
 
-use super::Destination;
+use super::{Destination, is_closed};
 use crate::etcd::takeover::record::Rights;
 
 /// How long the cluster may take to say how a move has ended.
@@ -26,8 +26,17 @@ fn as_options(rights: Rights) -> SpaceOptions {
 
 impl Destination {
     pub(in crate::etcd::takeover) fn knows_moves(&self) -> Result<bool> {
+        self.has_level(MOVE_LEVEL)
+    }
+
+    /// Whether undoing a move leaves the rights that somebody has set since it began.
+    pub(in crate::etcd::takeover) fn keeps_later_rights(&self) -> Result<bool> {
+        self.has_level(MOVE_NOTES_LEVEL)
+    }
+
+    fn has_level(&self, least: u32) -> Result<bool> {
         let level = self.runtime.block_on(self.space.coordination().level())?;
-        Ok(level.is_some_and(|now| now.level >= MOVE_LEVEL))
+        Ok(level.is_some_and(|now| now.level >= least))
     }
 
     fn move_id(&self) -> Option<u64> {
@@ -58,6 +67,21 @@ impl Destination {
         Ok(self.ask(id, MoveStep::Undo)?.filter(|it| it.id == id).and_then(|it| it.outcome))
     }
 
+    /// Undoes a move that no record names, such as the rehearsal of a hand-back that was killed.
+    ///
+    /// At level 4, that gives the space the rights that it had then, which may be months ago. A way
+    /// back that has not closed the space has taken no right away, so the present ones are set
+    /// again.
+    pub(in crate::etcd::takeover) fn undo_left_over(&self, left: &MoveInfo) -> Result<()> {
+        let may_revert = left.direction == MoveDirection::Outward && !self.keeps_later_rights()?;
+        let before = if may_revert { self.info_if_any()? } else { None };
+        self.undo(left.id)?;
+        if let Some(before) = before.filter(|info| !is_closed(info)) {
+            self.runtime.block_on(self.space.set_options(before.options))?;
+        }
+        Ok(())
+    }
+
     pub(in crate::etcd::takeover) fn mark_settled(&self, id: u64) -> Result<()> {
         self.ask(id, MoveStep::Settled).map(drop)
     }
@@ -79,7 +103,7 @@ impl Destination {
         let latest = self.latest_move()?;
         let members = members()?;
         if let Some(undecided) = latest.as_ref().filter(|it| it.outcome.is_none()) {
-            self.undo(undecided.id)?;
+            self.undo_left_over(undecided)?;
         }
         let rights = if_undone()?;
         let id = getrandom::u64().context("cannot get random numbers")?;

@@ -163,6 +163,12 @@ impl Etcd {
         self.processes.drain(..).for_each(|mut process| _ = process.wait());
     }
 
+    pub(super) fn kill_member(&mut self, index: usize) {
+        let mut process = self.processes.remove(index);
+        process.signal(Signal::SIGKILL);
+        _ = process.wait();
+    }
+
     pub(super) fn command(&self, index: usize, line: &str) -> CommandLine {
         let line = format!(
             "etcdctl --endpoints={} --cacert=member.crt --cert=member.crt --key=member.key \

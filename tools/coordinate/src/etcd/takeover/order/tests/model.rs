@@ -3,13 +3,21 @@
 //! The model has no processes: whatever is enabled counts as running, as it would after a reboot.
 //! Between any two steps, programs write wherever they can. A broken promise is a panic.
 
-use anyhow::{Context, Result, bail, ensure};
+mod machine;
+pub(super) mod time;
 
+use anyhow::{Context, Result, ensure};
+
+use self::time::{Clock, SSH_PATIENCE_S, Timers};
 use crate::etcd::takeover::order::Direction::{self, HandBack, TakeOver};
-use crate::etcd::takeover::order::{Action, Failure, World, alone, run};
-use crate::etcd::takeover::record::{Phase, Record, Side, Stage, Stored};
+use crate::etcd::takeover::order::{Action, Failure, Route, World, run};
+use crate::etcd::takeover::record::{Phase, Record, Rights, Side, Stage, Stored};
 
 pub(super) const MACHINES: usize = 3;
+/// The client that the operator shuts out of the space.
+const FORMER_USER: u32 = 9;
+/// How long a command is stuck.
+const STUCK_S: u64 = 90;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Fault {
@@ -20,6 +28,12 @@ pub(super) enum Fault {
     Killed,
     /// This machine answers no more in this run.
     Loses(usize),
+    /// It also reaches neither its peers nor the cluster, and a step waits for it.
+    Vanishes(usize),
+    /// The command hangs before the step, but goes on sending heartbeats.
+    Stuck,
+    /// etcd ends on all machines, and cannot start again.
+    EtcdBreaks,
     /// Somebody changes a user of etcd, which the alarm lets pass.
     ChangesUser,
     /// The cluster answers no more in this run.
@@ -45,6 +59,8 @@ pub(super) enum Broken {
     O7Empties,
     /// A later decision replaces the first.
     O8Overwrites,
+    /// Undoing a move also reverts the operator's changes of the rights.
+    O8RevertsAll,
     /// The machines are not told that a commit may come.
     O9Unprepared,
     /// A machine that cannot learn the outcome takes it for undone.
@@ -57,6 +73,18 @@ pub(super) enum Broken {
     O11Untried,
     /// A front end that somebody starts does not look at its machine.
     O12Unchecked,
+    /// The last resort does not begin by asking every machine.
+    O13Unasked,
+    /// A machine reports that it has settled, whichever side it serves.
+    O13Unreported,
+    /// Heartbeats move the deadline on.
+    O14Deadline,
+    /// The machines do not learn that one of them is silent.
+    O14Silence,
+    /// A run that finds a pause gets no deadline.
+    O14LaterRun,
+    /// The space is reopened without a look at etcd's files.
+    O15Uncompared,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -73,6 +101,8 @@ pub(super) struct Machine {
     /// The run that has locked it last, or 0 for its timer.
     holder: u64,
     pub(super) is_down: bool,
+    has_vanished: bool,
+    timers: Timers,
     etcd_is_disabled: bool,
     front_end: FrontEnd,
     /// Indices into [`Model::etcds`].
@@ -94,6 +124,8 @@ struct Move {
     id: u64,
     direction: Direction,
     outcome: Option<Side>,
+    /// Whether an undoing admits [`FORMER_USER`].
+    if_undone: bool,
 }
 
 /// What one run knows and suffers.
@@ -102,7 +134,10 @@ struct Command {
     number: u64,
     steps: usize,
     fault: Option<(usize, Fault)>,
+    is_running: bool,
     is_killed: bool,
+    /// Whether ssh has given up on the machine that has vanished.
+    has_waited: bool,
     /// The state at its waking, if a colleague has changed the machines meanwhile.
     overtaken_in: Option<String>,
 }
@@ -113,6 +148,19 @@ pub(super) struct Model {
     etcds: Vec<Etcd>,
     space: Option<u64>,
     is_open: bool,
+    /// Whether a front end has served since the space was opened.
+    has_requests: bool,
+    /// Whether the rights of the open space include [`FORMER_USER`], and whether they must not.
+    admits_former_user: bool,
+    has_shut_out: bool,
+    /// Whether the operator has chosen a side without the cluster, whose space may be open.
+    is_overruled: bool,
+    /// Whether the operator has gone against the manual, so that no promise holds.
+    pub(super) is_split: bool,
+    /// Whether each machine has told the cluster that it follows the outcome.
+    reports: [Option<bool>; MACHINES],
+    etcd_is_broken: bool,
+    clock: Clock,
     /// Without them, the cluster is below level 4.
     pub(super) knows_moves: bool,
     latest: Option<Move>,
@@ -142,33 +190,51 @@ impl Model {
 
     /// The etcd cluster that has a quorum.
     fn quorum(&self) -> Option<usize> {
-        let running = self.machines.iter().filter(|it| !it.etcd_is_disabled);
+        let running = self.machines.iter().filter(|it| !it.etcd_is_disabled && !it.has_vanished);
         let count = |folder| running.clone().filter(|it| it.folder == folder).count();
-        (0..self.etcds.len()).find(|folder| count(*folder) * 2 > MACHINES)
+        (0..self.etcds.len()).find(|folder| count(*folder) * 2 > MACHINES && !self.etcd_is_broken)
     }
 
     /// Checks the invariants, and returns whether the write was answered.
     pub(super) fn write(&mut self, passes_alarm: bool) -> bool {
+        if self.is_split {
+            return false;
+        }
+        let is_open = self.is_open && !self.is_overruled;
+        assert!(!(is_open && self.admits_former_user && self.has_shut_out), "old rights are back");
         let any_etcd = self.machines.iter().any(|it| !it.etcd_is_disabled);
         let any_front_end = self.machines.iter().any(|it| it.front_end == FrontEnd::Serves);
-        assert!(!(any_etcd && (any_front_end || self.is_open)), "both may serve: {self:?}");
+        assert!(!(any_etcd && (any_front_end || is_open)), "both may serve: {self:?}");
+        self.has_requests = is_open && (self.has_requests || any_front_end);
         let data = match self.quorum() {
             Some(at) if passes_alarm || !self.etcds[at].has_alarm => &mut self.etcds[at].data,
             // A request may be on its way when its front end stops.
-            _ if self.is_open => self.space.as_mut().expect("an open space has data"),
+            _ if self.has_requests => self.space.as_mut().expect("an open space has data"),
             _ => return false,
         };
         assert_eq!(*data, self.answered, "a write is lost after {:?}", self.command.fault);
         *data += 1;
         self.answered += 1;
-        any_etcd || any_front_end
+        let is_reached = |it: &Machine| it.front_end == FrontEnd::Serves && !it.has_vanished;
+        any_etcd || self.machines.iter().any(is_reached)
+    }
+
+    /// The operator changes the rights of the space, if its front ends have the data.
+    pub(super) fn shut_out_a_user(&mut self) {
+        if !self.is_open {
+            return;
+        }
+        (self.admits_former_user, self.has_shut_out) = (false, true);
+        let keeps_later_rights = !self.breaks(Broken::O8RevertsAll);
+        self.latest.iter_mut().filter(|_| keeps_later_rights).for_each(|it| it.if_undone = false);
     }
 
     /// All that a run can change.
-    fn state(&self) -> String {
+    pub(super) fn state(&self) -> String {
         let machine = |it: &Machine| {
             let Stored { last_run, version, alone, record, .. } = &it.stored;
             let stored = (*last_run, *version, *alone, record.phase, record.stage, record.move_id);
+            let stored = (stored, record.token.is_empty(), record.rights.clone());
             (stored, it.etcd_is_disabled, it.front_end, it.folder, it.restored)
         };
         let alarms = Vec::from_iter(self.etcds.iter().map(|it| it.has_alarm));
@@ -179,13 +245,20 @@ impl Model {
     pub(super) fn key(&self) -> String {
         let is_current = |data| data == self.answered;
         let etcds = Vec::from_iter(self.etcds.iter().map(|it| is_current(it.data)));
-        format!("{}{:?}", self.state(), (etcds, self.space.map(is_current), self.is_killed()))
+        let rest = (etcds, self.space.map(is_current), self.is_killed(), self.etcd_is_broken);
+        let timers = self.machines.each_ref().map(|machine| &machine.timers);
+        format!("{}{rest:?}{timers:?}{}", self.state(), self.longest_outage())
     }
 
     fn suffer(&mut self, fault: Fault) {
         match fault {
             Fault::Killed => self.command.is_killed = true,
             Fault::Loses(machine) => self.machines[machine].is_down = true,
+            Fault::Vanishes(at) => {
+                (self.machines[at].is_down, self.machines[at].has_vanished) = (true, true)
+            }
+            Fault::Stuck => self.wait(STUCK_S),
+            Fault::EtcdBreaks => self.etcd_is_broken = true,
             Fault::ClusterFails => self.cluster_is_down = true,
             Fault::SleepsPastTimers(machines) => self.run_timers(machines),
             Fault::SleepsPastColleague(first, second) => {
@@ -218,7 +291,11 @@ impl Model {
     }
 
     fn each<T>(&mut self, effect: impl Fn(&mut Model, usize) -> Result<T>) -> Vec<Result<T>> {
-        let on = |model: &mut Model, at| {
+        let on = |model: &mut Model, at: usize| {
+            if model.machines[at].has_vanished && !model.command.has_waited {
+                model.command.has_waited = true;
+                model.wait(SSH_PATIENCE_S);
+            }
             ensure!(model.has(at), "unreachable");
             effect(model, at)
         };
@@ -255,6 +332,12 @@ impl Model {
             self.is_open = commits == (own.direction == TakeOver);
             own.outcome = Some(if self.is_open { Side::FrontEnds } else { Side::Etcd });
             self.space = self.space.filter(|_| commits || own.direction == HandBack);
+            match (commits, own.direction) {
+                (false, HandBack) => self.admits_former_user = own.if_undone,
+                // A take-over gives the rights of its plan.
+                (true, TakeOver) => (self.admits_former_user, self.has_shut_out) = (true, false),
+                _ => {}
+            }
         }
         own.outcome
     }
@@ -266,7 +349,7 @@ impl Model {
         Ok(latest)
     }
 
-    fn begin(&mut self, direction: Direction) -> Result<Option<u64>> {
+    fn begin(&mut self, direction: Direction, if_undone: Option<&Rights>) -> Result<Option<u64>> {
         if !self.knows_moves {
             return Ok(None);
         }
@@ -275,7 +358,9 @@ impl Model {
         self.ask_cluster(|model| {
             ensure!(model.latest.map(|it| it.id) == after, "overtaken");
             let id = after.unwrap_or(0) + 1;
-            model.latest = Some(Move { id, direction, outcome: None });
+            let present = model.admits_former_user;
+            let if_undone = if_undone.map_or(present, |rights| rights.lets_write(FORMER_USER));
+            model.latest = Some(Move { id, direction, outcome: None, if_undone });
             Ok(Some(id))
         })
     }
@@ -287,6 +372,7 @@ impl Model {
             Side::Etcd => (machine.front_end, machine.etcd_is_disabled) = (FrontEnd::Off, false),
             Side::FrontEnds => machine.front_end = FrontEnd::Serves,
         }
+        ensure!(side == Side::FrontEnds || !self.etcd_is_broken, "its unit has failed");
         Ok(())
     }
 
@@ -310,7 +396,8 @@ impl Model {
 
     fn try_side(&mut self, side: Side) -> Result<()> {
         self.all(|model, at| {
-            let starts = model.machines[at].cannot_start != Some(side);
+            let is_broken = side == Side::Etcd && model.etcd_is_broken;
+            let starts = model.machines[at].cannot_start != Some(side) && !is_broken;
             ensure!(starts || model.breaks(Broken::O11Untried), "it does not start");
             Ok(())
         })
@@ -319,20 +406,43 @@ impl Model {
     fn take(&mut self, action: Action, record: &mut Record) -> Result<()> {
         let own = &record.clone();
         match action {
-            Action::Plan(TakeOver) | Action::PrepareFrontEnds | Action::PrepareWayBack => {
-                self.all(|_, _| Ok(()))
+            Action::Plan(Route::FromRunningEtcd) => {
+                record.token.clear();
+                self.all(|model, _| model.quorum().map(drop).context("etcd has no quorum"))
             }
-            Action::Plan(HandBack) => self.try_side(Side::Etcd),
-            Action::Begin(direction) => {
-                record.move_id = self.begin(direction)?;
+            Action::Plan(Route::FromFiles) => self.all(|model, at| {
+                let machine = &model.machines[at];
+                ensure!(machine.restored.is_none_or(|it| it == machine.folder), "not in place");
+                Ok(())
+            }),
+            Action::Plan(Route::ToEtcd) => self.plan_hand_back(record),
+            Action::PrepareFrontEnds | Action::PrepareWayBack => self.all(|_, _| Ok(())),
+            Action::Begin(route) => {
+                record.move_id = self.begin(route.direction(), own.rights.as_ref())?;
                 self.ask_cluster(|model| {
                     model.check_undecided(record)?;
-                    model.space = model
-                        .space
-                        .filter(|_| direction == HandBack && !model.breaks(Broken::O7Empties));
+                    let empties =
+                        route == Route::FromRunningEtcd || model.breaks(Broken::O7Empties);
+                    model.space = model.space.filter(|_| !empties);
                     Ok(())
                 })
             }
+            Action::LimitPause if own.move_id.is_none() => Ok(()),
+            Action::LimitPause => self.all(|model, at| {
+                model.limit_pause(at);
+                Ok(())
+            }),
+            Action::StopFailedEtcd => self.all(|model, at| {
+                model.machines[at].etcd_is_disabled = true;
+                Ok(())
+            }),
+            Action::AdoptFiles => self.ask_cluster(|model| {
+                model.check_undecided(own)?;
+                if model.space.is_none() || !model.breaks(Broken::O15Uncompared) {
+                    model.space = Some(model.etcds[model.machines[0].folder].data);
+                }
+                Ok(())
+            }),
             Action::Copy => self.ask_cluster(|model| model.copy(own)),
             Action::Freeze => {
                 self.all(|model, _| {
@@ -364,15 +474,22 @@ impl Model {
                 Ok(())
             }),
             Action::OpenSpace => self.open_space(own),
-            Action::StartFrontEnds => self.all(|model, at| model.start(at, Side::FrontEnds)),
+            Action::StartFrontEnds => self.all(|model, at| {
+                model.end_pause(at);
+                model.start(at, Side::FrontEnds)
+            }),
             Action::ResumeEtcd => self.all(|model, at| model.start(at, Side::Etcd)),
             Action::Thaw => {
-                let thawed = self.each(|model, _| model.set_alarm(false));
+                let thawed = self.each(|model, at| {
+                    model.end_pause(at);
+                    model.set_alarm(false)
+                });
                 thawed.into_iter().reduce(Result::or).expect("there are machines")
             }
             Action::DiscardCopy => self.ask_cluster(|model| {
                 model.decide(own.move_id, false);
                 model.space = model.space.filter(|_| own.move_id.is_some());
+                model.is_open &= own.move_id.is_some();
                 Ok(())
             }),
             Action::StopFrontEnds => self.all(|model, at| {
@@ -397,15 +514,36 @@ impl Model {
                 model.machines[at].restored = None;
                 Ok(())
             }),
-            Action::StartRestored => self.all(Model::start_restored),
+            Action::StartRestored => self.all(|model, at| {
+                model.end_pause(at);
+                model.start_restored(at)
+            }),
             Action::ForgetFrontEnds => self.step(|_| Ok(())),
             Action::Conclude => {
                 if let Ok(latest) = self.latest_while_locked() {
-                    let _ = self.ask_cluster(|model| Ok(model.decide(latest, false)));
+                    let _ = self.ask_cluster(|model| {
+                        model.decide(latest, false);
+                        model.is_open &= !(model.is_overruled && own.phase == Phase::HandedBack);
+                        model.is_overruled = false;
+                        Ok(())
+                    });
                 }
                 Ok(())
             }
         }
+    }
+
+    /// The rehearsal has a move of its own, which no record names.
+    fn plan_hand_back(&mut self, record: &mut Record) -> Result<()> {
+        self.try_side(Side::Etcd)?;
+        let rehearsal = self.begin(HandBack, None)?;
+        let admitted = self.ask_cluster(|model| {
+            model.decide(rehearsal, false);
+            Ok(model.admits_former_user.then_some(FORMER_USER))
+        })?;
+        record.rights = Some(Rights::only(admitted.into_iter().collect()));
+        record.token = "token".into();
+        Ok(())
     }
 
     fn open_space(&mut self, record: &Record) -> Result<()> {
@@ -415,24 +553,12 @@ impl Model {
             return Ok(());
         }
         // A move of its own opens it, by being undone.
-        let id = self.begin(HandBack)?;
+        let id = self.begin(HandBack, record.rights.as_ref())?;
         self.ask_cluster(|model| {
             model.is_open |= id.is_none();
             model.decide(id, false);
             Ok(())
         })
-    }
-
-    /// The timers of the first machines run out. etcd's quorum takes a second round.
-    pub(super) fn run_timers(&mut self, machines: usize) {
-        for at in (0..machines).chain(0..machines) {
-            let mut stored = self.machines[at].stored.clone();
-            if stored.is_due() && !self.machines[at].is_down {
-                self.machines[at].holder = 0;
-                let guess = self.breaks(Broken::O9Guesses).then(|| stored.record.side_before());
-                let _ = alone::settle(&mut Timer(self, at), &mut stored, guess);
-            }
-        }
     }
 
     /// Somebody starts the unit of each front end, as an upgrade may.
@@ -447,20 +573,32 @@ impl Model {
         self.write(false);
     }
 
+    /// The state when a run ends. What has failed in it stays down.
+    pub(super) fn at_end_of(
+        &self,
+        direction: Direction,
+        fault: Option<(usize, Fault)>,
+    ) -> (Model, Result<(), Failure>) {
+        let mut model = Model { runs: self.runs + 1, ..self.clone() };
+        model.command =
+            Command { number: model.runs, fault, is_running: true, ..Command::default() };
+        let result = run(&mut model, direction);
+        model.command.is_running = false;
+        (model, result)
+    }
+
     /// The state after a run, with everything up again, and whether the run has succeeded.
     pub(super) fn after(
         &self,
         direction: Direction,
         fault: Option<(usize, Fault)>,
     ) -> (Model, bool) {
-        let mut model = Model { runs: self.runs + 1, ..self.clone() };
-        model.command = Command { number: model.runs, fault, ..Command::default() };
-        let result = run(&mut model, direction);
+        let (mut model, result) = self.at_end_of(direction, fault);
         let has_slept = matches!(fault, Some((_, Fault::SleepsPastColleague(..))));
         match (&result, &model.command.overtaken_in) {
             (_, Some(state)) => assert_eq!(model.state(), *state, "an overtaken run has acted"),
             // The probe decides what such a run reports.
-            _ if has_slept => {}
+            _ if has_slept || model.etcd_is_broken => {}
             (Ok(()), _) => model.assert_served(direction.goal()),
             (Err(Failure::Undone(_)), _) if direction == TakeOver => {
                 model.assert_served(Side::Etcd)
@@ -468,7 +606,9 @@ impl Model {
             (Err(Failure::Undone(_)), _) => model.assert_served(Side::FrontEnds),
             (Err(_), _) => {}
         }
-        model.machines.iter_mut().for_each(|machine| machine.is_down = false);
+        for machine in &mut model.machines {
+            (machine.is_down, machine.has_vanished) = (false, false);
+        }
         model.cluster_is_down = false;
         (model, result.is_ok())
     }
@@ -499,7 +639,12 @@ impl World for Model {
     fn connect(&mut self) -> Vec<Result<Stored>> {
         let number = self.command.number;
         let _ = self.step(|model| {
-            model.machines.iter_mut().filter(|it| !it.is_down).for_each(|it| it.holder = number);
+            for at in 0..MACHINES {
+                if !model.machines[at].is_down {
+                    model.machines[at].holder = number;
+                    model.limit_later_run(at);
+                }
+            }
             Ok(())
         });
         let copies = self.each(|model, at| Ok(model.machines[at].stored.clone()));
@@ -537,6 +682,9 @@ impl World for Model {
             if !is_skipped {
                 *own = own.replaced_by(stored.clone());
             }
+            if phase.is_settled() {
+                model.end_pause(at);
+            }
             Ok(())
         })
     }
@@ -548,35 +696,10 @@ impl World for Model {
     fn undo(&mut self, record: &Record) -> Result<Side> {
         self.ask_cluster(|model| model.decide(record.move_id, false).context("unknown"))
     }
-}
 
-/// One machine that settles by itself.
-struct Timer<'a>(&'a mut Model, usize);
-
-impl alone::Machine for Timer<'_> {
-    fn save(&mut self, stored: &Stored) -> Result<()> {
-        self.0.machines[self.1].stored = stored.clone();
-        Ok(())
-    }
-
-    fn undo(&mut self, record: &Record) -> Result<Option<Side>> {
-        self.0.reach_cluster()?;
-        Ok(self.0.decide(record.move_id, false))
-    }
-
-    fn follow(&mut self, record: &Record) -> Result<()> {
-        let Timer(model, at) = self;
-        let followed = match record.phase {
-            Phase::Taking => model.start(*at, Side::Etcd).and_then(|()| model.set_alarm(false)),
-            Phase::Switched | Phase::Returning => model.start(*at, Side::FrontEnds),
-            Phase::Returned => model.start_restored(*at),
-            Phase::Etcd | Phase::Serving | Phase::HandedBack => bail!("nothing is due"),
-        };
-        model.write(false);
-        followed
-    }
-
-    fn report(&mut self, _: &Record) -> Result<()> {
-        self.0.reach_cluster()
+    fn failed_members(&mut self, _: &Record) -> Option<usize> {
+        let has_all = self.each(|_, _| Ok(())).iter().all(Result::is_ok);
+        let is_down = |machine: &&Machine| machine.etcd_is_disabled || self.quorum().is_none();
+        (has_all && self.knows_moves).then(|| self.machines.iter().filter(is_down).count())
     }
 }

@@ -1,0 +1,78 @@
+//! The end of a log, as an error shows it. An operator whose etcd has failed should not have to log
+//! in to each machine to learn why.
+
+use std::fs::File;
+use std::io::{Read, Seek};
+
+use serde_json::Value;
+
+use super::system::{command, run};
+
+/// How many of a log's last lines are shown.
+const SHOWN_LINES: usize = 4;
+/// How many characters of each.
+const SHOWN_CHARS: usize = 300;
+/// The cause may be this far from the end, because a stack or etcd's help can follow it.
+const SEARCHED_LINES: usize = 500;
+/// The words with which etcd's releases give their reason to end.
+const CAUSES: [&str; 7] = [
+    "\"level\":\"fatal\"",
+    "\"level\":\"panic\"",
+    " C | ",
+    "panic: ",
+    "invalid value ",
+    "verifying flags",
+    "verify flags",
+];
+
+/// The lines that a unit has logged in the last half minute, each after a line break.
+pub(super) fn of_unit(unit: &str) -> String {
+    // The lines of a process that has just ended may still be on their way.
+    let _ = run(command("journalctl").arg("--sync"));
+    let mut journal = command("journalctl");
+    journal.args(["--quiet", "--all", "--output=cat", "--since=-30s"]);
+    journal.arg(format!("--lines={SEARCHED_LINES}")).arg(format!("--unit={unit}"));
+    excerpt(&run(&mut journal).unwrap_or_default())
+}
+
+/// The same for a file that has got a program's output.
+pub(super) fn of_file(mut log: &File) -> String {
+    let mut bytes = Vec::new();
+    // What cannot be read is left out.
+    let _ = log.rewind().and_then(|()| log.read_to_end(&mut bytes));
+    excerpt(&String::from_utf8_lossy(&bytes))
+}
+
+/// The last lines of a log, and before them the last line with a cause. Each follows a line break.
+fn excerpt(log: &str) -> String {
+    let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
+    let (earlier, last) = lines.split_at(lines.len().saturating_sub(SHOWN_LINES));
+    let is_cause = |line: &&str| CAUSES.iter().any(|words| line.contains(words));
+    let cause = earlier.iter().copied().rfind(is_cause).filter(|_| !last.iter().any(is_cause));
+    cause.iter().chain(last).map(|line| format!("\n  {}", shortened(line))).collect()
+}
+
+/// etcd's lines in JSON have a time, a caller and often a stack.
+fn shortened(line: &str) -> String {
+    let fields: Value = serde_json::from_str(line).unwrap_or_default();
+    let text = match (fields["msg"].as_str(), fields["error"].as_str()) {
+        (Some(what), Some(why)) => format!("{what}: {why}"),
+        (Some(what), None) => what.to_owned(),
+        _ => line.trim().to_owned(),
+    };
+    text.replace(char::is_control, " ").chars().take(SHOWN_CHARS).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cause_is_shown_even_if_a_stack_follows_it() {
+        let cause = r#"{"level":"fatal","ts":"1","msg":"cannot open","error":"no such\nfile"}"#;
+        assert_eq!(excerpt(&format!("a\n{cause}\n")), "\n  a\n  cannot open: no such file");
+        let log = format!("panic: earlier\n{cause}\n1\n2\n3\n\n4\n5\n");
+        assert_eq!(excerpt(&log), "\n  cannot open: no such file\n  2\n  3\n  4\n  5");
+        assert_eq!(excerpt(&"é".repeat(1000)).chars().count(), SHOWN_CHARS + 3);
+    }
+}
