@@ -46,7 +46,7 @@ from_0_6() {
     while_writing expect 'writes paused for' operator "$old_take_over"
     give_operator "$new_package" new.deb
     expect 'Setting up difato' operator 'sudo apt install -y ./new.deb'
-    stays_shut_out_after 'restoring a snapshot as a trial'
+    stays_shut_out_after 'rehearsing with a snapshot'
     while_writing expect "etcd's machines have release 0.6.0" operator "$hand_back"
     served_by etcd difato-etcd
     while_writing expect 'writes paused for' operator "$login $take_over $machines"

@@ -16,10 +16,12 @@ two_members_serve_within() {
     [[ $((SECONDS - began)) -le $(($1 + slack_s)) ]]
 }
 
-# In the pause of the command whose output is in $said, no two lines are over 5 s apart.
+# The output in $said has a line at least every 5 s, from the first wait on. Before that, the test
+# has stopped the command.
 has_kept_talking() {
     echo "   ${said//$'\n'/$'\n'   }" | tail -n 16
-    grep -oP '\(after \K[\d.]+' <<<"$said" | awk '$1 - last > 5 {exit 1} {last = $1} END {exit last < 10}'
+    sed -n '/^still /,$p' <<<"$said" | grep -oP '\(after \K[\d.]+' |
+        awk 'NR > 1 && $1 - last > 5 {late = 1} {last = $1} END {exit late || NR < 3}'
 }
 
 # usage: a_member_vanishes_at LINE COMMAND UNIT OTHER
@@ -109,7 +111,7 @@ stays_shut_out_after() {
 }
 
 a_client_that_was_shut_out_stays_out() {
-    stays_shut_out_after 'restoring a snapshot as a trial'
+    stays_shut_out_after 'rehearsing with a snapshot'
     stays_shut_out_after 'stopping the front ends'
 }
 

@@ -99,6 +99,12 @@ impl HeldWarnings {
         HeldWarnings(())
     }
 
+    /// Prints the warnings that stderr takes now, and drops the others.
+    pub fn release_without_waiting(self) {
+        let held = held_lines().take();
+        held.iter().flatten().for_each(|line| eprint_nonblocking(line));
+    }
+
     /// Prints the `first` line, if there is one, and then the warnings.
     pub(crate) fn release_after(self, first: Option<&str>) {
         if let Some((held, first)) = held_lines().as_mut().zip(first) {

@@ -96,7 +96,7 @@ impl World for RealWorld<'_> {
         let (claim, interrupt) = (&self.options.claim, &self.cluster.interrupt);
         let lock = |machine: &str| Link::lock(machine, claim, interrupt.subscribe());
         let lock_again = |link: &Link| {
-            ensure!(!self.pause.is_lost(link.machine()), "{} does not answer", link.machine());
+            ensure!(!self.pause.is_lost(link.machine()), "{}: it does not answer", link.machine());
             match link.call(Step::Load) {
                 Ok(Loaded { stored, .. }) => Ok((link.clone(), stored)),
                 Err(_) => lock(link.machine()),
@@ -172,6 +172,10 @@ impl World for RealWorld<'_> {
             None => self.carry_out(action, record),
         };
         self.progress.record = record.clone();
+        // These lines say which machines were set up, and would mislead at the end.
+        if let Some(held) = self.held_warnings.take_if(|_| matches!(action, Action::Begin(_))) {
+            held.release_without_waiting();
+        }
         // Ctrl-C also ends ssh, so it explains whatever has failed.
         self.cluster.check_interrupt().and(result).map_err(|why| self.explain(why))
     }

@@ -25,14 +25,26 @@ const CAUSES: [&str; 7] = [
     "verify flags",
 ];
 
-/// The lines that a unit has logged in the last half minute, each after a line break.
+/// The last lines of a unit's latest start, each after a line break.
 pub(super) fn of_unit(unit: &str) -> String {
     // The lines of a process that has just ended may still be on their way.
     let _ = run(command("journalctl").arg("--sync"));
     let mut journal = command("journalctl");
     journal.args(["--quiet", "--all", "--output=cat", "--since=-30s"]);
     journal.arg(format!("--lines={SEARCHED_LINES}")).arg(format!("--unit={unit}"));
-    excerpt(&run(&mut journal).unwrap_or_default())
+    excerpt(&latest_start(&run(&mut journal).unwrap_or_default()))
+}
+
+/// An earlier start may have failed for another reason. A restart that has logged nothing yet does
+/// not count.
+fn latest_start(log: &str) -> String {
+    let lines: Vec<&str> = log.lines().collect();
+    if let Some(last) = lines.last().filter(|line| line.contains(" skipped")) {
+        return (*last).to_owned();
+    }
+    let is_start = |line: &&str| line.starts_with("Starting ") || line.starts_with("Started ");
+    let start = lines[..lines.len().saturating_sub(1)].iter().rposition(is_start);
+    lines[start.unwrap_or(0)..].join("\n")
 }
 
 /// The same for a file that has got a program's output.
@@ -66,6 +78,15 @@ fn shortened(line: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_latest_start_is_shown() {
+        let log = "Starting etcd\nold cause\nStarting etcd\nnew cause";
+        assert_eq!(latest_start(log), "Starting etcd\nnew cause");
+        assert!(latest_start(&format!("{log}\nStarting etcd")).contains("new cause"));
+        assert_eq!(latest_start(&format!("{log}\netcd was skipped")), "etcd was skipped");
+        assert_eq!(latest_start(""), "");
+    }
 
     #[test]
     fn the_cause_is_shown_even_if_a_stack_follows_it() {

@@ -122,7 +122,7 @@ impl RealWorld<'_> {
         // The operator's client needs rights to read the space.
         let present = || Ok(Rights::of(cluster.info()?.options));
         let trial = cluster.begin(MoveDirection::Outward, || self.clients(), present)?;
-        self.pause.announce("restoring a snapshot as a trial");
+        self.pause.announce("rehearsing with a snapshot");
         let measured = data::measure(members, cluster);
         cluster.abandon(trial)?;
         let mut rehearsal = measured?;
