@@ -108,6 +108,10 @@ etcd_dies_after_a_complete_hand_back() {
     served_by etcd difato-etcd
     for name in "${members[@]}"; do break_unit "$name" etcd 'ExecStartPre=/bin/ls /gone'; done
     for name in "${members[@]}"; do as_root "$name" pkill -KILL -x etcd; done
+    # shellcheck disable=SC2016 # The machine's shell expands it.
+    as_root etcd1 sh -c 'cd /var/lib/etcd/default; mv member kept; cp -a "$(ls -d member.before-* | head -n 1)" member'
+    expect_failure 'is not what the hand-back has restored' operator "$take_over $machines"
+    as_root etcd1 sh -c 'cd /var/lib/etcd/default; rm -r member; mv kept member'
     signal_at 'trying the front ends' KILL "$take_over $machines"
     said="$take_over $machines" goes_back_by "importing etcd's files" "${members[@]}"
     expect 'writes paused for' operator "$hand_back"

@@ -88,7 +88,7 @@ two_machines_let_etcd_serve_again() {
     as_root etcd2 pkill -fx '/bin/sleep 600'
     reboot_machine etcd1
     as_root etcd2 systemctl stop ssh
-    expect_failure $'steps are left\ndifato: now: etcd serves on 10.0.0.11, 10.0.0.12, and no probe has reached 10.0.0.13' operator "$login $take_over $machines"
+    expect_failure $'steps are left\r\ndifato: now: etcd serves on 10.0.0.11, 10.0.0.12, and no probe has reached 10.0.0.13' operator "$login $take_over $machines"
     endpoint=${endpoints%%,*} await root_etcdctl put served etcd
     as_root etcd2 systemctl start ssh
     expect 'etcd serves' operator "$login $hand_back"

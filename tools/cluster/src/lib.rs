@@ -69,4 +69,4 @@ pub use local::{load, supervisor, temp_cluster};
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub use remote::machines;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
-pub use remote::ssh::{NoPrompts, converse, exit_code};
+pub use remote::ssh::{NoPrompts, converse, exit_code, is_ssh_prompting};

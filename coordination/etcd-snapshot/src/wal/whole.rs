@@ -10,10 +10,12 @@ use std::os::unix::fs::FileExt;
 
 use crc32c::crc32c_append;
 use prost::Message;
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
 use super::{ENTRY, Entry, Record, USER_CHANGES, has_field, next_record};
 
 /// The kinds of record besides [`ENTRY`].
+const METADATA: i64 = 1;
 const STATE: i64 = 3;
 const CHECKSUM: i64 = 4;
 const SNAPSHOT: i64 = 5;
@@ -35,6 +37,12 @@ struct State {
     commit: u64,
 }
 
+#[derive(Message)]
+struct Metadata {
+    #[prost(uint64, tag = 1)]
+    member_id: u64,
+}
+
 /// Notes that a snapshot stands for the entries up to this one.
 #[derive(Message)]
 struct Snapshot {
@@ -49,6 +57,8 @@ struct Snapshot {
 #[non_exhaustive]
 #[doc(hidden)]
 pub struct Log {
+    /// The member that has written it.
+    pub member_id: u64,
     /// The term and the index of the last entry.
     pub last: (u64, u64),
     /// Whether an entry asks for a change of keys, leases or users.
@@ -62,6 +72,14 @@ pub struct Log {
 }
 
 impl Log {
+    /// The id that a restore with this cluster token gives to the member with these peer URLs.
+    pub fn restored_member_id(peer_urls: &[String], token: &str) -> u64 {
+        let mut sorted = peer_urls.to_vec();
+        sorted.sort();
+        let hash = digest(&SHA1_FOR_LEGACY_USE_ONLY, (sorted.concat() + token).as_bytes());
+        u64::from_be_bytes(*hash.as_ref().first_chunk().expect("the hash has 20 bytes"))
+    }
+
     /// Adds the next file. Only the last record may be incomplete, as after a kill.
     pub fn read(&mut self, file: &mut (impl Read + Seek)) -> io::Result<()> {
         self.end = 0;
@@ -100,6 +118,7 @@ impl Log {
                         || has_field(&entry.request, &USER_CHANGES);
                 }
             }
+            METADATA => self.member_id = Metadata::decode(record.data)?.member_id,
             STATE => self.state = State::decode(record.data)?,
             SNAPSHOT => {
                 let Snapshot { index, term } = Snapshot::decode(record.data)?;

@@ -23,7 +23,7 @@ use anyhow::{Context, Result, anyhow};
 use cluster_folder::shell::quote;
 use shared_registers::cluster::ServerAddresses;
 
-pub use self::connections::NoPrompts;
+pub use self::connections::{NoPrompts, is_prompting as is_ssh_prompting};
 pub(crate) use self::connections::{connections_for_child, never_prompt};
 use crate::addresses;
 use crate::error::{BadInput, bad_input};

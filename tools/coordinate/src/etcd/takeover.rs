@@ -6,8 +6,7 @@
 //! | `operator`, `space` | what each step does from the operator's machine |
 //! | `checks`, `plan`, `report` | the checks across machines, and the texts before and after |
 //! | `link`, `wire`, `agent`, `types` | carry steps to etcd's machines |
-//! | `lock`, `deadline`, `settler`, `question` | how such a machine serves one run, and goes on
-//! without it |
+//! | `lock`, `deadline`, `settler`, `question` | how a machine serves a run, and does without one |
 //! | `member`, `kubeadm` | find, stop and start etcd and the front end on one machine |
 //! | `data` | pauses writes, and copies and compares the data |
 

@@ -109,7 +109,8 @@ pub(super) fn note_loss(machine: &str, failure: &Failed) {
 }
 
 /// Whether a login may be asking the person at the terminal right now.
-pub(super) fn is_prompting() -> bool {
+#[doc(hidden)]
+pub fn is_prompting() -> bool {
     TERMINAL.try_lock().is_err()
 }
 

@@ -78,6 +78,7 @@ pub(crate) enum Step {
         silence: Duration,
     },
     /// The steps of a take-over after a hand-back whose etcd has failed (O15).
+    RunsEtcd,
     StartRestoredBriefly(Found, NewEtcd),
     AwaitEtcdBriefly(Found),
     CheckRestoredInPlace(Found, NewEtcd),
@@ -85,7 +86,8 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// Whether the machine could do no more by itself to end the pause, even if this step fails.
+    /// Whether this step tries to let a side serve. The deadline goes with it even if it fails,
+    /// because the machine would only try the same.
     fn ends_pause(&self) -> bool {
         match self {
             Step::Data(step) => step.thaws(),
@@ -182,7 +184,7 @@ impl Agent {
             Step::Pulse { .. } => {}
             Step::Lock(patience) => {
                 self.lock = Some(Lock::take(patience)?);
-                settler::settle_if_out_of_time()?;
+                settler::settle_before_run()?;
             }
             Step::Resume(claim, patience) => {
                 self.lock = Some(Lock::resume(claim.token, patience)?);
@@ -198,6 +200,7 @@ impl Agent {
             }
             Step::Store(stored) => self.store(stored)?,
             Step::LimitPause(limit) => deadline::begin(limit)?,
+            Step::RunsEtcd => return Ok(member::runs_etcd().into()),
             Step::Client => return Ok(question::client()?.into()),
             Step::Inspect => return Ok(to_value(member::inspect(false)?)?),
             Step::InspectAllowingPlainHttp => return Ok(to_value(member::inspect(true)?)?),
@@ -233,6 +236,10 @@ impl Agent {
             Step::ResumeEtcd(found) => member::resume_etcd(&found)?,
             Step::ReleaseFrontEnd(found) => return Ok(member::release_front_end(&found)?.into()),
             Step::TryFrontEnd => member::try_front_end()?,
+            // The front end may still lack its settings, and would serve without etcd's users.
+            Step::StartFrontEnd(_) if Stored::load(dir)?.is_correcting() => {
+                bail!("the change of sides is unfinished; see `journalctl -u difato-etcd-settle`")
+            }
             Step::StartFrontEnd(_) => member::start_front_end()?,
             Step::StopFrontEnd(_) => {
                 is_in_undecided_move().and_then(|_| member::stop_front_end())?

@@ -33,7 +33,7 @@ use anyhow::{Error, Result, anyhow};
 use cluster_tools::error::Exit;
 
 pub(crate) use self::calls::{await_etcd, check_users, status, thaw};
-pub(crate) use self::fall_back::{Files, check_members_unchanged, compare_files, import_files};
+pub(crate) use self::fall_back::{Files, check_logs, compare_files, import_files};
 pub(crate) use self::inward::{
     Copied, Copying, confirm, copy, freeze_and_copy, read_back, rehearse,
 };

@@ -8,6 +8,7 @@
 mod configuration;
 mod document;
 mod fence;
+mod logs;
 mod manifest;
 mod programs;
 mod renewal;
@@ -176,6 +177,11 @@ impl Pod {
             (!word.contains("$(")).then(|| path.unwrap_or((*word).into()))
         };
         Ok(manifest.words().iter().skip(1).map(on_host).collect())
+    }
+
+    /// The end of the log of etcd's container, if that has run since the manifest was written.
+    pub(crate) fn latest_log(&self) -> Option<String> {
+        logs::latest_after(self.manifest.metadata().ok()?.modified().ok()?)
     }
 
     /// Where [`Pod::stop`] leaves the folder `member`.

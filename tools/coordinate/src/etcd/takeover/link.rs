@@ -68,11 +68,13 @@ impl Link {
         Ok(link)
     }
 
-    /// Locks the machine, and reads its copy of the record.
+    /// Locks the machine, and reads its copy of the record. `look` also gets that copy before a
+    /// wait for the lock.
     pub(super) fn lock(
         machine: &str,
         claim: &Claim,
         interrupt: watch::Receiver<bool>,
+        look: impl Fn(&Stored),
     ) -> Result<(Link, Stored)> {
         let mut link = Link::open(machine)?;
         if let Err(why) = link.call::<()>(Step::Lock(Duration::from_secs(1))) {
@@ -82,9 +84,11 @@ impl Link {
             output::eprint_nonblocking(&format!(
                 "waiting for {machine}, which settles a move or serves another run"
             ));
+            look(&link.call::<Loaded>(Step::Load)?.stored);
             link.call::<()>(Step::Lock(LOCK_PATIENCE))?;
         }
         let Loaded { stored, knows_moves, knows_deadlines } = link.call(Step::Load)?;
+        look(&stored);
         link.knows_deadlines = knows_deadlines;
         if knows_moves {
             link.call::<()>(Step::Claim(claim.clone()))?;

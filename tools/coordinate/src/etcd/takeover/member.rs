@@ -44,7 +44,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
+use cluster_tools::error::bad_input;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::certificates::copy_certificates;
@@ -149,21 +150,49 @@ pub(crate) fn prepare_again(found: &Found, front_end: &FrontEnd) -> Result<()> {
     front_end::set_up(found, front_end)
 }
 
+/// Whether an etcd has a database open here, whichever that is.
+pub(crate) fn runs_etcd() -> bool {
+    placement::open_database().is_some()
+}
+
 /// Whether the member has served other machines without TLS.
 pub(crate) fn has_plain_http(found: &Found) -> bool {
     variables::has_plain_http(&Effective::recorded(found))
 }
 
-/// Fails if systemd has given up on a start of etcd. The kubelet never does.
+/// Fails if etcd has ended since its latest start. The error has the end of its log.
 pub(crate) fn check_not_failed(found: &Found) -> Result<()> {
     match &found.starter {
         Starter::Unit(name) => unit::check_not_failed(name, &Properties::of(name)?),
-        Starter::StaticPod(_) => Ok(()),
+        Starter::StaticPod(pod) => match pod.latest_log() {
+            Some(log) if Process::find().is_err() && journal::has_cause(&log) => {
+                bail!("etcd's pod has failed; its log ends with:{}", journal::excerpt(&log))
+            }
+            _ => Ok(()),
+        },
     }
 }
 
-/// Fails unless the member's folders are those that this way back has restored.
+/// The front ends get the recorded settings, and must not admit clients that a running etcd
+/// refuses.
+fn check_same_access(found: &Found) -> Result<()> {
+    let running = Process::find().and_then(|process| Effective::of(&process, &mut Vec::new()));
+    let changed = running.ok().and_then(|now| now.changed_access(&Effective::recorded(found)));
+    let Some(name) = changed else { return Ok(()) };
+    Err(bad_input(format!(
+        "etcd's --{name} has changed since the take-over; run `difato etcd hand-back` until etcd \
+         serves, and then take it over as usual"
+    )))
+}
+
+/// Fails unless etcd's folders are those that this way back has restored. A folder that etcd has
+/// left since would lack its later writes.
 pub(crate) fn check_restored_in_place(found: &Found, new: &NewEtcd) -> Result<()> {
+    placement::check_no_other_data(found)?;
+    check_same_access(found)?;
+    if let Starter::Unit(name) = &found.starter {
+        placement::check_unchanged(name, found)?;
+    }
     for (fresh, live) in Folders::new(found, new)?.moves() {
         ensure!(!fresh.exists(), "{} has not replaced {}", fresh.display(), live.display());
     }

@@ -17,12 +17,13 @@ use cluster_tools::members::setup;
 use cluster_tools::output::{self, HeldWarnings};
 use cluster_tools::side_by_side::side_by_side;
 use coordination_client::MoveDirection;
+use serde::de::DeserializeOwned;
 
 use self::pause::Pause;
 use super::agent::{Claim, Loaded, Step};
 use super::link::{Link, on_each};
 use super::member::starts_in_turn;
-use super::order::{Action, Direction, Route, World};
+use super::order::{Action, Direction, Route, Sign, World};
 use super::record::{Phase, Record, Rights, Side, Stored};
 use super::report::Probe;
 use super::space::{Destination, is_closed};
@@ -94,7 +95,13 @@ impl World for RealWorld<'_> {
         }
         let machines = &self.options.machines;
         let (claim, interrupt) = (&self.options.claim, &self.cluster.interrupt);
-        let lock = |machine: &str| Link::lock(machine, claim, interrupt.subscribe());
+        let pause = &self.pause;
+        let look = |stored: &Stored| {
+            if !stored.record.phase.is_settled() {
+                pause.find_begun();
+            }
+        };
+        let lock = |machine: &str| Link::lock(machine, claim, interrupt.subscribe(), look);
         let lock_again = |link: &Link| {
             ensure!(!self.pause.is_lost(link.machine()), "{}: it does not answer", link.machine());
             match link.call(Step::Load) {
@@ -120,9 +127,6 @@ impl World for RealWorld<'_> {
             return Err(super::no_take_over("these machines"));
         }
         self.progress.record = record.clone();
-        if !record.phase.is_settled() {
-            self.pause.find_begun();
-        }
         // A restore changes the id, also in the folders of the front ends.
         let id = cluster_id(&self.cluster.dir)?;
         let follows = |link: &Link| link.call::<Vec<u8>>(Step::ClusterId).is_ok_and(|it| it == id);
@@ -168,7 +172,7 @@ impl World for RealWorld<'_> {
             None => self.pause.note(quiet_activity(action)),
         }
         let result = match self.pause.overrun() {
-            Some(overrun) => Err(Error::msg(overrun)),
+            Some(overrun) => Err(overrun.into()),
             None => self.carry_out(action, record),
         };
         self.progress.record = record.clone();
@@ -191,7 +195,13 @@ impl World for RealWorld<'_> {
         )
     }
 
-    fn failed_members(&mut self, record: &Record) -> Option<usize> {
+    fn outcome(&mut self, record: &Record) -> Result<Option<Side>> {
+        let own = self.cluster.latest_move()?.filter(|latest| Some(latest.id) == record.move_id);
+        let outcome = own.map(|own| own.outcome.context("the move is still undecided"));
+        Ok(outcome.transpose()?.map(|outcome| record.side_after(outcome)))
+    }
+
+    fn failed_members(&mut self, record: &Record, sign: Sign) -> Option<usize> {
         let is_same = record.machines().len() == self.links.len()
             && record.space == self.cluster.space.name()
             && self.members(record).len() == self.links.len();
@@ -200,6 +210,10 @@ impl World for RealWorld<'_> {
             return None;
         }
         self.pause.note("probing etcd");
+        if sign == Sign::Stopped {
+            let runs = on_each(&self.links, |link| link.call::<bool>(Step::RunsEtcd)).ok()?;
+            return Some(runs.iter().filter(|runs| !**runs).count());
+        }
         Some(self.probe().iter().filter(|(_, seen)| *seen != Seen::Healthy(Side::Etcd)).count())
     }
 }
@@ -240,12 +254,16 @@ fn on_all(members: &[Member], step: impl Fn(Found) -> Step + Sync) -> Result<()>
 }
 
 /// Runs a step that starts etcd. A machine that fails does not keep the others from starting.
-fn start_etcd(members: &[Member], step: impl Fn(Found) -> Step + Sync) -> Result<()> {
+fn start_etcd<T: DeserializeOwned + Send>(
+    members: &[Member],
+    step: impl Fn(Found) -> Step + Sync,
+) -> Result<Vec<T>> {
+    let start = |member: &Member| member.link.call(step(member.found.clone()));
     if !members.iter().any(|it| starts_in_turn(&it.found)) {
-        return on_all(members, step);
+        return on_each(members, start);
     }
-    let results = Vec::from_iter(members.iter().map(|it| it.link.call(step(it.found.clone()))));
-    results.into_iter().collect::<Result<Vec<()>>>().map(drop)
+    let results: Vec<Result<T>> = members.iter().map(start).collect();
+    results.into_iter().collect()
 }
 
 /// Runs a step on each machine with a static pod. They take turns, because they share one API.
@@ -300,7 +318,7 @@ impl<'a> RealWorld<'a> {
 
     /// When the time of the pause is over, steps fail in many ways, which all have that one cause.
     fn explain(&self, why: Error) -> Error {
-        self.pause.overrun().map_or(why, Error::msg)
+        self.pause.overrun().map_or(why, Error::from)
     }
 
     /// O11: what answers at each member's address now. It needs no lock.
@@ -407,7 +425,7 @@ impl<'a> RealWorld<'a> {
             Action::ResumeEtcd => {
                 progress.copying = None;
                 progress.copied = None;
-                start_etcd(members, Step::ResumeEtcd)?;
+                start_etcd::<()>(members, Step::ResumeEtcd)?;
             }
             // A take-over from files raises no alarm.
             Action::Thaw if record.has_restored_etcd() => {
@@ -467,9 +485,8 @@ impl<'a> RealWorld<'a> {
             self.cluster.leave_move();
             record.move_id = None;
         }
-        if self.is_deadline_enforced(record) {
-            self.pause.send_pulses(&self.options.machines, self.options.claim.token);
-        }
+        let token = self.is_deadline_enforced(record).then_some(self.options.claim.token);
+        self.pause.send_pulses(&self.options.machines, token);
         Ok(())
     }
 
@@ -490,16 +507,18 @@ impl<'a> RealWorld<'a> {
     }
 
     fn adopt_files(&mut self, members: &[Member], record: &mut Record) -> Result<()> {
-        self.progress.copied = Some(match data::compare_files(members, self.cluster)? {
-            data::Files::Unchanged(copied) => {
-                self.pause.announce("reopening the space, because etcd's files show no change");
-                copied
-            }
-            data::Files::Changed(files) => {
-                self.pause.announce("importing etcd's files, because they differ from the space");
-                data::import_files(members, self.cluster, files)?
-            }
-        });
+        self.progress.copied =
+            Some(match data::compare_files(members, &record.new_etcd(), self.cluster)? {
+                data::Files::Unchanged(copied) => {
+                    self.pause.announce("reopening the space, because etcd's files show no change");
+                    copied
+                }
+                data::Files::Changed(files) => {
+                    self.pause
+                        .announce("importing etcd's files, because they differ from the space");
+                    data::import_files(members, self.cluster, files)?
+                }
+            });
         record.copy = self.cluster.info().map(|info| (info.id, info.entries))?;
         Ok(())
     }
@@ -545,7 +564,7 @@ impl<'a> RealWorld<'a> {
         let is_brief = self.options.direction == Direction::TakeOver
             && self.links.iter().all(Link::knows_deadlines);
         let start = if is_brief { Step::StartRestoredBriefly } else { Step::StartRestored };
-        let started = start_etcd(members, |found| start(found, new.clone()));
+        let started = start_etcd::<()>(members, |found| start(found, new.clone())).map(drop);
         let reached = reached(members);
         // A machine that answers can be repaired. Only a lost one is passed over.
         if started.is_err() && (reached.len() == members.len() || reached.is_empty()) {

@@ -83,6 +83,15 @@ pub(super) enum Action {
     Conclude,
 }
 
+/// What counts as the failure of a member.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Sign {
+    /// No etcd runs on its machine.
+    Stopped,
+    /// It does not pass the probe.
+    Unhealthy,
+}
+
 /// etcd's machines and the cluster.
 pub(super) trait World {
     /// Locks each machine anew, and reads its copy. A machine that fails here, or that anybody
@@ -95,9 +104,12 @@ pub(super) trait World {
     fn act(&mut self, action: Action, record: &mut Record) -> Result<()>;
     /// Asks the cluster to undo the record's move. Returns the side of its first decision.
     fn undo(&mut self, record: &Record) -> Result<Side>;
-    /// On how many of the record's machines etcd does not serve. `None` unless the run has them
+    /// The same without deciding anything. `None` if the cluster no longer knows the move. Fails
+    /// while the move is undecided.
+    fn outcome(&mut self, record: &Record) -> Result<Option<Side>>;
+    /// O15: on how many of the record's machines etcd has failed. `None` unless the run has them
     /// all, and can take over from their files.
-    fn failed_members(&mut self, record: &Record) -> Option<usize>;
+    fn failed_members(&mut self, record: &Record, sign: Sign) -> Option<usize>;
 }
 
 /// How a run has failed.
@@ -192,15 +204,33 @@ fn check_choices(
         return Ok(false);
     }
     if count(chosen) == machines {
-        return Ok(true);
+        return adopt_choice(world, record, chosen);
     }
     ensure!(
-        world.undo(record).is_ok_and(|outcome| outcome == chosen),
+        world.outcome(record).is_ok_and(|outcome| outcome == Some(chosen)),
         "a side was chosen by hand, but not all of etcd's machines are known to have it; run `sudo \
          difato etcd settle` on each, and see \
          docs/tasks/moving-from-etcd.md#if-the-cluster-fails-at-the-commit"
     );
     Ok(false)
+}
+
+/// Makes the cluster agree with the side that all machines have, if it has not decided yet. Returns
+/// whether the choice must stand in for the outcome.
+fn adopt_choice(world: &mut impl World, record: &Record, chosen: Side) -> Result<bool> {
+    if chosen == record.side_before() {
+        return Ok(true);
+    }
+    let direction = if chosen == Side::Etcd { Direction::HandBack } else { Direction::TakeOver };
+    if world.act(Action::Commit(direction), &mut record.clone()).is_ok() {
+        return Ok(false);
+    }
+    ensure!(
+        chosen == Side::Etcd || world.outcome(record)? != Some(Side::Etcd),
+        "the front ends were chosen by hand, but the cluster has undone the take-over and dropped \
+         its copy; run `sudo difato etcd settle --serve etcd` on each of etcd's machines"
+    );
+    Ok(true)
 }
 
 /// [`majority`] or [`all`].
@@ -238,13 +268,17 @@ impl<'a, W: World> Run<'a, W> {
         Ok(Run { world, machines, stored, record, known_run, followed, is_by_hand })
     }
 
-    /// O15: after a hand-back that is complete, one member that fails is etcd's own trouble.
+    /// O15: once a hand-back is complete, etcd may have changed in any way. A probe can then fail
+    /// for lack of a certificate, so only an etcd that cannot have a quorum counts as failed.
     fn has_etcd_failed(&mut self) -> bool {
         if !self.stored.record.has_restored_etcd() {
             return false;
         }
-        let needed = if self.phase().is_settled() { self.machines } else { 1 };
-        self.world.failed_members(&self.record).is_some_and(|failed| failed >= needed)
+        let (sign, needed) = match self.phase().is_settled() {
+            true => (Sign::Stopped, self.machines.div_ceil(2)),
+            false => (Sign::Unhealthy, 1),
+        };
+        self.world.failed_members(&self.record, sign).is_some_and(|failed| failed >= needed)
     }
 
     fn phase(&self) -> Phase {

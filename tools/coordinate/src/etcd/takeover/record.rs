@@ -287,10 +287,22 @@ impl Stored {
         self.is_due() && !self.has_followed_alone()
     }
 
+    /// Whether steps are left with which the machine leaves a side that was chosen by hand (O13).
+    pub(super) fn is_correcting(&self) -> bool {
+        self.may_be_paused() && self.alone.is_some_and(|alone| alone.corrects_choice)
+    }
+
     /// The outcome, if the machine knows it without asking the cluster. The reader has its lock.
     pub(super) fn known_side(&self) -> Option<Side> {
         let learnt = self.alone.filter(|alone| !alone.is_by_hand);
         learnt.map(|alone| alone.side).or(self.record.side())
+    }
+
+    /// The same for a reader without the lock. A run that lives may still commit an open move.
+    pub(super) fn final_side(&self) -> Option<Side> {
+        let is_moving = matches!(self.record.phase, Phase::Taking | Phase::Returning);
+        let may_change = is_moving && self.record.stage == Stage::Open && self.alone.is_none();
+        self.known_side().filter(|_| !may_change)
     }
 
     /// The side that an operator has chosen here.

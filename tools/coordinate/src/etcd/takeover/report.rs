@@ -3,6 +3,8 @@
 //! An operator reads a failure while production is down. So it has short lines in a fixed order:
 //! what happened, who serves now, and what to do.
 
+use std::fmt;
+
 use anyhow::{Error, Result};
 use cluster_tools::error::{BadInput, Exit};
 use cluster_tools::output;
@@ -21,6 +23,22 @@ pub(super) const MONITORING: [&str; 4] = [
     "  Add DifATo's own alerts for the servers, and watch the unit difato-etcd in place of etcd's.",
     "  Each front end lists one member, and says that it leads. All ids are new.",
 ];
+
+/// The error of a run whose pause has lasted too long (O14).
+#[derive(Clone, Debug)]
+pub(super) struct Overrun {
+    pub(super) text: String,
+    /// Otherwise a machine has fallen silent.
+    pub(super) is_deadline: bool,
+}
+
+impl fmt::Display for Overrun {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl std::error::Error for Overrun {}
 
 /// Each machine, with what was seen there.
 pub(super) type Probe = Vec<(String, Seen)>;
@@ -128,6 +146,9 @@ fn after_changes(
             (UNFINISHED, why, state.into())
         }
         Failure::Undone(why) | Failure::Refused(why) | Failure::Unread(why) => {
+            if why.downcast_ref().is_some_and(|overrun: &Overrun| overrun.is_deadline) {
+                to_do += "; --pause-deadline allows more time";
+            }
             (1, why, format!("the {command} was undone"))
         }
     };

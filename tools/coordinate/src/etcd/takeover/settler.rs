@@ -67,12 +67,14 @@ pub(super) fn settle_when_silent() -> Result<()> {
     }
 }
 
-/// O14: a run that has just got the lock must not put off the machine's own end of the pause.
-pub(super) fn settle_if_out_of_time() -> Result<()> {
-    if deadline::time_left().is_none_or(|left| left >= deadline::LEAST_USEFUL_TIME) {
+/// A run that has just got the lock must not put off the machine's own end of the pause (O14). Nor
+/// do its steps finish the correction of a choice (O13).
+pub(super) fn settle_before_run() -> Result<()> {
+    let mut stored = Stored::load(Path::new(STATE_DIR))?;
+    let has_time = deadline::time_left().is_none_or(|left| left >= deadline::LEAST_USEFUL_TIME);
+    if has_time && !stored.is_correcting() {
         return Ok(());
     }
-    let mut stored = Stored::load(Path::new(STATE_DIR))?;
     if stored.is_due() {
         // The run repeats the steps, and reports what fails.
         let _ = attempt(&mut stored, None);
@@ -93,20 +95,41 @@ pub(super) fn settle_now(by_hand: Option<Side>) -> Result<()> {
     if !is_own_job(&stored) {
         return describe_known(&stored, by_hand);
     }
+    // The steps below can take minutes without the cluster, and the operator needs this answer now.
+    if let Some(side) = stored.final_side() {
+        check_choice(side, by_hand)?;
+        output::print(&knowledge(side))?;
+    }
+    let told = stored.final_side().map(knowledge);
     let _lock = Lock::take(LOCK_PATIENCE)?;
     stored = Stored::load(dir)?;
     if !is_own_job(&stored) {
         return describe_known(&stored, by_hand);
     }
-    let text = attempt(&mut stored, by_hand);
+    // The unit has ended after the first choice, and must finish a correction that is cut off.
+    if by_hand.is_some() && !stored.is_due() {
+        enable()?;
+    }
+    let result = attempt(&mut stored, by_hand);
     lock::forget_unneeded_secrets();
-    match text {
-        Ok(text) => output::print(&text),
+    let untold = |text: &str| {
+        let lines: Vec<&str> = text.lines().filter(|line| Some(*line) != told.as_deref()).collect();
+        lines.join("\n")
+    };
+    match result {
+        Ok(text) => output::print(&untold(&text)),
         Err(why) => {
             let code = if why.is::<BadInput>() { 2 } else { UNFINISHED };
-            Err(report::in_lines(code, &format!("{why:#}")))
+            Err(report::in_lines(code, &untold(&format!("{why:#}"))))
         }
     }
+}
+
+fn check_choice(right: Side, by_hand: Option<Side>) -> Result<()> {
+    if by_hand.is_some_and(|chosen| chosen != right) {
+        return Err(report::in_lines(2, &refusal(right)));
+    }
+    Ok(())
 }
 
 /// The answer of a machine that has nothing to do by itself.
@@ -115,15 +138,15 @@ fn describe_known(stored: &Stored, by_hand: Option<Side>) -> Result<()> {
         let none = "this machine has no record of a take-over";
         return if by_hand.is_some() { Err(bad_input(none)) } else { output::print(none) };
     }
-    let side = stored.known_side().context("the record names no move")?;
-    if by_hand.is_some_and(|chosen| chosen != side) {
-        return Err(report::in_lines(2, &refusal(side)));
+    if stored.record.move_id.is_none() && !stored.record.phase.is_settled() {
+        // The other machines may have a later phase.
+        let text =
+            "this machine cannot settle this move, or know its outcome; run its command again";
+        return Err(report::in_lines(UNFINISHED, text));
     }
-    let left = match stored.record.phase.is_settled() || stored.alone.is_some() {
-        true => "no move is left for this machine to settle",
-        false => "this machine cannot settle this move by itself; run its command again",
-    };
-    output::print(&format!("{}\n{left}", knowledge(side)))
+    let side = stored.known_side().context("the record has no outcome")?;
+    check_choice(side, by_hand)?;
+    output::print(&format!("{}\nno move is left for this machine to settle", knowledge(side)))
 }
 
 fn knowledge(side: Side) -> String {
@@ -189,7 +212,7 @@ fn attempt(stored: &mut Stored, by_hand: Option<Side>) -> Result<String> {
         (None, None) => "this machine does not know the outcome".to_owned(),
     };
     let seen = report::describe(&[("this machine".into(), member::probe(&machine.0)?)]);
-    // The unit logs a text only if its first line is new, and that is the one that changes most.
+    // The unit logs a text only if its first line is new, so the line with the progress is first.
     let text = format!("{done}\n{known}\n{seen}");
     if stored.has_followed_alone() { Ok(text) } else { Err(anyhow!(text)) }
 }

@@ -9,7 +9,7 @@ use std::fs::File;
 
 use anyhow::{Error, Result, anyhow, bail, ensure};
 use cluster_tools::side_by_side::side_by_side;
-use etcd_snapshot::{Fingerprint, Snapshot};
+use etcd_snapshot::{Fingerprint, Log, Snapshot};
 
 use super::calls::Machine;
 use super::files::LogSummary;
@@ -20,7 +20,7 @@ use super::steps::Step;
 use super::{Rehearsal, setting};
 use crate::etcd::takeover::link::Streams;
 use crate::etcd::takeover::space::Destination;
-use crate::etcd::takeover::types::unrecognised;
+use crate::etcd::takeover::types::{NewEtcd, unrecognised};
 use crate::etcd::wanted_space::WantedSpace;
 
 /// What the files hold, compared with the space.
@@ -40,15 +40,27 @@ fn summarize_log(member: &impl Machine) -> Result<LogSummary> {
     Ok(serde_json::from_value(member.run(step, Streams::default())?)?)
 }
 
-/// Fails if a log shows that etcd may have other members than these. It also works while etcd runs.
-pub(crate) fn check_members_unchanged(members: &[impl Machine]) -> Result<()> {
+/// Fails if a log shows that these files may not have etcd's data. It also works while etcd runs.
+pub(crate) fn check_logs(members: &[impl Machine], restored: &NewEtcd) -> Result<()> {
     // The log of a running member may end within a record. `compare_files` reads all again.
-    let logs = side_by_side(members, summarize_log);
-    logs.iter().flatten().try_for_each(|log| check_log(log, members.len()))
+    let logs = members.iter().zip(side_by_side(members, summarize_log));
+    let mut read = logs.filter_map(|(member, log)| Some((member, log.ok()?)));
+    read.try_for_each(|(member, log)| check_log(member, &log, restored))
 }
 
-/// A restore begins the log with one entry for each member.
-fn check_log(log: &LogSummary, members: usize) -> Result<()> {
+fn check_log(member: &impl Machine, log: &LogSummary, restored: &NewEtcd) -> Result<()> {
+    // Each way back has its own token, so the id tells its data from any that was put back.
+    let own = restored.peers.iter().find(|peer| peer.name == member.found().name);
+    let own_id = own.map(|peer| Log::restored_member_id(&peer.peer_urls, &restored.token));
+    if own_id != Some(log.member_id) {
+        return Err(unrecognised(format!(
+            "etcd's data on {} is not what the hand-back has restored; put that back, or repair \
+             etcd and take it over as usual",
+            member.name()
+        )));
+    }
+    // A restore begins the log with one entry for each member.
+    let members = restored.peers.len();
     let why = match log.last_member_change {
         Some(index) if index <= members as u64 => return Ok(()),
         Some(_) => "etcd's members were changed",
@@ -61,14 +73,18 @@ fn check_log(log: &LogSummary, members: usize) -> Result<()> {
 }
 
 /// The members must be stopped, and may read the closed space.
-pub(crate) fn compare_files(members: &[impl Machine], to: &Destination) -> Result<Files> {
+pub(crate) fn compare_files(
+    members: &[impl Machine],
+    restored: &NewEtcd,
+    to: &Destination,
+) -> Result<Files> {
     admit_operator(to)?;
     let keeper = LeaseKeeper::start(to, to.space.clone());
     let mut failure = None;
     let mut logs = Vec::new();
     for (member, log) in members.iter().zip(side_by_side(members, summarize_log)) {
         match log {
-            Ok(log) => logs.push((member, check_log(&log, members.len()).map(|()| log)?)),
+            Ok(log) => logs.push((member, check_log(member, &log, restored).map(|()| log)?)),
             Err(why) => failure = Some(why),
         }
     }

@@ -16,6 +16,7 @@ use crate::etcd::takeover::types::Found;
 /// What a member's log says.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct LogSummary {
+    pub(super) member_id: u64,
     /// The term and the index of the last entry. Raft orders logs by these.
     pub(super) last: (u64, u64),
     /// Whether an entry asks for a change of keys, leases or users.
@@ -42,7 +43,12 @@ fn read_log(found: &Found) -> Result<(Vec<PathBuf>, Log, bool)> {
 pub(super) fn summarize_log(found: &Found) -> Result<LogSummary> {
     let (_, log, has_start) = read_log(found)?;
     let last_member_change = has_start.then_some(log.last_member_change);
-    Ok(LogSummary { last: log.last, has_changes: log.has_changes, last_member_change })
+    Ok(LogSummary {
+        member_id: log.member_id,
+        last: log.last,
+        has_changes: log.has_changes,
+        last_member_change,
+    })
 }
 
 /// The state after all of the member's log. Unless that is `known`, the `output` gets a snapshot.

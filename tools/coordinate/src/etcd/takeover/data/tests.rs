@@ -17,6 +17,7 @@ use super::calls::freeze;
 use super::login::{GIVEN, Login};
 use super::*;
 use crate::etcd::takeover::record::Rights;
+use crate::etcd::takeover::types::NewEtcd;
 
 #[track_caller]
 fn fails<T>(result: Result<T>, text: &str) {
@@ -202,7 +203,7 @@ fn every_answered_write_moves_into_the_space_and_back() {
 /// Takes over from the files of the stopped members. Returns whether they had to be imported.
 fn adopt(etcd: &Etcd, to: &Destination) -> Result<bool> {
     to.begin(MoveDirection::Inward, || Ok([1].into()), || Ok(Rights::closed([])))?;
-    match compare_files(&etcd.members, to)? {
+    match compare_files(&etcd.members, &etcd.restored(), to)? {
         Files::Unchanged(_) => Ok(false),
         Files::Changed(files) => import_files(&etcd.members, to, files).map(|_| true),
     }
@@ -261,12 +262,14 @@ fn o15_the_files_of_killed_members_have_every_answered_write() {
 
 #[test]
 #[ignore = "needs etcd: .ci/run take-over-data"]
-fn o15_files_do_not_count_once_etcd_has_other_members() {
+fn o15_files_do_not_count_if_they_are_of_another_restore_or_other_members() {
     let etcd = filled(0);
-    check_members_unchanged(&etcd.members).unwrap();
+    check_logs(&etcd.members, &etcd.restored()).unwrap();
+    let later = NewEtcd { token: "later".into(), ..etcd.restored() };
+    fails(check_logs(&etcd.members, &later), "is not what the hand-back has restored");
     let add = "member add learner --learner --peer-urls=http://127.0.0.1:1";
     until("etcd takes a member", || etcd.ask(add).code == Some(0));
-    fails(check_members_unchanged(&etcd.members), "members were changed");
+    fails(check_logs(&etcd.members, &etcd.restored()), "members were changed");
 }
 
 async fn write_until_denied(space: coordination_client::Space, writer: usize) -> Vec<String> {

@@ -203,6 +203,12 @@ impl Effective {
         })
     }
 
+    /// The first setting for the TLS of clients that differs from the `earlier` one.
+    pub(super) fn changed_access(&self, earlier: &Effective) -> Option<String> {
+        let names = self.0.keys().chain(earlier.0.keys()).filter(|name| is_client_tls(name));
+        names.into_iter().find(|name| self.get(name) != earlier.get(name)).cloned()
+    }
+
     /// Somebody may have tidied up since the take-over.
     pub(super) fn check_files_exist(&self) -> Result<()> {
         let mut needed = self.0.iter().filter(|(name, _)| is_path(name) && *name != "wal-dir");

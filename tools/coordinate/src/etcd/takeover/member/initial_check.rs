@@ -23,12 +23,20 @@ pub(crate) fn starts_in_turn(found: &Found) -> bool {
         || settings.get("feature-gates").is_some_and(|it| it.contains("InitialCorruptCheck=true"))
 }
 
-/// etcd opens its port for metrics right after the check, also without a quorum.
+/// How long the check can take if members start together all the same.
+pub(super) fn longest_wait(found: &Found, peers: usize) -> Duration {
+    if starts_in_turn(found) { MAX_TURN * peers as u32 } else { Duration::ZERO }
+}
+
 pub(super) fn await_end(found: &Found) {
+    await_end_at(found, &Effective::recorded(found).urls("listen-metrics-urls"));
+}
+
+/// etcd opens its ports for metrics, `urls`, right after the check, also without a quorum.
+pub(super) fn await_end_at(found: &Found, urls: &[String]) {
     if !starts_in_turn(found) {
         return;
     }
-    let urls = Effective::recorded(found).urls("listen-metrics-urls");
     let address = urls.iter().find_map(|url| url.split('/').nth(2)?.to_socket_addrs().ok()?.next());
     let Some(address) = address else { return thread::sleep(FIXED_TURN) };
     let start = Instant::now();

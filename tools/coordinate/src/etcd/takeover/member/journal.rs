@@ -15,12 +15,13 @@ const SHOWN_CHARS: usize = 300;
 /// The cause may be this far from the end, because a stack or etcd's help can follow it.
 const SEARCHED_LINES: usize = 500;
 /// The words with which etcd's releases give their reason to end.
-const CAUSES: [&str; 7] = [
+const CAUSES: [&str; 8] = [
     "\"level\":\"fatal\"",
     "\"level\":\"panic\"",
     " C | ",
     "panic: ",
     "invalid value ",
+    "flag provided but not defined",
     "verifying flags",
     "verify flags",
 ];
@@ -56,12 +57,17 @@ pub(super) fn of_file(mut log: &File) -> String {
 }
 
 /// The last lines of a log, and before them the last line with a cause. Each follows a line break.
-fn excerpt(log: &str) -> String {
+pub(super) fn excerpt(log: &str) -> String {
     let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
     let (earlier, last) = lines.split_at(lines.len().saturating_sub(SHOWN_LINES));
-    let is_cause = |line: &&str| CAUSES.iter().any(|words| line.contains(words));
+    let is_cause = |line: &&str| has_cause(line);
     let cause = earlier.iter().copied().rfind(is_cause).filter(|_| !last.iter().any(is_cause));
     cause.iter().chain(last).map(|line| format!("\n  {}", shortened(line))).collect()
+}
+
+/// Whether etcd says in this text why it ends.
+pub(super) fn has_cause(text: &str) -> bool {
+    CAUSES.iter().any(|words| text.contains(words))
 }
 
 /// etcd's lines in JSON have a time, a caller and often a stack.

@@ -2,7 +2,7 @@
 //!
 //! A unit can hide etcd's settings in files, specifiers and scripts. So a stand-in is mounted in
 //! the place of etcd's program. It waits until `/proc` has told what it has got, and then becomes
-//! etcd, with the few changes. All else is the unit's own: its conditions, its dependencies, its
+//! etcd, with the few changes. The unit keeps its conditions, its dependencies, its
 //! `ExecStartPre=` and its sandbox. Throwaway folders are mounted over those with etcd's data.
 //!
 //! The unit's changes are in `/run`, so the fence stands again after a reboot.
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use cluster_folder::shell::{quote, quote_path};
 use cluster_tools::error::bad_input;
 
@@ -80,6 +80,8 @@ pub(super) fn start(unit: &str, found: &Found, folders: &[(PathBuf, PathBuf)]) -
     settings += &mount("BindReadOnlyPaths", program, &real_program);
     settings += &mount("BindReadOnlyPaths", &stand_in(), program);
     for (throwaway, live) in folders {
+        // systemd would follow it as root, wherever etcd's user has pointed it.
+        ensure!(!live.is_symlink(), "{} is a link; put the folder itself there", live.display());
         // The operator may have deleted the old data.
         fs::create_dir_all(live)?;
         settings += &mount("BindPaths", throwaway, live);

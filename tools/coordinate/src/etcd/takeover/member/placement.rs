@@ -2,7 +2,7 @@
 //! would begin an empty store, and take writes.
 
 use std::fs;
-use std::path::Path;
+use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use super::process::{Process, is_same_file};
 use super::system::{Properties, systemctl};
 use super::{journal, unit};
 use crate::etcd::limits::UNIT_POLL_INTERVAL;
-use crate::etcd::takeover::types::Found;
+use crate::etcd::takeover::types::{Found, STATE_DIR, unrecognised};
 
 /// The settings that say where etcd has its data, and where it is reached.
 const SETTINGS: [&str; 7] = [
@@ -26,6 +26,7 @@ const SETTINGS: [&str; 7] = [
     "listen-client-urls",
     "listen-peer-urls",
 ];
+const DATABASE: &str = "member/snap/db";
 const START_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Each mention of those settings in the unit, its files of variables, and etcd's own file.
@@ -65,18 +66,34 @@ pub(super) fn check_unchanged(unit: &str, found: &Found) -> Result<()> {
     Err(bad_input(format!("the settings of {unit} {changes}; set them as at the take-over")))
 }
 
+/// A path to the database that the machine's etcd has open.
+pub(super) fn open_database() -> Option<PathBuf> {
+    let files = fs::read_dir(Process::find().ok()?.entry("fd")).ok()?;
+    let mut files = files.flatten().map(|entry| entry.path());
+    files.find(|file| file.read_link().is_ok_and(|target| target.ends_with(DATABASE)))
+}
+
+/// Fails if etcd runs on other data than the member's recorded folder.
+pub(super) fn check_no_other_data(found: &Found) -> Result<()> {
+    let own = found.data_dir.join(DATABASE);
+    if open_database().is_some_and(|file| !is_same_file(&file, &own) && file.exists()) {
+        return Err(unrecognised(format!(
+            "etcd runs on other data than {}, which the hand-back has restored; to take that etcd \
+             over as usual, delete {STATE_DIR}/record.json on all its machines",
+            found.data_dir.display()
+        )));
+    }
+    Ok(())
+}
+
 /// A script can hide a change from [`check_unchanged`]. This stops an etcd that opens other data.
 /// etcd has the time `patience` to open its database.
 pub(super) fn check_started(name: &str, found: &Found, patience: Duration) -> Result<()> {
     let start = Instant::now();
     let mut unit_checked = start;
-    let database = Path::new("member/snap/db");
     loop {
-        let files = Process::find().ok().and_then(|etcd| fs::read_dir(etcd.entry("fd")).ok());
-        let mut files = files.into_iter().flatten().flatten().map(|entry| entry.path());
-        let open = files.find(|file| file.read_link().is_ok_and(|it| it.ends_with(database)));
-        match open {
-            Some(file) if is_same_file(&file, &found.data_dir.join(database)) => return Ok(()),
+        match open_database() {
+            Some(file) if is_same_file(&file, &found.data_dir.join(DATABASE)) => return Ok(()),
             Some(file) if file.exists() => {
                 unit::stop(name, &found.installed)?;
                 let at = found.data_dir.display();

@@ -23,7 +23,7 @@ use super::launch::{self, Launch};
 use super::process::is_same_file;
 use super::system::{self, Properties};
 use super::tool::kept_etcd;
-use super::{election_timeout, journal, unit};
+use super::{election_timeout, initial_check, journal, unit};
 use crate::etcd::limits::MEMBER_POLL_INTERVAL;
 use crate::etcd::takeover::types::{Access, Found, NewEtcd, STATE_DIR, Starter};
 use crate::etcd::takeover::{data, kubeadm};
@@ -37,6 +37,12 @@ pub(crate) struct Trial {
     access: Access,
     patience: Duration,
     peer_urls: String,
+}
+
+/// Where the trial listens in the place of the real addresses.
+struct Urls {
+    clients: String,
+    metrics: String,
 }
 
 enum Runner {
@@ -72,17 +78,20 @@ impl Trial {
         remove_trial()?;
         system::write(&note_path(), &serde_json::to_vec(&(found, new))?[..], 0o600)?;
         let scheme = found.access.url.split(':').next().unwrap_or_default();
-        let url = free_url(scheme)?;
-        let runner = match run(found, new, &url) {
+        let urls = Urls { clients: free_url(scheme)?, metrics: free_url("http")? };
+        let runner = match run(found, new, &urls) {
             Ok(Some(runner)) => runner,
             Ok(None) => return remove_trial().map(|()| None),
             Err(why) => return remove_trial().and(Err(would_not_start(&why))),
         };
+        let has_metrics = Effective::recorded(found).get("listen-metrics-urls").is_some();
+        initial_check::await_end_at(found, has_metrics.then_some(urls.metrics).as_slice());
+        let checking = initial_check::longest_wait(found, new.peers.len() - 1);
         let own = new.peers.iter().filter(|peer| peer.name == found.name);
         Ok(Some(Trial {
             runner,
-            access: Access { url, ..found.access.clone() },
-            patience: START_PATIENCE + 4 * election_timeout(found),
+            access: Access { url: urls.clients, ..found.access.clone() },
+            patience: START_PATIENCE + 4 * election_timeout(found) + checking,
             peer_urls: Vec::from_iter(own.flat_map(|peer| peer.peer_urls.clone())).join(","),
         }))
     }
@@ -146,7 +155,7 @@ impl Drop for Trial {
     }
 }
 
-fn run(found: &Found, new: &NewEtcd, url: &str) -> Result<Option<Runner>> {
+fn run(found: &Found, new: &NewEtcd, urls: &Urls) -> Result<Option<Runner>> {
     let folders = Folders::new(found, new)?;
     let restore = || super::restore(found, new, &mut &locked_snapshot()?[..]);
     match &found.starter {
@@ -154,7 +163,7 @@ fn run(found: &Found, new: &NewEtcd, url: &str) -> Result<Option<Runner>> {
             restore()?;
             let launch = launch::start(name, found, &Vec::from_iter(folders.moves()))?;
             let (settings, file) = settings_of(&launch, found)?;
-            let changes = changes(&settings, url)?;
+            let changes = changes(&settings, urls)?;
             match file {
                 Some(path) => {
                     let text = changed_file(&fs::read_to_string(&path)?, &changes);
@@ -170,7 +179,7 @@ fn run(found: &Found, new: &NewEtcd, url: &str) -> Result<Option<Runner>> {
             let Some(arguments) = pod.arguments_on_host()? else { return Ok(None) };
             restore()?;
             let launch = Launch { arguments, variables: Vec::new(), folder: "/".into() };
-            run_outside_of_pod(&launch, found, &folders.fresh_member(), url).map(Some)
+            run_outside_of_pod(&launch, found, &folders.fresh_member(), urls).map(Some)
         }
     }
 }
@@ -184,10 +193,15 @@ fn locked_snapshot() -> Result<Vec<u8>> {
 }
 
 /// The kubelet starts a pod only for good, so its program runs here as a child of this process.
-fn run_outside_of_pod(launch: &Launch, found: &Found, member: &Path, url: &str) -> Result<Runner> {
+fn run_outside_of_pod(
+    launch: &Launch,
+    found: &Found,
+    member: &Path,
+    urls: &Urls,
+) -> Result<Runner> {
     let (settings, file) = settings_of(launch, found)?;
     let data_dir = system::parent(member);
-    let mut changes = changes(&settings, url)?;
+    let mut changes = changes(&settings, urls)?;
     changes.push(("data-dir".into(), data_dir.to_string_lossy().into()));
     // A log file's folder may exist only in the container.
     changes.extend(settings.get("log-outputs").map(|_| ("log-outputs".into(), "stderr".into())));
@@ -238,13 +252,15 @@ fn free_url(scheme: &str) -> Result<String> {
 
 /// The addresses for clients, which the front end has. Only some releases know those that are not
 /// set. etcd wants an advertised address beside one that it listens on.
-fn changes(settings: &Effective, url: &str) -> Result<Vec<(String, String)>> {
-    let mut changes = vec![(LISTENERS[0].to_owned(), url.to_owned())];
+fn changes(settings: &Effective, urls: &Urls) -> Result<Vec<(String, String)>> {
+    let mut changes = vec![(LISTENERS[0].to_owned(), urls.clients.clone())];
     if settings.get("advertise-client-urls").is_none() {
-        changes.push(("advertise-client-urls".into(), url.into()));
+        changes.push(("advertise-client-urls".into(), urls.clients.clone()));
     }
     for name in LISTENERS[1..].iter().filter(|name| settings.get(name).is_some()) {
-        changes.push(((*name).to_owned(), free_url("http")?));
+        let is_metrics = *name == "listen-metrics-urls";
+        let url = if is_metrics { urls.metrics.clone() } else { free_url("http")? };
+        changes.push(((*name).to_owned(), url));
     }
     Ok(changes)
 }

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use super::pulses::Pulses;
 use crate::etcd::takeover::agent::MAX_SILENCE;
 use crate::etcd::takeover::deadline::LEAST_USEFUL_TIME;
+use crate::etcd::takeover::report::Overrun;
 use crate::etcd::takeover::{data, link};
 
 /// The longest time between two lines.
@@ -41,7 +42,7 @@ struct State {
     /// The deadline, counted from `began`, until the run gives its steps up.
     limit: Option<Duration>,
     /// Why it has given them up.
-    overrun: Option<String>,
+    overrun: Option<Overrun>,
     /// The step in progress, in words.
     activity: &'static str,
     last_line: Instant,
@@ -52,7 +53,7 @@ fn locked(state: &Mutex<State>) -> MutexGuard<'_, State> {
 }
 
 impl Pause {
-    /// `interrupt` ends the command's waits for the cluster, as Ctrl-C does.
+    /// `interrupt` ends the copying, as Ctrl-C does. Other requests have their own time-out.
     pub(super) fn new(uses_stderr: bool, interrupt: watch::Sender<bool>) -> Pause {
         let state = Arc::new(Mutex::new(State {
             uses_stderr,
@@ -63,7 +64,7 @@ impl Pause {
             length: None,
             limit: None,
             overrun: None,
-            activity: "reading the record",
+            activity: "connecting",
             last_line: Instant::now(),
         }));
         let watched = Arc::downgrade(&state);
@@ -72,7 +73,7 @@ impl Pause {
     }
 
     /// Call this well before the pause, so that the logins do not lengthen it.
-    pub(super) fn send_pulses(&self, machines: &[String], token: u64) {
+    pub(super) fn send_pulses(&self, machines: &[String], token: Option<u64>) {
         locked(&self.state).pulses = Some(Pulses::start(machines, token));
     }
 
@@ -97,7 +98,7 @@ impl Pause {
         let mut state = locked(&self.state);
         let is_nearly_over = state.time_left().is_some_and(|left| left < LEAST_USEFUL_TIME);
         state.limit = None;
-        state.activity = "connecting again";
+        state.activity = "connecting";
         state.overrun.take().is_some() || is_nearly_over
     }
 
@@ -122,7 +123,7 @@ impl Pause {
     }
 
     /// Why the run's steps must fail from now on, if they must.
-    pub(super) fn overrun(&self) -> Option<String> {
+    pub(super) fn overrun(&self) -> Option<Overrun> {
         let mut state = locked(&self.state);
         state.check_time();
         state.overrun.clone()
@@ -163,7 +164,8 @@ impl State {
         let has_overrun = self.overrun.is_some();
         link::cut(|machine| has_overrun || lost.iter().any(|other| other == machine));
 
-        if self.last_line.elapsed() >= LINE_INTERVAL && !data::is_prompting() {
+        let is_prompting = data::is_prompting() || cluster_tools::is_ssh_prompting();
+        if self.last_line.elapsed() >= LINE_INTERVAL && !is_prompting {
             let machines = link::awaited_machines().join(", ");
             let awaited = if machines.is_empty() { "the cluster" } else { &machines };
             self.print(&format!("still {}: waiting for {awaited}", self.activity));
@@ -189,17 +191,15 @@ impl State {
         let Some(limit) = self.limit.take_if(|_| is_over) else { return };
         let (lost, activity) = (self.lost_machines().join(", "), self.activity);
         let seconds = MAX_SILENCE.as_secs();
-        self.overrun = Some(if self.silence() < MAX_SILENCE {
-            format!(
-                "the pause has reached its deadline of {} s while {activity}; --pause-deadline \
-                 allows more time",
-                limit.as_secs()
-            )
+        let is_deadline = self.silence() < MAX_SILENCE;
+        let text = if is_deadline {
+            format!("the pause has reached its deadline of {} s while {activity}", limit.as_secs())
         } else if lost.is_empty() {
             format!("this command has slept or lost its connections for {seconds} s")
         } else {
             format!("{lost} fell silent for {seconds} s while {activity}")
-        });
+        };
+        self.overrun = Some(Overrun { text, is_deadline });
         self.interrupt.send_replace(true);
     }
 

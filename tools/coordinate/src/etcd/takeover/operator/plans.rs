@@ -9,7 +9,7 @@ use cluster_folder::shell::{quote, quote_path};
 use cluster_tools::error::bad_input;
 use coordination_client::MoveDirection;
 
-use super::{Member, RealWorld, on_all};
+use super::{Member, RealWorld, on_all, start_etcd};
 use crate::etcd::limits::FROM_FILES_BYTES_PER_S;
 use crate::etcd::takeover::agent::Step;
 use crate::etcd::takeover::link::{Link, on_each};
@@ -161,7 +161,7 @@ impl RealWorld<'_> {
     ) -> Result<()> {
         let cluster = self.cluster;
         on_all(members, |found| Step::CheckRestoredInPlace(found, record.new_etcd()))?;
-        data::check_members_unchanged(members)?;
+        data::check_logs(members, &record.new_etcd())?;
         let troubles = cluster.runtime.block_on(cluster_tools::check_ready(&cluster.dir))?;
         let bytes = cluster.check_free(record)?.map_or(0, |info| info.used_bytes);
         let importing = Duration::from_secs_f64(bytes as f64 / FROM_FILES_BYTES_PER_S);
@@ -184,12 +184,11 @@ impl RealWorld<'_> {
         }
         self.pause.announce("trying etcd on throwaway data");
         let new = NewEtcd { token: "trial".into(), ..record.new_etcd() };
-        let start = |it: &Member| it.link.call(Step::StartTrial(it.found.clone(), new.clone()));
-        let tried =
-            on_each(members, start).and_then(|started: Vec<bool>| match started.contains(&false) {
-                true => Ok(Some(untried.into())),
-                false => on_all(members, |_| Step::AwaitTrial).map(|()| None),
-            });
+        let started = start_etcd(members, |found| Step::StartTrial(found, new.clone()));
+        let tried = started.and_then(|started: Vec<bool>| match started.contains(&false) {
+            true => Ok(Some(untried.into())),
+            false => on_all(members, |_| Step::AwaitTrial).map(|()| None),
+        });
         let ended = on_all(members, |_| Step::EndTrial);
         tried.and_then(|note| ended.map(|()| note))
     }

@@ -218,6 +218,38 @@ fn careless_choices(broken: Option<Broken>) {
     assert!(splits > 0);
 }
 
+/// The operator chooses a side on some machines, and a run comes before their timers.
+fn runs_after_any_choice() {
+    let unknown = without_outcome(None).into_iter().filter(Model::knows_nothing);
+    for (mut model, side) in
+        unknown.flat_map(|it| [(it.clone(), Side::Etcd), (it, Side::FrontEnds)])
+    {
+        model.is_split = true;
+        let direction = if side == Side::Etcd { HandBack } else { TakeOver };
+        for at in 0..MACHINES {
+            model.cluster_is_down = true;
+            model.choose_on(at, side);
+            model.cluster_is_down = false;
+            let (mut after, result) = model.at_end_of(direction, None);
+            if result.is_ok() {
+                after.is_split = false;
+                after.assert_served(side);
+            } else {
+                assert_eq!(
+                    after.state(),
+                    model.state(),
+                    "a run that refuses has changed something"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn o13_a_run_adopts_a_choice_with_its_data_or_changes_nothing() {
+    runs_after_any_choice();
+}
+
 fn changed_rights(broken: Option<Broken>) {
     let [_, (start, direction), _] = moves_in(true, broken);
     for killed in start.after_each(direction, &[Fault::Killed]) {

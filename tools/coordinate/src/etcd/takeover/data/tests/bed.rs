@@ -23,7 +23,7 @@ use crate::etcd::takeover::data::{Step, await_etcd, read_back, serve};
 use crate::etcd::takeover::link::Streams;
 use crate::etcd::takeover::member::Installed;
 use crate::etcd::takeover::space::Destination;
-use crate::etcd::takeover::types::{Access, Found, Starter};
+use crate::etcd::takeover::types::{Access, Found, NewEtcd, Peer, Starter};
 
 impl Machine for Found {
     fn name(&self) -> &str {
@@ -118,6 +118,18 @@ impl Etcd {
         etcd.start();
         await_etcd(&etcd.members).unwrap();
         etcd
+    }
+
+    /// The cluster that a restore with etcd's default token makes.
+    pub(super) fn restored(&self) -> NewEtcd {
+        let peer = |(member, address): (&Found, &String)| Peer {
+            id: 0,
+            name: member.name.clone(),
+            peer_urls: vec![format!("http://{address}")],
+            is_learner: false,
+        };
+        let peers = self.members.iter().zip(&self.peers).map(peer).collect();
+        NewEtcd { token: "etcd-cluster".into(), peers }
     }
 
     fn identity(&self, index: usize) -> String {

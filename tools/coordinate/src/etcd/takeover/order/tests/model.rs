@@ -3,6 +3,7 @@
 //! The model has no processes: whatever is enabled counts as running, as it would after a reboot.
 //! Between any two steps, programs write wherever they can. A broken promise is a panic.
 
+mod actions;
 mod machine;
 pub(super) mod time;
 
@@ -10,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 
 use self::time::{Clock, SSH_PATIENCE_S, Timers};
 use crate::etcd::takeover::order::Direction::{self, HandBack, TakeOver};
-use crate::etcd::takeover::order::{Action, Failure, Route, World, run};
+use crate::etcd::takeover::order::{Action, Failure, Sign, World, run};
 use crate::etcd::takeover::record::{Phase, Record, Rights, Side, Stage, Stored};
 
 pub(super) const MACHINES: usize = 3;
@@ -342,6 +343,11 @@ impl Model {
         own.outcome
     }
 
+    fn outcome_of(&self, record: &Record) -> Result<Option<Side>> {
+        let own = self.latest.filter(|latest| Some(latest.id) == record.move_id);
+        own.map(|own| own.outcome.context("undecided")).transpose()
+    }
+
     /// Reads the latest move, and then makes sure that the run still has a machine.
     fn latest_while_locked(&mut self) -> Result<Option<u64>> {
         let latest = self.ask_cluster(|model| Ok(model.latest.map(|it| it.id)))?;
@@ -386,179 +392,6 @@ impl Model {
         self.etcds[at].has_alarm =
             has_alarm || (self.etcds[at].has_alarm && self.breaks(Broken::O5NoThaw));
         Ok(())
-    }
-
-    fn copy(&mut self, record: &Record) -> Result<()> {
-        self.check_undecided(record)?;
-        self.space = Some(self.etcds[self.quorum().context("etcd has no quorum")?].data);
-        Ok(())
-    }
-
-    fn try_side(&mut self, side: Side) -> Result<()> {
-        self.all(|model, at| {
-            let is_broken = side == Side::Etcd && model.etcd_is_broken;
-            let starts = model.machines[at].cannot_start != Some(side) && !is_broken;
-            ensure!(starts || model.breaks(Broken::O11Untried), "it does not start");
-            Ok(())
-        })
-    }
-
-    fn take(&mut self, action: Action, record: &mut Record) -> Result<()> {
-        let own = &record.clone();
-        match action {
-            Action::Plan(Route::FromRunningEtcd) => {
-                record.token.clear();
-                self.all(|model, _| model.quorum().map(drop).context("etcd has no quorum"))
-            }
-            Action::Plan(Route::FromFiles) => self.all(|model, at| {
-                let machine = &model.machines[at];
-                ensure!(machine.restored.is_none_or(|it| it == machine.folder), "not in place");
-                Ok(())
-            }),
-            Action::Plan(Route::ToEtcd) => self.plan_hand_back(record),
-            Action::PrepareFrontEnds | Action::PrepareWayBack => self.all(|_, _| Ok(())),
-            Action::Begin(route) => {
-                record.move_id = self.begin(route.direction(), own.rights.as_ref())?;
-                self.ask_cluster(|model| {
-                    model.check_undecided(record)?;
-                    let empties =
-                        route == Route::FromRunningEtcd || model.breaks(Broken::O7Empties);
-                    model.space = model.space.filter(|_| !empties);
-                    Ok(())
-                })
-            }
-            Action::LimitPause if own.move_id.is_none() => Ok(()),
-            Action::LimitPause => self.all(|model, at| {
-                model.limit_pause(at);
-                Ok(())
-            }),
-            Action::StopFailedEtcd => self.all(|model, at| {
-                model.machines[at].etcd_is_disabled = true;
-                Ok(())
-            }),
-            Action::AdoptFiles => self.ask_cluster(|model| {
-                model.check_undecided(own)?;
-                if model.space.is_none() || !model.breaks(Broken::O15Uncompared) {
-                    model.space = Some(model.etcds[model.machines[0].folder].data);
-                }
-                Ok(())
-            }),
-            Action::Copy => self.ask_cluster(|model| model.copy(own)),
-            Action::Freeze => {
-                self.all(|model, _| {
-                    model.check_undecided(own).and_then(|()| model.set_alarm(true))
-                })?;
-                self.ask_cluster(|model| model.copy(own))
-            }
-            Action::StopEtcd => {
-                self.all(|_, _| Ok(()))?;
-                self.all(|model, at| {
-                    model.machines[at].etcd_is_disabled = at > 0 || !model.breaks(Broken::O3NoStop);
-                    Ok(())
-                })
-            }
-            Action::Confirm => self.ask_cluster(|model| {
-                let is_same = model.space == Some(model.etcds[model.machines[0].folder].data);
-                ensure!(is_same || model.breaks(Broken::O4NoComparison), "differs");
-                Ok(())
-            }),
-            Action::TryFrontEnds => {
-                self.try_side(Side::FrontEnds)?;
-                self.all(|model, at| {
-                    model.machines[at].front_end = FrontEnd::Held;
-                    Ok(())
-                })
-            }
-            Action::Commit(direction) => self.ask_cluster(|model| {
-                ensure!(model.decide(own.move_id, true) == Some(direction.goal()), "overtaken");
-                Ok(())
-            }),
-            Action::OpenSpace => self.open_space(own),
-            Action::StartFrontEnds => self.all(|model, at| {
-                model.end_pause(at);
-                model.start(at, Side::FrontEnds)
-            }),
-            Action::ResumeEtcd => self.all(|model, at| model.start(at, Side::Etcd)),
-            Action::Thaw => {
-                let thawed = self.each(|model, at| {
-                    model.end_pause(at);
-                    model.set_alarm(false)
-                });
-                thawed.into_iter().reduce(Result::or).expect("there are machines")
-            }
-            Action::DiscardCopy => self.ask_cluster(|model| {
-                model.decide(own.move_id, false);
-                model.space = model.space.filter(|_| own.move_id.is_some());
-                model.is_open &= own.move_id.is_some();
-                Ok(())
-            }),
-            Action::StopFrontEnds => self.all(|model, at| {
-                model.check_undecided(own)?;
-                model.machines[at].front_end = FrontEnd::Off;
-                Ok(())
-            }),
-            Action::CloseSpace => self.ask_cluster(|model| {
-                model.check_undecided(own)?;
-                model.is_open &= model.breaks(Broken::O6NoClosing);
-                Ok(())
-            }),
-            Action::Restore => {
-                let folder = self.etcds.len();
-                self.etcds.push(Etcd { data: self.space.context("no data")?, has_alarm: false });
-                self.all(|model, at| {
-                    model.machines[at].restored = Some(folder);
-                    Ok(())
-                })
-            }
-            Action::DiscardRestored => self.all(|model, at| {
-                model.machines[at].restored = None;
-                Ok(())
-            }),
-            Action::StartRestored => self.all(|model, at| {
-                model.end_pause(at);
-                model.start_restored(at)
-            }),
-            Action::ForgetFrontEnds => self.step(|_| Ok(())),
-            Action::Conclude => {
-                if let Ok(latest) = self.latest_while_locked() {
-                    let _ = self.ask_cluster(|model| {
-                        model.decide(latest, false);
-                        model.is_open &= !(model.is_overruled && own.phase == Phase::HandedBack);
-                        model.is_overruled = false;
-                        Ok(())
-                    });
-                }
-                Ok(())
-            }
-        }
-    }
-
-    /// The rehearsal has a move of its own, which no record names.
-    fn plan_hand_back(&mut self, record: &mut Record) -> Result<()> {
-        self.try_side(Side::Etcd)?;
-        let rehearsal = self.begin(HandBack, None)?;
-        let admitted = self.ask_cluster(|model| {
-            model.decide(rehearsal, false);
-            Ok(model.admits_former_user.then_some(FORMER_USER))
-        })?;
-        record.rights = Some(Rights::only(admitted.into_iter().collect()));
-        record.token = "token".into();
-        Ok(())
-    }
-
-    fn open_space(&mut self, record: &Record) -> Result<()> {
-        if self.ask_cluster(|model| {
-            Ok(model.decide(record.move_id, false).is_some() && model.is_open)
-        })? {
-            return Ok(());
-        }
-        // A move of its own opens it, by being undone.
-        let id = self.begin(HandBack, record.rights.as_ref())?;
-        self.ask_cluster(|model| {
-            model.is_open |= id.is_none();
-            model.decide(id, false);
-            Ok(())
-        })
     }
 
     /// Somebody starts the unit of each front end, as an upgrade may.
@@ -697,9 +530,14 @@ impl World for Model {
         self.ask_cluster(|model| model.decide(record.move_id, false).context("unknown"))
     }
 
-    fn failed_members(&mut self, _: &Record) -> Option<usize> {
+    fn outcome(&mut self, record: &Record) -> Result<Option<Side>> {
+        self.ask_cluster(|model| model.outcome_of(record))
+    }
+
+    fn failed_members(&mut self, _: &Record, sign: Sign) -> Option<usize> {
         let has_all = self.each(|_, _| Ok(())).iter().all(Result::is_ok);
-        let is_down = |machine: &&Machine| machine.etcd_is_disabled || self.quorum().is_none();
+        let all_fail = self.etcd_is_broken || (sign == Sign::Unhealthy && self.quorum().is_none());
+        let is_down = |machine: &&Machine| machine.etcd_is_disabled || all_fail;
         (has_all && self.knows_moves).then(|| self.machines.iter().filter(is_down).count())
     }
 }

@@ -1,6 +1,6 @@
 //! A machine of the model that settles by itself (O9), and an operator who chooses its side (O13).
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 
 use super::{Broken, FrontEnd, MACHINES, Model};
 use crate::etcd::takeover::order::alone::{self, Trouble};
@@ -43,6 +43,15 @@ impl Model {
         self.choose_everywhere(side);
     }
 
+    /// Whether no machine knows the outcome. The operator may then choose either side.
+    pub(in super::super) fn knows_nothing(&self) -> bool {
+        self.machines.iter().all(|machine| machine.stored.known_side().is_none())
+    }
+
+    pub(in super::super) fn choose_on(&mut self, at: usize, side: Side) {
+        let _ = self.settle(at, Some(side));
+    }
+
     /// Returns how many machines have refused. Each of those must have named the other side.
     pub(in super::super) fn choose_everywhere(&mut self, side: Side) -> usize {
         let mut refusals = 0;
@@ -80,8 +89,7 @@ impl alone::Machine for Timer<'_> {
 
     fn outcome(&mut self, record: &Record) -> Result<Option<Side>> {
         self.0.reach_cluster()?;
-        let own = self.0.latest.filter(|latest| Some(latest.id) == record.move_id);
-        own.map(|own| own.outcome.context("undecided")).transpose()
+        self.0.outcome_of(record)
     }
 
     fn follow(&mut self, record: &Record, alone: Alone) -> Result<()> {
