@@ -64,6 +64,16 @@ no_program_reaches_the_trial() {
     front_ends_serve_without_a_trial
 }
 
+ctrl_c_ends_a_trial_that_hangs() {
+    break_unit etcd1 etcd 'ExecStartPre=/bin/sleep 80'
+    signal_at 'trying etcd' CONT "$hand_back"
+    await as_root etcd1 pgrep -xf '/bin/sleep 80'
+    signal_move INT
+    within 10 move_ends_with interrupted
+    within 30 front_ends_serve_without_a_trial
+    mend etcd1 etcd
+}
+
 # usage: fails_after_the_commit MEMBER...
 fails_after_the_commit() {
     local name
@@ -80,6 +90,7 @@ goes_back_by() {
     local name
     within 40 expect "$1" operator "${said##*front ends: }"
     show_end 24
+    [[ $said != *'writes paused for'* ]]
     for name in "${@:2}"; do mend "$name" etcd; done
     served_by difato-etcd etcd
     await status_shows_no_move
@@ -119,7 +130,8 @@ etcd_dies_after_a_complete_hand_back() {
 }
 
 failed_etcd() {
-    run_checks a_unit_that_cannot_run_gets_no_hand_back no_program_reaches_the_trial \
+    run_checks a_unit_that_cannot_run_gets_no_hand_back ctrl_c_ends_a_trial_that_hangs \
+        no_program_reaches_the_trial \
         an_etcd_that_has_never_served_leaves_the_space_as_it_was two_members_have_taken_writes \
         etcd_dies_after_a_complete_hand_back
 }

@@ -215,11 +215,12 @@ impl Agent {
                 self.trial = None;
                 // That unit removes the trial, even if this process is killed.
                 settler::enable()?;
-                self.trial = Trial::start(&found, &new)?;
+                self.trial = watchdog::while_connected(|| Trial::start(&found, &new))?;
                 return Ok(self.trial.is_some().into());
             }
             Step::AwaitTrial => {
-                self.trial.as_mut().context("the trial was cut off")?.await_quorum()?
+                let trial = self.trial.as_mut().context("the trial was cut off")?;
+                watchdog::while_connected(|| trial.await_quorum())?;
             }
             Step::EndTrial => {
                 self.trial = None;

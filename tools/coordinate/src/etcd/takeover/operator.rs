@@ -71,6 +71,8 @@ struct Progress {
     /// The record after the latest step.
     record: Record,
     has_stored: bool,
+    /// Writes had stopped before this run began, so it does not know for how long they have paused.
+    is_after_outage: bool,
 }
 
 pub(super) struct RealWorld<'a> {
@@ -307,7 +309,7 @@ impl<'a> RealWorld<'a> {
 
     /// For how long writes have paused, if this run has seen both ends.
     pub(super) fn pause(&self) -> Option<Duration> {
-        self.pause.length()
+        self.pause.length().filter(|_| !self.progress.is_after_outage)
     }
 
     /// No step is left that could end a pause, so the command may wait for its terminal again.
@@ -325,8 +327,12 @@ impl<'a> RealWorld<'a> {
     pub(super) fn probe(&self) -> Probe {
         let record = &self.progress.record;
         let pause = &self.pause;
+        let stranded = self.members_without_quorum(record);
         let mut seen = side_by_side(&self.members(record), |member| {
             let machine = member.link.machine();
+            if stranded.contains(&machine) {
+                return (machine.to_owned(), Seen::Unhealthy(Side::Etcd));
+            }
             let seen = if pause.is_lost(machine) { None } else { probe(member, record).ok() };
             (machine.to_owned(), seen.unwrap_or(Seen::Unreached))
         });
@@ -338,6 +344,19 @@ impl<'a> RealWorld<'a> {
             shut_out.for_each(|(_, it)| *it = Seen::Unhealthy(Side::FrontEnds));
         }
         seen
+    }
+
+    /// The machines whose etcd runs, if too few others do. A probe would wait in vain for these to
+    /// become healthy, while production is down.
+    fn members_without_quorum(&self, record: &Record) -> Vec<&str> {
+        let can_ask = |link: &Link| link.knows_deadlines() && !self.pause.is_lost(link.machine());
+        if !record.has_restored_etcd() || !self.links.iter().all(can_ask) {
+            return Vec::new();
+        }
+        let runs = on_each(&self.links, |link| link.call::<bool>(Step::RunsEtcd));
+        let running = self.links.iter().zip(runs.unwrap_or_default()).filter(|(_, runs)| *runs);
+        let running: Vec<&str> = running.map(|(link, _)| link.machine()).collect();
+        if 2 * running.len() <= self.links.len() { running } else { Vec::new() }
     }
 
     pub(super) fn has_stored(&self) -> bool {
@@ -393,7 +412,10 @@ impl<'a> RealWorld<'a> {
                 let copying = progress.copying.as_mut().expect("it was begun");
                 data::freeze_and_copy(members, cluster, copying)?;
             }
-            Action::StopFailedEtcd => on_all(members, Step::StopEtcd)?,
+            Action::StopFailedEtcd => {
+                progress.is_after_outage = true;
+                on_all(members, Step::StopEtcd)?;
+            }
             Action::AdoptFiles => self.adopt_files(members, record)?,
             Action::StopEtcd => {
                 // The alarm does not keep a member from being added, or the v2 store from changing.
@@ -528,6 +550,7 @@ impl<'a> RealWorld<'a> {
         ensure!(!reached.is_empty(), "no machine answers");
         data::thaw(&reached)?;
         self.progress.has_thawed = true;
+        self.pause.announce("etcd takes writes again");
         self.pause.leave();
         reached.retain(|member| member.link.knows_moves());
         if let Some(warning) = data::check_users(&reached)? {

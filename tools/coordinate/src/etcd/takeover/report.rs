@@ -126,6 +126,9 @@ fn after_changes(
 ) -> (u8, String) {
     let command = if direction == Direction::TakeOver { "take-over" } else { "hand-back" };
     let mut to_do = AGAIN.to_owned();
+    if let Some((machine, _)) = probe.iter().find(|(_, seen)| *seen == Seen::Unreached) {
+        to_do = format!("see why {machine} cannot be reached, {AGAIN}");
+    }
     let (code, why, state) = match failure {
         Failure::Overtaken(why) => {
             to_do = "nothing; `difato status` shows whether that run has left steps".into();
@@ -180,7 +183,7 @@ mod tests {
             |failure, last| after_changes(failure, Direction::HandBack, "BACK", &probe(last));
         let lines = "why\nthe hand-back was undone\n\
                      now: etcd serves on a, c, and no probe has reached b\n\
-                     to do: remove the cause, and run this command again";
+                     to do: see why b cannot be reached, remove the cause, and run this command again";
         assert_eq!(said(Failure::Undone(anyhow!("why")), Seen::Unreached), (1, lines.into()));
         let failed = || Failure::Unsettled(Some(Side::Etcd), anyhow!("why"));
         let (code, text) = said(failed(), Seen::Nobody);

@@ -4,11 +4,13 @@
 //! Silence counts only between steps. The deadline also ends a step, and no heartbeat moves it.
 
 use std::io::{self, Read, Write};
+use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use std::{process, thread};
 
 use cluster_tools::output;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use crate::etcd::takeover::member::system;
 use crate::etcd::takeover::{deadline, lock};
@@ -22,6 +24,24 @@ static USES: AtomicU64 = AtomicU64::new(0);
 
 /// Whether this process works for a run, and has the machine's lock.
 static IS_BOUND: AtomicBool = AtomicBool::new(false);
+
+/// Whether the step in progress is useless without the operator's command.
+static NEEDS_COMMAND: AtomicBool = AtomicBool::new(false);
+
+/// Runs a step that ends with the connection. A trial that nobody awaits would otherwise keep the
+/// machine's lock from the operator's next run.
+pub(super) fn while_connected<T>(step: impl FnOnce() -> T) -> T {
+    NEEDS_COMMAND.store(true, Ordering::Relaxed);
+    let result = step();
+    NEEDS_COMMAND.store(false, Ordering::Relaxed);
+    result
+}
+
+fn has_hung_up() -> bool {
+    let input = io::stdin();
+    // With no events to wait for, `poll` reports only a closed or broken input.
+    poll(&mut [PollFd::new(input.as_fd(), PollFlags::empty())], PollTimeout::ZERO) == Ok(1)
+}
 
 pub(super) fn enforce_deadline() {
     IS_BOUND.store(true, Ordering::Relaxed);
@@ -45,6 +65,9 @@ pub(super) fn start() {
                 // The run must not connect again. If this write fails, the next process ends too.
                 let _ = lock::name_holder(0);
                 exit("the pause has lasted too long, so this machine ends it by itself");
+            }
+            if NEEDS_COMMAND.load(Ordering::Relaxed) && has_hung_up() {
+                exit("the operator's command has ended during a trial");
             }
             let uses = USES.load(Ordering::Relaxed);
             if uses != seen || uses.is_multiple_of(2) {

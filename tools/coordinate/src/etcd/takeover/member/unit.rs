@@ -107,6 +107,8 @@ pub(super) fn stop(name: &str, installed: &Installed) -> Result<()> {
     systemctl(&["daemon-reload"])?;
     systemctl(&["stop", "--job-mode=ignore-dependencies", "--", name])?;
     ensure!(Properties::of(name)?.is_stopped(), "{name} did not stop");
+    // A unit that is stopped for good must not raise alarms as failed. This fails if it has not.
+    let _ = systemctl(&["reset-failed", "--", name]);
     Ok(())
 }
 

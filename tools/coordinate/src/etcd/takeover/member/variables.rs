@@ -132,7 +132,7 @@ fn is_exposed(url: &str) -> bool {
 fn obstacle(url: &str) -> Option<&'static str> {
     let (scheme, rest) = url.split_once("://")?;
     if scheme.starts_with("unix") {
-        return Some("a front end has no Unix sockets");
+        return Some("a take-over cannot move Unix sockets");
     }
     let address = rest.to_socket_addrs().ok()?.next()?;
     (address.port() < FIRST_PLAIN_PORT).then_some("a front end may not use a port below 1024")

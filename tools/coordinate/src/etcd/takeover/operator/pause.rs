@@ -35,6 +35,8 @@ struct State {
     pulses: Option<Arc<Pulses>>,
     /// Whether writes may be paused, by this run or by an earlier one.
     is_on: bool,
+    /// Whether the steps in progress change nothing that lasts, so that Ctrl-C may end them.
+    is_interruptible: bool,
     /// When this run has paused the writes.
     began: Option<Instant>,
     /// How long that has lasted, once it is over.
@@ -60,6 +62,7 @@ impl Pause {
             interrupt,
             pulses: None,
             is_on: false,
+            is_interruptible: false,
             began: None,
             length: None,
             limit: None,
@@ -82,6 +85,14 @@ impl Pause {
         self.no_password_prompt = Some(data::NoPasswordPrompt::begin());
         let mut state = locked(&self.state);
         (state.is_on, state.began, state.limit) = (true, Some(Instant::now()), Some(limit));
+    }
+
+    /// Runs steps that Ctrl-C ends at once. Other steps are awaited, because they move data.
+    pub(super) fn interruptibly<T>(&self, steps: impl FnOnce() -> T) -> T {
+        locked(&self.state).is_interruptible = true;
+        let result = steps();
+        locked(&self.state).is_interruptible = false;
+        result
     }
 
     /// The record shows that an earlier run may have paused the writes.
@@ -156,6 +167,9 @@ fn supervise(state: &Weak<Mutex<State>>) {
 
 impl State {
     fn check(&mut self) {
+        if self.is_interruptible && *self.interrupt.borrow() {
+            link::cut(|_| true);
+        }
         if !self.is_on {
             return;
         }

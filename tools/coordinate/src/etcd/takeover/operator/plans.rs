@@ -168,6 +168,9 @@ impl RealWorld<'_> {
         let mut guess = data::Rehearsal::guessed(importing);
         guess.notes.extend(troubles);
         guess.notes.extend(self.upgrade_notes()?);
+        for Machine { name, .. } in self.other_front_ends(record)? {
+            guess.notes.push(format!("If the front end on {name} has stopped, restart it later."));
+        }
         let seen = report::describe(&self.probe());
         self.ask(plan::from_files(record, &guess, &seen, self.options.pause_deadline))?;
         record.cluster = cluster_id(&cluster.dir)?;
@@ -184,10 +187,12 @@ impl RealWorld<'_> {
         }
         self.pause.announce("trying etcd on throwaway data");
         let new = NewEtcd { token: "trial".into(), ..record.new_etcd() };
-        let started = start_etcd(members, |found| Step::StartTrial(found, new.clone()));
-        let tried = started.and_then(|started: Vec<bool>| match started.contains(&false) {
-            true => Ok(Some(untried.into())),
-            false => on_all(members, |_| Step::AwaitTrial).map(|()| None),
+        let tried = self.pause.interruptibly(|| {
+            let started = start_etcd(members, |found| Step::StartTrial(found, new.clone()))?;
+            if started.contains(&false) {
+                return Ok(Some(untried.into()));
+            }
+            on_all(members, |_| Step::AwaitTrial).map(|()| None)
         });
         let ended = on_all(members, |_| Step::EndTrial);
         tried.and_then(|note| ended.map(|()| note))
