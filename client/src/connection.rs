@@ -12,9 +12,10 @@ mod wire;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use protocol::brief_status;
 use protocol::client_session::Silence;
 use protocol::ignored::Ignored;
-use protocol::messages::{ToClient, ToServer};
+use protocol::messages::{Status, ToClient, ToServer};
 use protocol::news::News;
 use protocol::queries::{NamedAnswer, QueryFrame};
 use protocol::tickets::{Endpoint, Expiry, KeyKind, NoHost};
@@ -221,7 +222,23 @@ impl Connection {
 
     pub(crate) fn ping(&mut self) {
         self.pings += 1;
-        self.send(&ToServer::Status);
+        self.ask_for_brief_status();
+    }
+
+    /// Asks for the whole status instead, until one has shown that the guest knows the brief form.
+    pub(crate) fn ask_for_brief_status(&mut self) {
+        match &mut self.wire {
+            Some(wire) if wire.offers_brief_status => {
+                wire.queue(|out| out.extend_from_slice(brief_status::QUESTION));
+            }
+            _ => self.send(&ToServer::Status),
+        }
+    }
+
+    pub(crate) fn on_status(&mut self, status: &Status) {
+        if let Some(wire) = &mut self.wire {
+            wire.offers_brief_status = brief_status::is_offered(status);
+        }
     }
 
     /// Whether a status that has arrived only answers a ping.

@@ -366,6 +366,9 @@ impl Driver {
         if let Some(witness) = &self.config.witness {
             witness(server, &message);
         }
+        if let ToClient::Status(status) = &message {
+            self.connections[server.index()].on_status(status);
+        }
         match message {
             ToClient::Status(status) if self.reading.asker.awaits_status(server) => {
                 self.step_asker(queries::Input::Status(server, &status), now);

@@ -17,6 +17,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use nix::sys::epoll::EpollFlags;
+use protocol::brief_status;
 use protocol::counters::ProcessCounters;
 use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer};
 use protocol::queries::{NamedAnswer, QueryFrame};
@@ -64,6 +65,8 @@ pub(crate) enum Message {
     Guest(ServerId, ToGuest),
     /// From a client or the operator.
     Status,
+    /// From a client, which needs only a few counters (Z10).
+    BriefStatus,
     /// From the operator: a query for trace points, starting at this number.
     Trace(u64),
 }
@@ -84,6 +87,7 @@ impl Message {
             return Some(Message::Query(client, query));
         }
         match from {
+            Party::Client(_) if bytes == brief_status::QUESTION => Some(Message::BriefStatus),
             Party::Client(client) => match messages::decode_to_server(bytes, client, n).ok()? {
                 ToServer::Status => Some(Message::Status),
                 ToServer::Trace { .. } => None,

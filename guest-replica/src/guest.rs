@@ -31,7 +31,7 @@ use protocol::messages::ToClient;
 use protocol::replica::{Replica, StateFault};
 use protocol::routes::Routes;
 use protocol::tickets::Questions;
-use shared_registers::ids::Micros;
+use shared_registers::ids::{Micros, OrderNumber};
 use shared_registers::limits::MAX_CLIENTS;
 use shared_registers::ticket::boot_time;
 use shared_registers::words::News;
@@ -229,6 +229,7 @@ fn run_once(
         core,
         spin: Micros(setup.cluster.timing.spin_us),
         now: Micros(0),
+        last_timed: OrderNumber(0),
         name,
         setup,
         one_sync: setup.one_sync(),
@@ -271,6 +272,8 @@ struct Guest<'a> {
     /// The time at the start of this turn, or after the last request executed in it. All other work
     /// is short compared with the time-outs.
     now: Micros,
+    /// The last request after whose execution `now` was read.
+    last_timed: OrderNumber,
     /// The application's name.
     name: &'a str,
     setup: &'a Setup,

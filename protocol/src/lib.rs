@@ -34,6 +34,7 @@
 //! | `news` | compares the servers' news | N2 |
 //! | `ignored` | counts messages that a client ignored | P5 |
 //! | `messages` | encodes the payload network's messages | section 3 |
+//! | `brief_status` | shortens a status for roll calls | Z10 |
 //! | `bodies` | encodes the bodies of records | section 3 |
 //! | `beat` | encodes a guest's sign of life | U4, U7 |
 //! | `leftovers` | decides whether earlier guests still count | U17 |
@@ -54,6 +55,8 @@ pub mod application;
 pub mod beat;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod bodies;
+#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
+pub mod brief_status;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod canary;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]

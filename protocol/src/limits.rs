@@ -54,6 +54,12 @@ pub const BYTES_PER_CLIENT_TURN: usize = 64 << 10;
 /// P1: a batch takes no further heavy request of a client whose requests in it have this much
 /// [work](crate::application::Application::work_of).
 pub const WORK_PER_CLIENT_TURN: u64 = 8 << 20;
+/// P3: the time of so many of the latest heavy executions does not count against the sequencer.
+pub(crate) const EXCUSED_EXECUTIONS: usize = 8;
+/// P3: another server may need so many times as long for the same requests.
+pub(crate) const SLOWER_SERVER_FACTOR: u64 = 2;
+/// U5: a guest ends a series of records after this time, so that it can show that it still works.
+pub(crate) const LONGEST_READ: Micros = Micros::from_ms(1000);
 /// Uncommitted batches in flight. Further requests wait and form larger batches. `window` should
 /// not exceed this, because backups attribute a larger burst to a pause of their own (P7).
 pub const PIPELINE: u64 = 4;

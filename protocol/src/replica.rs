@@ -28,6 +28,7 @@
 //! | `padding` | notices a sequencer that fills the window with skipped requests | P7 |
 //! | `ticks` | proposes ticks while nothing else happens | L3 |
 //! | `window_excuse` | limits what a full window excuses | U3 |
+//! | `work_excuse` | excuses the time of heavy requests | P3 |
 //! | `repair` | beats, checks the state, and ends a term to mend something | U1 to U8, U16 to U18 |
 //! | `queues` | reports the sizes of collections | |
 
@@ -53,6 +54,7 @@ mod sequencing;
 mod suspicion;
 mod ticks;
 mod window_excuse;
+mod work_excuse;
 
 use std::sync::Arc;
 

@@ -123,7 +123,7 @@ impl Dialer {
         let Some((Stage::Handshaking(stream, _), _)) = attempt else {
             unreachable!("only a handshake opens a connection");
         };
-        Poll::Ready(Ok(Wire { stream, channel, since: now, expiry }))
+        Poll::Ready(Ok(Wire { stream, channel, since: now, expiry, offers_brief_status: false }))
     }
 
     fn advance(

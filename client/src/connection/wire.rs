@@ -35,6 +35,9 @@ pub(super) struct Wire {
     pub(super) channel: Channel,
     pub(super) since: Instant,
     pub(super) expiry: Expiry,
+    /// Whether the guest has shown that it knows brief statuses. The guest of the next connection
+    /// may be of an earlier release.
+    pub(super) offers_brief_status: bool,
 }
 
 impl Wire {

@@ -6,7 +6,7 @@ pub(crate) mod survey;
 use std::time::Duration;
 
 use protocol::generation::SEALED_FOR;
-use protocol::messages::{Status, ToServer};
+use protocol::messages::Status;
 use tokio::time::Instant;
 
 use super::Driver;
@@ -104,7 +104,7 @@ impl Driver {
                 continue;
             }
             if server.asked.is_none_or(|asked| now >= asked + INTERVAL) {
-                connection.send(&ToServer::Status);
+                connection.ask_for_brief_status();
                 connection.silence.on_call(time);
                 server.asked = Some(now);
                 server.silent_since.get_or_insert(now);
@@ -182,7 +182,8 @@ mod tests {
     fn saying(name: &'static str, value: u64) -> Presence {
         let counters = vec![(name.into(), value)];
         let mut server = Presence { unanswered: 1, ..Presence::default() };
-        server.hear(&Status { host_up: true, counters, ..Status::default() }, 1);
+        let whole = Status { host_up: true, counters, ..Status::default() };
+        server.hear(&protocol::brief_status::of(&whole), 1);
         server
     }
 

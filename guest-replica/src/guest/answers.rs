@@ -1,6 +1,7 @@
 //! Takes messages from the connections' inboxes and passes them to the core, within rate limits and
 //! per-turn budgets. Also answers status and trace queries.
 
+use protocol::brief_status;
 use protocol::guest::{Event, Receipt};
 use protocol::lanes::is_lane;
 use protocol::messages::{OrderMessage, Status, ToClient, ToGuest, ToServer};
@@ -87,7 +88,8 @@ impl Guest<'_> {
             | Message::Guest(_, ToGuest::Forward(order))
                 if !order.path().is_empty() && !self.registers.files.takes_paths() => {}
             Message::Query(client, query) => self.handle_query(token, client, &query),
-            Message::Status => self.answer_status(token),
+            Message::Status => self.answer_status(token, false),
+            Message::BriefStatus => self.answer_status(token, true),
             Message::Trace(from) => self.answer_trace(token, from),
             Message::Guest(from, message) => return self.handle_guest(token, from, message),
             Message::Client(client, message) => return self.handle_client(token, client, message),
@@ -174,10 +176,14 @@ impl Guest<'_> {
         }
     }
 
-    fn answer_status(&mut self, token: Token) {
+    fn answer_status(&mut self, token: Token, is_brief: bool) {
         let made = self.status.take();
         let answer = made.unwrap_or_else(|| ToClient::Status(Box::new(self.make_status())));
         let sent = match &answer {
+            ToClient::Status(status) if is_brief => {
+                self.counters.brief_statuses += 1;
+                self.connections.send(token, &ToClient::Status(Box::new(brief_status::of(status))))
+            }
             // The gauges may name what a client has no right to see.
             ToClient::Status(status) if self.connections.is_operator(token) => {
                 let mut status = status.clone();

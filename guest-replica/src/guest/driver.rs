@@ -9,7 +9,7 @@ use protocol::queries::NamedAnswer;
 use protocol::replica::Replica;
 use protocol::trace::Moment;
 use protocol::transfer;
-use shared_registers::ids::{ClientId, Micros, Seq};
+use shared_registers::ids::{ClientId, Micros, OrderNumber, Seq};
 use shared_registers::record::Record;
 
 use super::report::{Observations, Transfer, log_note};
@@ -38,6 +38,7 @@ pub(super) struct Io<'g> {
     transfer: &'g mut Option<Transfer>,
     clock: &'g Clock,
     now: &'g mut Micros,
+    last_timed: &'g mut OrderNumber,
     application: &'g str,
     servers: usize,
 }
@@ -60,6 +61,7 @@ impl<'a> Guest<'a> {
             transfer: &mut self.transfer,
             clock: &self.clock,
             now: &mut self.now,
+            last_timed: &mut self.last_timed,
             application: self.name,
             servers: self.setup.cluster.n(),
         };
@@ -146,9 +148,12 @@ impl Watch for Io<'_> {
         self.connections.faulty.decoys.on_record(record);
     }
 
-    fn after(&mut self, _: Micros, _: &Replica, results: Results<'_, '_>) -> Micros {
+    fn after(&mut self, _: Micros, replica: &Replica, results: Results<'_, '_>) -> Micros {
         let mut results = results.peekable();
-        if results.peek().is_some() {
+        // A replay executes requests without any result.
+        let delivered = replica.last_delivered();
+        let has_executed = std::mem::replace(self.last_timed, delivered) != delivered;
+        if has_executed || results.peek().is_some() {
             self.trace.delivered(results);
             // The application ran, and may have taken any amount of time.
             *self.now = self.clock.now();

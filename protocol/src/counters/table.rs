@@ -141,6 +141,8 @@ counters! {
             "The server tries again.";
         status_sent: Event, Clients, "0.1",
             "Status queries answered";
+        brief_statuses: Event, Clients, "0.7",
+            "Status queries that asked only for the few counters of a roll call";
         traces_sent: Event, Clients, "0.1",
             "Trace queries answered (difato bench load --trace)";
         connections_accepted: Event, Clients, "0.1",

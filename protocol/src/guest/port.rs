@@ -12,9 +12,11 @@ use shared_registers::record::Record;
 use shared_registers::words::{Words, WordsMut};
 
 use super::registers::{GuestRegisters, Next};
-use super::{Action, Applications, Command, Config, Connection, Event, Guest, NotRestored, Read};
+use super::{
+    Action, Applications, Command, Config, Connection, Core, Event, Guest, NotRestored, Read,
+};
 use crate::canary::{Canary, broken};
-use crate::limits::{DELIVERIES_PER_TURN, RECORDS_PER_PASS};
+use crate::limits::{DELIVERIES_PER_TURN, LONGEST_READ, RECORDS_PER_PASS};
 use crate::messages::ToClient;
 use crate::replica::Replica;
 pub use status::status;
@@ -133,6 +135,7 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
 
     fn read_records(&mut self, watch: &mut impl Watch) -> Read {
         let (most, mut count, mut damaged) = (self.guest.config.records_at_once, 0, None);
+        let began = self.now;
         while count < most {
             let before = count;
             for writer in self.writers() {
@@ -161,6 +164,11 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
                     watch.flush_actions(self.out);
                     self.registers.advance(writer);
                     count += 1;
+                    // A replay of heavy requests could otherwise take so long that the guard would
+                    // consider the guest hung.
+                    if self.now.since(began) > LONGEST_READ {
+                        return Read { more: true, damaged };
+                    }
                 }
             }
             if count == before {
@@ -281,9 +289,11 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
 
     /// Shows `watch` the results of the last event. Its actions begin at `from`.
     fn show(&mut self, from: usize, watch: &mut impl Watch) {
-        if let Some(replica) = self.guest.replica() {
+        if let Core::Replica { replica, .. } = &mut self.guest.core {
             let actions = &mut self.out[from..].iter().chain(self.guest.held.just_held());
-            self.now = watch.after(self.now, replica, actions);
+            let began = self.now;
+            self.now = watch.after(began, replica, actions);
+            replica.on_step_timed(began, self.now);
         }
     }
 

@@ -31,11 +31,18 @@ pub(super) struct HeavyTurns {
     /// The batch that is being executed.
     running: BatchWork,
     last: BTreeMap<ClientId, Micros>,
+    /// The work of all clients since the last call of [`Self::take_work`].
+    untimed_work: u64,
 }
 
 impl HeavyTurns {
     pub(super) fn on_executed(&mut self, client: ClientId, work: u64) {
         self.running.try_add(client, work);
+        self.untimed_work = self.untimed_work.saturating_add(work);
+    }
+
+    pub(super) fn take_work(&mut self) -> u64 {
+        std::mem::take(&mut self.untimed_work)
     }
 
     pub(super) fn on_batch_end(&mut self, now: Micros) {

@@ -13,11 +13,12 @@ use shared_registers::record::Reason;
 
 use super::lag::Lag;
 use super::window_excuse::WindowExcuse;
+use super::work_excuse::WorkExcuse;
 use super::{Config, Replica};
 use crate::lanes::Sender;
 use crate::limits::{
     ABANDONED_US, FIRST_LINK, HALVE_AFTER_DELIVERIES, LAGS_PER_TIMEOUT, LANE_PATIENCE,
-    OPENING_DOUBLINGS,
+    OPENING_DOUBLINGS, WORK_PER_CLIENT_TURN,
 };
 use crate::pool::{Held, Source};
 
@@ -65,6 +66,7 @@ pub(super) struct Suspicion {
     /// No held request can be overdue before this.
     check_orders_at: Micros,
     pub(super) window: WindowExcuse,
+    work: WorkExcuse,
     /// U2: how many terms this replica has left for lack of an opening, since one came in time.
     unopened: u32,
     /// Each host, as the local host last told of it.
@@ -91,6 +93,7 @@ impl Suspicion {
             uncommitted: VecDeque::new(),
             check_orders_at: Micros(0),
             window: WindowExcuse::new(),
+            work: WorkExcuse::default(),
             unopened: 0,
             hosts: vec![HostView::Unknown; config.n],
             started: None,
@@ -216,7 +219,8 @@ impl Suspicion {
 
     fn batch_deadline(&self) -> Option<Micros> {
         let (_, read) = self.uncommitted.front()?;
-        Some((*read).max(self.term_began).plus(self.timeout()))
+        let start = (*read).max(self.term_began);
+        Some(start.plus(self.timeout()).plus(self.work.after(start)))
     }
 
     pub(super) fn next_deadline(&self, sequencer: ServerId, holding: bool) -> Option<Micros> {
@@ -247,6 +251,16 @@ impl Replica {
             suspicion.check_orders_at = now; // The shorter time-out may have expired.
         }
         self.pace.set_least_round(suspicion.lags().then_some(lag));
+    }
+
+    /// P3: takes the time of the step that has just ended. Only heavy requests excuse the
+    /// sequencer, because a pause of this machine says nothing about the others.
+    pub(crate) fn on_step_timed(&mut self, began: Micros, ended: Micros) {
+        if self.heavy_turns.take_work() >= WORK_PER_CLIENT_TURN && ended > began {
+            self.suspicion.work.on_execution(began, ended);
+            // This execution may have displaced a longer one, so a timer may be due sooner.
+            self.suspicion.check_orders_at = ended;
+        }
     }
 
     /// P9: how long the last own records took to reach `f + 1` hosts.
@@ -348,7 +362,8 @@ impl Replica {
         let timer = |served: Micros, timeouts: u64| {
             let waits_since = held.arrived.max(self.suspicion.term_began).max(served);
             let start = self.suspicion.window.timer_start(waits_since);
-            Timer { due: start.plus(Micros(term_timeout.0.saturating_mul(timeouts))), waits_since }
+            let allowed = Micros(term_timeout.0.saturating_mul(timeouts));
+            Timer { due: start.plus(allowed).plus(self.suspicion.work.after(start)), waits_since }
         };
         let id = held.message.id;
         let for_key = timer(delivered_at[id.client.index()], 1);

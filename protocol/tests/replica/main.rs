@@ -11,6 +11,7 @@ mod news;
 mod oracle;
 mod port;
 mod probation;
+mod slow_requests;
 mod stories;
 mod syncs;
 mod tally;

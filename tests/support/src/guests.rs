@@ -107,6 +107,9 @@ pub struct Guests {
     pub refused: Vec<(ClientId, ServerId)>,
     /// A guest that ignores all requests of a session, as a compromised one may.
     pub ignored: Option<(usize, u64)>,
+    /// How long a step takes in which a replica delivers requests. The guest's next turn has the
+    /// hosts' time again, so let that much time pass before it.
+    pub execution_time: Micros,
     application: fn() -> Box<dyn Application>,
     config: Config,
     slots: Vec<GuestSlot>,
@@ -120,6 +123,8 @@ struct Collector {
     named_answers: Vec<NamedAnswer>,
     /// Whether the guest has read or written a record.
     used_registers: bool,
+    execution_time: Micros,
+    delivered: OrderNumber,
 }
 
 impl Driver for Collector {
@@ -150,6 +155,11 @@ impl Driver for Collector {
 impl Watch for Collector {
     fn before(&mut self, _: &Record<'_>) {
         self.used_registers = true;
+    }
+
+    fn after(&mut self, now: Micros, replica: &Replica, _: port::Results<'_, '_>) -> Micros {
+        let before = std::mem::replace(&mut self.delivered, replica.last_delivered());
+        if before == self.delivered { now } else { now.plus(self.execution_time) }
     }
 }
 
@@ -198,6 +208,7 @@ impl Guests {
         Guests {
             hosts,
             named_answers: Vec::new(),
+            execution_time: Micros(0),
             received,
             news,
             answers,
@@ -371,6 +382,8 @@ impl Guests {
     ) -> bool {
         let (now, mut driver, mut out) = (self.now(), Collector::default(), Vec::new());
         let Some(guest) = &mut self.slots[i].guest else { return false };
+        driver.execution_time = self.execution_time;
+        driver.delivered = guest.replica().map(Replica::last_delivered).unwrap_or_default();
         let more = work(&mut Port::new(now, guest, self.hosts.guest(i), &mut out), &mut driver);
         assert!(out.is_empty(), "actions are left after the turn: {out:?}");
         self.answers.extend(driver.answers.into_iter().map(|(to, answer)| (to, id(i), answer)));
