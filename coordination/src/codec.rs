@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use postcard::ser_flavors::Flavor;
 use serde::{Deserialize, Deserializer, Serialize, de};
 
-use crate::limits::{MAX_DECODED_PARTS, MAX_DEPTH, MAX_OPERATIONS};
+use crate::limits::{LONG_BATCH_DEPTH, MAX_DECODED_PARTS, MAX_OPERATIONS};
 
 /// Appends the encoding of `value` to `out`.
 pub(crate) fn append(value: &impl Serialize, out: &mut Vec<u8>) {
@@ -56,18 +56,26 @@ where
     D: Deserializer<'de>,
     T: Deserialize<'de>,
 {
-    thread_local!(static DEPTH: Cell<usize> = const { Cell::new(0) });
-    let depth = DEPTH.get();
-    if depth >= MAX_DEPTH {
-        return Err(de::Error::custom("nested too deep"));
-    }
-    DEPTH.set(depth + 1);
+    let levels = LEVELS_LEFT.get();
+    let inner = levels.checked_sub(1).ok_or_else(|| de::Error::custom("nested too deep"))?;
+    LEVELS_LEFT.set(inner);
     let value = T::deserialize(from);
-    DEPTH.set(depth);
+    LEVELS_LEFT.set(levels);
+    value
+}
+
+/// Runs a decoder with a lower bound on [`nested`] values. The refusal of a request that is too
+/// deep is a result, so it must stay the same at each level of the service.
+pub(crate) fn within_depth<T>(levels: usize, decode: impl FnOnce() -> T) -> T {
+    let before = LEVELS_LEFT.replace(levels);
+    let value = decode();
+    LEVELS_LEFT.set(before);
     value
 }
 
 thread_local! {
+    /// How many more levels [`nested`] accepts.
+    static LEVELS_LEFT: Cell<usize> = const { Cell::new(LONG_BATCH_DEPTH) };
     /// How many more elements [`counted`] accepts. `None` unless a message is being decoded.
     static PARTS_LEFT: Cell<Option<usize>> = const { Cell::new(None) };
 }

@@ -29,10 +29,18 @@ pub const MAX_OPERATIONS: usize = 128;
 pub const WIDE_OPERATIONS: usize = MAX_STEPS;
 /// Tests and operations of a batch, with those of the batches inside it.
 pub const MAX_STEPS: usize = 4096;
-/// Tests, operations and fields of patterns that are decoded of one request. No valid one has more.
+/// Tests, operations and fields of patterns that are decoded of one request. A long batch fits if
+/// none of its patterns has more than one field.
 pub const MAX_DECODED_PARTS: usize = MAX_STEPS * (1 + MAX_FIELDS);
 /// How deep batches may be nested.
 pub const MAX_DEPTH: usize = 16;
+/// From level 5 on, this replaces [`MAX_STEPS`] for an ordered batch (U22).
+pub const LONG_BATCH_STEPS: usize = 32_768;
+/// From level 5 on, this replaces [`MAX_DEPTH`] for an ordered batch. It is etcd's default limit:
+/// each level uses up one of 128 operations, and the innermost may be empty.
+pub const LONG_BATCH_DEPTH: usize = 129;
+/// Each operation that runs beyond [`MAX_STEPS`] counts as so many examined entries.
+pub(crate) const EXAMINED_PER_LATE_OPERATION: usize = 8;
 
 /// Writes that share one request.
 pub const WRITES_PER_BUNDLE: usize = 64;
@@ -52,7 +60,8 @@ pub const RECEIPTS_BYTES: usize = 16 << 20;
 /// What a receipt costs of those, besides its encoding.
 pub const RECEIPT_COST_BYTES: usize = 256;
 
-/// Entries that one read or one test examines. All tests of a waiting batch share this bound.
+/// Entries that one read examines, and below level 5 one test. All tests of a waiting batch share
+/// this bound.
 pub const EXAMINED_PER_READ: usize = 10_000;
 /// A read with a filter ends its page once the request has examined so many entries. The rest of
 /// [`EXAMINED_PER_READ`] lets it be a query.

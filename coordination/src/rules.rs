@@ -5,7 +5,10 @@
 //! is a new field, which has the old behaviour in [`SMALL`] and the new one in a new row.
 
 use crate::level::LEVEL;
-use crate::limits::{EXPIRED_PER_REQUEST, LARGE_TOTAL_BYTES, MAX_SPACE_BYTES, TOTAL_BYTES};
+use crate::limits::{
+    EXAMINED_PER_READ, EXAMINED_PER_REQUEST, EXPIRED_PER_REQUEST, LARGE_TOTAL_BYTES,
+    LONG_BATCH_DEPTH, MAX_DEPTH, MAX_SPACE_BYTES, TOTAL_BYTES,
+};
 use crate::usage;
 
 /// The rules by which the service executes requests.
@@ -54,6 +57,9 @@ pub(crate) struct Rules {
     pub(crate) expired_per_request: usize,
     /// A batch may have [`WIDE_OPERATIONS`](crate::limits::WIDE_OPERATIONS).
     pub(crate) allows_wide_batches: bool,
+    /// U22: an ordered batch may be deeper and have more steps, and one of its tests may examine
+    /// as many entries as the whole request.
+    pub(crate) allows_long_batches: bool,
     /// A reply has more room, most of all that to a marked request.
     pub(crate) has_large_replies: bool,
     /// A single change can be too large for a reply or a preview.
@@ -103,6 +109,7 @@ pub(crate) const SMALL: Rules = Rules {
     segment_factor: 1,
     expired_per_request: usize::MAX,
     allows_wide_batches: false,
+    allows_long_batches: false,
     has_large_replies: false,
     bounds_change_bytes: false,
     keeps_absent: false,
@@ -168,7 +175,8 @@ const LEVEL_4: Rules = Rules {
     ..LEVEL_3
 };
 
-const LEVEL_5: Rules = Rules { level: 5, keeps_move_notes: true, ..LEVEL_4 };
+const LEVEL_5: Rules =
+    Rules { level: 5, keeps_move_notes: true, allows_long_batches: true, ..LEVEL_4 };
 
 static LEVELS: [Rules; LEVEL as usize] = [LEVEL_1, LEVEL_2, LEVEL_3, LEVEL_4, LEVEL_5];
 
@@ -176,6 +184,16 @@ impl Rules {
     /// The row of a level above 0, if this release knows it.
     pub(crate) fn of_level(level: u32) -> Option<&'static Rules> {
         LEVELS.iter().find(|rules| rules.level == level)
+    }
+
+    /// How many batches inside each other are decoded of a request.
+    pub(crate) fn decoded_depth(&self) -> usize {
+        if self.allows_long_batches { LONG_BATCH_DEPTH } else { MAX_DEPTH }
+    }
+
+    /// The entries that one test of an ordered batch may examine.
+    pub(crate) fn examined_per_test(&self) -> usize {
+        if self.allows_long_batches { EXAMINED_PER_REQUEST } else { EXAMINED_PER_READ }
     }
 
     /// The gauges that name this row, and the last one.

@@ -252,11 +252,12 @@ impl Service {
     }
 
     fn validate(&self, request: &Request) -> Result<(), Error> {
-        let Rules { space_bytes, allows_wide_batches, knows_filters, .. } = *self.rules;
-        request.validate_within(
-            space_bytes,
-            Allowed { wide: allows_wide_batches, filters: knows_filters },
-        )
+        request.validate_within(self.rules.space_bytes, self.allowed())
+    }
+
+    fn allowed(&self) -> Allowed {
+        let Rules { allows_wide_batches, knows_filters, allows_long_batches, .. } = *self.rules;
+        Allowed { wide: allows_wide_batches, filters: knows_filters, long: allows_long_batches }
     }
 
     fn rights(&self, space: SpaceId, client: u32) -> Rights {
@@ -265,7 +266,7 @@ impl Service {
 
     fn view<'a>(&'a self, space: SpaceId, client: u32, work: &'a mut Budget) -> View<'a> {
         let rights = self.rights(space, client);
-        View { rules: self.rules, store: &self.store, space: self.spaces.get(space), rights, work }
+        View::new(self.rules, &self.store, self.spaces.get(space), rights, work)
     }
 
     /// With large limits, the number of keys from which a deletion is a mass deletion. That may

@@ -3,9 +3,9 @@
 use std::mem::discriminant;
 
 use crate::limits::{
-    MAX_DEPTH, MAX_ENTRY_BYTES, MAX_FIELDS, MAX_KEY_BYTES, MAX_LISTED_CLIENTS, MAX_NAME_BYTES,
-    MAX_OPERATIONS, MAX_SPACE_BYTES, MAX_STEPS, MAX_TESTS, MAX_TTL_MS, MIN_ENTRY_BYTES,
-    WIDE_OPERATIONS,
+    LONG_BATCH_DEPTH, LONG_BATCH_STEPS, MAX_DEPTH, MAX_ENTRY_BYTES, MAX_FIELDS, MAX_KEY_BYTES,
+    MAX_LISTED_CLIENTS, MAX_NAME_BYTES, MAX_OPERATIONS, MAX_SPACE_BYTES, MAX_STEPS, MAX_TESTS,
+    MAX_TTL_MS, MIN_ENTRY_BYTES, WIDE_OPERATIONS,
 };
 use crate::{
     Error, FieldPattern, Key, Measure, Mistake, Operation, Range, Request, SpaceRequest, Test, Who,
@@ -21,6 +21,8 @@ pub(crate) struct Allowed {
     pub(crate) wide: bool,
     /// Reads with a [`Filter`](crate::Filter).
     pub(crate) filters: bool,
+    /// [`LONG_BATCH_DEPTH`] and [`LONG_BATCH_STEPS`].
+    pub(crate) long: bool,
 }
 
 impl Request {
@@ -31,7 +33,7 @@ impl Request {
     ///
     /// [`Error::Malformed`] or [`Error::TooLarge`].
     pub fn validate(&self) -> Checked {
-        self.validate_within(MAX_SPACE_BYTES, Allowed { wide: false, filters: false })
+        self.validate_within(MAX_SPACE_BYTES, Allowed { wide: false, filters: false, long: false })
     }
 
     /// Like [`Self::validate`], but a batch may have [`WIDE_OPERATIONS`], and filters.
@@ -40,7 +42,13 @@ impl Request {
     ///
     /// The same.
     pub fn validate_wide(&self) -> Checked {
-        self.validate_within(MAX_SPACE_BYTES, Allowed { wide: true, filters: true })
+        self.validate_within(MAX_SPACE_BYTES, Allowed { wide: true, filters: true, long: false })
+    }
+
+    /// Like [`Self::validate_wide`], with the limits that an ordered batch has from level 5 on.
+    #[doc(hidden)]
+    pub fn validate_long(&self) -> Checked {
+        self.validate_within(MAX_SPACE_BYTES, Allowed { wide: true, filters: true, long: true })
     }
 
     /// `space_bytes` is the most that a space may hold.
@@ -89,7 +97,10 @@ fn in_space(request: &SpaceRequest, space_bytes: u64, allowed: Allowed) -> Check
         SpaceRequest::Batch(all) => {
             batch(&all.tests, [&all.then, &all.otherwise], (allowed, 1), &mut 0)
         }
-        SpaceRequest::Wait { tests, then, .. } => batch(tests, [then, &[]], (allowed, 1), &mut 0),
+        // A wait is tested again after each change, so it never gets the long limits.
+        SpaceRequest::Wait { tests, then, .. } => {
+            batch(tests, [then, &[]], (Allowed { long: false, ..allowed }, 1), &mut 0)
+        }
         SpaceRequest::Watch { range: keys, .. } | SpaceRequest::Changes { range: keys, .. } => {
             range(keys)
         }
@@ -114,11 +125,13 @@ fn batch(
 ) -> Checked {
     // The most tests, and the most operations of a branch.
     let widths = if allowed.wide { [WIDE_OPERATIONS; 2] } else { [MAX_TESTS, MAX_OPERATIONS] };
-    no_longer(depth, MAX_DEPTH, Measure::Depth)?;
+    let (most_depth, most_steps) =
+        if allowed.long { (LONG_BATCH_DEPTH, LONG_BATCH_STEPS) } else { (MAX_DEPTH, MAX_STEPS) };
+    no_longer(depth, most_depth, Measure::Depth)?;
     no_longer(tests.len(), widths[0], Measure::Operations)?;
     no_longer(branches[0].len().max(branches[1].len()), widths[1], Measure::Operations)?;
     *steps += tests.len() + branches[0].len() + branches[1].len();
-    no_longer(*steps, MAX_STEPS, Measure::Steps)?;
+    no_longer(*steps, most_steps, Measure::Steps)?;
     tests.iter().try_for_each(|test| range(&test.range))?;
     branches.into_iter().flatten().try_for_each(|operation| match operation {
         Operation::Get(get) => {

@@ -42,6 +42,18 @@ fn with_verdicts(batch: Batch, comparisons: &[Comparison]) -> SpaceRequest {
 }
 
 impl Space {
+    /// This space, for a caller that waits less long than the connection's deadline. After `end`,
+    /// a batch whose compared values keep changing fails with [`Error::Contended`]. An attempt that
+    /// is in flight then is still awaited, because it may write.
+    #[doc(hidden)]
+    pub fn comparing_until(&self, end: Instant) -> Space {
+        Space { compares_until: Some(end), ..self.clone() }
+    }
+
+    fn has_compared_long_enough(&self) -> bool {
+        self.compares_until.is_some_and(|end| end <= Instant::now())
+    }
+
     /// Runs a batch that tests values. The values that it writes are encrypted already.
     pub(crate) async fn send_comparing(
         &self,

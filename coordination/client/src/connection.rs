@@ -119,7 +119,13 @@ impl Coordination {
 
     /// Like [`Self::space`], without a request. The first use reports a missing space.
     pub fn space_unchecked(&self, name: &str) -> Space {
-        Space { coordination: self.clone(), name: name.into(), given: None, guard: None }
+        Space {
+            coordination: self.clone(),
+            name: name.into(),
+            given: None,
+            guard: None,
+            compares_until: None,
+        }
     }
 
     /// Creates a space, with this client among its administrators. It is encrypted if this client

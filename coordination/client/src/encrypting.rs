@@ -67,7 +67,7 @@ impl Space {
             *ttl_ms = (*ttl_ms).max(self.coordination.shortest_lease().as_millis() as u64);
         }
         let request = Request::Space(self.name().into(), request);
-        if place == Place::Any { request.validate_wide() } else { request.validate() }?;
+        if place == Place::Any { request.validate_long() } else { request.validate() }?;
         Ok(Prepared { request: Box::new(request), place })
     }
 

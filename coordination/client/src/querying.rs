@@ -15,6 +15,7 @@ use crate::{Batch, Get, LeaseId, Reply, Request, Result, Space, SpaceRequest};
 impl Space {
     /// Orders a request, also a read. It keeps no order with this connection's other requests, and
     /// a batch may have [`WIDE_OPERATIONS`](crate::limits::WIDE_OPERATIONS) from level 2 on.
+    /// From level 5 on, it may also have [`LONG_BATCH_STEPS`](crate::limits::LONG_BATCH_STEPS).
     /// Otherwise it is like [`Coordination::request`](crate::Coordination::request).
     pub async fn request(&self, request: SpaceRequest) -> Result<Reply> {
         Ok(self.exchange(self.prepare(request, Place::Any)?).await?.reply)

@@ -1,6 +1,7 @@
 //! The handle of a space: its options, batches and history. Other modules add further methods.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use coordination::Guard;
 
@@ -21,6 +22,8 @@ pub struct Space {
     /// Its key, unless each request takes that from the connection.
     pub(crate) given: Option<Pin>,
     pub(crate) guard: Option<Arc<Guard>>,
+    /// See [`Self::comparing_until`].
+    pub(crate) compares_until: Option<Instant>,
 }
 
 impl Space {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{Forgery, SpaceKey};
 use crate::envelope::{Verdict, header};
-use crate::limits::EXAMINED_PER_READ;
+use crate::limits::EXAMINED_PER_REQUEST;
 use crate::{Compare, Found, Get, Operation, SpaceRequest, Subject, Test, codec};
 
 /// The tests of values in a request, at any depth.
@@ -45,8 +45,8 @@ impl Comparison {
     pub fn new(test: &Test) -> Comparison {
         let operand =
             if let Subject::Value(it) = &test.subject { it.clone() } else { Bytes::new() };
-        // The service refuses a test that examines more.
-        let limit = Some(EXAMINED_PER_READ as u64 + 1);
+        // At every level, the service refuses a test that examines more.
+        let limit = Some(EXAMINED_PER_REQUEST as u64 + 1);
         Comparison {
             compare: test.compare,
             operand,
@@ -81,7 +81,7 @@ impl Comparison {
                 return Ok(());
             }
         }
-        let left = (EXAMINED_PER_READ as u64 + 1).checked_sub(self.entries).filter(|it| *it > 0);
+        let left = (EXAMINED_PER_REQUEST as u64 + 1).checked_sub(self.entries).filter(|it| *it > 0);
         let is_further = |next: &_| get.resume.as_ref().is_none_or(|last| last < next);
         let resume = page.next.filter(is_further);
         self.next =

@@ -28,4 +28,12 @@ pub(super) enum ServiceCanary {
     ForgetsOthersRights,
     /// O13: a member that goes against the outcome counts as settled.
     DissentSettles,
+    /// U22: a test inside a waiting batch may examine as much as an ordered one.
+    LongTestsInWaits,
+    /// U22: the operations of a long batch cost no work.
+    FreeLateOperations,
+    /// U22: a long batch is answered as a query.
+    LongQueries,
+    /// U22: the estimate of a request's work counts only the beginning of a long test.
+    ShortEstimate,
 }

@@ -9,7 +9,6 @@ use super::items::Version;
 use super::reading::View;
 use super::rights::require;
 use crate::envelope::{Verdict, header};
-use crate::limits::EXAMINED_PER_READ;
 use crate::{
     Action, Error, Key, Measure, Mistake, Objection, Operation, Range, Subject, Test, codec,
 };
@@ -89,7 +88,7 @@ impl View<'_> {
         }
         let with_held = held == HeldEntries::Count && !needs_entry;
         let held = entries.held_within(&selection.span).take_while(|_| with_held);
-        let mut examined = Budget::of(Measure::Examined, EXAMINED_PER_READ);
+        let mut examined = Budget::of(Measure::Examined, self.examined_per_test);
         for (key, id) in current.into_iter().flatten().map(|(key, it)| (key, it.id)).chain(held) {
             if matches!(subject, Count(n) | Readable(n) | Takeable(n) if count > *n) {
                 break;
@@ -127,7 +126,7 @@ impl View<'_> {
     fn check_verdict(&mut self, range: &Range, verdict: Verdict) -> Result<bool, Error> {
         let (selection, mut headers, mut count) = (range.selection(), blake3::Hasher::new(), 0);
         let (mut examined, mut allowed) =
-            (Budget::of(Measure::Examined, EXAMINED_PER_READ), Ok(()));
+            (Budget::of(Measure::Examined, self.examined_per_test), Ok(()));
         for (key, entry) in self.space.entries.within(&selection.span) {
             if let Err(too_many) = examined.spend(1).and_then(|()| self.examine(key)) {
                 return allowed.and(Err(too_many));

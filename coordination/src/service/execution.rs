@@ -2,6 +2,7 @@
 
 use super::Service;
 use super::budget::Budget;
+use super::canary::{ServiceCanary, is_broken};
 use super::capacity::Allowance;
 use super::entries::HELD_CHARGE;
 use super::footprint::ITEM_BYTES;
@@ -14,7 +15,8 @@ use super::space::{Space, SpaceId};
 use super::store::{ItemId, Store};
 use super::tickets::Handle;
 use crate::limits::{
-    BYTES_PER_EXAMINED, EXAMINED_PER_REQUEST, LARGE_ENTRY_BYTES, SMALLEST_MASS_PART,
+    BYTES_PER_EXAMINED, EXAMINED_PER_LATE_OPERATION, EXAMINED_PER_REQUEST, LARGE_ENTRY_BYTES,
+    MAX_STEPS, SMALLEST_MASS_PART,
 };
 use crate::rules::Rules;
 use crate::{
@@ -45,9 +47,18 @@ impl Run {
 
 impl Service {
     pub(super) fn run_batch(&mut self, mut run: Run, batch: &Batch) -> Result<BatchOutcome, Error> {
-        let passed = self.view(run.space, run.client, &mut run.work).passes(&batch.tests)?;
+        let passed = self.view_for_tests(&mut run).passes(&batch.tests)?;
         let outcomes = self.run_branch(run, if passed { &batch.then } else { &batch.otherwise })?;
         Ok(BatchOutcome { passed, outcomes })
+    }
+
+    /// U22: a waiting batch runs within another client's request, so its tests stay short.
+    fn view_for_tests<'a>(&'a self, run: &'a mut Run) -> View<'a> {
+        let mut view = self.view(run.space, run.client, &mut run.work);
+        if run.grant.is_none() || is_broken(ServiceCanary::LongTestsInWaits) {
+            view.examined_per_test = self.rules.examined_per_test();
+        }
+        view
     }
 
     pub(super) fn run_branch(
@@ -58,7 +69,7 @@ impl Service {
         let id = run.space;
         let grant = run.grant;
         let mut verdicts = Vec::new();
-        self.view(id, run.client, &mut run.work).decide(branch, &mut verdicts)?;
+        self.view_for_tests(&mut run).decide(branch, &mut verdicts)?;
         if let [Operation::Get(_)] = branch {
             run.room = run.room.for_lone_read();
         }
@@ -80,6 +91,8 @@ impl Service {
             mass_deletion_keys,
             first_item: self.store.next_id(),
             verdicts: verdicts.into_iter(),
+            operations: 0,
+            mass_deletions: 0,
             to_hold: Vec::new(),
             to_release: Vec::new(),
             store: &mut self.store,
@@ -147,6 +160,9 @@ struct Execution<'a> {
     verdicts: std::vec::IntoIter<bool>,
     /// This batch has written the items from here on.
     first_item: ItemId,
+    /// How many operations have begun, and how many of them were mass deletions.
+    operations: usize,
+    mass_deletions: usize,
     to_hold: Vec<(Key, ItemId)>,
     /// The held entries whose keys this batch has written. The commit discards them.
     to_release: Vec<ItemId>,
@@ -210,16 +226,23 @@ impl Execution<'_> {
         Ok(outcomes)
     }
 
+    /// U22: the operations that only a long batch can have are paid from the request's work, so
+    /// that such a batch takes no longer than the slowest short one. A put looks its key up in
+    /// each mass deletion of the batch.
+    fn pay_for_operation(&mut self) -> Result<(), Error> {
+        self.operations += 1;
+        if self.operations <= MAX_STEPS || is_broken(ServiceCanary::FreeLateOperations) {
+            return Ok(());
+        }
+        self.run.work.spend(EXAMINED_PER_LATE_OPERATION + self.mass_deletions)
+    }
+
     fn operation(&mut self, operation: &Operation) -> Result<Outcome, Error> {
+        self.pay_for_operation()?;
         let outcome = match operation {
             Operation::Get(get) => {
-                let mut view = View {
-                    rules: self.rules,
-                    store: self.store,
-                    space: self.space,
-                    rights: self.rights,
-                    work: &mut self.run.work,
-                };
+                let work = &mut self.run.work;
+                let mut view = View::new(self.rules, self.store, self.space, self.rights, work);
                 let page = view.page(get, None, self.run.room, |version, key, id| {
                     self.returned_items.push(id);
                     version.into_entry(key)
@@ -331,8 +354,7 @@ impl Execution<'_> {
         if delete.old {
             rights.to_read()?;
         }
-        let mut view =
-            View { rules: self.rules, store: self.store, space, rights, work: &mut self.deleting };
+        let mut view = View::new(self.rules, self.store, space, rights, &mut self.deleting);
         // Many small deletes in one batch must not add up either.
         let mass = self.mass_deletion_keys.map_or(usize::MAX, |least| {
             least.saturating_sub(space.count_uncommitted()).max(least.div_ceil(SMALLEST_MASS_PART))
@@ -383,6 +405,7 @@ impl Execution<'_> {
             let range = delete.range.clone();
             let owner = rights.only_owner();
             self.space.delete_all(self.store, &Doomed::Range { range, last, owner });
+            self.mass_deletions += 1;
             return Ok(Outcome::Delete { deleted, old });
         }
         for (key, _) in &doomed {

@@ -7,6 +7,7 @@ use protocol::canary::{Canary, broken};
 
 use super::Service;
 use super::budget::Budget;
+use super::canary::{ServiceCanary, is_broken};
 use super::items::Version;
 use super::large::Room;
 use super::protection::Caller;
@@ -14,6 +15,7 @@ use super::reading::View;
 use super::space::SpaceId;
 use crate::limits::{EXAMINED_PER_READ, QUERY_IDLE_US};
 use crate::query::{QueryReply, SpaceIdentity, StaleQuery, StaleRead};
+use crate::validation::Allowed;
 use crate::wire::list::Page;
 use crate::wire::{self, Command, Delivery, Response};
 use crate::{
@@ -78,7 +80,10 @@ impl Service {
     }
 
     fn read_only(&self, caller: Caller<'_>, request: Request, room: Room) -> Option<Queried> {
-        if !request.only_reads() || self.validate(&request).is_err() {
+        // U22: a long batch is too much work for a query, so it must be ordered.
+        let allowed = Allowed { long: is_broken(ServiceCanary::LongQueries), ..self.allowed() };
+        let is_valid = request.validate_within(self.rules.space_bytes, allowed).is_ok();
+        if !request.only_reads() || !is_valid {
             return None;
         }
         let answer = match request {

@@ -33,9 +33,21 @@ pub(super) struct View<'a> {
     pub(super) space: &'a Space,
     pub(super) rights: Rights,
     pub(super) work: &'a mut Budget,
+    /// The part of `work` that a single test may use.
+    pub(super) examined_per_test: usize,
 }
 
 impl<'a> View<'a> {
+    pub(super) fn new(
+        rules: &'static Rules,
+        store: &'a Store,
+        space: &'a Space,
+        rights: Rights,
+        work: &'a mut Budget,
+    ) -> View<'a> {
+        View { rules, store, space, rights, work, examined_per_test: EXAMINED_PER_READ }
+    }
+
     pub(super) fn examine(&mut self, key: &Key) -> Result<(), Error> {
         self.work.spend(1)?;
         self.work.scan(key.as_bytes().len())

@@ -1,6 +1,7 @@
 //! The rules of levels 4 and 5, with their canaries.
 
 mod filters;
+mod long_batches;
 mod moves;
 
 use protocol::application::OrderId;

@@ -4,10 +4,11 @@
 use protocol::limits::WORK_PER_CLIENT_TURN;
 
 use super::Service;
+use super::canary::{ServiceCanary, is_broken};
 use super::space::{Space, SpaceId};
 use crate::limits::{
-    BYTES_PER_EXAMINED, EXAMINED_BY_FILTERS, EXAMINED_PER_READ, LARGE_MESSAGE_BYTES,
-    LEASES_PER_PAGE, LIGHT_WORK_BYTES,
+    BYTES_PER_EXAMINED, EXAMINED_BY_FILTERS, EXAMINED_PER_LATE_OPERATION, EXAMINED_PER_READ,
+    LARGE_MESSAGE_BYTES, LEASES_PER_PAGE, LIGHT_WORK_BYTES, MAX_STEPS,
 };
 use crate::wire::{self, Command, Delivery};
 use crate::{Batch, Key, LargeRequest, Operation, Range, Request, SpaceRequest, Subject, Test};
@@ -17,6 +18,7 @@ struct Estimate<'a> {
     service: &'a Service,
     space: &'a Space,
     bytes: u64,
+    operations: usize,
 }
 
 impl Service {
@@ -47,7 +49,8 @@ impl Service {
             if let Request::Space(name, SpaceRequest::Batch(batch)) = write
                 && let Some(id) = self.spaces.find(name)
             {
-                let mut work = Estimate { service: self, space: self.spaces.get(id), bytes };
+                let mut work =
+                    Estimate { service: self, space: self.spaces.get(id), bytes, operations: 0 };
                 work.add_batch(batch);
                 bytes = work.bytes;
             }
@@ -58,7 +61,7 @@ impl Service {
     /// It is 0 for a light request.
     pub(super) fn work_in_space(&self, id: SpaceId, request: &SpaceRequest) -> u64 {
         let space = self.spaces.get(id);
-        let mut work = Estimate { service: self, space, bytes: 0 };
+        let mut work = Estimate { service: self, space, bytes: 0, operations: 0 };
         match request {
             SpaceRequest::Batch(batch) => work.add_batch(batch),
             SpaceRequest::Wait { tests, then, .. } => work.add_steps(tests, then),
@@ -92,7 +95,11 @@ impl Estimate<'_> {
                     Subject::Count(n) | Subject::Readable(n) | Subject::Takeable(n) => Some(n),
                     _ => None,
                 };
-                self.add_examined(self.visited(&test.range, limit).min(EXAMINED_PER_READ));
+                let mut most = self.service.rules.examined_per_test();
+                if is_broken(ServiceCanary::ShortEstimate) {
+                    most = EXAMINED_PER_READ;
+                }
+                self.add_examined(self.visited(&test.range, limit).min(most));
             }
         }
         for operation in branch {
@@ -103,6 +110,10 @@ impl Estimate<'_> {
     }
 
     fn add_operation(&mut self, operation: &Operation) {
+        self.operations += 1;
+        if self.operations > MAX_STEPS {
+            self.add_examined(EXAMINED_PER_LATE_OPERATION);
+        }
         match operation {
             // A request that is not executed yet may give the key the longest value.
             Operation::Put(put) if put.content.is_none() => {

@@ -4,7 +4,7 @@
 //! So what only later rules know is refused like any other invalid bytes (U11).
 
 use super::formats::{LARGE, MARKED, PLAIN, STALE};
-use crate::codec::parse_message;
+use crate::codec::{parse_message, within_depth};
 use crate::level::LEVEL;
 use crate::limits::{MAX_CAPACITY, MAX_MESSAGE_BYTES};
 use crate::rules::Rules;
@@ -42,7 +42,7 @@ pub(crate) fn decode(
 ) -> (Option<Envelope>, Command) {
     let (envelope, message) =
         if rules.knows_encryption { Envelope::split(payload) } else { (None, payload) };
-    let command = match message {
+    let command = within_depth(rules.decoded_depth(), || match message {
         [STALE, body @ ..] if delivery == Delivery::Query => {
             parse_message(body).map(Command::Stale)
         }
@@ -62,7 +62,7 @@ pub(crate) fn decode(
             })
         }
         _ => None,
-    };
+    });
     (envelope, command.unwrap_or_else(|| Command::Invalid(Mistake::Encoding.into())))
 }
 

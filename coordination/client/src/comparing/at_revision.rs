@@ -55,6 +55,9 @@ impl Space {
                 view.read(reads.clone()).await?
             };
             if matches!(outcomes, Err(Refusal::TooOld { oldest }) if oldest > revision) {
+                if !expected_reads.is_empty() && self.has_compared_long_enough() {
+                    break;
+                }
                 expected_reads = reads;
                 continue;
             }

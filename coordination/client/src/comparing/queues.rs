@@ -232,6 +232,7 @@ impl Queue {
             Some(0) => self.chain_length,
             Some(done) => 2 * done,
         });
+        let is_contended = results.iter().any(is_stale);
         let mut repeated = Vec::new();
         for (mut call, result) in self.calls.drain(..results.len()).zip(results) {
             // Such a batch has written nothing, but its answer must not precede an earlier one.
@@ -246,6 +247,23 @@ impl Queue {
             }
         }
         repeated.into_iter().rev().for_each(|call| self.calls.push_front(call));
+        if is_contended {
+            self.end_impatient_calls();
+        }
+    }
+
+    /// Ends the calls whose callers cannot wait for another attempt. That includes calls that have
+    /// only waited behind the refused ones. No call has a request in flight here, so none has
+    /// written.
+    fn end_impatient_calls(&mut self) {
+        self.take_arrivals();
+        for call in std::mem::take(&mut self.calls) {
+            if call.space.has_compared_long_enough() {
+                call.answer(Err(Error::Contended));
+            } else {
+                self.calls.push_back(call);
+            }
+        }
     }
 }
 
