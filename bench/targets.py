@@ -43,7 +43,9 @@ class Row(NamedTuple):
 
 ROWS = {
     "write": Row("write", "write", 1.0),
-    "watched": Row("write beside three watches", "write", 1.15, watches=3),
+    "watched": Row("write beside three watches", "write", 1.05, watches=3),
+    "event": Row("write to its watcher", "watch", 1.1),
+    "fan-out": Row("64 writers and 100 watchers", "fan-out", 1.0, figure="interval_us"),
     "slow-write": Row("write, syncs of 5 ms", "write", 1.1, sync_ms=5),
     "slow-pair": Row("write and then read, syncs of 5 ms", "write-get", 1.1, sync_ms=5),
     "slow-write-down": Row(

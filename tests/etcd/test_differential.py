@@ -4,6 +4,7 @@ DIFFERENTIAL_SEEDS names other seeds, such as `7` or `100-199`. Every fourth has
 """
 
 import os
+import sys
 import unittest
 from collections import Counter
 
@@ -12,6 +13,9 @@ from harness import REAL_ETCD
 
 SEEDS = os.environ.get("DIFFERENTIAL_SEEDS", "2-4").split("-")
 STEPS = 400
+
+# Copying or encoding a transaction takes several calls for each of its 128 levels.
+sys.setrecursionlimit(10_000)
 
 
 @unittest.skipIf(REAL_ETCD, "it needs both stores")
@@ -34,6 +38,8 @@ class Differential(unittest.TestCase):
                     self.assertGreater(run.seen[name], 10, name)
                 for name in "filtered by the servers", "sorted by the servers":
                     self.assertGreater(run.seen[name], 10, name)
+                self.assertGreater(run.seen["large transactions"], 10)
                 self.assertEqual(run.seen["Range 7"] > 0, run.users)
                 seen += run.seen
+        self.assertGreater(seen["live answers"], 10)
         print(*(f"{count:6} {name}" for name, count in sorted(seen.items())), sep="\n")

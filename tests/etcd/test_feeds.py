@@ -2,25 +2,46 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from unittest import mock
 
 import grpc
-from accounts import Accounts, difato, only_difato
+from accounts import Accounts, difato, only_difato, outcome
 from callers import Caller, prefix
 from etcd3 import etcdrpc as rpc
 from harness import PATIENCE_S, run, until
+from single import request
 from test_catching_up import READS, Watcher
 from test_monitoring import scrape
 
 WRITES = 200
 # What three front ends may order each second, to end leases and to check the quorum.
 ROUTINE_PER_S = 3
+
+
+def received(front):
+    """The bytes that a front end has got from the servers, on each connection that is open now."""
+    port = front.url.rpartition(":")[2]
+    sockets = run("ss", "-tinpHO", f"sport != :{port}").splitlines()
+    own = [line for line in sockets if f"pid={front.process.pid}," in line]
+    return {line.split()[3]: int(re.search(r"bytes_received:(\d+)", line)[1]) for line in own}
+
+
+def received_during(front, work):
+    """Repeats the work if a connection was renewed meanwhile, because its count is lost."""
+    before = received(front)
+    work()
+    after = received(front)
+    if before.keys() != after.keys():
+        return received_during(front, work)
+    return sum(after.values()) - sum(before.values())
 
 
 @only_difato
@@ -134,6 +155,83 @@ class Feeds(Accounts):
         watcher.create({"key": b"a", "start_revision": history[3][0], "prev_kv": True})
         watcher.progress()
         self.assertEqual([watcher.events[1], watcher.events[2]], [history[1:2], history[3:]])
+
+    def test_a_live_watch_gets_one_answer_for_each_revision_of_four_writers(self):
+        self.start()
+        watcher = self.watch(**prefix(b"key/"))[1]
+        with ThreadPoolExecutor(4) as writers:
+            written = writers.map(lambda number: self.put(b"key/%d" % number), range(1200))
+            answers = [watcher.take() for _ in range(1200)]
+        seen = [(it.header.revision, [e.kv.mod_revision for e in it.events]) for it in answers]
+        self.assertEqual(seen, [(revision, [revision]) for revision in sorted(written)])
+
+    def test_n6_a_feed_narrows_when_watches_end_and_joins_only_neighbours(self):
+        def write_elsewhere():
+            for number in range(200):
+                self.put(b"m/%d" % (number % 32), size=25_000)
+            watcher.progress()
+
+        self.start()
+        watcher = self.watch(key=b"a/lasting")[1]
+        short = Watcher(Caller(self.fronts[1]))
+        short.create(*({"key": b"m/%d" % number} for number in range(32)))
+        self.assertGreater(received_during(self.fronts[1], write_elsewhere), 5_000_000)
+        short.close()
+        until(lambda: scrape(self.fronts[1].url)("etcd_debugging_mvcc_watcher_total") == 1)
+        self.assertLess(received_during(self.fronts[1], write_elsewhere), 1_000_000)
+
+        watcher.create(*({"key": b"%c/%d" % (side, n)} for side in b"az" for n in range(50)))
+        self.assertLess(received_during(self.fronts[1], write_elsewhere), 1_000_000)
+        # The narrowed feed has not fetched this event, so a new watch must read the history.
+        revision = self.put(b"m/0")
+        watcher.progress()
+        watcher.create({"key": b"m/0", "start_revision": revision})
+        watcher.progress()
+        self.assertEqual(watcher.events, {101: [(revision, b"m/0", 0)]})
+
+    def test_z10_an_idle_front_end_gets_brief_statuses(self):
+        def asked():
+            return self.status()["counters"]["brief_statuses"]
+
+        def await_roll_calls():
+            # Each of the three front ends asks at most once in 0.9 s.
+            first = asked()
+            until(lambda: asked() >= first + 3 * 5)
+            counts.append((asked() - first) / 3)
+
+        counts = []
+        self.start()
+        until(lambda: asked() > 9)
+        moved = received_during(self.fronts[1], await_roll_calls)
+        self.assertLess(moved / (0.9 * counts[-1]), 3000)
+
+    def test_a_write_without_a_quorum_is_a_failed_proposal(self):
+        def count(name):
+            return scrape(self.fronts[0].url)(f"etcd_server_{name}")
+
+        self.start()
+        self.assertEqual(count("proposals_committed_total"), 2)
+        self.assertEqual(count("is_leader"), 1)
+        failed = count("proposals_failed_total")
+        for _, guest in self.servers[1:]:
+            guest.close()
+        with ThreadPoolExecutor(1) as caller:
+            call = caller.submit(request, self.fronts[0].url, "/v3/kv/put", body='{"key": "YQ=="}')
+            until(lambda: count("proposals_pending") > 0)
+        self.assertEqual(call.result()[0], 503)
+        self.assertGreater(count("proposals_failed_total"), failed)
+        self.assertEqual(count("is_leader"), 0)
+
+    def test_u22_an_earlier_level_refuses_deep_transactions_with_etcds_error(self):
+        self.start("--older-servers")
+        deep = {}
+        for _ in range(20):
+            deep = {"success": [{"request_txn": deep}]}
+        caller = Caller(self.fronts[0], protocol="JSON")
+        too_many = 3, "etcdserver: too many operations in txn request"
+        self.assertEqual(outcome(caller.Txn, **deep), too_many)
+        difato("cluster", "finish-upgrade", "--yes")
+        self.assertIsNone(outcome(caller.Txn, **deep))
 
     def test_a_native_forget_does_not_end_quiet_watches(self):
         def survives():

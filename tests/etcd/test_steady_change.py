@@ -13,7 +13,7 @@ from itertools import count
 from pathlib import Path
 
 from accounts import DENIED, Accounts, difato, keys, only_difato, outcome, password
-from callers import Caller, prefix
+from callers import Caller, prefix, to_json
 from harness import until
 from links import LongLink
 from single import request
@@ -165,3 +165,21 @@ class Distant(Accounts):
                 [entry] = answer["responses"][0]["response_range"]["kvs"]
                 self.assertEqual(int(base64.b64decode(entry["value"])) + 1, int(entry["version"]))
                 self.assertEqual(entry["mod_revision"], answer["header"]["revision"])
+
+    def test_a_comparison_that_keeps_losing_says_in_time_that_nothing_was_written(self):
+        def attempt(seconds):
+            headers = {"Grpc-Timeout": f"{seconds}S"}
+            return request(self.far.url, "/v3/kv/txn", body=to_json(below_limit), **headers)[:2]
+
+        self.begin(enable=False)
+        below_limit = {
+            "compare": [{"key": b"usage", "target": "VALUE", "result": "LESS", "value": b"z"}],
+            "success": [{"request_put": {"key": b"written"}}],
+        }
+        with self.steadily(lambda number: self.root.Put(key=b"usage", value=b"%d" % number)):
+            # On a busy machine, the writer may pause for long enough to let an attempt through.
+            while (answer := attempt(10))[0] == 200:
+                self.root.DeleteRange(key=b"written")
+        self.assertEqual(answer[0], 409, answer)
+        self.assertRegex(answer[1], "nothing was written.*kept changing.*mod_revision")
+        self.assertEqual(keys(self.root.Range(key=b"written")), [])

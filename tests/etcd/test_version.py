@@ -44,7 +44,6 @@ class Version(Single):
         self.assertEqual((error["code"], error["grpc_code"], error["http_code"]), (3, 3, 400))
 
     def test_what_is_missing_is_refused_by_name(self):
-        self.assert_refused("no Unix sockets", "--listen-client-urls=unix:///run/etcd.sock")
         status, text, _ = request(self.serve("--listen=0"), "/v3/maintenance/downgrade", body="{}")
         self.assertEqual(status, 501)
         self.assertIn("--etcd-version", text)

@@ -1,5 +1,5 @@
-//! Adds what is measured only through the etcd API: the workloads `list`, `write-get` and
-//! `compare-40`, and idle watches beside any workload.
+//! Adds what is measured only through the etcd API: the workloads `list`, `write-get`,
+//! `compare-40` and `fan-out`, and idle watches beside any workload.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use anyhow::{Context, Result, ensure};
 use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp, WatchStream};
 use tokio::time::timeout;
 
-use crate::Job;
 use crate::etcd::{Etcd, await_change, connect, open_watch};
 use crate::workloads::timing::{Report, repeat, warm_up_and_report};
 use crate::workloads::{self, PATIENCE, Plan, VALUE};
+use crate::{Job, fan_out};
 
 const UNUSED_KEY: &str = "/unused";
 const LIST: &str = "list";
@@ -38,6 +38,10 @@ pub(crate) async fn measure(job: &Job, plan: &Plan) -> Result<Vec<Report>> {
     if plan.workloads.iter().any(|name| name == PAIR) {
         let report = timeout(PATIENCE + 2 * plan.time, write_and_get(job, plan.time)).await;
         reports.push(report.context("the workload write-get did not finish")??);
+    }
+    if plan.workloads.iter().any(|name| name == fan_out::NAME) {
+        let report = timeout(PATIENCE + 2 * plan.time, fan_out::measure(job, plan.time)).await;
+        reports.push(report.context("the workload fan-out did not finish")??);
     }
     if !watches.is_empty() {
         timeout(PATIENCE, check_watches(job, watches)).await.context("a watch is silent")??;

@@ -10,6 +10,7 @@
 mod distribution;
 mod etcd;
 mod etcd_only;
+mod fan_out;
 #[path = "../../../protocol/src/percentile.rs"]
 mod percentile;
 #[path = "../../src/coordination/workloads/mod.rs"]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::limits::{GRPC_TIMEOUT, MAX_CALLER_TIMEOUT};
+use crate::limits::{COMPARING_PERCENT, COMPARING_TIME, GRPC_TIMEOUT, MAX_CALLER_TIMEOUT};
 
 /// The default is that of a caller who has named none.
 #[derive(Clone, Copy, Default)]
@@ -37,6 +37,13 @@ impl Deadline {
         let latest = sent + MAX_CALLER_TIMEOUT;
         self.at.map_or(latest, |at| at.min(latest))
     }
+
+    /// When a transaction that was `asked` for then stops repeating a comparison of encrypted
+    /// values. The caller's remaining time is for the last attempt and for the answer.
+    pub(crate) fn end_of_comparing(self, asked: Instant) -> Instant {
+        let available = self.end_if_slow(asked).saturating_duration_since(asked);
+        asked + COMPARING_TIME.min(available * COMPARING_PERCENT / 100)
+    }
 }
 
 /// Reads gRPC's form of a time: digits and a unit.
@@ -66,6 +73,16 @@ mod tests {
         for text in ["", "S", "5", "-5S", "5s", "1.5S", "99999999999999999999S", "5ü"] {
             assert_eq!(parse_timeout(text.as_bytes()), None, "{text}");
         }
+    }
+
+    #[test]
+    fn comparing_ends_before_the_deadline_and_after_15_s_at_most() {
+        let asked = Instant::now();
+        let seconds = |timeout: Option<u64>| {
+            let at = timeout.map(|seconds| asked + Duration::from_secs(seconds));
+            (Deadline { at, ..Deadline::default() }.end_of_comparing(asked) - asked).as_secs()
+        };
+        assert_eq!([Some(0), Some(5), Some(30), None].map(seconds), [0, 4, 15, 15]);
     }
 
     #[test]

@@ -75,6 +75,9 @@ known! {
     STOPPED: Unavailable, "etcdserver: server stopped";
     TOO_MANY_CONNECTIONS: Unavailable, "this front end has too many connections; use another one";
     OVERTAKEN: Unavailable, "the keys changed faster than they were read; ask for fewer at a time";
+    CONTENDED: Aborted,
+        "nothing was written, because the compared values kept changing, and servers cannot \
+         compare encrypted values; try again, or compare mod_revision instead";
     SNAPSHOT_UNANSWERED: Aborted, "a snapshot needs a quorum; see `difato status`";
     ANSWER_LOST: Unknown,
         "the request was executed, but its long answer is lost; read its keys to see the result";
@@ -149,6 +152,7 @@ pub(crate) fn failed(error: Error) -> Status {
         Error::EntriesLost { .. } => Status::unknown(error.to_string()),
         Error::Unanswered(ClientError::Gone(_)) => ANSWER_LOST.into(),
         Error::Overtaken => OVERTAKEN.into(),
+        Error::Contended => CONTENDED.into(),
         // As in an outage, watches and locks then wait, until the front end ends their streams.
         error if error.is_key_refused() => TIMED_OUT.into(),
         error if error.is_transient() => TIMED_OUT.into(),

@@ -6,8 +6,10 @@
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
+use serde::Deserialize;
 use serde_json::Value;
 
+use crate::limits::MAX_JSON_DEPTH;
 use crate::messages::json_name;
 
 /// The names of an enum's values, by number. Other fields have none.
@@ -31,8 +33,44 @@ pub(crate) fn parse(text: &[u8], message: &mut dyn Json) -> Result<(), String> {
     if text.is_empty() {
         return Ok(());
     }
-    let value = serde_json::from_slice(text).map_err(|why| format!("it is not JSON: {why}"))?;
-    message.read(&value, &[])
+    let mut scan = Scan::default();
+    for byte in text {
+        scan.ends_with(*byte);
+        if scan.depth > MAX_JSON_DEPTH {
+            return Err(format!("it is nested more than {MAX_JSON_DEPTH} levels deep"));
+        }
+    }
+    let mut reader = serde_json::Deserializer::from_slice(text);
+    reader.disable_recursion_limit();
+    let value = Value::deserialize(&mut reader).and_then(|value| reader.end().map(|()| value));
+    message.read(&value.map_err(|why| format!("it is not JSON: {why}"))?, &[])
+}
+
+/// Follows the brackets of a text, to find its depth and its end without parsing it.
+#[derive(Default)]
+pub(crate) struct Scan {
+    /// The bytes that it has seen.
+    pub(crate) length: usize,
+    depth: usize,
+    in_string: bool,
+    escaped: bool,
+}
+
+impl Scan {
+    /// Takes the next byte, and returns whether that closes the outermost bracket.
+    pub(crate) fn ends_with(&mut self, byte: u8) -> bool {
+        self.length += 1;
+        match byte {
+            _ if self.escaped => self.escaped = false,
+            b'"' => self.in_string = !self.in_string,
+            _ if self.in_string => self.escaped = byte == b'\\',
+            b'{' | b'[' => self.depth += 1,
+            b'}' | b']' if self.depth <= 1 => return true,
+            b'}' | b']' => self.depth -= 1,
+            _ => {}
+        }
+        false
+    }
 }
 
 pub(crate) fn read_object(

@@ -7,6 +7,7 @@ mod hash;
 mod pages;
 mod stream;
 mod txn;
+mod writes;
 
 use coordination_client::limits::EXAMINED_PER_READ;
 use coordination_client::{Batch, Compare, Delete, Outcome, Revision, SpaceRequest, Subject, Test};

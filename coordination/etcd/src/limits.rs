@@ -22,6 +22,13 @@ pub(crate) const MAX_HEADER_BYTES: usize = 64 << 10;
 pub(crate) const MAX_REQUEST_BYTES: usize = 3 << 19;
 /// Bytes of a request as JSON.
 pub(crate) const MAX_JSON_BYTES: usize = 2 * MAX_REQUEST_BYTES;
+/// Objects and arrays inside each other in a request. Each level of a transaction takes three. A
+/// few more levels than the service allows are read, so that they get etcd's error.
+pub(crate) const MAX_JSON_DEPTH: usize = 3 * (coordination_client::limits::LONG_BATCH_DEPTH + 8);
+/// Bytes at which the answers of a stream that are ready together stop sharing a write.
+pub(crate) const JOINED_BYTES: usize = 16 << 10;
+/// Bytes that a WebSocket reads at once.
+pub(crate) const WEBSOCKET_READ_BYTES: usize = 8 << 10;
 /// Bytes of a file with certificates or a key.
 pub(crate) const MAX_PEM_BYTES: usize = 1 << 20;
 /// Bytes of the entries that one request reads. A message of gRPC cannot hold more.
@@ -53,6 +60,8 @@ pub(crate) const SNAPSHOT_STALL: Duration = Duration::from_secs(60);
 
 /// Threads that serve connections and calls when one core is not enough.
 pub(crate) const MAX_HELPER_THREADS: usize = 8;
+/// The stack of such a thread. It is that of a main thread, because transactions nest deeply.
+pub(crate) const HELPER_STACK_BYTES: usize = 8 << 20;
 /// The use of one core from which they do so.
 pub(crate) const BUSY_PERCENT: u32 = 90;
 /// The time over which that use is measured.
@@ -75,6 +84,10 @@ pub(crate) const QUERY_TIMEOUT: Duration = Duration::from_millis(1400);
 pub(crate) const GRPC_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long a program waits at most, if it has named a later deadline.
 pub(crate) const MAX_CALLER_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a transaction is repeated while the encrypted values that it compares keep changing.
+pub(crate) const COMPARING_TIME: Duration = Duration::from_secs(15);
+/// The part of its caller's time that it may take for that, at most.
+pub(crate) const COMPARING_PERCENT: u32 = 80;
 /// How long the library keeps an unanswered request. No caller waits longer.
 pub(crate) const CLUSTER_DEADLINE: Duration = MAX_CALLER_TIMEOUT;
 /// The lease under which the space is followed. It holds while a request takes up to 10 s.

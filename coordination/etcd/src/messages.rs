@@ -3,9 +3,12 @@
 //! Fields that the front end neither reads nor sets are left out. The members of a `oneof` are
 //! ordinary fields, which is the same on the wire.
 
+mod nested;
+
 use bytes::Bytes;
 use serde_json::Value;
 
+use self::nested::NestedTxn;
 use crate::json::{self, Json, Names};
 
 /// Declares structs that convert to and from protobuf and JSON. A field is `NUMBER name: kind,`.
@@ -102,7 +105,7 @@ messages! {
     DeleteRangeResponse { 1 header: Header, 2 deleted: i64, 3 prev_kvs: [KeyValue], }
     RequestOp {
         1 request_range: (box RangeRequest), 2 request_put: (box PutRequest),
-        3 request_delete_range: (box DeleteRangeRequest), 4 request_txn: (box TxnRequest),
+        3 request_delete_range: (box DeleteRangeRequest), 4 request_txn: NestedTxn,
     }
     ResponseOp {
         1 response_range: RangeResponse, 2 response_put: PutResponse,

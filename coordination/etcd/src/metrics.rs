@@ -4,6 +4,7 @@
 
 pub(crate) mod calls;
 mod process;
+mod proposals;
 pub(crate) mod servers;
 pub(crate) mod waits;
 
@@ -20,6 +21,7 @@ use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::registry::Registry;
 
 use self::calls::Calls;
+use self::proposals::Proposals;
 use self::servers::Servers;
 use crate::budget::{Budget, Share};
 use crate::front::{Front, Usage};
@@ -38,6 +40,7 @@ struct Check {
 
 pub(crate) struct Metrics {
     pub(crate) calls: Calls,
+    pub(crate) proposals: Proposals,
     pub(crate) ranges: Counter,
     pub(crate) puts: Counter,
     pub(crate) deletes: Counter,
@@ -58,6 +61,7 @@ impl Metrics {
         let servers = Mutex::default();
         Metrics {
             calls,
+            proposals: Proposals::default(),
             ranges,
             puts,
             deletes,
@@ -120,6 +124,7 @@ impl Collector for Scrape {
         self.usage.iter().try_for_each(|usage| write_space(page, usage))?;
         self.usage.iter().try_for_each(|usage| write_alarm(page, front, usage))?;
         write_work(page, front)?;
+        front.metrics.proposals.write(page)?;
         write_budget(page, &front.budget)?;
         write_wrong_answers(page, &self.ignored)?;
         write_health(page, &front.metrics)?;
@@ -180,7 +185,9 @@ fn write_server(page: &mut Page, front: &Front) -> fmt::Result {
     page.text("etcd_cluster_version", ("cluster_version", &cluster), "The reported minor release")?;
     page.text("etcd_server_id", ("server_id", &id), "The front end's member id")?;
     page.gauge("etcd_server_is_learner", 0, "A front end is never a learner")?;
-    page.gauge("etcd_server_has_leader", front.has_quorum().into(), "1 if the cluster answers")
+    let answers = front.has_quorum().into();
+    page.gauge("etcd_server_is_leader", answers, "1 if the cluster answers, as Status says")?;
+    page.gauge("etcd_server_has_leader", answers, "1 if the cluster answers")
 }
 
 fn write_key(page: &mut Page, front: &Front) -> fmt::Result {
@@ -220,6 +227,10 @@ fn write_space(page: &mut Page, usage: &Usage) -> fmt::Result {
     page.gauge("difato_etcd_db_size_bytes", size, "The entries with their history, as in Status")?;
     page.gauge("etcd_debugging_mvcc_keys_total", info.entries, "The entries of the space")?;
     page.gauge("etcd_debugging_mvcc_current_revision", info.revision, "The space's revision")?;
+    // They are gauges in etcd too, and show the index that `Status` reports.
+    for name in ["etcd_server_proposals_committed_total", "etcd_server_proposals_applied_total"] {
+        page.gauge(name, info.revision, "The space's revision")?;
+    }
     page.gauge("etcd_debugging_mvcc_compact_revision", info.oldest, "The oldest kept revision")
 }
 
@@ -241,6 +252,8 @@ fn write_work(page: &mut Page, front: &Front) -> fmt::Result {
     page.gauge("etcd_debugging_mvcc_watch_stream_total", watches.streams, "Streams of watches")?;
     page.gauge("etcd_debugging_mvcc_watcher_total", watches.all, "Watches")?;
     page.gauge("etcd_debugging_mvcc_slow_watcher_total", watches.behind, "Watches that catch up")?;
+    let (name, help) = ("etcd_debugging_mvcc_pending_events_total", "Events that wait to be sent");
+    page.gauge(name, front.hub.pending_events(), help)?;
     page.counter(
         "difato_etcd_history_reads_total",
         &front.hub.history_reads,

@@ -2,14 +2,16 @@
 //!
 //! | module | purpose |
 //! |---|---|
-//! | `address`, `ports`, `tls` | where and how the front end listens |
+//! | `address`, `ports`, `sockets`, `tls` | where and how the front end listens |
+//! | `web_pages` | which values of `Host` and `Origin` are accepted |
 //! | `authority` | repairs a header that Go clients get wrong |
 //! | `cores` | on which threads connections and calls run |
 //! | `connection_slots`, `paced` | how many connections are open, and how much each reads at once |
 //! | `intake`, `upload`, `unsent` | the memory of requests and of answers |
 //! | `routing` | which requests are admitted, and who answers them |
 //! | `admitted` | the counts and the log of a call |
-//! | `grpc`, `gateway` | the framing of gRPC and of JSON |
+//! | `grpc`, `joining` | the framing of gRPC |
+//! | `gateway`, `websocket` | the framing of JSON |
 
 mod address;
 mod admitted;
@@ -21,16 +23,19 @@ pub mod fuzzing;
 mod gateway;
 mod grpc;
 mod intake;
+mod joining;
 mod paced;
 mod ports;
 mod routing;
+mod sockets;
 mod tls;
 mod unsent;
 mod upload;
+mod web_pages;
+mod websocket;
 
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
@@ -38,23 +43,23 @@ use coordination_client::{ClientError, Config, Coordination, Error, Request, Spa
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 pub use self::address::Address;
+pub(crate) use self::address::PeerAddress;
 use self::connection_slots::ConnectionSlots;
 use self::cores::{Cores, HelperGuard};
 use self::paced::Paced;
 use self::ports::{Listener, Names};
 pub use self::ports::{PortSettings, Ports};
+use self::sockets::{Stream, Transport};
 pub(crate) use self::tls::pinned_client;
 pub use self::tls::{Tls, TlsPolicy, TlsVersion};
 use self::unsent::Unsent;
+use self::web_pages::Reach;
 use crate::access_log::Kind;
 use crate::admission::ConnectionQueues;
 use crate::context::Context;
@@ -62,7 +67,7 @@ use crate::front::Front;
 use crate::limits::{
     CLOSE_TIMEOUT, CLUSTER_DEADLINE, FOLLOWER_LEASE, FREE_WINDOW_BYTES, HANDSHAKE_TIMEOUT,
     IDLE_TIMEOUT, MAX_HEADER_BYTES, MAX_MONITORING_STREAMS, REQUEST_TIMEOUT, RETRY_PAUSE,
-    START_TIMEOUT, TCP_KEEPALIVE, WARNING_INTERVAL,
+    START_TIMEOUT, WARNING_INTERVAL,
 };
 use crate::{Options, Settings, leases, locked, metrics};
 
@@ -183,7 +188,8 @@ impl Server {
 #[derive(Clone)]
 struct Peer {
     is_secure: bool,
-    address: SocketAddr,
+    reach: Reach,
+    address: PeerAddress,
     monitoring_only: bool,
     /// It is only for probes and renewals.
     is_spare: bool,
@@ -191,12 +197,9 @@ struct Peer {
     unsent: Unsent,
     /// The user that its certificate names.
     user: Option<Arc<str>>,
+    /// The call that takes the connection over when HTTP has ended.
+    websocket: Arc<Mutex<Option<websocket::Session>>>,
 }
-
-/// A connection with or without TLS.
-trait Transport: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Transport for T {}
 
 impl Shared {
     fn warn(&self, text: &str) {
@@ -208,7 +211,7 @@ impl Shared {
     }
 
     async fn accept(self: Arc<Self>, listener: Listener) {
-        let Listener { socket, tls, monitoring_only } = listener;
+        let Listener { socket, reach, tls, monitoring_only } = listener;
         let slots = if monitoring_only {
             ConnectionSlots::for_monitoring()
         } else {
@@ -230,13 +233,14 @@ impl Shared {
             }
             let peer = Peer {
                 is_secure: tls.is_some(),
-                // A listener on `[::]` sees a caller with IPv4 as `::ffff:10.0.0.5`.
-                address: SocketAddr::new(address.ip().to_canonical(), address.port()),
+                reach,
+                address,
                 monitoring_only,
                 is_spare: slot.is_spare,
                 queues: ConnectionQueues::default(),
                 unsent: Unsent::default(),
                 user: None,
+                websocket: Arc::default(),
             };
             let shared = self.clone();
             let slots = slots.clone();
@@ -250,12 +254,7 @@ impl Shared {
         }
     }
 
-    async fn open_and_serve(
-        self: Arc<Self>,
-        stream: TcpStream,
-        tls: Option<TlsAcceptor>,
-        peer: Peer,
-    ) {
+    async fn open_and_serve(self: Arc<Self>, stream: Stream, tls: Option<TlsAcceptor>, peer: Peer) {
         match open(stream, tls.as_ref()).await {
             Ok((transport, common_name)) => {
                 let user = common_name.filter(|_| self.front.settings.certificates_name_users);
@@ -308,37 +307,47 @@ impl Shared {
             })
         });
         let (read, write) = tokio::io::split(transport);
-        let transport = tokio::io::join(authority::Repaired::new(Paced::new(read)), write);
-        let mut connection = pin!(http.serve_connection(TokioIo::new(transport), service));
-        // An error concerns only this client, which sees it too.
-        tokio::select! {
-            _ = &mut connection => return,
-            () = peer.unsent.stalled(budget) => {
-                return self.warn(&format!(
-                    "closed the connection of {}, which did not read its answers while memory was \
-                     short; see --memory-budget",
-                    peer.address
-                ));
+        let read = authority::Repaired::new(Paced::new(read));
+        let read = if peer.reach == Reach::Socket { read.replacing_any() } else { read };
+        let transport = TokioIo::new(tokio::io::join(read, write));
+        let serve = async {
+            let mut connection = pin!(http.serve_connection_with_upgrades(transport, service));
+            // An error concerns only this client, which sees it too.
+            let is_stopping = tokio::select! {
+                _ = &mut connection => false,
+                _ = stopping.wait_for(|stops| *stops) => true,
+            };
+            if is_stopping {
+                connection.as_mut().graceful_shutdown();
+                let _ = connection.await;
             }
-            _ = stopping.wait_for(|stops| *stops) => connection.as_mut().graceful_shutdown(),
+            let session = locked(&peer.websocket).take();
+            if let Some(session) = session {
+                // Boxed, so that it does not enlarge the future of every connection.
+                Box::pin(session.run(peer.unsent.clone())).await;
+            }
+        };
+        tokio::select! {
+            () = serve => {}
+            () = peer.unsent.stalled(budget) => self.warn(&format!(
+                "closed the connection of {}, which did not read its answers while memory was \
+                 short; see --memory-budget",
+                peer.address
+            )),
         }
-        let _ = connection.await;
     }
 }
 
 /// Also returns the common name in the certificate that was verified, if any.
 async fn open(
-    stream: TcpStream,
+    stream: Stream,
     tls: Option<&TlsAcceptor>,
 ) -> io::Result<(Box<dyn Transport>, Option<Arc<str>>)> {
-    stream.set_nodelay(true)?;
-    let keepalive = TcpKeepalive::new().with_time(TCP_KEEPALIVE).with_interval(TCP_KEEPALIVE);
-    SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
     if let Some(tls) = tls {
-        let stream = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??;
+        let stream = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream.into_transport())).await??;
         let name = tls::common_name(stream.get_ref().1);
         return Ok((Box::new(stream), name));
     }
     timeout(IDLE_TIMEOUT, stream.readable()).await??;
-    Ok((Box::new(stream), None))
+    Ok((stream.into_transport(), None))
 }

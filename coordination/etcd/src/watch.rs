@@ -5,6 +5,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | `follower` | fetches the events once, for all watches that are up to date |
+//! | `polling`, `filter`, `live` | the feed, its ranges, and those of the live watches |
 //! | `hub` | hands them to the streams |
 //! | `scans` | lets the watches that are behind catch up together |
 //! | `span`, `pages` | what a scan reads, and how scans share it |
@@ -18,6 +19,7 @@ mod follower;
 mod history;
 mod hub;
 mod index;
+mod live;
 mod mailbox;
 mod memory;
 mod pages;

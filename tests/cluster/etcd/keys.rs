@@ -162,7 +162,7 @@ pub(super) fn bad_input(etcd: &Etcd) {
         (range, "", r#"{"sort_order": "UP"}"#, 400, "NONE, ASCEND, DESCEND"),
         (range, "", "[]", 400, "expected an object"),
         (range, "", "key=a", 400, "not JSON"),
-        (range, "", &"[".repeat(100_000), 400, "not JSON"),
+        (range, "", &"[".repeat(100_000), 400, "levels deep"),
         (range, "Authorization: x\r\n", valid, 200, "header"),
         (range, "Grpc-Metadata-Token: x\r\n", valid, 200, "header"),
         (range, "Grpc-Timeout: soon\r\n", valid, 200, "header"),

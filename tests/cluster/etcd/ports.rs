@@ -56,7 +56,7 @@ pub(super) fn bad_flags(etcd: &Etcd) {
         ("https://127.0.0.1:0", "give --cert-file"),
         (&etcd.address, "the port is in use"),
         ("127.0.0.1:65536", "0 to 65535"),
-        ("unix://socket", "expected HOST:PORT"),
+        ("ftp://socket", "expected HOST:PORT"),
         ("0 --space missing", "there is no space"),
         ("0 --client-cert-auth", "give --trusted-ca-file"),
         (&format!("0 --cert-file {certificate}"), "--key-file"),

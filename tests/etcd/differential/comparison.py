@@ -199,8 +199,8 @@ class Run(ExitStack):
         if len(self.streams) == MAX_STREAMS:
             self.close_streams(1)
         tokens = self.tokens.get(caller, (None, None))
-        theirs = Stream(self.etcd, tokens[0])
-        ours = Stream(self.random.choice(self.fronts), tokens[1])
+        theirs = Stream(self.etcd, tokens[0], notes_answers=True)
+        ours = Stream(self.random.choice(self.fronts), tokens[1], notes_answers=True)
         self.callback(theirs.close)
         self.callback(ours.close)
         self.streams.append((theirs, ours, tokens[0]))
@@ -217,6 +217,7 @@ class Run(ExitStack):
                 if log != ours.log[watch]:
                     self.fail(f"the events differ for {requests.get(watch)}", log, ours.log[watch])
                 self.seen["events"] += sum("kv" in entry for entry in log)
+                self.seen["live answers"] += sum("answer" in entry for entry in log)
                 self.seen["compacted watches"] += sum("compact_revision" in entry for entry in log)
                 log.clear()
                 ours.log[watch].clear()
@@ -284,6 +285,8 @@ class Run(ExitStack):
         self.close_streams()
 
     def compare_state(self):
+        for _ in range(3):
+            self.seen["large transactions"] += not code(self.both("Txn", self.random.large_txn())[0])
         self.both("Range", EVERYTHING)
         for lease in self.both("LeaseLeases", {})[0].get("leases", []):
             self.both("LeaseTimeToLive", lease | {"keys": True})

@@ -27,6 +27,9 @@ USERS = ["ann", "bob", "zoë"]
 ROLES = ["first", "second", "third/ü"]
 PASSWORDS = ["one", "two", "pass word ü", "x" * 72]
 OPERANDS = ["version", "create_revision", "mod_revision", "value", "lease"]
+GREATER = 1
+# The default of etcd's `--max-txn-ops`.
+MAX_OPERATIONS = 128
 
 
 class Generator(random.Random):
@@ -125,6 +128,27 @@ class Generator(random.Random):
             "success": [self.operation(depth) for _ in range(self.randint(0, 3))],
             "failure": [self.operation(depth) for _ in range(self.randint(0, 2))],
         }
+
+    def large_txn(self, left=MAX_OPERATIONS, widest=None):
+        """A valid transaction of any width and depth that etcd's default limit allows.
+
+        The longest list of each level uses up that many operations for the levels inside it.
+        """
+        widest = widest or self.choice([1, 3, 20, 64, MAX_OPERATIONS])
+        width = min(left, self.choice([widest, self.randint(1, widest)]))
+
+        def keys():
+            return dict(zip(("key", "range_end"), self.choice(RANGES), strict=True))
+
+        def reads():
+            return [{"request_range": keys()} for _ in range(width - 1)]
+
+        # These always hold, so that the inner levels run.
+        tests = [keys() | {"result": GREATER, "version": -1} for _ in range(width)]
+        last = {"request_put": {"key": self.choice(KEYS), "value": self.choice(VALUES)}}
+        if left > width:
+            last = {"request_txn": self.large_txn(left - width, widest)}
+        return {"compare": tests, "success": [*reads(), last], "failure": reads()}
 
     def watch(self):
         return (

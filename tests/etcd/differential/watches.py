@@ -15,7 +15,9 @@ REPEAT_S = 0.03
 
 
 class Stream:
-    def __init__(self, endpoint, token=None):
+    def __init__(self, endpoint, token=None, notes_answers=False):
+        """With `notes_answers`, the log of a live watch also shows where each answer begins."""
+        self.notes_answers, self.live = notes_answers, set()
         self.requests, self.answers = queue.Queue(), queue.Queue()
         requests = iter(self.requests.get, None)
         self.call = endpoint.start("stream_stream", "Watch", requests, token, timeout=None)
@@ -51,6 +53,8 @@ class Stream:
         elif watch == NO_WATCH:
             self.progress = answer["header"]["revision"]
         else:
+            if watch in self.live and "events" in answer:
+                self.log[watch].append({"answer": answer["header"]["revision"]})
             self.log[watch] += answer.get("events", [])
         return answer
 
@@ -62,6 +66,11 @@ class Stream:
         if "canceled" not in answer:
             self.open[answer.get("watch_id", 0)] = request
             self.log.setdefault(answer.get("watch_id", 0), [])
+            # How a watch from the past is grouped depends on when it has caught up.
+            is_past = 0 < request.get("start_revision", 0) <= answer["header"]["revision"]
+            self.live.discard(answer.get("watch_id", 0))
+            if self.notes_answers and not is_past:
+                self.live.add(answer.get("watch_id", 0))
         return answer
 
     def until_ended(self, watch):

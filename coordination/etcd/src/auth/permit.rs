@@ -3,7 +3,6 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -24,6 +23,7 @@ use crate::errors::{
 use crate::front::Front;
 use crate::keys::Keys;
 use crate::refusals::quoted;
+use crate::server::PeerAddress;
 
 /// The bytes of an envelope without its ranges, at most.
 const ENVELOPE_HEAD_BYTES: usize = 64;
@@ -34,7 +34,7 @@ const RANGE_HEAD_BYTES: usize = 8;
 #[derive(Clone, Default)]
 pub(crate) struct Caller {
     claim: Claim,
-    address: Option<SocketAddr>,
+    address: Option<PeerAddress>,
 }
 
 #[derive(Clone, Default)]
@@ -77,12 +77,15 @@ impl Caller {
         Caller { claim, address: None }
     }
 
-    pub(crate) fn at(self, address: SocketAddr) -> Caller {
+    pub(crate) fn at(self, address: PeerAddress) -> Caller {
         Caller { address: Some(address), ..self }
     }
 
     pub(super) fn source(&self) -> Source {
-        self.address.map_or_else(Source::default, |address| address.ip().into())
+        match self.address {
+            Some(PeerAddress::Tcp(address)) => address.ip().into(),
+            Some(PeerAddress::Socket { .. }) | None => Source::default(),
+        }
     }
 
     /// The name that it has proved. Anybody can write a name into a token.

@@ -168,9 +168,11 @@ impl Context {
         };
         let credit = if writes > 0 { self.front.hub.pace(writes).await } else { None };
         let (ordered, mut freeze) = (Instant::now(), Freeze::none());
+        let comparing_end = self.deadline().end_of_comparing(asked).into_std();
+        let pending = self.front.metrics.proposals.begin();
         let reply = loop {
             let grant = self.grant().await?;
-            let space = grant.space(&request)?;
+            let space = grant.space(&request)?.comparing_until(comparing_end);
             match self.await_answer(sent, pin!(space.request(request.clone()))).await {
                 Err(Error::OldPolicy) => {
                     self.front.quorum.on_reply(sent, Instant::now());
@@ -184,9 +186,10 @@ impl Context {
                     permits = [Some(self.slot(Slot::RepeatedRead).await?), None];
                     sent = Instant::now();
                 }
-                reply => break reply.map_err(failed)?,
+                reply => break reply.inspect_err(|error| pending.fail(error)).map_err(failed)?,
             }
         };
+        drop(pending);
         self.front.hub.await_write(reply.revision, credit);
         self.front.quorum.on_reply(sent, Instant::now());
         drop(permits);

@@ -85,6 +85,6 @@ fn an_integer_is_never_rounded() {
 fn deep_nesting_is_refused() {
     let nested =
         |depth| r#"{"success":[{"request_txn":"#.repeat(depth) + "{}" + &"}]}".repeat(depth);
-    assert_eq!(written(&read::<TxnRequest>(nested(40)).unwrap()), nested(40));
-    assert!(read::<TxnRequest>(nested(100_000)).unwrap_err().contains("recursion limit"));
+    assert_eq!(written(&read::<TxnRequest>(nested(128)).unwrap()), nested(128));
+    assert!(read::<TxnRequest>(nested(100_000)).unwrap_err().contains("levels deep"));
 }

@@ -1,15 +1,14 @@
 //! etcd's requests go in, are checked as etcd checks them, and come out as parts of a batch.
 
-use std::collections::BTreeSet;
-
-use coordination_client::limits::MAX_STEPS;
+use coordination_client::limits::LONG_BATCH_STEPS;
 use coordination_client::{
     Batch, Compare, Delete, Get, LeaseChange, Measure, Operation, Put, Range, Subject, Test, key,
 };
 
 use super::filters;
+use super::writes::Writes;
 use crate::errors::{
-    DUPLICATE_KEY, INVALID_COMPARISON, INVALID_SORT, KEY_NOT_FOUND, LEASE_PROVIDED, NO_KEY, Result,
+    INVALID_COMPARISON, INVALID_SORT, KEY_NOT_FOUND, LEASE_PROVIDED, NO_KEY, Result,
     VALUE_PROVIDED, at_most, require,
 };
 use crate::keys::Keys;
@@ -161,7 +160,7 @@ fn batch(
     for length in [request.compare.len(), request.success.len(), request.failure.len()] {
         *steps += length;
         at_most(length, max_ops, Measure::Operations)?;
-        at_most(*steps, MAX_STEPS, Measure::Steps)?;
+        at_most(*steps, LONG_BATCH_STEPS, Measure::Steps)?;
     }
     let mut operation = |op| -> Result<Operation> {
         Ok(match Op::of(op)? {
@@ -185,50 +184,4 @@ fn batch(
         then: request.success.iter().map(&mut operation).collect::<Result<_>>()?,
         otherwise: request.failure.iter().map(&mut operation).collect::<Result<_>>()?,
     })
-}
-
-/// The keys that some operations write.
-#[derive(Default)]
-pub(super) struct Writes<'a> {
-    pub(super) puts: BTreeSet<&'a [u8]>,
-    pub(super) deletes: Vec<Keys<'a>>,
-}
-
-impl<'a> Writes<'a> {
-    pub(super) fn contains(&self, key: &[u8]) -> bool {
-        self.puts.contains(key) || self.deletes.iter().any(|keys| keys.contains(key))
-    }
-
-    fn puts_one_of(&self, keys: Keys<'a>) -> bool {
-        let (Keys::One(first) | Keys::Span(first, _)) = keys;
-        self.puts.range(first..).next().is_some_and(|key| keys.contains(key))
-    }
-
-    /// What either branch writes. Fails if any way through them puts a key and writes it again.
-    fn of_txn(request: &'a TxnRequest) -> Result<Writes<'a>> {
-        Ok(Writes::of_branch(&request.success)?.with(Writes::of_branch(&request.failure)?))
-    }
-
-    fn of_branch(branch: &'a [RequestOp]) -> Result<Writes<'a>> {
-        let mut all = Writes::default();
-        for op in branch {
-            let mut new = Writes::default();
-            match Op::of(op)? {
-                Op::Range(_) => continue,
-                Op::Put(put) => new.puts.extend([&put.key[..]]),
-                Op::Delete(delete) => new.deletes.push(Keys::new(&delete.key, &delete.range_end)),
-                Op::Txn(txn) => new = Writes::of_txn(txn)?,
-            }
-            require(!new.puts.iter().any(|key| all.contains(key)), DUPLICATE_KEY)?;
-            require(!new.deletes.iter().any(|keys| all.puts_one_of(*keys)), DUPLICATE_KEY)?;
-            all = all.with(new);
-        }
-        Ok(all)
-    }
-
-    fn with(mut self, other: Writes<'a>) -> Writes<'a> {
-        self.puts.extend(other.puts);
-        self.deletes.extend(other.deletes);
-        self
-    }
 }

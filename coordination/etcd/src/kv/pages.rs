@@ -5,9 +5,10 @@ use coordination_client::{Entry, Found, Get, Pages, Revision, SpaceIdentity};
 use tokio::task::yield_now;
 
 use super::admission::ReadAdmission;
-use super::check::{self, Writes};
+use super::check;
 use super::filters;
 use super::stream::Chunks;
+use super::writes::Writes;
 use crate::bulk::{self, Bulk};
 use crate::context::Context;
 use crate::errors::{COMPACTED, OVERTAKEN, Result, TOO_LONG};

@@ -1,16 +1,18 @@
 //! Runs a transaction as one batch, and turns each outcome into an answer with its own revision.
 
 use bytes::Bytes;
-use coordination_client::{BatchOutcome, Outcome, Revision, SpaceRequest};
+use coordination_client::limits::MAX_DEPTH;
+use coordination_client::{BatchOutcome, Measure, Mistake, Outcome, Revision, SpaceRequest};
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use tonic::Status;
 
 use super::admission::ReadAdmission;
-use super::check::{self, Deferred, Op, Writes};
+use super::check::{self, Deferred, Op};
 use super::pages::Reader;
+use super::writes::Writes;
 use crate::context::Context;
-use crate::errors::{OVERTAKEN, Result, UNEXPECTED};
+use crate::errors::{OVERTAKEN, Result, UNEXPECTED, at_most};
 use crate::front::{batch_outcome, is_too_long};
 use crate::keys::{Keys, key_value};
 use crate::limits::READ_ATTEMPTS;
@@ -69,6 +71,12 @@ fn count_where<'a>(request: &'a TxnRequest, wanted: &impl Fn(&Op<'a>) -> bool) -
     request.success.iter().chain(&request.failure).flat_map(Op::of).map(count).sum()
 }
 
+fn depth(request: &TxnRequest) -> usize {
+    let operations = request.success.iter().chain(&request.failure);
+    let nested = operations.filter_map(|op| op.request_txn.as_ref());
+    1 + nested.map(|inner| depth(inner)).max().unwrap_or(0)
+}
+
 async fn run(context: &Context, request: TxnRequest, first_try: Deferred) -> Result<TxnResponse> {
     for _ in 0..READ_ATTEMPTS {
         let mut deferred = first_try;
@@ -85,11 +93,16 @@ async fn run(context: &Context, request: TxnRequest, first_try: Deferred) -> Res
                 _ => break reply,
             };
         };
+        // Below level 5, the servers cannot even decode a deeper batch.
+        if reply.answer == Err(Mistake::Encoding.into()) {
+            at_most(depth(&request), MAX_DEPTH, Measure::Depth)?;
+        }
         let (revision, outcome) = batch_outcome(reply)?;
         count_operations(&context.front.metrics, &outcome);
         let reader = Reader::new(context, None, admission, None);
         let changes = count_changes(&outcome);
-        let mut walk = Walk { reader, deferred, revision, changes, written: Writes::default() };
+        let mut walk =
+            Walk { reader, deferred, revision, changes, passed: 0, written: Writes::default() };
         match walk.answer(&request, outcome).await {
             Err(error) if changes > 0 => {
                 context.front.log_refusal(&error, "the ranges in Txn", || None);
@@ -134,17 +147,14 @@ struct Walk<'a> {
     revision: Revision,
     /// How many operations have changed something.
     changes: usize,
-    /// One item for each of those that the walk has passed.
+    /// How many of those the walk has passed, and their keys.
+    passed: usize,
     written: Writes<'a>,
 }
 
 impl<'a> Walk<'a> {
-    fn passed(&self) -> usize {
-        self.written.puts.len() + self.written.deletes.len()
-    }
-
     fn revision_here(&self) -> Revision {
-        self.revision - Revision::from(self.changes > 0 && self.passed() == 0)
+        self.revision - Revision::from(self.changes > 0 && self.passed == 0)
     }
 
     fn header(&self) -> Option<Header> {
@@ -178,7 +188,7 @@ impl<'a> Walk<'a> {
         let mut response = ResponseOp::default();
         match (op, outcome) {
             (Op::Range(request), Outcome::Get(first)) => {
-                let between = (1..self.changes).contains(&self.passed());
+                let between = (1..self.changes).contains(&self.passed);
                 let (revision, written) = (self.revision_here(), between.then_some(&self.written));
                 let answer = self.reader.complete(request, first, revision, written).await?;
                 response.response_range = Some(RangeResponse { header: self.header(), ..answer });
@@ -188,7 +198,8 @@ impl<'a> Walk<'a> {
                 if request.prev_kv && self.deferred == Deferred::All {
                     prev_kv = self.previous(&request.key, &Bytes::new()).await?.pop();
                 }
-                self.written.puts.insert(&request.key);
+                self.written.add_put(&request.key);
+                self.passed += 1;
                 response.response_put = Some(PutResponse { header: self.header(), prev_kv });
             }
             (Op::Delete(request), Outcome::Delete { deleted, old }) => {
@@ -197,7 +208,8 @@ impl<'a> Walk<'a> {
                     if request.prev_kv && self.deferred == Deferred::All {
                         prev_kvs = self.previous(&request.key, &request.range_end).await?;
                     }
-                    self.written.deletes.push(Keys::new(&request.key, &request.range_end));
+                    self.written.add_delete(Keys::new(&request.key, &request.range_end));
+                    self.passed += 1;
                 }
                 response.response_delete_range = Some(DeleteRangeResponse {
                     header: self.header(),

@@ -14,8 +14,14 @@ pub(crate) const MAILBOX_BYTES: usize = 8 << 20;
 pub(crate) const RECENT_BYTES: usize = 8 << 20;
 /// Bytes of events after which the follower must have reached the revision that the space had.
 pub(crate) const LAG_BYTES: usize = 2 << 20;
-/// Bytes of the ranges that a feed names. Beyond them, it follows the whole space.
+/// Bytes of the ranges that a feed names. Beyond them, it names only the beginnings of keys.
 pub(crate) const FILTER_BYTES: usize = 4 << 10;
+/// After a watch has ended, the feed is narrowed once it has brought so many bytes of events.
+pub(crate) const NARROWING_BYTES: usize = 32 << 10;
+/// What each live range adds to that, because narrowing goes through all of them.
+pub(crate) const NARROWING_BYTES_PER_RANGE: usize = 256;
+/// A watch that is more revisions behind gets several of them in one answer. It is etcd's number.
+pub(crate) const GROUPED_BEHIND: u64 = 1000;
 /// Groups of ranges in which a follower that has fallen behind reads what is watched.
 pub(crate) const WATCH_GROUPS: usize = 64;
 /// Those that are read side by side.

@@ -81,7 +81,7 @@ pub struct Endpoint {
 
 impl Endpoint {
     async fn open(&self, protocol: &str) -> Result<Box<dyn Stream>> {
-        let Address { secure, host, port } = self.url.parse().map_err(unanswered)?;
+        let Address { secure, host, port, .. } = self.url.parse().map_err(unanswered)?;
         let socket = in_time(TcpStream::connect((&host[..], port))).await?;
         socket.set_nodelay(true).map_err(unanswered)?;
         if secure != Some(true) {

@@ -1,7 +1,7 @@
-//! Addresses as people write them: a port, a host, both, or a URL.
+//! Addresses as people write them: a port, a host, both, a URL, or the URL of a Unix socket.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
 const DEFAULT_HOST: &str = "127.0.0.1";
@@ -12,14 +12,29 @@ const DEFAULT_PORT: u16 = 2379;
 pub struct Address {
     /// Whether it uses TLS, if the text has said so.
     pub(crate) secure: Option<bool>,
-    /// In lower case, and without brackets.
+    /// In lower case, and without brackets. For a Unix socket, its path as it was given.
     pub(crate) host: String,
     pub(crate) port: u16,
+    pub(crate) is_socket: bool,
 }
 
 impl Address {
+    /// As in etcd, all that follows the scheme is the path, even if it looks like a host and port.
+    fn of_socket(text: &str) -> Option<Result<Address, &'static str>> {
+        let (scheme, path) = text.split_once("://")?;
+        let secure = match &scheme.to_ascii_lowercase()[..] {
+            "unix" => Some(false),
+            "unixs" => Some(true),
+            _ => return None,
+        };
+        if path.is_empty() || path.contains(char::is_control) {
+            return Some(Err("expected the path of a socket, as in unix:///run/etcd.sock"));
+        }
+        Some(Ok(Address { secure, host: path.into(), port: 0, is_socket: true }))
+    }
+
     pub(super) fn is_wildcard(&self) -> bool {
-        self.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
+        !self.is_socket && self.host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified())
     }
 }
 
@@ -28,16 +43,14 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Address, Self::Err> {
         const EXPECTED: &str = "expected HOST:PORT, or an http:// or https:// URL without a path";
+        if let Some(socket) = Address::of_socket(text.trim()) {
+            return socket;
+        }
         let text = text.trim().to_ascii_lowercase();
         let (secure, rest) = match text.split_once("://") {
             None => (None, &text[..]),
             Some(("http", rest)) => (Some(false), rest),
             Some(("https", rest)) => (Some(true), rest),
-            Some(("unix" | "unixs", _)) => {
-                return Err(
-                    "a front end has no Unix sockets; expected HOST:PORT, or a URL with it",
-                );
-            }
             Some(_) => return Err(EXPECTED),
         };
         let rest = rest.trim_end_matches('/');
@@ -53,16 +66,39 @@ impl FromStr for Address {
         let host = if host.is_empty() { DEFAULT_HOST } else { host.trim_matches(['[', ']']) };
         let plain = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
         let valid = is_ipv6(host) || (plain && !host.is_empty());
-        valid.then(|| Address { secure, host: host.into(), port }).ok_or(EXPECTED)
+        valid.then(|| Address { secure, host: host.into(), port, is_socket: false }).ok_or(EXPECTED)
     }
 }
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Address { secure, host, port } = self;
+        let Address { secure, host, port, is_socket } = self;
+        if *is_socket {
+            return write!(f, "unix{}://{host}", if *secure == Some(true) { "s" } else { "" });
+        }
         let scheme = secure.map_or("", |secure| if secure { "https://" } else { "http://" });
         let (open, close) = if host.contains(':') { ("[", "]") } else { ("", "") };
         write!(f, "{scheme}{open}{host}{close}:{port}")
+    }
+}
+
+/// Where a connection comes from.
+#[derive(Clone, Copy)]
+pub(crate) enum PeerAddress {
+    Tcp(SocketAddr),
+    /// The user of the process at the other end of a Unix socket, if the system names it.
+    Socket {
+        uid: Option<u32>,
+    },
+}
+
+impl fmt::Display for PeerAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            PeerAddress::Tcp(address) => address.fmt(f),
+            PeerAddress::Socket { uid: Some(uid) } => write!(f, "a Unix socket (uid {uid})"),
+            PeerAddress::Socket { uid: None } => f.write_str("a Unix socket"),
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Overwrites the malformed `:authority` of Go clients, for which `h2` would reset the stream.
 //!
 //! Release 3.4 sends the endpoint's whole URL in maintenance calls, and 3.5.0 to 3.5.2 send
-//! `#initially=[...]` in all calls. The bytes of a connection go in, and as many come out.
+//! `#initially=[...]` in all calls. On a Unix socket, many clients send its path. The bytes of a
+//! connection go in, and as many come out.
 
 use std::io;
 use std::pin::Pin;
@@ -35,11 +36,18 @@ pub(super) struct Repaired<T> {
     checked: usize,
     /// `None` until the preface has shown it.
     is_http2: Option<bool>,
+    /// Whether every authority is replaced, and not only one that is known to be malformed.
+    replaces_any: bool,
 }
 
 impl<T> Repaired<T> {
     pub(super) fn new(inner: T) -> Repaired<T> {
-        Repaired { inner, buffer: Vec::new(), checked: 0, is_http2: None }
+        Repaired { inner, buffer: Vec::new(), checked: 0, is_http2: None, replaces_any: false }
+    }
+
+    /// For a Unix socket, where the authority means nothing.
+    pub(super) fn replacing_any(self) -> Repaired<T> {
+        Repaired { replaces_any: true, ..self }
     }
 
     /// Checks the preface or the next frame, and returns its length. `None` if it needs more bytes.
@@ -58,7 +66,7 @@ impl<T> Repaired<T> {
         let [high, middle, low, kind, flags, ..] = *head;
         let length = u32::from_be_bytes([0, high, middle, low]) as usize;
         if kind == HEADERS && flags & PADDED_OR_PRIORITY == 0 && length <= FRAME_BYTES {
-            repair(payload.get_mut(..length)?);
+            repair(payload.get_mut(..length)?, self.replaces_any);
         }
         Some(FRAME_HEAD_BYTES + length)
     }
@@ -93,7 +101,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Repaired<T> {
 ///
 /// The new text is as long as the old code, and so no longer than the old text. Our copy of the
 /// dynamic table therefore keeps every entry that the client's has, under the same index.
-fn repair(block: &mut [u8]) -> Option<()> {
+fn repair(block: &mut [u8], replaces_any: bool) -> Option<()> {
     let mut at = 0;
     loop {
         let (bits, is_literal) = match block.get(at)? {
@@ -103,17 +111,22 @@ fn repair(block: &mut [u8]) -> Option<()> {
             _ => (4, true),
         };
         let name = integer(block, &mut at, bits)?;
+        let mut is_authority = name == AUTHORITY;
         if !is_literal {
             continue;
         } else if name == 0 {
+            // gRPC's library in C spells the name out.
             let length = integer(block, &mut at, 7)?;
+            is_authority = block.get(at..at + length)? == b":authority";
             at += length;
         }
         let (head, is_coded) = (at, block.get(at)? & HUFFMAN != 0);
         let length = integer(block, &mut at, 7)?;
         let value = block.get_mut(at..at + length)?;
-        if name == AUTHORITY {
-            MALFORMED.iter().find(|start| value.starts_with(start[usize::from(is_coded)]))?;
+        if is_authority {
+            if !replaces_any {
+                MALFORMED.iter().find(|start| value.starts_with(start[usize::from(is_coded)]))?;
+            }
             value.fill(b'0');
             value.iter_mut().zip(b"0.0.0.0:").for_each(|(old, new)| *old = *new);
             block[head] &= !HUFFMAN;

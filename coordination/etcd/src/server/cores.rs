@@ -16,7 +16,7 @@ use futures_util::future::BoxFuture;
 use nix::time::ClockId;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-use crate::limits::{BUSY_PERCENT, LOAD_INTERVAL, MAX_HELPER_THREADS};
+use crate::limits::{BUSY_PERCENT, HELPER_STACK_BYTES, LOAD_INTERVAL, MAX_HELPER_THREADS};
 
 type Task = BoxFuture<'static, ()>;
 
@@ -121,6 +121,7 @@ impl State {
         let start = || {
             let mut helpers = Builder::new_multi_thread();
             helpers.worker_threads(self.cores.min(MAX_HELPER_THREADS)).thread_name("etcd-helper");
+            helpers.thread_stack_size(HELPER_STACK_BYTES);
             // tokio panics if the system refuses a thread.
             std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| helpers.build())).ok()?.ok()
         };

@@ -18,6 +18,7 @@ use tonic::{Code, Status};
 use super::admitted::Admitted;
 use crate::encoding::Encoded;
 use crate::errors::{INVALID_TOKEN, Messages, NO_USER_NAME, Result, TOO_LARGE};
+use crate::json::Scan;
 use crate::limits::{MAX_JSON_BYTES, REQUEST_TIMEOUT};
 use crate::methods::Answers;
 use crate::refusals::Limit;
@@ -134,6 +135,7 @@ fn http_status(error: &Status) -> StatusCode {
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
         Code::PermissionDenied => StatusCode::FORBIDDEN,
         Code::NotFound => StatusCode::NOT_FOUND,
+        Code::Aborted => StatusCode::CONFLICT,
         Code::Cancelled | Code::DeadlineExceeded => StatusCode::REQUEST_TIMEOUT,
         Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
         Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
@@ -180,31 +182,6 @@ impl<B: HttpBody<Data = Bytes, Error: Error + Send + Sync + 'static> + Unpin> Ob
             let frame = frame.map_err(|why| Status::from_error(why.into()))?;
             self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
         }
-    }
-}
-
-/// How far the search for the end of an object has come.
-#[derive(Default)]
-struct Scan {
-    length: usize,
-    depth: usize,
-    in_string: bool,
-    escaped: bool,
-}
-
-impl Scan {
-    fn ends_with(&mut self, byte: u8) -> bool {
-        self.length += 1;
-        match byte {
-            _ if self.escaped => self.escaped = false,
-            b'"' => self.in_string = !self.in_string,
-            _ if self.in_string => self.escaped = byte == b'\\',
-            b'{' | b'[' => self.depth += 1,
-            b'}' | b']' if self.depth <= 1 => return true,
-            b'}' | b']' => self.depth -= 1,
-            _ => {}
-        }
-        false
     }
 }
 

@@ -19,6 +19,7 @@ use tonic::{Code, Status, Streaming};
 use super::admitted::Admitted;
 use super::cores::Cores;
 use super::intake;
+use super::joining::joined;
 use crate::encoding::{Encoded, PREFIX_BYTES, prefix};
 use crate::errors::{Messages, Result, TOO_LONG, too_large};
 use crate::limits::MAX_REQUEST_BYTES;
@@ -40,7 +41,7 @@ pub(super) async fn answer(
             return respond(stream::iter([Frame::data(all), success()]));
         }
         Ok(Answers::One(answer)) => stream::once(ready(Ok(answer))).boxed(),
-        Ok(Answers::Stream(answers)) => answers,
+        Ok(Answers::Stream(answers)) => joined(answers),
         Err(error) => return error.into_http(),
     };
     respond(stream::unfold(Some((answers, None)), next_frame))

@@ -101,7 +101,12 @@ pub(super) fn read(body: Incoming, admitted: &Admitted, cores: &Cores) -> Body {
         locked(&record.received).add(piece.len(), &record.front.budget.requests, is_urgent)?;
         Ok(piece)
     });
-    let state = (queued(pieces, cores).boxed(), admitted.record.clone());
+    timed_body(queued(pieces, cores).boxed(), admitted)
+}
+
+/// A body of pieces that are counted already. It fails if the caller pauses within a request.
+pub(super) fn timed_body(pieces: Messages<Bytes>, admitted: &Admitted) -> Body {
+    let state = (pieces, admitted.record.clone());
     Body::new(StreamBody::new(stream::try_unfold(state, next_piece).map_ok(Frame::data)))
 }
 

@@ -3,15 +3,15 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
 use hyper::http::uri::Authority;
-use tokio::net::{TcpListener, TcpSocket};
 
 use super::Address;
+use super::sockets::Socket;
 use super::tls::{Tls, TlsPolicy};
-use crate::limits::BACKLOG;
+use super::web_pages::{AllowedHosts, Reach};
 use crate::{SetupError, TlsFiles};
 
 /// Where a front end listens, and how it appears to programs.
@@ -28,7 +28,8 @@ pub struct PortSettings {
     pub advertise: Vec<Address>,
     /// The name in the member list.
     pub name: Option<String>,
-    /// If not empty, the only values of `Host` for HTTP/1.1 without TLS.
+    /// If not empty, the only values of `Host` for HTTP/1.1 without TLS. `*` allows all, but not
+    /// on loopback.
     pub allowed_hosts: Vec<String>,
     /// It applies to all addresses with TLS.
     pub tls: TlsPolicy,
@@ -52,7 +53,8 @@ pub struct Ports {
 
 /// One open socket.
 pub(super) struct Listener {
-    pub(super) socket: TcpListener,
+    pub(super) socket: Socket,
+    pub(super) reach: Reach,
     pub(super) tls: Option<Arc<Tls>>,
     pub(super) monitoring_only: bool,
 }
@@ -61,9 +63,8 @@ pub(super) struct Listener {
 #[derive(Default)]
 pub(super) struct Names {
     listening: Vec<Address>,
-    unlisted: Vec<Address>,
     advertised: Vec<Address>,
-    allowed_hosts: Vec<String>,
+    pub(super) allowed: AllowedHosts,
 }
 
 impl Ports {
@@ -104,15 +105,18 @@ impl Ports {
             let why = "--cert-file is given, but --listen has only http:// URLs; write https://";
             return Err(SetupError(why.into()));
         }
-        if let Some(bad) = settings.advertise.iter().find(|address| address.port == 0) {
+        let lacks_port = |address: &&Address| address.port == 0 && !address.is_socket;
+        if let Some(bad) = settings.advertise.iter().find(lacks_port) {
             return Err(SetupError(format!("programs cannot reach {bad}; advertise a real port")));
         }
+        let own = settings.listen.iter().chain(&settings.unlisted).chain(&settings.advertise);
+        let own = own.filter(|address| !address.is_socket).map(|address| &address.host[..]);
         ports.names = Names {
             listening: ports.listen_on_all(&settings.listen, false)?,
-            unlisted: ports.listen_on_all(&settings.unlisted, false)?,
             advertised: settings.advertise.iter().map(|it| ports.with_scheme(it)).collect(),
-            allowed_hosts: settings.allowed_hosts.clone(),
+            allowed: AllowedHosts::new(&settings.allowed_hosts, own),
         };
+        ports.listen_on_all(&settings.unlisted, false)?;
         ports.monitoring = ports.listen_on_all(&settings.monitoring, true)?;
         Ok(ports)
     }
@@ -144,6 +148,16 @@ impl Ports {
     fn listen(&mut self, address: &Address, monitoring_only: bool) -> Result<u16, String> {
         let tls = self.tls.clone().filter(|_| address.secure == Some(true));
         let flag = if monitoring_only { "--listen-metrics-urls" } else { "--listen" };
+        if tls.is_none() && address.secure == Some(true) {
+            let scheme = if address.is_socket { "unixs" } else { "https" };
+            Err(format!("{scheme}:// needs a certificate; give --cert-file and --key-file"))?;
+        }
+        if address.is_socket {
+            let socket = Socket::on_path(address.host.as_ref());
+            let socket = socket.map_err(|why| format!("{why}; change {flag}"))?;
+            self.listeners.push(Listener { socket, reach: Reach::Socket, tls, monitoring_only });
+            return Ok(0);
+        }
         let all = (&address.host[..], address.port).to_socket_addrs();
         let all: BTreeSet<_> = all.map_err(|why| format!("{why}; check the host name"))?.collect();
         let is_local = all.iter().all(|one| one.ip().to_canonical().is_loopback());
@@ -151,17 +165,19 @@ impl Ports {
         if tls.is_none() && public && !self.allows_plain_http {
             Err("beyond loopback, TLS is required; give --cert-file and --key-file, and no \
                  http://, or on a network that you trust, give --allow-plain-http")?;
-        } else if tls.is_none() && address.secure == Some(true) {
-            Err("https:// needs a certificate; give --cert-file and --key-file")?;
         }
         self.public_plain |= public && tls.is_none();
         self.public |= public;
         let mut bound = Err(io::Error::from(ErrorKind::AddrNotAvailable));
         for one in all {
-            match bind(SocketAddr::new(one.ip(), *bound.as_ref().unwrap_or(&address.port))) {
-                Ok(socket) => {
-                    bound = socket.local_addr().map(|local| local.port());
-                    self.listeners.push(Listener { socket, tls: tls.clone(), monitoring_only });
+            let port = *bound.as_ref().unwrap_or(&address.port);
+            match Socket::on_port(SocketAddr::new(one.ip(), port)) {
+                Ok((socket, port)) => {
+                    bound = Ok(port);
+                    let is_loopback = one.ip().to_canonical().is_loopback();
+                    let reach = if is_loopback { Reach::Loopback } else { Reach::Network };
+                    let tls = tls.clone();
+                    self.listeners.push(Listener { socket, reach, tls, monitoring_only });
                 }
                 Err(why) if why.kind() == ErrorKind::AddrInUse => {
                     Err(format!(
@@ -205,29 +221,10 @@ impl Ports {
     }
 }
 
-fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(BACKLOG)
-}
-
 impl Names {
-    /// Whether this host is allowed. Without a list, that is one of the front end's, or one that no
-    /// stranger can point at it.
-    pub(super) fn includes(&self, host: &str) -> bool {
-        let host = host.trim_matches(['[', ']']);
-        let same = |own: &str| own.trim_matches('.').eq_ignore_ascii_case(host.trim_matches('.'));
-        if !self.allowed_hosts.is_empty() {
-            return self.allowed_hosts.iter().any(|allowed| same(allowed.trim_matches(['[', ']'])));
-        }
-        let own = self.listening.iter().chain(&self.unlisted).chain(&self.advertised);
-        let mut own = own.map(|address| &address.host[..]).chain(["localhost"]);
-        host.parse::<IpAddr>().is_ok() || own.any(same)
-    }
-
     /// The URLs for the member list. `0.0.0.0` becomes the host that the client has asked for.
-    pub(super) fn urls(&self, asked: Option<&Authority>) -> Vec<String> {
+    /// Clients may switch to any of these, so only one on a Unix socket is told of such sockets.
+    pub(super) fn urls(&self, asked: Option<&Authority>, reach: Reach) -> Vec<String> {
         let url = |address: &Address| match asked.filter(|_| address.is_wildcard()) {
             Some(asked) => {
                 let host = asked.host().trim_matches(['[', ']']).into();
@@ -236,6 +233,7 @@ impl Names {
             None => address.to_string(),
         };
         let all = if self.advertised.is_empty() { &self.listening } else { &self.advertised };
-        all.iter().map(url).collect()
+        let hides_sockets = reach != Reach::Socket && all.iter().any(|address| !address.is_socket);
+        all.iter().filter(|address| !(address.is_socket && hides_sockets)).map(url).collect()
     }
 }

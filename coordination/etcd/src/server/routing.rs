@@ -1,7 +1,7 @@
 //! An HTTP request goes in. It is refused, or goes to its method as gRPC or as JSON.
 
 use hyper::body::Incoming;
-use hyper::header::{ALLOW, CONTENT_TYPE, HOST, HeaderValue, ORIGIN, USER_AGENT};
+use hyper::header::{ALLOW, CONTENT_TYPE, HOST, HeaderValue, USER_AGENT};
 use hyper::http::request::Parts;
 use hyper::http::uri::Authority;
 use hyper::{Request, Response, StatusCode, Version};
@@ -11,7 +11,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::admitted::{Admitted, Record};
-use super::{Peer, Shared, gateway, grpc, intake};
+use super::{Peer, Shared, gateway, grpc, intake, websocket};
 use crate::auth::Caller;
 use crate::context::Context;
 use crate::deadline::{Deadline, parse_timeout};
@@ -20,20 +20,19 @@ use crate::errors::{NO_QUORUM, Result, TOO_MANY_CONNECTIONS, TOO_MANY_REQUESTS, 
 use crate::limits::{CALL_COST_BYTES, URGENT_PART};
 use crate::methods::{self, Call, MEMBER_LIST, URGENT, WRITES};
 use crate::refusals::Limit;
-use crate::{health, maintenance, metrics};
+use crate::{health, locked, maintenance, metrics};
 
 impl Shared {
     pub(super) async fn answer(&self, request: Request<Incoming>, peer: &Peer) -> Response<Body> {
-        let Peer { is_secure, monitoring_only, .. } = *peer;
+        let Peer { is_secure, reach, monitoring_only, .. } = *peer;
         let (head, body) = request.into_parts();
-        // Prometheus may use any name for the machine, so `Host` is not checked here.
         if monitoring_only && is_monitoring(head.uri.path()) {
             return gateway::after(body, self.answer_monitoring(&head).await).await;
         } else if monitoring_only {
             let why = "this port serves only /metrics, /health, /livez and /readyz";
             return gateway::after(body, gateway::plain(StatusCode::NOT_FOUND, why)).await;
         }
-        if let Err(error) = self.refuse_web_pages(&head, is_secure) {
+        if let Err(error) = self.names.allowed.check(&head, reach, is_secure) {
             let caller = Caller::default().at(peer.address);
             self.front.access_log.note_denial(&error, "a request", &caller);
             return gateway::after(body, gateway::failure(&error)).await;
@@ -56,6 +55,15 @@ impl Shared {
                 Ok(admitted) if head.method == hyper::Method::POST => {
                     let body = intake::read(body, &admitted, &self.cores);
                     return gateway::answer(admitted, body).await;
+                }
+                Ok(admitted) if websocket::is_requested(&head) => {
+                    match websocket::accept(head, admitted) {
+                        Ok((response, session)) => {
+                            *locked(&peer.websocket) = Some(session);
+                            response
+                        }
+                        Err(error) => gateway::failure(&error),
+                    }
                 }
                 Ok(admitted) => {
                     let error = Status::unimplemented("use POST");
@@ -95,23 +103,6 @@ impl Shared {
         }
     }
 
-    /// A page in a browser can send requests to loopback, also under its own host name.
-    fn refuse_web_pages(&self, head: &Parts, secure: bool) -> Result<()> {
-        if head.headers.contains_key(ORIGIN) {
-            let why = "web pages may not use this port; send the request without an Origin header";
-            return Err(Status::permission_denied(why));
-        }
-        // With TLS the browser checks the name, and without TLS it does not speak HTTP/2.
-        let checked = !secure && head.version != Version::HTTP_2 && head.headers.contains_key(HOST);
-        if checked && !authority(head).is_some_and(|it| self.names.includes(it.host())) {
-            return Err(Status::permission_denied(
-                "the Host header does not name this front end; use its IP address, or add the \
-                 name to --advertise-client-urls; with --host-whitelist, add it there",
-            ));
-        }
-        Ok(())
-    }
-
     fn admit(&self, head: &Parts, path: &str, format: Format, peer: &Peer) -> Result<Admitted> {
         let found = methods::find(path)?.and_then(|method| {
             Record::start(&self.front, format, path).map(|record| (method, record))
@@ -120,13 +111,15 @@ impl Shared {
             Format::Protobuf => Status::unimplemented(format!("unknown method {path}")),
             Format::Json => Status::not_found("unknown path; only the etcd v3 API is served here"),
         })?;
-        let (mut needs_quorum, mut timeout, mut token, mut authorization) = Default::default();
+        let (mut needs_quorum, mut timeout, mut authorization) = Default::default();
+        let mut token = None;
         for (name, value) in &head.headers {
             match name.as_str().trim_start_matches("grpc-metadata-") {
                 "hasleader" => needs_quorum = value == "true",
                 "grpc-timeout" => timeout = parse_timeout(value.as_bytes()),
                 "token" => _ = Option::get_or_insert(&mut token, value.as_bytes()),
                 "authorization" => _ = Option::get_or_insert(&mut authorization, value.as_bytes()),
+                "sec-websocket-protocol" => token = token.or(websocket::token(value)),
                 _ => {}
             }
         }
@@ -137,7 +130,8 @@ impl Shared {
             .and_then(|()| self.place(head, peer, is_urgent));
         let place = place.inspect_err(|error| record.fail(error))?.into();
         let lists = MEMBER_LIST.contains(&path);
-        let urls = if lists { self.names.urls(authority(head).as_ref()) } else { Vec::new() };
+        let urls =
+            if lists { self.names.urls(authority(head).as_ref(), peer.reach) } else { Vec::new() };
         let is_grpc = format == Format::Protobuf;
         // As in etcd, a certificate names the user only in gRPC.
         let caller = Caller::new(token.or(authorization), peer.user.as_ref().filter(|_| is_grpc));
@@ -185,6 +179,6 @@ pub(super) fn is_monitoring(path: &str) -> bool {
 }
 
 /// The host and port that the client has asked for.
-fn authority(head: &Parts) -> Option<Authority> {
+pub(super) fn authority(head: &Parts) -> Option<Authority> {
     head.uri.authority().cloned().or_else(|| head.headers.get(HOST)?.as_bytes().try_into().ok())
 }

@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::filter::Filter;
 use super::follower;
 use super::index::Index;
+use super::live::LiveRanges;
 use super::mailbox::{Address, Mailbox, Mailboxes, Pause, WatchUpdate};
 use super::memory::{Meter, SharedEvent};
 use super::pages::Pages;
@@ -175,8 +176,7 @@ pub(crate) struct Hub {
     pub(super) awaited: watch::Sender<Revision>,
     /// What is left of [`UNSEEN_BYTES`].
     credit: Arc<Semaphore>,
-    /// Each watch holds a clone, attached or not.
-    pub(super) places: Arc<()>,
+    pub(super) live: LiveRanges,
     /// The memory of the watches themselves.
     pub(super) watches: Arc<Meter>,
     /// That of all events. Kept pages take up to half of it, and recent events an eighth.
@@ -205,7 +205,7 @@ impl Hub {
             filter: watch::Sender::default(),
             awaited: watch::Sender::new(0),
             credit: Arc::new(Semaphore::new(UNSEEN_BYTES)),
-            places: Arc::default(),
+            live: LiveRanges::default(),
             watches: Meter::new(share, share.limit() / 8 * 3),
             mailboxes: Mailboxes::new(events.clone()),
             pages: Pages::new(events.clone()),
@@ -216,9 +216,13 @@ impl Hub {
     }
 
     pub(crate) fn counts(&self) -> WatchCounts {
-        let all = Arc::strong_count(&self.places) as u64 - 1;
+        let all = self.live.count_watches() as u64;
         let behind = all.saturating_sub(locked(&self.state).attached.len() as u64);
         WatchCounts { streams: self.mailboxes.count() as u64, all, behind }
+    }
+
+    pub(crate) fn pending_events(&self) -> u64 {
+        self.mailboxes.count_events() as u64
     }
 
     /// Delays a write that would push events out of the history before they have arrived here.
@@ -326,7 +330,15 @@ impl Hub {
         let state = &mut *locked(&self.state);
         let is_current = *self.filter.borrow() == *filter;
         state.is_filtered = true;
-        is_current.then(|| self.advance(state, next))
+        let bytes = is_current.then(|| self.advance(state, next))?;
+        if let Some(narrowed) = self.live.filter_after(bytes).filter(|new| new != filter) {
+            // Other neighbours may be joined now, and the keys between those were not fetched.
+            if !filter.covers(&narrowed) {
+                state.forget_recent(self.complete());
+            }
+            self.filter.send_replace(narrowed);
+        }
+        Some(bytes)
     }
 
     fn advance(&self, state: &mut State, Revisions { events, complete, .. }: Revisions) -> usize {

@@ -210,6 +210,18 @@ impl Mailboxes {
         locked(&self.all).len()
     }
 
+    pub(super) fn count_events(&self) -> usize {
+        let events = |delivery: &Delivery| match &delivery.update {
+            WatchUpdate::Events(events) => events.len(),
+            _ => 0,
+        };
+        let queued = |mailbox: &Arc<Mailbox>| {
+            let queue = locked(&mailbox.queue);
+            queue.due.iter().chain(&queue.arriving).map(events).sum::<usize>()
+        };
+        locked(&self.all).values().map(queued).sum()
+    }
+
     pub(super) fn wake_all(&self) {
         locked(&self.all).values().for_each(|mailbox| mailbox.filled.notify_one());
     }

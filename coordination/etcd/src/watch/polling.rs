@@ -1,6 +1,7 @@
 //! Follows the watched ranges with a feed, and orders only ticks (N6). Its pages go into the hub.
 
 use coordination_client::limits::FEED_LEVEL;
+use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use crate::context::Context;
@@ -29,7 +30,7 @@ pub(super) async fn follow(context: &Context, id: u64) -> End {
     end
 }
 
-/// Returns true when the hub's filter has grown, and false when the feed has ended.
+/// Returns true when the hub's filter has changed, and false when the feed has ended.
 async fn follow_filter(context: &Context, id: u64, end: &mut End) -> bool {
     let hub = &context.front.hub;
     let mut filters = hub.filter.subscribe();
@@ -64,6 +65,10 @@ async fn follow_filter(context: &Context, id: u64, end: &mut End) -> bool {
         complete = next.complete;
         context.front.ages.note(complete);
         let Some(added) = hub.distribute_filtered(next, &filter) else { return true };
+        if added > 0 {
+            // The streams write these events first. Sending the next poll would delay them.
+            yield_now().await;
+        }
         bytes += added;
         if bytes >= LAG_BYTES {
             if complete < due {

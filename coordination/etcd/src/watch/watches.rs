@@ -8,13 +8,16 @@ use tokio::task::coop::consume_budget;
 use tonic::Status;
 
 use super::hub::{self, Interest};
+use super::live::Place;
 use super::mailbox::{Address, Delivery, Mailbox, Pause, WatchUpdate};
 use super::memory::{Charge, SharedEvent};
 use super::scans::{self, Reader};
 use crate::auth::{Loaded, Permit};
 use crate::context::Context;
 use crate::errors::{Result, TOO_MANY_REQUESTS};
-use crate::limits::{COMPACTED_WATCHES, FRAGMENT_BYTES, SEARCHED_EVENTS, WATCH_COST_BYTES};
+use crate::limits::{
+    COMPACTED_WATCHES, FRAGMENT_BYTES, GROUPED_BEHIND, SEARCHED_EVENTS, WATCH_COST_BYTES,
+};
 use crate::messages::{Event, WatchCreateRequest, WatchResponse, filter};
 use crate::refusals::Limit;
 
@@ -25,6 +28,8 @@ struct Watch {
     serial: Option<u64>,
     /// The revision that the client has named, or 0.
     start: Revision,
+    /// The revision of the space when the watch was created.
+    created: Revision,
     /// Events up to this revision have no `prev_kv`.
     compacted: Revision,
     permit: Arc<Permit>,
@@ -34,7 +39,7 @@ struct Watch {
     progress_notify: bool,
     /// It has had no event since the last round of notifications.
     idle: bool,
-    _place: Arc<()>,
+    _place: Place,
     _memory: Charge,
 }
 
@@ -61,7 +66,7 @@ pub(crate) struct Watches {
     pub(super) newest: Revision,
     /// Once [`Self::pop`] returns nothing, the attached watches have everything up to here.
     delivered: Revision,
-    /// Those of one bundle of requests, of one revision, or one for each watch.
+    /// Those of one bundle of requests, of one delivery, or one for each watch.
     answers: VecDeque<WatchResponse>,
     /// The memory of the fragments among them.
     fragments: Option<Charge>,
@@ -118,7 +123,6 @@ impl Watches {
         let WatchCreateRequest { key, range_end, prev_kv, fragment, progress_notify, .. } = request;
         let grant = watcher.check_known_policy()?;
         watcher.permit().outlast_key(&grant.loaded);
-        let _place = self.context.front.hub.places.clone();
         let bytes = WATCH_COST_BYTES + 2 * (key.len() + range_end.len());
         let memory = self.context.front.hub.watches.try_charge(bytes);
         let _memory = memory.ok_or_else(|| Limit::Watches.causes(TOO_MANY_REQUESTS))?;
@@ -126,6 +130,7 @@ impl Watches {
         let start = request.start_revision.max(0) as Revision;
         let from = if start > 0 { start } else { current + 1 };
         let interest = Interest { key, range_end, kinds, from, prev_kv };
+        let _place = self.context.front.hub.live.add(&interest);
         self.newest = if self.is_empty() { current } else { self.newest.max(current) };
         self.all.insert(
             request.watch_id,
@@ -133,6 +138,7 @@ impl Watches {
                 interest,
                 serial: None,
                 start,
+                created: current,
                 compacted: 0,
                 permit: watcher.permit().clone(),
                 ticket: Arc::new(request.watch_id),
@@ -295,7 +301,9 @@ impl Watches {
         watch.interest.from = watch.interest.from.max(complete + 1);
         self.newest = self.newest.max(complete);
         match update {
-            WatchUpdate::Events(events) => self.send(id, &events, complete),
+            WatchUpdate::Events(mut events) => {
+                self.send_all(id, events.make_contiguous(), complete)
+            }
             WatchUpdate::Paused(pause) => {
                 self.detach(id);
                 self.paused.insert(id, pause);
@@ -314,8 +322,25 @@ impl Watches {
         }
     }
 
-    /// Turns whole revisions into an answer. Only a single revision is long enough for fragments.
-    fn send(&mut self, id: i64, events: &VecDeque<SharedEvent>, complete: Revision) {
+    /// Turns whole revisions into answers. As in etcd, a watch that keeps up gets one answer for
+    /// each revision, because some programs read only the first event of an answer. Revisions from
+    /// before the watch was created share an answer, and so do those far behind the space.
+    fn send_all(&mut self, id: i64, events: &[SharedEvent], complete: Revision) {
+        let Some(watch) = self.all.get(&id) else { return };
+        let newest = self.newest.max(self.context.front.hub.complete());
+        let last_old = watch.created.max(newest.saturating_sub(GROUPED_BEHIND + 1));
+        let (old, live) =
+            events.split_at(events.partition_point(|event| event.revision() <= last_old));
+        if let Some(last) = old.last() {
+            self.send(id, old, if live.is_empty() { complete } else { last.revision() });
+        }
+        for revision in live.chunk_by(|a, b| a.revision() == b.revision()) {
+            self.send(id, revision, revision[0].revision());
+        }
+    }
+
+    /// Makes one answer of these events. Only a single revision is long enough for fragments.
+    fn send(&mut self, id: i64, events: &[SharedEvent], complete: Revision) {
         let Some(watch) = self.all.get_mut(&id) else { return };
         self.context.front.metrics.events.inc_by(events.len() as u64);
         watch.idle = false;

@@ -132,10 +132,6 @@ fn ports(sources: &Sources) -> Result<PortSettings> {
     ports.advertise = addresses(sources, "advertise-client-urls")?;
     ports.name = sources.get("name").map(Given::text);
     ports.allowed_hosts = items(sources, "host-whitelist")?;
-    // That is etcd's default, so it gets the default of a front end.
-    if ports.allowed_hosts.iter().any(|host| host == "*") {
-        ports.allowed_hosts.clear();
-    }
     ports.tls = tls_policy(sources)?;
     Ok(ports)
 }

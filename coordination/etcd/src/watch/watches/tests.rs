@@ -27,8 +27,12 @@ fn request(watch_id: i64) -> WatchCreateRequest {
 
 /// Delivers one large event of each revision to watch 1.
 fn deliver(watches: &mut Watches, revisions: &[Revision]) {
+    deliver_sized(watches, revisions, FRAGMENT_BYTES / 3);
+}
+
+fn deliver_sized(watches: &mut Watches, revisions: &[Revision], bytes: usize) {
     let event = |revision: &Revision| {
-        let value = vec![0; FRAGMENT_BYTES / 3].into();
+        let value = vec![0; bytes].into();
         let kv = Some(KeyValue { mod_revision: *revision as i64, value, ..Default::default() });
         watches.context.front.hub.events.share(Event { kv, ..Default::default() })
     };
@@ -103,4 +107,19 @@ async fn only_a_revision_that_is_too_long_comes_in_fragments() {
     deliver(&mut watches, &[8, 8, 9, 9, 9, 10]);
     let answers = std::iter::from_fn(|| watches.pop()).map(|it| (it.events.len(), it.fragment));
     assert_eq!(Vec::from_iter(answers), [(2, false), (2, true), (1, false), (1, false)]);
+}
+
+#[tokio::test]
+async fn only_revisions_from_the_past_or_far_behind_share_an_answer() {
+    let (_folder, context) = without_servers();
+    let mut watches = Watches::new(context.clone());
+    let past = WatchCreateRequest { start_revision: 5, ..request(1) };
+    watches.add(&context, past, CURRENT).unwrap();
+    let mut answers_to = |revisions: &[Revision]| {
+        deliver_sized(&mut watches, revisions, 1);
+        let answers = std::iter::from_fn(|| watches.pop());
+        Vec::from_iter(answers.map(|it| (it.header.unwrap().revision, it.events.len())))
+    };
+    assert_eq!(answers_to(&[5, 7, 8, 8, 9]), [(7, 2), (8, 2), (9, 1)]);
+    assert_eq!(answers_to(&[10, 11, 12, 13, 1012]), [(11, 2), (12, 1), (13, 1), (1012, 1)]);
 }
