@@ -1,5 +1,14 @@
-//! One run of a machine (X1, X6, X11): it waits for the host agent, starts QEMU, and notices when
-//! either has ended.
+//! One run of a guest's virtual machine: waits for the host agent, starts QEMU, and notices when
+//! either has ended (X1, X6, X11).
+//!
+//! The *host agent* is the server's trusted process. It shares two memory-mapped files with the
+//! guest, and wakes the guest through a socket, the *doorbell*. A new agent may replace or truncate
+//! those files, and a guest under KVM would not notice. So a machine lives within one connection to
+//! the doorbell: QEMU starts only after the first ring, and the guard replaces the machine when the
+//! connection ends.
+//!
+//! The machine has no network card. A sandboxed process, the *relay*, carries its connections
+//! through a socket pair, the *port*.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, PipeWriter, Read, Write};
@@ -27,17 +36,20 @@ pub(crate) enum Ended {
     HostAgent,
 }
 
-/// Dropping it kills QEMU.
+/// A machine that runs, or that waits for its host agent. Dropping the `Run` kills QEMU.
 pub(crate) struct Run {
-    /// QEMU's command and its end of the port, until it starts.
+    /// QEMU's command and QEMU's end of the port, until QEMU starts.
     waiting: Option<(Command, UnixStream)>,
     qemu: Option<Process>,
     bell_path: PathBuf,
+    /// The connection to the doorbell. QEMU reads a copy of it, and the guard keeps this one to see
+    /// the host agent hang up.
     bell: Option<UnixStream>,
 }
 
 impl Run {
-    /// Also returns the relay's end of the port. The console goes to `log`.
+    /// Prepares the disk and QEMU's command, but starts nothing. Also returns the relay's end of
+    /// the port. The machine's console goes to `log`.
     pub(crate) fn new(
         (machine, sandbox): (&Machine, &Sandbox),
         guest: &Launch,
@@ -49,6 +61,8 @@ impl Run {
         let geometry = sandbox.cluster.geometry(sandbox.me);
         let has_holes = prepare_disk(&paths.snapshot_disk(me), limits.disk)?;
         let files = archive(paths, me).metadata()?.len();
+        // Besides the guest's memory, the machine needs room for its kernel, whose tables grow with
+        // the memory, and for the unpacked boot archive (X11).
         let memory = limits.memory.saturating_add(limits.memory / 20 + KERNEL_MEMORY + files);
         let init = machine.init(&guest.command, limits, tick);
         let words =
@@ -57,6 +71,7 @@ impl Run {
         let address_space = memory.saturating_add(mapped + QEMU_MEMORY);
         let mut command = tied(&words, Tie::Sandboxed { address_space, file: limits.disk });
         command.current_dir(paths.dir()).stderr(log.try_clone()?);
+        // Each further arena of the C library's allocator would take 64 MiB of the address space.
         command.env_clear().env("MALLOC_ARENA_MAX", "1");
         command.env(IMAGE_VARIABLE, &machine.image).env(jail::SERVER_VARIABLE, me.to_string());
         let (port, relays) = UnixStream::pair()?;
@@ -64,28 +79,35 @@ impl Run {
         Ok((Run { waiting, qemu: None, bell_path: paths.bell(me), bell: None }, relays))
     }
 
-    /// Call this often, on the main thread. It never waits.
+    /// Starts QEMU once the host agent is there, and reports the end of either. Never waits.
+    ///
+    /// Call this often, and on the main thread, because QEMU dies with the thread that starts it.
     pub(crate) fn tend(&mut self) -> Option<Ended> {
         let Some((qemu, bell)) = self.qemu.as_mut().zip(self.bell.as_ref()) else {
+            // A QEMU that cannot start counts as one that has ended.
             return self.start_at_first_ring().err().map(|_| Ended::Qemu);
         };
+        // Without flags, `poll` reports only a hang-up or an error. The rings are for QEMU to read.
         let hung_up = poll(&mut [PollFd::new(bell.as_fd(), PollFlags::empty())], PollTimeout::ZERO);
         qemu.ended().map(|_| Ended::Qemu).or((hung_up == Ok(1)).then_some(Ended::HostAgent))
     }
 
-    /// The host agent rings once it has opened its files, which may be new ones.
+    /// Starts QEMU if the host agent has rung. The agent rings once it has opened its files, which
+    /// may be new ones, so an earlier QEMU could map stale files.
     fn start_at_first_ring(&mut self) -> io::Result<()> {
         let bell = self.bell.take().or_else(|| bell::connect(&self.bell_path).ok());
         let Some(mut bell) = bell else { return Ok(()) };
         match bell.read(&mut [0]) {
             Ok(1) => {
                 let (mut command, mut port) = self.waiting.take().ok_or(ErrorKind::NotFound)?;
-                // The relay's patience begins with this byte.
+                // The relay's time limit for the boot begins with this byte, so the wait for the
+                // host agent does not count (X5).
                 port.write_all(&[1])?;
                 command.stdin(OwnedFd::from(bell.try_clone()?)).stdout(OwnedFd::from(port));
                 self.qemu = Some(Process::spawn_session(&mut command)?);
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+            // The agent has hung up before its first ring. The next call connects again.
             _ => return Ok(()),
         }
         self.bell = Some(bell);
@@ -93,15 +115,17 @@ impl Run {
     }
 }
 
-/// The kernel looks for partitions in the first MiB, which the last guest may have written.
+/// Sets the disk's length, and zeroes its first MiB. The machine's kernel looks for partitions
+/// there, and must not parse what the last guest may have written (X11).
 ///
-/// Returns whether the file can get holes. Otherwise QEMU would write zeros where the guest trims.
+/// Returns whether the file can get holes. If not, the disk must refuse trims, because QEMU would
+/// write zeros for them.
 fn prepare_disk(path: &Path, bytes: u64) -> io::Result<bool> {
     let disk = File::options().read(true).write(true).open(path)?;
     let mut start = vec![0; 1 << 20];
     disk.set_len(bytes)?;
     disk.read_exact_at(&mut start, 0)?;
-    // A hole stays, because the host's disk may be full.
+    // Zeros are not written again: that would fill a hole, and the host's disk may be full.
     if start.iter().any(|byte| *byte != 0) {
         start.fill(0);
         disk.write_all_at(&start, 0)?;
