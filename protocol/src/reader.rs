@@ -1,14 +1,41 @@
-//! Turns the records of all streams into committed batches.
+//! Decides which batches of requests are committed, in the same way at every server, although up to
+//! `f` of the `n = 2f + 1` servers lie.
 //!
-//! [`Reader::read`] takes a record and returns its [`RecordEffect`]. [`Reader::take_committed`]
-//! returns the committed batches in sequence. The rules are V0 to V3, B1 and C1 (section 4).
+//! Each server has an untrusted *guest*, which runs this code, and a trusted *host*. The guest is
+//! the *writer* of one append-only log of records, its *stream*. The hosts copy all streams to each
+//! other, so a liar cannot show different records to different servers. But it can write nonsense,
+//! such as a vote for a batch that nobody has proposed. The reader judges each record, and counts
+//! the valid votes in majority quorums, as Paxos and Raft do.
 //!
-//! The result is a pure function of the stream prefixes read. Each record is evaluated once,
-//! against its own causal past. Readers of the same records therefore agree, and further records
-//! never retract a conclusion.
+//! One server, the *sequencer*, leads for a *term*. There are four kinds of record:
 //!
-//! The module `start` starts a reader from a checkpoint, and prunes a running reader to one
-//! (section 6).
+//! * PROPOSE: the sequencer proposes a batch, and votes for it. A valid proposal is *live*. The
+//!   first invalid one makes the term *dead*: no later proposal of that term counts.
+//! * ACCEPT: a vote for all batches of a term up to a number. `f + 1` votes commit a batch.
+//! * CHANGE: the writer leaves a term. The next term's first PROPOSE, its *opening*, cites `f + 1`
+//!   CHANGEs. The highest vote behind these is the new term's *base*, the last batch that it
+//!   inherits.
+//! * ECHO, our addition to the paper's three: a vote like an ACCEPT, which carries a copy of the
+//!   proposal so that a write waits for only one sync of the disks.
+//!
+//! A *chain value* is a hash of all batches up to one, so equal values mean equal histories.
+//!
+//! # What must always hold
+//!
+//! * Readers of the same records agree, in whichever order the streams arrive. The host stamps each
+//!   record with `seen`, a vector clock that says how much of each stream the writer could have
+//!   read. A record is judged once, against that causal past, and never against what else this
+//!   reader happens to know.
+//! * Reading more never retracts a conclusion. In particular, a commit is final.
+//! * The base of a term includes every batch that an earlier term commits, because the `f + 1`
+//!   voters and the `f + 1` cited writers have a server in common.
+//!
+//! These are the rules V0 to V3, B1 and C1 of `docs/internals/protocol/ordering.md`. A call of
+//! `broken` or `is_broken` is a *canary*: it switches a rule off to test the simulator, and is the
+//! constant `false` in production.
+//!
+//! Feed records to [`Reader::read`], and fetch the result with [`Reader::take_committed`]. The
+//! module `start` starts a reader from a checkpoint, and prunes a running reader to one.
 
 mod echoes;
 mod marked;
@@ -40,55 +67,57 @@ use crate::limits::SHARED_PAYLOAD_BYTES;
 pub struct ReadOrder {
     /// The request's id: client, session and count.
     pub id: OrderId,
-    /// Its digest: see [`order::digest`].
+    /// The request's digest: see [`order::digest`].
     pub digest: Digest,
     /// The message. The small messages of a batch share one buffer.
     pub payload: Bytes,
-    /// Whether its client signed it.
+    /// Whether the client signed the request, instead of sending MACs.
     pub signed: bool,
-    /// Whether the request before it in the batch has the same proof, which was verified once.
+    /// Whether the previous request of the batch has the same proof, so that one verification
+    /// covered both.
     pub shares_proof: bool,
 }
 
 /// A committed batch, to be delivered.
 #[derive(Clone, Debug)]
 pub struct CommittedBatch {
-    /// Its number.
+    /// The batch's number.
     pub batch: Batch,
-    /// The chain value after it.
+    /// The chain value after the batch.
     pub chain: Digest,
-    /// The term that proposed it.
+    /// The term in which the batch was proposed.
     pub term: Term,
-    /// When the host of its proposer admitted it.
+    /// When the proposer's host admitted the PROPOSE.
     pub time: Micros,
-    /// How far it advances the lease clock, in microseconds (L1).
+    /// How far the batch advances the clock that times leases, in microseconds (L1).
     pub elapsed: u32,
-    /// Whether this batch takes the history's weight past a multiple of `K`, or has a seal. If so,
-    /// a checkpoint is due here in its term (section 6, G4).
+    /// Whether a checkpoint of the batch's term is due here. That is so if the total weight of all
+    /// requests passes a multiple of the checkpoint weight `K`, or if the batch has a *seal*, the
+    /// request that stops a cluster for a change of its servers or keys (section 6, G4).
     pub due: bool,
-    /// Its requests.
+    /// The batch's requests.
     pub orders: Arc<[ReadOrder]>,
 }
 
 /// Where a term begins (B1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Base {
-    /// The last batch that it takes over.
+    /// The last batch that the term inherits from earlier terms.
     pub batch: Batch,
-    /// The term whose chain it continues; `None` before any vote.
+    /// The earlier term whose chain the new term continues. `None` if no cited writer had voted.
     pub parent: Option<Term>,
-    /// The chain value there.
+    /// The chain value after the inherited batch.
     pub chain: Digest,
 }
 
 /// The effect of a record under the reading rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordEffect {
-    /// A live batch, or opening, of a term.
+    /// The record is a live proposal, or a valid opening, of this term.
     Proposed(Term),
-    /// A vote that counts.
+    /// The record is an ACCEPT or an ECHO that counts as a vote in this term.
     Voted(Term),
-    /// A CHANGE.
+    /// The record is a CHANGE, with which its writer leaves this term.
     Changed(Term),
     /// The reading rules ignore the record.
     Nothing,
@@ -102,26 +131,36 @@ pub use self::RecordEffect as Said;
 pub struct Reader {
     n: usize,
     f: usize,
+    /// How many batches a proposal may be ahead of the last commit of its term (`W` in V2).
     window: u64,
+    /// The weight of the requests between two regular checkpoints (`K` in section 6). Never 0.
     checkpoint_weight: u64,
     writers: Vec<Writer>,
+    /// Term 0 and each term whose first proposal was read, until a checkpoint prunes them.
     terms: BTreeMap<Term, TermState>,
     /// How many distinct writers have a CHANGE of exactly this term.
     changed: BTreeMap<Term, usize>,
+    /// The term after the highest one that `f + 1` writers have left (P4).
     entered: Term,
-    /// The first term that counts: that of the checkpoint that it started from, or was pruned to.
+    /// The first term that counts: the term of the checkpoint that the reader started from, or was
+    /// pruned to.
     oldest: Term,
     /// The bases of open terms. A checkpoint of a term is due at its base.
     bases: BTreeSet<(Batch, Term)>,
     /// Terms that still hold the requests of undelivered batches.
     holding: BTreeSet<Term>,
+    /// The last committed batch, and the term whose votes first committed it. The batch only rises.
     committed: (Term, Batch),
-    /// P8: a vote that is sure to be read.
+    /// The replica's own vote, which is written but may not have been read back yet (P8).
     foreseen: Option<(ServerId, Term, Batch)>,
+    /// The last batch that was handed out for delivery, and its chain value. Never beyond
+    /// `committed`.
     taken: (Batch, Digest),
+    /// The writers' claims to have stored a checkpoint. `f + 1` equal claims make it *stable*.
     claims: Claims,
-    /// The claim of the last record read, and that record's other effect.
+    /// The checkpoint claim of the last record read, if it had one.
     claim: Option<Checkpoint>,
+    /// The effect of the last record read, apart from its claim.
     said: RecordEffect,
     /// Weight of the history at the stable checkpoint.
     stable_history: u64,
@@ -130,10 +169,13 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// A reader that has read nothing. `window` is `W` (V2), `checkpoint_weight` is `K` (section
-    /// 6).
+    /// A reader of `n` streams that has read nothing.
+    ///
+    /// A proposal may be at most `window` batches ahead of the last commit (`W` in V2). A
+    /// checkpoint is due after each `checkpoint_weight` of requests (`K` in section 6).
     pub fn new(cluster: ClusterId, n: usize, window: u64, checkpoint_weight: u64) -> Reader {
-        // C_0 names the cluster: chains of two clusters never meet.
+        // The first chain value is a hash of the cluster's id, so that no two clusters share a
+        // chain value.
         let start = Digest::of(&[&cluster.0]);
         let base = Base { batch: Batch(0), parent: None, chain: start };
         let first = TermState::open(Seq(0), Box::default(), base, 0);
@@ -160,14 +202,15 @@ impl Reader {
         }
     }
 
-    /// Whether a record may be read now: it is its stream's next, and everything that its `seen`
-    /// names has been read (V0).
+    /// Whether a record may be read now: it is the next of its stream, and everything that its
+    /// `seen` names has been read. Otherwise one reader could reject a vote for a proposal that it
+    /// has not read yet, while another reader counts that vote (V0).
     pub fn can_read(&self, stamp: &Stamp) -> bool {
-        let next = self.writers[stamp.writer.index()].read.next() == stamp.seq;
+        let is_next = self.writers[stamp.writer.index()].read.next() == stamp.seq;
         if broken(Canary::V0Seen) {
-            return next;
+            return is_next;
         }
-        next && stamp.seen.iter().zip(&self.writers).all(|(seen, writer)| *seen <= writer.read.0)
+        is_next && stamp.seen.iter().zip(&self.writers).all(|(seen, writer)| *seen <= writer.read.0)
     }
 
     /// Reads a record, for which [`Self::can_read`] must hold.
@@ -184,7 +227,8 @@ impl Reader {
                 said
             }
             Ok(Body::Change(change)) => self.read_change(stamp, change.term),
-            // Hosts admit only well-formed bodies (R1), and ECHOs.
+            // `Body` has only the paper's three kinds. Hosts admit no malformed body (R1), so this
+            // one is an ECHO.
             Err(_) => self.read_echo(record).unwrap_or(RecordEffect::Nothing),
         };
         self.note_mark(record);
@@ -196,19 +240,19 @@ impl Reader {
         self.said
     }
 
-    // V1: a CHANGE closes its writer's segments up to its term.
+    /// Reads a CHANGE, with which its writer leaves `term` and all earlier terms for good (V1).
     fn read_change(&mut self, stamp: &Stamp, term: Term) -> RecordEffect {
         let marked = self.marked_within(term, &stamp.seen);
         let writer = &mut self.writers[stamp.writer.index()];
         if term < writer.segment {
-            return RecordEffect::Nothing; // R1 does not admit it.
+            // The writer has left that term already. No host admits such a CHANGE (R1).
+            return RecordEffect::Nothing;
         }
+        // The writer may have lost its own votes with its disk. So its CHANGE also brings along the
+        // marked votes that it has seen, whoever wrote them (Y6).
         let highest = writer.highest().max(marked.filter(|_| !GuestCanary::Y6OldBase.is_broken()));
         writer.changes.insert(term, ChangeAt { seq: stamp.seq, highest });
-        writer.segment = match broken(Canary::V1Jump) {
-            false => term.next(),
-            true => writer.segment.next(),
-        };
+        writer.segment = if broken(Canary::V1Jump) { writer.segment.next() } else { term.next() };
         let writers = self.changed.entry(term).or_default();
         *writers += 1;
         if *writers == self.f + 1 {
@@ -217,13 +261,14 @@ impl Reader {
         RecordEffect::Changed(term)
     }
 
-    // V2: proposals of term t are in segment t of its sequencer's stream.
+    /// Reads a PROPOSE. It counts only if it is from the term's sequencer, written while the
+    /// sequencer was in that term (V1, V2).
     fn read_propose(&mut self, stamp: &Stamp, propose: &Propose<'_>) -> RecordEffect {
         let term = propose.term;
         let in_segment =
             self.writers[stamp.writer.index()].segment == term || broken(Canary::V1Propose);
         if !in_segment || term.sequencer(self.n) != stamp.writer {
-            return RecordEffect::Nothing; // V1
+            return RecordEffect::Nothing;
         }
         if term < self.oldest {
             return RecordEffect::Nothing; // The term precedes the stable checkpoint.
@@ -240,11 +285,15 @@ impl Reader {
             return RecordEffect::Nothing;
         }
         let empty_opening = opens && propose.orders.is_empty();
-        if !empty_opening && !self.take_original(stamp, term) && !self.extend(stamp, propose) {
+        // An empty opening adds no batch, and an ECHO may have added this batch already.
+        let is_live =
+            empty_opening || self.take_original(stamp, term) || self.extend(stamp, propose);
+        if !is_live {
             if opens {
                 // An opening whose own batch breaks the rule opens nothing.
                 self.terms.insert(term, TermState::dead(stamp.seq));
             } else {
+                // The earlier batches of the term stay live, because they may be committed.
                 self.terms.get_mut(&term).expect("inserted above").kill();
             }
             return RecordEffect::Nothing;
@@ -253,14 +302,17 @@ impl Reader {
             self.bases.insert((self.terms[&term].base().batch, term));
         }
         // A live PROPOSE is its writer's vote (V3).
-        if !(broken(Canary::V3Propose) || opens && broken(Canary::V3Opening)) {
+        let skips_vote = broken(Canary::V3Propose) || opens && broken(Canary::V3Opening);
+        if !skips_vote {
             let last = self.terms[&term].last();
             self.count_vote(stamp, term, last);
         }
         RecordEffect::Proposed(term)
     }
 
-    // V2: the first proposal of a later term must cite f + 1 CHANGEs of the term before.
+    /// Judges the first proposal of a term after term 0, and returns the term as open or as dead.
+    /// The proposal must cite `f + 1` CHANGEs of the term before, so that no sequencer can start a
+    /// term on its own (V2).
     fn opening(&self, stamp: &Stamp, propose: &Propose<'_>) -> TermState {
         let count = propose.evidence.len() + usize::from(broken(Canary::V2EvidenceCount));
         let saw = |cited: &Position| is_in_past(*cited, stamp) || broken(Canary::V2EvidenceSeen);
@@ -268,17 +320,21 @@ impl Reader {
         let base = valid.then(|| self.base_of(propose.term, &propose.evidence)).flatten();
         match base {
             Some(base) => {
-                let of = base.parent.and_then(|parent| self.terms.get(&parent));
-                let history =
-                    of.and_then(|parent| parent.mark(base.batch)).map_or(0, |m| m.history);
+                let parent = base.parent.and_then(|parent| self.terms.get(&parent));
+                let mark = parent.and_then(|parent| parent.mark(base.batch));
+                let history = mark.map_or(0, |mark| mark.history);
                 TermState::open(stamp.seq, stamp.seen.clone(), base, history)
             }
             None => TermState::dead(stamp.seq),
         }
     }
 
-    /// B1: the base that an opening of `term` with this evidence has; `None` if the evidence is not
-    /// CHANGEs of exactly the term before, by distinct writers.
+    /// The base of an opening of `term` that cites `evidence`: the highest vote behind the cited
+    /// CHANGEs. Every reader computes the base, so a lying sequencer cannot leave out a committed
+    /// batch (B1).
+    ///
+    /// Returns `None` unless the evidence consists of CHANGEs of exactly the term before, by
+    /// distinct writers.
     pub fn base_of(&self, term: Term, evidence: &[Position]) -> Option<Base> {
         let before = Term(term.0.checked_sub(1)?);
         let (mut writers, mut votes) = (BTreeSet::new(), Vec::new());
@@ -287,11 +343,13 @@ impl Reader {
             if !writers.insert(cited.writer) && !broken(Canary::V2EvidenceWriters) {
                 return None;
             }
+            // Every cited writer counts. Only the canary narrows this to the sequencer.
             if cited.writer == term.sequencer(self.n) || !broken(Canary::B1OwnVotes) {
                 votes.push(change.highest);
             }
         }
         Some(match highest(votes) {
+            // No cited writer has voted, so nothing is committed, and the history starts afresh.
             None => Base { parent: None, ..self.terms.get(&Term(0))?.base() },
             Some((parent, batch)) => {
                 let chain = self.terms.get(&parent)?.chain_at(batch)?;
@@ -311,10 +369,15 @@ impl Reader {
         (evidence.len() == self.f + 1).then_some(evidence)
     }
 
-    // V2: batches are consecutive, never empty, never more than W past what the term's own votes
-    // commit within the record's past, or past the base.
+    /// Adds the proposed batch to its term, and returns whether the proposal was valid (V2).
+    ///
+    /// Batch numbers must be consecutive, so that a sequencer cannot propose two batches for one
+    /// number. An empty proposal has the number 0, and so fails too. The window bounds the
+    /// uncommitted batches that every reader must hold.
     fn extend(&mut self, stamp: &Stamp, propose: &Propose<'_>) -> bool {
         let base = self.terms[&propose.term].base().batch;
+        // Only the term's own votes move the window, because a reader that starts from a checkpoint
+        // does not know the late votes of earlier terms.
         let committed = self.committed_within(propose.term, &stamp.seen).unwrap_or(base);
         let limit = committed.0.saturating_add(self.window);
         if broken(Canary::V2Consecutive) {
@@ -330,13 +393,17 @@ impl Reader {
         for order in orders.iter() {
             digests.extend_from_slice(&order.digest.0);
         }
-        // C_b = H(C_{b-1} || digest of batch b), over its requests without their MACs.
+        // C_b = H(C_{b-1} || digest of batch b). The digest covers the requests, but not their
+        // MACs.
         let before = term.last_mark();
         let chain = Digest::of(&[&before.chain.0, &Digest::of(&[&digests]).0]);
-        let weight: u64 = orders.iter().map(|o| order::weight(o.payload.len())).sum();
+        let weight: u64 = orders.iter().map(|order| order::weight(order.payload.len())).sum();
         let history = before.history.saturating_add(weight);
-        // G4. The form suffices, so that readers need no key to agree.
-        let due = before.history / self.checkpoint_weight < history / self.checkpoint_weight
+        let passes_multiple =
+            before.history / self.checkpoint_weight < history / self.checkpoint_weight;
+        // Any request in the form of a seal makes a checkpoint due, valid or not, so that readers
+        // need no key to agree (G4).
+        let due = passes_multiple
             || orders.iter().any(|order| seal::split(order.id.client, &order.payload).is_some());
         let live = LiveBatch {
             mark: Mark { seq: stamp.seq, chain, history },
@@ -350,19 +417,22 @@ impl Reader {
         true
     }
 
+    /// Copies the requests out of their record. The small payloads share one buffer, which saves an
+    /// allocation for each.
     fn read_orders(orders: &[order::OrderView<'_>]) -> Arc<[ReadOrder]> {
         let is_small = |payload: &&[u8]| payload.len() <= SHARED_PAYLOAD_BYTES;
         let payloads = orders.iter().map(|order| order.payload).filter(is_small);
         let mut small = Vec::with_capacity(payloads.clone().map(<[u8]>::len).sum());
         payloads.for_each(|payload| small.extend_from_slice(payload));
         let mut small = Bytes::from(small);
-        // R1: the proposer's host has checked the digests.
+        // The proposer's host has checked the digests, so no payload is hashed here (R1).
         let read = |(i, order): (usize, &order::OrderView<'_>)| ReadOrder {
             id: order.id,
             digest: order.digest,
-            payload: match is_small(&order.payload) {
-                true => small.split_to(order.payload.len()),
-                false => Bytes::copy_from_slice(order.payload),
+            payload: if is_small(&order.payload) {
+                small.split_to(order.payload.len())
+            } else {
+                Bytes::copy_from_slice(order.payload)
             },
             signed: matches!(order.proof, order::Proof::Signature(_)),
             shares_proof: i > 0 && orders[i - 1].proof == order.proof,
@@ -375,8 +445,11 @@ impl Reader {
         self.committed_by(term, self.f, |k| self.writers[k].vote_within(term, seen[k]))
     }
 
-    /// C1, Y5: the last batch that `f + 1` writers reach, one of which is the sequencer. `vote`
-    /// gives each writer's highest vote of `term`.
+    /// The last batch that the votes of `f + 1` writers reach (C1). `vote` gives the highest vote
+    /// of `term` for a writer's index.
+    ///
+    /// The sequencer must be one of these writers. ECHOs alone could commit a batch whose PROPOSE
+    /// was lost in a power failure, and a checkpoint needs that PROPOSE in the stream (Y5).
     fn committed_by(
         &self,
         term: Term,
@@ -388,77 +461,93 @@ impl Reader {
             return Some(reached);
         }
         let base = || self.terms.get(&term).map(|state| state.base().batch);
-        Some(vote(term.sequencer(self.n).index()).or_else(base)?.min(reached))
+        // Without a vote, as in term 0 before its first proposal, the sequencer stands at the base.
+        let by_sequencer = vote(term.sequencer(self.n).index()).or_else(base)?;
+        Some(by_sequencer.min(reached))
     }
 
     /// The last batch that is committed by votes among the first `upto` records of each stream.
     pub fn committed_upto(&self, upto: &[u64]) -> Batch {
-        // A later term takes over whatever earlier ones commit.
-        let f = match broken(Canary::R9Proposal) || broken(Canary::R9OwnVote) {
-            false => self.f - usize::from(broken(Canary::R9Quorum)),
-            true => 0,
+        let f = if broken(Canary::R9Proposal) || broken(Canary::R9OwnVote) {
+            0
+        } else {
+            self.f - usize::from(broken(Canary::R9Quorum))
         };
         let committed = |term: &Term| {
             self.committed_by(*term, f, |k| self.writers[k].vote_within(*term, *upto.get(k)?))
         };
+        // The newest term with a commit decides, because it inherits what earlier terms commit.
         self.terms.keys().rev().find_map(committed).unwrap_or_default()
     }
 
-    /// The last batch that a term's own votes commit, if `writer` votes for it up to this batch.
+    /// The last batch that the votes of `term` would commit if `voter` voted for the batches up to
+    /// `upto`.
     pub fn committed_with(&self, (voter, term, upto): (ServerId, Term, Batch)) -> Option<Batch> {
-        self.committed_by(term, self.f, |k| match k == voter.index() {
-            true => Some(upto),
-            false => self.writers[k].vote_within(term, u64::MAX),
+        self.committed_by(term, self.f, |k| {
+            if k == voter.index() {
+                Some(upto)
+            } else {
+                self.writers[k].vote_within(term, u64::MAX)
+            }
         })
     }
 
-    // V3: whether an ACCEPT is a vote.
+    /// Counts an ACCEPT if it is a valid vote. A single vote can decide the next base, so a liar
+    /// must not be able to vote in advance, vote for an invented history, or withdraw a vote (V3).
     fn read_accept(&mut self, stamp: &Stamp, accept: &Accept) -> RecordEffect {
         let (Some(vote), term) = (accept.vote, accept.term) else { return RecordEffect::Nothing };
         let writer = &self.writers[stamp.writer.index()];
         if writer.segment != term && !broken(Canary::V1Vote) {
-            return RecordEffect::Nothing; // V1
+            // A vote in a term that its writer has left could commit a batch that the next term's
+            // base lacks (V1).
+            return RecordEffect::Nothing;
         }
         let Some(state) = self.terms.get(&term) else { return RecordEffect::Nothing };
         let seen = Seq(stamp.seen[term.sequencer(self.n).index()]);
-        let stands = match state.opening() {
+        let has_seen_proposal = match state.opening() {
             Opening::At(opening) => {
                 let saw = |seq| seq <= seen || broken(Canary::V3Unseen);
                 opening <= seen && state.mark(vote.upto).is_some_and(|mark| saw(mark.seq))
             }
             Opening::None => false,
         };
-        let chain = state.chain_at(vote.upto) == Some(vote.chain) || broken(Canary::V3Chain);
-        let rising =
+        let is_on_chain = state.chain_at(vote.upto) == Some(vote.chain) || broken(Canary::V3Chain);
+        let is_rising =
             writer.vote_within(term, stamp.seq.0) <= Some(vote.upto) || broken(Canary::V3Falling);
-        // Y4: the position of a lost proposal is used again.
+        // If only ECHOs hold the batch, its PROPOSE may be lost, and another record may have taken
+        // that position. `seen` then covers the position but not the proposal (Y4).
         let has_original =
             vote.upto <= state.last_original() || GuestCanary::Y4ByPosition.is_broken();
-        if !(stands && has_original && chain && rising) {
+        if !(has_seen_proposal && has_original && is_on_chain && is_rising) {
             return RecordEffect::Nothing;
         }
         self.count_vote(stamp, term, vote.upto);
         RecordEffect::Voted(term)
     }
 
-    // C1: f + 1 votes of one term commit its chain.
+    /// Records a valid vote, and commits what `f + 1` votes of its term now reach (C1).
     fn count_vote(&mut self, stamp: &Stamp, term: Term, upto: Batch) {
         self.writers[stamp.writer.index()].vote(stamp.seq, term, upto);
         self.commit(term);
     }
 
-    /// P8: counts a vote towards commits before its record is read.
+    /// Counts the replica's own vote towards commits before its record is read back, which saves
+    /// the wait for the host. The caller must be sure that the host will admit the record (P8).
     pub fn foresee(&mut self, (writer, term, upto): (ServerId, Term, Batch)) {
+        // Readers will count the vote only if its writer is in that term (V1).
         if self.segment(writer) == term || broken(Canary::P8Behind) {
             self.foreseen = Some((writer, term, upto));
             self.commit(term);
         }
     }
 
+    /// Raises the commit of `term`, and the reader's own, to what the votes now reach.
     fn commit(&mut self, term: Term) {
         let vote = |k: usize| {
-            let foreseen = self.foreseen.filter(|vote| (vote.0.index(), vote.1) == (k, term));
-            self.writers[k].vote_within(term, u64::MAX).max(foreseen.map(|vote| vote.2))
+            let foreseen = self
+                .foreseen
+                .filter(|(voter, voted_term, _)| (voter.index(), *voted_term) == (k, term));
+            self.writers[k].vote_within(term, u64::MAX).max(foreseen.map(|(_, _, upto)| upto))
         };
         let Some(batch) = self.committed_by(term, self.f, vote) else { return };
         if let Some(state) = self.terms.get_mut(&term) {
@@ -481,6 +570,8 @@ impl Reader {
         let (chain, time, due) = (live.mark.chain, live.time, live.cut.is_some());
         let taken = CommittedBatch { batch, term, chain, time, elapsed: live.elapsed, due, orders };
         self.taken = (batch, taken.chain);
+        // This batch number is settled, so free its requests in every term, including terms that
+        // proposed another batch for it.
         let terms = &mut self.terms;
         self.holding.retain(|term| {
             terms.get_mut(term).is_some_and(|state| state.forget_orders_upto(batch))
@@ -488,7 +579,8 @@ impl Reader {
         Some(taken)
     }
 
-    /// The term that holds batch `batch` of `term`'s chain: itself, or one that it continues.
+    /// The term that proposed `batch` of `term`'s chain: `term` itself, or an earlier term from
+    /// which it has inherited the batch.
     fn term_holding(&self, mut term: Term, batch: Batch) -> Term {
         while let Some(base) = self.terms.get(&term).map(TermState::base) {
             match base.parent {
@@ -508,12 +600,13 @@ impl Reader {
         })
     }
 
-    /// Records read of a stream.
+    /// How many records of the writer's stream were read.
     pub fn read_count(&self, writer: ServerId) -> Seq {
         self.writers[writer.index()].read
     }
 
-    /// The segment that a writer is in (V1).
+    /// The only term in which the writer may now propose and vote: the one after its last CHANGE.
+    /// That part of its stream is called a *segment* (V1).
     pub fn segment(&self, writer: ServerId) -> Term {
         self.writers[writer.index()].segment
     }
@@ -523,7 +616,8 @@ impl Reader {
         self.writers[writer.index()].vote_within(term, u64::MAX)
     }
 
-    /// The newest term that `f + 1` CHANGEs of the one before let a replica enter (P4).
+    /// The newest term that a replica may enter, because `f + 1` writers have left the term before
+    /// (P4).
     pub fn entered(&self) -> Term {
         self.entered
     }
@@ -538,14 +632,18 @@ impl Reader {
         self.terms.get(&term)
     }
 
-    /// Q11: the last live batch of the highest open term, or its base. No later batch is committed
-    /// anywhere, unless its proposal is unread.
+    /// The last live batch of the highest open term, or that term's base. No later batch is
+    /// committed anywhere, unless its proposal is unread. A guest that has executed this batch
+    /// therefore hides no write from a query (Q11).
     pub(crate) fn last_live(&self) -> Batch {
         let from = if broken(Canary::Q11EnteredTerm) { self.entered } else { Term(0) };
         let highest = self.terms.range(from..).rfind(|(_, term)| term.is_open());
-        highest.map_or(Batch(0), |(_, term)| match GuestCanary::Y4QueriesSkipEchoes.is_broken() {
-            false => term.last(),
-            true => term.last_original(),
+        highest.map_or(Batch(0), |(_, term)| {
+            if GuestCanary::Y4QueriesSkipEchoes.is_broken() {
+                term.last_original()
+            } else {
+                term.last()
+            }
         })
     }
 

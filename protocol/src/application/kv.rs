@@ -10,8 +10,15 @@
 //! | `G` get | `V` and the value; `N`: there is none |
 //! | `D` delete | `K`: done; `N`: there was none |
 //!
-//! Any other request gets the reply `?`. Keys are assigned to buckets by digest. A bucket's
-//! snapshot chunk is rebuilt only if the bucket changed.
+//! Any other request gets the reply `?`.
+//!
+//! Servers take snapshots often, and encoding the whole table each time would stall them. So
+//! snapshots are incremental: keys are assigned to buckets by their hash, each bucket is one chunk,
+//! and a chunk is rebuilt only if its bucket has changed.
+//!
+//! What must always hold: equal tables give equal chunks, whatever their history, because servers
+//! compare the digests of their snapshots. Hence the maps are sorted, empty buckets are left out,
+//! and every change of a bucket clears its cached chunk.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +29,8 @@ use shared_registers::crypto::Digest;
 use super::{Application, Delivered};
 use crate::limits::KV_BYTES;
 
-/// The number of buckets. More buckets make a change cheaper, and the manifest longer.
+/// The number of buckets. With more buckets, a change rebuilds a smaller chunk, but each snapshot
+/// has a longer list of chunks.
 const BUCKETS: u16 = 1 << 14;
 /// Bytes charged per entry in addition to key and value. This bounds the number of entries.
 const ENTRY_COST: usize = 64;
@@ -37,8 +45,9 @@ struct Bucket {
 /// A table of keys and values.
 #[derive(Default)]
 pub struct KeyValue {
-    /// Those that were ever used.
+    /// The buckets that any request has touched, by number. Some may be empty.
     buckets: BTreeMap<u16, Bucket>,
+    /// The sum of the [`cost`] of all entries. A put is refused if this would exceed [`KV_BYTES`].
     bytes: usize,
 }
 
@@ -52,7 +61,7 @@ fn cost(key: &[u8], value: &[u8]) -> usize {
 }
 
 impl KeyValue {
-    /// The request that puts `value` at `key`, of at most 65,535 bytes.
+    /// The request that puts `value` at `key`. The key must have at most 65,535 bytes.
     pub fn put(key: &[u8], value: &[u8]) -> Vec<u8> {
         let mut request = Self::request(b'P', key);
         request.extend_from_slice(value);
@@ -69,8 +78,8 @@ impl KeyValue {
         Self::request(b'D', key)
     }
 
-    fn request(what: u8, key: &[u8]) -> Vec<u8> {
-        let mut request = vec![what];
+    fn request(operation: u8, key: &[u8]) -> Vec<u8> {
+        let mut request = vec![operation];
         request.put_u16(key.len() as u16);
         request.extend_from_slice(key);
         request
@@ -78,12 +87,12 @@ impl KeyValue {
 
     fn apply(&mut self, request: &[u8]) -> Result<Vec<u8>, Malformed> {
         let mut from = Reader::new(request);
-        let what = from.u8()?;
+        let operation = from.u8()?;
         let len = usize::from(from.u16()?);
         let (key, value) = (from.bytes(len)?, from.bytes(from.left())?);
         let bucket = self.buckets.entry(bucket_of(key)).or_default();
         let old = bucket.entries.get(key);
-        Ok(match what {
+        Ok(match operation {
             b'G' if value.is_empty() => match old {
                 Some(value) => [b"V", &value[..]].concat(),
                 None => b"N".to_vec(),
@@ -112,9 +121,11 @@ impl KeyValue {
 }
 
 impl Bucket {
+    /// The bucket's snapshot chunk. An unchanged bucket returns the same buffer, which the server
+    /// then need not hash again.
     fn chunk(&mut self) -> Bytes {
         let entries = &self.entries;
-        let made = self.chunk.get_or_insert_with(|| {
+        let cached = self.chunk.get_or_insert_with(|| {
             let mut chunk = Vec::new();
             for (key, value) in entries {
                 chunk.put_u32(key.len() as u32);
@@ -124,7 +135,7 @@ impl Bucket {
             }
             chunk.into()
         });
-        made.clone()
+        cached.clone()
     }
 }
 
@@ -137,24 +148,27 @@ impl Application for KeyValue {
         self.apply(message.payload).unwrap_or_else(|Malformed| b"?".to_vec())
     }
 
-    /// One chunk per bucket that is not empty.
+    /// One chunk per bucket that is not empty. A server that has restored a snapshot lacks the
+    /// empty buckets of the others, and must still give the same chunks.
     fn snapshot(&mut self) -> Vec<Bytes> {
         let used = self.buckets.values_mut().filter(|bucket| !bucket.entries.is_empty());
         used.map(Bucket::chunk).collect()
     }
 
     fn restore(&mut self, chunks: &[Bytes]) -> Result<(), Malformed> {
+        // A new table is built, so that a malformed chunk leaves the state unchanged.
         let mut table = KeyValue::default();
         for chunk in chunks {
             let mut from = Reader::new(chunk);
             while from.left() > 0 {
-                let (key, value) = (from.u32()? as usize, from.u32()? as usize);
-                let (key, value) = (from.bytes(key)?, from.bytes(value)?);
+                let (key_len, value_len) = (from.u32()? as usize, from.u32()? as usize);
+                let (key, value) = (from.bytes(key_len)?, from.bytes(value_len)?);
                 table.bytes += cost(key, value);
                 let bucket = table.buckets.entry(bucket_of(key)).or_default();
                 if bucket.entries.insert(key.to_vec(), value.to_vec()).is_some() {
                     return Err(Malformed);
                 }
+                // `snapshot` makes one chunk of each bucket, so this chunk can serve as the cache.
                 bucket.chunk = Some(chunk.clone());
             }
         }

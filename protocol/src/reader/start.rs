@@ -1,19 +1,35 @@
-//! Starts a reader from a checkpoint, and prunes a running reader to one (section 6).
-//! [`Reader::start_at`] produces a [`Start`], and [`Reader::from_start`] builds a reader from it.
+//! Lets a reader do without old records: starts a reader from a checkpoint, and prunes a running
+//! reader to one (section 6, `docs/internals/protocol/checkpoints.md`).
 //!
-//! Let the checkpoint be `(t, b)`, so the votes of term `t` commit batch `b`. A `Start` holds:
+//! Each server writes its proposals and votes to an append-only *stream*, which must fit into a
+//! ring of fixed size. So a snapshot replaces the old records, as in Raft's log compaction. A
+//! checkpoint `(t, b)` names a batch `b` that the votes of term `t` commit. Its *cut* says how many
+//! records of each stream it covers: those that the proposal of `b` had seen, or the term's opening
+//! if `b` is the *base*, the last batch that `t` inherits. A checkpoint is *stable* once `f + 1`
+//! servers have claimed it.
 //!
-//! * term `t`, with the part of its chain that is needed to evaluate records after the cut;
-//! * each writer's position, last CHANGE and highest vote of `t`;
-//! * whether term `t + 1` is dead.
+//! What must always hold: a reader that starts at the cut judges every later record exactly as a
+//! reader of the full streams does. Otherwise a restarted server could commit other batches than
+//! its peers. And a [`Start`] depends only on the checkpoint, not on how far its reader had read,
+//! because `f + 1` servers must claim the same digest of it.
 //!
-//! This is enough. The `f + 1` committing votes follow the record that proposed `b`, so they lie
-//! after the cut. So do their writers' CHANGEs of `t` or later. At most `f` writers thus have such
-//! a CHANGE within the cut, none has one of `t + 1` (R1), and no term after `t` is open. A later
-//! term's evidence cites one of the voters (section 8). Its base is therefore at least `(t, b)`,
-//! and its `seen` covers the cut. Terms before `t` can commit only what `base(t)` already holds.
+//! [`Reader::start_at`] produces a `Start`, and [`Reader::from_start`] builds a reader from it. A
+//! `Start` holds:
+//!
+//! * term `t`, with the part of its hash chain that is needed to judge records after the cut;
+//! * each writer's position, highest vote of `t`, and last CHANGE (the record that leaves a term);
+//! * whether term `t + 1` is *dead*, because its first proposal was invalid.
+//!
+//! # Why this is enough
+//!
+//! The `f + 1` committing votes follow the record that proposed `b`, so they lie after the cut. So
+//! do their writers' CHANGEs of `t` or later. At most `f` writers thus have such a CHANGE within
+//! the cut, none has one of `t + 1` (R1), and no term after `t` is open. A later term's opening
+//! cites one of the voters (section 8). Its base is therefore at least `(t, b)`, and it has seen
+//! the whole cut. Terms before `t` can commit only what the base of `t` already holds.
 //!
 //! Pruning discards everything else, so the records after the stable cut bound a reader's memory.
+//! Conditions with `broken` switch a rule off to test the simulator, and are `false` in production.
 
 use shared_registers::checkpoint::Claims;
 use shared_registers::codec::{Malformed, Put, Reader as Bytes};
@@ -29,38 +45,43 @@ use crate::canary::{Canary, broken};
 /// One stream at the cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriterStart {
-    /// Records within the cut.
+    /// How many records of the stream lie within the cut.
     pub read: Seq,
-    /// The last CHANGE among them: its place and its term. The segment follows from it (V1).
+    /// The position and the term of the last CHANGE within the cut. The writer is in the term after
+    /// that one (V1).
     pub change: Option<(Seq, Term)>,
-    /// The writer's highest vote of the term among them, unless it is below [`Start::floor`]: such
-    /// a vote decides nothing any more, and not every reader knows of it.
+    /// The writer's highest vote of the checkpoint's term within the cut, unless it is below
+    /// [`Start::floor`]: such a vote decides nothing any more, and not every reader knows of it.
     pub vote: Option<Batch>,
 }
 
-/// What a reader starts from.
+/// All that a reader must know of the records within a checkpoint's cut. It is part of the
+/// snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Start {
     /// The checkpoint's term, whose own votes commit the batch.
     pub term: Term,
-    /// The record that opened it; 0 for term 0.
+    /// The position of the record that opened the term; 0 for term 0.
     pub opening: Seq,
-    /// Where it began (B1).
+    /// Where the term began (B1).
     pub base: Base,
     /// The checkpoint's batch, and the chain there.
     pub batch: (Batch, Mark),
-    /// The last batch that the term's own votes commit within the cut, or the base: votes below it
-    /// decide nothing (C1: `f + 1` writers are there already).
+    /// The last batch that the term's own votes commit within the cut, or the base. Votes below it
+    /// decide nothing, because `f + 1` writers are there already (C1).
     pub floor: (Batch, Mark),
-    /// The chain at each batch after the floor and before the checkpoint's: votes for these that
-    /// come after the cut still move V2's window. At most `W` of them.
+    /// The chain at each batch after the floor and before the checkpoint's batch. Votes for these
+    /// batches may come after the cut, and must be checked, because they move the window of `W`
+    /// batches that a sequencer may propose ahead (V2). There are at most `W`.
     pub kept: Vec<Mark>,
-    /// Whether term `t + 1` is dead already.
+    /// Whether the term after the checkpoint's is dead already. The record that killed it lies
+    /// within the cut, so a starting reader could not find out.
     pub next_dead: bool,
-    /// Each stream.
+    /// The state of each stream at the cut, by server.
     pub writers: Vec<WriterStart>,
 }
 
+/// The size of an encoded [`Mark`]: position (8), chain value (32) and weight (8).
 const MARK_BYTES: usize = 48;
 
 fn put_mark(out: &mut Vec<u8>, mark: &Mark) {
@@ -69,7 +90,7 @@ fn put_mark(out: &mut Vec<u8>, mark: &Mark) {
     out.put_u64(mark.history);
 }
 
-fn mark(from: &mut Bytes<'_>) -> Result<Mark, Malformed> {
+fn decode_mark(from: &mut Bytes<'_>) -> Result<Mark, Malformed> {
     let (seq, chain) = (Seq(from.u64()?), Digest(*from.array()?));
     Ok(Mark { seq, chain, history: from.u64()? })
 }
@@ -80,7 +101,7 @@ fn put_option(out: &mut Vec<u8>, value: Option<u64>) {
 }
 
 /// Decodes an option. An absent value must be zero, so that the encoding is unique.
-fn option(from: &mut Bytes<'_>) -> Result<Option<u64>, Malformed> {
+fn decode_option(from: &mut Bytes<'_>) -> Result<Option<u64>, Malformed> {
     match (from.u8()?, from.u64()?) {
         (0, 0) => Ok(None),
         (1, value) => Ok(Some(value)),
@@ -89,7 +110,7 @@ fn option(from: &mut Bytes<'_>) -> Result<Option<u64>, Malformed> {
 }
 
 impl Start {
-    /// Per stream, how many records it covers.
+    /// For each stream, how many records the checkpoint covers.
     pub fn cut(&self) -> Vec<u64> {
         self.writers.iter().map(|writer| writer.read.0).collect()
     }
@@ -121,22 +142,25 @@ impl Start {
     /// Decodes a `Start` for `n` servers from the front of `from`.
     pub fn decode(from: &mut Bytes<'_>, n: usize) -> Result<Start, Malformed> {
         let (term, opening) = (Term(from.u64()?), Seq(from.u64()?));
-        let (batch, parent) = (Batch(from.u64()?), option(from)?.map(Term));
+        let (batch, parent) = (Batch(from.u64()?), decode_option(from)?.map(Term));
         let base = Base { batch, parent, chain: Digest(*from.array()?) };
-        let batch = (Batch(from.u64()?), mark(from)?);
-        let floor = (Batch(from.u64()?), mark(from)?);
+        let batch = (Batch(from.u64()?), decode_mark(from)?);
+        let floor = (Batch(from.u64()?), decode_mark(from)?);
         let count = from.u32()? as usize;
+        // The count is untrusted, so refuse one that the remaining bytes cannot hold.
         if count > from.left() / MARK_BYTES {
             return Err(Malformed);
         }
-        let kept = (0..count).map(|_| mark(from)).collect::<Result<Vec<_>, _>>()?;
-        // The floor and what is kept lead from the base to the batch before the checkpoint's.
-        let reaches = floor.0.0.checked_add(count as u64);
-        let at_base = batch.0 == base.batch && reaches == Some(base.batch.0);
-        if !at_base && reaches.and_then(|last| last.checked_add(1)) != Some(batch.0.0)
-            || floor.0 < base.batch
-            || term == Term(u64::MAX)
-        {
+        let kept = (0..count).map(|_| decode_mark(from)).collect::<Result<Vec<_>, _>>()?;
+        // The kept marks must lead from the floor to just before the checkpoint's batch, whose
+        // proposal is read again. A checkpoint at the base has no such proposal, and keeps none.
+        let last_kept = floor.0.0.checked_add(count as u64);
+        let at_base = batch.0 == base.batch && last_kept == Some(base.batch.0);
+        let is_gapless =
+            at_base || last_kept.and_then(|last| last.checked_add(1)) == Some(batch.0.0);
+        // `from_start` needs the number of the next term.
+        let has_next_term = term != Term(u64::MAX);
+        if !is_gapless || floor.0 < base.batch || !has_next_term {
             return Err(Malformed);
         }
         let next_dead = match from.u8()? {
@@ -149,20 +173,22 @@ impl Start {
         }
         let writer = |_| {
             let read = Seq(from.u64()?);
-            let change = match (option(from)?, option(from)?) {
+            let change = match (decode_option(from)?, decode_option(from)?) {
                 (Some(seq), Some(term)) if seq <= read.0 => Some((Seq(seq), Term(term))),
                 (None, None) => None,
                 _ => return Err(Malformed),
             };
-            Ok(WriterStart { read, change, vote: option(from)?.map(Batch) })
+            Ok(WriterStart { read, change, vote: decode_option(from)?.map(Batch) })
         };
         let writers = (0..n).map(writer).collect::<Result<Vec<_>, _>>()?;
         Ok(Start { term, opening, base, batch, floor, kept, next_dead, writers })
     }
 
-    /// The term, as it stands at the cut.
+    /// The checkpoint's term, as it stands at the cut. The checkpoint's own batch is not added
+    /// here: its proposal is the sequencer's first record after the cut, and will be read.
     fn term_state(&self) -> TermState {
         let at_base = self.batch.0 == self.base.batch;
+        // Only for a checkpoint at the base is the cut what the opening had seen.
         let seen = if at_base { self.cut().into() } else { Box::default() };
         let mut state = TermState::open(self.opening, seen, self.base, 0);
         state.prune(self.floor.0, self.floor.1);
@@ -190,8 +216,8 @@ impl Start {
 }
 
 impl Reader {
-    /// A reader that starts from the stable checkpoint that `start` is of. The rest is as in
-    /// [`Self::new`].
+    /// A reader that continues after the checkpoint `stable`, whose snapshot holds `start`. The
+    /// other arguments are as in [`Self::new`].
     pub fn from_start(
         cluster: ClusterId,
         window: u64,
@@ -208,7 +234,9 @@ impl Reader {
             let sequencer = &start.writers[term.next().sequencer(n).index()];
             reader.terms.insert(term.next(), TermState::dead(sequencer.read));
         }
-        let changed = start.writers.iter().filter(|w| w.change.is_some_and(|c| c.1 == term));
+        // CHANGEs within the cut still count towards the `f + 1` that end the term.
+        let has_left = |writer: &&WriterStart| writer.change.is_some_and(|(_, left)| left == term);
+        let changed = start.writers.iter().filter(has_left);
         reader.changed = [(term, changed.count())].into();
         if let Some(batch) = reader.committed_within(term, &start.cut())
             && let Some(state) = reader.terms.get_mut(&term)
@@ -216,6 +244,8 @@ impl Reader {
             state.commit(batch);
         }
         (reader.entered, reader.oldest) = (term, term);
+        // The votes that commit the checkpoint's batch are not read yet, but the snapshot includes
+        // that batch, so it must not be delivered again.
         reader.committed = (term, start.batch.0);
         reader.taken = (start.batch.0, start.batch.1.chain);
         reader.claims = Claims::new(n, Some(stable));
@@ -235,8 +265,8 @@ impl Reader {
         let (cut, base) = (self.cut_at(term, batch)?, state.base());
         let floor = self.committed_within(term, cut).unwrap_or(base.batch);
         let kept = (floor.0 + 1..batch.0).map(|batch| state.mark(Batch(batch)).copied());
-        let next = self.terms.get(&term.next()).filter(|next| next.opening() == Opening::None);
-        let of_next = cut[term.next().sequencer(self.n).index()];
+        let dead_next = self.terms.get(&term.next()).filter(|next| next.opening() == Opening::None);
+        let next_sequencer_cut = cut[term.next().sequencer(self.n).index()];
         let writers = self.writers.iter().zip(cut).map(|(writer, read)| WriterStart {
             read: Seq(*read),
             change: writer
@@ -258,7 +288,8 @@ impl Reader {
             batch: (batch, *state.mark(batch)?),
             floor: (floor, *state.mark(floor)?),
             kept: kept.collect::<Option<_>>()?,
-            next_dead: next.is_some_and(|next| next.declared().0 <= of_next)
+            // An invalid opening after the cut is left out, because not every reader has read it.
+            next_dead: dead_next.is_some_and(|next| next.declared().0 <= next_sequencer_cut)
                 && !broken(Canary::S6NextDead),
             writers: writers.collect(),
         })
@@ -270,6 +301,7 @@ impl Reader {
         self.cut_at(term, batch).filter(|_| state.committed() >= Some(batch))
     }
 
+    /// The cut of the checkpoint that is due at `(term, batch)`, committed or not.
     fn cut_at(&self, term: Term, batch: Batch) -> Option<&[u64]> {
         let cut = self.terms.get(&term)?.cut(batch);
         if broken(Canary::S6Cut) {
@@ -280,14 +312,18 @@ impl Reader {
         cut
     }
 
-    /// Open terms whose base is the last batch that was taken: a checkpoint is due there in each.
+    /// The open terms whose base is `batch` with the chain value `chain`. A checkpoint is due there
+    /// in each, so that rings do not fill up when terms change without ordering anything.
     pub fn based_on(&self, batch: Batch, chain: Digest) -> impl Iterator<Item = Term> {
         let bases = self.bases.range((batch, Term(0))..=(batch, Term(u64::MAX)));
-        let same = move |term: &Term| self.terms.get(term).is_some_and(|s| s.base().chain == chain);
-        bases.map(|(_, term)| *term).filter(same)
+        let is_on_chain = move |term: &Term| {
+            self.terms.get(term).is_some_and(|state| state.base().chain == chain)
+        };
+        bases.map(|(_, term)| *term).filter(is_on_chain)
     }
 
-    // Section 6: counts a claim.
+    /// Counts a writer's claim to have stored a checkpoint. If that makes the checkpoint stable,
+    /// notes the weight of the history there.
     pub(super) fn read_claim(&mut self, stamp: &Stamp, claim: Option<Checkpoint>) {
         self.claim = claim;
         let Some(claim) = &self.claim else { return };
@@ -309,7 +345,7 @@ impl Reader {
         self.claims.stable()
     }
 
-    /// Whether `cut` lies after the last stable one.
+    /// Whether `cut` lies after the cut of the last stable checkpoint, or none is stable yet.
     pub fn is_news(&self, cut: &[u64]) -> bool {
         self.stable().is_none_or(|stable| {
             *stable.cut != *cut && cut.iter().zip(&stable.cut).all(|(new, old)| new >= old)
@@ -325,7 +361,8 @@ impl Reader {
     /// The weight of the requests between the stable checkpoint and `base`.
     pub fn weight_at(&self, base: &Base) -> u64 {
         let parent = base.parent.and_then(|parent| self.terms.get(&parent));
-        let history = parent.and_then(|parent| parent.mark(base.batch)).map_or(0, |m| m.history);
+        let mark = parent.and_then(|parent| parent.mark(base.batch));
+        let history = mark.map_or(0, |mark| mark.history);
         history.saturating_sub(self.stable_history)
     }
 
@@ -338,7 +375,9 @@ impl Reader {
             return;
         }
         // More than f faulty servers can make an invalid checkpoint stable. Do not prune then.
-        let start = self.start_at(term, batch).filter(|start| Some(&start.cut()) == self.cut());
+        let start =
+            self.start_at(term, batch).filter(|start| Some(&start.cut()) == self.stable_cut());
+        // Noted even without a `Start`, so that later calls do not try the same checkpoint again.
         self.pruned = Some((term, batch));
         let Some(start) = start else { return };
         self.terms = self.terms.split_off(&term);
@@ -346,15 +385,15 @@ impl Reader {
             state.prune(start.floor.0, start.floor.1);
         }
         self.changed = self.changed.split_off(&term);
-        self.bases.retain(|(_, of)| *of >= term);
-        self.holding.retain(|of| *of >= term);
+        self.bases.retain(|(_, based_term)| *based_term >= term);
+        self.holding.retain(|holder| *holder >= term);
         self.oldest = self.oldest.max(term);
         for (writer, start) in self.writers.iter_mut().zip(&start.writers) {
             writer.prune(term, start.read.0);
         }
     }
 
-    fn cut(&self) -> Option<&Vec<u64>> {
+    fn stable_cut(&self) -> Option<&Vec<u64>> {
         self.claims.stable().map(|stable| &stable.cut)
     }
 
