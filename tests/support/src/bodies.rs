@@ -1,4 +1,5 @@
-//! Builds encoded record bodies (PROPOSE, ACCEPT, CHANGE) for tests to write in place of a guest.
+//! Builds encoded record bodies for tests to write in place of a guest: the paper's PROPOSE, ACCEPT
+//! and CHANGE. The fourth kind, ECHO, is a vote that a host fills, and is not built here.
 
 use protocol::bodies::{EncodeBody, encode_paths};
 use protocol::messages::OrderMessage;

@@ -1,6 +1,7 @@
 //! Checks the registers of all hosts, record by record (section 2).
 //!
-//! * **R1** Every record is a PROPOSE, an ACCEPT or a permitted CHANGE.
+//! * **R1** Every record is a PROPOSE, an ACCEPT or a permitted CHANGE, as in the paper, or an
+//!   ECHO, which is a vote that holds a copy of its PROPOSE.
 //! * **R2** The stamp names the writer.
 //! * **R3** Every host holds a prefix of the sequence that the writer's host admitted.
 //! * **R4** `seen` equals what the host had exposed. A record is exposed after its causal past.

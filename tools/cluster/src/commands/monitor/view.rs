@@ -83,7 +83,8 @@ struct Report {
     delivered: u64,
     chain: String,
     links: Vec<u16>,
-    /// Proposals, votes and changes in its stream.
+    /// The PROPOSEs, votes and CHANGEs in the server's stream. A vote is an ACCEPT, or an ECHO that
+    /// takes its place.
     records: [u64; 3],
     stream_bytes: u64,
     /// The use of its memory and of its disk, in percent of their limits.
