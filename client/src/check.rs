@@ -1,9 +1,10 @@
 //! A test for an application of your own, which runs without a cluster (J10).
 //!
 //! An application that is not deterministic, or that leaves state out of its snapshot, works in a
-//! short trial. It stops a cluster much later, when guests compare snapshots or one of them
-//! restarts. [`check`] finds such faults by differential testing: one instance keeps running, as a
-//! healthy guest does, and the other restarts before every request.
+//! short trial. It stops a cluster much later, when the guests (the processes that run it on each
+//! server) compare snapshots or one of them restarts. [`check`] finds such faults by differential
+//! testing: one instance keeps running, as a healthy guest does, and the other restarts before
+//! every request. Both must give the same replies and snapshots at every step.
 
 mod damage;
 
@@ -24,7 +25,7 @@ const CLOCK_GAP: Duration = Duration::from_secs(1);
 const START: Micros = Micros(1_600_000_000_000_000);
 /// The delivery time and the lease clock advance by this much with each request.
 const REQUEST_GAP: Micros = Micros::from_ms(10);
-/// A message shows so many bytes of a request, a reply or a chunk.
+/// A failure message shows this many bytes of a request, a reply or a chunk.
 const SHOWN_BYTES: usize = 100;
 
 const BE_DETERMINISTIC: &str = "Use `BTreeMap` and `BTreeSet` in place of `HashMap` and \
@@ -66,14 +67,15 @@ pub fn check<A: Application>(new: impl Fn() -> A, requests: &[impl AsRef<[u8]>])
 
 /// One request that both instances execute.
 struct Step<'a> {
-    /// The place of `original` in the developer's list.
+    /// The index of `original` in the developer's list.
     index: usize,
     original: &'a [u8],
     damage: Option<Damage>,
     client: ClientId,
 }
 
-/// The developer's requests come first, because a damaged copy may change what later ones do.
+/// Lists all that the instances execute. The developer's requests come first, because a damaged
+/// copy may change what later ones do.
 fn steps<'a>(requests: &[&'a [u8]]) -> Vec<Step<'a>> {
     let step = |index: usize, damage, client| Step {
         index,
@@ -169,18 +171,21 @@ impl Summary {
         let both = [self, other];
         let show = |bytes: Option<&Excerpt>| bytes.map_or("none".into(), Excerpt::to_string);
         if self.read != other.read {
-            return Some(("the result of `query`".into(), both.map(|of| show(of.read.as_ref()))));
+            let values = both.map(|summary| show(summary.read.as_ref()));
+            return Some(("the result of `query`".into(), values));
         }
         if self.reply != other.reply {
-            return Some(("the reply".into(), both.map(|of| of.reply.to_string())));
+            return Some(("the reply".into(), both.map(|summary| summary.reply.to_string())));
         }
         let chunks = self.chunks.len().max(other.chunks.len());
         let at = (0..chunks).find(|&at| self.chunks.get(at) != other.chunks.get(at))?;
-        Some((format!("chunk {at} of the snapshot"), both.map(|of| show(of.chunks.get(at)))))
+        let name = format!("chunk {at} of the snapshot");
+        Some((name, both.map(|summary| show(summary.chunks.get(at)))))
     }
 }
 
-/// Stands for some bytes in comparisons and in messages.
+/// Stands for bytes that are too many to keep: the digest serves comparisons, and the start serves
+/// failure messages.
 #[derive(PartialEq)]
 struct Excerpt {
     start: Vec<u8>,

@@ -1,6 +1,13 @@
 //! The configuration of a client: its id, its keys, the servers and the time-outs.
 //!
-//! `cluster.toml` and the client's key file go in. A [`ClientConfig`] comes out.
+//! [`ClientConfig`] joins `cluster.toml` and the client's key file, and checks that they fit, so
+//! that a wrong file fails here with advice, and not later as a time-out. There is always one
+//! request key and one connection key for each server.
+//!
+//! The configuration also chooses the client's *session*, the series in which its requests are
+//! counted. Servers recognize a repeated request by its session and count. By default a client
+//! starts a new session, which ends the earlier ones of its key. It can instead share the key
+//! ([`ClientConfig::in_lane`]), or continue an earlier session ([`ClientConfig::resume`]).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -36,7 +43,8 @@ pub struct ClientConfig {
     /// The maximum number of requests in flight. Further requests wait. The range is 1 to
     /// [`MAX_IN_FLIGHT`], the number of replies that servers keep for a client that retries.
     pub max_in_flight: usize,
-    /// Servers that are sent no requests get a note of about one request per interval (P7).
+    /// A server that is sent no requests is told of about one request per this interval, so that it
+    /// notices a sequencer that ignores this client (P7).
     pub(crate) note_every: Micros,
     /// Requests per second that a server reads from this client. 0 means no limit.
     pub(crate) rate: u64,
@@ -49,22 +57,26 @@ pub struct ClientConfig {
     pub(crate) f: usize,
     /// `HOST:PORT` of each server. The name is resolved for every connection attempt.
     pub(crate) servers: Vec<String>,
+    /// By server, the request keys. The server's host checks the MAC of a request with that key.
     pub(crate) order_keys: Vec<MacKey>,
     pub(crate) signing: Secret,
     /// Whether requests are always signed. Otherwise signing starts when a server asks for it.
     pub(crate) signs: bool,
-    /// By server, the keys for connections: reply keys, or request keys for tickets (E6).
+    /// By server, the keys that authenticate connections. These are the fixed reply keys, or the
+    /// request keys if each connection gets its own expiring key, a ticket (E6).
     pub(crate) connection_keys: Vec<MacKey>,
     pub(crate) key_kind: KeyKind,
     pub(crate) max_payload_bytes: usize,
     pub(crate) key_file: String,
     /// The first request to resend, if this client resumes a session.
     pub(crate) resume: Option<OrderId>,
-    /// Set if this client shares its key.
+    /// Set if this client shares its key with other processes. Says what to do if the cluster does
+    /// not allow that.
     pub(crate) lane: Option<Fallback>,
     /// See [`Self::with_full_window`].
     pub(crate) full_window: bool,
-    /// The key that signs plans. Without it, the client follows none (G8).
+    /// The key that signs plans, which describe the cluster's next servers and keys. Without it,
+    /// the client follows no plan (G8).
     pub(crate) admin_key: Option<PublicKey>,
     /// The folder in which the client saves a plan that it has followed.
     pub(crate) dir: Option<PathBuf>,
@@ -112,6 +124,8 @@ impl ClientConfig {
         keys: &ClientKeys,
     ) -> Result<ClientConfig, ConfigError> {
         let key_file = format!("keys/client-{client}.key");
+        // After a change of servers or keys, the request keys derive from the plan in
+        // `cluster.toml`, and those in the key file are out of date (G1).
         let keys = &ClientKeys { orders: request_keys(cluster, client, keys)?, ..keys.clone() };
         let (orders, replies, n) = (keys.orders.len(), keys.replies.len(), cluster.n());
         let connection_keys = KeyKind::of(cluster).lasting_keys(keys);
@@ -149,8 +163,9 @@ impl ClientConfig {
         })
     }
 
-    /// Makes a lane ask for `max_in_flight` from the start, because widening it holds up all
-    /// requests (M6). Only a few processes of a key can have that much.
+    /// Makes a lane ask for room for `max_in_flight` requests from the start, because widening it
+    /// later holds up all requests (M6). The lanes of a key share a pool, so only a few of them can
+    /// have that much.
     #[doc(hidden)]
     #[must_use]
     pub fn with_full_window(self) -> ClientConfig {
@@ -173,12 +188,13 @@ impl ClientConfig {
     /// The same client with the servers and the keys of a plan.
     pub(crate) fn in_generation(&self, plan: &Plan) -> ClientConfig {
         let keys = request_keys_in(plan, self.client, &self.signing);
-        let keys = Vec::from_iter(keys.iter().map(Secret::mac_key));
+        let keys: Vec<_> = keys.iter().map(Secret::mac_key).collect();
         ClientConfig {
             cluster: plan.id(),
             f: plan.servers.len() / 2,
             servers: plan.servers.iter().map(|server| server.payload.clone()).collect(),
             order_keys: keys.clone(),
+            // A generation with a plan always uses tickets, which derive from the request keys.
             connection_keys: keys,
             ..self.clone()
         }
@@ -206,7 +222,7 @@ impl ClientConfig {
     /// session at a time. Its number is the system clock, which must not be behind the client's
     /// previous session.
     pub fn new_session(&self) -> OrderId {
-        // `resume` refuses session 0, which only a clock before 1970 gives.
+        // A clock before 1970 gives session 0. That needs no check here: `resume` refuses it.
         OrderId { client: self.client, session: clock_session(), count: 1 }
     }
 

@@ -1,7 +1,14 @@
-//! The connection to one server: it connects, authenticates, renews its ticket, and reconnects
-//! after a failure.
+//! The connection to one server. It hides dialing, authentication and reconnecting from the rest of
+//! the client, and limits the harm that a faulty server can do.
 //!
-//! Messages for the server go in. [`Incoming`] events come out.
+//! * A failed connection is dialed again for ever, with exponential back-off.
+//! * An open connection is replaced when its *ticket*, a key for this connection only, is about to
+//!   expire (E4), or when it seems dead (Z7). The old one stays in use until the new one is open.
+//! * Reading pauses if the server floods the client with useless frames.
+//!
+//! At most one socket carries messages at a time, and only after the server has authenticated. A
+//! message that is sent while none is open is dropped. So the owner must repeat what it still needs
+//! after [`Incoming::Open`] and [`Incoming::Renewed`].
 //!
 //! One task owns and polls all connections, so one wake-up handles input from several servers. That
 //! task also runs the timers: see [`Connection::next_deadline`].
@@ -46,7 +53,8 @@ pub(crate) struct Peer {
     pub(crate) server: ServerId,
     /// The local end.
     pub(crate) endpoint: Endpoint,
-    /// The key of the server's guest or, for tickets, that of its host.
+    /// The lasting key. With fixed keys, the client shares it with the server's guest, the
+    /// untrusted process that answers. With tickets, it shares it with the guest's trusted host.
     pub(crate) key: MacKey,
     pub(crate) kind: KeyKind,
 }
@@ -75,22 +83,25 @@ pub(crate) struct Connection {
     peer: Peer,
     /// The open connection.
     wire: Option<Wire>,
-    /// It is at work while no connection is open, and during a renewal.
+    /// Dials while no connection is open, and during a renewal.
     dialer: Dialer,
-    /// It is at work while the open connection seems dead (Z7). A renewal may be stuck too then.
+    /// Dials while the open connection seems dead (Z7). It is separate from `dialer`, because a
+    /// renewal may be stuck on the same dead path.
     spare: Dialer,
     pub(crate) silence: Silence,
     /// The open connection has shown life since the last [`Self::take_heard`].
     has_heard: bool,
     /// The bytes that have arrived since the last [`Self::take_received`].
     received: u64,
-    /// So many statuses are to come that only answer pings.
+    /// How many pings have no answer yet. A ping asks for a status, which nobody else waits for.
     pings: u64,
     backoff: Duration,
     problem: ServerAccount,
-    /// What the guest has said in place of a handshake, if that is the problem.
+    /// The notice that the guest has sent in place of a handshake, if its host is down or stalled.
+    /// Nothing authenticates it.
     pub(crate) no_host: Option<NoHost>,
-    /// The plan that it has sent instead, until the driver takes it (G8).
+    /// The plan of another generation of the cluster, if the guest has sent one in place of a
+    /// handshake. The driver takes it and checks its signature (G8).
     pub(crate) offered_plan: Option<Vec<u8>>,
     /// The server has authenticated at least once, and has not withdrawn the key since.
     proven: bool,
@@ -105,7 +116,7 @@ pub(crate) struct Connection {
 struct FloodLimiter {
     since: Option<Instant>,
     bytes: usize,
-    /// The part of them that may be meant for another process with this key.
+    /// The part of `bytes` that may be meant for another process with this key.
     for_others: usize,
     paused_until: Option<Instant>,
 }
@@ -125,6 +136,8 @@ impl FloodLimiter {
         if self.bytes <= USELESS_BYTES {
             return false;
         }
+        // A correct server may send replies for the other processes of this key. If those are half
+        // of the flood or more, the pause accuses nobody.
         let is_at_fault = self.for_others < self.bytes / 2;
         *self = FloodLimiter { paused_until: Some(now + FLOOD_PAUSE), ..FloodLimiter::default() };
         is_at_fault
@@ -190,7 +203,7 @@ impl Connection {
         [self.dialer.next_deadline(), self.spare.next_deadline(), pause].into_iter().flatten().min()
     }
 
-    /// When the open connection must end (E3).
+    /// When the open connection must end, because its ticket expires (E3).
     pub(crate) fn expiry(&self) -> Expiry {
         self.wire.as_ref().map_or(Expiry::NEVER, |wire| wire.expiry)
     }
@@ -204,7 +217,7 @@ impl Connection {
         expired
     }
 
-    /// E4: begins to open the next connection. The present one stays in use until then.
+    /// Begins to open the next connection. The present one stays in use until then (E4).
     pub(crate) fn renew(&mut self, now: Instant) {
         if self.is_open() && self.dialer.next_deadline().is_none() {
             self.backoff = MIN_BACKOFF;
@@ -225,7 +238,9 @@ impl Connection {
         self.ask_for_brief_status();
     }
 
-    /// Asks for the whole status instead, until one has shown that the guest knows the brief form.
+    /// Asks for a status with only the counters that clients read. A guest of an earlier release
+    /// does not know that question, so this asks for the whole status until one has shown that the
+    /// guest knows it (Z10).
     pub(crate) fn ask_for_brief_status(&mut self) {
         match &mut self.wire {
             Some(wire) if wire.offers_brief_status => {
@@ -248,7 +263,8 @@ impl Connection {
         is_pinged
     }
 
-    /// Z7: begins to open a connection that replaces the open one, unless that shows life first.
+    /// Begins to open a connection that replaces the silent one, unless the silent one shows life
+    /// first (Z7).
     pub(crate) fn dial_spare(&mut self, now: Instant) {
         tracing::debug!(address = %self.peer.address, "silent; opening a fresh connection");
         self.spare.start(now);
@@ -259,6 +275,7 @@ impl Connection {
             self.spare.start(now + SPARE_PAUSE);
             return Poll::Pending;
         };
+        // The fresh connection has a fresh ticket, so a renewal that is under way is needless.
         self.dialer.stop();
         Poll::Ready(self.opened(wire))
     }
@@ -273,7 +290,8 @@ impl Connection {
         self.count_ignored(now, bytes, false);
     }
 
-    /// Like [`Connection::count_useless`]. A frame for another process accuses nobody.
+    /// Like [`Connection::count_useless`]. A frame for another process with this key counts towards
+    /// a pause, but is not held against the server.
     pub(crate) fn count_ignored(&mut self, now: Instant, bytes: usize, is_for_another: bool) {
         if self.flood_limiter.count(now, bytes, is_for_another) {
             self.ignored.floods += 1;
@@ -290,6 +308,7 @@ impl Connection {
     ) -> Poll<Incoming> {
         match self.dialer.poll(cx, now, &self.peer) {
             Poll::Ready(Ok(wire)) => return Poll::Ready(self.opened(wire)),
+            // Only a renewal has failed. The open connection serves until it expires.
             Poll::Ready(Err(_)) if self.is_open() => self.dial_later(now),
             Poll::Ready(Err(Failure { problem, no_host, plan })) => {
                 self.disconnect(now, problem);
@@ -299,7 +318,9 @@ impl Connection {
             Poll::Pending => {}
         }
         let Some(wire) = &mut self.wire else { return Poll::Pending };
+        // A broken connection skips the pause, so that its loss is reported at once.
         if !wire.is_broken() && self.flood_limiter.is_paused(now) {
+            // The silence is our own doing, and must not cause a ping or a fresh connection.
             self.on_life();
             return Poll::Pending;
         }
@@ -312,6 +333,8 @@ impl Connection {
         let Poll::Ready(frame) = frame else { return self.poll_spare(cx, now) };
         let problem = match frame {
             Ok(Incoming::Message(message, _)) if message == ToClient::KEY_WITHDRAWN => {
+                // The key was revoked or rotated. From now on a bad MAC means a wrong key again,
+                // and not a frame that was altered in transit.
                 self.proven = false;
                 ServerAccount::WrongKey
             }
@@ -336,11 +359,14 @@ impl Connection {
 
     fn disconnect(&mut self, now: Instant, problem: ServerAccount) {
         tracing::debug!(address = %self.peer.address, ?problem, "not connected");
+        // Only a connection that has lasted resets the delay. Otherwise a server that accepts and
+        // closes at once would be dialed at the highest rate.
         if self.wire.take().is_some_and(|wire| now - wire.since >= MAX_BACKOFF) {
             self.backoff = MIN_BACKOFF;
         }
         self.spare.stop();
         let bad_mac = matches!(problem, ServerAccount::BadMac | ServerAccount::WrongKey);
+        // Before the server has authenticated, the client's own key may be the wrong one.
         self.ignored.bad_macs += u64::from(bad_mac && self.proven);
         (self.problem, self.no_host) = (problem, None);
         self.dial_later(now);

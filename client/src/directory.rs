@@ -1,5 +1,9 @@
-//! Which clients exist. A cluster's folder goes in, and what `difato client` has left there for
-//! clients comes out.
+//! Reads which clients exist, and which keys they had before, from a cluster's folder.
+//!
+//! `cluster.toml` counts only the clients that the cluster began with. `difato client` records
+//! later additions, revocations and key rotations in `clients.toml`. A folder without that file
+//! knows of no change. That is wrong if the file was lost, because revoked keys would look valid
+//! again. So code that encrypts secrets for clients must call [`check_present`] first.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -40,6 +44,7 @@ pub fn load(paths: &Paths) -> Result<Directory, ConfigError> {
 /// The folder has had that file, and has it no more.
 pub fn check_present(paths: &Paths) -> Result<(), ConfigError> {
     let path = path(paths);
+    // A marker file remembers that the folder has had a `clients.toml`.
     if path.exists() || !paths.had("clients").exists() {
         return Ok(());
     }
@@ -66,6 +71,7 @@ pub fn find(
             "client {id} is revoked; use another, or make one with `difato client add`"
         )));
     }
+    // A client's machine may have got its key file without a newer `clients.toml`.
     let exists = id < directory.clients || paths.client_keys(ClientId(id)).exists();
     if exists && (id as usize) < MAX_CLIENTS {
         Ok(ClientId(id))
@@ -73,6 +79,7 @@ pub fn find(
         let last = directory.clients - 1;
         Err(ConfigError(format!("unknown client {id}: clients.toml names clients 0 to {last}")))
     } else {
+        // No client was added, so `cluster.toml` decides, and words the error.
         cluster.client(id)
     }
 }

@@ -1,11 +1,22 @@
-//! The background task. It owns the connections, the session and the listener.
+//! The background task of a client. It does the I/O for the client's state machines.
 //!
-//! Commands from the application and messages from the servers go in. Messages for the servers,
-//! replies and subscribed messages come out.
+//! Up to `f` servers may lie, so a client talks to all servers and compares their answers. That
+//! logic is in four state machines of the `protocol` crate, which do no I/O and read no clock: the
+//! *session* (ordered requests), the *listener* (a subscription), the *asker* (reads without
+//! ordering) and the *poller* (reads that wait at the servers). This task owns them and the
+//! connections, so they need no locks. The application reaches the task through [`Command`]s.
 //!
 //! The task is a single future. On each wake-up it takes the commands, reads the connections, runs
 //! the timers, steps the state machines, and writes their output together. A request costs one
 //! wake-up to send, and about one per server to receive the answers.
+//!
+//! What must always hold:
+//!
+//! * Requests reach the session in the order of their calls. A [`Ticket`] is a request's number in
+//!   that order. It is unrelated to the ticket of a connection, which is a key that expires.
+//! * No frame is used after its connection's key has expired, because the key may be stolen (E3).
+//! * No server can starve the others. Each pass reads a bounded amount from each server, and
+//!   reading pauses for a server that sends too many useless frames.
 
 mod following;
 mod lane;
@@ -53,6 +64,7 @@ pub(crate) use queue::Request;
 use queue::RequestQueue;
 pub(crate) use reading::Reader;
 use reading::Reading;
+use roll_call::Presence;
 
 /// Bytes that one read takes from a socket.
 const READ_BYTES: usize = 64 << 10;
@@ -80,31 +92,39 @@ pub(crate) struct Driver {
     connections: Vec<Connection>,
     /// For each server, whether a connection has ever failed. Only the first failure is logged.
     missed: Vec<bool>,
-    /// Present if the connections use tickets.
+    /// When each connection is replaced. Present if the connections use tickets, which expire (E4).
     renewals: Option<Renewals>,
-    /// The plans that servers have offered: at most one of each (G8).
+    /// Connections to the servers that may succeed the present ones. Each present server can cause
+    /// at most one probe, by offering a plan for a new generation of the cluster (G8).
     probes: Vec<Probe>,
-    /// That of the present generation, for the caller.
+    /// How many faulty servers the present generation tolerates. Shared with the `Client`, because
+    /// a new generation can change the number.
     pub(crate) f: Arc<AtomicUsize>,
     /// The server that is read first in the next pass.
     first: usize,
     session: ClientSession,
-    /// The caller has learned the id of an unanswered request, so a lane must stay open.
+    /// The caller has learned the id of an unanswered request, and may resend it from another
+    /// process. So the task must not close its lane (its session among those that share the key)
+    /// when it ends (M4).
     pub(crate) may_be_resumed: bool,
-    /// It wanted a lane, the cluster has none, and another process has taken its session over.
+    /// This client wanted a lane, but the cluster has none, and another process with the same key
+    /// has ended this client's session. Only used to explain the trouble to the user.
     is_contested: bool,
     reading: Reading,
     polling: Polling,
-    /// [`ANSWER_GAP`] after the last long answer to a query.
+    /// Until this time the link counts as busy: [`ANSWER_GAP`] after the last long answer to a
+    /// query.
     receives_until: Instant,
     listening: Option<Listening>,
-    /// By server, from the first roll call on.
-    presences: Vec<roll_call::Presence>,
-    /// Until then the roll call excuses absent servers, because they change their generation.
+    /// What the roll calls have shown of each server. Empty before the first roll call.
+    presences: Vec<Presence>,
+    /// Until this time the roll call excuses absent servers, because they restart for a new
+    /// generation.
     change_ends: Option<Instant>,
     pub(crate) news: NewsFeed,
     queue: RequestQueue,
     timer: Pin<Box<Sleep>>,
+    /// The read buffer that all connections share.
     scratch: Vec<u8>,
     session_outputs: Vec<session::Output>,
     listener_outputs: Vec<listener::Output>,
@@ -124,7 +144,8 @@ impl Driver {
             order_keys: config.order_keys.clone(),
             signing: SigningKey::new(&config.signing),
             signs: config.signs,
-            // A clock before 1970 gives session 0. The servers report it, and the client corrects it.
+            // A clock before 1970 gives session 0. The servers report it, and the client corrects
+            // it.
             session: config.resume.map_or_else(clock_session, |first| first.session),
             // Without randomness, the session number advances only as far as necessary.
             leap: getrandom::u32().unwrap_or_default() >> 8,
@@ -180,6 +201,8 @@ impl Driver {
         while !self.commands_closed {
             match self.commands.poll_recv(cx) {
                 Poll::Ready(Some(Command::Submit(request))) => {
+                    // An open read must not see this later write. So the asker first turns its open
+                    // reads into requests, which enter the queue ahead of this one (Q6).
                     self.step_asker(queries::Input::BeforeRequest, now);
                     self.enqueue(request, now);
                     self.reading.last_write = self.queue.last_issued();
@@ -207,8 +230,10 @@ impl Driver {
     /// Removes unsent requests whose callers have stopped waiting.
     fn remove_dropped(&mut self, now: Instant) {
         for ticket in self.queue.dropped() {
-            if ticket <= self.queue.last_given() && !self.withdraw(ticket, now) {
-                return; // It was sent, and so were those before it.
+            let is_in_session = ticket <= self.queue.last_given();
+            if is_in_session && !self.withdraw(ticket, now) {
+                // This request was sent. The remaining tickets are older, so theirs were sent too.
+                return;
             }
             self.queue.remove(ticket);
         }
@@ -248,6 +273,7 @@ impl Driver {
                 _ => None,
             })
             .collect();
+        // A server answers a request that is sent to it anyway, so such a request needs no fetch.
         for OrderId { session, count, .. } in requests.into_iter().filter(|id| !resent.contains(id))
         {
             let fetch = ToServer::FetchReply { session, count };
@@ -271,7 +297,9 @@ impl Driver {
         let next = connection.poll_next(cx, now, &mut self.scratch);
         self.count_received(server);
         let Poll::Ready(incoming) = next else { return None };
-        // E3: after the frame is read, and before it meets those of other servers.
+        // An expired key may be in an intruder's hands. Check the clock after the frame is read,
+        // and before the frame can count towards a quorum, because this process may have been
+        // suspended in between (E3).
         if self.ticket_time().is_some_and(|time| self.close_expired(now, time).contains(&server)) {
             return Some(0);
         }
@@ -281,7 +309,8 @@ impl Driver {
                 self.remove_dropped(now);
                 let sent = self.unanswered();
                 self.step_session(session::Input::Connected(server), now);
-                // A resumed session counts requests as sent that this process has not sent yet.
+                // Fetch replies only on a server's first attempt to connect. A resumed session is
+                // left out, because it counts requests as sent that this process has not sent yet.
                 if self.config.resume.is_none() && !self.missed[server.index()] {
                     self.fetch_replies(server, sent);
                 }
@@ -304,7 +333,7 @@ impl Driver {
                     self.receives_until = now + ANSWER_GAP;
                 }
                 let input = queries::Input::NamedAnswer(server, answer);
-                if self.is_useless(server, |it| it.step_asker(input, now)) {
+                if self.is_useless(server, |driver| driver.step_asker(input, now)) {
                     self.connections[server.index()].count_useless(now, bytes);
                 }
             }
@@ -327,9 +356,12 @@ impl Driver {
             }
             Incoming::Message(message, bytes) => {
                 count = bytes;
+                // Several processes may share this client's key, and a correct server may send this
+                // one a reply for another. Such a reply is useless, but no sign of a fault.
                 let own = self.session.session();
-                let is_for_another = matches!(&message, ToClient::Reply(it) if it.session != own);
-                if self.is_useless(server, |it| it.on_message(server, message, now)) {
+                let is_for_another =
+                    matches!(&message, ToClient::Reply(reply) if reply.session != own);
+                if self.is_useless(server, |driver| driver.on_message(server, message, now)) {
                     self.connections[server.index()].count_ignored(now, bytes, is_for_another);
                 }
             }
@@ -342,7 +374,8 @@ impl Driver {
     fn on_lost(&mut self, server: ServerId, now: Instant) {
         let connection = &self.connections[server.index()];
         let (address, problem) = (connection.address(), connection.problem());
-        if !std::mem::replace(&mut self.missed[server.index()], true) {
+        let has_failed_before = std::mem::replace(&mut self.missed[server.index()], true);
+        if !has_failed_before {
             tracing::warn!(%server, %address, ?problem, "not connected; retrying");
         }
         self.take_offer(server, now);
@@ -354,7 +387,8 @@ impl Driver {
         self.step_poller(polls::Input::Disconnected(server), now);
     }
 
-    /// E5: discards the news and the refusal that came on a connection that has ended.
+    /// Discards the news and the refusal that came on a connection that has ended. Otherwise the
+    /// words of servers that were compromised at different times could add up to `f + 1` (E5).
     fn forget_notices_of(&mut self, server: ServerId) {
         self.news.forget(server);
         if let Some(listening) = &mut self.listening {
@@ -369,12 +403,14 @@ impl Driver {
         if let ToClient::Status(status) = &message {
             self.connections[server.index()].on_status(status);
         }
+        // A status does not say which question it answers. The asker, the roll call, a ping and the
+        // listener all ask for one, so it goes to the first of them that waits.
         match message {
             ToClient::Status(status) if self.reading.asker.awaits_status(server) => {
                 self.step_asker(queries::Input::Status(server, &status), now);
             }
             ToClient::Status(status)
-                if self.presences.get(server.index()).is_some_and(|it| it.is_asked()) =>
+                if self.presences.get(server.index()).is_some_and(Presence::is_asked) =>
             {
                 self.presences[server.index()].hear(&status, self.config.f);
             }
@@ -432,7 +468,9 @@ impl Driver {
                     self.connections[server.index()].send(&message);
                 }
                 session::Output::Done { ticket, id, order, reply } => {
-                    self.connections.iter_mut().for_each(|it| it.silence.on_answer());
+                    for connection in &mut self.connections {
+                        connection.silence.on_answer();
+                    }
                     self.reading.asker.on_reply(order);
                     let now = || micros(self.started.elapsed());
                     self.reading.asker.on_reply_bytes(now, reply.as_ref().map_or(0, Vec::len));
@@ -485,8 +523,8 @@ impl Driver {
         if self.session.next_deadline().is_some_and(|at| at <= core) {
             self.remove_dropped(now);
             let all = ServerId::all(self.connections.len());
-            self.session
-                .set_receiving(all.filter(|it| self.connections[it.index()].is_receiving()));
+            let receiving = all.filter(|server| self.connections[server.index()].is_receiving());
+            self.session.set_receiving(receiving);
             self.step_session(session::Input::Tick, now);
         }
         if self.listener_deadline().is_some_and(|at| at <= core) {
@@ -504,7 +542,8 @@ impl Driver {
         self.fail_on_wrong_keys(now);
     }
 
-    /// Fails all requests and the subscription if more than `f` servers hold different keys.
+    /// Fails all requests and the subscription if more than `f` servers hold different keys. One of
+    /// those servers is correct, so waiting would not help. Fewer servers could all be lying.
     fn fail_on_wrong_keys(&mut self, now: Instant) {
         if self.queue.is_empty() && self.listening.is_none() {
             return;
@@ -513,6 +552,7 @@ impl Driver {
         if servers > self.config.f {
             let (n, key_file) = (self.connections.len(), self.config.key_file.clone());
             let error = ClientError::WrongKey { servers, n, key_file };
+            // Newest first, because withdrawing a request renumbers the later ones.
             while let Some(ticket) = self.queue.newest() {
                 self.withdraw(ticket, now);
                 self.answer(ticket, Err(error.clone()));
@@ -540,7 +580,8 @@ impl Driver {
         self.timer.as_mut().poll(cx).is_ready()
     }
 
-    /// A short gap between two long answers counts too.
+    /// Whether a long frame is arriving from any server. A short gap between two long answers
+    /// counts too, because the link is still busy.
     fn is_receiving(&self, now: Instant) -> bool {
         now < self.receives_until || self.connections.iter().any(Connection::is_receiving)
     }
@@ -549,6 +590,7 @@ impl Driver {
         self.session.is_sending(self.micros_at(now)) || self.is_receiving(now)
     }
 
+    /// Whether the client and its subscription were dropped, and nobody waits for an answer.
     fn is_finished(&self) -> bool {
         self.commands_closed && self.reading.is_idle() && !self.queue.is_awaited()
     }
@@ -565,6 +607,7 @@ impl Future for Driver {
             this.submit(now);
             let more = this.read_servers(cx, now);
             if this.follow(cx, now) {
+                // All connections are new, and must be polled before the task sleeps.
                 continue;
             }
             let renewal = this.renew_connections(now);
@@ -579,6 +622,7 @@ impl Future for Driver {
             }
             if !this.arm_timer(cx, now, renewal) {
                 if more {
+                    // Input is left over. Yield to the other tasks, and come back at once.
                     cx.waker().wake_by_ref();
                 }
                 return Poll::Pending;

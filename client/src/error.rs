@@ -1,7 +1,13 @@
-//! The errors of the client library.
+//! The errors of the client library, and their texts.
 //!
-//! The background task records what each server did. The `Display` implementations turn that into
-//! one line of text.
+//! A request needs the same answer from `f + 1` servers, so a failure seldom has a single cause.
+//! The background task records what each server did, and the `Display` implementations turn that
+//! into one line from which an operator can tell what to mend. What a single server says may be a
+//! lie, so the text reports it as that server's claim.
+//!
+//! [`ClientError`] is a released enum that can get no new variant. So [`ClientError::Deadline`]
+//! also carries failures that are no time-outs, and the fields of [`NoAnswer`] tell them apart.
+//! Programs and tests match fragments of these texts.
 
 use std::fmt;
 use std::time::Duration;
@@ -58,7 +64,7 @@ pub enum ClientError {
     /// The payload is over the cluster's limit. Nothing was sent.
     #[error("the payload of {size} bytes is over the cluster's limit of {limit} bytes")]
     TooLarge {
-        /// Its size, in bytes.
+        /// The payload's size, in bytes.
         size: usize,
         /// The limit, in bytes.
         limit: usize,
@@ -140,29 +146,29 @@ pub struct NoAnswer {
 /// What one server did about a request, or why it is not connected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerAccount {
-    /// It was not reached yet.
+    /// The server was not reached yet.
     NotReached,
     /// Connecting failed, with the operating system's error text.
     Unreachable(String),
-    /// It closed the connection during the handshake.
+    /// The server closed the connection during the handshake.
     ClosedInHandshake,
-    /// It accepted the connection but did not answer the handshake.
+    /// The server accepted the connection but did not answer the handshake.
     SilentInHandshake,
-    /// It sent an invalid handshake.
+    /// The server sent an invalid handshake.
     BadHandshake(ChannelError),
     /// The server's key does not match the client's.
     WrongKey,
-    /// It authenticated, but a later frame had a bad MAC.
+    /// The server authenticated, but a later frame had a bad MAC.
     BadMac,
     /// The connection was lost for this reason.
     Lost(String),
-    /// It is connected and did not answer.
+    /// The server is connected and did not answer.
     Silent,
-    /// It answered, but too few other servers gave the same answer.
+    /// The server answered, but too few other servers gave the same answer.
     Replied(OrderNumber),
-    /// Its host refused the request.
+    /// The server's host, the trusted machine that checks requests, refused the request.
     Refused(Refusal),
-    /// It says that the client has used this later session.
+    /// The server says that the client has used this later session.
     Stale(u64),
 }
 
@@ -228,7 +234,7 @@ fn write_accounts<'a>(
         f.write_str(if index == 0 { ": " } else { ", " })?;
         let (last, others) = ids.split_last().expect("no group is empty");
         if !others.is_empty() {
-            let others = Vec::from_iter(others.iter().map(|id| format!("server {id}")));
+            let others: Vec<_> = others.iter().map(|id| format!("server {id}")).collect();
             write!(f, "{} and ", others.join(", "))?;
         }
         account.write(f, *last, key_file)?;
@@ -248,6 +254,8 @@ fn explain_no_lane(why: NoLane, key_file: &str) -> String {
 
 impl fmt::Display for NoAnswer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The failures that are no time-outs come first. Each has its own cause, which a list of
+        // the servers would only hide.
         if self.private_order {
             return f.write_str(
                 "the servers refuse listeners, because this cluster's application keeps requests \
@@ -258,6 +266,7 @@ impl fmt::Display for NoAnswer {
         if let Some(why) = self.no_lane {
             return f.write_str(&explain_no_lane(why, &self.key_file));
         }
+        // No session ends a lane. So a lane in this field means that the servers have closed it.
         if self.later_session.is_some_and(is_lane) {
             return f.write_str(
                 "the servers have closed this process's lane after a minute without a request: \
@@ -294,9 +303,10 @@ impl fmt::Display for NoAnswer {
         }
         let (quorum, n, ms) = (self.quorum, self.servers.len(), self.waited.as_millis());
         write!(f, "fewer than {quorum} of {n} servers agreed within ")?;
-        match ms % 1000 {
-            0 => write!(f, "{} s", ms / 1000)?,
-            _ => write!(f, "{ms} ms")?,
+        if ms % 1000 == 0 {
+            write!(f, "{} s", ms / 1000)?;
+        } else {
+            write!(f, "{ms} ms")?;
         }
         write_accounts(f, self.servers.iter().enumerate(), &self.key_file)?;
         if let Some(liars) = name_liars(&self.ignored) {
@@ -315,7 +325,8 @@ impl fmt::Display for NoAnswer {
     }
 }
 
-/// Why a server of a later generation counts as unreachable.
+/// Why a server counts as unreachable if it belongs to a later generation of the cluster, which has
+/// other keys.
 pub(crate) const HAS_NEW_KEYS: &str = "it has new keys; if this lasts, copy the new cluster.toml";
 
 /// Which servers a client is connected to.
@@ -340,7 +351,8 @@ impl Reach {
         self.connected() >= self.quorum
     }
 
-    /// One sentence, if other processes with this key keep this one from being served.
+    /// Explains in one sentence why this process is not served, if other processes with the same
+    /// key are the cause.
     pub fn key_trouble(&self) -> Option<String> {
         Some(explain_no_lane(self.no_lane?, &self.key_file))
     }
@@ -358,6 +370,7 @@ impl fmt::Display for Reach {
             self.servers.iter().enumerate().filter_map(|(id, why)| Some((id, why.as_ref()?)));
         write_accounts(f, away, &self.key_file)?;
         let refusing = self.servers.iter().filter(|why| **why == Some(ServerAccount::WrongKey));
+        // A quorum includes a correct server, so the fault is then on the client's side.
         if refusing.count() >= self.quorum {
             f.write_str("; the key may be revoked or rotated, or cluster.toml out of date")?;
         }

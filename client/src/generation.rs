@@ -1,4 +1,9 @@
-//! What a plan changes in a folder (G1, G8): the keys that derive from it, and `cluster.toml`.
+//! The keys and the `cluster.toml` of a new generation of a cluster.
+//!
+//! A cluster's servers and their keys never change within a *generation*. To replace them, the
+//! operator signs a *plan*, which lists the next generation's servers and their public keys. Each
+//! party derives its new keys (G1) and its new `cluster.toml` from that plan. So no secret of a
+//! host has to travel, and a client can follow the cluster with the key file that it has (G8).
 
 mod keys;
 mod settings;

@@ -1,6 +1,8 @@
 //! The DifATo client library: send requests to a cluster, and subscribe to the ordered messages.
 //!
-//! Payloads go in. Order numbers, replies and ordered messages come out.
+//! A cluster of `2f + 1` servers puts all requests into one order, although `f` servers may lie. So
+//! a client cannot trust any single server. This library talks to all of them, compares their
+//! answers, and resends a request under the same id, so that it is ordered at most once.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -192,11 +194,13 @@ pub struct Reply {
 pub struct Client {
     commands: mpsc::UnboundedSender<Command>,
     task: JoinHandle<()>,
-    /// The payload bytes of all requests without an answer. Each of them holds a reference.
+    /// The payload bytes of all requests without an answer. Each of those requests holds a
+    /// reference, so the reference count is their number plus one.
     load: Arc<AtomicUsize>,
     config: Arc<ClientConfig>,
+    /// See [`Self::f`]. The background task updates it.
     f: Arc<AtomicUsize>,
-    /// Never marked as seen, so that each clone reports earlier news as a change.
+    /// This receiver is never marked as seen, so that each clone reports earlier news as a change.
     news: watch::Receiver<News>,
 }
 
@@ -263,6 +267,7 @@ impl Client {
         let ClientConfig { max_in_flight, max_bytes_in_flight, .. } = *self.config;
         let (request, pending) = self.prepare(payload)?;
         // Requests that wait for a slot count too, so that later ones cannot overtake them.
+        // The `+ 1` is the client's own reference to `load`.
         let full = self.load.load(Ordering::Relaxed) > max_bytes_in_flight
             || Arc::strong_count(&self.load) > max_in_flight + 1;
         let (slot_waiter, slot) = (waits && full).then(oneshot::channel).unzip();
@@ -278,6 +283,7 @@ impl Client {
             return Err(ClientError::TooLarge { size, limit });
         }
         let deadline = Instant::now() + self.config.deadline.min(MAX_DEADLINE);
+        // A request above the limit counts as exactly the limit, so that it can still go alone.
         let (bytes, load) = (size.min(self.config.max_bytes_in_flight), self.load.clone());
         load.fetch_add(bytes, Ordering::Relaxed);
         let (answer, pending) = oneshot::channel();
@@ -297,8 +303,11 @@ impl Client {
             Ok(Reply { order, id, .. }) => Ok(Delivered { order, id }),
             Err(ClientError::Gone(delivered)) => Ok(delivered),
             Err(error) => {
-                let known =
-                    if let ClientError::Deadline(why) = &error { why.delivered } else { None };
+                // If only the reply's bytes were late, the order number is known all the same.
+                let known = match &error {
+                    ClientError::Deadline(why) => why.delivered,
+                    _ => None,
+                };
                 known.ok_or(error)
             }
         }
@@ -356,6 +365,7 @@ impl Client {
     pub async fn unanswered(&self) -> Result<Vec<OrderId>, ClientError> {
         let ask = |driver: &mut Driver, _| {
             let unanswered = driver.unanswered();
+            // The caller may pass these ids to `resume`, so the lane must stay open (M4).
             driver.may_be_resumed |= !unanswered.is_empty();
             unanswered
         };
@@ -400,6 +410,7 @@ impl Client {
         self.run_in_driver(Driver::expire_all).await
     }
 
+    /// Runs `question` in the background task, which owns the state, and returns its result.
     async fn run_in_driver<T: Send + 'static>(
         &self,
         question: fn(&mut Driver, Instant) -> T,

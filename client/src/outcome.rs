@@ -1,4 +1,9 @@
-//! Whether a failed request was ordered. A [`ClientError`] goes in, and an [`Outcome`] comes out.
+//! Tells a caller whether it may safely send a failed request again.
+//!
+//! An error does not mean that the request had no effect: it may have been ordered, and only the
+//! answer was lost. Sending it again would then execute it twice. So an error maps to
+//! [`Outcome::NotOrdered`] only if the request can never be ordered. In doubt, the outcome is
+//! [`Outcome::Unknown`].
 
 use shared_registers::ids::{OrderId, OrderNumber};
 
@@ -7,15 +12,15 @@ use crate::{ClientError, Delivered};
 /// Whether a request was ordered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It was not ordered and will not be. You can submit it again.
+    /// The request was not ordered and will not be. You can submit it again.
     NotOrdered,
-    /// It was ordered.
+    /// The request was ordered.
     Ordered {
         /// Its order number, if it is known.
         order: Option<OrderNumber>,
     },
-    /// It may have been ordered, or be ordered later. If you submit it again, it may be ordered
-    /// twice. To avoid that, [resume](crate::ClientConfig::resume) the session.
+    /// The request may have been ordered, or be ordered later. If you submit it again, it may be
+    /// ordered twice. To avoid that, [resume](crate::ClientConfig::resume) the session.
     Unknown {
         /// The request's id, if the error includes it. Otherwise call
         /// [`Client::unanswered`](crate::Client::unanswered).

@@ -1,4 +1,9 @@
-//! Reads without ordering. Payloads go in, and the results of the application's `query` come out.
+//! The client's calls for reads that skip the ordering protocol.
+//!
+//! An ordered read costs a proposal and votes. A *query* takes one round trip: each server answers
+//! from its present state, and the background task compares the answers (Q1, Q3). A query can fail,
+//! for example if a server lags or lies. [`Client::read`] then orders the read, so that its result
+//! is always linearizable. [`Client::query`] leaves that step to its caller.
 
 use protocol::queries::Freshness;
 use shared_registers::ids::{OrderId, OrderNumber};
@@ -21,6 +26,7 @@ pub struct Read {
 
 impl From<Reply> for Read {
     fn from(Reply { order, id, bytes }: Reply) -> Read {
+        // The background task gives the default id to a read that was not ordered.
         Read { order, id: (id != OrderId::default()).then_some(id), bytes }
     }
 }
@@ -35,6 +41,8 @@ impl Client {
     /// See [`ClientError`].
     pub async fn read(&self, payload: Vec<u8>) -> Result<Read, ClientError> {
         let (mut request, pending) = self.prepare(payload)?;
+        // The query takes the payload. The emptied request goes along, so that the read has its
+        // deadline and its channel if it must be ordered after all.
         let payload = std::mem::take(&mut request.payload);
         let read = Command::Read(payload, Freshness::InOrder, Reader::InOrder(request));
         self.commands.send(read).map_err(|_| ClientError::Closed)?;
@@ -50,7 +58,8 @@ impl Client {
     ) -> impl Future<Output = Option<Vec<u8>>> + Send + Sync + use<> {
         let freshness = if freshness == Freshness::Any { freshness } else { Freshness::Current };
         let (answer, result) = oneshot::channel();
-        // Otherwise, or if the client has stopped, `answer` is dropped.
+        // If the payload is too large, or the client has stopped, `answer` is dropped and the
+        // result is `None`.
         if payload.len() <= self.config.max_payload_bytes {
             let _ = self.commands.send(Command::Read(payload, freshness, Reader::Query(answer)));
         }

@@ -1,7 +1,12 @@
-//! Operator queries for the status and the trace of servers.
+//! Asks single servers for their status, their trace or their plan, for an operator's tools.
 //!
-//! The cluster's configuration and the operator's keys go in. Each server's own, unverified report
-//! comes out.
+//! An operator needs these answers most when the cluster has no quorum. So each query has its own
+//! connection and time limit, and no answer is compared with those of other servers. A result is
+//! therefore only the word of one server's *guest*, the untrusted process that answers clients.
+//!
+//! A guest needs its trusted *host* to authenticate. While the host is down or stalled, the guest
+//! can only send a notice that anybody could forge. A status has the counter `unverified` if and
+//! only if it was made from such a notice.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -25,13 +30,13 @@ use crate::error::{HAS_NEW_KEYS, ServerAccount};
 /// Why a server's status is not known.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StatusError {
-    /// The operator's key file has no key for it.
+    /// The operator's key file has no key for the server.
     #[error("keys/operator.key has no key for this server")]
     NoKey,
     /// Connecting failed, with the operating system's error text.
     #[error("unreachable ({0})")]
     Unreachable(String),
-    /// It does not hold the operator's key.
+    /// The server does not hold the operator's key.
     #[error(
         "its MAC does not verify (keys/operator.key does not match the server's key file, or \
          `guest_keys` in cluster.toml is out of date)"
@@ -131,7 +136,9 @@ pub async fn query_plans(
         })
     };
     let mut plans = Vec::new();
-    for query in Vec::from_iter(guests.into_iter().map(ask)) {
+    // Spawn all queries before awaiting any, so that they run in parallel.
+    let queries: Vec<_> = guests.into_iter().map(ask).collect();
+    for query in queries {
         plans.extend(query.await.ok().flatten().filter(|plan| plan.is_signed_by(&admin)));
     }
     plans
@@ -155,6 +162,7 @@ async fn await_answer<T>(question: Option<Query<T>>) -> Result<T, StatusError> {
 }
 
 /// Sends a query on a new connection. `is_answer` picks the answer from the server's messages.
+/// Returns `None` if there is no address or no key for the server.
 fn spawn_query<T: Send + 'static>(
     cluster: &Cluster,
     keys: &OperatorKeys,
@@ -187,6 +195,7 @@ async fn run_query<T>(
     poll_fn(|cx| {
         loop {
             let next = connection.poll_next(cx, Instant::now(), &mut scratch);
+            // An expired key may be stolen, so check it between reading a frame and using it (E3).
             if connection.close_if_expired(Instant::now(), boot_time()) {
                 return Poll::Ready(Err(StatusError::Ended));
             }
@@ -197,6 +206,8 @@ async fn run_query<T>(
                     connection.flush(cx);
                 }
                 Poll::Ready(Incoming::Message(mut message, _)) => {
+                    // Only this module may set the marker. A guest that has authenticated must not
+                    // pass its status off as one that anybody could have forged.
                     if let ToClient::Status(status) = &mut message {
                         status.counters.retain(|(name, _)| name != UNVERIFIED);
                     }
@@ -205,8 +216,11 @@ async fn run_query<T>(
                     }
                 }
                 Poll::Ready(Incoming::Lost) => {
+                    // A notice that the host is away is the best answer to a status query. For
+                    // other queries, `is_answer` rejects it.
                     let said = connection.no_host.map(|notice| unverified_status(server, notice));
-                    let answer = said.and_then(|it| is_answer(ToClient::Status(Box::new(it))));
+                    let answer =
+                        said.and_then(|status| is_answer(ToClient::Status(Box::new(status))));
                     return Poll::Ready(answer.ok_or_else(|| status_error(connection.problem())));
                 }
                 Poll::Ready(_) => {}
@@ -220,7 +234,8 @@ async fn run_query<T>(
 /// The counter that marks a status which nothing authenticates.
 const UNVERIFIED: &str = "unverified";
 
-/// All that a guest can say if it gets no ticket from its host.
+/// The status of a guest that cannot authenticate, because its host gives it no key for the
+/// connection.
 fn unverified_status(id: ServerId, notice: NoHost) -> Status {
     let counters = [
         (UNVERIFIED, 1),
@@ -229,6 +244,7 @@ fn unverified_status(id: ServerId, notice: NoHost) -> Status {
         ("host_sync_hangs", notice.sync_hangs.into()),
     ];
     let counters = counters.map(|(name, value)| (name.to_owned(), value)).into();
+    // `still_ms` is 0 if the host agent is not running. Otherwise the agent is up, but stalled.
     Status { id, host_up: notice.still_ms > 0, counters, ..Status::default() }
 }
 

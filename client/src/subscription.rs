@@ -1,7 +1,12 @@
 //! The application's end of a subscription.
 //!
-//! The background task queues the ordered messages, and [`Subscription::next`] returns them. The
-//! subscription reports free queue space back to the task.
+//! The background task queues the ordered messages, and [`Subscription::next`] returns them. A slow
+//! subscriber must neither block that task nor fill the memory. So the queue uses credit-based flow
+//! control: the task queues only as much as it has room for, and the subscription reports the room
+//! that it has freed.
+//!
+//! A client has one subscription at a time. One that was replaced must not affect its successor, so
+//! its commands are ignored.
 
 use protocol::listener::{Delivered, Input, Start};
 use shared_registers::ids::{ClientId, Micros, OrderNumber};
@@ -40,7 +45,8 @@ impl From<Delivered> for Message {
 /// duplicates, even if connections fail. Dropping the subscription unsubscribes at the servers.
 pub struct Subscription {
     messages: mpsc::UnboundedReceiver<Result<Message, ClientError>>,
-    /// The sending end. The background task holds it until the subscription ends.
+    /// A weak handle of the queue's sending end. The background task holds the only strong one
+    /// until the subscription ends, so this handle shows whether it has ended.
     sink: mpsc::WeakUnboundedSender<Result<Message, ClientError>>,
     commands: mpsc::UnboundedSender<Command>,
     /// The messages and bytes consumed since the last report to the task.
@@ -68,6 +74,7 @@ impl Subscription {
     fn run_in_driver(&self, what: impl FnOnce(&mut Driver, Instant) + Send + 'static) {
         let sink = self.sink.clone();
         let _ = self.commands.send(Command::Run(Box::new(move |driver, now| {
+            // Otherwise a replaced subscription would give room to its successor, or end it.
             if sink.upgrade().is_some() {
                 what(driver, now);
             }

@@ -1,13 +1,16 @@
 //! The ways in which [`check`](super::check) damages a request.
 //!
+//! Any client can send any bytes, and a panic in the application stops it on all servers at once.
+//!
 //! This is mutation fuzzing without random numbers, so that a failure repeats in every run. The
 //! mutations aim at the usual panics of a parser: a missing field, invalid UTF-8, a slice within a
 //! character, and a number or a length that overflows.
 
 use std::ops::Range;
 
-/// Damage is done at each of a request's first so many bytes, where its header is, and at as many
-/// places that are spread over the rest. So many of its decimal numbers are replaced, too.
+/// Bounds the damages of a long request. Each of its first `PLACES` bytes is damaged, because its
+/// header is there, and so are up to `PLACES` bytes that are spread over the rest. Up to `PLACES`
+/// of its decimal numbers are replaced, too.
 const PLACES: usize = 16;
 
 /// What replaces a single byte.
@@ -39,13 +42,16 @@ impl Damage {
     }
 }
 
-/// All damages for a request. Even an empty request has some.
+/// All damages for a request. Even an empty request has some, because bytes are also appended.
 pub(super) fn all_for(request: &[u8]) -> Vec<Damage> {
     let end = request.len();
     let mut damages = Vec::new();
     let mut add = |range, replacement| damages.push(Damage { range, replacement });
-    let spread = (PLACES..end).step_by(end.saturating_sub(PLACES).div_ceil(PLACES).max(1));
+    // A short request has no rest, but `step_by` panics at 0.
+    let stride = end.saturating_sub(PLACES).div_ceil(PLACES).max(1);
+    let spread = (PLACES..end).step_by(stride);
     for at in (0..end.min(PLACES)).chain(spread) {
+        // Cut the request off here.
         add(at..end, &b""[..]);
         for bytes in BYTES {
             add(at..at + 1, bytes);

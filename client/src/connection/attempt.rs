@@ -1,5 +1,14 @@
-//! One attempt to connect: looks up the server's name, dials, and runs the handshake. A [`Peer`]
-//! goes in, and an open [`Wire`] or a [`Failure`] comes out.
+//! One attempt to connect to a server: a name lookup, a TCP connection, and the handshake in which
+//! both ends prove that they have the key.
+//!
+//! A server may hang at any of these stages, by accident or on purpose. So each stage has a time
+//! limit, and a [`Failure`] says how far the attempt came, for the user's error message. The
+//! [`Dialer`] is a state machine that its owner polls, so one task can dial all servers. It returns
+//! a [`Wire`] only after the server has authenticated.
+//!
+//! The other end is the server's *guest*, an untrusted process. It gets the key of each connection,
+//! the *ticket*, from its trusted *host*. If the guest cannot authenticate, it may send a notice in
+//! place of the handshake. Nothing authenticates such a notice.
 
 use std::future::Future;
 use std::io;
@@ -38,9 +47,10 @@ enum Stage {
 /// Why an attempt failed.
 pub(super) struct Failure {
     pub(super) problem: ServerAccount,
-    /// What the guest has said in place of a handshake.
+    /// The guest's notice that its host is down or stalled, if that came in place of a handshake.
     pub(super) no_host: Option<NoHost>,
-    /// The plan that it has sent instead.
+    /// The signed plan of the guest's generation (its set of servers and keys), if that came in
+    /// place of a handshake (G8).
     pub(super) plan: Option<Vec<u8>>,
 }
 
@@ -105,7 +115,7 @@ impl Dialer {
         self.attempt = None;
     }
 
-    /// When it must be polled, if it makes an attempt.
+    /// When the dialer must be polled even if its socket is idle. `None` without an attempt.
     pub(super) fn next_deadline(&self) -> Option<Instant> {
         self.attempt.as_ref().map(|(_, until)| *until)
     }
@@ -165,6 +175,7 @@ impl Dialer {
                 }
             }
         };
+        // Only a time-out leaves the loop by `break`. Other failures have returned already.
         self.is_patient = !self.is_patient;
         Poll::Ready(Err(problem.into()))
     }
@@ -173,6 +184,8 @@ impl Dialer {
 fn start_handshake(peer: &Peer, socket: TcpStream) -> io::Result<Stage> {
     socket.set_nodelay(true)?;
     enable_keepalive(&socket)?;
+    // The connection's lifetime counts from the drawing of the nonce, so a server cannot extend it
+    // by delaying the handshake (E3).
     let (mut nonce, drawn) = ([0; NONCE_BYTES], boot_time());
     getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
     let (mut out, guest) = (Vec::new(), (Party::Guest(peer.server), peer.kind));
@@ -180,7 +193,8 @@ fn start_handshake(peer: &Peer, socket: TcpStream) -> io::Result<Stage> {
     Ok(Stage::Handshaking(Stream::new(socket, out), Box::new(handshake)))
 }
 
-/// The confirmation stays queued in the stream, and leaves with the first messages.
+/// Advances the handshake. On success, the client's confirmation stays queued in the stream, and
+/// leaves with the first messages.
 fn poll_handshake(
     cx: &mut Context<'_>,
     stream: &mut Stream,
@@ -189,6 +203,7 @@ fn poll_handshake(
 ) -> Poll<Result<Box<Opened>, Failure>> {
     stream.flush(cx);
     loop {
+        // Read no more than the handshake wants, because any further bytes belong to frames.
         let mut bytes = vec![0; handshake.wanted()];
         let count = ready!(stream.poll_read(cx, &mut bytes))?;
         let mut progress = handshake.receive(&bytes[..count]);
@@ -204,7 +219,8 @@ fn poll_handshake(
             }
             Ok(_) => {}
             Err(error) => {
-                // A wrong proof lets the server tell a wrong key from a time-out.
+                // Send a proof that is wrong on purpose. If the client just left, the server could
+                // not tell a wrong key from a time-out.
                 stream.out.extend_from_slice(&[0; MAC_BYTES]);
                 stream.flush(cx);
                 return Poll::Ready(Err(WireError::from(error).into()));

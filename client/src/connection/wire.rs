@@ -1,4 +1,11 @@
-//! The bytes of one connection. Messages go in and are queued for the socket. Frames come out.
+//! The buffered, non-blocking byte stream of one connection, and the authenticated frames on it.
+//!
+//! One task serves all servers, so it must never wait for one that does not read. Outgoing frames
+//! are therefore queued, and written as far as the socket takes them. Once [`MAX_QUEUED_BYTES`]
+//! wait, further frames are dropped, so that such a server cannot exhaust the client's memory.
+//!
+//! Writing returns no error. A failure is stored, and the next read reports it, so that the owner
+//! handles the loss of a connection in one place.
 
 use std::io::{self, ErrorKind, Write};
 use std::net;
@@ -33,10 +40,12 @@ pub(super) enum WireError {
 pub(super) struct Wire {
     pub(super) stream: Stream,
     pub(super) channel: Channel,
+    /// When the handshake was completed.
     pub(super) since: Instant,
+    /// When the connection's key expires (E3).
     pub(super) expiry: Expiry,
-    /// Whether the guest has shown that it knows brief statuses. The guest of the next connection
-    /// may be of an earlier release.
+    /// Whether the server's guest process has shown that it knows brief statuses. This is kept per
+    /// connection, because the guest of the next one may be of an earlier release.
     pub(super) offers_brief_status: bool,
 }
 
@@ -45,13 +54,16 @@ impl Wire {
         self.stream.broken.is_some()
     }
 
-    /// The next frame.
+    /// Reads the next frame. An authentic frame that cannot be decoded is returned as garbage, and
+    /// does not end the connection.
     pub(super) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
         scratch: &mut [u8],
     ) -> Poll<Result<Incoming, WireError>> {
         loop {
+            // A broken connection skips its buffered frames, so that the read below reports the
+            // failure.
             if !self.is_broken()
                 && let Some(Event::Frame(bytes)) = self.channel.next(&|_| None, &mut Vec::new())?
             {
@@ -74,6 +86,8 @@ impl Wire {
     /// Queues a message. Returns whether there was room.
     pub(super) fn send(&mut self, message: &ToServer) -> bool {
         let sealed = self.queue(|out| messages::encode_into(message, out));
+        // Other messages are resent after a time-out, but these two only on a new connection. So
+        // dropping one must end the connection, or the subscription would stall.
         if !sealed && matches!(message, ToServer::Subscribe { .. } | ToServer::Credit { .. }) {
             self.stream.broken = Some("the server is not reading".to_owned());
         }
@@ -91,8 +105,9 @@ impl Wire {
 pub(super) struct Stream {
     socket: TcpStream,
     pub(super) out: Vec<u8>,
+    /// How many bytes at the start of `out` are written already.
     sent: usize,
-    /// Writing failed.
+    /// Why the connection can no longer be written to. The next read reports it.
     broken: Option<String>,
     /// The bytes that were read so far.
     pub(super) received: u64,
@@ -123,6 +138,8 @@ impl Stream {
         })
     }
 
+    /// Makes one last attempt to write the queued bytes. It bypasses tokio, whose runtime may be
+    /// shutting down.
     pub(super) fn flush_at_exit(&mut self) {
         let rest = &self.out[self.sent..];
         if !rest.is_empty() {
@@ -130,12 +147,13 @@ impl Stream {
             let _ = SockRef::from(&self.socket)
                 .try_clone()
                 .map(net::TcpStream::from)
-                .and_then(|mut it| it.write(rest));
+                .and_then(|mut socket| socket.write(rest));
         }
     }
 
     pub(super) fn flush(&mut self, cx: &mut Context<'_>) {
         if self.broken.is_some() {
+            // Wake the task, so that it reads again and learns of the failure.
             cx.waker().wake_by_ref();
             return;
         }
@@ -158,6 +176,8 @@ impl Stream {
             // Release the memory that a large frame needed.
             self.out.shrink_to(LINK_SEND_BYTES);
         } else if self.sent > LINK_SEND_BYTES {
+            // Under steady load the queue may never run empty. Drop the written bytes in large
+            // steps, because each step moves the rest.
             self.out.drain(..std::mem::take(&mut self.sent));
         }
     }

@@ -1,5 +1,14 @@
-//! Follows the cluster to its next generation (G8). Plans from the present servers go in. The
-//! driver asks each plan's servers, and moves to them once enough of them serve.
+//! Moves a running client to the cluster's next generation (G8).
+//!
+//! A *generation* is a fixed set of servers and keys. To change them, the operator signs a *plan*
+//! for the next one. A server of that generation answers an outdated client's handshake with the
+//! plan.
+//!
+//! The signature is not reason enough to move, because a signed plan may never start, and a lying
+//! server could offer it to strand the client. So the client stays with its servers, and *probes*
+//! the plan's servers on separate connections. It moves only when `f + 1` of them have
+//! authenticated and report a stable checkpoint. Unanswered requests are then resent under the same
+//! ids, so that none is ordered twice.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,13 +29,14 @@ use crate::limits::MESSAGES_PER_PASS;
 
 /// A probe asks this often at first, because its client waits meanwhile.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
-/// Later it pauses for this part of its age, because its plan may never start.
+/// An older probe pauses for its age divided by this number, because its plan may never start.
 const PAUSE_PER_AGE: u32 = 50;
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The connections to the servers of a plan.
 pub(super) struct Probe {
-    /// The server that has offered the plan first. Each has at most one probe.
+    /// The server that offered the plan first. Each server has at most one probe, so a liar can
+    /// neither pile up probes nor displace those of other servers.
     from: ServerId,
     candidate: Candidate,
     config: ClientConfig,
@@ -40,7 +50,8 @@ impl Probe {
         self.connections.iter().filter_map(Connection::next_deadline).fold(self.ask_at, Ord::min)
     }
 
-    /// Returns whether the plan's generation has started.
+    /// Reads the statuses of the plan's servers, and asks again when that is due. Returns whether
+    /// the plan's generation has started.
     fn poll(&mut self, cx: &mut Context<'_>, now: Instant, scratch: &mut [u8]) -> bool {
         let pause = ((now - self.began) / PAUSE_PER_AGE).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
         let mut is_due = now >= self.ask_at;
@@ -62,6 +73,7 @@ impl Probe {
         }
         let time = boot_time();
         for (server, connection) in (0..).map(ServerId).zip(&mut self.connections) {
+            // An expired key may be stolen, so what was said with it must not count below (E3, E5).
             if connection.close_if_expired(now, time) {
                 self.candidate.forget(server);
             }
@@ -83,6 +95,8 @@ impl Driver {
         let Some(candidate) = Candidate::new(&offered, &self.config.cluster, &admin) else {
             return;
         };
+        // The roll call counts every server that offers a valid plan, even a plan that is probed
+        // already (Z10).
         if let Some(server) = self.presences.get_mut(from.index()) {
             server.shows_change = true;
         }
@@ -97,7 +111,8 @@ impl Driver {
 
     /// Polls the probes, and moves to a generation that has started. Returns whether it did.
     pub(super) fn follow(&mut self, cx: &mut Context<'_>, now: Instant) -> bool {
-        let started = self.probes.iter_mut().position(|it| it.poll(cx, now, &mut self.scratch));
+        let started =
+            self.probes.iter_mut().position(|probe| probe.poll(cx, now, &mut self.scratch));
         let Some(started) = started else { return false };
         let Probe { candidate, config, .. } = std::mem::take(&mut self.probes).swap_remove(started);
         let (n, cluster) = (config.servers.len(), config.cluster);
@@ -110,8 +125,10 @@ impl Driver {
                 "cannot update cluster.toml in {dir}: {error}; copy it from the operator"
             );
         }
+        // Pending outputs name servers of the old generation, so they go out before the switch.
         self.apply_outputs();
-        // A server sends its news when a connection opens, so the probe's connections do not serve.
+        // Dial anew. A server sends its news when a connection opens, and the probe has discarded
+        // the news on its own connections.
         (self.connections, self.missed) = (connections(&config), vec![false; n]);
         (self.renewals, self.first) = (renewing::schedule(&config), 0);
         self.session.follow(self.micros_at(now), cluster, config.order_keys.clone());

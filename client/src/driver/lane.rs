@@ -1,4 +1,13 @@
-//! Tells a session in a lane what waits for it, and closes the lane at the end (M2, M4).
+//! Opens, sizes and closes the lane of a client that shares its key (M2, M4, M6).
+//!
+//! An ordinary session ends the earlier sessions of its key, so two processes with one key would
+//! cut each other off. A *lane* is a session that ends no other. A process must open it with an
+//! ordered `OPEN` before it sends requests. The lane's *window* limits its requests in flight, and
+//! widening the window holds up all of them. The session's state machine does these steps, and this
+//! module tells it how many requests wait.
+//!
+//! A key has a limited number of lanes, so a process closes its lane at the end. It must not do so
+//! if its caller may resume the lane, because a closed lane stays closed.
 
 use protocol::client_session::{Failure, Fallback, NoLane};
 use protocol::lanes::{Token, is_lane};
@@ -9,6 +18,8 @@ use super::Driver;
 use crate::ClientConfig;
 use crate::limits::{DEFAULT_DEADLINE, SLOW_START, SLOW_START_WINDOW};
 
+/// A random value for `OPEN`. If two processes choose the same session number, the token in the
+/// reply shows which of them has the lane (M2).
 pub(super) fn token() -> Token {
     let mut token = Token::default();
     getrandom::fill(&mut token).expect("the kernel has random bytes, which connections need too");
@@ -16,12 +27,16 @@ pub(super) fn token() -> Token {
 }
 
 impl Driver {
-    /// Lets the session get ready for the requests that have a slot. Fails them if it cannot.
+    /// Lets the session open or widen its lane for the requests that have a slot in the queue.
+    /// Fails all queued requests if the cluster has no lanes and the caller has allowed no
+    /// fallback.
     pub(super) fn want_room(&mut self, now: Instant) {
         if self.config.lane.is_none() {
             return;
         }
-        // On slow disks, the handshakes and `OPEN` can take most of the first requests' time.
+        // On slow disks, the handshakes and `OPEN` can take most of the first requests' time. So
+        // their deadline begins again once the first lane is open. A deadline that the caller has
+        // chosen stays as it is.
         if self.config.deadline == DEFAULT_DEADLINE
             && self.session.counters().orders == 0
             && self.session.has_room()
@@ -33,6 +48,8 @@ impl Driver {
         let left = self.queue.next_deadline().map(|deadline| deadline - now);
         let is_slow =
             left.is_some_and(|left| self.config.deadline.saturating_sub(left) >= SLOW_START);
+        // On slow servers, widening the window later would hold up lease renewals for long. So a
+        // lane that is not open yet asks for a larger window from the start (M6).
         if waiting > 0 && is_slow && !is_lane(self.session.session()) {
             waiting = waiting.max(SLOW_START_WINDOW);
         }
@@ -60,12 +77,15 @@ impl Driver {
             full_window: false,
             resume: None,
             dir: None,
-            // Z5: it cannot know how much of the link this client takes.
+            // The second lane cannot know how much of the link this client takes, so it must not
+            // report its own delays to the servers (Z5).
             note_every: Micros(u64::MAX),
             ..ClientConfig::clone(&self.config)
         })
     }
 
+    /// Remembers that another process has ended the ordinary session which this client uses for
+    /// lack of a lane, so that `reach` can advise sharing the key.
     pub(super) fn note_takeover(&mut self, why: &Failure) {
         let is_taken = matches!(why, Failure::Overtaken { by, .. } if !is_lane(*by));
         self.is_contested |= is_taken && self.config.lane.is_some();

@@ -1,5 +1,11 @@
-//! Drives the listener of a subscription. The servers' deliveries go in, and messages for the
-//! subscriber come out.
+//! Connects the [`Listener`] of a subscription to the sockets and to the subscriber.
+//!
+//! The listener compares what the servers deliver, and passes on a message only when `f + 1` of
+//! them agree, in order and without gaps. The channel to the subscriber has no bound of its own.
+//! Memory is bounded by credit instead: the listener delivers only as much as it was given room
+//! for, and the subscriber returns room as it reads.
+//!
+//! A client has at most one subscription. Up to `f` servers may lie, so no `f` of them can end it.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +22,8 @@ use crate::subscription::Message;
 
 pub(super) struct Listening {
     pub(super) listener: Listener,
-    /// The servers that have refused the subscription (N3).
+    /// The servers that have refused the subscription, because the application keeps its requests
+    /// private (N3).
     pub(super) refused: BTreeSet<ServerId>,
     /// Receives the first order number of the subscription.
     begun: Option<oneshot::Sender<OrderNumber>>,
@@ -46,6 +53,7 @@ impl Driver {
     ) {
         let n = self.connections.len();
         let (f, cluster, fetch) = (self.config.f, self.config.cluster, micros(self.config.fetch));
+        // A placeholder: `start` decides where the subscription begins.
         let from = OrderNumber(1);
         let config = ListenerConfig { n, f, cluster, from, fetch };
         let listener = Listener::starting(config, start);
@@ -73,6 +81,7 @@ impl Driver {
         for (server, connection) in
             ServerId::all(self.config.servers.len()).zip(&mut self.connections)
         {
+            // The listener is dropped here, but its counts of ignored messages must last.
             connection.ignored += listening.listener.ignored(server);
             connection.send(&ToServer::UNSUBSCRIBE);
         }
@@ -86,7 +95,7 @@ impl Driver {
         }
     }
 
-    /// N3: ends the subscription once `f + 1` servers have refused it.
+    /// Ends the subscription once `f + 1` servers, and so a correct one, have refused it (N3).
     pub(super) fn on_subscription_refused(&mut self, server: ServerId) {
         let Some(listening) = &mut self.listening else { return };
         listening.refused.insert(server);
@@ -113,6 +122,7 @@ impl Driver {
             }
         }
         self.listener_outputs = listener_outputs;
+        // `end_listening` applies outputs itself, so it can only run after the loop.
         if ended.is_some() {
             self.end_listening(ended);
         }

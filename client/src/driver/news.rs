@@ -1,4 +1,13 @@
-//! Passes the servers' NEWS frames to a [`Tally`], and publishes what it believes (N2).
+//! Publishes the news that a client can believe (N2).
+//!
+//! *News* is the last order number that concerned this client. Servers send it unasked, so that a
+//! client that waits for a lock need not keep asking. Up to `f` servers may invent or hide news, so
+//! a [`Tally`] believes the `(f + 1)`-th highest number. The published value always equals what the
+//! tally believes, and falls if the tally forgets a server.
+//!
+//! Because news comes unasked, a faulty server could flood the client with it.
+//! [`NewsFeed::justify`] says which frames the client's own requests explain. The others count
+//! towards the flood limit.
 
 use protocol::client_session::{MAX_IN_FLIGHT, Ticket};
 use protocol::news::{News, Tally};
@@ -9,7 +18,8 @@ use tokio::sync::watch;
 pub(crate) struct NewsFeed {
     tally: Tally,
     believed: watch::Sender<News>,
-    /// By server: the last request that has justified one of its frames.
+    /// By server: the last request that has justified one of its frames. A ticket is a request's
+    /// number in call order.
     justified: Vec<Ticket>,
 }
 
@@ -19,7 +29,8 @@ impl NewsFeed {
         NewsFeed { tally: Tally::new(n), believed, justified: vec![Ticket(0); n] }
     }
 
-    /// G8: there are `n` other servers now.
+    /// Starts afresh with the `n` servers of the next generation, because the old servers' words no
+    /// longer count (G8).
     pub(super) fn follow(&mut self, n: usize) {
         (self.tally, self.justified) = (Tally::new(n), vec![Ticket(0); n]);
         self.believed.send_replace(News::default());
@@ -35,6 +46,8 @@ impl NewsFeed {
         }
     }
 
+    /// Discards a server's news when its connection ends, so that the believed number can fall if
+    /// the servers have lost requests (N2).
     pub(super) fn forget(&mut self, server: ServerId) {
         if self.tally.forget(server) {
             self.believed.send_replace(self.tally.believed().clone());
@@ -45,7 +58,9 @@ impl NewsFeed {
     /// server sends one frame per request, and too few others to look like a flood (N1).
     pub(super) fn justify(&mut self, server: ServerId, last: Ticket) -> bool {
         let justified = &mut self.justified[server.index()];
-        let next = justified.0.max(last.0.saturating_sub(MAX_IN_FLIGHT as u64)) + 1;
+        // Older requests justify nothing, or a server could save them up for a flood.
+        let last_too_old = last.0.saturating_sub(MAX_IN_FLIGHT as u64);
+        let next = justified.0.max(last_too_old) + 1;
         justified.0 = next.min(last.0);
         next <= last.0
     }

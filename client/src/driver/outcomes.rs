@@ -1,6 +1,13 @@
-//! Builds the errors for failed requests.
+//! Builds the error for a failed request, which tells its caller whether a retry is safe.
 //!
-//! The state of the session and the connections goes in. A [`ClientError`] or [`Reach`] comes out.
+//! A request that got no answer may have been ordered all the same, and sending it again would then
+//! execute it twice. So a request that expires is reported as [`Outcome::NotOrdered`] only if it
+//! was never sent, and is withdrawn so that it never will be. The error also says what each server
+//! did, so that an operator can find the cause.
+//!
+//! [`ClientError`] is a released enum that can get no new variant. So several failures that are no
+//! time-outs also use [`ClientError::Deadline`], with a field of [`NoAnswer`] that tells them
+//! apart.
 
 use protocol::client_session::{Failure, NoLane, ServerResponse, Ticket};
 use protocol::queries;
@@ -13,6 +20,7 @@ use crate::error::{ClientError, NoAnswer, Reach, ServerAccount};
 use crate::outcome::Outcome;
 
 impl Driver {
+    /// The error for a request that the session has given up.
     pub(super) fn failure(&self, why: Failure) -> ClientError {
         let no_answer = |outcome, later_session| {
             let no_answer = NoAnswer { outcome, later_session, ..self.no_answer(&[]) };
@@ -47,7 +55,8 @@ impl Driver {
         ClientError::Deadline(Box::new(NoAnswer { private_order: true, ..self.no_answer(&[]) }))
     }
 
-    /// The error for requests that were not sent for lack of a lane.
+    /// The error for requests that were not sent because this process got no lane: a session of its
+    /// own among the processes that share its key.
     pub(super) fn no_lane(&self, why: NoLane) -> ClientError {
         ClientError::Deadline(Box::new(NoAnswer { no_lane: Some(why), ..self.no_answer(&[]) }))
     }
@@ -63,10 +72,15 @@ impl Driver {
         let place = order.as_ref().and_then(|order| Some((order.agreed?, order.id)));
         let delivered = place.map(|(order, id)| Delivered { order, id });
         let outcome = match order {
+            // `f + 1` servers agree on the order number, and only the reply's bytes are missing.
             Some(order) if order.agreed.is_some() => Outcome::Ordered { order: order.agreed },
+            // A request that was sent cannot be withdrawn, and may still be ordered.
             Some(order) if !self.withdraw(ticket, now) => Outcome::Unknown { id: Some(order.id) },
+            // The request was just withdrawn, or the session never got it.
             _ => Outcome::NotOrdered,
         };
+        // The caller may resend the request from another process, so the lane must outlive this one
+        // (M4).
         self.may_be_resumed |= outcome != Outcome::NotOrdered;
         let error = ClientError::Deadline(Box::new(NoAnswer { outcome, delivered, ..no_answer }));
         self.answer(ticket, Err(error));
@@ -80,6 +94,7 @@ impl Driver {
 
     /// Calls [`Self::expire`] for every request that has a slot.
     pub(crate) fn expire_all(&mut self, now: Instant) {
+        // Turn the open reads into requests first, so that they fail too.
         self.step_asker(queries::Input::BeforeRequest, now);
         self.queue.assign_slots();
         // Go backwards, because withdrawing a request renumbers the later ones.
@@ -90,10 +105,11 @@ impl Driver {
 
     /// The requests that were sent and have no answer, in sending order.
     pub(crate) fn unanswered(&self) -> Vec<OrderId> {
-        let open = self.session.unanswered().filter(|o| o.sent && o.agreed.is_none());
+        let open = self.session.unanswered().filter(|order| order.sent && order.agreed.is_none());
         open.map(|order| order.id).collect()
     }
 
+    /// Which servers are connected, and whether other processes with this key are in the way.
     pub(crate) fn reach(&self) -> Reach {
         let account =
             |connection: &Connection| (!connection.is_open()).then(|| connection.problem().clone());
@@ -103,6 +119,7 @@ impl Driver {
             no_lane: None,
             key_file: self.config.key_file.clone(),
         };
+        // Without a quorum, the missing servers are the trouble to report, and not the lanes.
         let full = (reach.is_enough() && self.session.waits_for_a_lane()).then_some(NoLane::Full);
         Reach { no_lane: full.or(self.is_contested.then_some(NoLane::NotShared)), ..reach }
     }

@@ -1,4 +1,12 @@
-//! Runs the [`Poller`]. A poll and the servers' answers go in, and its end comes out (N5).
+//! Connects the [`Poller`] to the sockets, the timer and the caller.
+//!
+//! A *poll* is a query that waits at the servers until the application has a result, so a client
+//! can watch for changes without ordering any request. The poller believes a result only if `f + 1`
+//! servers have sent its digest (N5). Each answer also has a *mark*, which says how far its server
+//! has come.
+//!
+//! A client has at most one open poll. Every caller gets an end: if its sender is dropped, as when
+//! a newer poll replaces it, the caller sees [`PollEnd::Failed`].
 
 use std::time::Duration;
 
@@ -11,7 +19,9 @@ use crate::Client;
 
 pub(super) struct Polling {
     pub(super) poller: Poller,
+    /// Receives the end of the open poll.
     caller: Option<oneshot::Sender<PollEnd>>,
+    /// Publishes the mark that a correct server has reached, for [`Client::probe_mark`].
     probed: watch::Sender<u64>,
 }
 
@@ -22,7 +32,8 @@ impl Polling {
 }
 
 impl Client {
-    /// Follows the [mark](Poller::probed_mark) that the next polls find, until the next call.
+    /// Starts a probe of how far the servers have come. The receiver follows the
+    /// [mark](Poller::probed_mark) that the next polls find, until this function is called again.
     #[doc(hidden)]
     pub fn probe_mark(&self) -> watch::Receiver<u64> {
         let (probed, marks) = watch::channel(0);
@@ -50,7 +61,8 @@ impl Client {
             let patience = micros(patience);
             driver.step_poller(Input::Poll { payload: payload.into(), patience, sequencer }, now);
         };
-        // Otherwise, or if the client has stopped, `caller` is dropped.
+        // If the payload is too large, or the client has stopped, `caller` is dropped and the poll
+        // fails.
         if fits {
             let _ = self.commands.send(Command::Run(Box::new(begin)));
         }
@@ -62,6 +74,8 @@ impl Driver {
     pub(super) fn run_poll_timer(&mut self, now: Instant) {
         let poller = &self.polling.poller;
         if poller.next_deadline().is_some_and(|at| at <= self.micros_at(now)) {
+            // One server sends the bytes of a long result. It gets more time once they have begun
+            // to arrive (N5).
             let is_receiving = self.connections[poller.sender().index()].is_receiving();
             self.step_poller(Input::Tick { is_receiving }, now);
         }
@@ -74,6 +88,7 @@ impl Driver {
             self.connections[to.index()].send_query(&frame);
         }
         let mark = self.polling.poller.probed_mark();
+        // Always store the mark, but wake the receiver only if the mark has risen.
         self.polling.probed.send_if_modified(|known| std::mem::replace(known, mark) < mark);
         if let Some(end) = end
             && let Some(caller) = self.polling.caller.take()

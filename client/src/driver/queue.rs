@@ -1,9 +1,14 @@
-//! The queue of a client's unanswered requests, in call order. Calls go in, and payloads for the
-//! session come out.
+//! The queue of a client's unanswered requests. It keeps them in call order, and slows down callers
+//! that submit faster than the cluster answers.
 //!
-//! At most the first `max_in_flight` requests have a *slot*. Their callers continue, and the
-//! session gets these requests when it has room. The rest wait for a slot: one per waiting call,
-//! plus those of [`DROPPED_CALLS`].
+//! Servers keep only a limited number of requests and replies for one client. So at most the first
+//! `max_in_flight` requests have a *slot*. Their callers continue, and the session (the state
+//! machine that sends requests) gets these requests when it has room. The rest wait for a slot: one
+//! per waiting call, plus those of [`DROPPED_CALLS`].
+//!
+//! A [`Ticket`] is a request's number in call order. `given <= last_slotted <= last` always holds,
+//! so no request overtakes an earlier one. Every queued request up to `last_slotted` holds one slot
+//! and its bytes, and gives them back when it is removed.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -21,7 +26,7 @@ use crate::limits::DROPPED_CALLS;
 
 /// A request without an answer.
 pub(crate) struct Request {
-    /// Empty once the session has it.
+    /// Empty once the session has taken the payload.
     pub(crate) payload: Vec<u8>,
     pub(crate) deadline: Instant,
     pub(crate) answer: oneshot::Sender<Result<Reply, ClientError>>,
@@ -29,7 +34,8 @@ pub(crate) struct Request {
     pub(crate) slot_waiter: Option<oneshot::Sender<()>>,
     /// The bytes that this request adds to `load`.
     pub(crate) bytes: usize,
-    /// As in [`Client`](crate::Client).
+    /// The bytes of all unanswered requests, shared with the [`Client`](crate::Client). The client
+    /// also counts the references to learn the number of those requests.
     pub(crate) load: Arc<AtomicUsize>,
 }
 
@@ -43,6 +49,7 @@ impl Request {
 
 pub(super) struct RequestQueue {
     requests: BTreeMap<Ticket, Request>,
+    /// The newest ticket that was issued.
     last: Ticket,
     /// The last request that was given a slot.
     last_slotted: Ticket,
@@ -129,7 +136,8 @@ impl RequestQueue {
     }
 
     pub(super) fn on_swept(&mut self) {
-        // A longer queue is swept less often.
+        // A sweep visits the whole queue. Sweeping a longer queue less often keeps the cost per
+        // request constant.
         self.sweep_at.0 += DROPPED_CALLS.max(self.requests.len() as u64);
     }
 
@@ -159,13 +167,16 @@ impl RequestQueue {
                 self.last_slotted = ticket;
                 self.free_slots -= 1;
                 self.free_bytes -= next.bytes;
+                // Dropping the sender wakes the caller of `submit`.
                 next.slot_waiter = None;
             } else {
+                // A later, smaller request might fit, but it must not overtake this one.
                 break;
             }
         }
         for ticket in dropped {
-            // It has no slot to give back, even if a later request got one.
+            // Not `Self::remove`: this request never got a slot, but `last_slotted` may have passed
+            // it, so `remove` would give one back.
             self.requests.remove(&ticket).map(Request::finish);
         }
     }
@@ -180,8 +191,9 @@ impl RequestQueue {
         self.requests.range((Excluded(self.given), Included(self.last_slotted))).count()
     }
 
-    /// The payloads of those requests. Each counts as given once it is taken. A request that was
-    /// dropped before it was sent is never sent: its ticket goes into `dropped`.
+    /// The payloads of the requests that have a slot and wait for the session. Each counts as given
+    /// once the iterator yields it. A request whose caller has stopped waiting is never sent: its
+    /// ticket goes into `dropped`, and the driver must remove it.
     pub(super) fn give(
         &mut self,
         dropped: &mut Vec<Ticket>,

@@ -1,5 +1,12 @@
-//! Runs the [`Asker`]. Reads and the servers' answers go in. Results come out, and the reads that
-//! must be ordered join the queue of requests (Q1, Q3, Q6).
+//! Connects the [`Asker`] to the sockets and to the queue of requests.
+//!
+//! The asker tries to answer a read with a *query*, which servers answer from their present state
+//! without ordering it (Q1, Q3). If the answers do not prove a current result, the read joins the
+//! queue as an ordinary request. So a query can only save time.
+//!
+//! A read of [`Client::read`] must keep its place among its client's calls: it sees every earlier
+//! write, and no later one. For that, this module tells the asker what the client has in flight
+//! (Q6).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,18 +24,20 @@ use crate::{Client, ClientConfig, Reply};
 
 /// Where the result of a read goes.
 pub(crate) enum Reader {
-    /// If it is not ordered, its reply has the default id.
+    /// A read that is ordered as this request if its query fails. If the query succeeds, the reply
+    /// has the default id.
     InOrder(Request),
-    /// It is never ordered. The sender is dropped instead.
+    /// A read that is never ordered. If its query fails, the sender is dropped.
     Query(oneshot::Sender<Vec<u8>>),
 }
 
 pub(super) struct Reading {
     pub(super) asker: Asker,
-    /// The reads that the asker has.
+    /// The callers of the reads that the asker works on, by the number of the read.
     readers: BTreeMap<u64, Reader>,
+    /// The number of the newest read.
     last: u64,
-    /// The last request in the queue that is no read.
+    /// The newest request that did not begin as a read. All later tickets belong to ordered reads.
     pub(super) last_write: Ticket,
     outputs: Vec<Output>,
 }
@@ -41,7 +50,7 @@ impl Reading {
         Reading { asker, readers, last: 0, last_write: Ticket(0), outputs: Vec::new() }
     }
 
-    /// G8: continues with the servers of the next generation.
+    /// Continues with the servers and the keys of the next generation (G8).
     pub(super) fn follow(&mut self, config: &ClientConfig) {
         self.asker.follow(config.servers.len());
         self.asker.use_vouchers(voucher_keys(config));
@@ -52,6 +61,8 @@ impl Reading {
     }
 }
 
+/// The keys with which the asker checks vouchers. With those, a query can succeed although a server
+/// is missing (Q10).
 fn voucher_keys(config: &ClientConfig) -> VoucherKeys {
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).expect("the kernel has random bytes, which connections need too");
@@ -87,6 +98,8 @@ impl Driver {
         self.step_asker(Input::Read { number, payload, freshness, in_flight, sequencer }, now);
     }
 
+    /// What a new read would overtake. Behind a write the asker orders the read, and behind ordered
+    /// reads it waits (Q6).
     fn in_flight(&self) -> InFlight {
         // The session keeps a request whose caller has given up, because it may still be ordered.
         let queued = self.queue.oldest();
@@ -121,16 +134,15 @@ impl Driver {
                 Output::Done { number, order, bytes } => match self.reading.readers.remove(&number)
                 {
                     Some(Reader::InOrder(request)) => {
-                        _ = request.finish().send(Ok(Reply {
-                            order,
-                            id: OrderId::default(),
-                            bytes,
-                        }));
+                        let reply = Reply { order, id: OrderId::default(), bytes };
+                        _ = request.finish().send(Ok(reply));
                     }
                     Some(Reader::Query(caller)) => _ = caller.send(bytes),
                     None => {}
                 },
                 Output::Order { number, payload } => {
+                    // A `Reader::Query` is dropped here, which tells its caller that the query
+                    // failed.
                     if let Some(Reader::InOrder(request)) = self.reading.readers.remove(&number) {
                         self.enqueue(Request { payload, ..request }, now);
                     }

@@ -1,5 +1,13 @@
-//! Renews the connections that use tickets, and closes those that have expired (E3 to E5). The
-//! boot clock goes in, and events for the session and the listener come out.
+//! Replaces connections before their keys expire, and closes those that have expired (E3 to E5).
+//!
+//! A guest, the untrusted process that answers clients, holds no lasting secret. It gets a key for
+//! each connection, the *ticket*, from its trusted host. If a connection could last for ever, an
+//! intruder could keep a stolen ticket, and break-ins at different times would add up to `f + 1`
+//! servers. So no connection is used for more than 90 s, and the client opens the next one well
+//! before that.
+//!
+//! Expiry goes by the boot clock, which keeps running while the machine is suspended. A cluster
+//! with fixed keys has no tickets, and its connections never expire.
 
 use std::time::Duration;
 
@@ -30,8 +38,9 @@ impl Driver {
     /// Closes the connections that have expired at `time`, and returns their servers.
     pub(super) fn close_expired(&mut self, now: Instant, time: Micros) -> Vec<ServerId> {
         let all = ServerId::all(self.connections.len());
-        let closed = all.filter(|it| self.connections[it.index()].close_if_expired(now, time));
-        let closed = Vec::from_iter(closed);
+        let closed =
+            all.filter(|server| self.connections[server.index()].close_if_expired(now, time));
+        let closed: Vec<_> = closed.collect();
         closed.iter().for_each(|server| self.on_lost(*server, now));
         closed
     }
@@ -44,11 +53,14 @@ impl Driver {
         if let Some(server) = renewals.take_due(time) {
             self.connections[server.index()].renew(now);
         }
-        let expiries = self.connections.iter().filter_map(|it| it.expiry().left(time));
+        let expiries =
+            self.connections.iter().filter_map(|connection| connection.expiry().left(time));
         let left = expiries.fold(renewals.due().since(time), Ord::min);
         Some(now + Duration::from_micros(left.0))
     }
 
+    /// Handles a new connection that has replaced an open one. What the server said on the old
+    /// connection no longer counts (E5), and what may have been under way there is repeated (E4).
     pub(super) fn on_renewed(&mut self, server: ServerId, now: Instant) {
         self.forget_notices_of(server);
         if let Some(presence) = self.presences.get_mut(server.index()) {

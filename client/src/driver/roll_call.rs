@@ -1,5 +1,12 @@
-//! Finds out whether servers are there, without a request (Z10). Their statuses go in, which wait
-//! for no disk and write nothing. The result is unverified, so it may only choose a time-out.
+//! Tells a slow cluster from one that has lost its quorum (Z10).
+//!
+//! Requests get no reply in either case, but the etcd front end should wait for slow disks, and
+//! report a lost quorum soon. So it holds a *roll call*: it asks each server for its status. A
+//! status waits for no disk and writes nothing, and it says how long the server's disk syncs take.
+//!
+//! A status comes from the server's *guest*, the untrusted process that speaks to clients, and
+//! describes its *host*, the trusted machine that stores the records. Up to `f` guests may lie. So
+//! every conclusion needs `f + 1` servers, and even then it may only choose a time-out.
 
 pub(crate) mod survey;
 
@@ -24,20 +31,25 @@ const CHANGE_PAUSE: Duration = Duration::from_secs(30);
 /// What is known of one server.
 #[derive(Default)]
 pub(super) struct Presence {
+    /// When the server was last asked for its status.
     asked: Option<Instant>,
-    /// The first question since its last answer.
+    /// When the server got the first question since its last answer.
     silent_since: Option<Instant>,
+    /// How many questions have no answer yet.
     unanswered: u64,
-    /// Its host is down or stalled, or reaches too few others.
+    /// The server reports that its host is down or stalled, or reaches fewer than `f` other hosts.
     is_cut_off: bool,
-    /// That of its own disk, or of the quorum that it waits for.
+    /// How long a sync takes: on the server's own disk, or in the quorum that it waits for if that
+    /// is slower.
     sync_time: Duration,
+    /// When any byte last came from the server.
     last_bytes: Option<Instant>,
-    /// One bit for each other host that its host is connected to.
+    /// One bit for each other host that the server's host is connected to, if its status says so.
     reached_hosts: Option<u64>,
-    /// `None` while it catches up.
+    /// The term that the server reports. `None` while the server catches up.
     term: Option<u64>,
-    /// Whether the server has reported a seal, or has sent the plan of the next generation.
+    /// Whether the server shows that its generation (the present set of servers and keys) ends: it
+    /// has reported a seal, or has sent the plan of the next generation.
     pub(super) shows_change: bool,
 }
 
@@ -56,17 +68,23 @@ impl Presence {
         self.last_bytes = Some(now);
     }
 
+    /// Takes a status as the answer to one question. Call it only if [`Self::is_asked`].
     pub(super) fn hear(&mut self, status: &Status, f: usize) {
-        let counter = |name: &str| status.counters.iter().find(|it| it.0 == name).map(|it| it.1);
+        let counter = |name: &str| {
+            let found = status.counters.iter().find(|(known, _)| known == name);
+            found.map(|(_, value)| *value)
+        };
         self.reached_hosts = counter("host_connected_to");
         self.term = status.catching_up.is_none().then_some(status.term.0);
+        // A status without this counter is no evidence of a cut, so assume enough peers.
         let peers = self.reached_hosts.map_or(f, |mask| mask.count_ones() as usize);
         self.shows_change = counter(SEALED_FOR).is_some_and(|next| next != 0);
         self.unanswered -= 1;
         self.silent_since = None;
         self.is_cut_off =
             !status.host_up || peers < f || counter("host_still_ms") > Some(HOST_STILL_MS);
-        // The lag spans two syncs (P9).
+        // A server with a fast disk still lags if the quorum needs a slow one. That lets `f + 1`
+        // servers confirm a single slow disk. The lag spans two syncs, so half of it counts (P9).
         let of_quorum = counter("lag_ms").filter(|_| !is_broken(Canary::OwnDiskOnly));
         let sync_ms = counter("host_sync_ms").max(of_quorum.map(|lag| lag / 2));
         self.sync_time = Duration::from_millis(sync_ms.unwrap_or(0));
@@ -78,21 +96,25 @@ impl Presence {
     }
 }
 
-/// The longest sync time that `f + 1` servers confirm. `None` if fewer are there.
+/// The longest sync time that `f + 1` servers confirm, or `None` if fewer are there. One of them is
+/// correct, so liars cannot feign slow disks.
 fn confirmed<'a>(
     servers: impl Iterator<Item = &'a Presence>,
     f: usize,
     now: Instant,
 ) -> Option<Duration> {
-    let mut times = Vec::from_iter(servers.filter(|it| it.is_there(now)).map(|it| it.sync_time));
+    let present = servers.filter(|server| server.is_there(now));
+    let mut times: Vec<_> = present.map(|server| server.sync_time).collect();
     times.sort_unstable();
-    times.into_iter().nth_back(if is_broken(Canary::TrustsOne) { 0 } else { f })
+    let possible_liars = if is_broken(Canary::TrustsOne) { 0 } else { f };
+    times.into_iter().nth_back(possible_liars)
 }
 
 /// Whether `f + 1` servers, and so a correct one, show that their generation has ended.
 fn is_changing(servers: &[Presence], f: usize) -> bool {
     let witnesses = servers.iter().filter(|server| server.shows_change).count();
-    witnesses > if is_broken(Canary::OneShowsAChange) { 0 } else { f }
+    let possible_liars = if is_broken(Canary::OneShowsAChange) { 0 } else { f };
+    witnesses > possible_liars
 }
 
 impl Driver {
@@ -130,15 +152,18 @@ impl Driver {
 }
 
 impl Client {
-    /// Asks the servers whether they are there, and judges by the earlier calls. If `f + 1` can
-    /// work and have answered in time, returns the longest sync that so many confirm.
+    /// Asks the servers for their status, without waiting: the result rests on the answers to
+    /// earlier calls. If `f + 1` servers can work and have answered in time, returns the longest
+    /// sync time that `f + 1` of them confirm. During a change of generation, returns the length of
+    /// the pause that is allowed for it.
     #[doc(hidden)]
     pub async fn roll_call(&self) -> Option<Duration> {
         self.run_in_driver(Driver::roll_call).await.ok()?
     }
 }
 
-/// A way to break Z10 or Z11. The simulator has no roll call, so unit tests catch them.
+/// A deliberate break of the roll call (Z10) or the survey (Z11), which a test must notice. The
+/// simulator has no roll call, so unit tests do that. Outside of tests, nothing is broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Canary {
     TrustsOne,

@@ -1,5 +1,12 @@
-//! Derives the keys of a generation by Diffie-Hellman (G1). A plan and one party's secret go in.
-//! The keys that it shares with the other parties come out.
+//! Derives the keys of a generation by Diffie-Hellman (G1).
+//!
+//! A *generation* is a fixed set of servers and keys, and its *plan* lists the public key of each
+//! server's host. Any two parties compute their shared key from the plan and their own secret, so
+//! no secret has to travel when servers or keys change. A client and a host share a *request key*,
+//! and two hosts share a *link key*.
+//!
+//! Both ends must derive the same key, and no key may serve twice. So each derivation includes the
+//! key's purpose, the generation's id, and the ids of both parties.
 //!
 //! A client's X25519 key is its Ed25519 key in Montgomery form. So its key file stays, and hosts
 //! have its public half already.
@@ -27,6 +34,8 @@ impl HostSecret {
     /// Whether keys can be agreed with this public half. With a point of small order, anybody
     /// could compute them.
     pub fn is_public_half(key: &[u8; 32]) -> bool {
+        // A clamped scalar is a multiple of the cofactor, so it maps every point of small order to
+        // zero. Any scalar would do.
         MontgomeryPoint(*key).mul_clamped([1; 32]).0 != [0; 32]
     }
 
@@ -44,13 +53,9 @@ impl HostSecret {
     /// The key that server `me` shares with the host of `other`.
     pub fn link_key(&self, plan: &Plan, me: ServerId, other: ServerId) -> Secret {
         let point = MontgomeryPoint(plan.servers[other.index()].key);
-        agree(
-            &self.0,
-            point,
-            &plan.id(),
-            LINK,
-            [me.min(other), me.max(other)].map(|it| it.0.into()),
-        )
+        // The lower id comes first, so that both hosts derive the same key.
+        let parties = [me.min(other), me.max(other)].map(|server| server.0.into());
+        agree(&self.0, point, &plan.id(), LINK, parties)
     }
 }
 
@@ -68,18 +73,22 @@ pub fn request_keys(
     Ok(SignedPlan::of(cluster)?.map_or_else(|| keys.orders.clone(), planned))
 }
 
+/// A client's request keys in a plan's generation, by server. `signing` is its Ed25519 seed.
 pub(crate) fn request_keys_in(plan: &Plan, client: ClientId, signing: &Secret) -> Vec<Secret> {
-    // RFC 8032, section 5.1.5.
+    // The secret scalar of an Ed25519 key is the first half of its seed's SHA-512 (RFC 8032,
+    // section 5.1.5). `agree` clamps it.
     let hash = digest(&SHA512, signing.bytes());
     let scalar = Secret::new(*hash.as_ref().first_chunk().expect("SHA-512 has 64 bytes"));
     let (generation, servers) = (plan.id(), (0..).zip(&plan.servers));
     servers
-        .map(|(id, it)| {
-            agree(&scalar, MontgomeryPoint(it.key), &generation, REQUEST, [client.0, id])
+        .map(|(id, server)| {
+            agree(&scalar, MontgomeryPoint(server.key), &generation, REQUEST, [client.0, id])
         })
         .collect()
 }
 
+/// Computes the shared X25519 point, and derives from it the key for one purpose (`label`), one
+/// generation and one pair of parties.
 fn agree(
     own: &Secret,
     other: MontgomeryPoint,
@@ -87,8 +96,8 @@ fn agree(
     label: &[u8],
     parties: [u32; 2],
 ) -> Secret {
-    let (shared, parties) =
-        (Secret::new(other.mul_clamped(*own.bytes()).0), parties.map(u32::to_le_bytes));
+    let shared = Secret::new(other.mul_clamped(*own.bytes()).0);
+    let parties = parties.map(u32::to_le_bytes);
     Secret::new(shared.mac_key().mac(&[label, &generation.0, parties.as_flattened()]).0)
 }
 

@@ -1,7 +1,12 @@
-//! What an operator's alerts need to know about the servers (Z11). The answers to the roll calls go
-//! in. Which servers are absent, and the term, come out.
+//! Finds the absent servers and the present term, for an operator's metrics and log (Z11).
 //!
-//! What a server says about itself counts only against it. All else needs `f + 1` servers.
+//! The evidence is the statuses that the roll call collects. A status comes from a server's
+//! untrusted guest process, and says which other hosts (the trusted machines) its own host reaches.
+//! Up to `f` guests may lie. They must not be able to accuse a correct server, hide that their own
+//! host is gone, or invent a change of the sequencer.
+//!
+//! So what a server says about itself counts only against it. All else needs `f + 1` servers, which
+//! include a correct one.
 
 use std::time::Duration;
 
@@ -26,15 +31,18 @@ pub struct Survey {
     pub term: Option<u64>,
 }
 
-/// By server, with `None` for one that is not connected.
+/// What is known of each server, by id. `None` for a server that is not connected.
 type Servers<'a> = [Option<&'a Presence>];
 
 impl Presence {
+    /// Whether the server owes an answer, and has sent no byte for [`MAX_SILENCE`] since it was
+    /// asked.
     fn is_silent(&self, now: Instant) -> bool {
         let since = self.silent_since.map(|asked| asked.max(self.last_bytes.unwrap_or(asked)));
         since.is_some_and(|since| now >= since + MAX_SILENCE)
     }
 
+    /// Whether this server reports that its host is not connected to the host of `other`.
     fn misses(&self, other: usize) -> bool {
         self.reached_hosts.is_some_and(|mask| mask.unbounded_shr(other as u32) & 1 == 0)
     }
@@ -46,16 +54,19 @@ fn witnesses<'a>(servers: &Servers<'a>, now: Instant) -> Vec<(usize, &'a Presenc
     connected.filter(|(_, server)| !server.is_cut_off && !server.is_silent(now)).collect()
 }
 
+/// Why server `id` is absent, or `None` if it is not.
 fn absence(servers: &Servers, id: usize, f: usize, now: Instant) -> Option<&'static str> {
     let Some(server) = servers[id] else { return Some("there is no connection to it") };
     let others = witnesses(servers, now).into_iter().filter(|(other, _)| *other != id);
     let missed_by = others.filter(|(_, other)| other.misses(id)).count();
+    // The server's guest may claim that all is well. `f + 1` others overrule it.
+    let is_unreached = missed_by > f;
     if server.is_silent(now) {
         Some("it does not answer")
     } else if server.is_cut_off {
         Some("its host is down, stands still, or reaches too few others")
-    } else if missed_by > f && !is_broken(Canary::BelievesItsOwnWord)
-        || missed_by > 0 && is_broken(Canary::OneMayAccuse)
+    } else if (is_unreached && !is_broken(Canary::BelievesItsOwnWord))
+        || (missed_by > 0 && is_broken(Canary::OneMayAccuse))
     {
         Some("the other servers do not reach its host")
     } else {
@@ -63,8 +74,10 @@ fn absence(servers: &Servers, id: usize, f: usize, now: Instant) -> Option<&'sta
     }
 }
 
+/// The term that `f + 1` witnesses report, if there is one.
 fn term(servers: &Servers, f: usize, now: Instant) -> Option<u64> {
-    let terms = Vec::from_iter(witnesses(servers, now).iter().filter_map(|(_, it)| it.term));
+    let terms: Vec<_> =
+        witnesses(servers, now).iter().filter_map(|(_, server)| server.term).collect();
     let needed = if is_broken(Canary::OneNamesTheTerm) { 1 } else { f + 1 };
     let is_agreed = |term: &u64| terms.iter().filter(|other| *other == term).count() >= needed;
     terms.iter().copied().filter(is_agreed).max()
@@ -74,7 +87,7 @@ impl Driver {
     fn survey(&mut self, now: Instant) -> Survey {
         self.ask_for_statuses(now);
         let all = self.connections.iter().zip(&self.presences);
-        let servers = Vec::from_iter(all.map(|(link, server)| link.is_open().then_some(server)));
+        let servers: Vec<_> = all.map(|(link, server)| link.is_open().then_some(server)).collect();
         let f = self.config.f;
         Survey {
             generation: self.config.cluster,
@@ -85,8 +98,8 @@ impl Driver {
 }
 
 impl Client {
-    /// Asks the servers for their status, and judges by the earlier calls. `None` once the client
-    /// is closed.
+    /// Asks the servers for their status, without waiting: the result rests on the answers to
+    /// earlier calls. `None` once the client is closed.
     #[doc(hidden)]
     pub async fn survey(&self) -> Option<Survey> {
         self.run_in_driver(Driver::survey).await.ok()
