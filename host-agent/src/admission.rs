@@ -1,5 +1,11 @@
-//! Decides what may enter a stream. [`Admission::admit`] takes a guest's frame and returns a
-//! stamped record or the reason for refusing it (R1). Nothing else in this crate creates records.
+//! The trusted host's check of what its guest, which may be compromised, appends to its *stream*,
+//! the log that all servers read (R1). Without it, a guest could forge a client's request or leave
+//! a term that has not begun. Nothing else in this crate creates records, and the host alone sets
+//! their stamp: the writer, the position, and what the guest had seen.
+//!
+//! A record is one of the paper's three: a PROPOSE of a batch, an ACCEPT that votes for one, or a
+//! CHANGE that leaves a term (the time under one sequencer). A fourth kind, the ECHO, is a vote
+//! like ACCEPT that also holds the proposal, which the host has filled in (Y3).
 //!
 //! A frame is untrusted. The host checks only what safety depends on: the frame's number (R3), its
 //! format, each request's MAC or signature, and the rule on CHANGE. The readers of a record decide
@@ -26,32 +32,38 @@ pub(crate) struct Moment {
     pub(crate) elapsed: u32,
     /// The host's incarnation (R6).
     pub(crate) incarnation: u32,
-    /// Y2: no PROPOSE may enter.
+    /// No PROPOSE may enter until a CHANGE has, because a restart may have lost a proposal (Y2).
     pub(crate) is_fenced: bool,
-    /// Y3: the frame is an ECHO, and the host has supplied its contents.
+    /// The frame is an ECHO, and the host has supplied its contents (Y3).
     pub(crate) is_echo: bool,
 }
 
-/// R1: whether `writer` may write `CHANGE(term)`. `exposed` holds, per server, the term of the last
-/// CHANGE that is or was visible to the guest.
+/// Whether `writer` may write `CHANGE(term)` (R1). Its terms must rise, and `term` must have begun:
+/// a majority must have left the term before it, or a later one. `exposed` holds, per server, the
+/// term of the last CHANGE that is or was visible to the guest.
 fn may_change(exposed: &[Option<Term>], writer: ServerId, term: Term) -> bool {
     if exposed[writer.index()].is_some_and(|last| term <= last) {
         return false;
     }
+    // Term 0 begins without any CHANGE.
     let Some(before) = term.0.checked_sub(1) else { return true };
     if broken(Canary::R1Change) {
         return true;
     }
     let quorum = exposed.len() / 2 + 1;
-    exposed.iter().filter(|t| t.is_some_and(|t| t.0 >= before)).count() >= quorum
+    let have_left = exposed.iter().filter(|last| last.is_some_and(|last| last.0 >= before));
+    have_left.count() >= quorum
 }
 
-/// Section 7: what each request's proof must cover. `paths` has, for each step from a signed
-/// request up to its root, the request's index and the sibling. `None` if it is malformed.
+/// The digest that each request's MAC or signature must cover. Requests may share one signature,
+/// over the root of a Merkle tree (section 7). `paths` has, for each step from a signed request up
+/// to its root, the request's index and the sibling. Returns `None` if `paths` is malformed.
 fn roots(orders: &[OrderView<'_>], paths: &[u8]) -> Option<Vec<Digest>> {
-    let mut roots = Vec::from_iter(orders.iter().map(|order| order.digest));
+    let mut roots: Vec<Digest> = orders.iter().map(|order| order.digest).collect();
     let (steps, rest) = paths.as_chunks::<{ 2 + DIGEST_BYTES }>();
-    (rest.is_empty() && steps.len() <= MAX_PATH * orders.len()).then_some(())?;
+    if !rest.is_empty() || steps.len() > MAX_PATH * orders.len() {
+        return None;
+    }
     for [low, high, sibling @ ..] in steps {
         let i = usize::from(u16::from_le_bytes([*low, *high]));
         let Proof::Signature(_) = orders.get(i)?.proof else { return None };
@@ -65,11 +77,11 @@ type Checked = Result<(), DropReason>;
 /// Why a frame enters no stream.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// It was admitted before.
+    /// The frame was admitted before. A host that crashed before consuming it reads it again (R3).
     Stale,
-    /// It follows a drop and does not acknowledge it.
+    /// The frame follows a dropped one, and was written before the guest knew of that drop.
     Unacknowledged,
-    /// Y2: it is a PROPOSE, and a CHANGE is due.
+    /// The frame is a PROPOSE, and the guest must first leave its term with a CHANGE (Y2).
     Fenced,
     /// The frame is dropped, and the guest must be notified.
     Drop {
@@ -88,7 +100,7 @@ impl From<DropReason> for Refusal {
     }
 }
 
-/// The keys and facts that R1 needs.
+/// The keys and settings with which a host checks its guest's frames.
 pub(crate) struct Admission {
     me: ServerId,
     n: usize,
@@ -109,20 +121,22 @@ impl Admission {
         }
     }
 
-    /// R1: checks a frame and turns it into a record. The stamp holds the writer (R2), the sequence
-    /// number and what the guest could have seen (R4). Also returns the counter to increment.
-    /// `changes` gives, per writer, the term of the last CHANGE visible to the guest.
+    /// Checks a frame and turns it into a record (R1). The stamp holds the writer (R2), the
+    /// sequence number and what the guest could have seen (R4). Also returns the counter to
+    /// increment. `changes` gives, per writer, the term of the last CHANGE visible to the guest.
     pub(crate) fn admit<'a>(
         &self,
         frame: &Frame<'a>,
         moment: Moment,
         changes: impl FnOnce() -> Vec<Option<Term>>,
     ) -> Result<(Record<'a>, Counter), Refusal> {
-        // A pipelined successor of a dropped frame must not break the term.
+        // A PROPOSE that was pipelined behind a dropped one would leave a gap in the batch numbers,
+        // and cost a correct sequencer its term.
         if frame.drops < moment.drops && !broken(Canary::R1Unacknowledged) {
             return Err(Refusal::Unacknowledged);
         }
-        // R3: each frame is admitted at most once, across restarts of host and guest.
+        // The stream's length is the only counter, so each frame is admitted at most once, even
+        // across restarts of host and guest (R3).
         let seq = Seq(moment.seen[self.me.index()]).next();
         if frame.seq < seq && !broken(Canary::R3Number) {
             return Err(Refusal::Stale);
@@ -132,6 +146,7 @@ impl Admission {
         }
         let Moment { seen, time, elapsed, incarnation, .. } = moment;
         let stamp = Stamp { writer: self.me, seq, time, elapsed, incarnation, seen };
+        // The proposal in an ECHO comes from the proposer's host, which has checked it already.
         if moment.is_echo {
             return Ok((Record { stamp, body: frame.body }, Counter::Accepts));
         }
@@ -154,6 +169,7 @@ impl Admission {
                 Counter::Changes
             }
         };
+        // The Merkle paths served only this check, and stay out of the record.
         Ok((Record { stamp, body: &frame.body[..frame.body.len() - paths.len()] }, counter))
     }
 
@@ -181,8 +197,10 @@ impl Admission {
         }
     }
 
+    /// Checks one request. `known` says that its proof has just been verified for the same root.
     fn check_order(&self, order: &OrderView<'_>, root: &Digest, known: bool) -> Checked {
-        // L3: a tick says nothing in any client's name.
+        // A tick is the dummy request with which an idle cluster advances its clock. It says
+        // nothing in any client's name, so it needs no MAC (L3).
         if order.payload.is_empty() && (order.id == TICK || broken(Canary::L3AnyEmpty)) {
             let named = order.digest == order::digest(&self.cluster, order.id, &[]);
             return if named { Ok(()) } else { Err(DropReason::OrderMac) };

@@ -1,9 +1,13 @@
-//! The event loop around a [`Host`](crate::host::Host). [`run`] takes a cluster folder and a server
-//! id, opens the register files, and serves until a signal arrives. It produces records in the read
-//! file, frames for the peers, and log lines.
+//! The host agent's process: an epoll event loop that gives the [`Host`](crate::host::Host) state
+//! machine its files, sockets and clocks. The host is the trusted half of a server. It checks what
+//! its untrusted guest writes into shared memory, and replicates it to the other hosts, its
+//! *peers*. The *doorbell* is a socket on which host and guest wake each other.
 //!
-//! The loop runs on one thread and blocks only to wait for events: the guest's doorbell, the peers'
-//! links, signals and completed syncs. Name lookups and background syncs have their own threads.
+//! The loop runs on one thread, so the host needs no locks. It must never wait without a bound for
+//! the guest or a peer, or one of them could stall the server. It sleeps until the doorbell, a
+//! link, a signal or a completed sync has an event. Name lookups and background syncs have their
+//! own threads. Only a host that *syncs first*, before it sends a record, waits for its disk here
+//! (R10).
 //!
 //! Each iteration does the most urgent work first:
 //!
@@ -66,6 +70,7 @@ pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), Ag
     let lock = files::lock(&setup.paths, me, log)?;
     let (mut agent, read_file) = Agent::start(setup, log)?;
     let served = agent.serve(&read_file, log);
+    // The mark that forbids the use of an outdated file must survive a reboot (R13).
     if agent.host.registers().header(read::RECOVERING) == OUTDATED {
         // The error that names the cause matters more than one of this sync.
         let _ = read_file.sync_all();
@@ -84,6 +89,7 @@ fn now(start: Instant) -> Now {
     Now { wall: micros(wall), mono: micros(start.elapsed()), raw: micros(raw.into()) }
 }
 
+// The epoll tokens of the fixed event sources. Those of connections begin at `FIRST_TOKEN`.
 const LISTENER: u64 = 0;
 const SIGNALS: u64 = 1;
 const BELL_LISTENER: u64 = 2;
@@ -102,6 +108,7 @@ struct Agent {
     bell: Bell,
     signals: SignalFd,
     start: Instant,
+    /// The period at which hosts send each other `LENGTHS`, their record counts and heartbeat.
     exchange: Micros,
     /// How long the loop polls for work before it sleeps.
     spin: Micros,
@@ -114,11 +121,11 @@ struct Agent {
     full_logged: Option<Micros>,
     /// During recovery: the awaited hosts that were last logged, and when.
     waits_logged: Option<(u64, Micros)>,
-    /// R13: the wait for the peers' confirmation was logged.
+    /// The wait for the peers' confirmation was logged (R13).
     has_logged_wait: bool,
-    /// What was logged last about R10.
+    /// Whether the last log line about the sync mode said that a peer is away (R10).
     missed_a_peer: bool,
-    /// R12: the peers with another history that were last logged.
+    /// The peers with another history that were last logged, one bit each (R12).
     differing: u32,
     /// The last value of `read::LOST_AT` that was logged.
     lost_at: u64,
@@ -142,7 +149,8 @@ impl Agent {
         loop {
             let count = self.sleep(&mut events, more)?;
             self.admit_frames(log);
-            // L1: a PROPOSE is copied in one step and admitted in the next.
+            // A PROPOSE is copied in one step and admitted in the next, so that its time stamp is
+            // read after the copy (L1). The second call spares it a whole iteration.
             self.admit_frames(log);
             self.host.give_tickets(|peer| self.net.config.hosts.get(peer.index())?.1.clone());
             self.leftovers.take_if(|leftovers| !leftovers.excuse(&self.host));
@@ -165,14 +173,15 @@ impl Agent {
                     log(Level::Error, &format!("ignored {}: {error}", self.clients.path.display()));
                 }
             }
-            // K2: before the peers get the notice. A full disk must not stop the host, and `difato
-            // client` reports a list that does not appear.
+            // The guest gets a new client list before the peers get its notice (K2). The error is
+            // ignored because a full disk must not stop the host, and `difato client` reports a
+            // list that does not appear.
             let _ = clients::publish(&mut self.net, &self.host, read_file);
             self.log_histories(log);
             self.log_confirmation(now.mono, log);
             self.log_recovery(now.mono, log);
             self.log_sync_mode(now.mono, log);
-            // R13: before the tick, which may end the wait for a peer that seems to be down.
+            // Probe before the tick, which may end the wait for a peer that seems to be down (R13).
             self.probes.poll(now.mono, &mut self.host, &self.net);
             if now.mono >= self.tick_at {
                 self.tick_at = now.mono.max(self.announced_at).plus(self.exchange);
@@ -185,6 +194,8 @@ impl Agent {
                 // Sending may need a sync, and the guest can vote meanwhile (R10).
                 more |= self.ring_and_send(now, log);
             }
+            // A slow sync has kept this host from reading. Take in what has arrived meanwhile
+            // before sending again, so that one further sync covers it all (R10).
             if let Some(took) = self.slow_sync.take() {
                 let count = self.wait(&mut events, EpollTimeout::ZERO)?;
                 if !self.handle(&events[..count], self::now(self.start), log)? {
@@ -196,7 +207,7 @@ impl Agent {
         }
     }
 
-    /// Returns false if a signal has arrived.
+    /// Dispatches the events of one wait. Returns false if a signal has arrived.
     fn handle(
         &mut self,
         events: &[EpollEvent],
@@ -224,7 +235,10 @@ impl Agent {
         Ok(true)
     }
 
-    /// Returns whether there may be more to send.
+    /// Wakes the guest and sends the peers what is new. Returns whether there may be more to send.
+    ///
+    /// Ringing and sending may each sync the read file. So a proposal that may go ahead of its sync
+    /// is sent first (Y1), and the guest is rung again for what a sync has exposed.
     fn ring_and_send(&mut self, now: Now, log: &mut Log<'_>) -> bool {
         let began = self.mono();
         self.net.send_ahead(&mut self.host);
@@ -238,7 +252,7 @@ impl Agent {
             self.ring();
             ended = self.mono();
             self.announced_at = ended;
-            // An idle host then wakes once for both.
+            // Align the tick with `LENGTHS`, so that an idle host wakes once for both.
             self.tick_at = now.mono;
         }
         let took = ended.since(began);
@@ -248,14 +262,15 @@ impl Agent {
         more
     }
 
-    /// R10: `LENGTHS` need all copies on the disk, so they wait for a sync that comes anyway.
+    /// When the next routine `LENGTHS` are due. They need all copied records on the disk, so they
+    /// wait up to one more exchange for a sync that comes anyway (R10).
     fn lengths_due(&self) -> Micros {
         let due = self.announced_at.plus(self.exchange);
         if self.host.registers().has_unsynced_copies() { due.plus(self.exchange) } else { due }
     }
 
-    /// R10: after a slow sync, lets the guest answer the copies that have come meanwhile. One sync
-    /// then covers those, its votes and its proposals.
+    /// After a slow sync, lets the guest answer the records that have come meanwhile. One sync then
+    /// covers those, its votes and its proposals (R10).
     fn gather_frames(&mut self, sync_took: Micros, log: &mut Log<'_>) {
         self.host.publish_hints(now(self.start));
         self.bell.ring();
@@ -321,7 +336,8 @@ impl Agent {
     fn read_peer(&mut self, token: u64, now: Now, log: &mut Log<'_>) -> Result<(), AgentError> {
         let result = self.net.read(token, now, &mut self.host, log);
         if result.is_err() {
-            // R13: the next start might meet only peers that do not know this.
+            // The host must stop, because its file is outdated or it was retired. The file gets a
+            // mark, because the next start might meet only peers that do not know this (R13).
             self.host.registers().set_header(read::RECOVERING, OUTDATED);
         }
         match result {
@@ -331,6 +347,7 @@ impl Agent {
                 return Err(AgentError::Rollback { peer, id: self.me, theirs, ours, path });
             }
             Err((_, PeerFault::Over { .. })) => return Err(self.retired_error()),
+            // `Net::read` closes the link for this fault, and does not return it.
             Err((_, PeerFault::Malformed(_))) => {}
         }
         Ok(())
@@ -338,7 +355,7 @@ impl Agent {
 
     /// Shuts down cleanly. Removes the doorbell socket, so that no guest waits on it.
     fn close(&mut self, read_file: &File) -> Result<(), AgentError> {
-        // It may be gone already; the next start removes it anyway.
+        // The socket may be gone already; the next start removes it anyway.
         let _ = std::fs::remove_file(self.paths.bell(self.me));
         let path = self.paths.read_file(self.me);
         files::close(self.host.registers(), read_file).map_err(AgentError::file(&path))

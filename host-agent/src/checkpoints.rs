@@ -1,5 +1,10 @@
-//! Finds the stable checkpoint, so that the host can reclaim the records it covers. The input is
-//! the checkpoint claims in the exposed records (section 6).
+//! Finds the stable checkpoint, so that the host can reclaim the records it covers (section 6).
+//! This is log compaction: without it, each server's log (its *stream*) would fill its fixed room.
+//!
+//! A guest *claims* a checkpoint in a record once it has stored the snapshot. Guests may lie, so a
+//! checkpoint is *stable* only with `f + 1` equal claims, one of which is from a correct guest. The
+//! checkpoint's *cut* is its position in each stream. Only records that are *exposed*, that is,
+//! shown to this host's guest, are scanned.
 //!
 //! Nothing is kept for records without a claim. After a restart, the host rescans all its records.
 //! They include the claims of the last stable checkpoint, because those claims come after its cut.
@@ -41,10 +46,13 @@ impl Checkpoints {
     /// Counts the claims in newly exposed records. Returns how many checkpoints became stable.
     pub(crate) fn scan<R: WordsMut, W: Words>(&mut self, registers: &HostRegisters<R, W>) -> u64 {
         let mut stable = 0;
+        // Find each stream's next claim, and count only the lowest. Few claims are kept per writer,
+        // so reading one stream to its end could evict claims before their matches are met.
         loop {
             for (k, found) in self.found.iter_mut().enumerate() {
                 let writer = ServerId(k as u16);
                 let looked = &mut self.looked[k];
+                // A jump to a peer's checkpoint may have skipped records.
                 *looked = registers.first(writer).0.max(*looked);
                 while found.is_none() && *looked < registers.exposed(writer).0 {
                     *looked += 1;
@@ -53,8 +61,10 @@ impl Checkpoints {
                         claim.filter(|(stamp, claim)| self.claims.says_something(stamp, claim));
                 }
             }
-            let Some(became) = self.claims.count_lowest(&mut self.found) else { return stable };
-            stable += u64::from(became);
+            let Some(became_stable) = self.claims.count_lowest(&mut self.found) else {
+                return stable;
+            };
+            stable += u64::from(became_stable);
         }
     }
 }

@@ -1,7 +1,11 @@
-//! Follows `keys/host-I.clients`, which `difato client` writes (K2). The file goes in. Request keys
-//! for the host, a table for its guest and a notice for the other hosts come out.
+//! Lets an operator add and revoke clients while the host runs (K2). The host polls
+//! `keys/host-I.clients`, which `difato client` writes. The file has the keys with which the host
+//! checks requests, a *table* of clients for its guest, and a *notice* that tells the other hosts
+//! which keys this one has.
 //!
-//! The host does not interpret tables and notices. The file is little-endian:
+//! The file is applied whole or not at all, and a running host never takes a lower version, which
+//! could bring a revoked key back. The host does not interpret tables and notices. The file is
+//! little-endian:
 //!
 //! ```text
 //! MAC of the rest | version u32 | length u32, table | length u32, notice |
@@ -20,7 +24,7 @@ use shared_registers::order::OrderKey;
 
 use crate::net::{MappedHost, Net};
 
-/// Identifies one state of a file.
+/// Identifies one state of a file by its inode and change time. `None` if there is no file.
 pub(crate) type Stamp = Option<(u64, i64, i64)>;
 
 /// Whether the file exists, and has changed since the last call with this stamp.
@@ -35,7 +39,7 @@ pub(crate) struct ClientFile {
     /// The first request key in the host's key file. It ties the file to this host.
     pub(crate) key: MacKey,
     pub(crate) stamp: Stamp,
-    /// It never falls.
+    /// The version that was last applied. It never falls.
     pub(crate) version: u32,
 }
 
@@ -66,18 +70,23 @@ impl ClientFile {
         }
         self.version = version;
         host.set_client_keys(keys);
+        // The slots before this one hold the hosts' notices.
         net.for_guest.insert(net.config.hosts.len(), table.to_vec());
         net.notice = (net.notice.0 + 1, notice.to_vec());
         Ok(())
     }
 }
 
-/// Copies new tables and notices into the read file. Their space is not reserved, so this does not
-/// use the mapping. After an error, the next call tries again.
+/// Copies new tables and notices into the read file, where the guest finds them. Their space is not
+/// reserved, so a store through the mapping would kill the process on a full disk, whereas a write
+/// only fails. After an error, the next call tries again.
 pub(crate) fn publish(net: &mut Net, host: &MappedHost, file: &File) -> io::Result<()> {
     while let Some(slot) = net.for_guest.first_entry() {
         file.write_all_at(slot.get(), host.registers().geometry().client_slot(*slot.key()))?;
-        let slots = host.registers().header(read::CLIENT_SLOTS) | 1 << slot.remove_entry().0;
+        // The lower half of the word has a bit for each written slot. The upper half counts the
+        // writes, so that the guest notices when a slot is written again.
+        let slot_bit = 1 << slot.remove_entry().0;
+        let slots = host.registers().header(read::CLIENT_SLOTS) | slot_bit;
         host.registers().set_header(read::CLIENT_SLOTS, slots.wrapping_add(1 << 32));
     }
     Ok(())

@@ -1,5 +1,10 @@
-//! The end of a LENGTHS frame, with which two hosts compare their histories (R12), and agree to mark
-//! votes (Y9). Hosts up to release 0.5 neither send nor get it.
+//! The end of LENGTHS, the frame in which hosts regularly tell each other their record counts.
+//!
+//! Counts cannot show that a host whose disk was rolled back has written different records at the
+//! same positions. So, as in Raft's log matching, hosts add a fingerprint of each log's last record
+//! (R12). Two flags let them agree to use *marked* votes, which hold their whole batch (Y9).
+//!
+//! Hosts up to release 0.5 would take these bytes for a malformed frame, and must never get them.
 //!
 //! ```text
 //! has_compared u8 | found u8 | remembers u8 | allows_marks u8 | marks_votes u8 |
@@ -20,9 +25,10 @@ pub(crate) struct Comparison {
     pub(crate) remembers: bool,
     /// The sender and its guest are ready for marked records.
     pub(crate) allows_marks: bool,
-    /// The sender's file has the format for them.
+    /// The sender has begun to use marked records, and its file has the format for them.
     pub(crate) marks_votes: bool,
-    /// By stream. An array spares each frame an allocation.
+    /// By stream, the fingerprint of the last record that the frame counts. Only the first `n` are
+    /// used. An array spares each frame an allocation.
     pub(crate) last: [Fingerprint; MAX_SERVERS],
 }
 

@@ -1,11 +1,13 @@
-//! Creates, reopens or recovers a server's register files. Takes the cluster's paths and the file
-//! geometry. Returns the mapped registers and, if the host must recover, the reason (R6).
+//! Opens a server's two register files, and decides whether their contents can be trusted (R6). The
+//! untrusted guest passes frames to its host in the *write file*. The host keeps all servers' logs
+//! of records, the *streams*, in the *read file*.
 //!
-//! The read file is the cluster's memory of this server's stream. The host therefore recovers if
-//! the file is missing, damaged or truncated, or if a power failure may have lost its last records.
-//! It starts with an empty file only if the marker file `fresh` exists. That marker is created with
-//! the cluster and removed on the first start. A file of another server, cluster, version or
-//! configuration is refused and left unchanged.
+//! A host must never continue its own stream from a file that may lack records: it would write
+//! different ones at positions that other hosts have filled. So it *recovers*, by asking the other
+//! hosts, if the read file is missing, damaged or truncated, or if a power failure may have lost
+//! its last records. It starts with an empty file only if the marker file `fresh` exists. That
+//! marker is created with the cluster and removed on the first start. A file of another server,
+//! cluster, version or configuration is refused and left unchanged.
 //!
 //! A file is recovered in place, because the guest may have it mapped. It is neither emptied nor
 //! replaced.
@@ -47,23 +49,25 @@ pub(crate) fn lock(paths: &Paths, server: ServerId, log: &mut Log<'_>) -> Result
     let folder = paths.registers(server);
     make_folder(&folder)?;
     let mut file = File::open(&folder).map_err(AgentError::file(&folder))?;
-    let mut looks = 0;
+    let mut tries = 0;
     loop {
         match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
             Ok(lock) => return Ok(Lock(lock)),
             Err((same, Errno::EWOULDBLOCK)) => file = same,
             Err((_, error)) => return Err(AgentError::file(&folder)(error.into())),
         }
-        // A clean shutdown removes the doorbell socket first.
-        let ends = !paths.bell(server).exists();
-        if looks >= if ends { LOCK_TRIES_AT_END } else { LOCK_TRIES } {
+        // A clean shutdown removes the doorbell socket first, and then syncs. That can take long,
+        // so an agent without its socket gets more time to release the lock.
+        let is_shutting_down = !paths.bell(server).exists();
+        let max_tries = if is_shutting_down { LOCK_TRIES_AT_END } else { LOCK_TRIES };
+        if tries >= max_tries {
             return Err(AgentError::Running { id: server, folder });
         }
-        if looks == LOCK_TRIES {
+        if tries == LOCK_TRIES {
             let why = "another host agent has locked its files but is not serving; waiting for it";
             log(Level::Info, &format!("host agent {server}: {why}"));
         }
-        looks += 1;
+        tries += 1;
         thread::sleep(Duration::from_millis(LOCK_RETRY_MS));
     }
 }
@@ -71,7 +75,8 @@ pub(crate) fn lock(paths: &Paths, server: ServerId, log: &mut Log<'_>) -> Result
 /// Syncs the read file and marks it clean. After this, the file survives a power failure.
 pub(crate) fn close(registers: &MappedRegisters, read: &File) -> io::Result<()> {
     read.sync_all().inspect_err(|error| registers.fail(error))?;
-    // The next agent may be of an older release.
+    // Withdraw the features that were announced to the guest, because the next agent may be of an
+    // older release that neither has them nor clears these words.
     registers.set_header(read::TAKES_PATHS, 0);
     registers.set_header(read::TAKES_TICKS, 0);
     registers.set_header(read::MAX_PAYLOAD, 0);
@@ -84,9 +89,9 @@ pub(crate) struct Opened {
     pub(crate) registers: MappedRegisters,
     /// The read file, to sync and close it.
     pub(crate) read: File,
-    /// What is wrong with it, if the host has to recover.
+    /// What is wrong with the read file, if the host has to recover.
     pub(crate) wrong: Option<String>,
-    /// Whether that is damage, and not what a power failure or an operator leaves.
+    /// Whether `wrong` is damage, and not what a power failure or an operator leaves.
     pub(crate) damaged: bool,
     /// Whether there was a usable file `tags`.
     pub(crate) had_tags: bool,
@@ -131,8 +136,8 @@ pub(crate) fn open(
     synced.map_err(AgentError::file(&read))?;
     tags::switch(&tags_file, record_tags, &mut opened.registers, &opened.read)
         .map_err(AgentError::file(&tags_file))?;
-    // Set the mark after the file's contents and before anything new is exposed. The next start
-    // after a reboot relies on this mark and on the file's directory entry.
+    // Set the `DURABLE` mark after the file's contents are synced and before anything new is
+    // exposed. The next start after a reboot relies on this mark and on the file's directory entry.
     opened.registers = opened.registers.durable(durable);
     opened.read.sync_all().map_err(AgentError::file(&read))?;
     let folder = paths.registers(geometry.server);
@@ -198,13 +203,15 @@ fn create(
     let mut registers = HostRegisters::create(geometry, words, write)
         .map_err(|why| AgentError::registers(path, why.into()))?;
     registers.set_header(read::BOOT, boot);
-    // R13: a folder can be rolled back to the time before its first start, too.
+    // Even a new file waits for the peers' confirmation, because a folder can be rolled back to the
+    // time before its first start (R13).
     registers.begin_use(boot);
     read.sync_all().and_then(|()| fs::rename(&new, path)).map_err(AgentError::file(path))?;
     Ok(Opened { registers, read, wrong: None, damaged: false, had_tags: false })
 }
 
-/// The inner error says why the host must recover, and whether the file is damaged.
+/// Opens an existing read file. The outer error stops the agent. The inner error says why the host
+/// must recover, and whether the file is damaged.
 fn reopen(
     path: &Path,
     geometry: Geometry,
@@ -215,6 +222,8 @@ fn reopen(
     let read = open_file(path).map_err(AgentError::file(path))?;
     let actual = read.metadata().map_err(AgentError::file(path))?.len();
     let expected = geometry.read_file_bytes();
+    // Check the header before the size. A file of another configuration may have another size, and
+    // must be refused, not recovered.
     if actual >= HEADER_BYTES {
         let words = MappedReadOnly::map(&read).map_err(AgentError::file(path))?;
         if let Err(why @ (LayoutError::Version(_) | LayoutError::Other)) =
@@ -230,10 +239,11 @@ fn reopen(
     let words = map(&read, durable).map_err(AgentError::file(path))?;
     let had_tags = tags.is_some();
     let word = |which| words.load(which, Ordering::Relaxed);
-    // Otherwise a power failure may have torn it.
+    // Without a reboot, or with either mark, no power failure can have torn the file. Only then
+    // does a bad record count as damage.
     let was_whole =
         word(read::BOOT) == boot || [read::DURABLE, read::CLEAN].map(word).contains(&SET);
-    // R10: a killed agent leaves unsynced copies, which must reach the disk before their count.
+    // A killed agent leaves unsynced records, which must reach the disk before their count (R10).
     if word(read::DURABLE) == SET {
         let note_failure =
             |error: &_| words.store(read::RECOVERING, sync_failure_mark(error), Ordering::Release);
@@ -244,7 +254,8 @@ fn reopen(
         Err(why @ ReopenError::Layout(_)) => return Ok(Err((why.to_string(), true))),
         Err(why) => return Ok(Err((why.to_string(), was_whole && why != ReopenError::Recovering))),
     };
-    // R6: the unsynced pages may have held records that other hosts have seen.
+    // A record beyond the header's count shows that the header may be an old copy. Then, as after a
+    // power failure, records that other hosts have seen may be lost (R6).
     let stale = durable && ServerId::all(geometry.n).any(|writer| registers.has_uncounted(writer));
     if stale || registers.may_lack_records(boot) {
         let why = "was in use when the machine went down, so its last records may be lost";
@@ -254,6 +265,7 @@ fn reopen(
     Ok(Ok(Opened { registers, read, wrong: None, damaged: false, had_tags }))
 }
 
+/// Keeps the intact part of the read file, and marks the file as recovering.
 fn recover(
     path: &Path,
     geometry: Geometry,
@@ -275,10 +287,12 @@ fn recover(
     };
     let (words, read) = open().map_err(AgentError::file(path))?;
     let word = |which| words.load(which, Ordering::Relaxed);
+    // An earlier start has found that this file's records may contradict the cluster's (R13).
     if word(read::RECOVERING) == OUTDATED {
         let folder = path.parent().unwrap_or(path).to_owned();
         return Err(AgentError::Over { id: geometry.server, folder });
     }
+    // After a failed sync and until a reboot, memory may show records that the disk lacks.
     if word(read::RECOVERING) == SYNC_FAILED && word(read::BOOT) == boot {
         let why = "its disk failed while it was in use, so records may be missing on disk; repair \
             the disk, then remove the folder that the file is in";

@@ -1,6 +1,19 @@
-//! The host's state machine, without I/O or a clock. It admits and stamps the guest's frames,
-//! exposes records to the guest, sends them to the peers, and reclaims what a stable checkpoint
-//! covers.
+//! The host's state machine, which keeps a compromised guest from equivocating.
+//!
+//! Each server's untrusted guest speaks only through its *stream*, an append-only log. Its trusted
+//! host checks each frame of the guest, stamps it with a vector clock, and replicates the record to
+//! the other hosts, its *peers*. A record is one of the paper's three (PROPOSE, ACCEPT, CHANGE), or
+//! an ECHO, which is a vote that also holds the proposal. Each stream lies in a ring of fixed size,
+//! whose room is reclaimed behind a checkpoint that `f + 1` guests have claimed (a *stable* one).
+//!
+//! What must always hold:
+//!
+//! * Each host's copy of a stream is a prefix of what the writer's host admitted (R3).
+//! * A record is *exposed* (shown to the guest) only after all that its writer had seen (R4).
+//! * A host that may have lost records of its own stream admits nothing (R6, R13).
+//!
+//! The state machine does no I/O and reads no clock, so that the simulator runs the same code. Each
+//! `broken(..)` is a *canary*: a deliberate bug for the simulator, and false in production.
 //!
 //! The driver (the agent's event loop or a simulator) passes events to [`Host::step`]. It fetches
 //! each peer's outgoing frames from [`Host::next_frame`], one at a time, while the link has room.
@@ -122,40 +135,42 @@ pub struct Host<R: WordsMut, W: Words> {
     admission: Admission,
     checkpoints: Checkpoints,
     peers: Peers,
-    /// By peer (R12).
+    /// By peer: what this connection has shown of the peer's history (R12).
     histories: Vec<PeerHistory>,
     start: Start,
     confirmation: Confirmation,
-    /// Y1: the frame that may go ahead of the next sync.
+    /// The frame with an own proposal that may go to the peers ahead of the next sync (Y1).
     ahead: Option<Vec<u8>>,
-    /// Y2: PROPOSEs are dropped until a CHANGE is admitted.
+    /// PROPOSEs are dropped until a CHANGE is admitted, because an earlier process may have lost a
+    /// proposal that it had sent ahead (Y2).
     is_fenced: bool,
-    /// By peer (Y3).
+    /// By peer: the last proposal that the peer has sent ahead of its sync (Y3).
     offers: Vec<Option<Offer>>,
     /// Present while the host is recovering (R6).
     recovery: Option<Recovery>,
-    /// The guest's frame, copied out.
+    /// A copy of the guest's frame. The guest could alter the original after the check (R1).
     body: Vec<u8>,
     lease_clock: bool,
-    /// L1: the number and drop count of the PROPOSE in `body`, while it waits for the next step.
+    /// The number and drop count of the PROPOSE in `body`, while it waits for the next step and
+    /// thus for a fresh reading of the clock (L1).
     deferred: Option<(Seq, u64)>,
-    /// L1: when this process last admitted a PROPOSE of the guest's current term.
+    /// When this process last admitted a PROPOSE of the guest's current term (L1).
     proposed_at: Option<Micros>,
-    /// A record, encoded.
+    /// The record that is being admitted, encoded. The buffer is reused.
     bytes: Vec<u8>,
     /// Per stream: its ring is full, and this was reported to the caller (R7).
     full: Vec<bool>,
-    /// R6: the last stable checkpoint whose claims are on the disk. Records are reclaimed, and
-    /// peers jump, no further than its cut: a power failure could undo a later checkpoint.
+    /// The last stable checkpoint whose claims are on the disk. Records are reclaimed, and peers
+    /// jump, no further than its cut: a power failure could undo a later checkpoint (R6).
     synced: Option<Checkpoint>,
     /// The checkpoint that was stable when the running sync began.
     syncing: Option<Checkpoint>,
     /// Whether a background sync is running.
     sync_runs: bool,
     sync_first: SyncFirst,
-    /// R10: a copy has arrived for whose sync the guest is about to ask.
+    /// Another server's vote has arrived, and the guest is about to ask for its sync (R10).
     commit_due: bool,
-    /// The guest's frames waited for a checkpoint, and it is stable.
+    /// The guest's frames had to wait and may go on now. The next [`Turn`] tells the driver.
     resumed: bool,
     /// What was published that a sleeping guest may act on.
     news: News,
@@ -166,7 +181,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     pub fn new(config: HostConfig, registers: HostRegisters<R, W>, now: Now) -> Self {
         let me = registers.geometry().server;
         let n = registers.geometry().n;
-        let keeps = ServerId::all(n).any(|writer| registers.copied(writer) > Seq(0));
+        let has_records = ServerId::all(n).any(|writer| registers.copied(writer) > Seq(0));
         let mut this = Host {
             me,
             n,
@@ -179,7 +194,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             ahead: None,
             is_fenced: false,
             offers: vec![None; n],
-            recovery: registers.recovering().then(|| Recovery::new(me, n, keeps)),
+            recovery: registers.recovering().then(|| Recovery::new(me, n, has_records)),
             registers,
             body: Vec::new(),
             lease_clock: config.lease_clock,
@@ -198,7 +213,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         this.registers.set_stream_full(false);
         this.registers.set_header(read::TAKES_TICKS, 1);
         this.set_fenced(!HostCanary::Y2AfterStart.is_broken());
-        // What is here was exposed and counted before, or could have been.
+        // An earlier process has exposed and counted these records, or could have. So this first
+        // pass bypasses `Self::expose`, which would count their checkpoints again.
         this.registers.expose();
         this.checkpoints.scan(&this.registers);
         this.reclaim();
@@ -238,6 +254,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 match &mut self.recovery {
                     None => self.raise_floor(server, floor)?,
                     Some(recovery) => {
+                        // The server may have returned since its retirement, and this host may have
+                        // lost that knowledge. So the floor waits for the peers' answers (R6).
                         recovery.retire(server, floor);
                         self.apply_retirements()?;
                     }
@@ -253,37 +271,44 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// Ends the waits that no frame of a peer will end.
     fn end_waits(&mut self, now: Now) {
         self.confirm_if_waited_enough(now.mono);
+        // A single server has no peer whose answer would advance its recovery.
         if self.n == 1 {
             self.advance_recovery();
         }
     }
 
-    /// The next frame for `peer` replaces what is in `out`; false if there is none now. The frame
-    /// counts as sent: drop the link rather than the frame.
+    /// Replaces the contents of `out` by the next frame for `peer`. Returns false if there is none
+    /// now. The frame counts as sent: drop the link rather than the frame.
     pub fn next_frame(&mut self, peer: ServerId, out: &mut Vec<u8>) -> bool {
         self.commit_if_due();
         out.clear();
         if self.shuts_out(peer) {
             return false;
         }
-        // R6: an unexposed record may depend on lost ones, so it is neither counted nor forwarded.
+        // An unexposed record may depend on lost ones, so it is neither counted nor forwarded (R6).
         let held = |writer| {
-            let exposed = match broken(Canary::R6Unexposed) {
-                false => self.registers.exposed(writer),
-                true => self.registers.copied(writer),
+            let exposed = if broken(Canary::R6Unexposed) {
+                self.registers.copied(writer)
+            } else {
+                self.registers.exposed(writer)
             };
             (self.registers.first(writer), exposed)
         };
-        // After a restart or a jump, more may be reclaimed than that checkpoint covers.
+        // A peer can jump only to a checkpoint that covers all that is reclaimed here. After a
+        // restart or a jump, the synced checkpoint may be too old for that.
         let covers = |(writer, cut): (ServerId, &u64)| self.registers.first(writer).0 <= *cut;
-        let stable = self.synced.as_ref().filter(|s| ServerId::all(self.n).zip(&s.cut).all(covers));
+        let stable = self
+            .synced
+            .as_ref()
+            .filter(|synced| ServerId::all(self.n).zip(&synced.cut).all(covers));
         let unnamed = self.recovery.as_ref().is_some_and(Recovery::unnamed);
         if unnamed && !self.peers.owes_lengths(peer) {
-            return false; // R6: peers ignore a host without an incarnation.
+            return false; // Peers ignore the records of a host without an incarnation (R6).
         }
         let owed = self.peers.owed(peer, held, stable.map(|stable| &stable.cut[..]));
         let Some(owed) = owed else { return false };
-        // R12: since the peer named its last records, a third host may have sent other ones.
+        // Since the peer named its last records, a third host may have sent this host different
+        // ones. The peer must then get LENGTHS that report the difference, and no record (R12).
         if owed != Owed::Lengths
             && !HostCanary::R12SendsUnchecked.is_broken()
             && self.contradicts_peer(peer)
@@ -291,24 +316,27 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             self.note_difference(peer);
             return self.next_frame(peer, out);
         }
-        // R10: an own record is synced, with all that it has seen. Other frames may tell of copies.
-        // Those are exposed already, so this commit changes nothing but the disk.
+        // Whatever a peer learns must be on this disk (R10). An own record is synced already, with
+        // all that it has seen. Other frames may tell of unsynced copies of other streams. Those
+        // are exposed already, so this commit changes nothing but the disk.
         let is_own = matches!(owed, Owed::Record(writer, _) if writer == self.me);
         if !is_own && !broken(Canary::R10PassesCopy) && self.registers.commit() {
             self.registers.publish_commit();
         }
         match owed {
             Owed::Lengths => {
-                let held = match broken(Canary::R6Unexposed) {
-                    false => self.registers.exposed_all(),
-                    true => self.copied_all(),
+                let held = if broken(Canary::R6Unexposed) {
+                    self.copied_all()
+                } else {
+                    self.registers.exposed_all()
                 };
                 let floors = self.registers.floors();
                 let recovering = self.recovery.is_some();
                 let own = OwnLengths { held: &held, floors: &floors, recovering, unnamed };
-                // R6: while the host accepts no records, it reports all rings as full.
-                let oriented = self.recovery.as_ref().is_none_or(Recovery::knows_floors);
-                let full: Vec<bool> = self.full.iter().map(|full| *full || !oriented).collect();
+                // A recovering host accepts no records until it knows which incarnations are
+                // obsolete. It reports all rings as full, so that the peers resend later (R6).
+                let knows_floors = self.recovery.as_ref().is_none_or(Recovery::knows_floors);
+                let full: Vec<bool> = self.full.iter().map(|full| *full || !knows_floors).collect();
                 self.peers.encode_lengths(peer, &own, &full, out);
                 self.encode_comparison(peer, &held, out);
             }
@@ -348,7 +376,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.full[self.me.index()] || recovers || self.is_unconfirmed()
     }
 
-    /// R6: during recovery, a bit mask of the hosts that this one waits for.
+    /// During recovery, a bit mask of the hosts that this one waits for (R6).
     pub fn waits_for(&self) -> Option<u64> {
         self.recovery.is_some().then(|| self.registers.header(read::WAITS))
     }
@@ -378,6 +406,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         ]
     }
 
+    /// Takes a bounded number of the guest's frames, so that a flood cannot starve the peers.
     fn admit_frames(&mut self, now: Now) -> Turn {
         if self.guest_must_wait() {
             return Turn::default();
@@ -402,7 +431,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                         self.body.clear();
                         self.body.extend_from_slice(frame.body);
                         let frame = (frame.seq, frame.drops);
-                        // L1: `now` may be older than the requests in this frame.
+                        // `now` was read before this frame was copied, and may be older than its
+                        // requests. A lease that one of them renews would then end early, so the
+                        // frame waits for the next step (L1).
                         if self.is_timed() && !broken(Canary::ClockBeforeFrame) {
                             self.deferred = Some(frame);
                             break;
@@ -413,7 +444,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             };
             bytes += self.body.len();
             if let Err(full) = self.admit_frame(now, seq, drops) {
-                // R7: only this guest waits. Its frame stays in the write file.
+                // Only this guest waits for room. Its frame stays in the write file (R7).
                 self.registers.set_stream_full(true);
                 return Turn { more: false, full: self.note_full(full) };
             }
@@ -423,18 +454,19 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         Turn { more: self.has_frames(), full: None }
     }
 
-    /// L1: whether the copied frame is a PROPOSE that moves the lease clock.
+    /// Whether the copied frame is a PROPOSE of the guest's current term, which moves the lease
+    /// clock (L1).
     fn is_timed(&self) -> bool {
-        let left = || self.registers.last_change(self.me, self.registers.appended(self.me));
-        self.lease_clock && proposes(&self.body, left().map_or(Term(0), Term::next))
+        let last_left_term =
+            || self.registers.last_change(self.me, self.registers.appended(self.me));
+        self.lease_clock && proposes(&self.body, last_left_term().map_or(Term(0), Term::next))
     }
 
-    /// R1: admits the frame whose body was copied out, or drops it.
+    /// Admits the frame whose body was copied out, or drops it (R1).
     fn admit_frame(&mut self, now: Now, seq: Seq, drops: u64) -> Result<(), StreamFull> {
-        let mut seen = match broken(Canary::R4Stamp) {
-            false => self.registers.exposed_all(),
-            true => self.copied_all(),
-        };
+        let mut seen =
+            if broken(Canary::R4Stamp) { self.copied_all() } else { self.registers.exposed_all() };
+        // Own records that still wait for their sync precede this one too.
         let own = self.registers.appended(self.me);
         seen[self.me.index()] = own.0;
         let timed = self.is_timed();
@@ -457,6 +489,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let changes = || ServerId::all(self.n).map(exposed).collect();
         match self.admission.admit(&frame, moment, changes) {
             Ok((mut record, counter)) => {
+                // Only a canary reads the frame again. In production this is `None`.
                 let again = self.registers.fetch_again();
                 record.body = again.as_deref().unwrap_or(record.body);
                 self.bytes.clear();
@@ -465,6 +498,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 self.registers.append(&record, &self.bytes)?;
                 self.start.has_admitted = true;
                 if timed || record.change().is_some() {
+                    // A CHANGE clears the time, so that no span between two terms is counted (L1).
                     self.proposed_at = timed.then_some(now.raw);
                 }
                 match counter {
@@ -481,6 +515,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 self.registers.count(Counter::DroppedUnacknowledged, 1);
             }
             Err(Refusal::Fenced) => {
+                // A correct guest may have proposed before it saw the fence (Y2).
                 self.registers.notify_without_blame(own.next(), DropReason::Change, &[]);
                 self.news |= News::ELSE;
             }
@@ -499,12 +534,14 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         if !self.peers.is_up(peer) {
             return Ok(Turn::default());
         }
-        let oriented = self.recovery.as_ref().is_none_or(Recovery::knows_floors);
-        let listens = oriented && self.peers.accepts_from(peer, self.registers.floor(peer));
+        let knows_floors = self.recovery.as_ref().is_none_or(Recovery::knows_floors);
+        let accepts_records =
+            knows_floors && self.peers.accepts_from(peer, self.registers.floor(peer));
         let done = match PeerFrame::decode(bytes, self.n) {
             Ok(PeerFrame::Lengths(lengths)) => return self.on_lengths(now, peer, &lengths),
-            // R6: the peer may hold records that this host has promised not to accept.
-            Ok(_) if !listens => {
+            // An obsolete incarnation of the peer may hold records that this host has promised a
+            // recovering host not to accept (R6).
+            Ok(_) if !accepts_records => {
                 self.registers.count(Counter::EarlierIncarnation, 1);
                 return Ok(Turn::default());
             }
@@ -538,14 +575,15 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             // Outside recovery, this host's stream grows only by admission (R6).
             self.registers.count(Counter::RecordsOutOfOrder, 1);
         } else if let Err(full) = self.registers.append(&record, bytes) {
-            // R7: drop the record and notify the peers. It is resent when there is room.
+            // The ring is full. The peers hear of the refusal, and resend when there is room (R7).
             let full = self.note_full(full);
             if full.is_some() {
                 self.peers.refuse(writer);
             }
             return Ok(Turn { more: false, full });
         } else {
-            // R10: with two of three servers, each vote commits, and the guest would ask at once.
+            // With one of three servers away, each vote commits a batch, and the guest would ask
+            // for a sync at once. Syncing unasked saves two wake-ups (R10).
             let is_vote = record.body.first() == Some(&ACCEPT);
             let is_needed = is_vote && !self.registers.marks_votes();
             self.commit_due |= is_needed && self.n == 3 && self.sync_first.lingers(now.mono);
@@ -555,14 +593,15 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         Ok(self.take_resumed())
     }
 
-    /// Section 6: jumps to a peer's stable checkpoint, because the peer has reclaimed records that
-    /// this host lacks.
+    /// Skips to a peer's stable checkpoint, because the peer has reclaimed records that this host
+    /// lacks (section 6).
     fn on_jump(&mut self, now: Now, peer: ServerId, jump: &Jump) -> Result<Turn, PeerFault> {
         self.peers.note_activity(peer, now.mono);
         // `registers.jump` syncs pending records without exposing them, so commit them first.
         self.commit();
         let cut = &jump.checkpoint.cut;
         let theirs = Seq(cut[self.me.index()]);
+        // A cut beyond the end of the own stream shows that this host's file is outdated (R13).
         if theirs > self.registers.copied(self.me) && self.recovery.is_none() {
             self.on_missing_records(now, peer, theirs)?;
             return Ok(Turn::default());
@@ -583,6 +622,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         Ok(self.take_resumed())
     }
 
+    /// Shows the guest each record whose causal past is complete (R4), and acts on the checkpoints
+    /// that become stable by it.
     fn expose(&mut self) {
         let exposed = self.registers.expose();
         self.news |= exposed;
@@ -590,7 +631,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let stable = self.checkpoints.scan(&self.registers);
         if stable > 0 {
             self.registers.count(Counter::Checkpoints, stable);
-            // R10: the claims may be unsynced copies.
+            // The claims may be unsynced copies. A power failure must not take them after the
+            // records before their cut are gone (R10).
             if self.registers.syncs_first() && !broken(Canary::R10ReclaimsEarly) {
                 self.commit();
             }
@@ -603,18 +645,20 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         assert!(whole, "own records see nothing that is not exposed");
     }
 
-    /// Section 6: frees the records that the last stable checkpoint covers, and resumes full
+    /// Frees the records that the last stable checkpoint covers (section 6), and resumes full
     /// streams (R7).
     fn reclaim(&mut self) {
         let Some(stable) = self.checkpoints.stable() else { return };
         self.registers.set_stable(&stable.cut);
+        // With background syncs, `end_sync` releases the records once the claims are on the disk.
         if !self.registers.syncs_later() {
             self.release(Some(stable.clone()));
         }
         self.resume_full_streams();
     }
 
-    /// R6: the claims of this stable checkpoint are on the disk.
+    /// Allows the records before this checkpoint's cut to be overwritten. The checkpoint's claims
+    /// must be on the disk (R6).
     fn release(&mut self, checkpoint: Option<Checkpoint>) {
         let Some(checkpoint) = checkpoint else { return };
         self.registers.release(&checkpoint.cut);
@@ -647,7 +691,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         ServerId::all(self.n).map(|writer| self.registers.copied(writer).0).collect()
     }
 
-    /// R8: shows the guest each peer's link state and silence.
+    /// Shows the guest each peer's link state and silence, so that it can replace a crashed
+    /// sequencer without waiting for a time-out (R8).
     pub(crate) fn publish_hints(&self, now: Now) {
         // The hint about this host itself shows the guest that its host is running.
         for peer in ServerId::all(self.n) {

@@ -1,8 +1,13 @@
 //! The host agent: the trusted process of a DifATo server.
 //!
-//! A server is a host and one guest. The guest runs the protocol and may be compromised. The host
-//! is trusted, and all its code is in this crate and `shared-registers`. It takes frames from its
-//! guest and records from other hosts, and publishes all streams in the read file. It:
+//! A server is a host and one guest. The guest runs the ordering protocol and may be compromised.
+//! `2f + 1` servers are enough only if such a guest can neither tell two stories nor take back a
+//! vote. So each guest speaks through one append-only log, its *stream*, and the hosts replicate
+//! all streams. Together, the streams are the paper's shared *registers*.
+//!
+//! The host may crash but never lies, and all its code is in this crate and `shared-registers`. It
+//! takes frames from its guest's *write file* and records from the other hosts, its *peers*. It
+//! publishes all streams in the *read file*, which the guest can only read. The host:
 //!
 //! * **admits** what its guest writes, if it is well-formed and authentic (R1);
 //! * **stamps** each record with its writer, sequence number and causal past (R2, R4);
@@ -10,7 +15,9 @@
 //! * **spreads** records, so that every live host gets what one live host has (R5);
 //! * **reclaims** records once a stable checkpoint covers them (section 6).
 //!
-//! The host does not interpret the records. The guests do.
+//! A record is one of the paper's three (PROPOSE, ACCEPT, CHANGE), or an ECHO: a vote like ACCEPT,
+//! which also holds a copy of the proposal (Y3). The guests decide what the records mean. Labels
+//! such as R1 name the rules in `docs/internals/protocol.md`.
 //!
 //! | module | one job |
 //! |---|---|

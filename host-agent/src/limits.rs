@@ -1,4 +1,9 @@
-//! The host agent's own bounds. Those of the registers and links are in `shared_registers::limits`.
+//! The host agent's own bounds and time-outs. Those of the registers and links are in
+//! `shared_registers::limits`.
+//!
+//! The agent serves an untrusted guest and all other hosts (its peers) on one thread. So every
+//! collection, every loop over their input and every repeated log line needs a bound. Otherwise one
+//! sender could exhaust the memory, starve the others or flood the log.
 
 /// Bytes of guest frames that a host processes before it serves its peers again. The frame that
 /// crosses the limit is the last one.
@@ -15,28 +20,28 @@ pub(crate) const KEEPALIVE_S: u32 = 3;
 pub(crate) const REDIAL_MIN_MS: u64 = 20;
 /// The longest wait before a host is dialed again.
 pub(crate) const REDIAL_MAX_MS: u64 = 500;
-/// R13: how long a starting host waits for a peer that seems to be down, once `f` others have
-/// confirmed its stream. A restart costs this much while a server is down.
+/// How long a starting host waits for a peer that seems to be down, once `f` others have confirmed
+/// that its file is up to date (R13). A restart costs this much while a server is down.
 pub(crate) const ABSENT_PEER_WAIT_MS: u64 = 1_000;
-/// R13: the same for a peer whose port accepts connections. A dial that the peer began while this
-/// machine was off can stay pending for [`HANDSHAKE_MS`].
+/// Replaces [`ABSENT_PEER_WAIT_MS`] for a peer whose port accepts connections (R13). A dial that
+/// the peer began while this machine was off can stay pending for [`HANDSHAKE_MS`].
 pub(crate) const LISTENING_PEER_WAIT_MS: u64 = 5_000;
-/// R13: the interval at which a starting host probes the ports of the peers that have not answered.
+/// The interval at which a starting host probes the ports of peers that have not answered (R13).
 pub(crate) const PROBE_MS: u64 = 250;
-/// R13: a probe that TCP has not completed in this time has failed.
+/// A probe that TCP has not completed in this time has failed (R13).
 pub(crate) const PROBE_TIMEOUT_MS: u64 = 1_000;
-/// R13: the most probes that are pending for one peer.
+/// The most probes that are pending for one peer (R13).
 pub(crate) const MAX_PROBES_PER_PEER: usize = 8;
-/// R13: a host that is still unconfirmed this long after its start logs why.
+/// A host whose peers have not confirmed its file this long after its start logs why (R13).
 pub(crate) const CONFIRMATION_LOG_MS: u64 = 2_000;
 /// A link is closed after this many silent heartbeats, but not before [`LINK_DEAD_MS`]. TCP would
 /// take minutes to notice the failure.
 pub(crate) const LINK_DEAD_HEARTBEATS: u64 = 20;
-/// See [`LINK_DEAD_HEARTBEATS`].
+/// The shortest silence after which a link is closed, however frequent the heartbeats are.
 pub(crate) const LINK_DEAD_MS: u64 = 3_000;
-/// R8: a peer's silence lengthens its time-outs for this long.
+/// A peer's silence lengthens its time-outs for this long, as a slow disk may stall it again (R8).
 pub(crate) const SILENCE_KEPT_MS: u64 = 30_000;
-/// R8: a longer silence counts as one of this length.
+/// A longer silence counts as one of this length, so that the time-outs stay bounded (R8).
 pub(crate) const LONGEST_SILENCE_MS: u64 = 30_000;
 /// Bytes that one read takes from a socket.
 pub(crate) const READ_BYTES: usize = 1 << 17;
@@ -53,11 +58,12 @@ pub(crate) const BELL_READS: usize = 4;
 pub(crate) const FULL_LOG_MS: u64 = 10_000;
 /// Minimum interval between log lines about refused connections.
 pub(crate) const REFUSAL_LOG_MS: u64 = 1_000;
-/// The largest incarnation of a host (R6). It leaves room for a higher, even one.
+/// The largest incarnation of a host. A recovery takes the next higher even number, which must
+/// still fit into a `u32` (R6).
 pub(crate) const MAX_INCARNATION: u32 = u32::MAX - 3;
 /// Attempts to lock the register files while another agent's doorbell socket exists.
 pub(crate) const LOCK_TRIES: u32 = 30;
-/// Attempts while the other agent shuts down, which takes a while on a slow disk.
+/// Attempts to lock while the other agent shuts down, which takes a while on a slow disk.
 pub(crate) const LOCK_TRIES_AT_END: u32 = 600;
 /// The wait between two attempts to lock.
 pub(crate) const LOCK_RETRY_MS: u64 = 100;
@@ -67,21 +73,24 @@ pub(crate) const RESERVE_STEP_BYTES: u64 = 1 << 20;
 pub(crate) const LISTEN_RETRY_MS: u64 = 500;
 /// Retries while another program holds the port.
 pub(crate) const PORT_TRIES: u32 = 6;
-/// Attempts to listen per log line.
+/// Only one in so many failed attempts to listen is logged.
 pub(crate) const TRIES_PER_LINE: u32 = 10;
 /// Interval at which a recovering host logs the hosts that it waits for.
 pub(crate) const RECOVERY_LOG_MS: u64 = 5_000;
-/// R10: a peer that is silent for this long, and for [`SILENT_EXCHANGES`], may be dead.
+/// A peer that is silent for this long, and for [`SILENT_EXCHANGES`], may be dead. The host then
+/// *syncs first*: it forces each record to disk before sending it (R10).
 pub(crate) const SILENT_MS: u64 = 200;
-/// See [`SILENT_MS`].
+/// How many periods of the hosts' heartbeat a peer must also miss; see [`SILENT_MS`].
 pub(crate) const SILENT_EXCHANGES: u64 = 4;
-/// R10: a host syncs first for this long after a peer's failure has ended.
+/// A host syncs first for this long after a peer's failure has ended (R10).
 pub(crate) const SYNC_FIRST_MS: u64 = 10_000;
-/// R10: after a slow sync, a host waits for its guest for one part in so many of that time.
+/// After a slow sync, a host waits for its guest for the sync's duration divided by this. The next
+/// sync then covers the guest's answers too (R10).
 pub(crate) const GATHER_PART: u64 = 16;
-/// It waits no longer than this.
+/// The longest wait for the guest after a slow sync.
 pub(crate) const GATHER_MAX_MS: u64 = 50;
-/// It then admits frames in this many steps. Each of four proposals in flight takes one (L1).
+/// After that wait, the host admits frames in this many steps. A step copies at most one timed
+/// PROPOSE (L1), and four proposals may be in flight.
 pub(crate) const GATHER_STEPS: usize = 4;
 /// Interval between two looks at `keys/host-I.clients`.
 pub(crate) const CLIENTS_POLL_MS: u64 = 100;
@@ -96,5 +105,5 @@ pub(crate) const WRITTEN_BYTES: usize = 16 << 10;
 pub(crate) const SLOW_SYNC_LOG_MS: u64 = 30_000;
 /// Minimum interval between log lines about failed syncs.
 pub(crate) const SYNC_FAILURE_LOG_MS: u64 = 60_000;
-/// R11: a register file is copied in pieces of this size.
+/// A register file is copied in pieces of this size (R11).
 pub(crate) const COPY_STEP_BYTES: usize = 1 << 20;

@@ -1,5 +1,8 @@
 //! `host-agent --dir DIR --id I`: the host agent of one server, and nothing else, for machines on
 //! which only the trusted part is deployed.
+//!
+//! The binary parses its arguments by hand, which keeps the trusted code small, and calls [`run`].
+//! It exits with 0 after SIGTERM or SIGINT, and with 2 after an error that the operator must fix.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -8,7 +11,8 @@ use host_agent::lines::Lines;
 use host_agent::{Options, run};
 use nix::unistd::dup2_stderr;
 
-// A deployed binary must not contain canaries.
+// Canaries are deliberate breaks of safety rules, with which the simulator tests its own checks. A
+// deployed binary must not contain them.
 const _: () = assert!(!host_agent::canary::BUILT_IN, "the feature `canaries` is for the simulator");
 
 const USAGE: &str = "usage: host-agent --dir DIR --id I   (DIR holds cluster.toml, I is a server)";

@@ -1,5 +1,9 @@
-//! The trusted network: one authenticated link to every other host. Passes received frames and link
-//! events to the [`Host`], and sends the frames that the host produces.
+//! The trusted network: one authenticated TCP link to every other host (a *peer*), over which the
+//! [`Host`]s replicate their records. Guests and clients take no part in it.
+//!
+//! No frame reaches the host before the other end has proved its link key, and a peer has at most
+//! one link. A broken link is dialed again with exponential backoff. Nothing is resent here: on a
+//! new link, the hosts tell each other what they have.
 //!
 //! The host with the higher id dials. An accepted connection is a *stranger* until its handshake is
 //! complete. Strangers are limited in number and time. Nothing here blocks: a pending connection is
@@ -46,7 +50,7 @@ pub(crate) type Log<'a> = dyn FnMut(Level, &str) + 'a;
 /// Connections' tokens in the event loop begin here.
 pub(crate) const FIRST_TOKEN: u64 = 16;
 
-/// R12: a host that compares histories begins its nonces with this, as TLS 1.3 marks its version.
+/// A host that compares histories begins its nonces with this, as TLS 1.3 marks its version (R12).
 /// Older hosts take it for random bytes, whereas they would refuse any new frame.
 const COMPARES: [u8; 4] = *b"R12\0";
 
@@ -73,7 +77,8 @@ struct Conn {
     deadline: Micros,
     /// When that deadline was set.
     heard: Micros,
-    /// R8: what is still to be added to the deadline, if TCP has connected by then.
+    /// The allowance for a slow peer. It is added to the deadline once, if TCP has connected by
+    /// then (R8).
     extra_time: Option<Micros>,
     /// Whether the event loop waits for room in the socket.
     writing: bool,
@@ -84,7 +89,7 @@ struct Conn {
 /// What is known of another host.
 #[derive(Clone)]
 struct Remote {
-    /// The connection that is its link.
+    /// The token of the connection that is the link to this host.
     up: Option<u64>,
     /// Whether there is a connection that this host dialed.
     dialed: bool,
@@ -104,9 +109,11 @@ struct Refusals {
 pub(crate) struct Net {
     pub(crate) config: NetConfig,
     pub(crate) epoll: Epoll,
-    /// K2: this host's notice about clients, and its number. Number 0 is never sent.
+    /// The number and the bytes of this host's notice, which tells the peers the versions of its
+    /// client keys (K2). Number 0 is never sent.
     pub(crate) notice: (u64, Vec<u8>),
-    /// K2: what is still to be written to the read file, by slot.
+    /// What is still to be written to the read file, by slot: each peer's notice, and in the last
+    /// slot this host's client table (K2).
     pub(crate) for_guest: BTreeMap<usize, Vec<u8>>,
     listener: TcpListener,
     remotes: Vec<Remote>,
@@ -206,6 +213,8 @@ impl Net {
             // This may be the probe of a starting host, which admits nothing until it has been
             // dialed (R13). So no dial waits for its backoff.
             self.remotes.iter_mut().for_each(|remote| remote.redial_at = now);
+            // Tokens only grow, so the first stranger is the oldest. It gives way, so that idle
+            // connections cannot keep a real peer out.
             let mut strangers = self.conns.iter().filter(|(_, conn)| conn.is_stranger());
             let oldest = strangers.next().map(|(token, _)| *token);
             if let Some(oldest) = oldest.filter(|_| strangers.count() + 1 >= MAX_STRANGERS) {
@@ -234,6 +243,7 @@ impl Net {
         let allowance = |remote: &Remote| remote.silence.allowance(now);
         let extra_time = match dialed {
             Some(peer) => Some(allowance(&self.remotes[peer.index()])),
+            // A stranger could be any peer, so it gets the longest allowance.
             None => self.remotes.iter().map(allowance).max(),
         };
         let conn = Conn {
@@ -259,8 +269,9 @@ impl Net {
         host: &mut MappedHost,
         log: &mut Log<'_>,
     ) -> Result<Turn, (ServerId, PeerFault)> {
-        // An event of a connection that an earlier event closed.
+        // An earlier event of the same wait may have closed this connection.
         let Some(conn) = self.conns.get_mut(&token) else { return Ok(Turn::default()) };
+        // Only hosts with a higher id dial this one.
         let keys = |party| match party {
             Party::Host(id) if id > self.config.me => self.config.hosts.get(id.index())?.1.clone(),
             _ => None,
@@ -274,6 +285,7 @@ impl Net {
                     peer = Some(id);
                     Input::PeerUp(id)
                 }
+                // A notice is only passed on to the guest, so the state machine never sees it.
                 (Event::Frame([NOTICE, notice @ ..]), Some(id)) => {
                     return drop(self.for_guest.insert(id.index(), notice.to_vec()));
                 }
@@ -296,7 +308,8 @@ impl Net {
             }
             let remote = &mut self.remotes[id.index()];
             remote.backoff = Micros::from_ms(REDIAL_MIN_MS);
-            // The newer connection is the link; the host knows it as such already.
+            // A peer dials again only if it has lost the older connection. That one is dropped
+            // without `PeerDown`, because the host already takes the newer one for the link.
             if let Some(older) = remote.up.replace(token) {
                 self.conns.remove(&older);
             }
@@ -306,6 +319,7 @@ impl Net {
             }
         }
         match (fault, read, peer) {
+            // These faults are about this host's own files, so closing the link cures nothing.
             (Some(fault @ (PeerFault::Rollback { .. } | PeerFault::Over { .. })), _, Some(id)) => {
                 return Err((id, fault));
             }
@@ -346,6 +360,7 @@ impl Net {
         for (token, conn) in &mut self.conns {
             let mut sent = true;
             while let Some(peer) = conn.peer.filter(|_| sent && conn.link.has_room()) {
+                // A notice that this connection has not carried yet goes before all records.
                 if std::mem::replace(&mut conn.noticed, self.notice.0) != self.notice.0 {
                     self.frame = [&[NOTICE], &self.notice.1[..]].concat();
                 } else if !host.next_frame(peer, &mut self.frame) {
@@ -362,6 +377,8 @@ impl Net {
                 Err(error) => over.push((*token, error.to_string())),
             }
             more |= filled && conn.link.has_room();
+            // Ask for `EPOLLOUT` only while bytes wait. An idle socket is always writable, and
+            // would keep the loop awake.
             if conn.writing != conn.link.wants_write() {
                 conn.writing = !conn.writing;
                 let out = if conn.writing { EpollFlags::EPOLLOUT } else { EpollFlags::empty() };
@@ -377,7 +394,7 @@ impl Net {
         more
     }
 
-    /// Y1: sends a proposal ahead of its sync, on each link that has nothing else to send.
+    /// Sends a proposal ahead of its sync, on each link that has nothing else to send (Y1).
     pub(crate) fn send_ahead(&mut self, host: &mut MappedHost) {
         let Some(frame) = host.take_ahead() else { return };
         for Conn { peer, link, .. } in self.conns.values_mut() {
@@ -402,12 +419,15 @@ impl Net {
         }
     }
 
-    /// R8: the peer gets more time on its next connection. A dial that TCP has not completed does
-    /// not count, because a longer wait would only delay the next dial.
+    /// Gives the peer more time on its next connection, because its disk may be slow (R8). A dial
+    /// that TCP has not completed does not count, because a longer wait would only delay the next
+    /// dial.
     fn note_timeout(&mut self, token: u64, now: Micros) {
         let conn = &self.conns[&token];
         let Ok(address) = conn.link.socket().peer_addr() else { return };
-        let by_address = || self.config.hosts.iter().rposition(|it| it.0.ip() == address.ip());
+        // A stranger has not said who it is, so its address is the best guess.
+        let by_address =
+            || self.config.hosts.iter().rposition(|(host, _)| host.ip() == address.ip());
         if let Some(peer) = conn.peer.or(conn.dialed).map(ServerId::index).or_else(by_address) {
             self.remotes[peer].silence.note(now, now.since(conn.heard));
         }
@@ -448,7 +468,8 @@ impl Conn {
         self.peer.is_none() && self.dialed.is_none()
     }
 
-    /// TCP repeats an unanswered dial ever more rarely, so that gets no extra time.
+    /// Whether the connection has timed out, after using its extra time. TCP repeats an unanswered
+    /// dial ever more rarely, so such a dial gets none: a fresh one connects sooner.
     fn expires(&mut self, now: Micros) -> bool {
         if self.deadline <= now && self.link.socket().peer_addr().is_ok() {
             self.deadline = self.deadline.plus(self.extra_time.take().unwrap_or_default());

@@ -1,11 +1,16 @@
-//! Tracks what each peer host has. Takes link events and the peers' LENGTHS. Returns the next frame
-//! to send to each peer (R5) and the link hints for the guest (R8).
+//! Decides what to send to each peer (each other host), so that a record that one running host has
+//! reaches all of them (R5). Every host keeps a copy of each server's log, its *stream*, in a ring
+//! of fixed size. The technique is push with anti-entropy: in each period, called an *exchange*,
+//! hosts tell each other their record counts. The same frames give the guest its hints about which
+//! peers are up (R8).
+//!
+//! The records of a stream go to a peer in order, and only after the peer has said what it has.
 //!
 //! Nothing is queued here. One number per peer and stream says how many records the peer has, or
 //! was sent on this connection. The next record is looked up when the link has room. So a slow peer
 //! delays only itself.
 //!
-//! Four kinds of frames pass between hosts:
+//! These frames pass between hosts, besides the NOTICE that `net` handles:
 //!
 //! ```text
 //! LENGTHS  1 u8 | linked u32, one bit per host the sender is connected to; its own bit says that
@@ -16,7 +21,8 @@
 //!               | n x (its records u64 | the lowest accepted incarnation u32; for the sender,
 //!               its own incarnation)
 //!               | fingerprints (R12, see `comparison`)
-//! RECORD   2 u8 | a record
+//! RECORD   2 u8 | a record: the paper's PROPOSE, ACCEPT or CHANGE, or an ECHO (a vote like ACCEPT,
+//!               which also holds the proposal)
 //! JUMP     3 u8 | a stable checkpoint: term u64 | batch u64 | digest 32 u8
 //!               | n x (cut u64 | term + 1 of the last CHANGE at the cut u64, 0 for none)
 //! AHEAD    5 u8 | an own PROPOSE that is not synced yet (Y1)
@@ -55,25 +61,26 @@ pub(crate) const NOTICE: u8 = 4;
 pub(crate) const AHEAD: u8 = 5;
 /// A peer whose ring stays full for this many exchanges is sent the stable checkpoint.
 const FULL_FOR: u32 = 8;
-/// R8: the silence that is shown for a peer that has never connected begins at this value.
+/// The silence that is shown for a peer that has never connected begins at this value (R8).
 const NEVER_HEARD: Micros = Micros::from_ms(3_600_000);
 /// No limit: send every record of the stream.
 const ALL: u64 = u64::MAX;
 
 /// A peer's LENGTHS frame.
 pub(crate) struct Lengths {
-    /// Per stream, how many records it has.
+    /// Per stream, how many records the peer has.
     pub(crate) counts: Box<[u64]>,
-    /// R6: per host, the lowest incarnation that the peer accepts. Its own entry is its
-    /// incarnation.
+    /// Per host, the lowest incarnation that the peer accepts. Each recovery gives a host a higher
+    /// incarnation (R6). The peer's own entry is its incarnation.
     pub(crate) floors: Box<[u32]>,
-    /// R6: the peer is recovering.
+    /// The peer may have lost records, and is fetching them from the others (R6).
     pub(crate) recovering: bool,
-    /// R6: the peer has not chosen its incarnation yet.
+    /// The peer is recovering, and has not chosen its incarnation yet (R6).
     pub(crate) unnamed: bool,
-    /// R12. A host up to release 0.5 sends none.
+    /// What the peer says about its history (R12). A host up to release 0.5 sends none.
     pub(crate) comparison: Option<Comparison>,
-    /// One bit per host that it is connected to, and its own if its guest has left.
+    /// One bit per host that the peer is connected to, and the peer's own bit if its guest has
+    /// left.
     linked: u32,
     /// One bit per stream whose ring is full at the peer.
     full: u32,
@@ -96,7 +103,8 @@ pub(crate) struct OwnLengths<'a> {
 pub(crate) struct Jump {
     /// The stable checkpoint.
     pub(crate) checkpoint: Checkpoint,
-    /// R1: per writer, the term of its last CHANGE at the cut.
+    /// Per writer, the term of its last CHANGE at the cut. The receiver skips those records, but
+    /// needs the terms to judge its guest's next CHANGE (R1).
     pub(crate) changes: Vec<Option<Term>>,
 }
 
@@ -132,10 +140,10 @@ impl Jump {
 #[expect(clippy::large_enum_variant, reason = "it lives on the stack for one step")]
 pub(crate) enum PeerFrame<'a> {
     Lengths(Lengths),
-    /// Not decoded yet.
+    /// A record for a stream, not decoded yet.
     Record(&'a [u8]),
     Jump(Jump),
-    /// Not decoded yet.
+    /// A proposal that its host has not synced, not decoded yet (Y1).
     Ahead(&'a [u8]),
 }
 
@@ -153,7 +161,8 @@ impl<'a> PeerFrame<'a> {
                 let comparison = (from.left() > 0).then(|| Comparison::decode(&mut from, n));
                 let comparison = comparison.transpose()?;
                 from.end()?;
-                if (linked | full) >> n != 0 || recovering > 2 || !floors.iter().all(in_range) {
+                let names_unknown_server = (linked | full) >> n != 0;
+                if names_unknown_server || recovering > 2 || !floors.iter().all(in_range) {
                     return Err(Malformed);
                 }
                 let counts = counts.into();
@@ -186,16 +195,16 @@ fn in_range(floor: &u32) -> bool {
 pub(crate) enum Owed {
     Lengths,
     Record(ServerId, Seq),
-    /// To the stable cut that was given.
+    /// A JUMP to the stable cut that [`Peers::owed`] was given.
     Jump,
 }
 
-/// R10: whether a peer could answer a recovery of this host.
+/// Whether a peer could answer a recovery of this host (R10).
 pub(crate) enum Presence {
     Ready,
-    /// It has sent no LENGTHS since this host started.
+    /// The peer has sent no LENGTHS since this host started.
     NotHeardYet,
-    /// It has no link, is silent, or is recovering.
+    /// The peer has no link, is silent, or is recovering.
     Failed,
 }
 
@@ -210,26 +219,27 @@ struct Session {
     full: u32,
     /// The number of consecutive exchanges in which the peer had a full ring.
     filled: u32,
-    /// When the peer's lag was last checked, and this host's record counts at that time.
+    /// When the peer's lag was last checked.
     judged: Micros,
+    /// This host's record counts at that check.
     held: Box<[u64]>,
-    /// The stream of which a record was sent last: the others come first now.
+    /// The stream of which a record was sent last. Streams take turns, so that none starves.
     last: usize,
 }
 
 struct Peer {
     state: LinkState,
     heard: Micros,
-    /// R8: the peer reports that its guest has disconnected from the doorbell, or it has another
-    /// history (R12).
+    /// The guest is told that this peer is lost, although the link is up: the peer's own guest has
+    /// disconnected (R8), or the peer has another history (R12).
     deserted: bool,
     owes_lengths: bool,
     /// One bit per stream in which this host refused a record since its last LENGTHS to the peer.
     /// The next LENGTHS must report the refusal, even if there is room by then.
     refused: u32,
-    /// R6: the peer's incarnation on this connection, once it is known.
+    /// The peer's incarnation on this connection, once it is known (R6).
     incarnation: Option<u32>,
-    /// What its last LENGTHS said, on any connection.
+    /// Whether the peer's last LENGTHS, on any connection, said that it is recovering.
     recovering: Option<bool>,
     /// As [`Lengths::linked`], from its last LENGTHS.
     linked: u32,
@@ -240,7 +250,7 @@ struct Peer {
 pub(crate) struct Peers {
     me: ServerId,
     exchange: Micros,
-    /// R8: this host's guest has disconnected from the doorbell.
+    /// This host's guest has disconnected from the doorbell, the socket that wakes it (R8).
     deserted: bool,
     /// See [`Self::give_up_on_absent`].
     has_given_up: bool,
@@ -287,26 +297,26 @@ impl Peers {
         self.announce();
     }
 
-    /// R13: the host has stopped waiting for its peers. One that no connected host reaches now
-    /// counts as lost, so that the guest does not wait for it a second time (P3).
+    /// Notes that the starting host has stopped waiting for its peers (R13). One that no connected
+    /// host reaches now counts as lost, so that the guest does not wait for it a second time (P3).
     pub(crate) fn give_up_on_absent(&mut self) {
         self.has_given_up = true;
     }
 
-    /// R8: records whether this host's guest has disconnected, and announces it.
+    /// Notes whether this host's guest has disconnected, and announces it (R8).
     pub(crate) fn set_guest_absent(&mut self, deserted: bool) {
         self.deserted = deserted;
         self.announce();
     }
 
-    /// LENGTHS go to every connected peer.
+    /// Makes LENGTHS the next frame for every connected peer.
     pub(crate) fn announce(&mut self) {
         for peer in &mut self.peers {
             peer.owes_lengths = peer.state == LinkState::Up;
         }
     }
 
-    /// R7: notifies all peers that a record of `writer` was refused for lack of room.
+    /// Tells all peers that a record of `writer` was discarded, so that they send it again (R7).
     pub(crate) fn refuse(&mut self, writer: ServerId) {
         for peer in &mut self.peers {
             peer.refused |= 1 << writer.index();
@@ -318,18 +328,18 @@ impl Peers {
         self.peers[peer.index()].state == LinkState::Up
     }
 
-    /// R6: resets all sessions for a new incarnation. Peers may have ignored what was sent before.
+    /// Resets all sessions for a new incarnation. Peers may have ignored what was sent before (R6).
     pub(crate) fn reset_sessions(&mut self) {
         self.peers.iter_mut().for_each(|peer| peer.session = None);
         self.announce();
     }
 
-    /// R6: whether the incarnation of `peer` is known and at least `floor`.
+    /// Whether the incarnation of `peer` is known and at least `floor` (R6).
     pub(crate) fn accepts_from(&self, peer: ServerId, floor: u32) -> bool {
         self.peers[peer.index()].incarnation.is_some_and(|incarnation| incarnation >= floor)
     }
 
-    /// R6: records a peer's incarnation, and returns false if it is obsolete. An obsolete peer is
+    /// Notes a peer's incarnation, and returns false if it is obsolete (R6). An obsolete peer is
     /// ignored and gets only LENGTHS, which inform it. A peer without an incarnation is not
     /// obsolete, but its records are ignored too.
     pub(crate) fn note_incarnation(&mut self, peer: ServerId, said: &Lengths, floor: u32) -> bool {
@@ -346,8 +356,8 @@ impl Peers {
         self.peers[peer.index()].heard = now;
     }
 
-    /// R8: a peer's link state and how long it has been silent. A peer whose guest has disconnected
-    /// counts as lost.
+    /// A peer's link state and how long it has been silent (R8). A peer whose guest has
+    /// disconnected counts as lost.
     pub(crate) fn hint(&self, peer: ServerId, now: Micros) -> (LinkState, Micros) {
         let is_absent = self.is_absent(peer);
         let peer = &self.peers[peer.index()];
@@ -371,7 +381,8 @@ impl Peers {
             && !self.peers.iter().any(reaches)
     }
 
-    /// R10. Unlike the hints, this does not depend on any guest.
+    /// Whether `peer` could answer a recovery of this host (R10). Unlike the hints, this does not
+    /// depend on any guest, because a compromised one could then choose the sync mode.
     pub(crate) fn presence(&self, peer: ServerId, now: Micros, patience: Micros) -> Presence {
         let peer = &self.peers[peer.index()];
         let answers = peer.session.is_some() && now.since(peer.heard) < patience;
@@ -382,7 +393,8 @@ impl Peers {
         }
     }
 
-    /// R12: only LENGTHS pass between this host and the peer, and the guest sees it as lost.
+    /// Cuts off a peer with another history: only LENGTHS pass, and the guest sees it as lost
+    /// (R12).
     pub(crate) fn separate(&mut self, peer: ServerId) {
         let entry = &mut self.peers[peer.index()];
         entry.incarnation = None;
@@ -412,34 +424,38 @@ impl Peers {
             held: held.clone(),
             last: me,
         });
-        let judge = now.since(session.judged) >= exchange;
+        // Lag is judged once per exchange, so that the writer has had time to send its records.
+        let is_lag_check_due = now.since(session.judged) >= exchange;
         session.full = lengths.full;
         for (k, count) in lengths.counts.iter().enumerate() {
             let refused = lengths.full >> k & 1 == 1;
+            // Records beyond the count are normally in transit. After a refusal they are lost.
             session.has[k] = if refused { *count } else { session.has[k].max(*count) };
             let upto = &mut session.upto[k];
             if k == peer.index() {
-                // It has all that there is, unless it recovers (R6).
+                // The peer has all of its own stream, unless it is recovering (R6).
                 *upto = if lengths.recovering { ALL } else { 0 };
             } else if k != me && broken(Canary::R5ThirdParties) {
                 continue;
             } else if k == me || lengths.linked >> k & 1 == 0 {
+                // No other host is sure to send these records.
                 *upto = ALL;
-            } else if judge {
-                // Whatever it still lacks of what was here at the last exchange.
+            } else if is_lag_check_due {
+                // The writer reaches the peer, so forward only what the peer still lacks of the
+                // records that were here at the last exchange.
                 *upto = if *count < session.held[k] { session.held[k] } else { 0 };
             } else if *upto == ALL {
                 *upto = 0; // The peer is connected to the writer again.
             }
         }
-        if judge {
+        if is_lag_check_due {
             session.filled = if lengths.full == 0 { 0 } else { session.filled.saturating_add(1) };
             session.judged = now;
             session.held = held;
         }
     }
 
-    /// Y1: whether the peer was sent so many of this host's records.
+    /// Whether the peer has, or was sent, the first `records` of this host's stream (Y1).
     pub(crate) fn was_sent(&self, peer: ServerId, records: Seq) -> bool {
         let session = self.peers[peer.index()].session.as_ref();
         session.is_some_and(|session| session.has[self.me.index()] >= records.0)
@@ -464,6 +480,8 @@ impl Peers {
         }
         // Nothing is sent to a peer that has not said what it has.
         let session = peer.session.as_mut()?;
+        // A peer that stays full may have missed the stable checkpoint, and have no room for the
+        // records that would show it.
         if cut.is_some() && session.filled >= FULL_FOR {
             session.filled = 0;
             return Some(Owed::Jump);
@@ -476,8 +494,9 @@ impl Peers {
                 continue;
             }
             if session.has[k] < first.0 {
-                // Section 6. Without such a cut it has to wait for the next one.
-                // R6: a peer that accepts no records reports all rings as full, and drops a JUMP.
+                // The peer's next record is reclaimed here, so the peer must jump (section 6).
+                // Without a suitable cut, it has to wait for the next checkpoint. A recovering peer
+                // that accepts no records reports all rings as full, and would drop a JUMP (R6).
                 let takes_jump = (session.full.count_ones() as usize) < n;
                 let Some(cut) = cut.filter(|_| takes_jump) else { continue };
                 for (has, cut) in session.has.iter_mut().zip(cut) {
@@ -507,8 +526,9 @@ impl Peers {
         let bits = |of: &dyn Fn(usize) -> bool| {
             (0..held.len()).filter(|k| of(*k)).fold(0, |bits, k| bits | 1_u32 << k)
         };
-        let own = |k| k == self.me.index() && self.deserted;
-        let linked = bits(&|k| own(k) || self.peers[k].state == LinkState::Up);
+        // A host has no link to itself, so its own bit is free to say that its guest has left.
+        let is_own_and_deserted = |k| k == self.me.index() && self.deserted;
+        let linked = bits(&|k| is_own_and_deserted(k) || self.peers[k].state == LinkState::Up);
         let full = bits(&|k| full[k]);
         let peer = &mut self.peers[peer.index()];
         let refused = std::mem::take(&mut peer.refused);

@@ -1,4 +1,6 @@
-//! Finds out which peers run, while a starting host waits for their answers (R13).
+//! Finds out which peers (the other hosts) run, while a starting host waits for them to confirm
+//! that its file is up to date (R13). The host waits longer for a peer that runs, because that peer
+//! may be the only one with its lost records. Probes never block, and only choose that time-out.
 //!
 //! Only the host with the higher id dials, so a missing link says nothing about such a peer: it may
 //! be down, or its next dial may be seconds away. A TCP connection to the peer's port tells the two
@@ -26,7 +28,7 @@ struct Probe {
 }
 
 impl Probes {
-    /// Call this when a peer's address becomes known.
+    /// Makes the next poll probe at once. Call this when a peer's address becomes known.
     pub(crate) fn begin_round_now(&mut self) {
         self.next_round_at = Micros(0);
     }
@@ -48,8 +50,9 @@ impl Probes {
         self.collect(now, |peer, is_listening| host.note_port(peer, is_listening));
     }
 
-    /// Earlier probes stay, because a distant peer may need longer than a round. They cannot stand
-    /// in for the new one, because TCP waits for seconds before it repeats a lost packet.
+    /// Adds a probe. Earlier probes stay, because a distant peer may need longer than a round. They
+    /// cannot stand in for the new one, because TCP waits for seconds before it repeats a lost
+    /// packet.
     fn add(&mut self, peer: ServerId, socket: TcpStream, now: Micros) {
         if self.pending.iter().filter(|probe| probe.peer == peer).count() < MAX_PROBES_PER_PEER {
             let deadline = now.plus(Micros::from_ms(PROBE_TIMEOUT_MS));

@@ -1,15 +1,17 @@
-//! Finds the end of a host's own stream when its file can no longer be trusted (R6). Takes the
-//! peers' LENGTHS and returns the next [`Step`]: wait, ask as a new incarnation, or resume.
+//! Finds the end of a host's own stream (its append-only log, which the other hosts copy) when its
+//! file can no longer be trusted (R6). As with fencing tokens, the host takes a higher number, its
+//! *incarnation*, and the others promise to ignore the earlier ones.
 //!
 //! A host that may have lost records must not write different ones under the same numbers. So it
 //! asks **all** other hosts, and admits nothing from its guest until it has as many records as the
 //! longest answer reports.
 //!
-//! There are no separate question and answer frames. Hosts exchange LENGTHS anyway, and these carry
-//! the sender's **floors**: the lowest incarnation that it accepts from each host. Floors never
-//! fall, and every host adopts the highest it sees. LENGTHS whose floors are at least the asker's
-//! count as an answer. They report the length of the asker's stream. They also promise that no more
-//! records will be accepted from the three sources that may have more:
+//! There are no separate question and answer frames. Hosts exchange LENGTHS anyway, with their
+//! record counts, and these carry the sender's **floors**: the lowest incarnation that it accepts
+//! from each host. Floors never fall, and every host adopts the highest it sees. LENGTHS whose
+//! floors are at least the asker's count as an answer. They report the length of the asker's
+//! stream. They also promise that no more records will be accepted from the three sources that may
+//! have more:
 //!
 //! * The asker's earlier incarnation (a hung process, or bytes in transit). The asker raises its
 //!   own floor and becomes that incarnation.
@@ -49,22 +51,25 @@ use crate::peers::Lengths;
 
 /// A peer's latest LENGTHS.
 struct Answer {
+    /// The peer is in the first pass of a recovery of its own, and has no incarnation yet.
     unnamed: bool,
     floors: Box<[u32]>,
-    /// How many records of each stream it has exposed.
+    /// How many records of each stream the peer has exposed (shown to its guest).
     counts: Box<[u64]>,
 }
 
 /// The state of a recovering host.
 pub(crate) struct Recovery {
     me: ServerId,
-    /// It found records in its file when it started.
+    /// The host may have kept records from before this recovery, so its file is not a new one.
     pub(crate) keeps: bool,
     /// The new incarnation, once all earlier ones are known.
     incarnation: Option<u32>,
     answers: Vec<Option<Answer>>,
-    /// A bit mask of the other hosts that are or were recovering, and the time of the last answer.
-    others: (u64, Micros),
+    /// A bit mask of the other hosts that are or were recovering.
+    recovering_peers: u64,
+    /// When the last answer came, as time since 1970.
+    last_answer_at: Micros,
     /// The floors of retired servers, held back until it is known whether they have come back.
     retired: BTreeMap<ServerId, u32>,
 }
@@ -84,13 +89,21 @@ pub(crate) enum Step {
 impl Recovery {
     pub(crate) fn new(me: ServerId, n: usize, keeps: bool) -> Recovery {
         let answers = (0..n).map(|_| None).collect();
-        let others = (0, Micros(0));
-        Recovery { me, keeps, incarnation: None, answers, others, retired: BTreeMap::new() }
+        Recovery {
+            me,
+            keeps,
+            incarnation: None,
+            answers,
+            recovering_peers: 0,
+            last_answer_at: Micros(0),
+            retired: BTreeMap::new(),
+        }
     }
 
-    /// A peer sent LENGTHS, at this time since 1970.
+    /// Notes a peer's LENGTHS, which came at the time `at` since 1970.
     pub(crate) fn answer(&mut self, peer: ServerId, said: &Lengths, at: Micros) {
-        self.others = (self.others.0 | u64::from(said.recovering) << peer.index(), at);
+        self.recovering_peers |= u64::from(said.recovering) << peer.index();
+        self.last_answer_at = at;
         let floors = said.floors.clone();
         let counts = said.counts.clone();
         let answer = Answer { unnamed: said.unnamed, floors, counts };
@@ -108,9 +121,14 @@ impl Recovery {
     pub(crate) fn knows_floors(&self) -> bool {
         let me = self.me.index();
         let answers = self.answers.iter().flatten();
-        let returns = answers.clone().any(|answer| is_retired(answer.floors[me]));
-        let aware = answers.filter(|a| !returns || Some(a.floors[me]) == self.incarnation);
-        aware.filter(|a| !(a.unnamed && self.unnamed())).count() >= self.answers.len() / 2
+        let is_returning = answers.clone().any(|answer| is_retired(answer.floors[me]));
+        let aware =
+            answers.filter(|answer| !is_returning || Some(answer.floors[me]) == self.incarnation);
+        // A peer in its first pass may have lost its floors too. That no longer matters once this
+        // host has finished its own first pass, in which it heard from everyone.
+        let reliable = aware.filter(|answer| !(answer.unnamed && self.unnamed()));
+        let f = self.answers.len() / 2;
+        reliable.count() >= f
     }
 
     /// Records that the operator has retired a server.
@@ -128,9 +146,10 @@ impl Recovery {
     /// The time of the last answer, if more than `f` hosts lost their unsynced records. In that
     /// case, answered requests may be lost.
     pub(crate) fn lost_at(&self, floors: &[u32]) -> Option<Micros> {
-        let lost = |k: &usize| self.others.0 >> k & 1 == 1 || is_retired(floors[*k]);
+        let lost = |k: &usize| (self.recovering_peers >> k) & 1 == 1 || is_retired(floors[*k]);
         let others = (0..floors.len()).filter(lost).count();
-        (others >= floors.len() / 2).then_some(self.others.1)
+        // With this host, `f` others make more than `f`.
+        (others >= floors.len() / 2).then_some(self.last_answer_at)
     }
 
     /// The next step, given the floors, this host's own record count, and each stream's exposed
@@ -143,12 +162,14 @@ impl Recovery {
         exposed: &[u64],
     ) -> Step {
         let own = self.me.index();
+        // Bit masks of the peers without a valid answer, and of those that hold more records.
         let mut silent = 0_u64;
         let mut longer = 0;
         for (k, answer) in self.answers.iter().enumerate() {
             if k == self.me.index() || is_retired(floors[k]) || differing >> k & 1 == 1 {
                 continue;
             }
+            // The first pass takes any LENGTHS. The second needs the promise to keep all floors.
             let knows = |answer: &&Answer| {
                 let floors = answer.floors.iter().zip(floors).all(|(theirs, own)| theirs >= own);
                 self.unnamed() || (floors && !answer.unnamed)
@@ -163,6 +184,8 @@ impl Recovery {
             }
         }
         let heard = self.answers.len() - 1 - silent.count_ones() as usize;
+        // A quorum is not enough, because a single peer may hold the last record. Only the canary,
+        // a deliberate bug for the simulator, settles for one.
         let enough = broken(Canary::R6Answers) && heard >= self.answers.len() / 2;
         if silent != 0 && !enough {
             return Step::Wait(silent);
@@ -175,7 +198,8 @@ impl Recovery {
                 if complete { Step::Done(incarnation) } else { Step::Wait(longer) }
             }
             _ => {
-                // Above all that anybody knows of, and even.
+                // The first pass is over, or a peer knows of a still higher floor. The new
+                // incarnation is the next even number above all that anybody knows of.
                 let incarnation = (floor | 1) + 1;
                 self.incarnation = Some(incarnation);
                 Step::Ask(incarnation)

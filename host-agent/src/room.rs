@@ -1,5 +1,10 @@
-//! Keeps the register files usable on a full disk (R11). It reserves their blocks, and replaces a
-//! file whose blocks cannot be relied on with a copy.
+//! Keeps the register files, the shared memory of a host and its guest, usable on a full disk
+//! (R11).
+//!
+//! Both files are mapped, and a store into a page without a disk block kills the process. So every
+//! block in use must be reserved before the host serves, and belong to that file alone. A
+//! copy-on-write file needs new blocks for each write, so it is replaced by a copy with that
+//! feature off. The copy is synced before it takes the name, so a crash leaves one whole file.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -18,7 +23,8 @@ use crate::files::open_file;
 use crate::limits::{COPY_STEP_BYTES, RESERVE_STEP_BYTES};
 use crate::net::{Level, Log};
 
-/// Call this under the lock, before the files are opened.
+/// Replaces the register files whose blocks cannot be relied on. Call this under the lock, before
+/// the files are opened.
 pub(crate) fn prepare(
     paths: &Paths,
     geometry: Geometry,
@@ -26,20 +32,21 @@ pub(crate) fn prepare(
 ) -> Result<(), AgentError> {
     let folder = paths.registers(geometry.server);
     let folder = File::open(&folder).map_err(AgentError::file(&folder))?;
-    // New files inherit this.
+    // New files inherit this attribute from their folder. An existing file has to be copied.
     disable_copy_on_write(&folder);
     let read = paths.read_file(geometry.server);
     if has_failed_for_space(&read) {
         rewrite(&read, geometry.read_bytes(), u64::MAX).map_err(AgentError::file(&read))?;
     }
     let write = paths.write_file(geometry.server);
-    // A guest may have given its file any length.
+    // A guest may have given its write file any length, so the copy of that file has a limit.
     let files = [
         (read, geometry.read_bytes(), u64::MAX),
         (write, geometry.write_bytes(), geometry.write_file_bytes()),
     ];
     for (path, used, most) in files {
         let needs_copy = File::open(&path).is_ok_and(|file| is_copy_on_write(&file));
+        // If the folder is still copy-on-write, a copy would be so too.
         if needs_copy
             && !is_copy_on_write(&folder)
             && let Err(error) = rewrite(&path, used, most)
@@ -55,7 +62,8 @@ pub(crate) fn prepare(
     Ok(())
 }
 
-/// After such a sync, memory may show pages that the kernel will never write.
+/// Whether the file has the mark of a sync that failed on a full disk. After such a sync, memory
+/// may show pages that the kernel will never write, and only a copy brings them to the disk.
 fn has_failed_for_space(read_file: &Path) -> bool {
     let mut mark = [0; 8];
     let at = 8 * read::RECOVERING as u64;
@@ -63,7 +71,7 @@ fn has_failed_for_space(read_file: &Path) -> bool {
     u64::from_le_bytes(mark) == DISK_FULL
 }
 
-/// Replaces a file with a synced copy of at `most` so many bytes. The first `used` are reserved.
+/// Replaces a file with a synced copy of its first `most` bytes. The first `used` are reserved.
 fn rewrite(path: &Path, used: u64, most: u64) -> io::Result<()> {
     let temporary = path.with_extension("new");
     let _ = fs::remove_file(&temporary);
@@ -76,6 +84,7 @@ fn rewrite(path: &Path, used: u64, most: u64) -> io::Result<()> {
         let mut buffer = vec![0; COPY_STEP_BYTES];
         let mut at = 0;
         while let count @ 1.. = old.read(&mut buffer)? {
+            // Skipping zeros keeps the unused part of the file sparse.
             if buffer[..count].iter().any(|byte| *byte != 0) {
                 new.write_all_at(&buffer[..count], at)?;
             }
@@ -116,6 +125,7 @@ pub(crate) fn reserve(file: &File, bytes: u64) -> io::Result<()> {
 /// XFS refuses a range that is larger than its free space, even if the file has all those blocks
 /// already. This asks in small steps, and accepts a full disk if no block is missing.
 fn reserve_rest(file: &File, bytes: u64, blocks: u64) -> nix::Result<()> {
+    // `stat` counts blocks of 512 bytes, whatever the file system uses.
     let missing = bytes.saturating_sub(512 * blocks);
     let disk = fstatvfs(file)?;
     if missing.div_ceil(disk.fragment_size().max(1)) > disk.blocks_available() {

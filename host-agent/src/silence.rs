@@ -1,8 +1,9 @@
-//! How much longer than usual a peer may be silent before its link is closed (R8). The silences of
-//! that peer go in.
+//! An adaptive time-out: how much longer than usual another host (a peer) may be silent before its
+//! link is closed (R8).
 //!
 //! A host sends nothing while it syncs. With a fixed time-out, hosts with slow disks or links would
-//! never stay connected.
+//! never stay connected. So a peer is allowed twice its longest recent silence. The allowance is
+//! capped and expires, so that a dead peer is always noticed.
 
 use shared_registers::ids::Micros;
 
@@ -22,6 +23,8 @@ impl Silence {
         if now >= self.kept_until {
             self.longest = length;
         }
+        // A silence of at least half the longest shows that the cause persists. Shorter ones, such
+        // as the gaps between heartbeats, must not keep the allowance alive.
         if length.plus(length) >= self.longest {
             self.longest = self.longest.max(length);
             self.kept_until = now.plus(Micros::from_ms(SILENCE_KEPT_MS));

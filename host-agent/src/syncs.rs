@@ -4,6 +4,8 @@
 //! Also logs slow syncs, of this thread and of the main one.
 //!
 //! These syncs do not run in the event loop, because a slow disk would then stall the host.
+//!
+//! At most one background sync runs at a time. It vouches only for what the host had when it began.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,6 +29,7 @@ use crate::timed::timed;
 
 /// The sync thread and its channels.
 pub(crate) struct Syncs {
+    /// Starts a sync, from this offset in the file on.
     ask: SyncSender<u64>,
     done: Receiver<io::Result<()>>,
     /// The host's state at the start of the running sync.
@@ -92,6 +95,7 @@ impl Syncs {
                 Ok(result) => result,
             };
             if let Err(error) = result {
+                // With durability `disk`, this stops the agent.
                 host.registers().fail(&error);
                 // Durability `process` promises nothing about the disk, so service continues.
                 self.log_failure(now.mono, &error, log);
@@ -99,13 +103,14 @@ impl Syncs {
             let sync = self.under_way.take().unwrap_or_default();
             host.step(now, Input::Synced(sync)).expect("only a frame can be at fault");
         }
+        // A host that syncs each record before sending it needs no background sync (R10).
         if host.registers().syncs_first() {
             return;
         }
         if since >= Micros::from_ms(SYNC_MS) || host.registers().wants_sync() {
             self.began = Some(now.mono);
             let sync = self.under_way.insert(host.begin_sync());
-            // There is room for one, and none is under way.
+            // The channel has room for one request, and no other is under way.
             let _ = self.ask.try_send(sync.from);
         }
     }
@@ -113,7 +118,8 @@ impl Syncs {
     /// Whether [`Self::poll`] would begin a sync that the guest or a full ring waits for, or the
     /// host itself would (R10).
     pub(crate) fn is_wanted(&self, host: &MappedHost) -> bool {
-        self.under_way.is_none() && host.registers().wants_sync() || host.registers().wants_commit()
+        let can_begin = self.under_way.is_none();
+        (can_begin && host.registers().wants_sync()) || host.registers().wants_commit()
     }
 
     fn log_slow(&mut self, now: Micros, how: &str, time: Micros, log: &mut Log<'_>) {

@@ -1,5 +1,9 @@
-//! Makes the syncs of the read file visible. Each sync goes through [`timed`], which marks it in
-//! the file's header. The guest thus sees a slow sync even while this process waits for it.
+//! Makes the syncs of the read file, the memory that a host shares with its guest, visible.
+//!
+//! A host is silent while it waits for its disk, and would look as if it hung. So each sync goes
+//! through [`timed`], which marks it in the file's header, where the guest and the watchdog see it.
+//! As in a sequence lock, a thread's word is odd exactly while its sync runs, and new for each
+//! sync.
 
 use std::io;
 use std::sync::atomic::Ordering::{self, Relaxed};
@@ -12,6 +16,7 @@ use shared_registers::words::{MappedReadWrite, Words, WordsMut};
 /// Runs `sync`. `word` is the calling thread's word of [`read::SYNCING`].
 pub(crate) fn timed<T>(file: &MappedReadWrite, word: usize, sync: impl FnOnce() -> T) -> T {
     let began = Instant::now();
+    // `| 1` makes the word odd even if a killed agent has left it odd.
     let running = file.load(word, Relaxed).wrapping_add(1) | 1;
     file.store(word, running, Relaxed);
     let result = sync();
@@ -23,7 +28,7 @@ pub(crate) fn timed<T>(file: &MappedReadWrite, word: usize, sync: impl FnOnce() 
     result
 }
 
-/// The read file of the main thread, whose syncs are [`timed`]. All else is passed on.
+/// The read file of the main thread, whose syncs are [`timed`]. All other calls pass through.
 pub(crate) struct TimedFile(pub(crate) MappedReadWrite);
 
 impl Words for TimedFile {
@@ -48,15 +53,14 @@ impl WordsMut for TimedFile {
     fn sync_part(&self, from: u64, to: u64) -> io::Result<()> {
         let began = Instant::now();
         let result = timed(&self.0, read::SYNCING[0], || self.0.sync_range(from, to));
-        // Small steps make this follow the median, whatever a single sync takes.
+        // The usual duration decides whether sending a proposal ahead of its sync pays (Y1). It
+        // moves by a bounded step, so that it follows the median and ignores a single slow sync.
+        // The constant part of the step lets it rise from zero.
         let usual = self.0.load(read::USUAL_SYNC, Relaxed).min(u32::MAX.into());
         let step = usual / 8 + AHEAD_FROM_US / 16;
         let took = began.elapsed().as_micros() as u64;
-        self.0.store(
-            read::USUAL_SYNC,
-            took.clamp(usual.saturating_sub(step), usual + step),
-            Relaxed,
-        );
+        let estimate = took.clamp(usual.saturating_sub(step), usual + step);
+        self.0.store(read::USUAL_SYNC, estimate, Relaxed);
         result
     }
     fn clear(&self, start: usize, count: usize) {

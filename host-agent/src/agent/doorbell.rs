@@ -1,4 +1,9 @@
-//! The host's end of the doorbell: accepts the guest, rings it, and discards its rings.
+//! The host's end of the doorbell, a Unix socket on which a host and its guest wake each other.
+//!
+//! All data passes through shared memory, which cannot wake a sleeping process. A *ring* is one
+//! byte without a meaning. The connection also shows whether the guest's process exists (R8).
+//!
+//! The guest is untrusted, so nothing here blocks, and the work for each event is bounded.
 
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -18,7 +23,9 @@ pub(super) struct Bell {
     guest: Option<UnixStream>,
     /// Whether a guest is connected, as last reported to the [`Host`](crate::Host).
     attended: bool,
+    /// No further change of `attended` is reported before this time.
     quiet_until: Micros,
+    /// How many rings have come from the guest.
     rings: u64,
 }
 
@@ -42,9 +49,11 @@ impl Bell {
     }
 
     pub(super) fn ring(&mut self) {
-        let rung = self.guest.as_mut().map(|guest| guest.write(&[1]));
-        // If the socket is full, its unread bytes will wake the guest.
-        if rung.is_some_and(|rung| rung.is_err_and(|error| error.kind() != ErrorKind::WouldBlock)) {
+        let written = self.guest.as_mut().map(|guest| guest.write(&[1]));
+        // A full socket is no failure, because its unread bytes will wake the guest.
+        let has_failed =
+            matches!(written, Some(Err(error)) if error.kind() != ErrorKind::WouldBlock);
+        if has_failed {
             self.guest = None;
         }
     }
@@ -54,13 +63,14 @@ impl Bell {
     /// it.
     pub(super) fn on_ring(&mut self, flags: EpollFlags) {
         self.rings += 1;
+        // Any other flag may be a hang-up, which only a read to the end confirms.
         if flags != EpollFlags::EPOLLIN || self.rings.is_multiple_of(RINGS_UNREAD) {
             self.drain();
         }
     }
 
-    /// R8: whether a guest is connected, if that has changed since it was last reported. Reports at
-    /// most one change per `period`, in case the guest keeps reconnecting.
+    /// Whether a guest is connected, if that has changed since it was last reported (R8). Reports
+    /// at most one change per `period`, in case the guest keeps reconnecting.
     pub(super) fn take_presence_change(&mut self, now: Micros, period: Micros) -> Option<bool> {
         let here = self.guest.is_some();
         (here != self.attended && now >= self.quiet_until).then(|| {
@@ -76,6 +86,7 @@ impl Bell {
             match self.guest.as_mut().map(|guest| guest.read(&mut [0; BELL_BYTES])) {
                 Some(Ok(1..)) => {}
                 Some(Err(error)) if error.kind() == ErrorKind::WouldBlock => return,
+                // The guest has closed its end, the socket has failed, or there is no guest.
                 _ => return self.guest = None,
             }
         }

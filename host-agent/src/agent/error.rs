@@ -1,4 +1,8 @@
-//! Why a host agent cannot start or continue.
+//! The errors that stop a host agent, the trusted process of a server.
+//!
+//! The agent stops only for what an operator must fix. Bad input from its guest or the network is
+//! counted and dropped, and never appears here. Each message is shown to the operator as it is, so
+//! it must say what happened, where, and what to do.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,7 +12,8 @@ use shared_registers::cluster::ConfigError;
 use shared_registers::host_side::ReopenError;
 use shared_registers::ids::{Seq, ServerId};
 
-/// The advice for files that cannot be continued. Several servers may print it at once.
+/// The advice for files that cannot be continued. It never says to delete them: several servers may
+/// print it at once, and their folders may hold the only copies of answered requests.
 const MOVE_ASIDE: &str = "move that folder aside and start the server again; it recovers as soon \
     as all other hosts run; keep the folder, which may hold answered requests that they lack";
 

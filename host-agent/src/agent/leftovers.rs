@@ -1,6 +1,11 @@
-//! Keeps a power failure from looking like an attack. The write file is never synced, so it may
-//! hold torn frames after a reboot. The host checks and drops them like any others. This module
-//! takes those drops out of the counters again, where they would accuse the guest.
+//! Keeps a power failure from looking like an attack.
+//!
+//! A guest passes frames to its host through the *write file*. That file is never synced, so it may
+//! hold torn frames after a reboot. The host checks and drops them like any others, and counts the
+//! drops in its *read file*, where they would accuse the guest of being compromised.
+//!
+//! So this module saves those counters before the start, and restores them until the write file has
+//! been empty once. It changes only counters, and never what the host admits.
 
 use std::fs::{self, File};
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,6 +20,7 @@ use crate::net::MappedHost;
 /// The register files as the last host agent left them.
 pub(super) struct Leftovers {
     file: MappedReadWrite,
+    /// The boot of the machine in which the last agent ran.
     boot: u64,
     /// The write file is missing, or has the wrong size.
     damaged: bool,
@@ -40,8 +46,11 @@ impl Leftovers {
         })
     }
 
-    /// Resets the counters if the frames may be torn. Returns whether more of them wait.
+    /// Restores the counters if the frames may be torn. Returns whether more such frames wait, so
+    /// that the caller must call again.
     pub(super) fn excuse(&self, host: &MappedHost) -> bool {
+        // Without a reboot, an intact write file has lost no page. A bad frame is then the guest's
+        // fault, and stays counted.
         if !self.damaged && self.boot == host.registers().header(read::BOOT) {
             return false;
         }

@@ -1,4 +1,12 @@
-//! Follows the operator's changes: the other servers' addresses, retirements, and expiring keys.
+//! Follows the operator's changes without a restart, by polling `cluster.toml` and `retired.toml`:
+//! the other servers' addresses, retirements, and the switch to expiring keys.
+//!
+//! A host that has lost records waits for the answers of all other hosts, so one dead machine would
+//! block it for ever. The operator then *retires* that server. This raises the server's *floor*,
+//! the lowest incarnation of it that is accepted (R6). An incarnation numbers a host between two
+//! recoveries.
+//!
+//! Floors never fall, so an old entry has no effect. A file that cannot be read changes nothing.
 
 use shared_registers::cluster::{Cluster, Retired, RetiredServer, names};
 use shared_registers::ids::{Micros, ServerId};
@@ -39,12 +47,13 @@ impl Agent {
         if now.mono < self.retired_at {
             return Ok(());
         }
-        let first = self.retired_at == Micros(0);
+        let is_first_poll = self.retired_at == Micros(0);
         self.retired_at = now.mono.plus(Micros::from_ms(RETIRED_POLL_MS));
         if has_changed(&self.paths.cluster_toml(), &mut self.cluster_stamp)
             && let Ok(cluster) = Cluster::load(&self.paths)
         {
             self.host.registers().set_header(read::ONLY_TICKETS, cluster.keys_expire().into());
+            // This host's own address stays, because its listener is bound to it.
             let hosts = self.net.config.hosts.iter_mut().zip(cluster.servers);
             hosts.filter(|(_, to)| to.id != self.me.0).for_each(|(host, to)| host.0 = to.trusted);
             self.names = names::look_up(self.net.config.hosts.iter().map(|host| host.0).collect());
@@ -59,11 +68,14 @@ impl Agent {
         let n = self.host.registers().geometry().n;
         for RetiredServer { id, below } in list.into_iter().filter(|r| usize::from(r.id) < n) {
             let id = ServerId(id);
+            // Skip a floor that leaves no room for a return, and one that is applied or outdated.
             if below > MAX_INCARNATION || below <= self.host.registers().floor(id) {
                 continue;
             }
             self.host.step(now, Input::Floor(id, below)).map_err(|_| self.retired_error())?;
-            if first || self.host.registers().floor(id) >= below {
+            // A recovering host holds a retirement back, and comes here at each poll until it
+            // applies it. The line is logged at the first poll and at that last one only.
+            if is_first_poll || self.host.registers().floor(id) >= below {
                 log(Level::Info, &format!("server {id} is retired; recovery does not wait for it"));
             }
         }

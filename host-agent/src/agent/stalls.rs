@@ -1,5 +1,14 @@
-//! Logs why a server does not take part or is slow: its host is unconfirmed or recovering, has
-//! another history or syncs first, or a ring is full.
+//! Tells the operator why a server does not take part or is slow. The host waits on purpose in
+//! these states, and without a log line each would look like a hang:
+//!
+//! * It is *unconfirmed*: the other hosts have not yet said that its file is up to date (R13).
+//! * It is *recovering* lost records from the other hosts (R6).
+//! * It has another *history* than a peer: different records at the same positions (R12).
+//! * It *syncs first*, before it sends each record, because a peer is away (R10).
+//! * The *ring* that stores a server's records is full until the next checkpoint (R7).
+//!
+//! The event loop calls these functions in every iteration. So each remembers what it has said, and
+//! logs only on a change or after an interval.
 
 use shared_registers::advice::start_or_retire;
 use shared_registers::host_side::StreamFull;
@@ -16,7 +25,7 @@ const MAY_BE_GONE: &str = "more than f servers lost their unsynced records; requ
     answered in the last seconds before that failure may be missing";
 
 impl Agent {
-    /// R12, R13: logs what the peers have shown about this host's records.
+    /// Logs what the peers have shown about this host's records (R12, R13).
     pub(super) fn log_histories(&mut self, log: &mut Log<'_>) {
         let me = self.me;
         if let Some(peer) = self.host.take_outdated_by() {
@@ -42,7 +51,7 @@ impl Agent {
         log(Level::Error, &line);
     }
 
-    /// R13: logs for whom a starting host waits, unless all peers answer at once.
+    /// Logs for whom a starting host waits, unless all peers answer at once (R13).
     pub(super) fn log_confirmation(&mut self, now: Micros, log: &mut Log<'_>) {
         let me = self.me;
         let passed_over = self.host.take_passed_over();
@@ -55,17 +64,16 @@ impl Agent {
             return;
         }
         let f = self.host.registers().geometry().n / 2;
-        let until = match self.host.has_quorum_of_confirmations() {
-            true => {
-                let hosts = self.host.unanswered_peers().map(|peer| 1 << peer.0).sum();
-                format!("it has an answer from {}, or has waited 5 s", waits_in_words(hosts))
-            }
-            false => format!("{f} of the other hosts can confirm that its files are up to date"),
+        let until = if self.host.has_quorum_of_confirmations() {
+            let hosts = self.host.unanswered_peers().map(|peer| 1 << peer.0).sum();
+            format!("it has an answer from {}, or has waited 5 s", waits_in_words(hosts))
+        } else {
+            format!("{f} of the other hosts can confirm that its files are up to date")
         };
         log(Level::Info, &format!("host agent {me} admits no records until {until}"));
     }
 
-    /// R6: logs which hosts a recovery waits for, and when it is complete.
+    /// Logs which hosts a recovery waits for, and when it is complete (R6).
     pub(super) fn log_recovery(&mut self, now: Micros, log: &mut Log<'_>) {
         let me = self.me;
         let waits = self.host.waits_for();
@@ -81,31 +89,34 @@ impl Agent {
             }
             return;
         };
-        let often = Micros::from_ms(RECOVERY_LOG_MS);
-        if self.waits_logged.is_some_and(|(said, at)| said == hosts && now.since(at) < often) {
+        let interval = Micros::from_ms(RECOVERY_LOG_MS);
+        if self.waits_logged.is_some_and(|(said, at)| said == hosts && now.since(at) < interval) {
             return;
         }
         self.waits_logged = Some((hosts, now));
-        // Right after the start, no link is up yet.
-        let absent = if now < often { 0 } else { hosts & !self.net.linked() };
+        // Right after the start no link is up yet, so it is too early to advise starting or
+        // retiring the hosts without one.
+        let absent = if now < interval { 0 } else { hosts & !self.net.linked() };
         let whom = waits_in_words(hosts) + &start_or_retire(absent);
         log(Level::Info, &format!("host agent {me} is recovering and waits for {whom}"));
     }
 
-    /// R10: logs why requests take longer than usual.
+    /// Logs when requests begin or cease to take longer because a peer is away (R10).
     pub(super) fn log_sync_mode(&mut self, now: Micros, log: &mut Log<'_>) {
         let me = self.me;
         let misses = self.host.misses_a_peer(now);
         if std::mem::replace(&mut self.missed_a_peer, misses) != misses {
-            let what = match misses {
-                true => "another host is away, so each record is synced before it is passed on",
-                false => "all other hosts are back or retired",
+            let what = if misses {
+                "another host is away, so each record is synced before it is passed on"
+            } else {
+                "all other hosts are back or retired"
             };
             log(Level::Info, &format!("host agent {me}: {what}"));
         }
     }
 
-    /// R7: logs a full ring, since nothing else shows why the server stalls. It resumes by itself.
+    /// Logs a full ring, since nothing else shows why the server stalls (R7). The server resumes by
+    /// itself.
     pub(super) fn log_full(&mut self, turn: Turn, log: &mut Log<'_>) {
         let Some(full @ StreamFull(writer)) = turn.full else { return };
         let me = self.me;

@@ -1,4 +1,10 @@
-//! The steps of a host agent's start: its keys, its address, its links, its signals and its files.
+//! Starts a host agent, the trusted process of a server, from the files in the cluster's folder.
+//!
+//! The order of the steps matters. Configuration and keys are checked first, so that a mistake in
+//! them leaves the register files, which hold the server's records, untouched. Those files are
+//! opened only under the lock that the caller takes. The wait for the listening address comes
+//! before signals are blocked, so that the operator can interrupt it. Threads start after that, so
+//! that they inherit the blocked signals.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -35,6 +41,7 @@ use crate::probes::Probes;
 use crate::syncs::Syncs;
 use crate::{files, room};
 
+/// By server, the key of the link to its host. `None` for this host itself.
 type Links = Vec<Option<MacKey>>;
 
 /// A host's request keys, by client, and its link keys, by server.
@@ -49,9 +56,9 @@ pub(super) struct Setup {
     cluster_stamp: Stamp,
     settings: ServerSettings,
     clients: ClientFile,
-    /// These move into the host.
+    /// The clients' request keys, until `open_host` moves them into the host.
     order_keys: Vec<OrderKey>,
-    /// These move into the network.
+    /// The link keys, until `open_events` moves them into the network.
     links: Links,
 }
 
@@ -59,11 +66,14 @@ impl Setup {
     pub(super) fn load(options: &Options) -> Result<Setup, AgentError> {
         let paths = Paths::new(&options.dir);
         let mut cluster_stamp = None;
+        // Take the stamp before reading, so that a change in between is noticed later.
         has_changed(&paths.cluster_toml(), &mut cluster_stamp);
         let cluster = Cluster::load(&paths)?;
         let (me, _) = cluster.server(options.id)?;
         let settings = ServerSettings::load(&paths)?;
         marks::check(&paths)?;
+        // Leave a mark for each setting that has its safer value, so that a later start notices if
+        // the setting's line gets lost.
         for (key, is_strong) in marks::strengths(&cluster, &settings) {
             if is_strong {
                 // A full disk must not prevent the start.
@@ -90,7 +100,7 @@ impl Setup {
     /// Opens what the event loop waits for: the trusted network, the doorbell and the signals.
     fn open_events(&mut self, log: &mut Log<'_>) -> Result<(Net, Bell, SignalFd), AgentError> {
         let trusted = &mut self.cluster.servers[self.me.index()].trusted;
-        // This may take long, so do it before signals are blocked.
+        // Listening may take long. Signals are not blocked yet, so SIGTERM still ends the wait.
         let (listener, address) = listen(trusted, &self.paths, self.me, log)?;
         *trusted = address;
         let signals = block_signals()?;
@@ -123,6 +133,7 @@ impl Setup {
             lease_clock: cluster.lease_clock,
         };
         let mut host = Host::new(config, opened.registers, now(start));
+        // Tell the guest what this release of the host admits.
         host.registers().set_header(read::TAKES_PATHS, 1);
         host.registers().set_header(read::MAX_PAYLOAD, cluster.limits.max_payload_bytes as u64);
         host.registers().set_header(read::ONLY_TICKETS, cluster.keys_expire().into());
@@ -237,8 +248,8 @@ fn listen(
     me: ServerId,
     log: &mut Log<'_>,
 ) -> Result<(TcpListener, SocketAddr), AgentError> {
-    let mut looks = 0;
-    let mut taken = 0;
+    let mut attempts = 0;
+    let mut port_retries = 0;
     loop {
         let why = match names::find(trusted, 0) {
             Ok(address) => match TcpListener::bind(address) {
@@ -251,8 +262,9 @@ fn listen(
                         ErrorKind::AddrNotAvailable => {
                             format!("{error}, or assign this address to the machine")
                         }
-                        ErrorKind::AddrInUse if taken < PORT_TRIES => {
-                            taken += 1;
+                        // The port is often free a moment later. The empty text logs nothing.
+                        ErrorKind::AddrInUse if port_retries < PORT_TRIES => {
+                            port_retries += 1;
                             String::new()
                         }
                         _ => return Err(error),
@@ -261,10 +273,10 @@ fn listen(
             },
             Err(why) => why,
         };
-        if !why.is_empty() && looks % TRIES_PER_LINE == 0 {
+        if !why.is_empty() && attempts % TRIES_PER_LINE == 0 {
             log(Level::Error, &why);
         }
-        looks += 1;
+        attempts += 1;
         thread::sleep(Duration::from_millis(LISTEN_RETRY_MS));
     }
 }
@@ -301,6 +313,7 @@ fn apply_settings(
     }
 }
 
+/// Turns SIGTERM and SIGINT into events of the loop, so that the agent can close its file cleanly.
 fn block_signals() -> Result<SignalFd, AgentError> {
     let mut mask = SigSet::empty();
     mask.add(Signal::SIGTERM);

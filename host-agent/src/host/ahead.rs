@@ -1,8 +1,14 @@
-//! Lets all hosts sync a proposal at the same time (Y1 to Y3). Its host sends it ahead of the sync,
-//! and each peer puts it into its own guest's vote, an ECHO.
+//! Lets all hosts sync a proposal to disk at the same time, in place of one after the other (Y1 to
+//! Y3).
 //!
-//! The proposer may lose the original in a power failure. So a copy never enters the proposer's
-//! stream, and a host that has started anew is *fenced* until its guest has left the term.
+//! The proposer's host sends the PROPOSE to the other hosts ahead of its own sync. Each of them
+//! *offers* it to its guest. The guest votes with an ECHO, a fourth kind of record beside the
+//! paper's PROPOSE, ACCEPT and CHANGE. An ECHO counts like an ACCEPT, but holds the whole proposal.
+//! Guests are untrusted, so only the host ever fills in that proposal.
+//!
+//! The proposer may lose the original in a power failure, and must not propose another batch under
+//! the same number. So a copy never enters the proposer's stream (its log of records), and a host
+//! that has started anew is *fenced*: it drops PROPOSEs until its guest has left the term.
 
 use shared_registers::canary::HostCanary;
 use shared_registers::codec::Malformed;
@@ -18,16 +24,21 @@ use crate::peers::AHEAD;
 /// The last proposal that a peer has sent ahead.
 #[derive(Clone)]
 pub(super) struct Offer {
+    /// The short name by which the guest asks for this proposal in its ECHO.
     word: u64,
     stamp: Stamp,
     bytes: Vec<u8>,
+    /// The guest has been told of the offer.
     is_shown: bool,
 }
 
 impl<R: WordsMut, W: Words> Host<R, W> {
-    /// Y1: notes the marked proposal in `self.bytes`, which was just appended.
+    /// Prepares the marked proposal in `self.bytes`, which was just appended, to go ahead (Y1).
     pub(super) fn note_proposal(&mut self, seq: Seq) {
+        // All earlier records must be synced, so that a power failure takes at most one proposal
+        // that others know.
         let follows_synced = self.registers.copied(self.me).next() == seq;
+        // Each ECHO repeats the batch. That pays only if a sync takes longer than the transfer.
         let cost_us = AHEAD_FROM_US.max(self.bytes.len() as u64 / AHEAD_BYTES_PER_US);
         let pays = self.registers.header(read::USUAL_SYNC) >= cost_us;
         if (follows_synced || HostCanary::Y1BehindUnsynced.is_broken())
@@ -38,19 +49,21 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         }
     }
 
-    /// Y1: the frame to send to each peer that [takes it](Self::takes_ahead). Call this before
+    /// The frame to send to each peer that [takes it](Self::takes_ahead) (Y1). Call this before
     /// [`Self::next_frame`] and [`Self::must_ring`], which sync. The frame may be dropped.
     pub fn take_ahead(&mut self) -> Option<Vec<u8>> {
         self.ahead.take()
     }
 
-    /// Whether a peer has been sent all records before that proposal.
+    /// Whether `peer` may get the frame of [`Self::take_ahead`]: it was sent all records before the
+    /// proposal, can read marked records, and has shown no other history.
     pub fn takes_ahead(&self, peer: ServerId) -> bool {
         self.peers.was_sent(peer, self.registers.copied(self.me))
             && !self.shuts_out(peer)
             && !self.contradicts_peer(peer)
     }
 
+    /// Keeps a proposal that `peer` has sent ahead, as an offer to the guest (Y3).
     pub(super) fn on_ahead(&mut self, peer: ServerId, bytes: &[u8]) -> Result<Turn, Malformed> {
         let record = Record::decode(bytes, self.n)?;
         self.compare_with_offer(&record, bytes);
@@ -66,18 +79,21 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         Ok(Turn::default())
     }
 
-    /// R12: a host that was put back with its memory is not fenced. Only its offer may be left to
-    /// show that it has given one position to two proposals.
+    /// Notes another history if the writer has given the offer's position to a different proposal
+    /// (R12). A machine that was resumed from a memory snapshot does not start anew, so it is not
+    /// fenced. Its offer may be the only evidence that is left.
     pub(super) fn compare_with_offer(&mut self, Record { stamp, body }: &Record<'_>, bytes: &[u8]) {
         let Some(offer) = &self.offers[stamp.writer.index()] else { return };
-        let is_there = (offer.stamp.seq, offer.stamp.incarnation) == (stamp.seq, stamp.incarnation);
-        let is_rival = is_there && body.first() == Some(&PROPOSE) && offer.bytes != bytes;
+        let has_same_position =
+            (offer.stamp.seq, offer.stamp.incarnation) == (stamp.seq, stamp.incarnation);
+        let is_rival = has_same_position && body.first() == Some(&PROPOSE) && offer.bytes != bytes;
         if is_rival && !HostCanary::Y3Uncompared.is_broken() {
             self.note_difference(stamp.writer);
         }
     }
 
-    /// Y3: whether the guest may echo this now.
+    /// Whether the guest may echo this offer now (Y3). All that the proposal has seen must be
+    /// exposed, because readers of the ECHO judge the proposal by those records.
     fn is_offered(&self, Offer { stamp, .. }: &Offer) -> bool {
         let mut past = ServerId::all(self.n).zip(&stamp.seen);
         let has_past = past.all(|(writer, seen)| *seen <= self.registers.exposed(writer).0);
@@ -87,9 +103,10 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             && !self.differs_from(stamp.writer)
     }
 
+    /// Tells the guest of each new offer that it may echo by now.
     pub(super) fn show_offers(&mut self) {
         for peer in ServerId::all(self.n) {
-            let waiting = self.offers[peer.index()].as_ref().filter(|it| !it.is_shown);
+            let waiting = self.offers[peer.index()].as_ref().filter(|offer| !offer.is_shown);
             if waiting.is_some_and(|offer| self.is_offered(offer))
                 && let Some(offer) = &mut self.offers[peer.index()]
             {
@@ -100,14 +117,18 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         }
     }
 
-    /// Y3: if the guest's frame is an ECHO, replaces its contents by the offered record, and returns
-    /// true. An offer may end while a correct guest answers it. The ECHO then stays empty.
+    /// If the guest's frame is an ECHO, replaces its contents by the offered record (Y3). Returns
+    /// whether the frame is an ECHO and this host admits those.
+    ///
+    /// An offer may end while a correct guest answers it. The ECHO then stays empty and is still
+    /// admitted, because a drop would also void the guest's later frames.
     pub(super) fn fill_echo(&mut self) -> bool {
         let Some(&[ECHO, peer, ref word @ ..]) = self.body.first_chunk::<ECHO_BYTES>() else {
             return false;
         };
         let offer = self.offers.get(usize::from(peer)).and_then(Option::as_ref);
-        let offer = offer.filter(|it| it.word.to_le_bytes() == *word && self.is_offered(it));
+        let offer =
+            offer.filter(|offer| offer.word.to_le_bytes() == *word && self.is_offered(offer));
         if !HostCanary::Y3GuestsContent.is_broken() {
             self.body.truncate(ECHO_BYTES);
         }
@@ -115,7 +136,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.registers.marks_votes()
     }
 
-    /// Y2: an earlier process may have lost a proposal that it had sent ahead.
+    /// Sets or lifts the fence (Y2). A host that does not mark votes has never sent a proposal
+    /// ahead, and needs no fence.
     pub(super) fn set_fenced(&mut self, is_fenced: bool) {
         self.is_fenced = is_fenced && self.registers.marks_votes();
         self.registers.set_fenced(self.is_fenced);

@@ -1,9 +1,14 @@
-//! Makes a starting host ask its peers before it admits a record (R13).
+//! Makes a starting host ask its peers (the other hosts) before it admits a record of its guest
+//! (R13). With a file from an old disk snapshot, the host would otherwise write new records at
+//! positions of its stream that are in use already.
 //!
 //! No check of a file can reveal that it was rolled back, and only a peer that holds the missing
 //! records can. A quorum is not enough for that, because the one peer with an answered write may be
 //! the last to connect. So the host waits for all peers, but only briefly for those beyond the
 //! quorum: the cluster must serve while `f` servers are down.
+//!
+//! The stream counts as *confirmed* only after `f` peers, which have lost nothing themselves, have
+//! answered with LENGTHS, the frame that tells how many records they hold.
 
 use shared_registers::canary::HostCanary;
 use shared_registers::ids::{Micros, ServerId};
@@ -75,7 +80,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         })
     }
 
-    /// Returns once the peers for which this host has stopped waiting, one bit each.
+    /// The peers for which this host has stopped waiting, one bit each. Later calls return 0.
     pub(crate) fn take_passed_over(&mut self) -> u64 {
         std::mem::take(&mut self.confirmation.passed_over)
     }
@@ -85,9 +90,12 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.confirmation.peers[peer.index()].has_answered = true;
     }
 
-    /// A peer that has lost records itself cannot tell whether this host has all of its own.
+    /// Notes whether the peer's LENGTHS confirm this host's stream. A peer that has lost records
+    /// itself cannot tell whether this host has all of its own.
     pub(super) fn note_confirmation(&mut self, peer: ServerId, said: &Lengths) {
         let recovers = said.recovering && !HostCanary::R13CountsRecovering.is_broken();
+        // A peer with fewer of its own records than this host had at its start was rolled back, and
+        // may not know that yet.
         let held_at_start = self.confirmation.counts_at_start[peer.index()];
         let is_outdated =
             said.counts[peer.index()] < held_at_start && !HostCanary::R13CountsOutdated.is_broken();
@@ -123,7 +131,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         }
     }
 
-    /// For how long `f` peers have confirmed the stream. `None` if fewer do, or the wait is over.
+    /// How long the confirmations of `f` peers have stood. `None` if fewer confirm, or the wait is
+    /// over.
     fn time_with_quorum(&mut self, now: Micros) -> Option<Micros> {
         if !self.is_unconfirmed() {
             return None;

@@ -1,8 +1,12 @@
-//! Keeps hosts with different histories apart (R12). It works like Raft's log matching: hosts name
-//! their last records, and a copy is continued only if it is a prefix of the sender's.
+//! Keeps hosts with different histories apart (R12). Each host has a copy of every server's log of
+//! records, its *stream*. As in Raft's log matching, hosts name their last records in the periodic
+//! LENGTHS frame, and a copy is continued only if it is a prefix of the sender's.
 //!
 //! Without this, a disk that went back to an earlier state would let hosts join pieces of two
 //! histories, and nobody would learn that answered writes are missing.
+//!
+//! Hosts that differ exchange nothing but LENGTHS, and neither discards anything. The difference
+//! lasts while one of them has evidence, or both have a note of it in their files.
 
 use shared_registers::canary::HostCanary;
 use shared_registers::host_side::Fingerprint;
@@ -20,9 +24,9 @@ use crate::peers::Lengths;
 pub(super) struct PeerHistory {
     /// The peer's release does not compare.
     pub(super) is_older: bool,
-    /// Y9: the peer is ready for marked records.
+    /// The peer is ready for marked records (Y9).
     pub(super) allows_marks: bool,
-    /// LENGTHS have come.
+    /// The peer's LENGTHS have come on this connection.
     has_compared: bool,
     /// This host has evidence of a difference.
     found: bool,
@@ -39,7 +43,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
 
     /// Whether this host and `peer` have different histories.
     pub fn differs_from(&self, peer: ServerId) -> bool {
-        self.registers.differing() >> peer.0 & 1 == 1
+        (self.registers.differing() >> peer.0) & 1 == 1
     }
 
     /// Completes a LENGTHS frame that has these `counts`.
@@ -85,9 +89,11 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             self.note_difference(peer);
         }
         let found = self.histories[peer.index()].found || theirs.found;
-        // The evidence may be reclaimed by now. A host with other files remembers nothing.
+        // The evidence may be reclaimed by now, so the notes in the files count too. Both hosts
+        // must have one, so that the difference ends when an operator rebuilds either server.
         let both_remember = self.differs_from(peer) && theirs.remembers;
-        self.set_differs(peer, found || both_remember && !HostCanary::R12Forgets.is_broken());
+        let keeps_note = both_remember && !HostCanary::R12Forgets.is_broken();
+        self.set_differs(peer, found || keeps_note);
     }
 
     /// Forgets what is known of the history of a peer that is retired or does not compare.
@@ -105,7 +111,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             && !HostCanary::R12Unchecked.is_broken()
     }
 
-    /// This host has evidence that the peer has another history.
+    /// Notes evidence that the peer has another history, and tells the peer with the next LENGTHS.
     pub(super) fn note_difference(&mut self, peer: ServerId) {
         let known = &mut self.histories[peer.index()];
         if known.found || known.is_older {
@@ -121,7 +127,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             self.peers.separate(peer);
         }
         if differs != self.differs_from(peer) {
-            self.registers.set_differing(self.registers.differing() ^ 1 << peer.0);
+            self.registers.set_differing(self.registers.differing() ^ (1 << peer.0));
             self.news |= News::ELSE;
         }
     }

@@ -1,5 +1,9 @@
-//! The keys that a host shares with clients (K2). They and the guest's questions go in, and tickets
-//! come out (E1).
+//! Keeps lasting keys away from the guest, which may be compromised.
+//!
+//! The trusted host holds the keys that it shares with clients (K2) and with other hosts. As in
+//! Kerberos, the guest gets only a *ticket*, a key derived for one connection (E1). So an intruder
+//! who copies the guest's memory can neither forge requests nor answer in this server's name for
+//! ever.
 
 use shared_registers::channel::Party;
 use shared_registers::crypto::MacKey;
@@ -11,7 +15,7 @@ use shared_registers::words::{News, Words, WordsMut};
 use super::Host;
 
 impl<R: WordsMut, W: Words> Host<R, W> {
-    /// K2: replaces the keys of all clients, by id. A revoked client has none.
+    /// Replaces the keys of all clients, by id (K2). A revoked client has none.
     pub fn set_client_keys(&mut self, keys: Vec<Option<OrderKey>>) {
         self.admission.keys = keys;
     }
@@ -24,8 +28,10 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let client = |id: usize| Some(&self.admission.keys.get(id)?.as_ref()?.shared);
         self.registers.answer_questions(|party| match party {
             Party::Client(id) => client(id.index()).cloned(),
+            // The operator has no key of its own, but derives one from that of client 0.
             Party::Operator => client(0).map(|key| operator_key(key).mac_key()),
             Party::Guest(id) => link(id),
+            // No guest may take part in the hosts' trusted network.
             Party::Host(_) => None,
         });
         self.news |= News::ELSE;

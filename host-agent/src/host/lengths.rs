@@ -1,5 +1,13 @@
-//! Handles a peer's LENGTHS, which are the hosts' gossip. They carry the floors and the answers
-//! that a recovery needs (R6), and show whether the two hosts may exchange records (R12, R13).
+//! Handles a peer's LENGTHS frame, the gossip by which hosts tell each other how many records of
+//! each server's log (its *stream*) they hold.
+//!
+//! LENGTHS also fence off hosts that have lost records (R6). Each recovery gives a host a higher
+//! *incarnation*, and a *floor* is the lowest incarnation of a host from which records are
+//! accepted. Floors never fall, and are on the disk before they are announced. Otherwise a late
+//! record of an earlier incarnation could arrive after a recovery has fixed the end of its stream.
+//!
+//! Histories are compared first, because nothing may be adopted from a host that has other records
+//! at the same positions (R12, R13).
 
 use shared_registers::canary::HostCanary;
 use shared_registers::ids::{Seq, ServerId};
@@ -17,14 +25,14 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         peer: ServerId,
         said: &Lengths,
     ) -> Result<Turn, PeerFault> {
-        let before = self.peers.hint(peer, now.mono).0;
+        let (state_before, _) = self.peers.hint(peer, now.mono);
         self.compare_histories(peer, said);
         self.check_outdated(now, peer, said)?;
         self.agree_on_marks(peer, said);
         if !self.differs_from(peer) && !self.must_await_comparison(peer, said) {
             self.adopt_lengths(now, peer, said)?;
         }
-        if self.peers.hint(peer, now.mono).0 != before {
+        if self.peers.hint(peer, now.mono).0 != state_before {
             self.publish_hints(now);
             self.news |= News::ELSE;
         }
@@ -35,10 +43,12 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         Ok(self.take_resumed())
     }
 
-    /// R12: an incarnation from another history would stop a host of this one. The peer may be the
-    /// only one who can see the difference, and its next LENGTHS will tell.
+    /// Whether these LENGTHS must be ignored, because they raise another host's floor before the
+    /// peer has compared histories (R12). An incarnation from another history would stop a host of
+    /// this one. The peer may be the only one who can see the difference, and its next LENGTHS will
+    /// tell.
     fn must_await_comparison(&self, peer: ServerId, said: &Lengths) -> bool {
-        let is_early = said.comparison.as_ref().is_some_and(|it| !it.has_compared);
+        let is_early = said.comparison.as_ref().is_some_and(|theirs| !theirs.has_compared);
         let is_never_compared =
             is_retired(self.registers.floor(peer).max(said.floors[peer.index()]));
         let has_records =
@@ -56,7 +66,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         for (server, floor) in ServerId::all(self.n).zip(&said.floors) {
             self.raise_floor(server, *floor)?;
         }
-        let lives = self.peers.note_incarnation(peer, said, self.registers.floor(peer));
+        let is_current = self.peers.note_incarnation(peer, said, self.registers.floor(peer));
         if let Some(recovery) = &mut self.recovery {
             let before = recovery.knows_floors();
             recovery.answer(peer, said, now.wall);
@@ -65,7 +75,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             }
         }
         self.apply_retirements()?;
-        if lives {
+        if is_current {
             self.registers.hint_held(peer, Seq(said.counts[self.me.index()]));
             self.peers.note_activity(peer, now.mono);
             self.peers.lengths(peer, said, self.registers.exposed_all(), now.mono);
@@ -74,17 +84,19 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         Ok(())
     }
 
-    /// R6: adopts a higher floor and announces it to all peers.
+    /// Adopts a higher floor and announces it to all peers (R6). Fails if that ends this host.
     pub(super) fn raise_floor(&mut self, server: ServerId, floor: u32) -> Result<(), PeerFault> {
         if floor <= self.registers.floor(server) {
             return Ok(());
         }
-        // What a retired host kept may differ from what others have by now.
+        // A floor above this host's own incarnation stops it, unless it is recovering and will
+        // choose a higher one. A retired host with old records stops even then, because those may
+        // differ from what the others have by now.
         let keeps = |recovery: &Recovery| recovery.keeps && is_retired(floor);
         if server == self.me && self.recovery.as_ref().is_none_or(keeps) {
             return Err(PeerFault::Over { floor });
         }
-        // What was appended and not synced yet counts first.
+        // Records that only wait for their sync are exposed first, so that they are not forgotten.
         self.commit();
         self.forget_unexposed();
         // The floor is synced before it is announced. That sync also covers the forgotten records.
@@ -96,20 +108,21 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         Ok(())
     }
 
-    /// R6: an answer counts exposed records only. No other lost record may be accepted later.
+    /// Discards the records that still wait for their causal past, which may be lost everywhere. An
+    /// answer to a recovery counts exposed records only, so no others may turn up later (R6).
     fn forget_unexposed(&mut self) {
         for writer in self.registers.forget_unexposed() {
             self.peers.refuse(writer);
         }
     }
 
-    /// R6: applies the operator's retirements, once the host can tell whether they are current.
+    /// Applies the operator's retirements, once the host can tell whether they are current (R6).
     pub(super) fn apply_retirements(&mut self) -> Result<(), PeerFault> {
         let retired = self.recovery.as_mut().map(Recovery::take_retired).unwrap_or_default();
         retired.into_iter().try_for_each(|(server, floor)| self.raise_floor(server, floor))
     }
 
-    /// R6: advances the recovery, if there is one.
+    /// Takes the next step of the recovery, if there is one (R6).
     pub(super) fn advance_recovery(&mut self) {
         let registers = &self.registers;
         let me = self.me;

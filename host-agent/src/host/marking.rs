@@ -1,5 +1,11 @@
 //! Decides when a cluster begins to use marked records (Y9), and which proposals are marked (Y1).
-//! Such a record lets a guest answer without a further sync for the votes (Y7).
+//!
+//! A *marked* record is a vote that holds its whole batch: a PROPOSE that its host has marked, or
+//! an ECHO, which a follower writes in place of the paper's ACCEPT. With one such vote on its disk,
+//! a guest can answer clients without a further sync for the other votes (Y7).
+//!
+//! Older releases would take a marked record for damage. So the hosts negotiate the feature:
+//! marking begins only once all servers that are not retired allow it, and never ends.
 
 use shared_registers::canary::HostCanary;
 use shared_registers::ids::ServerId;
@@ -11,6 +17,7 @@ use super::Host;
 use crate::peers::Lengths;
 
 impl<R: WordsMut, W: Words> Host<R, W> {
+    /// Whether this host tells its peers that it is ready for marked records.
     pub(super) fn allows_marks(&self) -> bool {
         self.registers.guest_allows_marks() && !self.may_lack_records()
     }
@@ -33,10 +40,12 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         };
         let mut peers = ServerId::all(self.n).filter(|peer| *peer != self.me);
         let has_begun = theirs.marks_votes && !HostCanary::Y9Forgets.is_broken();
-        if has_begun || self.allows_marks() && peers.all(allows) {
+        if has_begun || (self.allows_marks() && peers.all(allows)) {
             self.registers.begin_marking();
+            // A host that has lost records may have marked before, and sent a proposal ahead that
+            // it no longer has. It must then not propose again in that term (Y2).
             self.set_fenced(self.may_lack_records() && !HostCanary::Y2AfterRecovery.is_broken());
-            // So each peer learns of it before it gets a marked record.
+            // LENGTHS go first, so each peer learns of the switch before it gets a marked record.
             self.peers.announce();
             self.news |= News::ELSE;
         }
@@ -49,7 +58,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             && !HostCanary::Y9SendsToOlder.is_broken()
     }
 
-    /// Sets or clears the mark in the copy of the guest's frame. The guest has no say in that.
+    /// Sets or clears the mark in the copy of the guest's frame. The guest has no say in that,
+    /// because the mark promises that the record is synced before it enters a peer's copy of the
+    /// stream. A PROPOSE that cites CHANGE records, to open a term, is never marked (Y1).
     pub(super) fn mark_proposal(&mut self) {
         if let [PROPOSE, mark @ (0 | MARKED), cited, ..] = &mut self.body[..] {
             let is_due = self.registers.marks_votes() && self.registers.syncs_first();

@@ -1,6 +1,11 @@
-//! Handles a file that is intact but outdated, as on a machine that was put back from a snapshot
-//! (R13). Only the peers can reveal that. So a host asks them at each start (see `confirmation`),
-//! and recovers (R6) if one knows more about it than its own file does.
+//! Handles a file that is intact but outdated, as on a machine that was rolled back to a snapshot
+//! (R13). Only the peers (the other hosts) can reveal that. So a host asks them at each start (see
+//! `confirmation`), and recovers (R6) if one knows more about it than its own file does: more
+//! records of its stream, or a later *incarnation*, the number that grows with each recovery.
+//!
+//! A recovery continues the stream from the peers' copies. So it may begin only if this host cannot
+//! have put new records at the lost positions unnoticed. Otherwise the stream has two histories,
+//! and the host keeps apart from that peer (R12) or stops.
 
 use shared_registers::canary::HostCanary;
 use shared_registers::ids::{Seq, ServerId};
@@ -26,7 +31,7 @@ impl Start {
 }
 
 impl<R: WordsMut, W: Words> Host<R, W> {
-    /// Returns once the peer whose word has begun a recovery.
+    /// The peer whose word has begun a recovery, for the log. Later calls return `None`.
     pub(crate) fn take_outdated_by(&mut self) -> Option<ServerId> {
         self.start.outdated_by.take()
     }
@@ -49,7 +54,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         if theirs > ours && said.floors[peer.index()] >= self.registers.floor(peer) {
             return self.on_missing_records(now, peer, theirs);
         }
-        // A process that has recovered was overtaken by a second one. They must not take turns.
+        // A later incarnation means that this file is an old copy, or that a second machine runs
+        // with the same keys. A process that has recovered already must not do so again, or the two
+        // machines would displace each other for ever. It stops when it adopts the floor.
         let is_old_copy = incarnation == self.start.incarnation
             && (theirs >= ours || self.has_only_waited_since_reboot());
         if floor > incarnation && is_old_copy && self.may_recover(peer) {
@@ -58,7 +65,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         Ok(())
     }
 
-    /// A peer holds `theirs` records of this host's stream, which is more than this host has.
+    /// Recovers, separates or stops, because `peer` holds `theirs` records of this host's stream,
+    /// which is more than this host has.
     pub(super) fn on_missing_records(
         &mut self,
         now: Now,
@@ -76,21 +84,24 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         Ok(())
     }
 
-    /// An earlier process of this boot may have admitted records too. An older peer would not
-    /// notice that they differ from its own.
+    /// Whether a recovery cannot join two histories unnoticed. This process must have admitted
+    /// nothing. An earlier process of this boot may have admitted records too, so the peer must
+    /// also be of a release that compares histories, unless the host has only waited since a
+    /// reboot.
     fn may_recover(&self, peer: ServerId) -> bool {
         let has_admitted = self.start.has_admitted && !HostCanary::R13AfterAdmitting.is_broken();
         let is_older_peer = self.histories[peer.index()].is_older;
-        self.has_only_waited_since_reboot() || !has_admitted && !is_older_peer
+        self.has_only_waited_since_reboot() || (!has_admitted && !is_older_peer)
     }
 
     /// Whether no process has admitted a record since the machine booted. The wait after a start
     /// without a reboot does not show that, because it says nothing about the earlier processes.
     fn has_only_waited_since_reboot(&self) -> bool {
         self.registers.header(read::UNCONFIRMED) == SET
-            || self.is_unconfirmed() && HostCanary::R13StartIsReboot.is_broken()
+            || (self.is_unconfirmed() && HostCanary::R13StartIsReboot.is_broken())
     }
 
+    /// Begins a recovery in a running host, whose file had looked intact at the start.
     fn recover_after_all(&mut self, now: Now, peer: ServerId) {
         self.commit();
         self.registers.note_damage(now.wall);

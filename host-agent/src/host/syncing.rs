@@ -1,5 +1,12 @@
-//! When a host's records reach its disk: in the background (R9), or before they leave (R10). Time
-//! and the state of the peers go in. Syncs and changes of the mode come out.
+//! Switches a host between its two ways of getting records onto its disk.
+//!
+//! In the quick mode, records leave at once, and a background sync follows (R9). After a power
+//! failure, such a host must ask every other host where its log ends. So while one of them is away,
+//! the host *syncs first*: it forces records to disk, in one group commit, before another host
+//! learns of them (R10).
+//!
+//! The host never enters that mode while a background sync runs, and starts none in it. In both
+//! modes, records are reclaimed only for a checkpoint whose claims are on the disk.
 
 use shared_registers::canary::{Canary, broken};
 use shared_registers::host_side::Sync;
@@ -10,17 +17,17 @@ use shared_registers::words::{News, Words, WordsMut};
 use super::{Host, Now};
 
 impl<R: WordsMut, W: Words> Host<R, W> {
-    /// R10: with durability `disk`, the host never leaves sync-first mode.
+    /// Makes a host with durability `disk` stay in sync-first mode for good (R10).
     pub fn always_sync_first(&mut self) {
         self.sync_first.always = true;
     }
 
-    /// R10: how long the host goes on syncing first after a peer's failure has ended.
+    /// Sets how long the host goes on syncing first after a peer's failure has ended (R10).
     pub fn keep_syncing_first_for(&mut self, time: Micros) {
         self.sync_first.linger = time;
     }
 
-    /// R10: whether the host syncs first because a peer is away, or has been lately.
+    /// Whether the host syncs first because a peer is away, or has been lately (R10).
     pub(crate) fn misses_a_peer(&self, now: Micros) -> bool {
         !self.sync_first.always && self.sync_first.lingers(now)
     }
@@ -37,8 +44,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.peers.announce();
     }
 
-    /// R10: enters or leaves sync-first mode.
+    /// Enters or leaves sync-first mode (R10).
     pub(super) fn check_sync_mode(&mut self, now: Now) {
+        // With durability `process`, no answer waits for the disk, and there is only one mode.
         if !self.registers.answers_wait() {
             return;
         }
@@ -47,6 +55,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let peers = ServerId::all(self.n).filter(counts);
         let peers = peers.map(|peer| self.peers.presence(peer, now.mono, patience));
         if !self.sync_first.is_needed(now.mono, peers) && self.recovery.is_none() {
+            // A guest of an old release answers as soon as it reads the votes. So the host leaves
+            // the mode only once its guest has promised to wait for the syncs itself.
             if self.registers.poll_opt_in() {
                 self.expose();
             }
@@ -55,7 +65,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             self.registers.sync_first();
             self.news |= News::ELSE;
             if !broken(Canary::R10FullRing) {
-                // No background sync will come to do this.
+                // The end of a background sync normally frees the rings, but none will come now.
                 self.reclaim();
                 self.resume_full_streams();
             }
@@ -63,7 +73,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.registers.show_copies();
     }
 
-    /// R10: commits, unless only copies are pending and the guest does not wait for their sync.
+    /// Commits, unless only copies of other servers' records are pending and the guest does not
+    /// wait for their sync. Those share a later sync (R10).
     pub(super) fn commit_if_due(&mut self) {
         let is_due = std::mem::take(&mut self.commit_due) || self.registers.must_commit();
         if self.registers.take_sync_request() {
@@ -74,7 +85,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.commit();
     }
 
-    /// R10: syncs all pending records at once, before any is sent.
+    /// Syncs all pending records at once, before any is sent (R10). Exposing them, or a step of the
+    /// recovery, may leave more to sync, hence the loop.
     pub(super) fn commit(&mut self) {
         while self.registers.commit() {
             self.expose();
@@ -90,6 +102,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.registers.begin_sync()
     }
 
+    /// Ends a background sync. Only the checkpoint that was stable when the sync began is known to
+    /// be on the disk, so later ones free no room yet.
     pub(super) fn end_sync(&mut self, now: Now, sync: &Sync) {
         self.sync_runs = false;
         self.registers.end_sync(sync);
