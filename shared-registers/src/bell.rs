@@ -1,6 +1,7 @@
-//! The doorbell socket: a Unix stream on which any byte means "check the registers". Given a path,
-//! the host agent gets a listener and its guest a connection. Either side may disappear at any
-//! time.
+//! The doorbell socket, by which a host agent and its guest wake each other. They communicate
+//! through shared memory, and without a doorbell both would have to poll it. The socket is a Unix
+//! stream on which any byte means "check the shared memory". It carries no data, so safety never
+//! depends on it. Either side may disappear at any time, so no call here blocks.
 //!
 //! A Unix socket address holds only about 100 bytes of path, and a cluster's path may be longer. So
 //! the socket is addressed through an open descriptor of its folder.
@@ -19,6 +20,7 @@ use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, UnixAddr};
 /// machine's group. An existing socket is replaced; the caller must ensure that no process listens
 /// on it.
 pub fn listen(path: &Path) -> io::Result<UnixListener> {
+    // A killed host agent leaves its socket behind, and `bind` would fail on that.
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}

@@ -1,8 +1,14 @@
-//! The rules of the hosts that the simulator can break on purpose, to test its checkers. The module
-//! `canary` of the crate `protocol` lists all such rules, and switches them.
+//! Mutation testing for the hosts' rules. A *canary* is a deliberate bug that the simulator
+//! switches on. If no checker then fails, the tests would miss that bug in real code too. The
+//! module `canary` of the crate `protocol` lists all canaries, and switches them.
 //!
-//! Without the feature `canaries`, [`broken`] is the constant `false`, and the compiler removes the
-//! code. Binaries use [`BUILT_IN`] to refuse to compile with the feature.
+//! Each variant names the rule of the specification (`docs/internals/protocol.md`) that it breaks,
+//! and describes the *wrong* behaviour. A *host* is the trusted part of a server, and its *guest*
+//! is the replica, which may be compromised.
+//!
+//! No deployed program may be able to break a rule. Without the feature `canaries`, [`broken`] is
+//! the constant `false`, and the compiler removes the code. Binaries use [`BUILT_IN`] to refuse to
+//! compile with the feature.
 
 /// Whether this build can break a rule. Must be `false` in every deployed binary.
 pub const BUILT_IN: bool = cfg!(feature = "canaries");
@@ -79,17 +85,17 @@ pub enum Canary {
     T4OnlyNew,
     /// T4: the CRCs are stored after `CONSUMED`.
     T4StoredLast,
-    /// R10: the mark is set before the first sync.
+    /// R10: the mark `DURABLE` is set before the first sync.
     R10MarkEarly,
-    /// R10: the mark is not synced.
+    /// R10: the mark `DURABLE` is not synced.
     R10MarkUnsynced,
     /// R10: records are exposed before the cleared mark is synced.
     R10LeavesEarly,
-    /// R10: a marked host exposes and sends a record before it syncs.
+    /// R10: a host that syncs first exposes and sends a record before it syncs.
     R10CountsUnsynced,
-    /// R10: the mark ends a recovery that has begun.
+    /// R10: the mark `DURABLE` ends a recovery that has begun.
     R10EndsRecovery,
-    /// R10: a full ring is left waiting after the switch.
+    /// R10: a full ring is left waiting after the host has begun to sync first.
     R10FullRing,
     /// R10: a host that starts clears the mark although a peer is down.
     R10Restart,
@@ -99,15 +105,15 @@ pub enum Canary {
     E1NoLabel,
     /// E1: a ticket does not depend on the cluster.
     E1NoClusterId,
-    /// E2: the check leaves out the party.
+    /// E2: the hash that checks an answer leaves out the party.
     E2CheckWithoutParty,
-    /// E2: the check leaves out the ticket.
+    /// E2: the hash that checks an answer leaves out the ticket.
     E2CheckWithoutTicket,
     /// E2: a party without a key gets a ticket of zeros.
     E2ZeroTicket,
     /// Q12: a host vouches although it may have lost records.
     Q12Recovering,
-    /// R10: a marked host forwards an unsynced copy, or counts it in `LENGTHS`.
+    /// R10: a host that syncs first forwards an unsynced copy, or counts it in `LENGTHS`.
     R10PassesCopy,
     /// R10: unsynced claims make a checkpoint stable.
     R10ReclaimsEarly,
@@ -119,7 +125,8 @@ pub enum Canary {
     R10CountsCopy,
 }
 
-/// More such ways. Released programs may match all variants of [`Canary`], so it cannot grow.
+/// More ways to break a rule of the hosts. Released programs may match all variants of [`Canary`],
+/// so that enum cannot grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HostCanary {
@@ -149,7 +156,7 @@ pub enum HostCanary {
     Y1BehindUnsynced,
     /// Y2: a term goes on after a power failure of its sequencer.
     Y2AfterStart,
-    /// Y2: it goes on after a lost disk.
+    /// Y2: a term goes on after its sequencer has lost its disk.
     Y2AfterRecovery,
     /// Y3: a host offers a proposal whose causal past it has not exposed.
     Y3UnseenPast,
@@ -196,7 +203,7 @@ impl HostCanary {
 std::thread_local! {
     /// The rule that is broken now, in this thread.
     pub static BROKEN: std::cell::Cell<Option<Canary>> = const { std::cell::Cell::new(None) };
-    /// The same for a [`HostCanary`].
+    /// The [`HostCanary`] that is broken now, in this thread.
     pub static HOST_BROKEN: std::cell::Cell<Option<HostCanary>> =
         const { std::cell::Cell::new(None) };
 }

@@ -1,10 +1,11 @@
-//! Authenticated frames over a byte stream, without I/O. A [`Channel`] turns received bytes into
-//! verified frames, and outgoing frames into sealed bytes.
+//! Authenticates the frames of a byte stream, so that an attacker on the network cannot speak for a
+//! host, a guest or a client. A [`Channel`] does no I/O itself. It hands out no frame before the
+//! handshake is complete, and none after a failure.
 //!
-//! Hosts use it with link keys; guests use it with tickets or fixed keys. A three-way handshake
-//! (HMAC-SHA256) proves that both ends hold the key, and derives a fresh key per direction. Each
-//! frame is then sealed under its number with AES-256-GCM. It cannot be altered, replayed,
-//! reordered or copied from another connection.
+//! Hosts use channels with their link keys. Guests use tickets (keys for one connection) or fixed
+//! keys. A three-way handshake (HMAC-SHA256) proves that both ends hold the key, and derives a
+//! fresh key per direction. Each frame is then sealed under its number with AES-256-GCM. A frame
+//! cannot be altered, replayed, reordered or copied from another connection.
 //!
 //! The GCM tag is the MAC that the protocol requires. Encryption is a side effect of the fastest
 //! way to compute it, and nothing depends on it. A failure is permanent: close the connection.
@@ -42,7 +43,7 @@ pub enum Party {
 }
 
 impl Party {
-    /// Its encoding.
+    /// Encodes the party as one byte for its kind, and four for its id.
     pub fn bytes(self) -> [u8; PARTY_BYTES] {
         let (kind, id) = match self {
             Party::Host(id) => (1, u32::from(id.0)),
@@ -116,13 +117,17 @@ pub struct Channel {
     peer: Option<Party>,
     cluster: ClusterId,
     nonce: [u8; NONCE_BYTES],
-    /// Zeros until the handshake has proved it.
+    /// The other end's nonce. It is all zeros until the handshake has authenticated that end.
     pub(crate) peer_nonce: [u8; NONCE_BYTES],
     max_frame: usize,
     state: State,
+    /// The key and the number of the next frame to send. The number is GCM's nonce, so it must
+    /// never repeat.
     sending: Option<(FrameKey, u64)>,
+    /// The key and the number of the next frame to receive.
     receiving: Option<(FrameKey, u64)>,
     pub(crate) buffer: Vec<u8>,
+    /// How many bytes at the front of `buffer` are already used.
     start: usize,
 }
 
@@ -188,7 +193,8 @@ impl Channel {
     /// Buffers received bytes for [`Self::next`]. The buffer holds at most one frame plus one read.
     pub fn receive(&mut self, bytes: &[u8]) {
         if matches!(self.state, State::Failed(_)) {
-            return; // Nobody will ever take them.
+            // A failed channel never reads again, so the buffer would only grow.
+            return;
         }
         self.buffer.drain(..std::mem::take(&mut self.start));
         self.buffer.extend_from_slice(bytes);
@@ -210,7 +216,8 @@ impl Channel {
         };
         match step {
             Ok(Some(peer)) => Ok(Some(Event::Established(peer))),
-            // The hello is consumed. The bytes after it may have arrived already.
+            // The hello is consumed, and the confirmation may be in the buffer already. `None`
+            // would make the caller wait for bytes that have arrived.
             Ok(None) if self.waiting() >= MAC_BYTES && self.awaits_confirm() => {
                 self.next(keys, out)
             }
@@ -246,6 +253,7 @@ impl Channel {
         out: &mut Vec<u8>,
     ) -> Result<Option<Party>, ChannelError> {
         let here = &self.buffer[self.start..];
+        // Compare as much of the magic as has arrived, so that another protocol is refused at once.
         let magic = here.len().min(MAGIC.len());
         if here[..magic] != MAGIC[..magic] {
             return Err(ChannelError::NotOurs);
@@ -302,6 +310,8 @@ impl Channel {
     }
 
     fn open(&mut self, key: &MacKey, hello: &[u8], nonce: &[u8], dialer: bool) {
+        // Both ends count frames from 0. With one key for both directions, nonces would repeat, and
+        // a frame could be reflected to its sender.
         let forth = key.derive(&[b"difato forth\0", &self.cluster.0, hello, nonce]);
         let back = key.derive(&[b"difato back\0", &self.cluster.0, hello, nonce]);
         let (send, receive) = if dialer { (forth, back) } else { (back, forth) };
@@ -316,6 +326,7 @@ impl Channel {
         let here = &mut self.buffer[self.start..];
         let Some(len) = here.first_chunk::<4>() else { return Ok(None) };
         let len = u32::from_le_bytes(*len) as usize;
+        // The length is not authenticated yet. Waiting for that many bytes could exhaust memory.
         if len > self.max_frame {
             return Err(self.fail(ChannelError::TooLong));
         }
@@ -330,8 +341,8 @@ impl Channel {
         Ok(Some(Event::Frame(&self.buffer[begin..begin + len])))
     }
 
-    /// Appends a frame to `out`, whose bytes `write` appends. Returns false, and leaves `out` as it
-    /// was, before the channel is open or if the frame would be over the limit.
+    /// Appends a sealed frame to `out`. `write` appends the frame's contents. Returns false, and
+    /// leaves `out` as it was, before the channel is open or if the frame would be over the limit.
     #[must_use]
     pub fn seal(&mut self, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) -> bool {
         let Some((key, number)) = &mut self.sending else { return false };

@@ -1,10 +1,14 @@
-//! Counts checkpoint claims and returns the stable checkpoint (section 6). Hosts do not count the
-//! protocol's votes, only these claims.
+//! Decides which checkpoint is *stable*, so that hosts can discard old records and memory stays
+//! bounded (section 6). Hosts do not count the protocol's votes, only these claims.
 //!
-//! Replicas claim checkpoints in their ACCEPTs. `f + 1` equal claims make a checkpoint stable. At
-//! least one claimant is correct, so a snapshot with that digest exists and reflects the records
-//! before the cut. Hosts may then discard those records. A guest that needs them starts from the
-//! snapshot.
+//! A replica *claims* a checkpoint in an ACCEPT once it has stored the snapshot. The claim's *cut*
+//! says how many records of each server's log the snapshot covers. `f + 1` equal claims make a
+//! checkpoint stable. At least one claimant is correct, so a snapshot with that digest exists and
+//! reflects the records before the cut. Hosts may then discard those records. A guest that needs
+//! them starts from the snapshot.
+//!
+//! The stable cut never moves back in any log. A lying replica can neither evict the claims of
+//! others, nor make the count use more than a fixed amount of memory.
 
 use std::collections::VecDeque;
 
@@ -15,6 +19,7 @@ use crate::record::{Checkpoint, Stamp};
 
 /// The pending claims and the last stable checkpoint.
 pub struct Claims {
+    /// How many equal claims make a checkpoint stable: `f + 1`.
     needed: usize,
     stable: Option<Checkpoint>,
     /// Per writer, its newest claims, oldest first.
@@ -37,11 +42,13 @@ impl Claims {
         self.stable.as_ref()
     }
 
-    /// Counts the claim of a record. Returns it if it is stable from now on.
+    /// Counts the claim of a record. Returns the checkpoint if this claim has made it stable.
     pub fn count(&mut self, stamp: &Stamp, claim: &Checkpoint) -> Option<&Checkpoint> {
         if !self.says_something(stamp, claim) {
             return None;
         }
+        // Note the height even if the claim is outdated here, so that which of a writer's claims
+        // count does not depend on this host's stable checkpoint.
         self.last[stamp.writer.index()] = claim.height();
         if !self.is_newer(claim) {
             return None;
@@ -73,6 +80,9 @@ impl Claims {
     }
 
     /// Whether a claim covers only what its record has seen, and is higher than its writer's last.
+    /// Without the first condition, a liar could claim a cut far in the future, and the server's
+    /// later, correct claims would be too low. Without the second, claims that fall and rise again
+    /// could evict those that other servers match.
     pub fn says_something(&self, stamp: &Stamp, claim: &Checkpoint) -> bool {
         let seen = claim.cut.iter().zip(&stamp.seen).all(|(cut, seen)| cut <= seen);
         let rises = claim.height() > self.last[stamp.writer.index()];

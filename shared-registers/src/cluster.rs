@@ -1,5 +1,10 @@
-//! Reads and validates a cluster's folder: `cluster.toml`, the key files and `retired.toml`.
-//! Returns typed settings or a [`ConfigError`]. [`Paths`] names the files:
+//! A cluster's configuration: `cluster.toml`, the key files and `retired.toml`. Every program reads
+//! them through this module, so all apply the same defaults and bounds. Unknown keys are refused,
+//! because a misspelt setting would otherwise silently get its default.
+//!
+//! Each server has a trusted *host* and a *guest*, which runs the replica and may be compromised.
+//! They have separate key files, because a guest must never hold a key that can forge a request.
+//! [`Paths`] names the files:
 //!
 //! ```text
 //! DIR/cluster.toml            the same for everyone, no secrets
@@ -16,7 +21,7 @@
 //! DIR/registers/0/tags        the key of its record tags
 //! DIR/retired.toml            servers that are gone for good, if there are any
 //! DIR/snapshots/0/            the snapshots of guest 0
-//! DIR/snapshots/0.disk        the same, behind a wall
+//! DIR/snapshots/0.disk        its snapshots, if it runs in a sandbox or a virtual machine
 //! DIR/run/bell-0              its doorbell socket
 //! DIR/run/wall-0              its wall, while a guard runs the server
 //! DIR/logs/                   one file per process
@@ -67,7 +72,8 @@ pub struct Cluster {
     /// 64 hexadecimal digits that name the cluster in every MAC.
     #[serde(with = "hex::serde")]
     cluster_id: [u8; 32],
-    /// In a restored or continued cluster, the id that `cluster init` chose. Clients bind secrets to it.
+    /// In a restored or continued cluster, the id that `cluster init` chose. Clients bind secrets
+    /// to that id.
     pub first_cluster_id: Option<String>,
     /// How many faulty servers are tolerated; there are `2f + 1`.
     pub f: usize,
@@ -121,10 +127,12 @@ pub enum ClientAuth {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum KeyMode {
+    /// Clients connect with keys that guests keep for good.
     #[default]
     Fixed,
     /// Clients use tickets. Servers accept both kinds, as with `Fixed`.
     Prepared,
+    /// All connections use tickets, which are keys for one connection.
     Expiring,
 }
 
@@ -182,7 +190,7 @@ pub struct Limits {
     pub window: u64,
     /// How many delivered messages a guest keeps for listeners.
     pub retain_messages: usize,
-    /// How many bytes of payload it keeps for them.
+    /// How many bytes of payload a guest keeps for listeners.
     pub retain_bytes: usize,
     /// Which failures an answered request survives (R6, R9).
     #[serde(deserialize_with = "any_case")]
@@ -321,6 +329,8 @@ impl Cluster {
         let path = paths.cluster_toml();
         let text = text::read(&path).map_err(|error| {
             let mut files = fs::read_dir(paths.dir()).into_iter().flatten().flatten();
+            // A folder with other files belongs to an existing cluster, for which `cluster init`
+            // would be the wrong advice. An empty mounted disk has only `lost+found`.
             let in_use = files.any(|file| file.file_name() != "lost+found");
             let help = match error.kind() {
                 ErrorKind::NotFound if in_use => "; put back a copy from the operator's folder",
@@ -343,17 +353,17 @@ impl Cluster {
     }
 
     fn check(&self) -> Result<(), String> {
-        let t = self.timing;
+        let timing = self.timing;
         let limits = self.limits;
         let bounds = [
             ("f", self.f as u64, 0, (MAX_SERVERS as u64 - 1) / 2),
             ("clients", self.clients.into(), 1, MAX_CLIENTS as u64),
-            ("resend_ms", t.resend_ms, 1, MAX_RESEND_MS),
-            ("change_ms", t.change_ms, 1, MAX_MS),
-            ("change_cap_ms", t.change_cap_ms, 1, MAX_MS),
-            ("host_down_ms", t.host_down_ms, 1, MAX_MS),
-            ("exchange_ms", t.exchange_ms, 1, MAX_MS),
-            ("spin_us", t.spin_us, 0, MAX_SPIN_US),
+            ("resend_ms", timing.resend_ms, 1, MAX_RESEND_MS),
+            ("change_ms", timing.change_ms, 1, MAX_MS),
+            ("change_cap_ms", timing.change_cap_ms, 1, MAX_MS),
+            ("host_down_ms", timing.host_down_ms, 1, MAX_MS),
+            ("exchange_ms", timing.exchange_ms, 1, MAX_MS),
+            ("spin_us", timing.spin_us, 0, MAX_SPIN_US),
             ("max_payload_bytes", limits.max_payload_bytes as u64, 0, MAX_PAYLOAD_BYTES as u64),
             ("window", limits.window, 1, 1_000_000_000),
         ];
@@ -366,15 +376,15 @@ impl Cluster {
         if !ids.clone().eq(0..self.n() as u16) {
             let f = self.f;
             let n = self.n();
-            let ids = Vec::from_iter(ids);
+            let ids: Vec<_> = ids.collect();
             return Err(format!(
                 "f = {f} needs {n} [[server]] tables with id = 0 to {}, but the ids are {ids:?}",
                 n - 1
             ));
         }
-        if t.change_ms < 4 * t.exchange_ms {
-            let change = t.change_ms;
-            let exchange = t.exchange_ms;
+        if timing.change_ms < 4 * timing.exchange_ms {
+            let change = timing.change_ms;
+            let exchange = timing.exchange_ms;
             return Err(format!(
                 "change_ms = {change} is less than four times exchange_ms = {exchange}, so healthy \
                  hosts would appear silent"
@@ -466,7 +476,8 @@ fn describe(text: &str, error: &toml::de::Error) -> String {
     let number = before.matches('\n').count() + 1;
     let line = text.lines().nth(number - 1).unwrap_or_default();
     match line.split_once('=') {
-        // What is missing outside of a table has no line.
+        // The parser places a missing top-level key at the start of the file. Naming line 1 would
+        // mislead.
         _ if what.starts_with("missing field") && before.is_empty() => what.to_owned(),
         Some((key, _)) => format!("line {number}, {}: {what}", key.trim()),
         None => format!("line {number}: {what}"),
@@ -477,7 +488,7 @@ fn describe(text: &str, error: &toml::de::Error) -> String {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Retired {
-    /// One table for each.
+    /// One table for each retired server.
     #[serde(default)]
     pub retired: Vec<RetiredServer>,
 }
@@ -501,9 +512,12 @@ impl Retired {
             text => text.map_err(|error| error.to_string()),
         };
         let parse = |text: String| toml::from_str(&text).map_err(|error| describe(&text, &error));
-        let check = |list: Retired| match list.retired.iter().all(|one| is_retired(one.below)) {
-            true => Ok(list),
-            false => Err("every value of `below` must be odd".to_owned()),
+        let check = |list: Retired| {
+            if list.retired.iter().all(|server| is_retired(server.below)) {
+                Ok(list)
+            } else {
+                Err("every value of `below` must be odd".to_owned())
+            }
         };
         text.and_then(parse).and_then(check).map_err(|why| {
             let at = path.display();
@@ -588,7 +602,7 @@ impl Paths {
         self.0.join("server.toml")
     }
 
-    /// One of the `marks`.
+    /// The empty file which notes that the setting `key` once had a stronger value. See [`marks`].
     pub fn had(&self, key: &str) -> PathBuf {
         self.0.join(format!(".had-{key}"))
     }

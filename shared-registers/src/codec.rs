@@ -1,5 +1,6 @@
-//! Converts between bytes and fixed-width little-endian numbers. Records use this to keep a
-//! serialisation library out of their path in the trusted base.
+//! Reads and writes fixed-width little-endian numbers. Records use this instead of a serialisation
+//! library, which would add to the code that must be trusted. The bytes may come from an attacker,
+//! so a [`Reader`] never panics and never allocates: input that is too short is [`Malformed`].
 
 /// The bytes could not be decoded. There is deliberately no detail: the sender is hostile or
 /// broken, and the failure is only counted.

@@ -1,5 +1,6 @@
-//! Computes and verifies digests (BLAKE3), MACs (HMAC-SHA256) and sealed frames (AES-256-GCM), and
-//! verifies signatures (Ed25519), from keys and bytes (section 3).
+//! The cryptography of the protocol, as thin wrappers around libraries: digests (BLAKE3), MACs
+//! (HMAC-SHA256), sealed frames (AES-256-GCM) and the verification of signatures (Ed25519). The
+//! types keep callers from leaking a key or accepting a weak one (section 3).
 //!
 //! Secret keys cannot be printed and are wiped when dropped. Frame keys are not wiped, because they
 //! are useless once their connection ends. MACs are compared in constant time.
@@ -27,7 +28,7 @@ pub const TAG_BYTES: usize = 16;
 thread_local! {
     /// The bytes that this thread has hashed with BLAKE3. A test bounds those of a request.
     pub static HASHED_BYTES: Cell<u64> = const { Cell::new(0) };
-    /// The MACs that this thread has computed, likewise.
+    /// How many MACs this thread has computed. A test bounds those of a request.
     pub static MACS: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -175,6 +176,8 @@ impl PublicKey {
         let (halves, _) = encoded.as_chunks();
         // The highest bit is the sign of `x`. The prime is 2^255 - 19.
         let small = match (y(halves[1]) & TOP, y(halves[0])) {
+            // `y` is 0, 1 or the prime minus 1, which are the points of order 4, 1 and 2. Values
+            // from the prime on are second encodings of a low `y`.
             (0, 0..=1) | (TOP, 0xffff_ffff_ffff_ffff_ffff_ffff_ffff_ffec..) => true,
             point => ORDER_8.contains(&point),
         };

@@ -1,5 +1,8 @@
-//! What a file system needs so that a file can be overwritten on a full disk, and whether a disk is
-//! full (R11).
+//! Keeps the mapped register files writable on a full disk, and recognises a full disk (R11).
+//!
+//! A store into a mapped file raises SIGBUS if it needs a new block and none is free. Reserving the
+//! blocks in advance is not enough on btrfs, which writes every change to new blocks
+//! (copy-on-write). So the files must have copy-on-write switched off there.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -13,7 +16,7 @@ use crate::limits::FULL_DISK_BYTES;
 /// The attribute that `chattr +C` sets.
 const NO_COPY_ON_WRITE: c_int = 0x0080_0000;
 
-/// The attributes of a file on btrfs.
+/// The attributes of a file on btrfs. `None` on any other file system, or if they cannot be read.
 fn btrfs_flags(file: &File) -> Option<c_int> {
     if fstatfs(file).ok()?.filesystem_type() != BTRFS_SUPER_MAGIC {
         return None;
@@ -29,7 +32,9 @@ pub fn is_copy_on_write(file: &File) -> bool {
     btrfs_flags(file).is_some_and(|flags| flags & NO_COPY_ON_WRITE == 0)
 }
 
-/// Asks btrfs to overwrite this file in place. It does so only if the file is still empty.
+/// Asks btrfs to overwrite this file in place, which takes effect only if the file is still empty.
+/// For a folder, it applies to new files. No error is reported: [`is_copy_on_write`] shows the
+/// result.
 pub fn disable_copy_on_write(file: &File) {
     let Some(flags) = btrfs_flags(file) else { return };
     let flags = flags | NO_COPY_ON_WRITE;
@@ -39,7 +44,7 @@ pub fn disable_copy_on_write(file: &File) {
 
 /// Whether the disk of this file or folder has hardly any room. A signal handler may call this.
 pub fn is_full(file: &File) -> bool {
-    // A file system without a size reports no blocks at all.
+    // A file system without a size limit reports no blocks at all, and must not count as full.
     let Some(disk) = fstatfs(file).ok().filter(|disk| disk.blocks() > 0) else { return false };
     disk.blocks_available().saturating_mul(disk.block_size() as u64) < FULL_DISK_BYTES
 }

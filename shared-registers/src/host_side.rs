@@ -1,6 +1,19 @@
-//! The host's access to the two register files. The guest's frames come in through the write file.
-//! Streams (`streams`), drop notices, hints and counters go out through the read file. The
-//! `host-agent` crate decides what may enter a stream.
+//! The trusted host's side of the shared memory between a host and its guest.
+//!
+//! The guest runs the replica, and may be compromised. It passes frames to its host through the
+//! *write file*, a ring buffer. The host answers through the *read file*, which the guest can only
+//! read. That file holds every server's *stream* (its append-only log of records), and also notices
+//! of dropped frames, hints and counters. The `host-agent` crate decides what may enter a stream.
+//!
+//! These must always hold:
+//!
+//! * The write file may contain anything, and may change at any time. So a frame is copied once,
+//!   and only the copy is checked and used (R1).
+//! * The host may be killed between any two stores. Their order lets the next start tell a kill
+//!   from damage.
+//! * A host that may have lost records admits nothing until it has *recovered*, that is, fetched
+//!   them from its peers. Otherwise it could put a second record at a used position, and a vote
+//!   could vanish (R6).
 
 mod fingerprints;
 mod marking;
@@ -32,7 +45,7 @@ use tickets::Asked;
 pub enum Counter {
     /// PROPOSEs admitted from this host's guest.
     Proposes,
-    /// ACCEPTs admitted.
+    /// ACCEPTs admitted, and ECHOs, which are votes in place of an ACCEPT (Y4).
     Accepts,
     /// CHANGEs admitted.
     Changes,
@@ -146,27 +159,33 @@ pub struct HostRegisters<R: WordsMut, W: Words> {
     read: R,
     write: W,
     streams: Vec<Stream>,
+    /// The offset in the write file's ring up to which frames are dealt with.
     consumed: u64,
+    /// The bytes of the frame that [`Self::take`] returned and that is not consumed yet.
     taking: u64,
+    /// The last invalid head that was counted, so that polling does not count it again.
     bad_head: Option<u64>,
     drops: u64,
     bell: Doorbell,
+    /// The private copy of the last frame taken, which the guest cannot change.
     copy: Vec<u8>,
     /// Whether the durability setting is `disk` (R6).
     disk: bool,
-    /// Whether the host syncs first (R10).
+    /// Whether the host *syncs first*: a record reaches the disk before any peer learns of it. The
+    /// file then has the mark [`read::DURABLE`], and needs no recovery after a reboot (R10).
     durable: bool,
-    /// R10: the host syncs first, and its guest has opted in to R9. Copies then count at once.
+    /// Whether *copies*, the records of other servers, count before their sync although the host
+    /// syncs first. That needs a guest which holds back its replies until the sync (R9, R10).
     shows_copies: bool,
-    /// R10: such a copy was appended since the last commit.
+    /// Whether a copy that counts at once was appended since the last commit (R10).
     unsynced_copies: bool,
-    /// R10: a record was appended that counts only after the next commit.
+    /// Whether a record was appended that counts only after the next commit (R10).
     uncounted: bool,
     /// Since the last sync, a word of the header that peers rely on has changed.
     unsynced: Cell<bool>,
-    /// The number of commits so far.
+    /// The number of calls of [`Self::commit`] that have synced the file.
     commits: u64,
-    /// R10: this start has not found all the copies that were exposed.
+    /// Whether this start found fewer records than the guest had been shown (R10).
     lost_copies: bool,
     /// Whether the file must survive a power failure (R6).
     lasts: bool,
@@ -174,7 +193,8 @@ pub struct HostRegisters<R: WordsMut, W: Words> {
     starved: bool,
     /// The guest's latest sync request for which a sync has begun (R9).
     begun: u64,
-    /// R6: the start of a stream may have moved since the last background sync began.
+    /// Whether the start of a stream may have moved since the last background sync began. The next
+    /// one must then include the header (R6).
     header_changed: bool,
     tags: Option<Tags>,
     asked: Asked,
@@ -217,14 +237,18 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
         let crc = crc_of(this.consumed);
         let crcs = this.header(read::CONSUMED_CRCS);
-        let fits = crc == crcs >> 32 || crc == crcs & 0xffff_ffff || broken(Canary::T4Unchecked);
-        if this.kept_checks() && !fits {
+        // A kill in `set_consumed` may leave the old value beside the new CRCs, so either CRC may
+        // fit (T4).
+        let (old_crc, new_crc) = (crcs >> 32, crcs & 0xffff_ffff);
+        let fits = crc == old_crc || crc == new_crc;
+        if this.kept_checks() && !(fits || broken(Canary::T4Unchecked)) {
             return Err(ReopenError::Header);
         }
-        // The guest reads this word too.
+        // Frames begin at whole words. Store the rounded offset, because the guest reads it too.
         this.set_consumed(this.consumed & !7);
         let floors = ServerId::all(geometry.n).map(|server| this.valid_floor(server));
         let floors = floors.collect::<Option<Vec<u32>>>().ok_or(ReopenError::Header)?;
+        // A host's own floor is its incarnation. Only the floor's word can show damage by itself.
         if u64::from(floors[geometry.server.index()]) != this.header(read::INCARNATION) {
             return Err(ReopenError::Header);
         }
@@ -246,7 +270,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         Self::recover_tagged(geometry, read, write, None)
     }
 
-    /// Like [`Self::recover`]. A record is intact only if it also fits the `tags` (T2).
+    /// Like [`Self::recover`], but a record is intact only if it also fits the `tags` (T2).
     pub fn recover_tagged(
         geometry: Geometry,
         read: R,
@@ -287,7 +311,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.read.store(read::RECOVERING, SET, Ordering::Relaxed);
         // A recovery asks all peers, so no confirmation is needed after it.
         self.confirm();
-        self.set_waits(((1 << self.geometry.n) - 1) ^ (1 << self.geometry.server.0));
+        let all_hosts = (1 << self.geometry.n) - 1;
+        self.set_waits(all_hosts ^ (1 << self.geometry.server.0));
         self.read.fence();
         self.skip_frames();
     }
@@ -295,7 +320,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// Notes that the file is in use in this `boot` of the machine. Unless the host recovers, its
     /// stream is then [unconfirmed](Self::is_unconfirmed).
     pub fn begin_use(&mut self, boot: u64) {
-        // An earlier process may have noted a reboot, which says more.
+        // A disk can be rolled back without a reboot, so every start needs confirmation (R13). An
+        // existing mark stays, because it may say that the machine has rebooted.
         let needs_mark = !self.recovering() && !self.is_unconfirmed();
         if needs_mark && !HostCanary::R13OnlyAfterReboot.is_broken() {
             self.set_header(read::UNCONFIRMED, STARTED);
@@ -311,22 +337,24 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.set_header(read::BOOT, boot);
     }
 
-    /// R13: whether the file may have been rolled back, as far as this host knows. Only its peers
-    /// can tell, so the host neither admits a record nor vouches for its lengths.
+    /// Whether the file may have been rolled back, as far as this host knows. Only its peers can
+    /// tell, so meanwhile the host neither admits a record nor vouches for its lengths (R13).
     pub fn is_unconfirmed(&self) -> bool {
         self.header(read::UNCONFIRMED) != 0
     }
 
-    /// R13: ends the wait for the peers.
+    /// Ends the wait for the peers to confirm that this host's stream was not rolled back (R13).
     pub fn confirm(&mut self) {
         self.set_header(read::UNCONFIRMED, 0);
     }
 
+    /// Consumes all frames unread. The guest chooses the head, so it is rounded to a whole word.
     fn skip_frames(&mut self) {
         self.set_consumed(self.write.load(write::HEAD, Ordering::Acquire) & !7);
     }
 
-    /// T4: stores the CRCs of both values first, so that a kill does not look like damage.
+    /// Publishes how much of the write file is consumed. The CRCs of the old and the new value are
+    /// stored first, so that a kill between the two stores does not look like damage (T4).
     fn set_consumed(&mut self, consumed: u64) {
         let old = std::mem::replace(&mut self.consumed, consumed);
         let old = if broken(Canary::T4OnlyNew) { consumed } else { old };
@@ -338,7 +366,9 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.read.store(read::CONSUMED, consumed, Ordering::Release);
     }
 
-    /// Whether the last host that used the file kept tags and CRCs, as far as it was told to.
+    /// Whether the last host that used the file kept up the CRCs, and the tags if they were on.
+    /// Release 0.2 keeps neither. It raises `SAYS_SYNCED` but not `CHECKS_KEPT`, which shows that
+    /// it has used the file.
     fn kept_checks(&self) -> bool {
         self.header(read::CHECKS_KEPT) >= self.header(read::SAYS_SYNCED).max(1)
     }
@@ -357,6 +387,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// more than `f` hosts lost their unsynced records, `lost_at` is the time of that loss.
     pub fn recovered(&self, incarnation: u32, lost_at: Option<Micros>) {
         self.set_waits(0);
+        // With durability `disk`, no reply has depended on an unsynced record, so no loss is
+        // reported.
         if let Some(at) = lost_at.filter(|_| !self.disk) {
             self.read.store(read::LOST_AT, at.0, Ordering::Relaxed);
         }
@@ -375,13 +407,14 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
     }
 
-    /// The lowest accepted incarnation of `server` (R6). This server's own floor is its current
-    /// incarnation.
+    /// The *floor* of `server`: the lowest of its incarnations whose records are accepted. Each
+    /// recovery begins a new incarnation, so the floor shuts out records that were still in transit
+    /// (R6). This server's own floor is its current incarnation. A damaged floor reads as 0.
     pub fn floor(&self, server: ServerId) -> u32 {
         self.valid_floor(server).unwrap_or(0)
     }
 
-    /// R6: the floors of all servers.
+    /// The [floors](Self::floor) of all servers.
     pub fn floors(&self) -> Box<[u32]> {
         ServerId::all(self.geometry.n).map(|server| self.floor(server)).collect()
     }
@@ -429,6 +462,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             tags: None,
             asked: Asked::NOTHING,
         };
+        // If a release without tags has used the file since, its records would all look damaged.
         HostRegisters { tags: tags.filter(|_| this.kept_checks()), ..this }
     }
 
@@ -458,7 +492,9 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let len = (first & 0xffff_ffff) as usize;
         let max = FRAME_HEADER_BYTES - 8 + self.geometry.limits.max_body_bytes();
         let fits = (FRAME_HEADER_BYTES - 8..=max).contains(&len) && 8 + padded(len) <= waiting;
-        if first >> 32 != FRAME_MAGIC >> 32 || !fits {
+        let has_magic = first >> 32 == FRAME_MAGIC >> 32;
+        if !has_magic || !fits {
+            // Without a valid length, the start of the next frame cannot be found.
             self.set_consumed(head);
             return Taken::Garbage;
         }
@@ -501,7 +537,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.notify_without_blame(seq, reason, orders)
     }
 
-    /// The same for a frame that a correct guest may have written, so that no counter accuses it.
+    /// Like [`Self::notify_drop`], but counts nothing against the guest. This is for a frame that a
+    /// correct guest may have written, such as a PROPOSE just after its host has restarted (Y2).
     pub fn notify_without_blame(&mut self, seq: Seq, reason: DropReason, orders: &[usize]) -> u64 {
         let mut bits = [0u64; MAX_ORDERS_PER_BATCH / 64];
         for order in orders {
@@ -513,6 +550,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.read.store(read::DROP_SEQ, seq.0, Ordering::Relaxed);
         self.read.store(read::DROP_REASON, reason as u64, Ordering::Relaxed);
         self.drops = self.drops.wrapping_add(1);
+        // The count is stored last: a guest that sees it rise finds the whole notice.
         self.read.store(read::DROPS, self.drops, Ordering::Release);
         self.drops
     }
@@ -522,14 +560,17 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.drops
     }
 
-    /// Publishes R8's hint about a peer's host.
+    /// Tells the guest the state of the link to a peer's host, so that it can suspect a crashed
+    /// sequencer before its time-out (R8).
     pub fn hint(&self, peer: ServerId, state: LinkState, silence: Micros) {
         self.read.store(hint_word(peer, read::SILENCE), silence.0, Ordering::Relaxed);
         self.read.store(hint_word(peer, read::STATE), state as u64, Ordering::Release);
     }
 
-    /// R8: publishes how many records of this server's stream a peer's host holds.
+    /// Publishes how many records of this server's stream a peer's host holds (R8).
     pub fn hint_held(&self, peer: ServerId, records: Seq) {
+        // The word names the guest's connection, so that it is void under a host of an earlier
+        // release, which would not update it. See `Geometry::held_word`.
         let connection = self.header(read::SAYS_SYNCED) & 0xffff;
         let word = (records.0.wrapping_add(1) << 16) | connection;
         self.read.store(self.geometry.held_word(peer), word, Ordering::Relaxed);
@@ -545,7 +586,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.read.load(which, Ordering::Relaxed)
     }
 
-    /// Stores one of the header words that the agent manages.
+    /// Stores one of the header words that the host agent manages. Panics for any other word.
     pub fn set_header(&self, which: usize, value: u64) {
         let marks = [read::BOOT, read::CLEAN, read::DURABLE, read::RECOVERING, read::UNCONFIRMED];
         let offers = [read::CLIENT_SLOTS, read::TAKES_PATHS, read::TAKES_TICKS, read::ONLY_TICKETS];

@@ -31,7 +31,8 @@ number!(
     ClientId(u32)
 );
 number!(
-    /// Counts sequencer changes. The sequencer of term `t` is server `t mod n`.
+    /// A term: the time under one sequencer, the server that proposes batches. The sequencer of
+    /// term `t` is server `t mod n`.
     Term(u64)
 );
 number!(
@@ -43,7 +44,8 @@ number!(
     OrderNumber(u64)
 );
 number!(
-    /// A record's place in its stream: 1, 2, 3, ...; as a count, how many records.
+    /// A record's number in its *stream*, the append-only log of one server: 1, 2, 3, ... Also used
+    /// as a count of records.
     Seq(u64)
 );
 number!(
@@ -77,14 +79,14 @@ impl Term {
         ServerId((self.0 % n as u64) as u16)
     }
 
-    /// The term after this one.
+    /// The term after this one. A lying guest can name any term, so this saturates.
     pub fn next(self) -> Term {
         Term(self.0.saturating_add(1))
     }
 }
 
 impl Batch {
-    /// The batch after this one.
+    /// The batch after this one. A lying guest can name any batch, so this saturates.
     pub fn next(self) -> Batch {
         Batch(self.0.saturating_add(1))
     }
@@ -115,7 +117,7 @@ impl Micros {
         Micros(self.0.saturating_add(other.0))
     }
 
-    /// How long after `earlier` this is; zero if it is not.
+    /// The time since `earlier`, or zero if `earlier` is in fact later.
     pub fn since(self, earlier: Micros) -> Micros {
         Micros(self.0.saturating_sub(earlier.0))
     }

@@ -1,9 +1,16 @@
-//! The layout of the two register files. A [`Geometry`] takes the cluster's size and limits, and
-//! gives file sizes, word offsets and header checks.
+//! The layout of the two *register files*, the shared memory between a trusted host and its guest,
+//! which runs the replica and may be compromised. Processes of different releases map the same
+//! files, so a word must keep its position and its meaning. A [`Geometry`] computes the sizes and
+//! offsets that depend on the cluster.
 //!
 //! * **Read file** (the host writes, the guest reads): a header page, one ring per server, and a
 //!   page with the synced record counts and the tickets.
 //! * **Write file** (the guest writes, the host reads): a header page and one ring of frames.
+//!
+//! A server's ring holds its *stream*, the append-only log of its records. The guest cannot change
+//! the read file, and the host trusts nothing in the write file. The header has no checksum as a
+//! whole, so the words that decide about recovery are encoded such that a flipped bit cannot make a
+//! host skip one.
 //!
 //! Both files are padded to a power of two, because a virtual machine sees them as devices. Each
 //! side's doorbell word is in the file that it writes.
@@ -25,18 +32,21 @@ pub const READ_MAGIC: u64 = u64::from_le_bytes(*b"DifATo_R");
 pub const WRITE_MAGIC: u64 = u64::from_le_bytes(*b"DifATo_W");
 /// Version of both layouts and of the record format.
 pub const VERSION: u64 = 9;
-/// Y9: the version of a read file that may hold marked records.
+/// The version of a read file that may hold [marked](crate::record::is_marked) records. Earlier
+/// releases refuse it, instead of taking those records for damage (Y9).
 pub const MARKED_VERSION: u64 = 10;
 
 /// The value of [`read::RECOVERING`] after a failed sync. Memory and disk may differ, and later
 /// syncs would not report it.
 pub const SYNC_FAILED: u64 = u64::from_le_bytes(*b"syncfail");
-/// R11: the same if the disk was only full. The host writes the file anew, and then recovers.
+/// The value of [`read::RECOVERING`] after a sync has failed only because the disk was full. The
+/// next host writes the file anew, and then recovers (R11).
 pub const DISK_FULL: u64 = u64::from_le_bytes(*b"diskfull");
-/// R13: the value of [`read::RECOVERING`] in a file that must not be continued.
+/// The value of [`read::RECOVERING`] in a file that the peers have shown to be outdated, and that
+/// must not be continued (R13).
 pub const OUTDATED: u64 = u64::from_le_bytes(*b"outdated");
 
-/// R13: the value of [`read::UNCONFIRMED`] after a start without a reboot.
+/// The value of [`read::UNCONFIRMED`] after a start without a reboot (R13).
 pub const STARTED: u64 = u64::from_le_bytes(*b"started.");
 
 /// The value of [`read::RECOVERING`] after a sync has failed with this error.
@@ -81,47 +91,47 @@ pub mod read {
     pub const CONSUMED: usize = 17;
     /// 1 while the guest's own stream's ring is full (R7): no frame is taken.
     pub const STREAM_FULL: usize = 18;
-    /// K2: one bit for each [slot](super::Geometry::client_slot) that is written. The upper half
+    /// One bit for each [slot](super::Geometry::client_slot) that is written (K2). The upper half
     /// counts the writes.
     pub const CLIENT_SLOTS: usize = 19;
     /// 1 if the host admits requests that share a signature (section 7).
     pub const TAKES_PATHS: usize = 20;
     /// 1 if the host admits ticks (L3).
     pub const TAKES_TICKS: usize = 21;
-    /// T4: the CRCs of the previous and the present value of [`CONSUMED`], in one sector with it.
+    /// The CRCs of the previous and the present value of [`CONSUMED`], in one sector with it (T4).
     pub const CONSUMED_CRCS: usize = 22;
-    /// A copy of [`SAYS_SYNCED`]. It is lower if an earlier release has used the file since, which
-    /// keeps neither tags nor [`CONSUMED_CRCS`].
+    /// A copy of [`SAYS_SYNCED`]. The copy is lower if release 0.2 has used the file since. That
+    /// release keeps neither tags nor [`CONSUMED_CRCS`], so the next start must not check them.
     pub const CHECKS_KEPT: usize = 23;
     /// The number of drops so far that the guest must acknowledge. Each overwrites the last notice.
     pub const DROPS: usize = 24;
-    /// The notice: which frame (the stream position that it would have had).
+    /// Drop notice: the stream position that the dropped frame would have had.
     pub const DROP_SEQ: usize = 25;
-    /// The notice: a [`super::DropReason`].
+    /// Drop notice: a [`super::DropReason`].
     pub const DROP_REASON: usize = 26;
-    /// R13: [`super::SET`] from a reboot until the peers have confirmed the own stream, and
-    /// [`super::STARTED`] from any other start until then.
+    /// [`super::SET`] from a reboot until the peers have confirmed the own stream, and
+    /// [`super::STARTED`] from any other start until then (R13).
     pub const UNCONFIRMED: usize = 27;
-    /// The notice: one bit per request of the frame that failed; 16 words.
+    /// Drop notice: one bit per request of the frame that failed; 16 words.
     pub const DROP_ORDERS: usize = 28;
-    /// Y2: nonzero while the host drops PROPOSEs, until it has admitted a CHANGE.
+    /// Nonzero while the host drops PROPOSEs, until it has admitted a CHANGE (Y2).
     pub const FENCED: usize = 44;
-    /// Y1: how many microseconds a sync of records usually takes.
+    /// How many microseconds a sync of records usually takes (Y1).
     pub const USUAL_SYNC: usize = 45;
     /// Two words: for syncs that the host waits for, and for those in the background. Each is odd
     /// while a sync runs, and new for each sync. An older release leaves them as they are.
     pub const SYNCING: [usize; 2] = [48, 49];
     /// How many microseconds the last [slow](crate::limits::SLOW_SYNC_MS) sync took.
     pub const SLOW_SYNC: usize = 50;
-    /// E6: 1 once the host's `cluster.toml` has `guest_keys = "expiring"`.
+    /// 1 once the host's `cluster.toml` has `guest_keys = "expiring"` (E6).
     pub const ONLY_TICKETS: usize = 51;
     /// The `max_payload_bytes` with which the host was started. Older releases leave it 0.
     pub const MAX_PAYLOAD: usize = 52;
     /// How often a start has found this file damaged. An ordinary power failure does not count.
     pub const MENDED: usize = 56;
-    /// When that last happened: microseconds since 1970, or 0 for never.
+    /// When a start last found this file damaged: microseconds since 1970, or 0 for never.
     pub const MENDED_AT: usize = 57;
-    /// R12: one bit per peer that has another history. It is encoded like one of [`FLOORS`].
+    /// One bit per peer that has another history (R12). It is encoded like one of [`FLOORS`].
     pub const DIFFERING: usize = 58;
     /// The host's counters: see [`crate::host_side::Counter`].
     pub const COUNTERS: usize = 64;
@@ -130,10 +140,10 @@ pub mod read {
     /// Per server: the lowest accepted incarnation (R6). The upper half holds its complement, to
     /// detect damage.
     pub const FLOORS: usize = 96;
-    /// Per server: R8's link state and silence, which are hints for its guest, and how far
-    /// its stream may be reclaimed.
+    /// Per server: hints for the guest about the link to that server (R8), and about how far that
+    /// server's stream may be reclaimed.
     pub const HINTS: usize = 128;
-    /// Words per server there.
+    /// Words per server in [`HINTS`].
     pub const HINT_WORDS: usize = 4;
     /// Hint: a [`super::LinkState`].
     pub const STATE: usize = 0;
@@ -141,12 +151,13 @@ pub mod read {
     pub const SILENCE: usize = 1;
     /// Hint: how many records of its stream the last stable checkpoint covers (section 6).
     pub const STABLE_SEQ: usize = 2;
-    /// Hint: the offset after those records. Later records count against the window (R7). It is
-    /// lower by the trailers that those lack (T3), so that all guests see the same room (U1).
+    /// Hint: the offset after the records of [`STABLE_SEQ`]. Later records use up the ring's room
+    /// (R7). The offset is lowered by the trailers that those later records lack (T3), so that all
+    /// guests see the same room (U1).
     pub const STABLE_AT: usize = 3;
     /// Per stream: its state. The summaries of reclaimed records (R12) fill the rest of the header.
     pub const STREAMS: usize = 256;
-    /// Words per stream there.
+    /// Words per stream in [`STREAMS`].
     pub const STREAM_WORDS: usize = 8;
     /// Stream state: records reclaimed.
     pub const FIRST_SEQ: usize = 0;
@@ -178,24 +189,24 @@ pub mod write {
     pub const MAGIC: usize = 0;
     /// [`super::VERSION`].
     pub const VERSION: usize = 1;
-    /// U15: the disk that a new guest would get by the free space. The guard writes it.
+    /// The disk that a new guest would get by the free space (U15). The guard writes it.
     pub const DISK_OFFER: usize = 15;
     /// The guest's bell word.
     pub const GUEST_NAP: usize = 16;
     /// The offset after the last complete frame.
     pub const HEAD: usize = 17;
-    /// R9: the guest wants a sync once its own stream has this many records. The low 16 bits, below
-    /// that number, count how often it has asked.
+    /// The guest's request for a sync (R9). The upper 48 bits say how many records its own stream
+    /// must have first. The low 16 bits count its requests, so that a repeated one looks new.
     pub const WANTS_SYNC: usize = 18;
-    /// R9: a copy of [`super::read::SAYS_SYNCED`], if the guest replies only for synced records.
+    /// A copy of [`super::read::SAYS_SYNCED`], if the guest replies only for synced records (R9).
     pub const HEEDS: usize = 19;
-    /// E2: the guest raises this after it has written a [question](super::question_word).
+    /// The guest raises this after it has written a [question](super::question_word) (E2).
     pub const ASKED: usize = 20;
-    /// U5: the guest's wait word, which only its guard reads.
+    /// The guest's wait word, which only its guard reads (U5).
     pub const WAITS: usize = 21;
     /// The number of snapshot files that this server's guests have mended.
     pub const MENDED: usize = 22;
-    /// The time of the last one, in milliseconds since 1970.
+    /// When a snapshot file was last mended, in milliseconds since 1970.
     pub const MENDED_AT: usize = 23;
     /// The application's call that is running, or 0. It is in no cache line that the host polls.
     pub const EXECUTING: usize = 24;
@@ -203,25 +214,25 @@ pub mod write {
     pub const ENDED_IN: usize = 25;
     /// What the guard writes for the guest's status.
     pub const GUARD_NOTICE: usize = 26;
-    /// The length of that notice.
+    /// The words of [`GUARD_NOTICE`].
     pub const GUARD_NOTICE_WORDS: usize = 6;
     /// What the daily backup writes for the guest's status.
     pub const BACKUP_NOTICE: usize = 32;
-    /// The length of that notice.
+    /// The words of [`BACKUP_NOTICE`].
     pub const BACKUP_NOTICE_WORDS: usize = 4;
-    /// Y9: a copy of [`HEEDS`], if the guest allows marked records.
+    /// A copy of [`HEEDS`], if the guest allows marked records (Y9).
     pub const ALLOWS_MARKS: usize = 36;
-    /// F4: what `difato server catalog` writes for the guest's status.
+    /// What `difato server catalog` writes for the guest's status (F4).
     pub const CATALOG_NOTICE: usize = 37;
-    /// The length of that notice.
+    /// The words of [`CATALOG_NOTICE`].
     pub const CATALOG_NOTICE_WORDS: usize = 2;
     /// The time between two backups. It belongs to the [backup's notice](BACKUP_NOTICE).
     pub const BACKUP_PERIOD: usize = 39;
-    /// U10: the highest order number that this server's guests have executed.
+    /// The highest order number that this server's guests have executed (U10).
     pub const EXECUTED: usize = 40;
-    /// E2: the slots for the guest's [questions](super::question_word).
+    /// The slots for the guest's [questions](super::question_word) (E2).
     pub const QUESTIONS: usize = 64;
-    /// E6: a bit for each client that last used a fixed key. The host does not read them.
+    /// A bit for each client that last used a fixed key (E6). The host does not read them.
     pub const FIXED_CLIENTS: usize = 256;
 
     /// Every range that is in use, in ascending order.
@@ -286,7 +297,8 @@ pub const FRAME_HEADER_BYTES: usize = 24;
 pub enum DropReason {
     /// The ring's contents are not frames.
     Framing = 1,
-    /// Not a well-formed PROPOSE, ACCEPT or CHANGE.
+    /// Not a well-formed PROPOSE, ACCEPT or CHANGE, which are the paper's three kinds of record.
+    /// Nor an ECHO, the fourth kind, in a cluster that uses those in place of ACCEPTs (Y3).
     Malformed = 2,
     /// Not the next number of the stream.
     Number = 3,
@@ -296,7 +308,8 @@ pub enum DropReason {
     UnknownClient = 5,
     /// A request whose MAC does not verify, or whose digest is not its own.
     OrderMac = 6,
-    /// A CHANGE that R1 does not allow.
+    /// A CHANGE of a term that the guest has already left, or that has not begun (R1). Also a
+    /// PROPOSE while the host is [fenced](read::FENCED) (Y2).
     Change = 7,
 }
 
@@ -321,7 +334,7 @@ pub enum LinkState {
     Never = 0,
     /// Connected.
     Up = 1,
-    /// It was connected, and is not.
+    /// The link was up earlier, and is down now.
     Lost = 2,
 }
 
@@ -352,10 +365,10 @@ pub enum LayoutError {
     /// The magic number is wrong.
     #[error("has no valid register file header")]
     Magic,
-    /// It was written by another version of this program.
+    /// The file was written by another version of this program.
     #[error("has layout version {0}, but this program needs version {VERSION} or {MARKED_VERSION}")]
     Version(u64),
-    /// It belongs to another server or cluster, or has other ring sizes.
+    /// The file belongs to another server or cluster, or has other ring sizes.
     #[error("belongs to another server, cluster or configuration")]
     Other,
 }
@@ -371,20 +384,21 @@ impl Geometry {
         HEADER_BYTES + self.n as u64 * self.limits.ring_bytes
     }
 
-    /// R9: the word of the read file that says how many records of `writer` are synced;
-    /// [`SET`] if all are that were ever exposed.
+    /// The word of the read file that says how many records of `writer` are synced. It holds
+    /// [`SET`] if every record that was ever exposed is synced (R9).
     pub fn synced_word(&self, writer: ServerId) -> usize {
         (self.kept_bytes() / 8) as usize + writer.index()
     }
 
-    /// R8: the word of the read file that says how many of this server's records `peer` holds,
-    /// plus 1. Below that number are the low 16 bits of [`read::SAYS_SYNCED`], so that the word is
-    /// void once a host of an earlier release has taken over.
+    /// The word of the read file that says how many of this server's records `peer` holds (R8). The
+    /// upper 48 bits have that number plus 1. The low 16 bits repeat those of
+    /// [`read::SAYS_SYNCED`], so that the word is void once a host of an earlier release, which
+    /// does not update it, has taken over.
     pub fn held_word(&self, peer: ServerId) -> usize {
         self.synced_word(peer) + MAX_SERVERS
     }
 
-    /// R12: the words of the read file's header that summarise a stream's reclaimed records.
+    /// The words of the read file's header that summarise a stream's reclaimed records (R12).
     pub(crate) fn summary_words(&self, writer: ServerId) -> Range<usize> {
         let free = read::STREAMS + self.n * read::STREAM_WORDS..(HEADER_BYTES / 8) as usize;
         let each = free.len() / self.n;
@@ -392,17 +406,17 @@ impl Geometry {
         start..start + each
     }
 
-    /// E2: the first word of a slot for an answer, in the read file's page that is never synced.
+    /// The first word of a slot for an answer, in the read file's page that is never synced (E2).
     pub fn answer_word(&self, slot: usize) -> usize {
         (self.kept_bytes() / 8) as usize + 64 + slot * ticket::ANSWER_BYTES / 8
     }
 
-    /// Y3: the word with the [offer](crate::record::offer) of a peer's proposal, or 0.
+    /// The word with the [offer](crate::record::offer) of a peer's proposal, or 0 (Y3).
     pub fn offer_word(&self, peer: ServerId) -> usize {
         self.answer_word(ticket::SLOTS) + peer.index()
     }
 
-    /// K2: the offset of a slot in the read file's padding, which is nearly a ring long. Slot `i`
+    /// The offset of a slot in the read file's padding, which is nearly a ring long (K2). Slot `i`
     /// holds host `i`'s notice about clients. Slot `n` is longer, and holds the guest's table.
     pub fn client_slot(&self, slot: usize) -> u64 {
         self.read_bytes() + slot as u64 * (32 << 10)
@@ -418,7 +432,7 @@ impl Geometry {
         self.read_bytes().next_power_of_two()
     }
 
-    /// Bytes of the write file, likewise.
+    /// The size of the write file. A shared memory device needs a power of two.
     pub fn write_file_bytes(&self) -> u64 {
         self.write_bytes().next_power_of_two()
     }
@@ -480,6 +494,7 @@ impl Geometry {
         for server in ServerId::all(self.n) {
             words.store(floor_word(server), floor_to_word(0), Ordering::Relaxed);
         }
+        // The magic comes last, so that a half-written header is never valid.
         words.store(read::MAGIC, READ_MAGIC, Ordering::Release);
     }
 
@@ -495,7 +510,7 @@ impl Geometry {
         self.check_header(words)
     }
 
-    /// As [`Self::check_read`], of a file that has a header and may have any size.
+    /// Like [`Self::check_read`], but accepts any size. `words` must hold at least a header.
     pub fn check_header<W: Words>(&self, words: &W) -> Result<(), LayoutError> {
         if words.load(read::MAGIC, Ordering::Acquire) != READ_MAGIC {
             return Err(LayoutError::Magic);
@@ -541,7 +556,7 @@ pub fn stream_word(writer: ServerId, which: usize) -> usize {
     read::STREAMS + writer.index() * read::STREAM_WORDS + which
 }
 
-/// E2: the first word of a slot for a question, in the write file's header.
+/// The first word of a slot for a question, in the write file's header (E2).
 pub fn question_word(slot: usize) -> usize {
     write::QUESTIONS + slot * ticket::QUESTION_BYTES / 8
 }
@@ -551,7 +566,7 @@ pub fn floor_word(server: ServerId) -> usize {
     read::FLOORS + server.index()
 }
 
-/// A floor as [`read::FLOORS`] has it.
+/// Encodes a floor for [`read::FLOORS`]. The upper half is its complement, which reveals damage.
 pub fn floor_to_word(floor: u32) -> u64 {
     u64::from(!floor) << 32 | u64::from(floor)
 }
@@ -561,7 +576,8 @@ pub fn floor_from_word(word: u64) -> Option<u32> {
     Some(word as u32).filter(|floor| floor_to_word(*floor) == word)
 }
 
-/// R6: whether the host whose floor this is was retired.
+/// Whether the host with this floor was retired. Incarnations are even, so an odd floor can stand
+/// for a retirement (R6).
 pub fn is_retired(floor: u32) -> bool {
     floor % 2 == 1
 }

@@ -1,5 +1,10 @@
-//! The bounds of the register layer. [`RegisterLimits`] holds those that a cluster can configure.
-//! The constants are fixed.
+//! The bounds of the shared memory between hosts and guests, and of the links between hosts. A
+//! guest or a client may be hostile, so whatever they can make grow has a named bound here.
+//! [`RegisterLimits`] holds those that a cluster can configure. The constants are fixed.
+//!
+//! Each server's records lie in a *ring* (a ring buffer), which must hold all of them since the
+//! last stable checkpoint. The sizes of batches and the distance between checkpoints follow from
+//! that.
 
 /// Most servers of a cluster (`f = 15`): the read file's header has room for this many.
 pub const MAX_SERVERS: usize = 31;
@@ -24,8 +29,8 @@ pub const MAX_RECORDS: u64 = 1 << 62;
 pub const MAX_PLACE: u64 = 1 << 62;
 /// With durability `disk`, a host reclaims `1 / RECLAIM_AHEAD` of a ring at a time.
 pub const RECLAIM_AHEAD: u64 = 16;
-/// Otherwise, a background sync begins when only `1 / SYNC_AHEAD` of a ring may still be
-/// overwritten. When it finishes, twice as much may be.
+/// Unless a host syncs first, a background sync begins when only `1 / SYNC_AHEAD` of a ring may
+/// still be overwritten. When the sync finishes, twice as much may be.
 pub const SYNC_AHEAD: u64 = 8;
 /// A sync of the read file is reported as slow from this time on. It is just below the default
 /// `change_ms`, after which the servers replace a sequencer that waits for its disk.
@@ -34,9 +39,11 @@ pub const SLOW_SYNC_MS: u64 = 500;
 pub const HUNG_SYNC_MS: u64 = 5_000;
 /// A tag covers the digest of a payload of this size or more, and the bytes of a shorter one (T1).
 pub(crate) const DIGESTED_BYTES: usize = 1 << 10;
-/// R12: no machine comes back from a snapshot in less than this time.
+/// The shortest pause in a stream that may stem from a rollback. No machine comes back from a
+/// snapshot in less time (R12).
 pub(crate) const SHORTEST_PAUSE_MS: u64 = 100;
-/// R12: a pause of a stream gives way to shorter ones after this time.
+/// After this time, the summary of a stream forgets a pause in favour of newer ones, even if those
+/// are shorter (R12).
 pub(crate) const PAUSE_KEPT_MS: u64 = 30 * 24 * 3_600_000;
 /// Checkpoint claims of one writer that are counted at a time: the newest (section 6).
 pub const CLAIMS_HELD: usize = 16;
@@ -44,13 +51,15 @@ pub const CLAIMS_HELD: usize = 16;
 /// at most this much more than it uses, per ring. A chunk takes a fraction of a millisecond. Fewer
 /// than one record in 100 should wait for that, even with 4 KiB records.
 pub const POPULATED_BYTES: usize = 1 << 20;
-/// R10: a host that syncs first includes the header in one of this many syncs of records.
+/// A host that syncs first includes the header in only one of this many syncs of records, because
+/// each page makes a sync slower (R10).
 pub const SYNCS_PER_HEADER: u64 = 16;
-/// Y1: the largest record that a host sends ahead of its sync.
+/// The largest record that a host sends ahead of its sync (Y1).
 pub const AHEAD_BYTES: usize = 32 << 10;
-/// Y1: a host sends ahead while its syncs take this long. Below that, the copies cost more time.
+/// A host sends proposals ahead of its sync while its syncs take at least this long. With faster
+/// disks, the extra copies cost more time than they save (Y1).
 pub const AHEAD_FROM_US: u64 = 1_000;
-/// Y1: a record goes ahead only if a link of 64 Mbit/s carries it during one sync.
+/// A record goes ahead only if a link of 64 Mbit/s carries it during one sync (Y1).
 pub const AHEAD_BYTES_PER_US: u64 = 8;
 /// Frames that a host takes from its guest in one step. It looks at its peers after two steps.
 pub const MAX_FRAMES_PER_TURN: usize = 64;
@@ -86,12 +95,12 @@ impl RegisterLimits {
         4096 + self.soft_batch_bytes() + self.max_payload_bytes + headers
     }
 
-    /// `K` of section 6: the [`weight`](crate::order::weight) of the requests between two
-    /// checkpoints. Four times `K` fills a ring.
+    /// The [`weight`](crate::order::weight) of the requests between two checkpoints. Four times
+    /// that weight fills a ring. Section 6 calls it `K`.
     pub fn checkpoint_weight(&self) -> u64 {
         self.ring_bytes / 4
     }
 }
 
-/// R11: a disk with less free space counts as full. File systems refuse writes before it is 0.
+/// A disk with less free space counts as full (R11). File systems refuse writes before it is 0.
 pub(crate) const FULL_DISK_BYTES: u64 = 8 << 20;

@@ -1,6 +1,9 @@
-//! Runs a [`Channel`] over a non-blocking stream socket, for the event loops of host agents and
-//! guests. A [`Link`] takes frames to send and returns received events. Senders check
-//! [`Link::has_room`] first, so it buffers at most [`LINK_SEND_BYTES`] plus one frame.
+//! Runs an authenticated [`Channel`] over a non-blocking stream socket, for the event loops of host
+//! agents and guests.
+//!
+//! One thread serves many links, so no peer may block it or exhaust its memory. A read stops after
+//! about [`LINK_READ_BYTES`]. Senders check [`Link::has_room`] first (backpressure), so at most
+//! [`LINK_SEND_BYTES`] plus one frame wait to be sent.
 
 use std::io::{self, ErrorKind, Read, Write};
 
@@ -29,6 +32,7 @@ pub struct Link<S> {
     socket: S,
     channel: Channel,
     out: Vec<u8>,
+    /// How many bytes at the front of `out` the socket has already taken.
     sent: usize,
 }
 
@@ -77,6 +81,7 @@ impl<S: Read + Write> Link<S> {
             while let Some(event) = self.channel.next(keys, &mut self.out)? {
                 each(event);
             }
+            // A short read has emptied the socket, so another system call would be wasted.
             if count < scratch.len() {
                 break;
             }
@@ -94,13 +99,14 @@ impl<S: Read + Write> Link<S> {
         self.sent < self.out.len()
     }
 
-    /// The bytes that its buffers take, used or not.
+    /// The bytes that the link's buffers take, used or not.
     pub fn capacity(&self) -> usize {
         self.out.capacity() + self.channel.buffer.capacity()
     }
 
-    /// Frees what its buffers do not use.
+    /// Frees the unused part of the link's buffers.
     pub fn shrink(&mut self) {
+        // Receiving nothing makes the channel discard the bytes that it has used.
         self.channel.receive(&[]);
         self.channel.buffer.shrink_to_fit();
         self.out.shrink_to_fit();
@@ -132,6 +138,8 @@ impl<S: Read + Write> Link<S> {
             // Release the memory that one large frame needed.
             self.out.shrink_to(LINK_SEND_BYTES);
         } else if self.sent > LINK_SEND_BYTES {
+            // A busy link may never empty its buffer, which would then grow without a bound.
+            // Removing the sent bytes moves the rest, so that is done only now and then.
             self.out.drain(..std::mem::take(&mut self.sent));
         }
         Ok(written)

@@ -1,4 +1,6 @@
-//! Ways to spare memory that need `unsafe`. Guests and backups use them, and no host agent does.
+//! Two ways to lower a process's resident memory: trimming the allocator, and moving bytes into a
+//! mapped file, whose pages the kernel can evict. Both need `unsafe`. Guests and the commands for
+//! backups use them, and no host agent does.
 
 use std::fs::File;
 use std::io::{self, Seek, Write};
@@ -15,7 +17,8 @@ pub fn release_freed() {
     let _ = unsafe { nix::libc::malloc_trim(0) };
 }
 
-/// Keeps bytes in a file without a name, so that the system can take their memory back.
+/// Keeps bytes in a file without a name, so that the system can take their memory back. Bytes that
+/// were written must never change, because slices point into the file.
 pub struct Spool(File);
 
 impl Spool {
@@ -25,7 +28,7 @@ impl Spool {
         how.read(true).write(true).mode(0o600).custom_flags(O_TMPFILE).open(folder).map(Spool)
     }
 
-    /// Appends the bytes, and maps them.
+    /// Appends `bytes` to the file, and returns a read-only mapping of them.
     pub fn keep(&mut self, bytes: &[u8]) -> io::Result<impl AsRef<[u8]> + Send + use<>> {
         let at = self.0.stream_position()?;
         self.0.write_all(bytes)?;

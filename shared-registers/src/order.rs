@@ -1,5 +1,6 @@
-//! A client's request, called `Order` in identifiers. This module encodes and decodes requests,
-//! computes their digests, and verifies their MACs or signatures (section 3).
+//! A client's request, called `Order` in identifiers, and the proof that its client sent it. A
+//! server's *guest* orders requests but may be compromised, so its trusted *host* checks that proof
+//! before a request enters the log (section 3).
 //!
 //! The digest covers the whole request and the cluster id. The MAC for server `i` covers the digest
 //! and uses the request key that the client shares with *host* `i`. So a client hashes its payload
@@ -29,7 +30,8 @@ pub fn weight(payload_bytes: usize) -> u64 {
     ORDER_WEIGHT + payload_bytes as u64
 }
 
-/// L3: the id of the request in a tick. No client has it, so it needs no proof and C2 skips it.
+/// The id of the dummy request in a *tick*, the batch that an idle sequencer proposes (L3). No
+/// client has this id, so the request needs no proof, and is never delivered (C2).
 pub const TICK: OrderId = OrderId { client: ClientId(u32::MAX), session: 0, count: 0 };
 
 /// The domain separator of request MACs.
@@ -54,8 +56,9 @@ pub fn mac(key: &MacKey, digest: &Digest) -> Mac {
     key.mac(&[ORDER_MAC, &digest.0])
 }
 
-/// Section 7: the node above two nodes of a signed tree. Its input is shorter than that of any
-/// request [`digest`], so neither can pass for the other.
+/// The parent of two nodes in the hash tree whose root a client signs, so that many requests share
+/// one signature (section 7). The nodes are sorted, so a path need not say left or right. The input
+/// is shorter than that of any request [`digest`], so neither can pass for the other.
 pub fn parent(a: &Digest, b: &Digest) -> Digest {
     Digest::of(&[&a.min(b).0, &a.max(b).0])
 }
@@ -99,7 +102,7 @@ impl OrderKey {
 pub struct OrderView<'a> {
     /// The client, session and count.
     pub id: OrderId,
-    /// Its digest: see [`digest`].
+    /// The request's [`digest`].
     pub digest: Digest,
     /// The client's MAC or signature.
     pub proof: Proof<'a>,

@@ -1,6 +1,14 @@
-//! Encodes and decodes records: the bodies that a guest may write (PROPOSE, ACCEPT, CHANGE), and
-//! the header that its host stamps on them (R2, R4). Only guests encode bodies, so that code
-//! is outside the trusted base, in `protocol::bodies`.
+//! The format of a *record*, one entry of a server's append-only log (its *stream*). The guest,
+//! which may be compromised, writes the body. Its trusted host stamps a header on it, so that no
+//! guest can lie about who wrote a record, or about what the writer had been shown (R2, R4).
+//!
+//! There are four kinds of body. The paper has three: PROPOSE carries a batch of requests, ACCEPT
+//! votes for batches, and CHANGE leaves a *term* (the time under one sequencer). The fourth,
+//! [`ECHO`], is a vote in place of an ACCEPT. It holds a copy of the whole PROPOSE record, so that
+//! a follower can sync the batch while the sequencer still syncs the original (Y3, Y4).
+//!
+//! Decoding must survive any bytes, and must give every server the same result. Only guests encode
+//! bodies, so that code is outside the trusted base, in `protocol::bodies`.
 //!
 //! All numbers are little-endian. A record consists of a header, the causal stamp and a body. It
 //! has the same format in a ring and between hosts:
@@ -58,7 +66,8 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// How many records its cut covers, of all streams: it rises from one checkpoint to the next.
+    /// How many records the cut covers, over all streams. This rises from one checkpoint to the
+    /// next.
     pub fn height(&self) -> u64 {
         self.cut.iter().fold(0, |sum, cut| sum.saturating_add(*cut))
     }
@@ -98,11 +107,12 @@ pub enum Reason {
 pub struct Change {
     /// The term that the writer leaves.
     pub term: Term,
-    /// Why.
+    /// Why the writer leaves the term.
     pub reason: Reason,
 }
 
-/// What a guest writes.
+/// What a guest writes: one of the paper's three kinds of record. The fourth kind, [`ECHO`], has no
+/// variant, because its host supplies the contents, which are a whole PROPOSE record.
 #[derive(Clone)]
 pub enum Body<'a> {
     /// A batch, or an opening.
@@ -119,12 +129,13 @@ pub const PROPOSE: u8 = 1;
 pub const ACCEPT: u8 = 2;
 /// The first byte of a CHANGE.
 pub const CHANGE: u8 = 3;
-/// Y3: the first byte of an ECHO. The guest adds a peer's id in one byte, and an [`offer`]. Its host
-/// appends that peer's record, if it still offers it.
+/// The first byte of an ECHO, a vote that holds the proposal. The guest adds a peer's id in one
+/// byte, and an [`offer`]. Its host appends that peer's record, if it still offers it, so a guest
+/// cannot forge the contents (Y3).
 pub const ECHO: u8 = 4;
-/// The bytes of an ECHO before that record.
+/// The bytes of an ECHO before the record that its host appends.
 pub const ECHO_BYTES: usize = 10;
-/// Y1: the second byte of a PROPOSE that its host has marked.
+/// The second byte of a PROPOSE that its host has marked (Y1).
 pub const MARKED: u8 = 1;
 /// Set in the second byte of an ACCEPT with a vote.
 pub const HAS_VOTE: u8 = 1;
@@ -138,7 +149,9 @@ pub fn claims(first: [u8; 2]) -> bool {
     first[0] == ACCEPT && first[1] & HAS_CHECKPOINT != 0
 }
 
-/// Y1: whether a body is a vote that carries its batch, and that every later base counts (Y6).
+/// Whether a body is *marked*: a vote that carries its whole batch. That is an ECHO, or a PROPOSE
+/// that its host has marked (Y1). A later term counts such a vote whoever wrote it, so one synced
+/// copy keeps the batch (Y6).
 pub fn is_marked(body: &[u8]) -> bool {
     matches!(body, [PROPOSE, MARKED, ..] | [ECHO, ..])
 }
@@ -150,14 +163,14 @@ const OFFER_BATCH_BITS: u32 = 24;
 /// How many low bits of a proposal's position in its stream an [`offer`] keeps.
 const OFFER_SEQ_BITS: u32 = 24;
 
-/// Y3: names a proposal in one word. From the top, the word has the low bits of the term, the batch
-/// and the position, and then a set bit, so that it is never 0. Released guests compute the same
-/// word, so the layout is fixed.
+/// Names a proposal in one word (Y3). From the top, the word has the low bits of the term, the
+/// batch and the position, and then a set bit, so that it is never 0. Released guests compute the
+/// same word, so the layout is fixed.
 ///
 /// The word is only a hint. A lying sequencer chooses the term and the batch, so it can give the
 /// expected word to a proposal that readers ignore. The dropped bits still cannot matter: an ECHO
-/// carries the whole record, and readers judge that record by its full numbers. A backup relies on
-/// its ECHO, as a vote or as the start of a timer, only once its reader has counted it (Y4).
+/// carries the whole record, and readers judge that record by its full numbers. A follower relies
+/// on its ECHO, as a vote or as the start of a timer, only once its reader has counted it (Y4).
 pub fn offer(term: Term, batch: Batch, seq: Seq) -> u64 {
     let append = |word: u64, number: u64, bits: u32| word << bits | number & ((1 << bits) - 1);
     let word = append(0, term.0, OFFER_TERM_BITS);
@@ -165,7 +178,7 @@ pub fn offer(term: Term, batch: Batch, seq: Seq) -> u64 {
     append(word, seq.0, OFFER_SEQ_BITS) << 1 | 1
 }
 
-/// The header's field `n`.
+/// The header's field `n`: the number of servers, with the top bit set if the body is marked.
 fn servers_field(n: usize, body: &[u8]) -> u16 {
     n as u16 | u16::from(is_marked(body)) << 15
 }
@@ -177,7 +190,8 @@ pub fn proposes(body: &[u8], term: Term) -> bool {
 
 impl<'a> Body<'a> {
     /// Reads a body of a cluster of `n` servers: the shape that R1 calls well-formed. There is one
-    /// encoding of each body, apart from the mark, and all bytes must be used.
+    /// encoding of each body, apart from the mark, and all bytes must be used. An [`ECHO`] is
+    /// refused: callers recognise it by its first byte, and decode the record inside.
     pub fn decode(bytes: &'a [u8], n: usize) -> Result<Body<'a>, Malformed> {
         let (body, rest) = Body::decode_front(bytes, n)?;
         rest.is_empty().then_some(body).ok_or(Malformed)
@@ -250,6 +264,8 @@ fn decode_change(from: &mut Reader<'_>, code: u8) -> Result<Change, Malformed> {
     let digest = Digest(*from.array()?);
     let reason = match code {
         1 => Reason::Order(digest),
+        // Only reason 1 has a digest. The others must leave it zero, so that each CHANGE has one
+        // encoding.
         _ if digest != Digest::default() => return Err(Malformed),
         2 => Reason::Batch,
         3 => Reason::Dead,
@@ -270,7 +286,7 @@ pub struct Stamp {
     pub seq: Seq,
     /// The host's clock when it was admitted, microseconds since 1970.
     pub time: Micros,
-    /// L1: microseconds since the host admitted the previous PROPOSE of the same term, or 0.
+    /// Microseconds since the host admitted the previous PROPOSE of the same term, or 0 (L1).
     pub elapsed: u32,
     /// Which incarnation of the host admitted it (R6).
     pub incarnation: u32,
@@ -278,7 +294,7 @@ pub struct Stamp {
     pub seen: Box<[u64]>,
 }
 
-/// A record: a stamp and a body's bytes.
+/// A PROPOSE, ACCEPT, CHANGE or ECHO as a stream holds it: the host's stamp and the body's bytes.
 #[derive(Clone)]
 pub struct Record<'a> {
     /// What the host stamped.

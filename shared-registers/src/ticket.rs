@@ -1,5 +1,10 @@
-//! Tickets: the keys of single connections, which a host gives its guest (E1). A lasting key and
-//! the digest of a handshake go in, and a ticket comes out.
+//! Tickets: keys that fit only one connection. A guest (the replica) may be compromised, and an
+//! intruder who copied a lasting key could answer clients in that server's name for ever. So only
+//! the trusted host holds the lasting key. It derives a ticket for its guest by an HMAC over the
+//! digest of the connection's handshake (E1).
+//!
+//! The guest chooses what it asks for. So each kind of answer has its own label in the HMAC, and
+//! none can pass for another, or for the MAC of a request.
 //!
 //! The guest writes a *question* into a slot of the write file: a party, three bytes of zeros and
 //! the digest. The host writes the ticket and a [`check`] into the same slot of the read file (E2).
@@ -30,9 +35,10 @@ pub fn derive(key: &MacKey, cluster: &ClusterId, digest: &Digest) -> Secret {
     Secret::new(key.mac(&[b"difato ticket\0", cluster, &digest.0]).0)
 }
 
-/// Q12: shows a client that its host has exposed these `lengths` since the client chose `nonce`.
+/// The proof for a client that a server's host has exposed these stream `lengths` since the client
+/// chose `nonce`. With it, the client can trust a read that was not ordered (Q12).
 pub fn voucher(key: &MacKey, cluster: &ClusterId, nonce: &[u8; 32], lengths: &[u64]) -> Secret {
-    let lengths = Vec::from_iter(lengths.iter().flat_map(|length| length.to_le_bytes()));
+    let lengths: Vec<u8> = lengths.iter().flat_map(|length| length.to_le_bytes()).collect();
     Secret::new(key.mac(&[b"difato lengths\0", &cluster.0, nonce, &lengths]).0)
 }
 
@@ -41,13 +47,15 @@ pub fn operator_key(client_0: &MacKey) -> Secret {
     Secret::new(client_0.mac(&[b"difato operator\0"]).0)
 }
 
-/// Shows that a ticket is whole, and that it answers this question.
+/// The hash that shows a guest that a ticket is whole, and answers this question. A slot may be
+/// half written, or hold the answer to an earlier guest's question (E2).
 pub fn check(question: &[u8; QUESTION_BYTES], ticket: &[u8; 32]) -> Digest {
     let question = &question[if broken(Canary::E2CheckWithoutParty) { 8 } else { 0 }..];
     Digest::of(&[question, if broken(Canary::E2CheckWithoutTicket) { &[] } else { ticket }])
 }
 
-/// The clock by which tickets expire (E3). It also counts the time of a suspend.
+/// The clock by which tickets expire. It also counts the time of a suspend, which would otherwise
+/// prolong a stolen ticket (E3).
 pub fn boot_time() -> Micros {
     let time = ClockId::CLOCK_BOOTTIME.now().expect("Linux has this clock");
     Micros(std::time::Duration::from(time).as_micros() as u64)

@@ -1,10 +1,11 @@
-//! Maps files as shared memory of atomic 64-bit words, and copies bytes into and out of rings in
-//! that memory.
+//! The shared memory between a host and its guest: mapped files as atomic 64-bit words, ring
+//! buffers in those words, and the [`Doorbell`] by which one side wakes the other.
 //!
-//! Either side may change a file at any time, and one side may be hostile. So this module never
-//! creates a byte slice into shared memory. Each word is loaded once into private memory, and is
-//! checked and used there. Higher layers use the [`Words`] trait, which mapped files, private memory
-//! and a model checker's atomics implement.
+//! Either side may change a file at any time, and one side may be hostile. A byte slice into such
+//! memory would be undefined behaviour, and its contents could change between a check and their
+//! use. So this module never creates one. Each word is loaded once into private memory, and is
+//! checked and used there. Higher layers use the [`Words`] trait, which mapped files, private
+//! memory and a model checker's atomics implement.
 
 use std::fs::File;
 use std::io;
@@ -86,7 +87,8 @@ pub struct VecWords(Mapping);
 impl VecWords {
     /// `words` words of zero. They take memory only where they are written.
     pub fn new(words: usize) -> VecWords {
-        // The allocator would clear all of a block that it reuses.
+        // An anonymous mapping gets its pages on first use. The allocator would instead clear, and
+        // so touch, all of a block that it reuses.
         let map = MmapOptions::new().len(words.saturating_mul(8)).map_anon();
         VecWords(map.and_then(|map| Mapping::new(map.into())).expect("no memory"))
     }
@@ -191,7 +193,8 @@ impl Mapping {
         }
     }
 
-    /// Errors are ignored: they affect only speed and resident memory.
+    /// Faults in all pages of a chunk. Errors are ignored: they affect only speed and resident
+    /// memory.
     #[cold]
     fn populate(&self, chunk: usize, how: Advice) {
         self.reached[chunk].store(true, Ordering::Relaxed);
@@ -244,6 +247,9 @@ impl Words for MappedReadOnly {
 }
 
 /// A file mapped for reading and writing, shared with everyone else who maps it.
+///
+/// Its parts are the mapping, the file, and the size from which a copy goes in through a system
+/// call (see [`Self::map_synced`]).
 pub struct MappedReadWrite(Mapping, File, usize);
 
 impl MappedReadWrite {
@@ -252,7 +258,7 @@ impl MappedReadWrite {
         Self::map_synced(file, usize::MAX)
     }
 
-    /// See [`MappedReadOnly::map_sized`].
+    /// Maps a file whose size the caller knows. A sandboxed guest cannot ask the kernel.
     pub fn map_sized(file: &File, bytes: u64) -> io::Result<MappedReadWrite> {
         let mapping = Mapping::new(MmapOptions::new().len(bytes as usize).map_raw(file)?)?;
         Ok(MappedReadWrite(mapping, file.try_clone()?, usize::MAX))
@@ -292,10 +298,13 @@ impl WordsMut for MappedReadWrite {
         let at = 8 * start as u64;
         let words = &self.0.words()[start..start + whole.len() + usize::from(!rest.is_empty())];
         self.0.ensure_populated(start, words.len(), Advice::PopulateWrite);
-        // A write would lengthen a file that was cut short. This load ends the process instead, as
-        // a store does. After a failed write, the stores either succeed or end it too.
-        let last = || words.last().map(|word| std::hint::black_box(word.load(Ordering::Relaxed)));
-        if bytes.len() >= self.2 && last().is_some() && self.1.write_all_at(bytes, at).is_ok() {
+        // Large copies use `write`, which would silently lengthen a file that was cut short. So
+        // load the last word first: that raises SIGBUS, as a store would. If the `write` fails, the
+        // stores below either succeed or raise SIGBUS too.
+        let touch_last =
+            || words.last().map(|word| std::hint::black_box(word.load(Ordering::Relaxed)));
+        let is_large = bytes.len() >= self.2;
+        if is_large && touch_last().is_some() && self.1.write_all_at(bytes, at).is_ok() {
             return;
         }
         for (word, bytes) in words.iter().zip(whole) {
@@ -313,7 +322,8 @@ impl WordsMut for MappedReadWrite {
         self.1.sync_data()
     }
     fn clear(&self, start: usize, count: usize) {
-        // A file system can zero whole pages without stores. A device cannot.
+        // A file system can zero whole pages without stores. A device cannot, and then all words
+        // are stored. Otherwise only those before and after the whole pages are.
         let page = PAGE_BYTES / 8;
         let first = start.next_multiple_of(page);
         let last = (start + count) / page * page;
@@ -331,7 +341,8 @@ fn zero(file: &File, at: usize, bytes: usize) -> nix::Result<()> {
     let keep = FallocateFlags::FALLOC_FL_KEEP_SIZE;
     let with = |how| fallocate(file, how | keep, at as i64, bytes as i64);
     let zeroed = with(FallocateFlags::FALLOC_FL_ZERO_RANGE);
-    // On a full disk, the blocks of a hole would not come back.
+    // Punch a hole and refill it only if the file system cannot zero a range. After any other error
+    // the disk may be full, and the blocks of the hole would not come back.
     if zeroed != Err(Errno::EOPNOTSUPP) {
         return zeroed;
     }
@@ -417,7 +428,7 @@ impl News {
         News(2 << (writer.0 as u32 % MAX_SERVERS as u32))
     }
 
-    /// Whether there is any of `other` in it.
+    /// Whether `self` and `other` have an event in common.
     pub const fn has(self, other: News) -> bool {
         self.0 & other.0 != 0
     }
@@ -433,11 +444,14 @@ impl BitOrAssign for News {
 ///
 /// Before it sleeps, a side stores the [`News`] it waits for in its word, fences, and checks for
 /// work again. The other side publishes its work, fences, and rings if the word asks for that news.
-/// It rings once per sleep (*nap*); the upper half of the word counts naps. The guest's word is
-/// untrusted. At worst, a bad value causes a needless or missing ring.
+/// The fences ensure that at least one sees the other's store, so no wake-up is lost. A side rings
+/// once per sleep (*nap*); the upper half of the word counts naps. The guest's word is untrusted.
+/// At worst, a bad value causes a needless or missing ring.
 #[derive(Default)]
 pub struct Doorbell {
+    /// The number of this side's naps, in the upper half as its word has it.
     naps: u64,
+    /// The other side's word when this side last rang.
     rung: Option<u64>,
 }
 

@@ -1,4 +1,6 @@
-//! Reads a key file, and checks who else has access to it. A path goes in, and keys come out.
+//! Reads a key file, and refuses one that other users could have read or replaced, as `ssh` does.
+//! Whoever has the keys can speak for their owner. No error may quote a key, because errors end up
+//! in logs.
 //!
 //! | access for others | result |
 //! |---|---|
@@ -44,11 +46,13 @@ pub fn load_keys<K: DeserializeOwned>(path: &Path) -> Result<K, ConfigError> {
 fn check_access(path: &Path, file: &Metadata) -> Result<(), ConfigError> {
     let at = path.display().to_string();
     let mode = file.mode() & 0o777;
+    // The bits for: the group may write, everyone may read, everyone may write.
     if mode & 0o026 == 0 {
         return Ok(());
     }
     let read_only = statvfs(path).is_ok_and(|mount| mount.flags().contains(FsFlags::ST_RDONLY));
     let writable = mode & 0o022 != 0;
+    // The advice contains a command, so quote the path for a shell if it needs that.
     let plain = at.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
     let word = if plain { at.clone() } else { format!("'{}'", at.replace('\'', "'\\''")) };
     let help = match (read_only, file.uid() == geteuid().as_raw()) {
@@ -63,6 +67,8 @@ fn check_access(path: &Path, file: &Metadata) -> Result<(), ConfigError> {
             "{problem}, and make new keys if others may have {used} it"
         )));
     }
+    // A container's secret is often mounted read-only and readable by everyone, and `chmod` cannot
+    // change that. So only warn, once per process.
     static WARNING: Once = Once::new();
     if let Ok(mut stderr) = Lines::new(io::stderr()) {
         WARNING.call_once(|| stderr.write(&format!("difato: warning: {problem}")));

@@ -1,5 +1,9 @@
-//! Keeps a lost line from weakening a promise (R10). A folder that has had a stronger value than
-//! the default has an empty file for that key: [`Paths::had`]. Only an explicit value overrides it.
+//! Keeps a lost line of configuration from silently weakening a promise (R10). If the line
+//! `durability = "disk"` vanished in an edit, the default would apply, and a power failure could
+//! lose answered requests.
+//!
+//! So a folder in which a setting has had a stronger value than its default keeps a *mark* for that
+//! key, the empty file [`Paths::had`]. With a mark, only an explicit value can weaken the setting.
 
 use std::path::Path;
 
@@ -13,17 +17,20 @@ pub fn strengths(cluster: &Cluster, server: &ServerSettings) -> [(&'static str, 
         ("always_sync_first", server.always_sync_first),
         ("record_tags", server.record_tags),
         ("durability", cluster.limits.durability == Durability::Disk),
+        // A lower cap is the stronger value: it bounds the wait for a faulty sequencer.
         ("change_cap_ms", cluster.timing.change_cap_ms < Timing::default().change_cap_ms),
     ]
 }
 
-/// Whether a file has this key neither at its top nor in a table.
+/// Whether `key` is missing both from the top of a file and from its tables. A file that cannot be
+/// read or parsed lacks every key.
 pub fn lacks_key(file: &Path, key: &str) -> bool {
     let top: Table = text::read(file).unwrap_or_default().parse().unwrap_or_default();
     top.iter().all(|(name, value)| name != key && value.get(key).is_none())
 }
 
-/// Fails if `cluster.toml` has lost a line that has a mark. All servers need the same value.
+/// Fails if `cluster.toml` has lost a line that has a mark. The server cannot just choose a
+/// stronger value, because all servers need the same one.
 pub fn check(paths: &Paths) -> Result<(), ConfigError> {
     let file = paths.cluster_toml();
     for key in ["durability", "change_cap_ms"] {

@@ -1,7 +1,9 @@
 //! Resolves the servers that `cluster.toml` gives as `HOST:PORT` to socket addresses.
 //!
-//! Every server address is stored as a [`SocketAddr`]. A name is stored as an unroutable
-//! placeholder address, which must be resolved before use.
+//! Every server address is stored as a [`SocketAddr`]. A name may not resolve yet when the file is
+//! read, and its address may change later. So a name is stored as a placeholder address, made from
+//! its hash, which must be resolved before use. The placeholder is unroutable, so a caller that
+//! forgets this reaches no wrong machine.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
@@ -22,7 +24,8 @@ static NAMES: Mutex<BTreeMap<IpAddr, String>> = Mutex::new(BTreeMap::new());
 /// A lookup is repeated after 1, 2, 4, ... seconds, up to 2 to this power.
 const SLOWEST: usize = 6;
 
-/// What Debian has in `/etc/hosts` for a machine's own name.
+/// The loopback address that Debian has in `/etc/hosts` for a machine's own name. Other machines
+/// cannot reach it, so lookups leave it out.
 const ITSELF: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 
 /// Parses `ADDRESS:PORT`, or returns the placeholder address for `NAME:PORT`.
@@ -37,7 +40,7 @@ pub fn from_text(place: &str) -> Result<SocketAddr, String> {
         (_, Ok(port @ 1..)) if is_name(host) => {
             // `/etc/hosts` knows no name with a dot at its end.
             let host = host.trim_end_matches('.').to_ascii_lowercase();
-            // Use the discard-only prefix of RFC 6666.
+            // Use the discard-only prefix `100::/64` of RFC 6666.
             let mut stand_in = [0; 16];
             stand_in[0] = 1;
             stand_in[8..].copy_from_slice(&Digest::of(&[host.as_bytes()]).0[..8]);
@@ -55,7 +58,7 @@ pub fn name_of(address: &SocketAddr) -> Option<String> {
     Some(format!("{}:{}", names.get(&address.ip())?, address.port()))
 }
 
-/// What [`from_text`] was given.
+/// The inverse of [`from_text`]: `NAME:PORT` for a placeholder, and otherwise `ADDRESS:PORT`.
 pub fn to_text(address: &SocketAddr) -> String {
     name_of(address).unwrap_or_else(|| address.to_string())
 }
@@ -97,7 +100,7 @@ pub fn find(place: &SocketAddr, turn: usize) -> Result<SocketAddr, String> {
     let cannot = |why| format!("cannot find {name}: {why}; trying again");
     let found = name.to_socket_addrs().map_err(|error| cannot(error.to_string()))?;
     let mut all: Vec<_> = found.filter(|address| address.ip() != ITSELF).collect();
-    // All machines begin with the same one.
+    // Resolvers return addresses in any order. Sorting makes all machines begin with the same one.
     all.sort_unstable();
     let one = all.get(turn % all.len().max(1)).copied();
     one.ok_or_else(|| {

@@ -1,5 +1,10 @@
-//! Reads `DIR/server.toml`: the settings that concern one server alone. Earlier releases ignore
-//! this file, whereas they refuse unknown keys in `cluster.toml`.
+//! Reads `DIR/server.toml`: the settings that concern one server alone, such as the *wall* that
+//! isolates its guest (the replica, which may be compromised) from its trusted host. They have a
+//! file of their own because earlier releases ignore this file, whereas they refuse unknown keys in
+//! `cluster.toml`.
+//!
+//! A lost line or file must not switch off a protection of the stored records. See
+//! [`ServerSettings::load`].
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -80,20 +85,24 @@ impl From<Isolation> for Wall {
 
 impl<'de> Deserialize<'de> for ServerSettings {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<ServerSettings, D::Error> {
-        // This is the derived function.
+        // This is no recursion: `remote = "Self"` makes serde derive an inherent function, which
+        // takes precedence. The wrapper exists to fill in `wall`.
         let read = ServerSettings::deserialize(from)?;
         Ok(ServerSettings { wall: read.isolation.map_or(Wall::None, Wall::from), ..read })
     }
 }
 
-/// U11: the id of a cluster with first settings has a mark at a fixed offset.
+/// Whether the cluster was created with *first settings*, a line that `cluster.toml` gets at its
+/// creation (U11). The id of such a cluster has `1st` at a fixed offset, so this survives the loss
+/// of a line.
 fn has_first_settings(paths: &Paths) -> bool {
     const MARK_OFFSET: usize = 16;
     Cluster::load(paths).is_ok_and(|cluster| cluster.cluster_id[MARK_OFFSET..].starts_with(b"1st"))
 }
 
 impl ServerSettings {
-    /// Reads `DIR/server.toml`. Once they were on, only `false` ends syncing first and the tags.
+    /// Reads `DIR/server.toml`. Once `always_sync_first` or `record_tags` has been on, only an
+    /// explicit `false` switches it off, and a missing line does not.
     pub fn load(paths: &Paths) -> Result<ServerSettings, ConfigError> {
         let path = paths.server_toml();
         let mut settings = match text::read(&path) {
@@ -102,7 +111,8 @@ impl ServerSettings {
             Err(error) => Err(error.to_string()),
         }
         .map_err(|why| ConfigError(format!("{}: {why}", path.display())))?;
-        // Every cluster with first settings (U11) began with both, also if its folder has no marks.
+        // Every cluster with first settings began with both settings on, even if its folder has no
+        // file that notes this (U11).
         let was_on = |key| paths.had(key).exists() || has_first_settings(paths);
         let stays = |key| lacks_key(&path, key) && was_on(key);
         settings.always_sync_first |= stays("always_sync_first");

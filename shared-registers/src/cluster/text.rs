@@ -1,5 +1,7 @@
-//! Decodes the bytes of a configuration file into text. Accepts UTF-8 and UTF-16, any line endings,
-//! and other encodings inside comments.
+//! Decodes a configuration file, whichever editor has saved it. TOML demands UTF-8, but a file that
+//! was edited on another system should not keep a server from starting. So this module accepts
+//! UTF-8 and UTF-16, any line endings, and other encodings inside comments. It never guesses the
+//! encoding of a value, because a wrong guess would silently change a setting.
 
 use std::fs;
 use std::io::{Error, ErrorKind};
@@ -21,16 +23,18 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
         let units = bytes.as_chunks().0.iter().map(|pair| unit(*pair));
         char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
     };
-    let (text, utf8) = match (bytes, str::from_utf8(bytes)) {
+    let (text, is_unicode) = match (bytes, str::from_utf8(bytes)) {
+        // UTF-16 shows by its byte order mark, or by the zero byte of a first ASCII character.
         ([0xff, 0xfe, ..] | [1..=255, 0, ..], _) => (utf16(u16::from_le_bytes), true),
         ([0xfe, 0xff, ..] | [0, 1..=255, ..], _) => (utf16(u16::from_be_bytes), true),
         (_, Ok(text)) => (text.to_owned(), true),
         // Most likely Latin-1, but which one matters only outside of comments.
         _ => (bytes.iter().map(|byte| char::from(*byte)).collect(), false),
     };
+    // Byte order marks and no-break spaces are invisible in an editor, but TOML refuses them.
     let text = text.replace("\r\n", "\n").replace('\r', "\n").replace(['\u{feff}', '\u{a0}'], " ");
-    let value = |line: &str| line.split('#').next().is_some_and(str::is_ascii);
-    match text.lines().position(|line| !utf8 && !value(line)) {
+    let is_ascii_before_comment = |line: &str| line.split('#').next().is_some_and(str::is_ascii);
+    match text.lines().position(|line| !is_unicode && !is_ascii_before_comment(line)) {
         Some(line) => Err(format!("line {} is not in UTF-8: save the file as UTF-8", line + 1)),
         None => Ok(text),
     }

@@ -1,10 +1,15 @@
-//! Tells whether another host's record can be the one that this host has at the same position
-//! (R12). They differ if a disk went back to an earlier state, and a position was used twice.
+//! Detects that two hosts have different records at one position of a *stream*, a server's
+//! append-only log. That happens if a disk was rolled back, and its host used the position again.
+//! Unnoticed, the two histories would be mixed (R12).
 //!
-//! A stored record is known by its fingerprint. Reclaimed records are summarised in a zone map,
-//! which has the lowest and the highest fingerprint of each span of records. Fingerprints sort by
-//! time, and spans end at the stream's longest pauses. That suits this fault: a stream that went
-//! back has a pause just where the other history has its records.
+//! A stored record is known by its fingerprint. Records that were *reclaimed* (freed after a
+//! checkpoint) are summarised in a zone map, which has the lowest and the highest fingerprint of
+//! each span of records. Fingerprints sort by time, and spans end at the stream's longest pauses.
+//! That suits this fault: a stream that was rolled back has a pause just where the other history
+//! has its records.
+//!
+//! The comparison may miss a difference, but must never invent one, because hosts that differ stop
+//! exchanging records. So whatever is unknown or damaged contradicts nothing.
 
 use std::sync::atomic::Ordering;
 
@@ -20,6 +25,7 @@ use crate::words::{Words, WordsMut};
 const CRC_BITS: u32 = 20;
 /// The words of a stored summary before its spans: a CRC, and the records before the first span.
 const HEAD_WORDS: usize = 2;
+/// The words of a stored span: its last record, and its lowest and highest fingerprint.
 const SPAN_WORDS: usize = 3;
 
 /// A record's time in milliseconds, followed by a part of its CRC.
@@ -30,11 +36,12 @@ impl Fingerprint {
     /// Stands for a record that is not stored. It contradicts nothing.
     pub const UNKNOWN: Fingerprint = Fingerprint(0);
 
-    /// `bytes` are the encoded `record`, or at least its first word.
+    /// The fingerprint of `record`. `bytes` are its encoding, or at least the first word of that.
     pub fn of(record: &Record<'_>, bytes: &[u8]) -> Fingerprint {
         let length_and_crc = bytes.first_chunk().map_or(0, |word| u64::from_le_bytes(*word));
         let ms = record.stamp.time.0 / 1000;
-        Fingerprint(ms << CRC_BITS | length_and_crc >> (u64::BITS - CRC_BITS))
+        let top_of_crc = length_and_crc >> (u64::BITS - CRC_BITS);
+        Fingerprint(ms << CRC_BITS | top_of_crc)
     }
 
     fn ms_since(self, earlier: Fingerprint) -> u64 {
@@ -91,13 +98,15 @@ impl Summary {
         words
     }
 
+    /// Adds record `seq` to the last span, or begins a new span if a pause lies before the record.
     fn add(&mut self, seq: u64, fingerprint: Fingerprint) {
         let known = self.spans.last().map_or(self.before, |span| span.last);
         // A restart can find reclaimed records again.
         if seq <= known {
             return;
         }
-        // No span may cover records that the host has jumped over.
+        // The host has jumped over records that it never had. A span across that gap would exclude
+        // their true fingerprints, so the summary begins anew.
         if seq > known + 1 {
             *self = Summary { before: seq - 1, spans: Vec::new() };
         }
@@ -108,7 +117,8 @@ impl Summary {
         }
     }
 
-    /// Joins the two spans around an expired pause, or else around the shortest one.
+    /// Makes room by joining the two spans around an expired pause, or else around the shortest
+    /// one. Without the expiry, old long pauses would crowd out the pause of a recent rollback.
     fn forget_a_pause(&mut self, newest: Fingerprint) {
         let worth = |after: &usize| {
             let next = &self.spans[*after];
@@ -121,6 +131,7 @@ impl Summary {
         }
     }
 
+    /// Whether record `seq` certainly had another fingerprint.
     fn excludes(&self, seq: u64, fingerprint: Fingerprint) -> bool {
         let span = self.spans.iter().find(|span| seq <= span.last).filter(|_| seq > self.before);
         span.is_some_and(|span| !(span.lowest..=span.highest).contains(&fingerprint))
@@ -128,7 +139,8 @@ impl Summary {
 }
 
 fn crc_of(words: &[u64]) -> u64 {
-    crc32fast::hash(&Vec::from_iter(words.iter().flat_map(|word| word.to_le_bytes()))).into()
+    let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
+    crc32fast::hash(&bytes).into()
 }
 
 impl<R: WordsMut, W: Words> HostRegisters<R, W> {
@@ -152,13 +164,14 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     fn summary(&self, writer: ServerId) -> Summary {
         let words = self.geometry.summary_words(writer).map(|word| self.header(word));
-        Summary::decode(&Vec::from_iter(words)).unwrap_or_default()
+        Summary::decode(&words.collect::<Vec<_>>()).unwrap_or_default()
     }
 
     /// Adds the oldest `count` stored records to the summary, before they are reclaimed.
     pub(super) fn summarise(&self, writer: ServerId, count: usize) {
         let place = self.geometry.summary_words(writer);
         let max_spans = place.len().saturating_sub(HEAD_WORDS) / SPAN_WORDS;
+        // In a large cluster, the header has no room for a summary.
         if count == 0 || max_spans == 0 {
             return;
         }

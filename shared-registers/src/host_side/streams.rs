@@ -1,6 +1,10 @@
-//! Stores the streams in the read file. Records and stable cuts come in. Records go out to the
-//! guest once their causal past is exposed (R4). This module also reclaims and jumps over records
-//! (section 6), and reloads the streams after a restart.
+//! Keeps each server's *stream*, its append-only log of records, in a ring buffer of the read file.
+//! The guest reads that file without locks, and the host reloads it after a crash.
+//!
+//! A record is first *appended*. It *counts* once no sync is due for it. It is *exposed* to the
+//! guest once its causal past is, which its vector clock `seen` names. So no guest reads a vote
+//! before the proposal (R4). It is *reclaimed* after a stable checkpoint covers it. A host that
+//! lacks records which its peers have reclaimed *jumps* over them (section 6).
 //!
 //! **Reclaiming is lazy.** Records below a stable checkpoint stay until [`HostRegisters::append`]
 //! needs their space, which gives slow readers as much time as possible. The host raises the
@@ -18,10 +22,11 @@
 //! it was synced. In sync-first mode the host waits for that sync. Otherwise it runs in the
 //! background ([`HostRegisters::begin_sync`]), far enough ahead that appends rarely wait.
 //!
-//! **In sync-first mode** ([`HostRegisters::syncs_first`], R10) an own record counts only after a
-//! sync ([`HostRegisters::commit`]). Until then it is neither exposed nor sent. A copy may count at
-//! once. `COPIED_SEQ` is stored after the sync for both, so on disk it never includes a missing
-//! record. The exposed counts may, so a restart works them out anew.
+//! **In sync-first mode** ([`HostRegisters::syncs_first`], R10) a record of the host's own stream
+//! counts only after a sync ([`HostRegisters::commit`]). Until then it is neither exposed nor sent.
+//! A copy of another server's record may count at once. `COPIED_SEQ` is stored after the sync for
+//! both, so on disk it never includes a missing record. The exposed counts may, so a restart works
+//! them out anew.
 //!
 //! **Most syncs with durability `disk` skip the header**, which saves a write. A start therefore
 //! also keeps the intact records beyond the count.
@@ -38,20 +43,27 @@ use crate::record::{self, Body, Checkpoint, Record, Stamp};
 use crate::words::{News, Words, WordsMut, padded};
 
 /// The host's index of one stream. The size of the ring bounds all its collections.
+///
+/// All counts include reclaimed records, and `first <= stable <= exposed <= counted <= copied`.
 pub(super) struct Stream {
     /// The offset of each stored record, followed by the end offset of the last one. A record's
     /// trailer (T1) counts as a part of it.
     pub(super) places: VecDeque<u64>,
-    /// R12: one for each stored record. Later damage to the file cannot change them.
+    /// The fingerprint of each stored record, to compare histories with peers. They are kept in
+    /// memory, so that later damage to the file cannot change them (R12).
     pub(super) fingerprints: VecDeque<Fingerprint>,
+    /// The number of reclaimed records.
     first: u64,
+    /// The number of appended records.
     copied: u64,
     /// How many of the copied records count: all except those that wait for a sync (R6).
     counted: u64,
+    /// The number of records that the guest may read.
     pub(super) exposed: u64,
     /// The number of records that the last stable checkpoint covers.
     pub(super) stable: u64,
-    /// R6: the same for the last checkpoint whose claims are on the disk.
+    /// The number of records that the last checkpoint with synced claims covers. Reclaiming more
+    /// could, after a power failure, leave no checkpoint to which a peer can jump (R6).
     released: u64,
     /// The highest term among the reclaimed CHANGEs (R1).
     changed: Option<Term>,
@@ -82,6 +94,7 @@ impl Stream {
         }
     }
 
+    /// The offset at which record `seq` begins. For the next record, that is the stream's end.
     pub(super) fn place(&self, seq: u64) -> u64 {
         self.places[(seq - 1 - self.first) as usize]
     }
@@ -92,8 +105,10 @@ impl Stream {
 
     /// How many records begin before offset `at`, including reclaimed ones.
     pub(super) fn records_before(&self, at: u64) -> u64 {
-        // Each append asks this, nearly always for an offset before all stored records.
-        let stored = (at > self.places[0]).then(|| self.places.partition_point(|it| *it < at));
+        // Each append calls this, nearly always for an offset before all stored records. That case
+        // skips the search.
+        let stored =
+            (at > self.places[0]).then(|| self.places.partition_point(|place| *place < at));
         self.copied.min(self.first + stored.unwrap_or(0) as u64)
     }
 
@@ -129,13 +144,17 @@ impl Stream {
         self.places.pop_front();
         self.fingerprints.pop_front();
         self.first += 1;
-        // Terms only rise from one to the next.
+        // `changes` holds the highest term so far, so this never lowers `changed`.
         if let Some((_, term)) = self.changes.front().filter(|(seq, _)| *seq <= self.first) {
             self.changed = Some(*term);
             self.changes.pop_front();
         }
     }
 }
+
+/// The low bits of a term's word, which hold the term plus 1.
+const TERM_BITS: u32 = 48;
+const TERM_MASK: u64 = (1 << TERM_BITS) - 1;
 
 /// Encodes a term as a word, with 0 for `None`. No record checksum covers this word, so its upper
 /// 16 bits are a checksum. Terms increase by one, so 48 bits are enough.
@@ -144,13 +163,13 @@ fn to_word(term: Option<Term>) -> u64 {
 }
 
 fn with_checksum(value: u64) -> u64 {
-    let value = value & (u64::MAX >> 16);
-    u64::from(crc32fast::hash(&value.to_le_bytes())) << 48 | value
+    let value = value & TERM_MASK;
+    u64::from(crc32fast::hash(&value.to_le_bytes())) << TERM_BITS | value
 }
 
 /// Decodes a term. The outer `None` means that the word is damaged.
 fn from_word(word: u64) -> Option<Option<Term>> {
-    let value = word & (u64::MAX >> 16);
+    let value = word & TERM_MASK;
     (word == 0 || word == with_checksum(value)).then(|| value.checked_sub(1).map(Term))
 }
 
@@ -164,10 +183,13 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.read.store(stream_word(writer, which), value, Ordering::Release);
     }
 
-    /// Reloads a stream from the file of an earlier run. A marked file then needs
+    /// Reloads a stream from the file of an earlier run. If that run synced first, the stored
+    /// exposed count may include lost copies. It is then ignored, and the caller must call
     /// [`Self::expose_anew`].
     pub(super) fn scan(&mut self, writer: ServerId) -> Result<(), ReopenError> {
         let reclaimed = self.load(writer, read::FIRST_SEQ);
+        // More reclaimed than copied records means that a kill interrupted a jump, if `ARRIVING`
+        // confirms that. Otherwise it is damage, which `find` reports.
         let jumping = reclaimed > self.load(writer, read::COPIED_SEQ);
         if jumping && reclaimed <= MAX_RECORDS && self.load(writer, read::ARRIVING) != 0 {
             self.finish_jump(writer, reclaimed);
@@ -189,9 +211,9 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
     }
 
-    /// R10: exposes all reloaded records that have their causal past. Only the result is published,
+    /// Exposes all reloaded records that have their causal past. Only the result is published,
     /// because the guest may be running. An own record without its past is dropped unless the
-    /// header counts it: its sync has not ended, so it has not left this host.
+    /// header counts it: its sync has not ended, so it has not left this host (R10).
     pub(super) fn expose_anew(&mut self) {
         self.advance_exposed(false);
         for writer in ServerId::all(self.geometry.n) {
@@ -224,6 +246,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     pub(super) fn mark_end(&self, writer: ServerId, trailer: &[u8]) {
         let stream = &self.streams[writer.index()];
         let ring = self.geometry.stream_ring(writer);
+        // In a ring without a free byte, the mark would overwrite the first record.
         let mark = if self.lasts && stream.end() - stream.safe < ring.bytes { 8 } else { 0 };
         let mut bytes = [0; TRAILER_BYTES as usize + 8];
         bytes[..trailer.len()].copy_from_slice(trailer);
@@ -235,7 +258,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     pub fn has_uncounted(&self, writer: ServerId) -> bool {
         let at = self.streams[writer.index()].end();
         let next = self.appended(writer).next();
-        self.intact_record(writer, at, u64::MAX, &mut vec![]).is_some_and(|r| r.0.stamp.seq == next)
+        self.intact_record(writer, at, u64::MAX, &mut vec![])
+            .is_some_and(|(record, _)| record.stamp.seq == next)
     }
 
     /// Sets the record count to `copied` and zeroes the rest of the ring.
@@ -259,8 +283,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let ring = self.geometry.stream_ring(writer);
         let nothing = || (Stream::empty(0, 0, None), Some(copied));
         let fits = end.checked_sub(first_at).is_some_and(|bytes| bytes <= ring.bytes);
-        let counts = reclaimed <= copied && copied <= MAX_RECORDS;
-        if !fits || !counts || first_at % 8 != 0 || end > MAX_PLACE {
+        let counts_are_possible = reclaimed <= copied && copied <= MAX_RECORDS;
+        if !fits || !counts_are_possible || first_at % 8 != 0 || end > MAX_PLACE {
             return nothing();
         }
         let Some(changed) = from_word(word(read::CHANGED)) else { return nothing() };
@@ -274,10 +298,13 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             // An uncounted first record was never admitted, so the stream is then empty.
             let first = self.intact_record(writer, first_at, end, &mut bytes);
             let Some((record, _)) = first else {
-                // R10: an unsynced copy may be missing.
+                // If the header counts no stored record, only an unsynced copy is missing, which is
+                // no damage (R10).
                 return if self.durable && reclaimed == copied { (stream, None) } else { torn() };
             };
             let seq = record.stamp.seq.0;
+            // The record's own number says where the stream begins. After a kill while reclaiming,
+            // `FIRST_AT` may still point to a record that `FIRST_SEQ` counts as reclaimed.
             if seq != copied + 1 {
                 stream = Stream::empty(seq.saturating_sub(1), first_at, changed);
             }
@@ -285,6 +312,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if stream.first > reclaimed {
             return torn();
         }
+        // Most syncs skip the header, so intact records may follow those that it counts. The scan
+        // then goes on to the first bad record, which is damage only if it was counted.
         let count_lags = self.durable || self.recovering();
         let end = if count_lags { first_at + ring.bytes } else { end };
         let mut damaged = None;
@@ -292,7 +321,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             let seq = stream.copied + 1;
             let at = stream.end();
             let (record, behind) = match self.intact_record(writer, at, end, &mut bytes) {
-                Some(whole) if whole.0.stamp.seq.0 == seq => whole,
+                Some((record, behind)) if record.stamp.seq.0 == seq => (record, behind),
                 _ => {
                     damaged = (seq <= copied).then_some(seq);
                     break;
@@ -307,11 +336,13 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if stream.copied < reclaimed {
             return torn();
         }
-        // T4: the count may be damaged. What is still intact is kept, except for the records up to
-        // a CHANGE that `changed`, with its checksum, has as reclaimed.
+        // The count of reclaimed records has no checksum and may be too high, so intact records
+        // below it are kept (T4). The exception is a CHANGE that `changed`, which has a checksum,
+        // shows to be reclaimed. The records up to that CHANGE are removed.
         let is_reclaimed = |stream: &Stream| {
             let change = stream.changes.front().map(|(_, term)| *term);
-            change.is_some() && change == changed || broken(Canary::T4Reclaimed)
+            let holds_reclaimed_change = change.is_some() && change == changed;
+            holds_reclaimed_change || broken(Canary::T4Reclaimed)
         };
         while stream.first < reclaimed && is_reclaimed(&stream) {
             if stream.first >= exposed {
@@ -393,6 +424,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         Seq(self.streams[writer.index()].copied)
     }
 
+    /// Lets all appended records of `writer` count, and says so in the header. A host that syncs
+    /// first may call this only after the sync (R10).
     pub(super) fn count_appended(&mut self, writer: ServerId) {
         let stream = &mut self.streams[writer.index()];
         if stream.counted < stream.copied || self.unsynced_copies {
@@ -401,6 +434,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             let end = stream.end();
             self.store(writer, read::COPIED_AT, end);
             self.store(writer, read::COPIED_SEQ, seq);
+            // Each record without a trailer changes the room that the guest is shown (T3).
             if self.missing_trailers(writer) > 0 {
                 self.publish_stable(writer);
             }
@@ -412,7 +446,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         Seq(self.streams[writer.index()].exposed)
     }
 
-    /// Per stream, how many records are exposed: what R4 stamps.
+    /// Per stream, how many records are exposed. A new record gets this as its `seen` (R4).
     pub fn exposed_all(&self) -> Box<[u64]> {
         self.streams.iter().map(|s| s.exposed).collect()
     }
@@ -453,10 +487,13 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         stream.waiting.push_back(record.stamp.seen.clone());
         self.mark_end(writer, trailer);
         let shows = self.shows_copies || broken(Canary::R10ShowsToAll);
+        let is_copy = writer != self.geometry.server;
         if !self.durable || broken(Canary::R10CountsUnsynced) {
             self.count_appended(writer);
-        } else if shows && writer != self.geometry.server && !self.recovering() && !self.uncounted {
-            // R10: the sync of the guest's vote will cover this copy too.
+        } else if shows && is_copy && !self.recovering() && !self.uncounted {
+            // Show the copy unsynced, so that one sync covers both the copy and the guest's vote
+            // for it. `COPIED_SEQ` waits for that sync, or a power failure would look like damage
+            // (R10).
             self.streams[writer.index()].counted += 1;
             self.store(writer, read::COPIED_AT, at + len);
             self.unsynced_copies = true;
@@ -480,11 +517,14 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             return true;
         }
         if !has_room(stream.place(stream.stable + 1)) {
-            return false; // R7
+            // Only the next stable checkpoint can free enough space (R7).
+            return false;
         }
         // A sync is expensive, so reclaim extra space with each one.
         self.reclaim(writer, len + if self.durable { ring.bytes / RECLAIM_AHEAD } else { 0 });
         if self.durable {
+            // No background sync runs in this mode, and the header on disk must stop referring to
+            // the reclaimed records before they are overwritten (R6).
             self.must_sync();
             self.streams.iter_mut().for_each(|stream| stream.safe = stream.places[0]);
         }
@@ -498,6 +538,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let ring = self.geometry.stream_ring(writer);
         let waits = self.syncs_later();
         let stream = &self.streams[writer.index()];
+        // With background syncs, the claims of the stable checkpoint may not be on the disk yet.
         let upto = if waits { stream.released } else { stream.stable };
         let in_the_way = stream.records_before((stream.end() + len).saturating_sub(ring.bytes));
         let count = in_the_way.min(upto).saturating_sub(stream.first) as usize;
@@ -505,6 +546,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         (0..count).for_each(|_| self.streams[writer.index()].pop());
         self.publish_first(writer);
         self.header_changed = true;
+        // Readers must be able to see the raised mark before an append overwrites these records.
         self.read.fence();
     }
 
@@ -514,15 +556,15 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let all = ServerId::all(self.geometry.n);
         let cut = |writer: &ServerId| {
             let stream = &mut self.streams[writer.index()];
-            let some = stream.exposed < stream.copied;
-            if some {
+            let has_unexposed = stream.exposed < stream.copied;
+            if has_unexposed {
                 stream.truncate(stream.exposed);
                 let copied = stream.copied;
                 let end = stream.end();
                 self.trim_ring(*writer, copied);
                 self.store(*writer, read::COPIED_AT, end);
             }
-            some
+            has_unexposed
         };
         all.filter(cut).collect()
     }
@@ -545,13 +587,16 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
     }
 
-    /// R6: the claims that make `cut` stable are on the disk, so its records may be reclaimed.
+    /// Allows reclaiming up to `cut`. Call this once the claims that make `cut` stable are on the
+    /// disk (R6).
     pub fn release(&mut self, cut: &[u64]) {
         for (stream, cut) in self.streams.iter_mut().zip(cut) {
             stream.released = stream.stable.min(*cut);
         }
     }
 
+    /// Tells the guest where the stable cut lies. The offset is lowered by the trailers that later
+    /// records lack, so that guests compute the same room with and without tags (T3).
     fn publish_stable(&self, writer: ServerId) {
         let stream = &self.streams[writer.index()];
         let missing = self.missing_trailers(writer);
@@ -579,6 +624,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             assert!(*cut <= MAX_RECORDS, "the caller validates a peer's cut");
             let end = stream.end();
             let changed = stream.last_change(stream.copied).max(*changed);
+            // Leave the new `CHANGED` where a restart can find it. Adding 1 keeps the word from
+            // being 0, which means that no jump is under way.
             self.store(writer, read::ARRIVING, to_word(changed).saturating_add(1));
             // This store commits the jump, even if the process is killed right after it.
             self.store(writer, read::FIRST_SEQ, *cut);
@@ -590,7 +637,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             self.header_changed = true;
         }
         if any && self.durable {
-            self.must_sync(); // As in `make_room`.
+            // The header on disk must show the jump before the old records are overwritten (R6).
+            self.must_sync();
             self.streams.iter_mut().for_each(|stream| stream.safe = stream.places[0]);
         }
         any
@@ -617,6 +665,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.advance_exposed(true)
     }
 
+    /// Exposes records until none is left whose causal past is exposed. A record of one stream can
+    /// unblock another stream, so this takes several passes. Only `publish` tells the guest.
     fn advance_exposed(&mut self, publish: bool) -> News {
         let mut news = News::default();
         loop {
@@ -643,6 +693,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
     }
 
+    /// Whether the next unexposed record of `writer` counts, and its causal past is exposed (R4).
     fn exposable(&self, writer: ServerId) -> bool {
         let stream = &self.streams[writer.index()];
         let waiting = stream.waiting.front().filter(|_| stream.exposed < stream.counted);

@@ -1,5 +1,11 @@
-//! Decides when the read file is synced to disk. The guest's sync requests and completed syncs come
-//! in. The number of synced records per stream goes out to the guest (R6, R9).
+//! Decides when the read file, which holds the host's copy of every server's records, is synced to
+//! disk, and tells the guest (the replica) how much is synced. Syncing each record alone would be
+//! slow, so one sync covers many (group commit). Syncing too late would let a power failure undo a
+//! request that was answered (R6, R9).
+//!
+//! The counts that the guest is told must never exceed what is on the disk. The file's mark
+//! `DURABLE` lets a host skip recovery after a reboot. So the mark may be on the disk only while
+//! every record that peers know of is there too.
 //!
 //! With durability `process` the file is synced periodically, and for each checkpoint. With `disk`
 //! a reply must never depend on unsynced records. There are two modes that ensure this:
@@ -37,7 +43,8 @@ pub struct Sync {
 
 impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// Selects durability `disk` (`true`) or `process` (R6). The file must already be synced, and
-    /// must be synced again afterwards. Before this call, it need not survive a power failure.
+    /// must be synced again afterwards. Before this call, the file need not survive a power
+    /// failure.
     pub fn durable(self, durable: bool) -> Self {
         let mut this = HostRegisters { durable, disk: durable, lasts: true, ..self };
         this.set_header(read::DURABLE, if durable { SET } else { 0 });
@@ -53,17 +60,20 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if self.disk {
             self.sync_first();
         }
-        let greeting =
-            (self.header(read::SAYS_SYNCED) | 1).wrapping_add(if self.disk { 2 } else { 1 });
+        // Each guest gets a new number, so that its predecessor's opt-in does not count. The number
+        // is odd with durability `disk`, and even otherwise.
+        let odd = self.header(read::SAYS_SYNCED) | 1;
+        let greeting = odd.wrapping_add(if self.disk { 2 } else { 1 });
         self.read.store(read::CHECKS_KEPT, greeting, Ordering::Relaxed);
         self.read.store(read::SAYS_SYNCED, greeting, Ordering::Release);
         // Otherwise a later boot could repeat a number that an earlier guest has echoed.
         self.unsynced.set(true);
     }
 
-    /// R10: enters sync-first mode, and tells the guest that all is synced. Only for durability
+    /// Enters sync-first mode, and tells the guest that all is synced (R10). Only for durability
     /// `disk`.
     pub fn sync_first(&mut self) {
+        // The guest is about to be told that all it sees is synced, which must hold for copies too.
         if std::mem::take(&mut self.shows_copies) && self.unsynced_copies {
             self.must_sync();
         }
@@ -75,7 +85,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             self.must_sync();
             self.durable = true;
             self.set_header(read::DURABLE, SET);
-            // An idle host would never sync it.
+            // Sync the mark now, because an idle host would never do so.
             if !broken(Canary::R10MarkUnsynced) {
                 self.must_sync();
             }
@@ -83,7 +93,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         ServerId::all(self.geometry.n).for_each(|writer| self.publish_synced(writer, SET));
     }
 
-    /// Whether the durability is `disk`.
+    /// Whether replies must wait for a sync, which is the case with durability `disk` (R9).
     pub fn answers_wait(&self) -> bool {
         self.disk
     }
@@ -95,7 +105,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.disk && self.durable && !self.recovering() && opted_in()
     }
 
-    /// R10: stays in sync-first mode, and shows copies at once if the guest has opted in (R9).
+    /// Stays in sync-first mode, and shows copies at once if the guest has opted in (R9, R10).
     pub fn show_copies(&mut self) {
         if !self.shows_copies && self.may_show_unsynced() {
             self.mark_exposed_synced();
@@ -103,24 +113,26 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
     }
 
-    /// R10: after a commit and [`Self::expose`], tells the guest what is synced.
+    /// Tells the guest that all exposed records are synced, if they are. Call this after a commit
+    /// and [`Self::expose`] (R10).
     pub fn publish_commit(&self) {
         if self.shows_copies && !self.unsynced_copies {
             self.mark_exposed_synced();
         }
     }
 
-    /// R10: whether more than the copies that the guest is shown waits for a commit.
+    /// Whether a record or a header word waits for a commit. Copies that the guest is already shown
+    /// are left out, because they can share a later sync (R10).
     pub fn must_commit(&self) -> bool {
         self.uncounted || self.unsynced.get()
     }
 
-    /// R10: whether the guest is shown copies that are not on the disk.
+    /// Whether the guest is shown copies that are not on the disk (R10).
     pub fn has_unsynced_copies(&self) -> bool {
         self.unsynced_copies
     }
 
-    /// R10: takes the guest's sync request, if the next commit fulfils it.
+    /// Takes the guest's sync request, if the next commit fulfils it. Returns whether it did (R10).
     pub fn take_sync_request(&mut self) -> bool {
         let request = self.requested_sync().filter(|_| self.shows_copies);
         request.inspect(|request| self.begun = *request).is_some()
@@ -132,11 +144,13 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if !self.may_show_unsynced() {
             return false;
         }
-        // Without the mark, an exposed copy beyond the count would be taken for damage.
+        // Count the copies first. Once the mark `DURABLE` is cleared, a restart would take an
+        // exposed copy beyond the header's count for damage.
         if self.unsynced_copies {
             self.commit();
         }
-        // Without this mark, a file that was in use when the machine went down is recovered.
+        // From now on a reboot needs a recovery. The cleared mark must be on the disk before an
+        // unsynced record leaves, or the host could skip that recovery.
         self.set_header(read::DURABLE, 0);
         if !broken(Canary::R10LeavesEarly) {
             self.unsynced.set(true);
@@ -178,10 +192,12 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if !self.disk || !(self.must_commit() || self.unsynced_copies) {
             return false;
         }
-        // Each page makes a sync slower. The counts on disk only serve to notice damage.
+        // Each page makes a sync slower, so most syncs skip the header. Its record counts may lag,
+        // because they only serve to notice damage.
         self.commits += 1;
-        let header = self.unsynced.replace(false) || self.commits.is_multiple_of(SYNCS_PER_HEADER);
-        let from = if header { 0 } else { HEADER_BYTES };
+        let with_header =
+            self.unsynced.replace(false) || self.commits.is_multiple_of(SYNCS_PER_HEADER);
+        let from = if with_header { 0 } else { HEADER_BYTES };
         let to = self.geometry.kept_bytes();
         if !self.recovering() || !broken(Canary::R6Unsynced) {
             self.read.sync_part(from, to).unwrap_or_else(|error| self.fail(&error));
@@ -205,7 +221,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// With durability `disk`, because records that others rely on could be lost from now on.
     pub fn fail(&self, error: &io::Error) {
         if self.disk {
-            // Memory and disk now differ, and a later sync would not report that.
+            // Memory and disk now differ, and Linux reports a write error only once. So leave a
+            // mark for the next start.
             self.set_header(read::RECOVERING, sync_failure_mark(error));
             if is_out_of_space(error) {
                 panic!("the read file cannot be synced, because its disk is full; {FREE_SPACE}");
@@ -225,19 +242,21 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         !self.durable && (self.requested_sync().is_some() || self.needs_room())
     }
 
-    /// R10: whether the guest waits for a commit.
+    /// Whether the guest waits for a commit (R10).
     pub fn wants_commit(&self) -> bool {
         self.shows_copies && self.requested_sync().is_some()
     }
 
+    /// Whether an append waits for a sync to free space, or a ring is nearly full and has records
+    /// that can be reclaimed.
     fn needs_room(&self) -> bool {
-        let soon = |writer: ServerId| {
+        let needs_room_soon = |writer: ServerId| {
             let stream = &self.streams[writer.index()];
             let bytes = self.geometry.limits.ring_bytes;
             let used = stream.end() - stream.safe;
             used + bytes / SYNC_AHEAD > bytes && stream.safe < stream.place(stream.stable + 1)
         };
-        self.starved || ServerId::all(self.geometry.n).any(soon)
+        self.starved || ServerId::all(self.geometry.n).any(needs_room_soon)
     }
 
     /// The guest's pending sync request, once all records that it must cover are here (R9).
@@ -245,7 +264,9 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let wants = self.write.load(write::WANTS_SYNC, Ordering::Acquire);
         let me = self.geometry.server;
         let own = if self.durable { self.appended(me) } else { self.exposed(me) }.0;
-        (wants != self.begun && own >= wants >> 16).then_some(wants)
+        // The low 16 bits count the guest's requests, so that a repeated one looks new.
+        let wanted_records = wants >> 16;
+        (wants != self.begun && own >= wanted_records).then_some(wants)
     }
 
     /// Prepares a background sync. The caller syncs the file and passes the returned value to
@@ -253,6 +274,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// sync.
     pub fn begin_sync(&mut self) -> Sync {
         self.begun = self.requested_sync().unwrap_or(self.begun);
+        // Reclaiming changes the header. With `disk`, replies would wait for that page, so the host
+        // reclaims only when it must.
         if !self.disk || self.needs_room() {
             let ahead = 2 * self.geometry.limits.ring_bytes / SYNC_AHEAD;
             ServerId::all(self.geometry.n).for_each(|writer| self.reclaim(writer, ahead));
@@ -263,9 +286,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.starved = false;
         self.header_changed = false;
         let first = self.streams.iter().map(|stream| stream.places[0]).collect();
-        let exposed = match broken(Canary::R9Unexposed) {
-            false => self.exposed_all(),
-            true => ServerId::all(self.geometry.n).map(|writer| self.copied(writer).0).collect(),
+        // Only exposed records are reported as synced, because a recovery may drop the others (R9).
+        let exposed = if broken(Canary::R9Unexposed) {
+            ServerId::all(self.geometry.n).map(|writer| self.copied(writer).0).collect()
+        } else {
+            self.exposed_all()
         };
         Sync { from, first, exposed }
     }
@@ -275,6 +300,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         for (stream, first) in self.streams.iter_mut().zip(&sync.first) {
             stream.safe = stream.safe.max(*first);
         }
+        // The host has begun to sync first meanwhile, and has published newer counts.
         if self.durable {
             return;
         }

@@ -1,8 +1,13 @@
-//! Tags tell the records that this host has stored from all other bytes in its rings (T1 to T3). A
-//! record and its offset go in, and the trailer that follows it comes out.
+//! Lets a restarting host tell the records that it has stored from all other bytes in its ring
+//! buffers. Each record is followed by a *trailer* with a *tag*: a keyed hash of the record and its
+//! offset (T1 to T3).
 //!
 //! A CRC cannot do that after a power failure, because clients choose the payloads. A page may have
 //! the CRC of the zeros that stay in its place, or look like the next record.
+//!
+//! No guest or client may learn the key. From the offset at which tags began, a missing trailer is
+//! damage, because a forger could otherwise leave it out. Hosts without tags leave room for
+//! trailers too, so that a record which fits at its own host also fits at a host with tags.
 
 use zeroize::Zeroizing;
 
@@ -23,7 +28,7 @@ pub const TRAILER_BYTES: u64 = 40;
 /// The trailer of one record.
 pub type Trailer = [u8; TRAILER_BYTES as usize];
 
-/// The contents of `registers/I/tags`. No guest may read them.
+/// The key of the tags and where they begin, as kept in `registers/I/tags`. No guest may read them.
 #[derive(Clone)]
 pub struct Tags {
     key: Secret,
@@ -32,7 +37,7 @@ pub struct Tags {
 }
 
 impl Tags {
-    /// The key, and then the offsets in little-endian.
+    /// Encodes the file: the key, and then the offsets in little-endian.
     pub fn encode(&self) -> Zeroizing<Vec<u8>> {
         let offsets = self.from.iter().flat_map(|from| from.to_le_bytes());
         Zeroizing::new(self.key.bytes().iter().copied().chain(offsets).collect())
@@ -45,7 +50,8 @@ impl Tags {
         Some(Tags { key: Secret::new(*key), from })
     }
 
-    /// The trailer that belongs behind `record` at offset `at`. It covers every byte.
+    /// The trailer that belongs behind `record` at offset `at`. The digests of large payloads are
+    /// computed anew, because a stored payload may be damaged beside an intact digest.
     pub fn trailer(&self, geometry: &Geometry, at: u64, record: &[u8]) -> Trailer {
         let digest = |order: &OrderView<'_>| {
             let own = order::digest(&geometry.cluster, order.id, order.payload);
@@ -54,8 +60,9 @@ impl Tags {
         self.trailer_with(geometry.n, at, record, digest)
     }
 
-    /// The tag has the `digest` of a large payload in place of its bytes. So an append, which knows
-    /// that the digests in the record are right (R1), does not hash that payload again.
+    /// Computes a trailer whose tag covers the `digest` of a large payload in place of its bytes.
+    /// So an append, which knows that the digests in the record are right (R1), does not hash that
+    /// payload again.
     fn trailer_with(
         &self,
         n: usize,
@@ -70,13 +77,14 @@ impl Tags {
         if record.len() >= DIGESTED_BYTES
             && let Ok(Body::Propose(propose)) = Body::decode(&record[HEADER_BYTES + 8 * n..], n)
         {
-            for order in propose.orders.iter().filter(|o| o.payload.len() >= DIGESTED_BYTES) {
+            for order in propose.orders.iter().filter(|order| order.payload.len() >= DIGESTED_BYTES)
+            {
                 let start = order.payload.as_ptr().addr() - record.as_ptr().addr();
                 hash.update(&record[done..start]).update(&digest(order));
                 done = start + order.payload.len();
             }
         }
-        // The record names its writer.
+        // The record names its writer, so the offset is enough to bind the tag to one place.
         let tag = hash.update(&record[done..]).update(&at.to_le_bytes()).finalize();
         HASHED_BYTES.set(HASHED_BYTES.get() + hash.count());
         let mut trailer = [0; TRAILER_BYTES as usize];
@@ -100,6 +108,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
         let mut tags = earlier.unwrap_or(new);
         for (from, stream) in tags.from.iter_mut().zip(&self.streams) {
+            // This start may have cut the stream below `from`. The records that follow get tags
+            // too.
             *from = stream.end().min(*from);
         }
         Some(self.tags.insert(tags))
@@ -110,8 +120,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         Some(self.tags.as_ref()?.trailer_with(self.geometry.n, at, record, |order| order.digest.0))
     }
 
-    /// T2: where a stored record ends, with its trailer. `None` if the trailer is wrong or missing.
-    /// A record from before the first tagged offset may have one, which is not checked.
+    /// Where a stored record ends, with its trailer (T2). `None` if the trailer is wrong or
+    /// missing. A record from before the first tagged offset may have one, which is not checked.
     pub(super) fn end_of_trailer(&self, writer: ServerId, at: u64, record: &[u8]) -> Option<u64> {
         let behind = at + padded(record.len());
         let mut found = Vec::new();
@@ -121,11 +131,12 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let end = if is_trailer { behind + TRAILER_BYTES } else { behind };
         let tags = self.tags.as_ref().filter(|tags| at >= tags.from[writer.index()]);
         let unchecked = broken(Canary::T1CrcOnly) || broken(Canary::T2Optional) && !is_trailer;
-        let right = |tags: &Tags| found == tags.trailer(&self.geometry, at, record);
-        (unchecked || tags.is_none_or(right)).then_some(end)
+        let is_right = |tags: &Tags| found == tags.trailer(&self.geometry, at, record);
+        (unchecked || tags.is_none_or(is_right)).then_some(end)
     }
 
-    /// T3: the bytes that a stream after the stable cut would need more if all had trailers.
+    /// How many more bytes the records after the stable checkpoint would take if all had trailers
+    /// (T3).
     pub(super) fn missing_trailers(&self, writer: ServerId) -> u64 {
         let stream = &self.streams[writer.index()];
         let from = self.tags.as_ref().map(|tags| tags.from[writer.index()]);
@@ -133,7 +144,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         untagged.saturating_sub(stream.stable) * TRAILER_BYTES
     }
 
-    /// T3: refuses an own record of `len` bytes if a host with tags could not hold it.
+    /// Refuses an own record of `len` bytes if a host with tags could not hold it. Otherwise a
+    /// guest whose host has no tags could stall such a host (T3).
     pub fn check_room_with_tags(&self, len: usize) -> Result<(), StreamFull> {
         let me = self.geometry.server;
         let stream = &self.streams[me.index()];

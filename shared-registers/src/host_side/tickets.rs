@@ -1,5 +1,11 @@
-//! Answers the guest's questions for tickets (E2) and vouchers (Q12). The slots of the write file
-//! go in, and those of the read file come out.
+//! Computes MACs for the guest, so that the guest, which may be compromised, holds no lasting key.
+//!
+//! The guest writes a *question* into a slot of the write file, and the host answers in the same
+//! slot of the read file. A *ticket* is the key of one connection (E2). A *voucher* proves to a
+//! client how many records this host has shown its guest, so that a read need not be ordered (Q12).
+//!
+//! No lasting key ever reaches the read file. A host that may have lost records never vouches.
+//! Whatever the guest writes, one call computes at most one answer per slot.
 
 use std::sync::atomic::Ordering;
 
@@ -11,7 +17,7 @@ use crate::layout::{question_word, write};
 use crate::ticket::{self, QUESTION_BYTES, SLOTS, VOUCHER};
 use crate::words::{Words, WordsMut};
 
-/// What the write file held at the last look.
+/// The guest's counter and questions at the last look, so that only new questions are answered.
 pub(super) struct Asked {
     count: u64,
     questions: [[u8; QUESTION_BYTES]; SLOTS],
@@ -43,16 +49,21 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             if std::mem::replace(known, question) == question {
                 continue;
             }
+            // Five bytes name the party. For a voucher, `digest` is the client's nonce.
             let [a, b, c, d, e, kind, _, _, digest @ ..] = question;
             let ticket = match Party::parse(&[a, b, c, d, e]).and_then(&keys) {
                 Some(key) if kind == VOUCHER && vouches => {
                     ticket::voucher(&key, &self.geometry.cluster, &digest, &lengths)
                 }
+                // This host lacks the key, or may lack a vote that it once admitted. Zeros convince
+                // no client, and free the slot at once (Q12).
                 _ if kind == VOUCHER => Secret::new([0; 32]),
                 Some(key) => ticket::derive(&key, &self.geometry.cluster, &Digest(digest)),
                 None if broken(Canary::E2ZeroTicket) => Secret::new([0; 32]),
+                // Anybody could guess a ticket of zeros, so an unknown party gets no answer (E2).
                 None => continue,
             };
+            // The guest may read the slot while it is half written. The check reveals that.
             let answer = [*ticket.bytes(), ticket::check(&question, ticket.bytes()).0];
             let words = self.geometry.answer_word(slot)..;
             for (word, bytes) in words.zip(answer.as_flattened().as_chunks().0) {

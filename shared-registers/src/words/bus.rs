@@ -1,7 +1,12 @@
 //! Handles SIGBUS, which occurs when a mapped file is truncated or its disk is full or broken.
 //!
-//! A host agent prints an error and exits, because its stores are lost. A guest keeps running,
-//! because it can reread everything once the host agent has repaired the file. See [`SigbusGuard`].
+//! Without a handler, the process would die without a message. A host agent, which writes the
+//! shared records, prints an error and exits, because its stores are lost. A guest (the replica)
+//! keeps running, because it can reread everything once the host agent has repaired the file. See
+//! [`SigbusGuard`].
+//!
+//! The handler may interrupt any code, so it must not lock or allocate. That is why its state is in
+//! static atomics, and its messages are prepared in advance.
 
 use std::fs::File;
 use std::io;
@@ -21,7 +26,7 @@ use crate::limits::MAX_SERVERS;
 /// The state of one [`SigbusGuard`].
 struct Slot {
     taken: AtomicBool,
-    /// Address and bytes of its two mappings.
+    /// The address and the length of the read file's mapping, and then of the write file's.
     mappings: [[AtomicUsize; 2]; 2],
     faulted: AtomicBool,
 }
@@ -103,10 +108,13 @@ extern "C" fn on_bus_error(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut l
     let at = unsafe { (*info).si_addr() } as usize;
     let page_in = |Slot { mappings: [read, write], .. }: &Slot| {
         let [start, bytes] = write;
+        // Once a store to the write file is lost, no later one may reach the file. Otherwise the
+        // host would be handed a torn frame (R11).
         let whole_write_file = |_| (start.load(Ordering::Relaxed), bytes.load(Ordering::Relaxed));
         page_of(at, read).or(page_of(at, write).map(whole_write_file))
     };
-    if let Some((slot, (page, bytes))) = SLOTS.iter().find_map(|it| Some((it, page_in(it)?))) {
+    if let Some((slot, (page, bytes))) = SLOTS.iter().find_map(|slot| Some((slot, page_in(slot)?)))
+    {
         slot.faulted.store(true, Ordering::Relaxed);
         let page = ptr::with_exposed_provenance_mut(page);
         let access = libc::PROT_READ | libc::PROT_WRITE;
@@ -114,6 +122,7 @@ extern "C" fn on_bus_error(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut l
         // SAFETY: a plain system call. The pages are of a live mapping that is reached as atomics
         // alone, whatever they hold.
         if unsafe { libc::mmap(page, bytes, access, how, -1, 0) } == page {
+            // The faulting instruction runs again, and now finds zeros.
             return;
         }
     }
@@ -128,8 +137,8 @@ extern "C" fn on_bus_error(_: libc::c_int, info: *mut libc::siginfo_t, _: *mut l
     }
 }
 
-/// Installs a SIGBUS handler that prints an error and exits with code 1, unless the file is
-/// [`SigbusGuard`]. Without it, the process would die silently.
+/// Installs a SIGBUS handler that prints an error and exits with code 1, unless a [`SigbusGuard`]
+/// protects the file. Without the handler, the process would die silently.
 pub fn explain_bus_errors() -> io::Result<()> {
     let handler = SigHandler::SigAction(on_bus_error);
     let action = SigAction::new(handler, SaFlags::SA_SIGINFO, SigSet::empty());
