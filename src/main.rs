@@ -33,7 +33,9 @@ use cluster_tools::{
     backup, demo, finish_upgrade, generation, init, listen, members, monitor, output, retire, send,
     server, status, trial_boot, up,
 };
+use coordinate_tools::args::CoordinateCommand;
 use coordinate_tools::{databases, put_back, watchdog};
+use guest_replica::log;
 
 use crate::cli::{ClusterCommand, Command};
 
@@ -49,6 +51,14 @@ fn main() -> ExitCode {
     // A server process must exit even if its stderr is blocked.
     let eprint =
         if is_server_process(&cli.command) { output::eprint_nonblocking } else { output::eprint };
+    // These clients log the ids of their requests. A front end starts its log by etcd's settings.
+    let logs_requests = match &cli.command {
+        Command::Coordinate(command) => !matches!(command, CoordinateCommand::Etcd(_)),
+        command => matches!(command, Command::Send(_)),
+    };
+    if logs_requests && let Ok(level) = log::chosen_level() {
+        log::start_for_client(level);
+    }
     match run(cli.command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => exit::report(&error, eprint),

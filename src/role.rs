@@ -27,7 +27,9 @@ pub(crate) fn run_host_agent(args: RoleArgs) -> Result<()> {
         Level::Info => tracing::info!("{line}"),
         Level::Error => tracing::error!("{line}"),
     };
-    Ok(host_agent::run(&options, &mut log)?)
+    let mut debug = |line: &str| tracing::debug!("{line}");
+    let debug = tracing::enabled!(tracing::Level::DEBUG).then_some(&mut debug as _);
+    Ok(host_agent::agent::run_with_details(&options, &mut log, debug)?)
 }
 
 /// Runs `difato guest-replica`, which is the program `guest-replica`.

@@ -47,9 +47,11 @@ use protocol::queries::{self, Freshness};
 use protocol::signing::SigningKey;
 use protocol::tickets::{Endpoint, Renewals};
 use shared_registers::channel::Party;
+use shared_registers::details::Tag;
 use shared_registers::ids::{Micros, OrderId, ServerId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep_until};
+use tracing::Level;
 
 use crate::config::{ClientConfig, clock_session};
 use crate::connection::{Connection, Incoming, Peer};
@@ -306,6 +308,9 @@ impl Driver {
         let (connection, mut count) = (&mut self.connections[server.index()], 0);
         match incoming {
             Incoming::Open => {
+                if let Some(presence) = self.presences.get_mut(server.index()) {
+                    presence.on_reopened();
+                }
                 self.remove_dropped(now);
                 let sent = self.unanswered();
                 self.step_session(session::Input::Connected(server), now);
@@ -412,7 +417,7 @@ impl Driver {
             ToClient::Status(status)
                 if self.presences.get(server.index()).is_some_and(Presence::is_asked) =>
             {
-                self.presences[server.index()].hear(&status, self.config.f);
+                self.presences[server.index()].hear(&status, self.config.f, now);
             }
             ToClient::Status(_) if self.connections[server.index()].take_ping() => {}
             ToClient::Delivery(_) | ToClient::TooOld { .. } | ToClient::Status(_) => {
@@ -468,6 +473,10 @@ impl Driver {
                     self.connections[server.index()].send(&message);
                 }
                 session::Output::Done { ticket, id, order, reply } => {
+                    if tracing::enabled!(Level::DEBUG) {
+                        self.queue.log_sent(ticket, id);
+                        tracing::debug!("got matching replies to {}, number {order}", Tag(id));
+                    }
                     for connection in &mut self.connections {
                         connection.silence.on_answer();
                     }
@@ -616,6 +625,11 @@ impl Future for Driver {
             this.submit(now);
             if this.is_finished() {
                 return Poll::Ready(());
+            }
+            if tracing::enabled!(Level::DEBUG) {
+                for request in this.session.unanswered().filter(|request| request.sent) {
+                    this.queue.log_sent(request.ticket, request.id);
+                }
             }
             for connection in &mut this.connections {
                 connection.flush(cx);

@@ -58,6 +58,7 @@
 // | `reading` | reads that need no ordering |
 // | `subscription` | receiving the ordered messages |
 // | `status` | status and trace queries |
+// | `trail` | the ids of a caller's requests, for its log |
 // | `check` | the test of an application of your own |
 
 #![forbid(unsafe_code)]
@@ -74,6 +75,7 @@ mod outcome;
 mod reading;
 mod status;
 mod subscription;
+mod trail;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -91,7 +93,7 @@ use driver::{Command, Driver, Request};
 
 pub use config::ClientConfig;
 #[doc(hidden)]
-pub use driver::roll_call::survey::Survey;
+pub use driver::roll_call::survey::{Delays, Survey};
 pub use error::{ClientError, NoAnswer, Reach, ServerAccount};
 pub use outcome::Outcome;
 #[doc(inline)]
@@ -109,6 +111,8 @@ pub use shared_registers::{
 };
 pub use subscription::{Message, Subscription};
 pub use tokio;
+#[doc(hidden)]
+pub use trail::Trail;
 
 // Released programs use these paths.
 #[doc(hidden)]
@@ -288,7 +292,16 @@ impl Client {
         load.fetch_add(bytes, Ordering::Relaxed);
         let (answer, pending) = oneshot::channel();
         Ok((
-            Request { payload, deadline, answer, slot_waiter: None, bytes, load },
+            Request {
+                payload,
+                deadline,
+                answer,
+                slot_waiter: None,
+                bytes,
+                load,
+                trail: Trail::current(),
+                logged_as: None,
+            },
             Pending(pending),
         ))
     }

@@ -7,6 +7,7 @@
 //! no ring.
 
 mod answers;
+mod details;
 mod disks;
 mod driver;
 mod forced_turn;

@@ -5,11 +5,18 @@ use std::io::{self, Write};
 use std::sync::{LazyLock, Mutex, PoisonError};
 
 use nix::unistd::dup2_stderr;
+use shared_registers::details::LEVEL_VARIABLE;
 use shared_registers::lines::Lines;
-use tracing::level_filters::LevelFilter;
+#[doc(hidden)]
+pub use tracing::level_filters::LevelFilter;
+use tracing::{Level, Metadata};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::MakeWriter;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
-/// Sets how much is logged: `error`, `warn`, `info`, `debug`, `trace` or `off`.
-const LEVEL_VARIABLE: &str = "DIFATO_LOG";
+/// The crates whose events a client logs. Libraries for HTTP and TLS could show a token or a value.
+const CLIENT_CRATES: [&str; 3] = ["client", "coordination_client", "coordination_etcd"];
 
 /// `DIFATO_LOG` has an unknown value.
 #[derive(Debug, thiserror::Error)]
@@ -37,28 +44,76 @@ pub fn never_wait() {
 
 /// Starts logging `tracing` events. Call this once.
 pub fn start() -> Result<(), UnknownLevel> {
-    let level = match std::env::var(LEVEL_VARIABLE) {
-        Ok(level) => level.parse().map_err(|_| UnknownLevel(level))?,
-        Err(_) => LevelFilter::INFO,
-    };
+    let level = chosen_level()?;
+    subscribe(level, Targets::new().with_default(level));
+    Ok(())
+}
+
+/// The level that `DIFATO_LOG` asks for. It is `info` if the variable is not set, or is empty.
+#[doc(hidden)]
+pub fn chosen_level() -> Result<LevelFilter, UnknownLevel> {
+    match std::env::var(LEVEL_VARIABLE) {
+        Ok(level) if !level.trim().is_empty() => {
+            level.trim().parse().map_err(|_| UnknownLevel(level))
+        }
+        _ => Ok(LevelFilter::INFO),
+    }
+}
+
+/// Starts the log of a client, if `level` asks for debug lines. At other levels a client's command
+/// says in its own words what has gone wrong. Call this once.
+#[doc(hidden)]
+pub fn start_for_client(level: LevelFilter) {
+    if level >= LevelFilter::DEBUG {
+        subscribe(level, CLIENT_CRATES.into_iter().map(|name| (name, level)).collect());
+    }
+}
+
+fn subscribe(level: LevelFilter, targets: Targets) {
     tracing_subscriber::fmt()
-        .with_writer(|| Events)
+        .with_writer(Events)
         .log_internal_errors(false)
         .with_ansi(false)
         .with_max_level(level)
         .with_target(false)
+        .finish()
+        .with(targets)
         .init();
-    Ok(())
 }
 
-/// Writes each event as one line.
+/// Makes a writer for each event.
 struct Events;
 
-impl Write for Events {
+impl MakeWriter<'_> for Events {
+    type Writer = Event;
+
+    fn make_writer(&self) -> Event {
+        Event { is_debug: false }
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Event {
+        Event { is_debug: *event.level() >= Level::DEBUG }
+    }
+}
+
+/// Writes an event as one line.
+struct Event {
+    is_debug: bool,
+}
+
+impl Write for Event {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        line(String::from_utf8_lossy(event).trim_end_matches('\n'));
+        let text = String::from_utf8_lossy(event);
+        let text = text.trim_end_matches('\n');
+        match &*LINES {
+            Some(lines) if self.is_debug => {
+                lines.lock().unwrap_or_else(PoisonError::into_inner).write_debug(text);
+            }
+            _ => line(text),
+        }
         Ok(event.len())
     }
+
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
     }

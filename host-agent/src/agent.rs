@@ -42,6 +42,7 @@ use self::error::system;
 use self::leftovers::Leftovers;
 use self::startup::Setup;
 use crate::clients::{self, ClientFile, Stamp};
+use crate::details::Details;
 use crate::files;
 use crate::host::{Input, Now, PeerFault};
 use crate::limits::{CLIENTS_POLL_MS, EVENTS_PER_TURN, GATHER_MAX_MS, GATHER_PART, GATHER_STEPS};
@@ -65,11 +66,22 @@ pub struct Options {
 ///
 /// Every error is a message for the operator. The caller prints it and exits with code 2.
 pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), AgentError> {
+    run_with_details(options, log, None)
+}
+
+/// Like [`run`]. `debug_log` gets a line for each record, refusal and sync, and must not block.
+#[doc(hidden)]
+pub fn run_with_details(
+    options: &Options,
+    log: &mut dyn FnMut(Level, &str),
+    debug_log: Option<&mut dyn FnMut(&str)>,
+) -> Result<(), AgentError> {
     let setup = Setup::load(options)?;
     let me = setup.me;
     let lock = files::lock(&setup.paths, me, log)?;
     let (mut agent, read_file) = Agent::start(setup, log)?;
-    let served = agent.serve(&read_file, log);
+    let details = debug_log.map(|debug_log| Details::start(&mut agent.host, debug_log));
+    let served = agent.serve(&read_file, log, details);
     // The mark that forbids the use of an outdated file must survive a reboot (R13).
     if agent.host.registers().header(read::RECOVERING) == OUTDATED {
         // The error that names the cause matters more than one of this sync.
@@ -143,10 +155,18 @@ struct Agent {
 
 impl Agent {
     /// Runs the event loop until a signal arrives.
-    fn serve(&mut self, read_file: &File, log: &mut Log<'_>) -> Result<(), AgentError> {
+    fn serve(
+        &mut self,
+        read_file: &File,
+        log: &mut Log<'_>,
+        mut details: Option<Details<'_>>,
+    ) -> Result<(), AgentError> {
         let mut events = [EpollEvent::empty(); EVENTS_PER_TURN];
         let mut more = true;
         loop {
+            if let Some(details) = &mut details {
+                details.catch_up(&mut self.host);
+            }
             let count = self.sleep(&mut events, more)?;
             self.admit_frames(log);
             // A PROPOSE is copied in one step and admitted in the next, so that its time stamp is

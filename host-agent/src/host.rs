@@ -46,6 +46,7 @@ use self::histories::PeerHistory;
 use self::outdated::Start;
 use crate::admission::{Admission, Moment, Refusal};
 use crate::checkpoints::Checkpoints;
+use crate::details::Refused;
 use crate::limits::MAX_BYTES_PER_TURN;
 use crate::peers::{Jump, Owed, OwnLengths, PeerFrame, Peers, RECORD};
 use crate::recovery::Recovery;
@@ -172,6 +173,8 @@ pub struct Host<R: WordsMut, W: Words> {
     commit_due: bool,
     /// The guest's frames had to wait and may go on now. The next [`Turn`] tells the driver.
     resumed: bool,
+    /// Present if the agent logs the frames that this host refuses.
+    pub(crate) refused: Option<Refused>,
     /// What was published that a sleeping guest may act on.
     news: News,
 }
@@ -208,6 +211,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             commit_due: false,
             sync_first: SyncFirst::new(config.exchange, now.mono),
             resumed: false,
+            refused: None,
             news: News::ALL,
         };
         this.registers.set_stream_full(false);
@@ -424,6 +428,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                     Taken::Garbage => {
                         let next = self.registers.appended(self.me).next();
                         self.registers.notify_drop(next, DropReason::Framing, &[]);
+                        if let Some(refused) = &mut self.refused {
+                            refused.note(&DropReason::Framing.into(), &[], self.n);
+                        }
                         self.news |= News::ELSE;
                         continue;
                     }
@@ -487,7 +494,11 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             self.registers.last_change(writer, upto)
         };
         let changes = || ServerId::all(self.n).map(exposed).collect();
-        match self.admission.admit(&frame, moment, changes) {
+        let admitted = self.admission.admit(&frame, moment, changes);
+        if let (Err(why), Some(refused)) = (&admitted, &mut self.refused) {
+            refused.note(why, &self.body, self.n);
+        }
+        match admitted {
             Ok((mut record, counter)) => {
                 // Only a canary reads the frame again. In production this is `None`.
                 let again = self.registers.fetch_again();

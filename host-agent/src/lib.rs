@@ -37,6 +37,7 @@
 //! | `room` | R11: keeps these files usable on a full disk |
 //! | `syncs`, `timed` | syncs the read file in the background; reports slow syncs |
 //! | `tags` | T2: the file with the key of the record tags |
+//! | `details` | the debug log of records, refusals and syncs |
 //! | `limits` | the named bounds |
 //!
 //! Input from the guest or the network is untrusted. Bad input is counted and dropped. It never
@@ -49,6 +50,7 @@ pub mod agent;
 mod checkpoints;
 mod clients;
 mod comparison;
+mod details;
 mod files;
 pub mod host;
 mod limits;

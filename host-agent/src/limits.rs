@@ -107,3 +107,8 @@ pub(crate) const SLOW_SYNC_LOG_MS: u64 = 30_000;
 pub(crate) const SYNC_FAILURE_LOG_MS: u64 = 60_000;
 /// A register file is copied in pieces of this size (R11).
 pub(crate) const COPY_STEP_BYTES: usize = 1 << 20;
+
+/// The records of one stream that the debug log describes in one iteration. The rest are counted.
+pub(crate) const LOGGED_RECORDS: u64 = 64;
+/// The same for its lines about refused frames.
+pub(crate) const LOGGED_REFUSALS: usize = 256;

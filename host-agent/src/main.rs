@@ -4,12 +4,15 @@
 //! The binary parses its arguments by hand, which keeps the trusted code small, and calls [`run`].
 //! It exits with 0 after SIGTERM or SIGINT, and with 2 after an error that the operator must fix.
 
+use std::cell::RefCell;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use host_agent::Options;
+use host_agent::agent::run_with_details;
 use host_agent::lines::Lines;
-use host_agent::{Options, run};
 use nix::unistd::dup2_stderr;
+use shared_registers::details;
 
 // Canaries are deliberate breaks of safety rules, with which the simulator tests its own checks. A
 // deployed binary must not contain them.
@@ -42,17 +45,20 @@ fn parse(mut args: impl Iterator<Item = std::ffi::OsString>) -> Result<Options, 
 }
 
 fn main() -> ExitCode {
-    let Ok(mut lines) = Lines::new(std::io::stderr()) else { return ExitCode::FAILURE };
+    let Ok(lines) = Lines::new(std::io::stderr()) else { return ExitCode::FAILURE };
     // Send panics and other stderr output through the same descriptor.
     let _ = dup2_stderr(&lines.to);
+    let lines = RefCell::new(lines);
+    let mut log = |level, line: &str| lines.borrow_mut().write(&format!("{level:?}: {line}"));
+    let mut debug = |line: &str| lines.borrow_mut().write_debug(&format!("Debug: {line}"));
     let outcome = parse(std::env::args_os().skip(1)).and_then(|options| {
-        run(&options, &mut |level, line| lines.write(&format!("{level:?}: {line}")))
-            .map_err(|e| e.to_string())
+        let debug = details::are_wanted().then_some(&mut debug as _);
+        run_with_details(&options, &mut log, debug).map_err(|error| error.to_string())
     });
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(sentence) => {
-            lines.write(&sentence);
+            lines.borrow_mut().write(&sentence);
             ExitCode::from(2)
         }
     }

@@ -34,7 +34,7 @@
 //! | [`bell`] | the doorbell's socket |
 //! | [`cluster`] | `cluster.toml`, key files, and their paths |
 //! | [`advice`] | what logs and `difato status` both tell the operator |
-//! | [`lines`] | non-blocking log output |
+//! | [`lines`], `details` | non-blocking log output, and how debug lines name requests and records |
 //! | [`memory`] | gives memory back to the system |
 //! | [`disk_space`] | keeps files writable on a full disk |
 //! | [`canary`] | rules broken on purpose, in the simulator alone |
@@ -47,6 +47,8 @@ pub mod checkpoint;
 pub mod cluster;
 pub mod codec;
 pub mod crypto;
+#[doc(hidden)]
+pub mod details;
 pub mod disk_space;
 pub mod host_side;
 pub mod ids;

@@ -104,3 +104,7 @@ impl RegisterLimits {
 
 /// A disk with less free space counts as full (R11). File systems refuse writes before it is 0.
 pub(crate) const FULL_DISK_BYTES: u64 = 8 << 20;
+
+/// The bytes of debug lines that a process writes in a second. Further lines are only counted.
+#[doc(hidden)]
+pub const DEBUG_BYTES_PER_SECOND: usize = 256 << 10;

@@ -6,11 +6,12 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::fs::OpenOptionsExt;
+use std::time::{Duration, Instant};
 
 use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use crate::limits::MAX_LINE_BYTES;
+use crate::limits::{DEBUG_BYTES_PER_SECOND, MAX_LINE_BYTES};
 
 /// A non-blocking log writer.
 pub struct Lines {
@@ -18,6 +19,8 @@ pub struct Lines {
     pub to: File,
     /// Lines that were lost since the last one that came through.
     lost: u64,
+    /// When the present second of debug lines began, and how many bytes they have had in it.
+    debug_second: (Instant, usize),
 }
 
 impl Lines {
@@ -28,15 +31,27 @@ impl Lines {
         let flags = OFlag::O_NONBLOCK | OFlag::O_NOCTTY;
         let path = format!("/proc/self/fd/{}", to.as_fd().as_raw_fd());
         let anew = OpenOptions::new().write(true).custom_flags(flags.bits()).open(path);
-        match anew {
-            Ok(anew) if !anew.metadata()?.is_file() => Ok(Lines { to: anew, lost: 0 }),
-            _ => Ok(Lines { to: to.as_fd().try_clone_to_owned()?.into(), lost: 0 }),
-        }
+        let to = match anew {
+            Ok(anew) if !anew.metadata()?.is_file() => anew,
+            _ => to.as_fd().try_clone_to_owned()?.into(),
+        };
+        Ok(Lines { to, lost: 0, debug_second: (Instant::now(), 0) })
     }
 
     /// Counts a line that the caller has dropped.
     pub fn skip(&mut self) {
         self.lost += 1;
+    }
+
+    /// Like [`Self::write`], but drops lines beyond a fixed number of bytes in a second. Clients
+    /// and guests decide how many debug lines there are, and must not fill a disk with them.
+    #[doc(hidden)]
+    pub fn write_debug(&mut self, line: &str) {
+        if self.debug_second.0.elapsed() >= Duration::from_secs(1) {
+            self.debug_second = (Instant::now(), 0);
+        }
+        self.debug_second.1 += line.len() + 1;
+        if self.debug_second.1 <= DEBUG_BYTES_PER_SECOND { self.write(line) } else { self.skip() }
     }
 
     /// Writes a line if there is room now. Truncates it to what a pipe writes atomically.

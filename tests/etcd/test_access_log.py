@@ -58,9 +58,11 @@ class Events(Accounts):
             self.root.Put(key=b"own/a")
             self.assertEqual(outcome(watch.next), DENIED)
             until_logged(front, f'denied Watch of key "own/a" {who}')
+            until_logged(front, f'difato: login as "{protocol}" by a caller at HERE')
             counts = metric(front.url, "access_events_total")
+            self.assertEqual(counts["login"], 1)
             self.assertEqual(
-                {kind: count for kind, count in counts.items() if count},
+                {kind: count for kind, count in counts.items() if count and kind != "login"},
                 {"failed_login": 1, "denied": 8, "unauthenticated": 2, "user_change_elsewhere": 2},
             )
 
@@ -96,7 +98,7 @@ class Events(Accounts):
                     'deleted the user "u"',
                 ],
             )
-            self.assertEqual(sum(metric(front.url, "access_events_total").values()), 9)
+            self.assertEqual(sum(metric(front.url, "access_events_total").values()), 1 + 9)
         self.root.AuthDisable()
         until_logged(self.a, 'user "root" at HERE has switched authentication off')
 

@@ -16,13 +16,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use protocol::client_session::Ticket;
+use shared_registers::details::Tag;
+use shared_registers::ids::OrderId;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::Reply;
 use crate::config::ClientConfig;
 use crate::error::ClientError;
 use crate::limits::DROPPED_CALLS;
+use crate::{Reply, Trail};
 
 /// A request without an answer.
 pub(crate) struct Request {
@@ -37,6 +39,10 @@ pub(crate) struct Request {
     /// The bytes of all unanswered requests, shared with the [`Client`](crate::Client). The client
     /// also counts the references to learn the number of those requests.
     pub(crate) load: Arc<AtomicUsize>,
+    /// The callers that want to know the request's id.
+    pub(crate) trail: Trail,
+    /// The id that the debug log has named. A new session gives the request another one.
+    pub(crate) logged_as: Option<OrderId>,
 }
 
 impl Request {
@@ -88,6 +94,16 @@ impl RequestQueue {
     /// The last ticket that the session got. Its request may be gone.
     pub(super) fn last_given(&self) -> Ticket {
         self.given
+    }
+
+    /// Logs that a request was sent, and tells its trail, unless that was done for this id.
+    pub(super) fn log_sent(&mut self, ticket: Ticket, id: OrderId) {
+        if let Some(request) = self.requests.get_mut(&ticket)
+            && request.logged_as.replace(id) != Some(id)
+        {
+            tracing::debug!("sent {} to the servers", Tag(id));
+            request.trail.note(id);
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -42,6 +42,10 @@ pub(super) struct Presence {
     /// How long a sync takes: on the server's own disk, or in the quorum that it waits for if that
     /// is slower.
     sync_time: Duration,
+    /// The longest recent sync that the server reports of its own disk.
+    own_sync_time: Duration,
+    /// How long its last three answers took, the latest first.
+    round_trips: [Option<Duration>; 3],
     /// When any byte last came from the server.
     last_bytes: Option<Instant>,
     /// One bit for each other host that the server's host is connected to, if its status says so.
@@ -64,12 +68,18 @@ impl Presence {
         self.unanswered = 0;
     }
 
+    /// A lost connection was opened again. Its questions get no answer either, but the server counts
+    /// as silent until it answers a new one.
+    pub(super) fn on_reopened(&mut self) {
+        self.unanswered = 0;
+    }
+
     pub(super) fn on_bytes(&mut self, now: Instant) {
         self.last_bytes = Some(now);
     }
 
     /// Takes a status as the answer to one question. Call it only if [`Self::is_asked`].
-    pub(super) fn hear(&mut self, status: &Status, f: usize) {
+    pub(super) fn hear(&mut self, status: &Status, f: usize, now: Instant) {
         let counter = |name: &str| {
             let found = status.counters.iter().find(|(known, _)| known == name);
             found.map(|(_, value)| *value)
@@ -80,6 +90,11 @@ impl Presence {
         let peers = self.reached_hosts.map_or(f, |mask| mask.count_ones() as usize);
         self.shows_change = counter(SEALED_FOR).is_some_and(|next| next != 0);
         self.unanswered -= 1;
+        // This answers the oldest open question, and questions are at least an interval apart.
+        let later_questions = u32::try_from(self.unanswered).unwrap_or(u32::MAX);
+        self.round_trips.rotate_right(1);
+        self.round_trips[0] = self.asked.map(|asked| now - asked + INTERVAL * later_questions);
+        self.own_sync_time = Duration::from_millis(counter("host_sync_ms").unwrap_or(0));
         self.silent_since = None;
         self.is_cut_off =
             !status.host_up || peers < f || counter("host_still_ms") > Some(HOST_STILL_MS);
@@ -208,7 +223,7 @@ mod tests {
         let counters = vec![(name.into(), value)];
         let mut server = Presence { unanswered: 1, ..Presence::default() };
         let whole = Status { host_up: true, counters, ..Status::default() };
-        server.hear(&protocol::brief_status::of(&whole), 1);
+        server.hear(&protocol::brief_status::of(&whole), 1, Instant::now());
         server
     }
 

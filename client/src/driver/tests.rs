@@ -28,7 +28,16 @@ async fn submit(driver: &mut Driver, load: &Arc<AtomicUsize>, wait: Duration) ->
     let ((answer, pending), load) = (oneshot::channel(), load.clone());
     let (payload, deadline, bytes) = (vec![0; 1000], Instant::now() + wait, 1000);
     load.fetch_add(bytes, Ordering::Relaxed);
-    let request = Request { payload, deadline, answer, slot_waiter: None, bytes, load };
+    let request = Request {
+        payload,
+        deadline,
+        answer,
+        slot_waiter: None,
+        bytes,
+        load,
+        trail: crate::Trail::default(),
+        logged_as: None,
+    };
     driver.enqueue(request, Instant::now());
     poll_fn(|cx| Poll::Ready(Pin::new(&mut *driver).poll(cx).is_ready())).await;
     pending

@@ -175,7 +175,7 @@ use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 #[doc(hidden)]
-pub use client::ServerAccount;
+pub use client::{Delays, ServerAccount, Survey, Trail};
 #[doc(hidden)]
 pub use coordination::kept_buffer::KeptBuffer;
 #[doc(inline)]

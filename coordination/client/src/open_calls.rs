@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::unconstrained;
 
 use crate::driver::Driver;
-use crate::{BoxFuture, Error, Result, locked};
+use crate::{BoxFuture, Error, Result, Trail, locked};
 
 /// The program's open calls bound it.
 #[derive(Default)]
@@ -91,7 +91,7 @@ impl Driver {
         work: impl FnOnce() -> F + Send + 'static,
     ) -> Result<T> {
         let (caller, result) = oneshot::channel();
-        let work: BoxFuture<()> = Box::pin(answer(work, caller));
+        let work: BoxFuture<()> = Box::pin(Trail::current().follow(answer(work, caller)));
         let call = Arc::new(Call { work: Mutex::new(Some(work)), is_handed_over: false.into() });
         let calls = &self.switching.open_calls;
         // It is weak, so that the caller gets an error if the runtime drops the task.

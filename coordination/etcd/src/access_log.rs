@@ -1,4 +1,4 @@
-//! Logs failed logins, denials and changes of users. Events go in, and lines and counts come out.
+//! Logs logins, denials and changes of users. Events go in, and lines and counts come out.
 //!
 //! Each kind has a rate of its own, so that strangers cannot hide what a user does.
 
@@ -10,12 +10,13 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use crate::auth::Caller;
-use crate::limits::{LOGGED_DENIALS, LOGGED_USER_CHANGES, WARNING_INTERVAL};
+use crate::limits::{LOGGED_DENIALS, LOGGED_LOGINS, LOGGED_USER_CHANGES, WARNING_INTERVAL};
 use crate::locked;
 use crate::refusals::quoted;
 
 #[derive(Clone, Copy)]
 pub(crate) enum Kind {
+    Login,
     FailedLogin,
     RefusedCertificate,
     /// A call was denied whose caller has not proved who it is.
@@ -27,7 +28,8 @@ pub(crate) enum Kind {
 }
 
 /// The label of each kind, and its lines in an interval.
-const KINDS: [(&str, u64); 6] = [
+const KINDS: [(&str, u64); 7] = [
+    ("login", LOGGED_LOGINS),
     ("failed_login", LOGGED_DENIALS),
     ("refused_certificate", LOGGED_DENIALS),
     ("unauthenticated", LOGGED_DENIALS),

@@ -26,6 +26,7 @@ use crate::limits::{
     BUNDLED_WRITES, LARGE_WRITE_BYTES, OPEN_QUERIES, ORDERED_CALLS, REPEATED_READS, SLOW_ORDER_TIME,
 };
 use crate::locked;
+use crate::stages::Stage;
 
 /// Room in the connection to the cluster, or the first place in a line for memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,6 +149,7 @@ impl Context {
     }
 
     async fn with_quorum<T>(&self, wait: impl Future<Output = T>) -> Result<T> {
+        let _wait = self.enter(Stage::Queue);
         Box::pin(self.while_answered(wait.map(Ok))).await.map_err(failed)
     }
 }

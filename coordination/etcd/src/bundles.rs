@@ -16,6 +16,7 @@ use crate::auth::Loaded;
 use crate::context::Context;
 use crate::limits::{BUNDLED_KEY_BYTES, BUNDLED_READS};
 use crate::locked;
+use crate::stages::{Stage, Wait};
 
 /// Its first read owns it. If that gives up, the others ask by themselves.
 struct Bundle {
@@ -26,7 +27,8 @@ struct Bundle {
     joined: Mutex<Option<Vec<Joined>>>,
 }
 
-type Joined = (Get, oneshot::Sender<Option<QueryReply>>);
+/// A read, its caller, and that caller's wait in the queue, which ends when the bundle is closed.
+type Joined = (Get, oneshot::Sender<Option<QueryReply>>, Option<Wait>);
 
 /// The bundles that take further reads, if any: linearizable ones, and serializable ones.
 #[derive(Default)]
@@ -58,7 +60,7 @@ impl Bundles {
         is_serializable: bool,
     ) -> Option<QueryReply> {
         if let Some(get) = bundled(batch) {
-            let shared = match self.join(loaded, get, is_serializable) {
+            let shared = match self.join(context, loaded, get, is_serializable) {
                 Ok(answer) => answer.await.ok(),
                 Err(own) => own.lead(context, get).await,
             };
@@ -66,13 +68,15 @@ impl Bundles {
                 return result;
             }
         }
-        let _permit = context.front.admission.take(context.queues(), Slot::Query, 1).await;
+        let turn = context.front.admission.take(context.queues(), Slot::Query, 1);
+        let _permit = context.wait_in_queue(turn).await;
         query(loaded, batch.clone(), is_serializable).await
     }
 
     /// Opens a new bundle if none takes the read.
     fn join(
         &self,
+        context: &Context,
         loaded: &Arc<Loaded>,
         get: &Get,
         is_serializable: bool,
@@ -83,7 +87,7 @@ impl Bundles {
             && joined.len() + 1 < BUNDLED_READS
         {
             let (sender, receiver) = oneshot::channel();
-            joined.push((get.clone(), sender));
+            joined.push((get.clone(), sender, context.enter(Stage::Queue)));
             return Ok(receiver);
         }
         let joined = Mutex::new(Some(Vec::new()));
@@ -98,9 +102,11 @@ impl Bundle {
     async fn lead(&self, context: &Context, get: &Get) -> Option<Option<QueryReply>> {
         yield_now().await;
         // It holds the reads of other connections, so it does not wait behind those of its own.
-        let _permit = context.front.admission.take(&context.front.own_queues, Slot::Query, 1).await;
+        let turn = context.front.admission.take(&context.front.own_queues, Slot::Query, 1);
+        let _permit = context.wait_in_queue(turn).await;
         let joined = locked(&self.joined).take()?;
-        let (others, senders): (Vec<_>, Vec<_>) = joined.into_iter().unzip();
+        let (others, senders): (Vec<_>, Vec<_>) =
+            joined.into_iter().map(|(get, sender, _wait)| (get, sender)).unzip();
         let all = [get.clone()].into_iter().chain(others).map(Operation::from).collect();
         let batch = Batch { then: all, ..Batch::default() };
         let result = query(&self.loaded, batch, self.is_serializable).await;

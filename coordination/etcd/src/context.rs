@@ -5,12 +5,14 @@
 
 use std::sync::Arc;
 
+use coordination_client::Trail;
+
 use crate::admission::ConnectionQueues;
 use crate::auth::needs::Need;
 use crate::auth::{Caller, Permit};
 use crate::deadline::Deadline;
 use crate::front::Front;
-use crate::metrics::waits::Waits;
+use crate::stages::{Stage, Stages, Wait};
 
 /// The front end, as one call or one job of its own may use it.
 #[derive(Clone)]
@@ -20,13 +22,15 @@ pub(crate) struct Context {
     deadline: Deadline,
     /// Those of the caller's connection.
     queues: Option<ConnectionQueues>,
-    /// Those of the call, if it is one.
-    waits: Option<Waits>,
+    /// Where the call's waits are counted. The front end's own work has none.
+    stages: Option<Stages>,
+    /// Where the ids of the call's requests are noted for the debug log.
+    trail: Trail,
 }
 
 impl Context {
     pub(crate) fn new(front: Arc<Front>, permit: Arc<Permit>, deadline: Deadline) -> Context {
-        Context { front, permit, deadline, queues: None, waits: None }
+        Context { front, permit, deadline, queues: None, stages: None, trail: Trail::default() }
     }
 
     pub(crate) fn waiting_in(self, queues: ConnectionQueues) -> Context {
@@ -37,13 +41,28 @@ impl Context {
         self.queues.as_ref().unwrap_or(&self.front.own_queues)
     }
 
-    pub(crate) fn adding_waits_to(self, waits: Waits) -> Context {
-        Context { waits: Some(waits), ..self }
+    pub(crate) fn observed_by(self, stages: Stages, trail: Trail) -> Context {
+        Context { stages: Some(stages), trail, ..self }
+    }
+
+    /// The call's time counts for `stage` until the result is dropped.
+    pub(crate) fn enter(&self, stage: Stage) -> Option<Wait> {
+        self.stages.as_ref().map(|stages| stages.enter(stage))
+    }
+
+    /// Runs a wait for a turn or for memory.
+    pub(crate) async fn wait_in_queue<F: Future>(&self, wait: F) -> F::Output {
+        let _wait = self.enter(Stage::Queue);
+        wait.await
+    }
+
+    pub(crate) fn trail(&self) -> Trail {
+        self.trail.clone()
     }
 
     /// Runs a wait that is no sign of a slow cluster, so that the call's latency leaves it out.
     pub(crate) async fn wait_on_purpose<F: Future>(&self, wait: F) -> F::Output {
-        let _wait = self.waits.as_ref().map(Waits::begin);
+        let _wait = self.enter(Stage::OnPurpose);
         wait.await
     }
 

@@ -34,6 +34,7 @@ use crate::limits::{PROBE_INTERVAL, RETRY_PAUSE, USAGE_TIMEOUT};
 use crate::messages::{Header, HeaderResponse};
 use crate::metrics::Metrics;
 use crate::refusals::Refusals;
+use crate::slow_calls::SlowCalls;
 use crate::watch::Hub;
 use crate::{Options, Settings, locked};
 
@@ -76,6 +77,7 @@ pub(crate) struct Front {
     pub(crate) metrics: Metrics,
     pub(crate) refusals: Refusals,
     pub(crate) access_log: AccessLog,
+    pub(crate) slow_calls: SlowCalls,
     pub(crate) member_id: u64,
     /// The name in the member list, if the operator has chosen one.
     pub(crate) member_name: OnceLock<String>,
@@ -125,6 +127,7 @@ impl Front {
             metrics: Metrics::new(),
             refusals: Refusals::new(&options),
             access_log: AccessLog::new(options.warn),
+            slow_calls: SlowCalls::default(),
             last_usage: Mutex::default(),
             usage_turn: Semaphore::new(1),
             stopping: watch::Sender::new(false),

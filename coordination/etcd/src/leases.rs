@@ -26,6 +26,7 @@ use crate::messages::{
     Empty, HeaderResponse, LeaseGrantRequest, LeaseLeasesResponse, LeaseNumber, LeaseResponse,
     LeaseTimeToLiveRequest,
 };
+use crate::stages::Stage;
 
 /// The leases under which front ends follow the space. Lists leave them out.
 pub(crate) const OWN_LEASES: Range<LeaseId> = -(3 << 61)..-(3 << 61) + (1 << 48);
@@ -127,10 +128,12 @@ pub(crate) async fn time_to_live(
     let mut many = Vec::new();
     if is_too_long(&reply) {
         let space = context.unchecked_space();
+        let reading = context.enter(Stage::Reading);
         many = match Box::pin(context.while_answered(space.lease_keys(id))).await {
             Err(Error::Refused(Refusal::Expired(_))) => Vec::new(),
             all => all.map_err(failed)?,
         };
+        drop(reading);
         reply = show(false).await?;
     }
     let (answer, lease) = read(&context.front, id, reply)?;

@@ -16,6 +16,7 @@
 //! | `snapshot` | the space as a file that etcd restores |
 //! | `moving` | a client of a real etcd, for a take-over |
 //! | `health`, `metrics`, `alarms`, `refusals`, `access_log` | what the operator sees |
+//! | `stages`, `slow_calls` | where a call's time goes, and the warning if it is slow |
 //! | `deadline`, `ages` | how long a caller waits, and how long a compaction does |
 //! | `budget`, `admission` | the memory that programs may take, and whose work goes first |
 //! | `bundles` | reads that share a query |
@@ -55,7 +56,9 @@ mod refusals;
 #[cfg(test)]
 mod samples;
 mod server;
+mod slow_calls;
 mod snapshot;
+mod stages;
 mod version;
 mod watch;
 
@@ -100,6 +103,8 @@ pub struct Settings {
     pub memory_budget: u64,
     /// The version that it reports. Nothing else depends on it.
     pub etcd_version: EtcdVersion,
+    /// A call with one answer that takes longer, without its deliberate waits, gets a warning.
+    pub slow_call: Duration,
 }
 
 impl Default for Settings {
@@ -112,6 +117,7 @@ impl Default for Settings {
             requires_auth: false,
             memory_budget: 2 << 30,
             etcd_version: EtcdVersion::default(),
+            slow_call: Duration::from_millis(300),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use coordination_client::Trail;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use prost::Message;
@@ -21,7 +22,7 @@ use crate::front::Front;
 use crate::json::{self, Json};
 use crate::limits::{MAX_REQUEST_BYTES, RETRY_PAUSE};
 use crate::messages::Empty;
-use crate::metrics::waits::Waits;
+use crate::stages::{Stage, Stages};
 use crate::{elections, health, kv, leases, maintenance, snapshot, watch};
 
 impl Format {
@@ -46,7 +47,8 @@ pub(crate) struct Call {
     pub(crate) urls: Vec<String>,
     pub(crate) place: Arc<OwnedSemaphorePermit>,
     pub(crate) queues: ConnectionQueues,
-    pub(crate) waits: Waits,
+    pub(crate) stages: Stages,
+    pub(crate) trail: Trail,
     /// A stream of one renewal. After most errors in it, Patroni 3 demotes its primary at once.
     pub(crate) is_patroni_renewal: bool,
 }
@@ -74,7 +76,12 @@ impl Call {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         match method {
-            Method::Single(answer) => answer(self, only(requests).await?).await,
+            Method::Single(answer) => {
+                let receiving = self.stages.enter(Stage::Receiving);
+                let request = only(requests).await?;
+                drop(receiving);
+                answer(self, request).await
+            }
             Method::Duplex(answer) => Ok(self.stream(answer(&self, requests))),
         }
     }
@@ -82,7 +89,7 @@ impl Call {
     fn context(&self, need: Need) -> Context {
         Context::new(self.front.clone(), Permit::new(self.caller.clone(), need), self.deadline)
             .waiting_in(self.queues.clone())
-            .adding_waits_to(self.waits.clone())
+            .observed_by(self.stages.clone(), self.trail.clone())
     }
 
     fn encode_all(&self, answers: Messages<impl Answer>) -> Messages<Encoded> {

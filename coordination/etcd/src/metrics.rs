@@ -6,7 +6,6 @@ pub(crate) mod calls;
 mod process;
 mod proposals;
 pub(crate) mod servers;
-pub(crate) mod waits;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -205,7 +204,7 @@ fn write_access(page: &mut Page, front: &Front, expiries: &Expiries) -> fmt::Res
     )?;
     page.family(
         ("difato_etcd_access_events_total", MetricType::Counter),
-        "Failed logins, denials and changes of users",
+        "Logins, denials and changes of users",
         front.access_log.totals().map(|(kind, it)| (vec![("kind", kind)], it.all as f64)),
     )?;
     page.family(

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
+use shared_registers::details;
 use shared_registers::lines::Lines;
 
 use super::lock::is_locked;
@@ -97,6 +98,8 @@ fn serve(
     let mut log_is_open = true;
     let mut second_ends = Instant::now();
     let mut floods = 0;
+    // An operator who has asked for debug lines gets all that a correct guest writes.
+    let kept_per_second = if details::are_wanted() { LOG_BURST_BYTES } else { LOG_BYTES_KEPT };
     loop {
         let spent = [requests >= REQUESTS_PER_SECOND, bytes >= LOG_BYTES_PER_SECOND];
         if Instant::now() >= second_ends {
@@ -107,7 +110,7 @@ fn serve(
             requests = 0;
             bytes = 0;
             second_ends = Instant::now() + Duration::from_secs(1);
-            log.room = LOG_BURST_BYTES.min(log.room + LOG_BYTES_KEPT);
+            log.room = LOG_BURST_BYTES.min(log.room + kept_per_second);
             continue;
         }
         let control = desk.as_ref().filter(|_| !spent[0]).map(|desk| desk.grants.control.as_fd());

@@ -7,9 +7,10 @@ use protocol::lanes::is_lane;
 use protocol::messages::{OrderMessage, Status, ToClient, ToGuest, ToServer};
 use protocol::trace::Moment;
 use shared_registers::crypto::Digest;
+use shared_registers::details::Tag;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 
-use super::Guest;
+use super::{Guest, details};
 use crate::connections::{Cost, Message};
 use crate::limits::{
     MESSAGES_PER_TURN, PIECES_PER_TURN, RATE_BURST, ROOM_PAUSE, SIGNATURES_PER_TURN,
@@ -30,6 +31,7 @@ impl Guest<'_> {
                 if let Some(order) = self.connections.next_request(token)
                     && let Err(until) = self.check_limits(order)
                 {
+                    tracing::debug!("delays {}: its client is at a limit", Tag(order.id));
                     self.counters.rests += 1;
                     rests = Some(until);
                     break;
@@ -86,7 +88,10 @@ impl Guest<'_> {
             // The host is of an older release. The client will resend it with its own signature.
             Message::Client(_, ToServer::Order(order))
             | Message::Guest(_, ToGuest::Forward(order))
-                if !order.path().is_empty() && !self.registers.files.takes_paths() => {}
+                if !order.path().is_empty() && !self.registers.files.takes_paths() =>
+            {
+                tracing::debug!("dropped {}: the host knows no shared signatures", Tag(order.id));
+            }
             Message::Query(client, query) => self.handle_query(token, client, &query),
             Message::Status => self.answer_status(token, false),
             Message::BriefStatus => self.answer_status(token, true),
@@ -98,14 +103,19 @@ impl Guest<'_> {
     }
 
     fn handle_guest(&mut self, token: Token, from: ServerId, message: ToGuest) -> Receipt {
+        let mut request = None;
         match &message {
             // A correct guest checks signatures before it forwards, so ignore a source of
             // forgeries.
             ToGuest::Forward(order) if order.is_signed() && !self.may_forward(from) => {
+                tracing::debug!("dropped {}: server {from} forwards forgeries", Tag(order.id));
                 self.counters.forwards_unheard += 1;
                 return Receipt::Other;
             }
-            ToGuest::Forward(_) => self.counters.forwards_received += 1,
+            ToGuest::Forward(order) => {
+                self.counters.forwards_received += 1;
+                request = Some(order.id);
+            }
             // The peer will ask again.
             ToGuest::Fetch { .. } if !self.connections.has_room(token) => {
                 self.counters.pieces_dropped += 1;
@@ -114,6 +124,9 @@ impl Guest<'_> {
             _ => {}
         }
         let receipt = self.receive(Event::Guest(token, from, message));
+        if let Some(id) = request {
+            details::received(id, "another guest", receipt);
+        }
         if receipt == Receipt::Forged {
             self.forgeries.take(self.now, from.index());
         }
@@ -148,6 +161,9 @@ impl Guest<'_> {
             _ => {}
         }
         let receipt = self.receive(Event::Client(token, client, message));
+        if let Some(id) = request {
+            details::received(id, "its client", receipt);
+        }
         if matches!(receipt, Receipt::Useless | Receipt::Forged) {
             self.useless.take(self.now, client.index());
         }

@@ -9,11 +9,12 @@ use protocol::queries::NamedAnswer;
 use protocol::replica::Replica;
 use protocol::trace::Moment;
 use protocol::transfer;
+use shared_registers::details::Tag;
 use shared_registers::ids::{ClientId, Micros, OrderNumber, Seq};
 use shared_registers::record::Record;
 
 use super::report::{Observations, Transfer, log_note};
-use super::{Clock, Guest};
+use super::{Clock, Guest, details};
 use crate::bell::Doorbell;
 use crate::connections::Connections;
 use crate::net::{Poll, Token};
@@ -80,7 +81,10 @@ impl Driver for Io<'_> {
                 let sent = self.connections.send_frame(token, &ServerFrame::Private);
                 self.counters.dropped_replies += u64::from(sent.is_none());
             }
-            Action::Forward(to, order) => self.peers.forward(to, order, self.counters),
+            Action::Forward(to, order) => {
+                tracing::debug!("forwards {} to server {to}", Tag(order.id));
+                self.peers.forward(to, order, self.counters);
+            }
             Action::Ask(source, question) => self.peers.ask(source, &question),
             Action::Piece(token, piece) => self.send_piece(token, &piece),
             Action::StoredPiece(token, digest, from) => {
@@ -144,6 +148,7 @@ impl Driver for Io<'_> {
 impl Watch for Io<'_> {
     fn before(&mut self, record: &Record<'_>) {
         self.trace.read(record);
+        details::reading(record);
         #[cfg(feature = "faulty-guest")]
         self.connections.faulty.decoys.on_record(record);
     }
@@ -154,11 +159,23 @@ impl Watch for Io<'_> {
         let delivered = replica.last_delivered();
         let has_executed = std::mem::replace(self.last_timed, delivered) != delivered;
         if has_executed || results.peek().is_some() {
-            self.trace.delivered(results);
+            if details::are_on() {
+                let results: Vec<_> =
+                    results.inspect(|result| details::committed(result)).collect();
+                self.trace.delivered(results.into_iter());
+            } else {
+                self.trace.delivered(results);
+            }
             // The application ran, and may have taken any amount of time.
             *self.now = self.clock.now();
         }
         *self.now
+    }
+
+    fn on_held(&mut self, answers: Results<'_, '_>) {
+        if details::are_on() {
+            answers.for_each(details::held);
+        }
     }
 }
 
@@ -189,12 +206,15 @@ impl Io<'_> {
         let mut tokens = std::mem::take(self.route);
         self.connections.routes.route_answer(client, message, &mut tokens);
         self.counters.dropped_replies += u64::from(tokens.is_empty());
+        let mut is_sent = false;
         for token in tokens.drain(..) {
             let short = self.connections.routes.shortened(token, message);
             if self.reply(token, short.as_ref().unwrap_or(message)) {
                 self.trace.on_sealed(client, message);
+                is_sent = true;
             }
         }
+        details::answered(client, message, is_sent);
         *self.route = tokens;
         if let Some(id) = replied(client, message) {
             self.observed.timing.on_reply(id, *self.now);

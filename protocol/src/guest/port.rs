@@ -35,6 +35,10 @@ pub trait Watch {
         now
     }
 
+    /// Called after [`Self::after`], with those of its results that wait for the disks.
+    #[doc(hidden)]
+    fn on_held(&mut self, _: Results<'_, '_>) {}
+
     /// Called when the guest's own votes have committed a batch (P8), or it tries to go on after a
     /// pause (U14). [`Self::after`] follows.
     fn on_own_votes(&mut self) {}
@@ -294,6 +298,7 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
             let began = self.now;
             self.now = watch.after(began, replica, actions);
             replica.on_step_timed(began, self.now);
+            watch.on_held(&mut self.guest.held.just_held());
         }
     }
 

@@ -28,7 +28,7 @@ Environment (a flag overrides its variable):
   DIFATO_TIMEOUT  how long `send` waits for an answer
   DIFATO_ID       the server id of `host-agent`, `guest-replica` and `guard`
   DIFATO_KEYS     the file of `cluster save-keys`, for `cluster change` and its steps
-  DIFATO_LOG      what servers log: error, warn, info, debug, trace or off";
+  DIFATO_LOG      what servers and clients log: error, warn, info, debug, trace or off";
 
 /// The value of a variable, unless it is unset or empty.
 pub fn value(name: impl AsRef<OsStr>) -> Option<OsString> {

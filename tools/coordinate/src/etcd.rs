@@ -6,6 +6,7 @@
 //! | [`args`], `command_line`, `yaml` | read the command line and etcd's configuration file |
 //! | `sources` | picks one value from flags, file and variables |
 //! | `settings` | checks the values |
+//! | `logging` | the level of the log, and which calls are slow |
 //! | `users_note` | remembers for a restore that the space had users |
 //! | `wanted_space` | compares them with the space |
 //! | [`import`], `export`, `reset_root`, `takeover` | the subcommands |
@@ -16,6 +17,7 @@ mod export;
 mod flags;
 pub mod import;
 mod limits;
+mod logging;
 mod reset_root;
 mod settings;
 mod sources;
@@ -77,7 +79,10 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
         return run_subcommand(args, command).await;
     }
     let mut hangup = signal(SignalKind::hangup()).context("cannot listen for signals")?;
-    let mut settings = Settings::new(&Sources::read(&args.flags.0, env::vars_os())?)?;
+    let sources = Sources::read(&args.flags.0, env::vars_os())?;
+    let mut settings = Settings::new(&sources)?;
+    settings.front.slow_call =
+        logging::start(&sources, settings.front.slow_call, &mut settings.notes);
     let dir = args.target.dir()?;
     cluster_tools::fit::fit_if_due(&dir).await;
     let mut config = Config::load(&dir, args.target.client)?;

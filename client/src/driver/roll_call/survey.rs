@@ -13,7 +13,7 @@ use std::time::Duration;
 use shared_registers::crypto::ClusterId;
 use tokio::time::Instant;
 
-use super::{Canary, Driver, Presence, is_broken};
+use super::{Canary, Driver, Presence, confirmed, is_broken};
 use crate::Client;
 
 /// How long a server that was asked may send no byte. Its answer can be behind long messages.
@@ -29,6 +29,21 @@ pub struct Survey {
     pub absences: Vec<Option<&'static str>>,
     /// The term that `f + 1` servers are in, if there is one.
     pub term: Option<u64>,
+    /// What may delay a request. `None` unless `f + 1` servers answer.
+    pub delays: Option<Delays>,
+}
+
+/// Measures that may explain a slow request.
+#[derive(Clone, Debug, Default)]
+pub struct Delays {
+    /// The time in which `f + 1` servers can answer a question that needs no disk and no ordering.
+    /// Each counts with its quickest recent answer, so that a busy moment does not pass for a slow
+    /// network.
+    pub round_trip: Duration,
+    /// The longest sync that `f + 1` servers wait for, on their own disks or in their quorum.
+    pub confirmed_sync: Duration,
+    /// By server: the longest recent sync that it reports of its own disk.
+    pub own_syncs: Vec<Duration>,
 }
 
 /// What is known of each server, by id. `None` for a server that is not connected.
@@ -83,6 +98,19 @@ fn term(servers: &Servers, f: usize, now: Instant) -> Option<u64> {
     terms.iter().copied().filter(is_agreed).max()
 }
 
+fn delays(servers: &Servers, f: usize, now: Instant) -> Option<Delays> {
+    let present = || servers.iter().flatten().copied().filter(|server| !server.is_silent(now));
+    let quickest = |server: &Presence| server.round_trips.into_iter().flatten().min();
+    let mut round_trips: Vec<_> = present().filter_map(quickest).collect();
+    round_trips.sort_unstable();
+    let own_sync = |server: &Option<&Presence>| server.map(|server| server.own_sync_time);
+    Some(Delays {
+        round_trip: *round_trips.get(f)?,
+        confirmed_sync: confirmed(present(), f, now)?,
+        own_syncs: servers.iter().map(|server| own_sync(server).unwrap_or_default()).collect(),
+    })
+}
+
 impl Driver {
     fn survey(&mut self, now: Instant) -> Survey {
         self.ask_for_statuses(now);
@@ -93,6 +121,7 @@ impl Driver {
             generation: self.config.cluster,
             absences: (0..servers.len()).map(|id| absence(&servers, id, f, now)).collect(),
             term: term(&servers, f, now),
+            delays: delays(&servers, f, now),
         }
     }
 }
@@ -117,7 +146,11 @@ mod tests {
     fn saying(reached_hosts: u64, term: u64) -> Presence {
         let counters = vec![("host_connected_to".into(), reached_hosts)];
         let mut server = Presence { unanswered: 1, ..Presence::default() };
-        server.hear(&Status { host_up: true, term: Term(term), counters, ..Status::default() }, 1);
+        server.hear(
+            &Status { host_up: true, term: Term(term), counters, ..Status::default() },
+            1,
+            Instant::now(),
+        );
         server
     }
 
@@ -155,6 +188,20 @@ mod tests {
             assert_eq!(agreed(&[7, 0, 7]), Some(7));
             assert_eq!(agreed(&[7, 0]), None);
         });
+    }
+
+    #[test]
+    fn neither_one_slow_server_nor_one_slow_answer_passes_for_a_slow_network() {
+        let round_trip_ms = |servers: [[u64; 3]; 3]| {
+            let servers = servers.map(|times| Presence {
+                round_trips: times.map(|ms| Some(Duration::from_millis(ms))),
+                ..saying(0b111, 0)
+            });
+            let delays = delays(&servers.each_ref().map(Some), 1, Instant::now());
+            delays.unwrap().round_trip.as_millis()
+        };
+        assert_eq!(round_trip_ms([[900; 3], [800, 2, 700], [1; 3]]), 2);
+        assert_eq!(round_trip_ms([[400; 3], [0; 3], [500; 3]]), 400);
     }
 
     #[test]

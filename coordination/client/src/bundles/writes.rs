@@ -16,10 +16,13 @@ use tokio::task::yield_now;
 use crate::large::UNKNOWN;
 use crate::limits::{BUNDLE_BYTES, BUNDLE_PROBE_INTERVAL, WAITING_WRITES, WRITES_PER_BUNDLE};
 use crate::transport::{Payload, Place, Replied};
-use crate::{Batch, Bytes, Coordination, Error, Result, Space, locked};
+use crate::{Batch, Bytes, Coordination, Error, Result, Space, Trail, locked};
 
-/// It gets `None` if its write has not run, and must be sent alone.
-type Caller = oneshot::Sender<Option<Result<Replied>>>;
+struct Caller {
+    /// It gets `None` if its write has not run, and must be sent alone.
+    reply: oneshot::Sender<Option<Result<Replied>>>,
+    trail: Trail,
+}
 
 #[derive(Default)]
 struct Bundle {
@@ -55,7 +58,7 @@ fn take_bundles(waiting: &mut mpsc::Receiver<(Bytes, Caller)>) -> Vec<Bundle> {
     let all = (0..WAITING_WRITES).map_while(|_| waiting.try_recv().ok());
     let mut bundles = Vec::new();
     let mut open = Bundle::default();
-    for (write, caller) in all.filter(|(_, caller)| !caller.is_closed()) {
+    for (write, caller) in all.filter(|(_, caller)| !caller.reply.is_closed()) {
         if open.writes.len() == WRITES_PER_BUNDLE || open.bytes + write.len() > BUNDLE_BYTES {
             bundles.push(std::mem::take(&mut open));
         }
@@ -101,7 +104,8 @@ impl Coordination {
             writes.runtime.spawn(self.clone().send_waiting(receiver));
             sender
         });
-        let (caller, reply) = oneshot::channel();
+        let (sender, reply) = oneshot::channel();
+        let caller = Caller { reply: sender, trail: Trail::current() };
         waiting.try_send((Bytes::copy_from_slice(write), caller)).ok()?;
         Some(reply)
     }
@@ -131,13 +135,15 @@ impl Coordination {
 
     async fn start_bundle(&self, Bundle { writes, callers, bytes }: Bundle) {
         let places = self.0.driver.transport.take_places(bytes).await;
-        let wanted = writes.into_iter().zip(callers).filter(|(_, caller)| !caller.is_closed());
+        let wanted =
+            writes.into_iter().zip(callers).filter(|(_, caller)| !caller.reply.is_closed());
         let (writes, mut callers): (Vec<_>, Vec<_>) = wanted.unzip();
         let service = self.clone();
+        let trail = Trail::joined(callers.iter().map(|caller| caller.trail.clone()));
         tokio::spawn(async move {
             let order = async {
                 let _places = places?;
-                service.order_bundle(writes).await
+                trail.follow(service.order_bundle(writes)).await
             };
             let replies = tokio::select! {
                 biased;
@@ -147,12 +153,12 @@ impl Coordination {
             match replies {
                 Ok(replies) => {
                     for (caller, reply) in callers.into_iter().zip(replies) {
-                        let _ = caller.send(reply.map(Ok));
+                        let _ = caller.reply.send(reply.map(Ok));
                     }
                 }
                 Err(error) => {
                     for caller in callers {
-                        let _ = caller.send(Some(Err(error.clone())));
+                        let _ = caller.reply.send(Some(Err(error.clone())));
                     }
                 }
             }
@@ -179,6 +185,6 @@ impl Coordination {
 
 async fn all_gone(callers: &mut [Caller]) {
     for caller in callers {
-        caller.closed().await;
+        caller.reply.closed().await;
     }
 }

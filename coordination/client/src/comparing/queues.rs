@@ -17,7 +17,7 @@ use super::chain::Chain;
 use super::value_tests;
 use crate::limits::{CHAINED_BATCHES, KNOWN_QUEUES, STALE_VERDICTS};
 use crate::transport::{Place, Replied};
-use crate::{Batch, Error, Request, Result, Space, SpaceKey, SpaceRequest, Test, locked};
+use crate::{Batch, Error, Request, Result, Space, SpaceKey, SpaceRequest, Test, Trail, locked};
 
 /// One batch, with its caller.
 struct Call {
@@ -31,6 +31,7 @@ struct Call {
     /// Its outdated verdicts, since it was last tried by reads alone.
     stale: u32,
     caller: oneshot::Sender<Result<Replied>>,
+    trail: Trail,
 }
 
 impl Call {
@@ -46,20 +47,22 @@ impl Call {
     async fn read(&mut self) -> Option<Result<Replied>> {
         self.stale = 0;
         let place = self.place_of_requests();
+        let read = self.space.read_at_one_revision(&self.key, &self.batch, place);
         tokio::select! {
             biased;
             () = self.caller.closed() => Some(Err(Error::Cancelled)),
-            read = self.space.read_at_one_revision(&self.key, &self.batch, place) => read.transpose(),
+            read = self.trail.clone().follow(read) => read.transpose(),
         }
     }
 
     async fn send(&mut self, decided: SpaceRequest) -> Result<Replied> {
         let mut request = Request::Space(self.space.name().into(), decided);
         let place = self.place_of_requests();
+        let send = self.space.send_and_open(&self.key, &mut request, place);
         tokio::select! {
             biased;
             () = self.caller.closed() => Err(Error::Cancelled),
-            result = self.space.send_and_open(&self.key, &mut request, place) => result,
+            result = self.trail.clone().follow(send) => result,
         }
     }
 
@@ -279,6 +282,7 @@ impl Space {
         let call = Box::new(Call {
             space: self.clone(),
             key: key.clone(),
+            trail: Trail::current(),
             tests: value_tests(&batch),
             batch,
             place,

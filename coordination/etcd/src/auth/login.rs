@@ -53,6 +53,9 @@ pub(crate) async fn authenticate(
             && loaded.policy.is_enabled
         {
             let token = loaded.token_key.issue(&request.name, &now.salt, tokens::now());
+            context.front.access_log.note(Kind::Login, || {
+                format!("login as {} by {}", quoted(&request.name), context.permit().caller())
+            });
             return Ok(AuthenticateResponse { header: context.front.header(revision), token });
         }
     }

@@ -24,6 +24,7 @@ use crate::limits::{
     REQUEST_TIMEOUT, RETRY_PAUSE, SLOW_ORDER_TIME, SMALL_WRITE_BYTES, UNSEEN_BYTES_PER_WRITE,
     WAKE_PAUSES,
 };
+use crate::stages::Stage;
 
 impl Context {
     /// Runs a request. The service's refusal is in the reply.
@@ -32,7 +33,8 @@ impl Context {
         if request.only_reads() {
             let loaded = self.grant().await?.loaded;
             let query = async {
-                let _permit = self.front.admission.take(self.queues(), Slot::Query, 1).await;
+                let turn = self.front.admission.take(self.queues(), Slot::Query, 1);
+                let _permit = self.wait_in_queue(turn).await;
                 loaded.space.query(&request).await
             };
             if let Some(result) = self.in_time(&mut sent, query).await {
@@ -107,6 +109,7 @@ impl Context {
             return Ok(false);
         }
         self.order(SpaceRequest::Show, sent).await?;
+        let _wait = self.enter(Stage::Reading);
         for pause in WAKE_PAUSES {
             sleep(pause).await;
             if self.in_time(&mut sent, self.front.space.query(&SpaceRequest::Show)).await.is_some()
@@ -140,6 +143,7 @@ impl Context {
     /// Q7: busy servers decline a query, and take it again soon. So this asks again for up to half
     /// the time that ordering takes, which on slow disks is several syncs.
     async fn query_page(&self, pages: &mut Pages, get: &Get) -> Option<Found> {
+        let _wait = self.enter(Stage::Reading);
         let end = Instant::now() + PAGE_PATIENCE.min(self.front.admission.order_time() / 2);
         let mut pause = PAGE_PAUSE;
         loop {
@@ -166,7 +170,8 @@ impl Context {
             }
             _ => 0,
         };
-        let credit = if writes > 0 { self.front.hub.pace(writes).await } else { None };
+        let credit =
+            if writes > 0 { self.wait_in_queue(self.front.hub.pace(writes)).await } else { None };
         let (ordered, mut freeze) = (Instant::now(), Freeze::none());
         let comparing_end = self.deadline().end_of_comparing(asked).into_std();
         let pending = self.front.metrics.proposals.begin();
@@ -243,6 +248,7 @@ impl Context {
         query: impl Future<Output = Option<T>>,
     ) -> Option<T> {
         let admission = &self.front.admission;
+        let _wait = self.enter(Stage::Reading);
         let mut query = pin!(query);
         loop {
             match self.front.before(*sent + QUERY_TIMEOUT, query.as_mut()).await {
@@ -257,8 +263,10 @@ impl Context {
     pub(crate) async fn await_answer<T>(
         &self,
         sent: Instant,
-        mut answer: Pin<&mut impl Future<Output = Result<T, Error>>>,
+        answer: Pin<&mut impl Future<Output = Result<T, Error>>>,
     ) -> Result<T, Error> {
+        let _wait = self.enter(Stage::Ordering);
+        let mut answer = pin!(self.trail().follow(answer));
         if let Some(answer) = self.front.before(sent + REQUEST_TIMEOUT, answer.as_mut()).await {
             return answer.inspect_err(|error| self.front.note_key_problem(error));
         }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coordination_client::limits::LEASES_PER_BUNDLE;
-use coordination_client::{Error, LeaseId, Reply, Space, SpaceRequest};
+use coordination_client::{Error, LeaseId, Reply, Space, SpaceRequest, Trail};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::yield_now;
@@ -35,6 +35,8 @@ struct Bundle {
     /// With the policy's stamp and the user's ranges.
     space: Space,
     ids: Mutex<Vec<LeaseId>>,
+    /// The callers that want to know the ids of its requests.
+    trails: Mutex<Vec<Trail>>,
     replies: watch::Sender<Option<Replies>>,
 }
 
@@ -95,6 +97,7 @@ impl Bundling {
                     _loaded: grant.loaded.clone(),
                     space: grant.space(&SpaceRequest::Keep(0))?.into_owned(),
                     ids: Mutex::default(),
+                    trails: Mutex::default(),
                     replies: watch::Sender::new(None),
                 });
                 open.insert(identity, bundle.clone());
@@ -105,6 +108,7 @@ impl Bundling {
         let mut all = locked(&bundle.ids);
         let indexes = all.len()..all.len() + ids.len();
         all.extend(ids);
+        locked(&bundle.trails).push(context.trail());
         Ok(Joined { loaded: grant.loaded, indexes, replies: bundle.replies.subscribe() })
     }
 
@@ -158,5 +162,7 @@ async fn send(front: Arc<Front>, bundle: Arc<Bundle>, delay: Duration) {
         turn = bundling.in_flight.acquire() => turn,
         () = bundle.replies.closed() => return,
     };
-    bundle.replies.send_replace(Some(bundling.order(&front, &bundle.space, ids).await));
+    let trail = Trail::joined(std::mem::take(&mut *locked(&bundle.trails)));
+    let replies = trail.follow(bundling.order(&front, &bundle.space, ids)).await;
+    bundle.replies.send_replace(Some(replies));
 }

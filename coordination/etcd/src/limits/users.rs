@@ -29,5 +29,7 @@ pub(crate) const MAX_TOKENS: usize = 100_000;
 pub(crate) const TOKEN_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// Lines that each kind of failed access gets in a [`WARNING_INTERVAL`](super::WARNING_INTERVAL).
 pub(crate) const LOGGED_DENIALS: u64 = 10;
+/// The same for logins that succeed. Many programs log in at once after a restart.
+pub(crate) const LOGGED_LOGINS: u64 = 50;
 /// The same for changes of users and roles, of which a script makes many.
 pub(crate) const LOGGED_USER_CHANGES: u64 = 500;

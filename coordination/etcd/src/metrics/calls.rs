@@ -7,11 +7,10 @@ use prometheus_client::encoding::EncodeMetric;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram::Histogram;
-use tokio::time::Instant;
 use tonic::Code;
 
-use super::waits::Waits;
 use super::{Labels, Page};
+use crate::stages::Stages;
 
 const UNARY: &str = "unary";
 const STREAM: &str = "server_stream";
@@ -122,6 +121,11 @@ impl Counts {
         self.service == AUTH
     }
 
+    /// Whether a call has one request and one answer. A stream may rightly last for days.
+    pub(crate) fn is_unary(&self) -> bool {
+        self.kind == UNARY
+    }
+
     fn labels(&self) -> Labels<'static> {
         vec![("grpc_method", self.name), ("grpc_service", self.service), ("grpc_type", self.kind)]
     }
@@ -154,12 +158,7 @@ impl Calls {
     pub(crate) fn start(&self, path: &str) -> Option<Tally> {
         let counts = self.0.iter().find(|counts| counts.has(path))?.clone();
         counts.started.inc();
-        Some(Tally {
-            counts,
-            began: Instant::now(),
-            waits: Waits::default(),
-            code: OnceLock::new(),
-        })
+        Some(Tally { counts, stages: Stages::start(), code: OnceLock::new() })
     }
 
     pub(super) fn write(&self, page: &mut Page) -> fmt::Result {
@@ -201,8 +200,7 @@ impl Calls {
 /// One call. Dropping it counts its end: as cancelled, unless it was given a code.
 pub(crate) struct Tally {
     pub(crate) counts: Arc<Counts>,
-    began: Instant,
-    pub(crate) waits: Waits,
+    pub(crate) stages: Stages,
     code: OnceLock<Code>,
 }
 
@@ -211,12 +209,20 @@ impl Tally {
     pub(crate) fn end(&self, code: Code) {
         self.code.get_or_init(|| code);
     }
+
+    fn code(&self) -> usize {
+        *self.code.get().unwrap_or(&Code::Cancelled) as usize
+    }
+
+    /// The call's result, as the metrics name it.
+    pub(crate) fn result(&self) -> &'static str {
+        CODES[self.code()]
+    }
 }
 
 impl Drop for Tally {
     fn drop(&mut self) {
-        self.counts.handled[*self.code.get().unwrap_or(&Code::Cancelled) as usize].inc();
-        let worked = self.began.elapsed().saturating_sub(self.waits.total());
-        self.counts.seconds.observe(worked.as_secs_f64());
+        self.counts.handled[self.code()].inc();
+        self.counts.seconds.observe(self.stages.spent().latency().as_secs_f64());
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::metrics::MetricType::Counter;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::Page;
 use crate::front::Front;
@@ -111,7 +111,8 @@ pub(crate) async fn follow(front: Arc<Front>) {
             servers.note_term(&survey.generation.0, survey.term);
             servers.note_absences(&survey.absences)
         };
-        lines.iter().for_each(|line| (front.options.warn)(line));
+        let slow_call = front.slow_calls.on_survey(survey.delays.as_ref(), Instant::now());
+        lines.iter().chain(&slow_call).for_each(|line| (front.options.warn)(line));
         sleep(SURVEY_INTERVAL).await;
     }
 }

@@ -1,11 +1,14 @@
-//! Runs a call, counts it, and logs it if a limit or the policy refuses it.
+//! Runs a call, counts it, and logs it: at the debug level always, and otherwise if it is slow, or if
+//! a limit or the policy refuses it.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
+use coordination_client::Trail;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tonic::{Code, Status};
+use tracing::Level;
 
 use super::intake::Received;
 use crate::auth::Caller;
@@ -15,14 +18,17 @@ use crate::front::Front;
 use crate::locked;
 use crate::methods::{Answers, Call, Method};
 use crate::metrics::calls::Tally;
-use crate::metrics::waits::Waits;
 use crate::refusals::key;
+use crate::stages::Stages;
 
 /// What is known of a call, from its first header to its end.
 pub(super) struct Record {
     pub(super) front: Arc<Front>,
     pub(super) format: Format,
     pub(super) received: Mutex<Received>,
+    pub(super) trail: Trail,
+    /// Set once the call's headers are read.
+    pub(super) caller: OnceLock<Caller>,
     tally: Tally,
     /// The only request, or the beginning of one that was too large to read.
     request: OnceLock<Bytes>,
@@ -37,13 +43,24 @@ impl Record {
             front: front.clone(),
             format,
             received,
+            trail: if tracing::enabled!(Level::DEBUG) { Trail::begin() } else { Trail::default() },
+            caller: OnceLock::new(),
             tally,
             request: OnceLock::new(),
         }))
     }
 
-    pub(super) fn waits(&self) -> Waits {
-        self.tally.waits.clone()
+    pub(super) fn stages(&self) -> &Stages {
+        &self.tally.stages
+    }
+
+    /// The method, the caller, the result and the ids. An error's text could quote the request.
+    fn describe(&self) -> String {
+        let (method, result) = (self.tally.counts.name, self.tally.result());
+        let caller = self.caller.get().cloned().unwrap_or_default();
+        let tags = self.trail.tags().join(" ");
+        let requests = if tags.is_empty() { tags } else { format!(", ordered as {tags}") };
+        format!("{method} by {caller} ({result}{requests})")
     }
 
     pub(super) fn keep_request(&self, request: &Bytes) {
@@ -68,6 +85,17 @@ impl Record {
             Encoded::Whole(bytes) => bytes.len() - self.format.prefix_bytes(),
             Encoded::Long(length, _) => *length,
         });
+    }
+}
+
+/// The last clone is dropped when the call ends, also if its caller has hung up.
+impl Drop for Record {
+    fn drop(&mut self) {
+        let spent = self.stages().spent();
+        tracing::debug!("{} took {:.3?}", self.describe(), spent.total());
+        if self.tally.counts.is_unary() && spent.latency() > self.front.settings.slow_call {
+            self.front.slow_calls.note(spent, || self.describe());
+        }
     }
 }
 

@@ -123,6 +123,11 @@ impl Shared {
                 _ => {}
             }
         }
+        let is_grpc = format == Format::Protobuf;
+        // As in etcd, a certificate names the user only in gRPC.
+        let caller = Caller::new(token.or(authorization), peer.user.as_ref().filter(|_| is_grpc));
+        let caller = caller.at(peer.address);
+        record.caller.get_or_init(|| caller.clone());
         let is_urgent = URGENT.contains(&path);
         // Go's client gives up a watch at `no leader`, but with a refused key it must try again.
         let is_leaderless = !self.front.has_quorum() && !self.front.is_key_refused();
@@ -132,17 +137,12 @@ impl Shared {
         let lists = MEMBER_LIST.contains(&path);
         let urls =
             if lists { self.names.urls(authority(head).as_ref(), peer.reach) } else { Vec::new() };
-        let is_grpc = format == Format::Protobuf;
-        // As in etcd, a certificate names the user only in gRPC.
-        let caller = Caller::new(token.or(authorization), peer.user.as_ref().filter(|_| is_grpc));
-        let caller = caller.at(peer.address);
         let deadline = Deadline::new(timeout, needs_quorum);
         let deadline = if is_grpc { deadline.in_grpc() } else { deadline };
         let queues = peer.queues.clone();
         let agent = head.headers.get(USER_AGENT).map_or(&[][..], HeaderValue::as_bytes);
         let is_patroni_renewal = path == "lease/keepalive" && agent.starts_with(b"Patroni/");
         let front = self.front.clone();
-        let waits = record.waits();
         let call = Call {
             front,
             caller,
@@ -151,7 +151,8 @@ impl Shared {
             urls,
             place,
             queues,
-            waits,
+            stages: record.stages().clone(),
+            trail: record.trail.clone(),
             is_patroni_renewal,
         };
         Ok(Admitted { call, method, record, is_urgent, is_write: WRITES.contains(&path) })

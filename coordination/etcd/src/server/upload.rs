@@ -28,6 +28,7 @@ use crate::limits::{
 };
 use crate::locked;
 use crate::refusals::Limit;
+use crate::stages::Stage;
 
 struct Upload {
     body: Incoming,
@@ -116,6 +117,7 @@ impl Upload {
         // This context only waits, and sends no request.
         let permit = Permit::new(Caller::default(), Need::Nothing);
         let context = Context::new(front.clone(), permit, deadline).waiting_in(queues);
+        let _wait = self.record.stages().enter(Stage::Queue);
         let line = if bytes < BULK_BYTES { Slot::Upload } else { Slot::LargeUpload };
         let _first = context.slot(line).await?;
         let room = context.reserve(&budget.writes, bytes * REQUEST_COPIES).await?;

@@ -181,6 +181,10 @@ impl<D: Driver> Watch for ReplyingEarly<'_, D> {
         self.0.after(now, replica, results)
     }
 
+    fn on_held(&mut self, answers: Results<'_, '_>) {
+        self.0.on_held(answers);
+    }
+
     fn on_own_votes(&mut self) {
         self.0.on_own_votes();
     }

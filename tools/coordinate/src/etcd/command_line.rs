@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, Error, FromArgMatches, value_parser};
 
-use super::flags::{self, Flag, OLD_PROGRESS_INTERVAL};
+use super::flags::{self, Flag, OLD_NAMES};
 
 /// The flags that `--help` shows, each with the name of its value and its text.
 const SHOWN: &[(&str, &str, &str)] = &[
@@ -40,6 +40,12 @@ const SHOWN: &[(&str, &str, &str)] = &[
         "TIME",
         "How often an idle watch that asks for progress is told the revision [default: 5s]",
     ),
+    (
+        "log-level",
+        "LEVEL",
+        "debug logs each call, and error no slow ones [default: DIFATO_LOG, or info]",
+    ),
+    ("warning-unary-request-duration", "TIME", "Warn of calls that take longer [default: 300ms]"),
 ];
 
 /// The flags of etcd that are on the command line.
@@ -48,12 +54,12 @@ pub(crate) struct EtcdFlags(pub(super) Vec<(Flag, OsString)>);
 fn argument(flag: Flag) -> Arg {
     let arg = Arg::new(flag.name)
         .long(flag.name)
+        .aliases(OLD_NAMES.into_iter().filter(|old| flags::renamed(old) == flag.name))
         .action(ArgAction::Append)
         .allow_negative_numbers(true)
         .value_parser(value_parser!(OsString));
     let arg = match flag.name {
         "listen-client-urls" => arg.long("listen").alias(flag.name),
-        "watch-progress-notify-interval" => arg.alias(OLD_PROGRESS_INTERVAL),
         _ if flag.is_boolean => arg.num_args(0..=1).default_missing_value("true"),
         _ => arg,
     };

@@ -17,8 +17,8 @@ const TABLE: &[(Meaning, &str)] = &[
     (
         Meaning::Applied,
         "advertise-client-urls auth-token-ttl bcrypt-cost config-file listen-client-http-urls
-         listen-client-urls listen-metrics-urls max-txn-ops name version?
-         watch-progress-notify-interval",
+         listen-client-urls listen-metrics-urls log-level max-txn-ops name version?
+         warning-unary-request-duration watch-progress-notify-interval",
     ),
     // `ca-file` is from etcd 3.3. `client-cert-allowed-cn` is only in etcd's configuration file.
     (
@@ -75,9 +75,9 @@ const TABLE: &[(Meaning, &str)] = &[
         Meaning::Ignored,
         "debug? distributed-tracing-address distributed-tracing-instance-id
          distributed-tracing-sampling-rate distributed-tracing-service-name
-         enable-distributed-tracing? enable-log-rotation? enable-pprof? log-format log-level
+         enable-distributed-tracing? enable-log-rotation? enable-pprof? log-format
          log-output log-outputs log-package-levels log-rotation-config-json logger metrics
-         warning-apply-duration warning-unary-request-duration",
+         warning-apply-duration",
     ),
     (
         Meaning::Ignored,
@@ -92,7 +92,7 @@ const TABLE: &[(Meaning, &str)] = &[
          experimental-initial-corrupt-check? experimental-max-learners experimental-memory-mlock?
          experimental-peer-skip-client-san-verification? experimental-snapshot-catchup-entries
          experimental-stop-grpc-service-on-defrag? experimental-txn-mode-write-with-shared-buffer?
-         experimental-warning-apply-duration experimental-warning-unary-request-duration",
+         experimental-warning-apply-duration",
     ),
     // etcd itself accepts and ignores these.
     (
@@ -103,8 +103,14 @@ const TABLE: &[(Meaning, &str)] = &[
     ),
 ];
 
-/// The name of the progress interval before etcd 3.6.
-pub(super) const OLD_PROGRESS_INTERVAL: &str = "experimental-watch-progress-notify-interval";
+/// The names that applied flags had before etcd 3.6. The present ones lack the first word.
+pub(super) const OLD_NAMES: [&str; 2] =
+    ["experimental-watch-progress-notify-interval", "experimental-warning-unary-request-duration"];
+
+/// The present name of a flag that is in [`OLD_NAMES`].
+pub(super) fn renamed(old: &str) -> &str {
+    old.trim_start_matches("experimental-")
+}
 
 /// One flag of etcd.
 #[derive(Clone, Copy)]
@@ -126,6 +132,6 @@ pub(super) fn all() -> impl Iterator<Item = Flag> {
 }
 
 pub(super) fn find(name: &str) -> Option<Flag> {
-    let name = if name == OLD_PROGRESS_INTERVAL { "watch-progress-notify-interval" } else { name };
+    let name = if OLD_NAMES.contains(&name) { renamed(name) } else { name };
     all().find(|flag| flag.name == name)
 }

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use cluster_tools::error::bad_input;
-use cluster_tools::units::time;
 use coordination_client::limits::{LARGE_ENTRY_BYTES, MAX_SPACE_BYTES, WIDE_OPERATIONS};
 use coordination_etcd::{Address, BCRYPT_COSTS, PortSettings, TlsFiles, TlsPolicy, TlsVersion};
 
 use super::limits::PROGRESS_INTERVALS;
-use super::sources::{Given, Source, Sources};
+use super::sources::{Given, Sources};
 use super::wanted_space::WantedSpace;
 
 const DEFAULT_ADDRESS: &str = "127.0.0.1:2379";
@@ -170,14 +169,9 @@ fn addresses(sources: &Sources, name: &str) -> Result<Vec<Address>> {
 }
 
 fn progress_interval(given: &Given) -> Result<Duration> {
-    let interval = match given.text().parse() {
-        // That is how Go reads a time from YAML.
-        Ok(nanoseconds) if given.source == Source::File => Ok(Duration::from_nanos(nanoseconds)),
-        _ => time(&given.text()),
-    };
-    match interval {
-        Ok(Duration::ZERO) => Ok(DEFAULT_PROGRESS_INTERVAL),
-        Ok(interval) if PROGRESS_INTERVALS.contains(&interval) => Ok(interval),
+    match given.time() {
+        Some(Duration::ZERO) => Ok(DEFAULT_PROGRESS_INTERVAL),
+        Some(interval) if PROGRESS_INTERVALS.contains(&interval) => Ok(interval),
         _ => Err(given.invalid("expected a time from 100ms to 24h")),
     }
 }

@@ -6,6 +6,7 @@ use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Error, Result};
 use cluster_tools::error::bad_input;
@@ -51,6 +52,16 @@ impl Given {
     }
 
     /// Takes the spellings of Go and of YAML.
+    pub(super) fn time(&self) -> Option<Duration> {
+        match self.text().parse() {
+            // That is how Go reads a time from YAML.
+            Ok(nanoseconds) if self.source == Source::File => {
+                Some(Duration::from_nanos(nanoseconds))
+            }
+            _ => cluster_tools::units::time(&self.text()).ok(),
+        }
+    }
+
     pub(super) fn boolean(&self) -> Result<bool> {
         match &self.text().to_ascii_lowercase()[..] {
             "1" | "t" | "true" | "y" | "yes" | "on" => Ok(true),
