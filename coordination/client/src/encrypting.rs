@@ -6,9 +6,11 @@
 use std::sync::Arc;
 
 use coordination::encryption::{Forgery, Nonces, SpaceKey, tests_of_values};
+use coordination::level::LONG_BATCH_LEVEL;
 use coordination::{Envelope, Guard};
 use zeroize::Zeroizing;
 
+use crate::large::UNKNOWN;
 use crate::space_keys::Pin;
 use crate::switching::Kind;
 use crate::transport::{Payload, Place, Replied};
@@ -85,7 +87,28 @@ impl Space {
             matches!(inner(&mut request), SpaceRequest::Delete).then(|| self.with_key(None));
         let space = keyless.as_ref().unwrap_or(self);
         let kind = self.kind_in_line(inner(&mut request), place);
-        space.with_present_key(kind, |key| self.send_with(key, &request, place)).await
+        let result = space.with_present_key(kind, |key| self.send_with(key, &request, place)).await;
+        let was_not_understood = match &result {
+            Ok(replied) => replied.reply.answer == Err(UNKNOWN),
+            Err(error) => matches!(error, Error::SpaceKey { .. }),
+        };
+        if was_not_understood {
+            Box::pin(self.check_earlier_limits(&request)).await?;
+        }
+        result
+    }
+
+    /// Fails with the limit that a request breaks, if only level 5 allows it and the cluster is
+    /// below that. Such servers cannot decode a deep batch, and refuse it as they would refuse an
+    /// envelope that they do not know. That must not pass for a space that has lost its encryption.
+    async fn check_earlier_limits(&self, request: &Request) -> Result<()> {
+        let Err(limit) = request.validate_wide() else { return Ok(()) };
+        let level = self.coordination.level().await?;
+        if level.is_some_and(|now| now.level >= LONG_BATCH_LEVEL) {
+            Ok(())
+        } else {
+            Err(limit.into())
+        }
     }
 
     fn kind_in_line(&self, request: &mut SpaceRequest, place: Place) -> Option<Kind> {

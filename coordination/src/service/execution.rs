@@ -35,27 +35,31 @@ pub(super) struct Run {
     pub(super) work: Budget,
     pub(super) reply: Budget,
     room: Room,
+    /// The batch is a request of its own, and not part of a wait.
+    is_ordered_batch: bool,
 }
 
 impl Run {
     pub(super) fn new(space: SpaceId, client: u32, room: Room) -> Run {
         let work = Budget::of(Measure::Examined, EXAMINED_PER_REQUEST);
         let reply = Budget::of(Measure::Reply, room.reply_bytes);
-        Run { space, client, grant: None, credit: 0, work, reply, room }
+        Run { space, client, grant: None, credit: 0, work, reply, room, is_ordered_batch: false }
     }
 }
 
 impl Service {
     pub(super) fn run_batch(&mut self, mut run: Run, batch: &Batch) -> Result<BatchOutcome, Error> {
+        run.is_ordered_batch = true;
         let passed = self.view_for_tests(&mut run).passes(&batch.tests)?;
         let outcomes = self.run_branch(run, if passed { &batch.then } else { &batch.otherwise })?;
         Ok(BatchOutcome { passed, outcomes })
     }
 
-    /// U22: a waiting batch runs within another client's request, so its tests stay short.
+    /// U22: the batch of a wait may run within another client's request, so its tests stay short.
+    /// They also do if it runs at once, or its result would depend on whether it had to wait.
     fn view_for_tests<'a>(&'a self, run: &'a mut Run) -> View<'a> {
         let mut view = self.view(run.space, run.client, &mut run.work);
-        if run.grant.is_none() || is_broken(ServiceCanary::LongTestsInWaits) {
+        if run.is_ordered_batch || is_broken(ServiceCanary::LongTestsInWaits) {
             view.examined_per_test = self.rules.examined_per_test();
         }
         view

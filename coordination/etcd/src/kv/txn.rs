@@ -1,8 +1,7 @@
 //! Runs a transaction as one batch, and turns each outcome into an answer with its own revision.
 
 use bytes::Bytes;
-use coordination_client::limits::MAX_DEPTH;
-use coordination_client::{BatchOutcome, Measure, Mistake, Outcome, Revision, SpaceRequest};
+use coordination_client::{BatchOutcome, Outcome, Revision, SpaceRequest};
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use tonic::Status;
@@ -12,7 +11,7 @@ use super::check::{self, Deferred, Op};
 use super::pages::Reader;
 use super::writes::Writes;
 use crate::context::Context;
-use crate::errors::{OVERTAKEN, Result, UNEXPECTED, at_most};
+use crate::errors::{OVERTAKEN, Result, UNEXPECTED};
 use crate::front::{batch_outcome, is_too_long};
 use crate::keys::{Keys, key_value};
 use crate::limits::READ_ATTEMPTS;
@@ -71,12 +70,6 @@ fn count_where<'a>(request: &'a TxnRequest, wanted: &impl Fn(&Op<'a>) -> bool) -
     request.success.iter().chain(&request.failure).flat_map(Op::of).map(count).sum()
 }
 
-fn depth(request: &TxnRequest) -> usize {
-    let operations = request.success.iter().chain(&request.failure);
-    let nested = operations.filter_map(|op| op.request_txn.as_ref());
-    1 + nested.map(|inner| depth(inner)).max().unwrap_or(0)
-}
-
 async fn run(context: &Context, request: TxnRequest, first_try: Deferred) -> Result<TxnResponse> {
     for _ in 0..READ_ATTEMPTS {
         let mut deferred = first_try;
@@ -93,10 +86,6 @@ async fn run(context: &Context, request: TxnRequest, first_try: Deferred) -> Res
                 _ => break reply,
             };
         };
-        // Below level 5, the servers cannot even decode a deeper batch.
-        if reply.answer == Err(Mistake::Encoding.into()) {
-            at_most(depth(&request), MAX_DEPTH, Measure::Depth)?;
-        }
         let (revision, outcome) = batch_outcome(reply)?;
         count_operations(&context.front.metrics, &outcome);
         let reader = Reader::new(context, None, admission, None);
