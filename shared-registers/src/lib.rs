@@ -1,8 +1,17 @@
 //! What a host and its guest share, and what the hosts of a cluster share with each other.
 //!
+//! Each server has a trusted *host*, and a *guest* that runs the replica and may be compromised.
+//! Guests exchange votes only through the *registers*, append-only logs that the hosts keep. So a
+//! guest can neither tell two stories nor take back a vote, and `2f + 1` servers tolerate `f`
+//! faulty ones.
+//!
 //! A *stream* `R_i` is the append-only sequence of records that host `i` admitted from its guest.
 //! Every host keeps all `n` streams in its **read file**, which its guest maps read-only. The guest
 //! writes its frames to the **write file**, which it maps read-write.
+//!
+//! The paper has three kinds of record: PROPOSE, ACCEPT and CHANGE. DifATo adds ECHO, a vote in
+//! place of an ACCEPT that holds the whole proposal, so that all disks can sync it at the same
+//! time.
 //!
 //! This crate converts between typed values and the bytes in those files. It also provides the
 //! authenticated channel that hosts, guests and clients use. Together with `host-agent` it is the
@@ -15,7 +24,7 @@
 //! | [`crypto`] | digests, MAC keys, the cluster's id |
 //! | [`codec`] | fixed little-endian reading and writing of bytes |
 //! | [`order`] | a request, its digest and its MAC |
-//! | [`record`] | PROPOSE, ACCEPT, CHANGE and the header that a host stamps on them |
+//! | [`record`] | PROPOSE, ACCEPT, CHANGE, ECHO, and the header that a host stamps on them |
 //! | [`checkpoint`] | which checkpoint is stable |
 //! | [`words`] | shared memory as atomic words, and rings in it |
 //! | [`layout`] | the layout of the two register files |
@@ -25,7 +34,7 @@
 //! | [`bell`] | the doorbell's socket |
 //! | [`cluster`] | `cluster.toml`, key files, and their paths |
 //! | [`advice`] | what logs and `difato status` both tell the operator |
-//! | [`lines`] | non-blocking log output |
+//! | [`lines`], `details` | non-blocking log output, and how debug lines name requests and records |
 //! | [`memory`] | gives memory back to the system |
 //! | [`disk_space`] | keeps files writable on a full disk |
 //! | [`canary`] | rules broken on purpose, in the simulator alone |
@@ -38,6 +47,8 @@ pub mod checkpoint;
 pub mod cluster;
 pub mod codec;
 pub mod crypto;
+#[doc(hidden)]
+pub mod details;
 pub mod disk_space;
 pub mod host_side;
 pub mod ids;
