@@ -1,10 +1,28 @@
-//! The replica: it proposes, votes, changes terms and executes requests.
+//! The replica: the state machine with which one server takes part in ordering requests.
 //!
-//! [`Replica::step`] takes an [`Input`]: a message from a client or guest, a record, a drop notice
-//! or host hints. It produces [`Action`]s: frames, replies and forwarded requests. It writes frames
-//! on [`Input::Idle`]. It does no I/O, and `now` may come from any monotonic clock.
+//! A cluster has `2f + 1` servers. Each is a trusted *host* and an untrusted *guest*, which runs a
+//! replica. A guest appends *records* to its own *stream*, a log that the hosts copy to all
+//! servers. A guest can therefore neither tell two stories nor withdraw a record, and that is why
+//! `f + 1` votes are enough although `f` guests may lie. There are four kinds of record:
 //!
-//! The rules are in section 5. This file votes (P2) and follows term changes (P4).
+//! * PROPOSE: the *sequencer* proposes a batch of requests. The other servers are *followers*.
+//! * ACCEPT: a server votes for batches, *claims* that it has stored a checkpoint, or both.
+//! * CHANGE: a server leaves a *term*, the time under one sequencer. `f + 1` of them end the term.
+//! * ECHO: a follower's vote that holds a copy of the proposal. The paper has only the first three.
+//!   An ECHO stands in for an ACCEPT, so that all disks can sync a batch at the same time (Y4).
+//!
+//! What must always hold:
+//!
+//! * A replica neither proposes nor votes in a term that it has left (V1, P4).
+//! * It enters a term only after `f + 1` CHANGEs, so liars alone cannot depose a sequencer (P4).
+//! * It needs no memory beyond the streams and snapshots, so a new guest can replace it (P6).
+//!
+//! [`Replica::step`] does no I/O, so that the simulator runs the same code as a server. It returns
+//! [`Action`]s instead, and `now` may come from any monotonic clock. Records are written only on
+//! [`Input::Idle`], so that one record covers all the input that was ready.
+//!
+//! This file votes (P2) and follows term changes (P4). Labels such as P2 name rules of the
+//! specification, `docs/internals/protocol.md`.
 //!
 //! | module | purpose | rules |
 //! |---|---|---|
@@ -94,17 +112,18 @@ pub(crate) use ticks::TickSettings;
 /// The settings of the replica.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Which server it is.
+    /// The id of this server.
     pub me: ServerId,
     /// How many servers there are: `2f + 1`.
     pub n: usize,
     /// How many clients the cluster was created with.
     pub clients: u32,
-    /// The cluster.
+    /// The cluster's id. Digests include it, so that they are valid in no other cluster.
     pub cluster: ClusterId,
     /// Largest payload of a request, and largest reply.
     pub max_payload_bytes: usize,
-    /// `W`: batches past the last that the term's own votes commit (V2).
+    /// `W`: how many batches a sequencer may propose beyond the last one that its term's votes have
+    /// committed (V2). This is not the checkpoint window of [`Replica::window`].
     pub window: u64,
     /// `K`: weight of requests from one checkpoint to the next (section 6): see
     /// [`checkpoint_weight`](shared_registers::limits::RegisterLimits::checkpoint_weight).
@@ -116,7 +135,7 @@ pub struct Config {
     /// ([`MAX_ORDERS_PER_BATCH`](shared_registers::limits::MAX_ORDERS_PER_BATCH)), or fewer where
     /// rings are so small that such a batch would take most of one (R7).
     pub orders_per_batch: usize,
-    /// The initial `T_change`.
+    /// The initial `T_change`: how long a replica waits before it suspects the sequencer (P3).
     pub change: Micros,
     /// The upper limit for `T_change` as it doubles.
     pub change_cap: Micros,
@@ -124,9 +143,9 @@ pub struct Config {
     pub host_down: Micros,
     /// Whether clients sign all their requests (section 7).
     pub signatures: bool,
-    /// Messages kept for listeners.
+    /// The most delivered requests that are kept for listeners.
     pub retain_messages: usize,
-    /// Bytes of their payloads.
+    /// The most payload bytes that are kept for listeners.
     pub retain_bytes: usize,
 }
 
@@ -143,9 +162,9 @@ pub enum Input<'a> {
     Forward(ServerId, CheckedOrder),
     /// A stream's next record, for which [`Replica::can_read`] must hold.
     Record(Record<'a>),
-    /// The host dropped one of the own frames.
+    /// The host refused a frame of this replica, and dropped all later ones with it (R1).
     Dropped(DropNotice),
-    /// What the host knows of all hosts (R8).
+    /// The state of the own host's link to each host (R8).
     Hints(&'a [HostHint]),
     /// Lets the replica act: no more input is ready, or [`Replica::next_deadline`] has passed.
     Idle,
@@ -154,9 +173,9 @@ pub enum Input<'a> {
 /// What is known of a delivery.
 #[derive(Debug)]
 pub enum Lookup {
-    /// It has not happened yet.
+    /// No request has this order number yet.
     Future,
-    /// It is no longer kept.
+    /// The request was delivered, but is no longer kept.
     TooOld {
         /// The oldest available order number.
         first: OrderNumber,
@@ -169,22 +188,26 @@ pub enum Lookup {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StateFault {
-    /// U7: `f + 1` servers agree on another state after this batch.
+    /// `f + 1` servers agree on another state after this batch (U7).
     #[error("this guest's state differs from that of the other servers after batch {0}")]
     Differs(Batch),
-    /// U8: a part no longer has its digest.
+    /// A part of the state in memory no longer matches its digest (U8).
     #[error("a part of this guest's state was damaged in memory")]
     Damaged,
 }
 
-/// A replica.
+/// One server's state in the protocol. Drive it with [`Replica::step`].
 pub struct Replica {
     config: Config,
+    /// Works out from the streams which proposals and votes count, and what is committed.
     reader: Reader,
+    /// Each client's last delivered request and kept replies, so that nothing is executed twice.
     ledger: Ledger,
+    /// The latest delivered requests, for listeners.
     history: History,
+    /// The requests that have arrived and are not delivered yet.
     pool: Pool,
-    /// By client. Empty as long as no client was changed.
+    /// What the hosts know of each client's key, by client id. Empty until a client is changed.
     standings: Arc<[Standing]>,
     admin_key: Option<PublicKey>,
     application: Box<dyn Application>,
@@ -197,18 +220,19 @@ pub struct Replica {
     padding: Padding,
     ticks: ticks::Ticks,
     repair: Repair,
-    /// U14: the batch whose next request waits for the store.
+    /// The half-executed batch, while execution waits for the snapshot store (U14).
     paused: Option<reading::Running>,
-    /// P6: the old records are replayed.
+    /// Whether the guest has replayed the records that were there at its start (P6).
     has_started: bool,
     marks: Marks,
     news: news::NewsSchedule,
     unasked: answers::UnaskedBudget,
     checkpoints: Checkpoints,
     room: Room,
-    /// The term that `f + 1` CHANGEs let it enter last.
+    /// The current term: the highest one for which `f + 1` servers have left the term before.
     term: Term,
-    /// P6: the term that this replica leaves, because it found on its start that another had left.
+    /// The term that this replica gives up because, at its start, it was the sequencer and another
+    /// server had left already (P6).
     deserted: Option<Term>,
     /// The last term left and the reason, until `take_left` returns them.
     left: Option<(Term, Reason)>,
@@ -270,6 +294,8 @@ impl Replica {
         match input {
             Input::Order(order) => _ = self.on_order(now, order, out),
             Input::FetchReply(id) => self.on_fetch_reply(id, out),
+            // The client may have waited for its own heavy requests. That is not the sequencer's
+            // fault, so the report is ignored (P7).
             Input::Sent(id, ago) if self.heavy_turns.explains_wait(id.client, now, ago) => {}
             Input::Sent(id, ago) => self.on_sent(now, id, ago),
             Input::Forward(server, order) => self.on_forward(now, server, order.into_inner(), out),
@@ -280,10 +306,12 @@ impl Replica {
         }
     }
 
-    /// P6: the guest has read all that was there at its start, and begins to act.
+    /// Called once the guest has read all records that were there at its start (P6).
     pub(crate) fn on_start(&mut self) {
         self.has_started = true;
         self.marks.on_start(&self.reader);
+        // A follower may have been the only one to suspect this sequencer while it restarted. That
+        // follower cannot vote until the term ends, so the sequencer ends it (P6).
         let is_deserted = self.is_sequencer() && self.some_server_has_left();
         self.deserted = (is_deserted && !broken(Canary::P6Stays)).then_some(self.term);
     }
@@ -299,8 +327,8 @@ impl Replica {
         self.room.set_least(free);
     }
 
-    /// Takes what the host says, given the sequencer. Returns whether the guest has yet to allow
-    /// marked records (Y9).
+    /// Updates what the host says about marked votes, which hold their whole batch. `read` gets the
+    /// sequencer's id. Returns whether the guest has yet to allow such votes (Y9).
     pub(crate) fn on_host_marks(&mut self, read: impl FnOnce(ServerId) -> HostMarks) -> bool {
         self.marks.host = read(self.term.sequencer(self.config.n));
         !self.marks.host.are_on && self.application.allows_marks()
@@ -310,8 +338,8 @@ impl Replica {
         &self.marks
     }
 
-    /// Y7: whether a sync is coming anyway, for a frame in flight. A request for another one could
-    /// reach the host after it, and delay the next write.
+    /// Whether the host will sync anyway, for a frame in flight. A request for another sync could
+    /// reach the host after that one, and delay the next write (Y7).
     pub(crate) fn expects_sync(&self) -> bool {
         self.marks.host_marks_votes() && self.frames.in_flight() > 0
     }
@@ -321,35 +349,42 @@ impl Replica {
         !self.is_paused() && self.reader.can_read(stamp)
     }
 
+    /// Writes whatever is due, now that all available input has been read.
     fn act(&mut self, now: Micros, out: &mut Vec<Action>) {
         if self.is_paused() || self.frames.on_hold(now) {
             return;
         }
         let window_full = self.window_full();
         self.suspicion.window.on_window(now, window_full);
+        // A full checkpoint window stops a correct sequencer too, so it excuses slow service. It is
+        // no excuse if the sequencer has filled it with requests that are skipped (P7).
         self.pace.on_act(now, window_full && !self.padding.fills_window());
         self.follow(now, out);
         self.note_who_is_out(now);
         self.note_takeover();
         self.beat_if_due(now, out);
         self.act_in_term(now, out);
-        // P4: checkpoints are written whatever term it is.
+        // A replica that has left its term still claims checkpoints. They need `f + 1` claims to
+        // free room in the streams (P4).
         self.write_claim(out);
         self.scrub_if_due(now);
     }
 
+    /// Leaves the term if there is a reason to. Otherwise proposes or votes.
     fn act_in_term(&mut self, now: Micros, out: &mut Vec<Action>) {
         if !self.is_active() {
-            // P4: nothing is written and timers are paused until f + 1 servers have left the term.
+            // A replica that has left the term waits until f + 1 servers have. If its timers ran
+            // meanwhile, it could run ahead through the terms alone (P4).
             if broken(Canary::P4VoteAfterChange) && !self.is_sequencer() {
                 self.vote(out);
             }
             return;
         }
-        let follows = self.deserted == Some(self.term)
+        // These reasons blame nobody, so they are all reported as `Follow`.
+        let needs_new_term = self.deserted == Some(self.term)
             || self.is_term_fenced()
             || self.repair_wants_new_term(now);
-        if let Some(reason) = self.suspects(now).or(follows.then_some(Reason::Follow)) {
+        if let Some(reason) = self.suspects(now).or(needs_new_term.then_some(Reason::Follow)) {
             self.write_change(self.term, reason, out);
             return self.probation.ask_to_sign(out);
         }
@@ -363,7 +398,8 @@ impl Replica {
         self.tick_if_due(now, out);
     }
 
-    /// The first segment that the own stream does not close yet, counting frames in flight.
+    /// The first term that this replica has not left, counting CHANGEs in flight. CHANGEs split a
+    /// stream into one *segment* per term, and votes count only in their term's segment (V1).
     fn segment(&self) -> Term {
         self.reader.segment(self.config.me).max(self.frames.segment())
     }
@@ -378,11 +414,14 @@ impl Replica {
         self.term.sequencer(self.config.n) == self.config.me
     }
 
-    /// Y2: whether no further proposal can come in this term.
+    /// Whether no further proposal can come in this term. A restarted host may have lost a proposal
+    /// that others have echoed, so it is *fenced*: it admits none until its guest has left the
+    /// term. Followers see that CHANGE, and leave too (Y2).
     fn is_term_fenced(&self) -> bool {
-        match self.is_sequencer() {
-            true => self.marks.is_fenced(&self.frames),
-            false => self.marks.host.are_on && self.sequencer_has_left(),
+        if self.is_sequencer() {
+            self.marks.is_fenced(&self.frames)
+        } else {
+            self.marks.host.are_on && self.sequencer_has_left()
         }
     }
 
@@ -390,8 +429,8 @@ impl Replica {
         ServerId::all(self.config.n).any(|server| self.reader.segment(server) > self.term)
     }
 
-    // P4: f + 1 servers have left the previous term, so this replica leaves it too. A replica that
-    // missed several terms appends only the newest such CHANGE.
+    /// Joins the term that `f + 1` servers have begun, by leaving the previous one too. A CHANGE
+    /// also closes all earlier terms, so one is enough after missing several (P4).
     fn follow(&mut self, now: Micros, out: &mut Vec<Action>) {
         if self.segment() < self.term && self.frames.has_room_for_change() {
             let left = Term(self.term.0 - 1);
@@ -413,7 +452,8 @@ impl Replica {
         self.write(FrameSummary::Change { term }, &Body::Change(Change { term, reason }), out);
     }
 
-    // Y4: votes for the term's next batch while the sequencer's host still syncs it.
+    /// Votes for the term's next batch with an ECHO, while the sequencer's host still syncs the
+    /// proposal. That host has sent it ahead, and the own host *offers* to copy it in (Y4).
     fn echo(&mut self, now: Micros, out: &mut Vec<Action>) {
         let (term, sequencer) = (self.term, self.term.sequencer(self.config.n));
         let Some(upto) = self.marks.offered(&self.reader, term, sequencer) else { return };
@@ -435,12 +475,15 @@ impl Replica {
         self.write_bytes(FrameSummary::Echo { term, upto, written: now }, frame, out);
     }
 
-    // P2: one ACCEPT for all live proposals of the term that are not voted for yet; for an empty
-    // opening too (P4).
+    /// Writes one ACCEPT for all valid proposals of the term that this replica has not voted for
+    /// (P2). An empty opening, a term's first PROPOSE, gets a vote too, which commits the batches
+    /// that the term inherits (P4).
     fn vote(&mut self, out: &mut Vec<Action>) {
         let term = self.term;
         let Some(state) = self.reader.term(term).filter(|state| state.is_open()) else { return };
+        // An ACCEPT counts only if its writer has seen the PROPOSE itself, not just an ECHO (Y4).
         let upto = state.last_original();
+        // Term 0 has no opening and inherits nothing, so its first vote needs a batch.
         let nothing_yet =
             (term == Term(0) || broken(Canary::P4BaseVote)) && upto == state.base().batch;
         let voted = self.reader.vote(self.config.me, term).max(self.frames.voted(term));
@@ -465,32 +508,35 @@ impl Replica {
         self.left.take()
     }
 
-    /// The events for which the host should ring: those that may make the replica act or deliver.
-    /// Each ring costs as much as a hop, so other records wait for the next wake-up. Examples are
-    /// the sequencer's own proposal, and votes when everything is already committed.
+    /// The events for which the host should wake this guest: those that may make the replica act or
+    /// deliver. A wake-up costs as much as a network hop, so other records wait for the next one.
+    /// Examples are the sequencer's own proposal, and votes when everything is committed.
     pub fn wanted(&self) -> News {
         let Config { me, n, .. } = self.config;
         let term = self.term;
+        // Only the normal case is filtered. Otherwise any record may be the one that unblocks.
         let calm = self.is_active()
             && !self.window_full()
             && !self.frames.full()
             && self.room.fits_batch(&self.frames)
             && !self.suspicion.misses_host(term.sequencer(n))
             && !self.pace.is_timing_round();
-        let state = self.reader.term(term).filter(|s| calm && s.is_open() && !s.is_dead());
+        let state =
+            self.reader.term(term).filter(|state| calm && state.is_open() && !state.is_dead());
         let Some(state) = state else { return News::ALL };
         let untouched = term == Term(0) && state.last() == state.base().batch;
         let committed = untouched || state.committed() == Some(state.last());
         let (idle, sequencer) = (committed && self.frames.settled(), self.is_sequencer());
-        // C1: whether this replica's vote completes a batch's f + 1, or other votes must come
-        // first.
+        // Whether `f` others have voted, so that the own vote completes a batch's `f + 1` (C1).
         let decides = || {
             let others = ServerId::all(n).filter(|writer| *writer != me);
-            others.filter(|it| self.reader.vote(*it, term) > state.committed()).count() >= n / 2
+            let voters = others.filter(|other| self.reader.vote(*other, term) > state.committed());
+            voters.count() >= n / 2
         };
         let wants = |writer: &ServerId| match (sequencer, idle) {
             (true, true) => false,
-            // A server that is alone commits with its own proposal.
+            // The sequencer waits for votes. Its own proposal matters only if it commits alone, or
+            // if it reads each proposal back before it writes the next (Y1).
             (true, false) => {
                 *writer != me || n == 1 || self.marks.gathers_requests(&self.frames, term)
             }
@@ -524,7 +570,7 @@ impl Replica {
         if for_disks { self.sends_bytes() } else { self.is_sequencer() }
     }
 
-    /// A delivery, for a subscriber, with its payload or without.
+    /// Looks up a delivery for a subscriber. It includes the payload if `bytes` is set.
     pub fn delivery(&self, order: OrderNumber, bytes: bool) -> Lookup {
         if order > self.ledger.delivered() {
             return Lookup::Future;
@@ -532,9 +578,10 @@ impl Replica {
         let Some(kept) = self.history.get(order) else {
             return Lookup::TooOld { first: self.history.first() };
         };
-        let payload = match bytes {
-            true => messages::Body::Here(kept.payload.clone()),
-            false => messages::Body::Elsewhere,
+        let payload = if bytes {
+            messages::Body::Here(kept.payload.clone())
+        } else {
+            messages::Body::Elsewhere
         };
         Lookup::Found(ToClient::Delivery(messages::Delivery {
             order,

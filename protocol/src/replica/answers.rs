@@ -1,5 +1,14 @@
-//! Builds `REPLY` and `STALE` messages from the ledger, and decides whether this server includes
-//! the reply bytes (section 3, P5). Also executes queries (Q4), and sends news (N1).
+//! Answers clients: replies to requests (P5), results of queries (Q4), and news (N1).
+//!
+//! Up to `f` servers may lie, so a client believes only `f + 1` equal answers. To save bandwidth,
+//! usually one server sends a reply's bytes, and the others only its digest. If that server
+//! withholds the bytes, the client fetches them from another, which then sends them unasked for a
+//! while (section 3).
+//!
+//! Answering never changes the replicated state. A repeated request gets the reply that the ledger
+//! has kept, and is not executed again. `STALE` instead names the client's last delivered request.
+//! A *query* is a read that is answered without being ordered, so a replica declines it whenever
+//! its state may be behind what a client has been told.
 
 use bytes::Bytes;
 use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
@@ -40,15 +49,16 @@ impl Replica {
     pub(super) fn sends_bytes(&self) -> bool {
         let Config { me, n, .. } = self.config;
         let sequencer = self.term.sequencer(n).index();
-        let mut others = (sequencer + 1..=sequencer + n).map(|id| ServerId((id % n) as u16));
-        others.find(|server| !self.suspicion.misses_host(*server)) == Some(me)
+        let mut candidates = (sequencer + 1..=sequencer + n).map(|id| ServerId((id % n) as u16));
+        candidates.find(|server| !self.suspicion.misses_host(*server)) == Some(me)
     }
 
-    /// R9: whether `f + 1` others follow this sequencer closely, so that nobody waits for its
-    /// answers.
+    /// Whether this server is the sequencer and `f + 1` others follow it closely. Their answers are
+    /// then enough, and no client waits for the sequencer's (R9).
     pub fn is_followed(&self) -> bool {
         let Config { me, n, .. } = self.config;
-        let near = self.reader.taken().0.0.saturating_sub(BATCHES_NEAR);
+        let (last_taken, _) = self.reader.taken();
+        let near = last_taken.0.saturating_sub(BATCHES_NEAR);
         let others = ServerId::all(n).filter(|writer| *writer != me);
         let follows = |writer: &ServerId| {
             self.reader.vote(*writer, self.term).is_some_and(|upto| upto.0 >= near)
@@ -56,8 +66,9 @@ impl Replica {
         self.is_sequencer() && others.filter(follows).count() > n / 2
     }
 
-    /// Sends the cached reply, if any. It includes the bytes if the client `asked` now or recently.
-    /// A server that withholds bytes thus delays a client only once per MiB.
+    /// Sends the kept reply, and returns whether there was one. It includes the bytes if the client
+    /// `asked` now or recently. A server that withholds bytes thus delays a client only once per
+    /// MiB.
     pub(super) fn answer(&mut self, id: OrderId, asked: bool, out: &mut Vec<Action>) -> bool {
         let Some(kept) = self.ledger.reply(id) else { return false };
         let bytes = kept.body.as_ref().map_or(0, |body| body.len());
@@ -74,6 +85,7 @@ impl Replica {
         true
     }
 
+    /// Handles a client that asks for a reply's bytes, or for the id of its last delivered request.
     pub(super) fn on_fetch_reply(&mut self, id: OrderId, out: &mut Vec<Action>) {
         let verdict = self.verdict(id);
         if verdict == Verdict::Unknown {
@@ -81,11 +93,16 @@ impl Replica {
         }
         let is_lane = self.ledger.sender(id).lane().is_some();
         let asks_for_last = id.session == 0 || is_lane && id.count == lanes::LAST;
+        // After a power failure, this guest may not have executed all that its predecessor
+        // answered. Naming an older request would tell the client that the newer ones are lost
+        // (Y8).
         if asks_for_last && self.marks.may_have_gone_back() {
             return;
         }
         if self.answer(id, true, out) {
-            // Each process asks for the reply to its `OPEN`, although no server withholds it.
+            // A fetch suggests that a server withholds bytes, so the budget is refilled. The
+            // exception is the `OPEN` that begins a lane (a process's own session): its reply is
+            // always fetched.
             if !is_lane || id.count > 1 {
                 let body = self.ledger.reply(id).and_then(|kept| kept.body.as_ref());
                 let fetched = body.map_or(0, |body| body.len());
@@ -97,7 +114,7 @@ impl Replica {
         }
     }
 
-    /// The result of a query, unless it must be ordered. K3 applies as to a request.
+    /// The result of a query, or `None` if the client must send it as an ordered request.
     pub(crate) fn query(&self, now: Micros, client: ClientId, payload: &[u8]) -> Option<Bytes> {
         if !self.may_read(client, payload) || self.marks.may_have_gone_back() {
             return None;
@@ -107,7 +124,7 @@ impl Replica {
         result.filter(|bytes| bytes.len() <= self.config.max_payload_bytes)
     }
 
-    /// N4: the same for a poll.
+    /// Evaluates a poll, a read that may wait for its result, under the limits of a query (N4).
     pub(crate) fn poll(&self, client: ClientId, payload: &[u8]) -> Polled {
         if !self.may_read(client, payload) {
             return Polled::Declined;
@@ -119,29 +136,32 @@ impl Replica {
         }
     }
 
+    /// Whether this replica may answer an unordered read. The client's key must be valid (K3), and
+    /// no batch may be half executed.
     fn may_read(&self, client: ClientId, payload: &[u8]) -> bool {
         let is_known = self.verdict(OrderId { client, session: 0, count: 1 }) != Verdict::Unknown;
-        // G3: the next generation may have left this state.
+        // After a seal, the cluster's next generation may already have changed this state (G3).
         let is_sealed = self.successor().is_some() && !broken(Canary::G3AnswersAfter);
         is_known && !is_sealed && !self.is_paused() && payload.len() <= MAX_QUERY_BYTES
     }
 
+    /// Tells the sender of `id` which of its requests was delivered last.
     pub(super) fn send_stale(&self, id: OrderId, out: &mut Vec<Action>) {
         let (session, count) = self.ledger.last_of(self.ledger.sender(id));
         out.push(Action::ToClient(id.client, ToClient::Stale { session, count }));
     }
 
-    /// The client has a new connection.
+    /// Notes a new connection of the client, which is owed the latest news.
     pub(crate) fn on_connected(&mut self, client: ClientId) {
         self.news.on_connected(client, &*self.application);
     }
 
-    /// The client has no connection left.
+    /// Stops the news for a client that has no connection left.
     pub(crate) fn on_disconnected(&mut self, client: ClientId) {
         self.news.on_disconnected(client);
     }
 
-    /// Schedules a frame for the client, although its number may not have changed.
+    /// Schedules a `NEWS` frame for the client, even if nothing has changed for it.
     pub(crate) fn repeat_news(&mut self, client: ClientId) {
         self.news.repeat(client, &*self.application);
     }
@@ -160,7 +180,7 @@ impl Replica {
         self.send_news(now, out);
     }
 
-    /// Sends the frames that are due.
+    /// Sends the `NEWS` frames that are due.
     pub(crate) fn send_news(&mut self, now: Micros, out: &mut Vec<Action>) {
         self.counters.previews_too_large += self.news.send_due(now, &*self.application, out);
     }

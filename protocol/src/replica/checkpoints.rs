@@ -1,12 +1,22 @@
-//! Takes snapshots, claims checkpoints, and prunes when one becomes stable (section 6).
+//! Takes snapshots and agrees on checkpoints, so that old records can be freed (section 6).
 //!
-//! The input is delivered batches, claims and confirmations from the store. The output is snapshots
-//! to store and claims to write.
+//! Each server's stream of records has a fixed size, and no single guest's snapshot can be trusted.
+//! So, as in PBFT, all replicas take a snapshot at the same batches, and each *claims* its digest
+//! in an ACCEPT record. With `f + 1` equal claims the checkpoint is *stable*. Hosts may then
+//! reclaim the records before its *cut*, which is its position in each stream. A checkpoint is due
+//! whenever the requests' weight passes a multiple of `K`, at a seal, and at the *base* of each new
+//! term: the last batch that the term inherits.
 //!
-//! A snapshot covers the deliveries up to exactly one batch. Its content is captured while that
-//! batch is the last one delivered, if a checkpoint is due there in any term. The reader's `Start`
-//! is added later, when the term's own votes commit the batch. Terms that begin at the same batch
-//! share the content.
+//! What must always hold:
+//!
+//! * A snapshot covers the deliveries up to exactly one batch.
+//! * A replica with a store claims only what is stored. Once the records are reclaimed, the
+//!   snapshot is the only source of the state.
+//! * A replica prunes only what it has delivered.
+//!
+//! A snapshot is made in two steps. Its content is *captured* while its batch is the last one
+//! delivered. The reader's `Start` is added later, when the term's own votes commit the batch.
+//! Terms that begin at the same batch share the content.
 
 mod pins;
 mod renewal;
@@ -36,32 +46,33 @@ fn place_of(checkpoint: &Checkpoint) -> (Term, Batch) {
     (checkpoint.term, checkpoint.batch)
 }
 
-/// What was delivered up to a batch at which a checkpoint is due.
+/// The captured state after a batch at which a checkpoint is due.
 struct Pending {
     batch: Batch,
     chain: Digest,
-    /// The term whose batch it is, if `K` was passed with it.
+    /// The term that proposed the batch, if the batch itself made a checkpoint due. `None` if it is
+    /// only the base of later terms.
     crossed: Option<Term>,
     content: Content,
-    /// Whether it was captured while old records were replayed.
+    /// Whether the content was captured while a starting guest replayed old records.
     is_replayed: bool,
 }
 
 /// The store's contents, for a replica that claims only stored snapshots.
 #[derive(Default)]
 struct Stored {
-    /// What was handed out to be stored last.
+    /// The last snapshot that was handed to the store, so that it is not handed over twice.
     handed: Option<(Term, Batch)>,
-    /// What is there, oldest first.
+    /// The checkpoints whose snapshots the store has confirmed, oldest first.
     there: VecDeque<Checkpoint>,
 }
 
 /// Snapshots, and what was claimed of them.
 #[derive(Default)]
 pub(super) struct Checkpoints {
-    /// Sorted by batch.
+    /// The captured contents, sorted by batch.
     pending: VecDeque<Pending>,
-    /// The last batch that was taken, if `K` was passed with it, and its term.
+    /// The last executed batch and its term, if that batch made a checkpoint due.
     crossed: Option<(Batch, Term)>,
     /// Snapshots that were once the highest claimable, newest last. Other servers may see one as
     /// stable before this replica does.
@@ -72,15 +83,15 @@ pub(super) struct Checkpoints {
     settled: Option<(Term, Batch)>,
     /// The snapshot of the stable checkpoint.
     stable: Option<Arc<Snapshot>>,
-    /// What is known of it even after U14 has dropped it.
+    /// A summary of the stable snapshot. It stays when the snapshot is dropped from memory (U14).
     stable_outline: Option<Outline>,
     /// The application parts of the last snapshot, by address and length. A part keeps its chunk
     /// alive, so while it exists, an equal key means the same chunk.
     chunks: BTreeMap<(usize, usize), Weak<Part>>,
-    /// Those of them that the application does not keep itself.
+    /// Keeps alive those parts in `chunks` that the application does not keep itself.
     unkept: Vec<Arc<Part>>,
     pins: Pins,
-    /// U18: the term that this replica leaves to get a new checkpoint.
+    /// The term that this replica leaves to get a new checkpoint onto its disk (U18).
     renews_in: Option<Term>,
     /// Own snapshots that differed from the stable checkpoint. Nonzero means a local fault.
     differing: u64,
@@ -112,7 +123,7 @@ impl Checkpoints {
         self.crossed = batch.due.then_some((batch.batch, batch.term));
     }
 
-    /// A claim was read in the own stream.
+    /// Remembers a claim that was read in the own stream, so that it is not written again.
     pub(super) fn on_own_claim(&mut self, claim: &Checkpoint) {
         if self.written.len() == CLAIMS_HELD {
             self.written.pop_front();
@@ -146,7 +157,7 @@ impl Checkpoints {
         self.made.extend(newest);
     }
 
-    /// Keeps a snapshot that was made.
+    /// Keeps a finished snapshot, because other guests may ask for it.
     fn keep_made(&mut self, snapshot: &Arc<Snapshot>) {
         if self.made.iter().any(|made| made.checkpoint() == snapshot.checkpoint()) {
             return;
@@ -157,6 +168,7 @@ impl Checkpoints {
         self.made.push_back(snapshot.clone());
     }
 
+    /// Remembers the application's parts, so that the next snapshot need not hash them again.
     fn index(&mut self, parts: &[Arc<Part>]) {
         let place = |part: &Arc<Part>| (part.head().as_ptr() as usize, part.head().len());
         self.chunks = parts.iter().map(|part| (place(part), Arc::downgrade(part))).collect();
@@ -182,7 +194,7 @@ impl Replica {
     /// Captures what was delivered so far, if a checkpoint is due exactly here.
     pub(super) fn capture(&mut self) {
         let (batch, chain) = self.reader.taken();
-        let crossed = self.checkpoints.crossed.filter(|(at, _)| *at == batch).map(|at| at.1);
+        let crossed = self.checkpoints.crossed.filter(|(at, _)| *at == batch).map(|(_, term)| term);
         if !self.is_wanted(batch, chain, crossed) {
             return;
         }
@@ -232,10 +244,10 @@ impl Replica {
 
     /// The snapshot at `(term, batch)`, if its content is held.
     pub(super) fn snapshot_at(&self, (term, batch): (Term, Batch)) -> Option<Arc<Snapshot>> {
-        let is_it = |snapshot: &&Arc<Snapshot>| {
+        let is_at_place = |snapshot: &&Arc<Snapshot>| {
             (snapshot.checkpoint().term, snapshot.checkpoint().batch) == (term, batch)
         };
-        if let Some(made) = self.checkpoints.made.iter().find(is_it) {
+        if let Some(made) = self.checkpoints.made.iter().find(is_at_place) {
             return Some(made.clone());
         }
         let held = self.checkpoints.pending.iter().find(|held| held.batch == batch)?;
@@ -266,12 +278,11 @@ impl Replica {
         let mut candidates = claimable.iter().chain(stable.as_ref());
         let missing = candidates.find(|made| !stored.there.contains(made.checkpoint()))?;
         let at = (missing.checkpoint().term, missing.checkpoint().batch);
-        (stored.handed.replace(at) != Some(at))
-            .then(|| missing.clone())
-            .inspect(|it| pins.on_handed(it))
+        let is_new = stored.handed.replace(at) != Some(at);
+        is_new.then(|| missing.clone()).inspect(|snapshot| pins.on_handed(snapshot))
     }
 
-    /// The snapshot of this checkpoint is in the store.
+    /// Confirms that the snapshot of this checkpoint is in the store, so that it may be claimed.
     pub fn on_stored(&mut self, checkpoint: &Checkpoint) {
         self.on_written(checkpoint);
         let Some(Stored { there, .. }) = &mut self.checkpoints.stored else { return };
@@ -304,8 +315,11 @@ impl Replica {
         self.checkpoints.written.contains(claim) || self.frames.claimed((claim.term, claim.batch))
     }
 
-    /// The claim that is to be written now, if any. Each is written once. The stable checkpoint is
-    /// claimed too: with compromised guests' claims it may be stable here and not elsewhere.
+    /// The claim that is to be written now, if any. Each is written once.
+    ///
+    /// With nothing newer, the replica claims the checkpoint that is already stable. Its `f + 1`
+    /// claims may include a liar's, which another host has evicted for newer claims of that liar.
+    /// That host can free no room until all correct servers have claimed the checkpoint.
     pub(super) fn due_claim(&mut self) -> Option<Checkpoint> {
         if self.frames.full() {
             return None;
@@ -341,7 +355,9 @@ impl Replica {
         let outline = outline.or_else(|| self.checkpoints.pins.outline_at(at));
         if let Some(outline) = outline.as_ref().filter(|own| own.checkpoint != *stable) {
             self.checkpoints.differing += 1;
-            // U7. A successor would replay the same records, and exit for the same old checkpoint.
+            // `f + 1` servers agree on another state, so this guest must be replaced (U7). A
+            // replayed checkpoint is exempt: it may be from an older version of the application,
+            // and each successor would replay it and exit too.
             if outline.is_new && !broken(Canary::U7IgnoresCheckpoint) {
                 self.repair.on_fault(StateFault::Differs(at.1));
             }
@@ -352,7 +368,7 @@ impl Replica {
         self.checkpoints.stable_outline = outline.filter(|own| own.checkpoint == *stable);
         self.reader.prune();
         let Checkpoints { pending, made, .. } = &mut self.checkpoints;
-        // Terms to come may begin at the same batch.
+        // The stable batch's own content stays, because later terms may begin at that batch.
         pending.retain(|held| held.batch >= at.1);
         made.retain(|snapshot| place_of(snapshot.checkpoint()) > at);
     }
@@ -403,7 +419,8 @@ impl Replica {
         (used.saturating_add(self.frames.weight(self.term)), room)
     }
 
-    /// R7: whether further proposals must wait for another stable checkpoint.
+    /// Whether further proposals must wait for another stable checkpoint, lest they fill the ring
+    /// (R7).
     pub(super) fn window_full(&self) -> bool {
         let (used, room) = self.window();
         used >= room
@@ -419,7 +436,8 @@ impl Replica {
         Replica::restored(config, application, snapshot, true)
     }
 
-    /// As [`Self::from_snapshot`]. Unless it `keeps` the snapshot, the store must have it.
+    /// Like [`Self::from_snapshot`]. If `keeps` is false, the snapshot does not stay in memory, so
+    /// the store must have it.
     pub(crate) fn restored(
         config: Config,
         mut application: Box<dyn Application>,
@@ -442,7 +460,8 @@ impl Replica {
         let ledger = Ledger::restore(config.clients, counters, &of(Kind::Clients))?;
         let mut checkpoints = Checkpoints::default();
         checkpoints.index(&of(Kind::Application));
-        // U16: a backlog may delete what the snapshot holds.
+        // A snapshot from a backup has a backlog of calls, which may delete much of the state. The
+        // size before them is the peak by which shrinking is noticed (U16).
         let peak = of(Kind::Application).iter().map(|part| part.entry().size).sum();
         let parts = snapshot.parts().to_vec();
         checkpoints.stable_outline = Some(checkpoints.outline(&snapshot));

@@ -1,5 +1,11 @@
-//! Follows changes of the clients (K3, K4). Their standings go in. They decide which requests are
-//! held and timed, and never which are delivered (K5).
+//! Follows the operator's changes to clients: added, revoked, or given a new key (K3, K4).
+//!
+//! Hosts learn of a change at different times. A client's *standing* says which key the own host
+//! has for it, and which other hosts differ. A correct sequencer cannot propose a request for which
+//! its host lacks the key, so it must not be suspected for that.
+//!
+//! Standings decide only which requests are held and timed, never which are delivered. Otherwise
+//! replicas with different lists of clients would reach different states (K5).
 
 use std::sync::Arc;
 
@@ -11,7 +17,7 @@ use crate::ledger::Verdict;
 use crate::roster::slots::Standing;
 
 impl Replica {
-    /// Takes the standings of all clients, by id.
+    /// Updates the standings of all clients, indexed by client id.
     pub fn set_clients(&mut self, now: Micros, standings: Arc<[Standing]>) {
         if standings == self.standings {
             return;
@@ -27,8 +33,11 @@ impl Replica {
         let sequencer = self.term.sequencer(self.config.n);
         let state = |standing: &Standing| (standing.member.version, standing.differs_at(sequencer));
         for (client, standing) in (0..).map(ClientId).zip(standings.iter()) {
-            // The copies have an old key, or the sequencer has discarded what was forwarded.
-            if self.standings.get(client.index()).map_or((0, false), state) != state(standing) {
+            // After a change, the held copies have an old key, or the sequencer has discarded what
+            // was forwarded. They are dropped, so that the timers start anew when the client
+            // resends.
+            let before = self.standings.get(client.index()).map_or((0, false), state);
+            if before != state(standing) {
                 self.pool.forget(client, (u64::MAX, u64::MAX));
                 self.pace.excuse(now);
             }
@@ -43,13 +52,14 @@ impl Replica {
             None => id.client.0 < self.config.clients,
         };
         let verdict = if known { self.ledger.verdict(id) } else { Verdict::Unknown };
-        // G3: such a request is for the next generation.
+        // After a seal, new requests belong to the cluster's next generation. Treating them as
+        // unknown keeps them from being held and timed here (G3).
         let is_open = matches!(verdict, Verdict::Next | Verdict::Early);
         let is_sealed = self.successor().is_some() && !broken(Canary::G3DeliversAfter);
         if is_open && is_sealed { Verdict::Unknown } else { verdict }
     }
 
-    /// K4: whether the sequencer's host has another key for the client than the own host.
+    /// Whether the sequencer's host has another key for the client than the own host (K4).
     pub(super) fn sequencer_lacks_key(&self, client: ClientId) -> bool {
         let sequencer = self.term.sequencer(self.config.n);
         let standing = self.standings.get(client.index()).filter(|_| !broken(Canary::K4Blames));

@@ -1,8 +1,14 @@
-//! Tracks frames that the replica has written but not yet read back.
+//! Tracks the frames that are *in flight*: written by the replica, but not yet read back.
 //!
-//! Record bodies go in, and come out as [`Action::Write`] with consecutive stream positions. A drop
-//! notice discards the dropped frame and all later ones (R1). That is safe, because they can be
-//! rebuilt from the pool and the streams (P6).
+//! A guest cannot append to its own stream. It hands a *frame* to its trusted host, which checks it
+//! and appends it as a record. Until the replica reads that record, it must remember the frame, or
+//! it would propose or vote for the same thing again. A frame becomes a PROPOSE, ACCEPT or CHANGE,
+//! as in the paper, or an ECHO: a vote that holds its batch, and stands in for an ACCEPT (Y4).
+//!
+//! The frames in flight always have consecutive positions, right after the last own record that was
+//! read. If the host *drops* a frame, for example for a wrong MAC, it drops all later ones too
+//! (R1). The replica then forgets them. That is safe, because it can rebuild them from the pool of
+//! requests and the streams (P6).
 
 use std::collections::VecDeque;
 
@@ -21,27 +27,34 @@ use crate::pool::Source;
 /// Room for a vote, or for the proposal of one small request. Such a frame is allocated once.
 pub(super) const SMALL_FRAME_BYTES: usize = 256;
 
-/// A summary of a frame in flight.
+/// What the replica must remember of a frame in flight.
 pub(super) enum FrameSummary {
+    /// A PROPOSE, with the source of each request, so that a refused copy can be found.
     Propose { term: Term, orders: Vec<(Source, OrderId)>, weight: u64 },
+    /// An ACCEPT with a vote, and perhaps the claim of a checkpoint.
     Vote { term: Term, upto: Batch, claim: Option<(Term, Batch)> },
+    /// An ECHO. The host fills in the proposal, or leaves it empty if it no longer has it.
     Echo { term: Term, upto: Batch, written: Micros },
+    /// An ACCEPT that only claims a checkpoint.
     Claim { at: (Term, Batch) },
+    /// A CHANGE that leaves `term`.
     Change { term: Term },
+    /// A heartbeat: an ACCEPT that counts as no vote (U4).
     Beat,
 }
 
 #[derive(Default)]
 pub(super) struct Frames {
-    /// Each with the bytes of its body.
+    /// Each frame's position, summary and body length, oldest first.
     in_flight: VecDeque<(Seq, FrameSummary, u64)>,
-    /// P8: the own votes up to here are counted.
+    /// The position of the last own vote that was counted before it was read back (P8).
     counted: Seq,
+    /// Until when writing pauses, after a drop that rewriting the frame would not fix.
     hold: Option<Micros>,
 }
 
 impl Frames {
-    /// The segment that follows the CHANGEs in flight.
+    /// The term after the last one that a CHANGE in flight leaves, or term 0 if there is none.
     pub(super) fn segment(&self) -> Term {
         let changes = self.in_flight.iter().filter_map(|(_, what, _)| match what {
             FrameSummary::Change { term } => Some(term.next()),
@@ -122,8 +135,9 @@ impl Frames {
         self.in_flight.back().is_none_or(|(seq, ..)| *seq <= self.counted)
     }
 
-    /// P8: the last uncounted vote up to `written` that is certain to become a record. A vote after
-    /// a PROPOSE or CHANGE is not certain, because the host may drop those.
+    /// Marks as counted, and returns, the last new vote up to `written` that is certain to become a
+    /// record (P8). A vote behind a PROPOSE or CHANGE is not certain: the host may drop those, and
+    /// the vote with them. An ECHO is never counted early, because it may come back empty.
     fn count(&mut self, written: Seq) -> Option<(Term, Batch)> {
         let mut last = None;
         for (seq, what, _) in self.in_flight.iter().take_while(|(seq, ..)| *seq <= written) {
@@ -144,13 +158,14 @@ impl Frames {
         self.in_flight() >= OWN_FRAMES_IN_FLIGHT
     }
 
-    /// A host that admits nothing still shows its guest how the others change terms. Without this
-    /// bound, the replica would queue a CHANGE for each of those terms.
+    /// Whether another CHANGE may be written. A host that admits nothing still shows its guest how
+    /// the others change terms. Without this bound, a CHANGE would queue up for each of those
+    /// terms.
     pub(super) fn has_room_for_change(&self) -> bool {
         self.in_flight() < OWN_FRAMES_WITH_CHANGES
     }
 
-    /// The own record `seq` was read.
+    /// Forgets the frames up to `seq`, which was just read back as a record.
     pub(super) fn on_own_record(&mut self, seq: Seq) {
         while self.in_flight.front().is_some_and(|(sent, ..)| *sent <= seq) {
             self.in_flight.pop_front();
@@ -192,8 +207,9 @@ impl Replica {
         out.push(Action::Write { seq, body });
     }
 
-    /// P8: all own frames up to `written` are in the write file. Counts the votes among them that
-    /// the host cannot drop, and delivers what they commit. Returns whether there were any.
+    /// Counts own votes without waiting to read them back, and delivers what they commit (P8). All
+    /// frames up to `written` must be in the write file, where they outlive this guest. Returns
+    /// whether a vote was counted.
     pub fn count_written(&mut self, now: Micros, written: Seq, out: &mut Vec<Action>) -> bool {
         let Some((term, upto)) = self.frames.count(written) else { return false };
         self.reader.foresee((self.config.me, term, upto));
@@ -201,8 +217,9 @@ impl Replica {
         true
     }
 
-    // P1: if the host reports a request with a bad MAC, the replica drops that copy, not the
-    // request id, and proposes the rest. All frames after the dropped one are lost too (R1).
+    /// Handles a frame that the host has dropped, together with all later ones (R1). Only the
+    /// copies of requests that the host names are given up, not their ids, because another copy may
+    /// have a correct MAC. The other requests are proposed again (P1).
     pub(super) fn on_drop(&mut self, now: Micros, notice: &DropNotice, out: &mut Vec<Action>) {
         self.counters.drops_noticed += 1;
         let dropped = self.frames.discard_from(notice.seq);
@@ -212,6 +229,7 @@ impl Replica {
             _ => Vec::new(),
         };
         let failed: Vec<_> = notice.orders.iter().filter_map(|i| orders.get(*i)).collect();
+        // With no request to leave out, the same frame would be dropped again at once.
         if failed.is_empty() {
             self.frames.hold = Some(now.plus(Micros(DROP_BACKOFF_US)));
         }
@@ -222,7 +240,9 @@ impl Replica {
         for (source, id) in failed {
             self.pool.fail(*source, *id);
             self.counters.orders_refused += 1;
-            // Send no refusal for a signed copy: guest and host have different keys for its client.
+            // Only a client's direct copy earns a refusal. A forwarded copy may have been damaged
+            // by its forwarder, and a signed one fails only if guest and host have different keys
+            // for the client.
             if let Source::Client(client) = source {
                 let (session, count) = (id.session, id.count);
                 let refused = ToClient::Refused { session, count, reason };

@@ -1,5 +1,13 @@
-//! Keeps a client's heavy requests from holding up others (P1). The application's estimates go in.
-//! Out comes which requests a batch takes, and which waits the sequencer is not to blame for.
+//! Keeps one client's expensive requests from holding up everybody else (P1).
+//!
+//! Requests are executed one at a time, and a short one can be *heavy*: its *work*, the bytes of
+//! state that it goes through, can be large. A lease renewal behind many of them could come too
+//! late. So each client has a budget of work per batch, its *turn*. Once that is spent, the batch
+//! takes only the client's light requests, whose work counts as 0. A client's first heavy request
+//! always fits, so none is too heavy to be proposed.
+//!
+//! A correct sequencer thus delays a heavy client on purpose. Followers remember who has had a
+//! whole turn, so that they do not take that client's wait for a slow sequencer (P7).
 
 use std::collections::BTreeMap;
 
@@ -13,7 +21,8 @@ use crate::limits::WORK_PER_CLIENT_TURN;
 pub(super) struct BatchWork(BTreeMap<ClientId, u64>);
 
 impl BatchWork {
-    /// Adds a request, unless it is heavy and its client has had its turn.
+    /// Adds a request's work. Returns false if it is heavy and its client had spent its turn
+    /// before.
     pub(super) fn try_add(&mut self, client: ClientId, work: u64) -> bool {
         if work == 0 || broken(Canary::P1AnyWork) {
             return true;
@@ -28,7 +37,7 @@ impl BatchWork {
 /// When each client last had a whole turn of work.
 #[derive(Default)]
 pub(super) struct HeavyTurns {
-    /// The batch that is being executed.
+    /// The work so far of the batch that is being executed.
     running: BatchWork,
     last: BTreeMap<ClientId, Micros>,
     /// The work of all clients since the last call of [`Self::take_work`].
@@ -41,6 +50,7 @@ impl HeavyTurns {
         self.untimed_work = self.untimed_work.saturating_add(work);
     }
 
+    /// The work since the last call. The time of a step with much work is excused (P3).
     pub(super) fn take_work(&mut self) -> u64 {
         std::mem::take(&mut self.untimed_work)
     }
@@ -53,7 +63,7 @@ impl HeavyTurns {
         }
     }
 
-    /// P7: whether a request that was sent `ago` may have waited for its own client's work.
+    /// Whether a request that was sent `ago` may have waited for its own client's work (P7).
     pub(super) fn explains_wait(&self, client: ClientId, now: Micros, ago: Micros) -> bool {
         self.last.get(&client).is_some_and(|at| now.since(*at) <= ago)
     }

@@ -1,6 +1,14 @@
-//! Handles requests from clients and forwarding servers. New requests go into the pool, and a
-//! backup forwards direct or signed ones to the sequencer. A client's old requests get the cached
-//! reply or `STALE` (P1, P3, P5).
+//! Takes in requests from clients, and from servers that forward them (P1, P3, P5).
+//!
+//! A new request is held in the *pool* until it is delivered. A follower suspects the sequencer if
+//! a request that its client sent directly or signed waits too long. So the follower must forward
+//! each such request, or it would blame a correct sequencer that never got it. An unsigned request
+//! from another server is only held: guests cannot check its MACs, so that server may have made it
+//! up.
+//!
+//! Clients and servers may lie, so every request is held within the limits of its source. A
+//! delivered request is never held again. Its client gets the kept reply, or `STALE` with the id of
+//! its last delivered request.
 
 use shared_registers::ids::{Micros, OrderId, ServerId};
 
@@ -23,15 +31,17 @@ impl Replica {
         open && !self.pool.holds_signed(order)
     }
 
-    /// Verifies a client's request. Skips the signature if the replica does not [lack](Self::lacks)
-    /// the request.
+    /// Verifies a client's request. Signatures are expensive, so the check is skipped if the
+    /// replica does not [lack](Self::lacks) the request: nothing then depends on the result.
     pub fn check(&self, verifier: &Verifier, order: OrderMessage) -> Result<CheckedOrder, Forged> {
-        match order.is_signed() && !self.lacks(&order) {
-            true => Ok(CheckedOrder::known(order)),
-            false => verifier.check(order),
+        if order.is_signed() && !self.lacks(&order) {
+            Ok(CheckedOrder::known(order))
+        } else {
+            verifier.check(order)
         }
     }
 
+    /// Whether the request is too far ahead of its sender's last delivered one to be held.
     fn is_far(&self, id: OrderId) -> bool {
         let (session, count) = self.ledger.last_of(self.ledger.sender(id));
         let done = if id.session == session { count } else { 0 };
@@ -49,7 +59,7 @@ impl Replica {
         let (id, client) = (order.id, order.id.client);
         match self.verdict(id) {
             Verdict::Delivered => {
-                // P1: a duplicate gets the kept reply.
+                // The client may have missed the reply, so it gets the kept one again (P1).
                 self.counters.replies_repeated += u64::from(self.answer(id, false, out));
                 if self.is_passed_open(id) {
                     self.send_stale(id, out);
@@ -57,9 +67,10 @@ impl Replica {
             }
             Verdict::Stale => self.send_stale(id, out),
             Verdict::Next | Verdict::Early => {
-                // A client on probation must sign what it sends to backups.
-                let backup = !self.is_sequencer();
-                if backup && !order.is_signed() && self.probation.holds(client) {
+                // A client on probation has caused too many term changes with unsigned requests.
+                // Followers no longer time those, so they ask the client to sign (section 7).
+                let is_follower = !self.is_sequencer();
+                if is_follower && !order.is_signed() && self.probation.holds(client) {
                     out.push(Action::ToClient(client, ToClient::Sign));
                 }
                 return self.hold_and_forward(now, order, out) == Offered::Taken;
@@ -77,13 +88,14 @@ impl Replica {
         out: &mut Vec<Action>,
     ) -> Offered {
         let source = Source::own(&order);
-        // P3: it goes on to the sequencer at once.
-        let backup = !self.is_sequencer() && !broken(Canary::P3Forward);
-        let forward = backup.then(|| order.clone());
+        // A follower times this request, so the sequencer must get it at once (P3).
+        let forwards = !self.is_sequencer() && !broken(Canary::P3Forward);
+        let forward = forwards.then(|| order.clone());
         let offered = self.hold(now, source, order);
         let is_due = match offered {
             Offered::Taken => true,
-            // What was forwarded may have been lost, or its copy refused.
+            // The client has resent the request. The first forward may have been lost, or the
+            // sequencer's host may have refused that copy.
             Offered::Known(last) => now.since(last) >= Micros(FORWARD_AGAIN_US),
             Offered::Full => false,
         };
@@ -94,6 +106,7 @@ impl Replica {
         offered
     }
 
+    /// Handles a request that another server has forwarded.
     pub(super) fn on_forward(
         &mut self,
         now: Micros,
@@ -102,6 +115,9 @@ impl Replica {
         out: &mut Vec<Action>,
     ) {
         match self.verdict(order.id) {
+            // A signature proves that the client sent the request, so it counts as the client's own
+            // (section 7). But if the client's limit is full at the sequencer, the request is held
+            // under the forwarder's limit, because followers are timing it (M7).
             Verdict::Next | Verdict::Early if order.is_signed() && !self.is_crowded_out(&order) => {
                 self.hold_and_forward(now, order, out);
             }
@@ -138,7 +154,8 @@ impl Replica {
         offered
     }
 
-    /// P3: every request that its client sent directly goes to the new sequencer too.
+    /// Forwards the clients' own requests to a new sequencer, which will be blamed if they wait
+    /// (P3). The burst is bounded, and the clients resend the rest.
     pub(super) fn forward_held(&mut self, out: &mut Vec<Action>) {
         if self.is_sequencer() || broken(Canary::P3Forward) {
             return;
@@ -163,7 +180,7 @@ impl Replica {
         }
     }
 
-    /// The watched requests that are signed.
+    /// The signed requests whose delay would make this replica suspect the sequencer.
     fn watched_signed(&self) -> impl Iterator<Item = &Held> {
         self.pool.signing().flat_map(|client| {
             let watched = self.watched_requests(client);

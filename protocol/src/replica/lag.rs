@@ -1,7 +1,13 @@
 //! Measures how long disks and links take, so that time-outs can follow them (P9).
 //!
-//! The input is how many of this replica's records each host holds. Only hosts say that, so no
-//! guest can feign a delay. The output is the least time that a correct sequencer must be given.
+//! With a fixed time-out and slow disks, every term would end before its sequencer could commit a
+//! batch. So, as in a round-trip estimate, the replica times one of its own records at a time until
+//! each host holds it. That time is the host's *lag*.
+//!
+//! A lying guest must not earn time by stalling, so only what the trusted hosts report is measured.
+//! Normally the quickest `f + 1` hosts count, because a commit needs no more. But their guests may
+//! be silent. So after `n` short terms in a row, the slowest follower counts too, for as long as
+//! batches wait for its votes.
 
 use std::collections::VecDeque;
 
@@ -23,14 +29,17 @@ struct Probe {
 struct HostLag {
     is_linked: bool,
     probe: Option<Probe>,
+    /// The last finished measurement. `previous` is the one before it.
     newest: Micros,
     previous: Micros,
 }
 
 impl HostLag {
+    /// Ages the probe by `passed`, and finishes or starts a measurement. `held` is the last own
+    /// record that the host holds, or `None` without a link.
     fn update(&mut self, passed: Micros, written: Seq, held: Option<Seq>) {
         self.is_linked = held.is_some();
-        // The link is down, or the own host has dropped that frame.
+        // A probe will not arrive if the link is down, or if the own host has dropped its frame.
         self.probe.take_if(|probe| held.is_none() || probe.seq > written);
         let Some(held) = held else { return };
         if let Some(arrived) = self.probe.take_if(|probe| probe.seq <= held) {
@@ -50,7 +59,8 @@ impl HostLag {
         Micros(self.newest.0.midpoint(self.previous.0))
     }
 
-    /// The same, but a record that is still on its way counts too.
+    /// Like [`Self::measured`], but a record that is still on its way counts too. Suspecting the
+    /// sequencer sooner would gain nothing, because the CHANGE would wait behind that record.
     fn so_far(&self) -> Micros {
         let running = self.probe.map_or(0, |probe| probe.age.0);
         self.measured().max(Micros(self.newest.0.midpoint(running)))
@@ -63,7 +73,7 @@ pub(super) struct Lag {
     updated: Micros,
     /// When the last `n` terms began.
     terms: VecDeque<Micros>,
-    /// Until when the slowest backup counts, in a term that follows many short ones.
+    /// Until when the slowest follower counts, in a term that follows many short ones.
     patient_until: Micros,
 }
 
@@ -80,7 +90,7 @@ impl Lag {
         written: Seq,
         held: impl Fn(ServerId) -> Option<Seq>,
     ) {
-        // A pause of this guest is no lag.
+        // A long gap between calls means that this guest was paused, which says nothing of hosts.
         let passed = now.since(self.updated).min(LAG_STEP);
         self.updated = now;
         for (server, host) in ServerId::all(self.hosts.len()).zip(&mut self.hosts) {
@@ -88,6 +98,8 @@ impl Lag {
         }
     }
 
+    /// Notes a new term. If all `n` servers have just been sequencer in quick succession, the
+    /// quickest hosts are evidently not enough, and the slowest follower begins to count.
     pub(super) fn on_term(&mut self, now: Micros) {
         let round_began = (self.terms.len() == self.hosts.len()).then(|| self.terms.pop_front());
         let is_unsettled = round_began.flatten().is_some_and(|at| now.since(at) < UNSETTLED_WITHIN);
@@ -95,8 +107,8 @@ impl Lag {
         self.terms.push_back(now);
     }
 
-    /// A batch has waited for votes for so long. If the quickest hosts do not explain that, the
-    /// slowest backup is still needed.
+    /// Notes that a batch has `waited` for votes. If the quickest hosts do not explain that time,
+    /// the slowest follower is still needed, and keeps counting.
     pub(super) fn on_votes_awaited(&mut self, waited: Micros) {
         let usual = self.measured();
         if self.updated < self.patient_until && waited > usual.plus(usual).plus(LAG_STEP) {
@@ -104,14 +116,14 @@ impl Lag {
         }
     }
 
-    /// The lag that counts under this sequencer.
+    /// The lag that this sequencer's time-outs must allow for.
     pub(super) fn under(&self, sequencer: ServerId) -> Micros {
         if broken(Canary::P9Fixed) {
             return Micros(0);
         }
         let is_patient = self.updated < self.patient_until && !broken(Canary::P9NeverSlowest);
         if is_patient || broken(Canary::P9AlwaysSlowest) {
-            return self.of_quorum(HostLag::so_far).max(self.of_slowest_backup(sequencer));
+            return self.of_quorum(HostLag::so_far).max(self.of_slowest_follower(sequencer));
         }
         self.of_quorum(HostLag::so_far)
     }
@@ -133,11 +145,12 @@ impl Lag {
         lags[(self.hosts.len() / 2).min(linked.saturating_sub(1))]
     }
 
-    /// A host that stands still never ends its measurement, so only finished ones count here.
-    fn of_slowest_backup(&self, sequencer: ServerId) -> Micros {
+    /// The lag of the slowest follower. The sequencer is left out, or its own slowness would excuse
+    /// it. Only finished measurements count, or a frozen host would raise the lag without end.
+    fn of_slowest_follower(&self, sequencer: ServerId) -> Micros {
         let hosts = ServerId::all(self.hosts.len()).zip(&self.hosts);
-        let backups = hosts.filter(|(server, host)| *server != sequencer && host.is_linked);
-        backups.map(|(_, host)| host.measured()).max().unwrap_or_default()
+        let followers = hosts.filter(|(server, host)| *server != sequencer && host.is_linked);
+        followers.map(|(_, host)| host.measured()).max().unwrap_or_default()
     }
 }
 

@@ -1,5 +1,13 @@
-//! The replica's part in sharing keys. Committed `OPEN`, `KEEP` and `CLOSE` requests go in, and
-//! their answers come out (M1 to M7).
+//! The replica's part in letting several processes share one client key (M1 to M7).
+//!
+//! A client's new session normally ends its earlier one, so two processes with one key would stop
+//! each other. A *lane* is a session that ends no other. A process manages its lane with the
+//! control requests `OPEN`, `KEEP` and `CLOSE`.
+//!
+//! Control requests are committed like any other, so that all replicas agree on which lanes are
+//! open. But they get no order number, and are not executed by the application. A lane that is over
+//! stays so, or its requests could be replayed (M4). Limits apply per key, but no lane may starve
+//! (M7).
 
 use shared_registers::ids::{ClientId, Micros, OrderId};
 
@@ -12,19 +20,22 @@ use crate::pool::Source;
 use crate::reader::ReadOrder;
 
 impl Replica {
-    /// M1: whether processes can share a key.
+    /// Whether lanes are switched on, so that processes can share a key (M1).
     pub fn shares_keys(&self) -> bool {
         self.ledger.shares_keys()
     }
 
-    /// M2: the answer to a probe. Without lanes, it is that of earlier releases.
+    /// Answers a process that asks whether it can open a lane (M2). With lanes, the answer is the
+    /// client's *floor*, which a new lane's number must exceed. Without lanes, it names the
+    /// client's last request, as earlier releases do.
     pub(crate) fn answer_probe(&self, client: ClientId) -> Option<ToClient> {
         if self.verdict(OrderId { client, session: 0, count: 1 }) == Verdict::Unknown {
             return None;
         }
-        let (session, count) = match self.shares_keys() {
-            true => (self.ledger.floor(client), 0),
-            false => self.ledger.last(client),
+        let (session, count) = if self.shares_keys() {
+            (self.ledger.floor(client), 0)
+        } else {
+            self.ledger.last(client)
         };
         Some(ToClient::Stale { session, count })
     }
@@ -43,6 +54,8 @@ impl Replica {
         else {
             return false;
         };
+        // Without lanes, the only control request is the one that switches them on (M1). Held
+        // requests belong to lanes from now on, so the sequencer's plan is out of date.
         if !shared {
             self.pool.share_keys();
             self.sequencing.reset();
@@ -56,14 +69,16 @@ impl Replica {
         self.pool.forget_below_floor(id.client, &self.ledger);
         self.sequencing.forget_delivered(id.client, &self.ledger);
         self.note_delivery(now, order);
-        let is_close = Control::decode(&order.payload).is_some_and(|it| it.window == 0);
+        // Without a kept reply the lane is over, and `STALE` tells its process so. A process that
+        // has sent `CLOSE`, which asks for a window of 0, waits for no answer (M4).
+        let is_close = Control::decode(&order.payload).is_some_and(|control| control.window == 0);
         if !self.answer(id, false, out) && !is_close {
             self.send_stale(id, out);
         }
         true
     }
 
-    /// M2: whether this is the `OPEN` of a lane that has gone on so far that its reply is gone.
+    /// Whether this is the `OPEN` of a lane that has gone on so far that its reply is gone (M2).
     pub(super) fn is_passed_open(&self, id: OrderId) -> bool {
         id.count == 1
             && self.lane_of(id).is_some()
@@ -76,8 +91,8 @@ impl Replica {
         self.ledger.sender(id).lane().map(|session| recipient(id.client, session))
     }
 
-    /// M7: whether other requests of its key leave the sequencer no room for a forwarded request
-    /// that backups may time.
+    /// Whether other requests of its key leave the sequencer no room for a forwarded request that
+    /// followers may be timing. Dropping it would get a correct sequencer suspected (M7).
     pub(super) fn is_crowded_out(&self, order: &OrderMessage) -> bool {
         self.shares_keys()
             && self.is_sequencer()
@@ -85,8 +100,8 @@ impl Replica {
             && self.ledger.verdict(order.id) == Verdict::Next
     }
 
-    /// M7: whether a lane's request should stay unread, because its key has no room now and will
-    /// have some when its held requests are delivered.
+    /// Whether a lane's request should stay unread in its connection, because its key has no room
+    /// now (M7). It waits only if a held request can be delivered, or room might never come.
     pub fn should_wait(&self, order: &OrderMessage) -> bool {
         let (client, source) = (order.id.client, Source::own(order));
         let has_next = |of| self.pool.next_of_sender(source, of, self.ledger.last_of(of)).is_some();

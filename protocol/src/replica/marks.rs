@@ -1,4 +1,18 @@
-//! What a replica does differently in a cluster whose hosts mark votes (Y1 to Y9).
+//! The replica's part in making a write durable with one disk sync instead of three (Y1 to Y9).
+//!
+//! Normally the proposal, the votes and the copies of the votes are synced one after another. To
+//! overlap them, the sequencer's host sends a proposal *ahead* of its own sync. Each follower's
+//! host *offers* it to its guest, which votes with an ECHO record, and the host copies the proposal
+//! into that record. ECHO is a fourth kind of record beside the paper's PROPOSE, ACCEPT and CHANGE,
+//! and stands in for an ACCEPT. A vote that holds its whole batch, an ECHO or a PROPOSE that its
+//! host has marked, is a *marked vote*. One of them on the disk is enough to answer for a committed
+//! batch.
+//!
+//! What must always hold:
+//!
+//! * An offer is only a hint, which a lying sequencer can fake. The replica relies on an ECHO only
+//!   once it has read it back and the reader has counted it (Y4).
+//! * A restarted guest answers no query from a state older than its predecessor's answers (Y8).
 
 use shared_registers::ids::{Batch, ServerId, Term};
 use shared_registers::limits::AHEAD_BYTES;
@@ -12,37 +26,39 @@ use crate::reader::{Reader, RecordEffect};
 /// What the host says about marked records.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct HostMarks {
-    /// Y9: the cluster uses them.
+    /// Whether the cluster uses marked records (Y9).
     pub(crate) are_on: bool,
-    /// R10: the host syncs each own record, with all copies, before it exposes it.
+    /// Whether the host syncs each own record, with all copies, before it shows it to the guest
+    /// (R10).
     pub(crate) syncs_first: bool,
-    /// Y1: its syncs take so long that it sends proposals ahead.
+    /// Whether the host's syncs take so long that it sends proposals ahead (Y1).
     pub(crate) sends_ahead: bool,
-    /// Y2: it drops PROPOSEs until it has admitted a CHANGE.
+    /// Whether the host drops PROPOSEs until it has admitted a CHANGE. It does so after a start,
+    /// because it may have lost a proposal that it had sent ahead (Y2).
     pub(crate) is_fenced: bool,
-    /// Y3: what it offers of the sequencer.
+    /// The word that identifies the sequencer's proposal which the host offers for an ECHO (Y3).
     pub(crate) offer: u64,
 }
 
 #[derive(Default)]
 pub(crate) struct Marks {
     pub(super) host: HostMarks,
-    /// Y4: the last offer that the replica has answered.
+    /// The last offer that the replica has echoed, so that it echoes none twice (Y4).
     echoed: u64,
-    /// Y4: an own ECHO has not counted, and no own vote has counted since.
+    /// Whether an own ECHO has not counted, and no own vote has counted since (Y4).
     has_echoed_in_vain: bool,
-    /// Y8: the highest marked vote at the guest's start, until a commit has passed it.
+    /// The highest marked vote at the guest's start, until a commit has passed it (Y8).
     found_at_start: Option<(Term, Batch)>,
 }
 
 impl Marks {
-    /// Y1: whether the host marks proposals. A sequencer then rarely needs a sync for its answers.
+    /// Whether the host marks proposals. A sequencer then rarely needs a sync for its answers (Y1).
     pub(crate) fn host_marks_votes(&self) -> bool {
         self.host.are_on && self.host.syncs_first
     }
 
-    /// Y1: whether the sequencer waits until it has read its small proposals back. The next batch
-    /// then has all that came during the sync, and goes ahead.
+    /// Whether the sequencer should read its small proposals back before it proposes again. The
+    /// next batch then has all requests that came during the sync, and can be sent ahead (Y1).
     pub(super) fn gathers_requests(&self, frames: &Frames, term: Term) -> bool {
         self.host_marks_votes()
             && self.host.sends_ahead
@@ -50,7 +66,8 @@ impl Marks {
             && frames.bytes() <= AHEAD_BYTES as u64
     }
 
-    /// Y2: whether the host would drop a proposal. A CHANGE in flight will end the fence.
+    /// Whether the host would drop a proposal (Y2). A CHANGE in flight will end the fence, and
+    /// `frames.segment()` is term 0 only if there is none.
     pub(super) fn is_fenced(&self, frames: &Frames) -> bool {
         self.host.is_fenced && frames.segment() == Term(0)
     }
@@ -64,7 +81,7 @@ impl Marks {
         }
     }
 
-    /// Y4: the term's next batch, if the host seems to offer it and the replica may echo it. The
+    /// The term's next batch, if the host seems to offer it and the replica may echo it (Y4). The
     /// [`offer`] has too few bits to be sure of that.
     pub(super) fn offered(
         &self,
@@ -76,12 +93,13 @@ impl Marks {
             return None;
         }
         // An ECHO in flight holds back the ACCEPT for all earlier batches. With one false offer
-        // after another, a sequencer could thus keep this backup from voting at all.
+        // after another, a sequencer could thus keep this follower from voting at all.
         if self.has_echoed_in_vain && !GuestCanary::Y4EchoesOn.is_broken() {
             return None;
         }
         let next = reader.term(term).filter(|state| state.is_open())?.last_original().next();
-        (self.host.offer == offer(term, next, reader.read_count(sequencer).next())).then_some(next)
+        let expected = offer(term, next, reader.read_count(sequencer).next());
+        (self.host.offer == expected).then_some(next)
     }
 
     /// Returns the ECHO for what is [offered](Self::offered).
@@ -99,8 +117,9 @@ impl Marks {
         self.found_at_start.take_if(|vote| reader.has_passed(*vote));
     }
 
-    /// Y8: whether an earlier guest of this server may have answered for more than this one has
-    /// executed.
+    /// Whether an earlier guest of this server may have answered for more than this one has
+    /// executed. After a power failure, the disk can have a marked vote but lack the other votes
+    /// (Y8).
     pub(super) fn may_have_gone_back(&self) -> bool {
         self.found_at_start.is_some() && !GuestCanary::Y8NoGate.is_broken()
     }

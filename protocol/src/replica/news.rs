@@ -1,7 +1,11 @@
-//! Decides when a client gets NEWS (N1).
+//! Schedules `NEWS` frames, which tell a client unasked that something has changed for it (N1).
 //!
-//! The input is the application's list of clients with news, their connections and their delivered
-//! requests. The output is [`Action::News`]. No frame waits here: each is built when it is due.
+//! Without them, a client that waits for a lock or an event would have to poll. A frame carries the
+//! last order number that concerned the client, and a preview from the application.
+//!
+//! Frames are coalesced, so that a busy cluster cannot flood a client: each is followed by a pause,
+//! and no frame is queued here. The schedule only notes who is *owed* one, and builds it from the
+//! newest state when it is due. A client is owed at most one frame, and only while it is connected.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +20,7 @@ use crate::news::News;
 /// Who is owed a frame, and when. Each collection has at most one entry per client or lane.
 #[derive(Default)]
 pub(super) struct NewsSchedule {
-    /// Empty until the replica may act.
+    /// The clients and lanes that get news. Empty until the replica has caught up.
     connected: BTreeSet<ClientId>,
     /// The end of the pause after a client's last frame.
     pauses: BTreeMap<ClientId, Micros>,
@@ -25,6 +29,7 @@ pub(super) struct NewsSchedule {
 }
 
 impl NewsSchedule {
+    /// Schedules a frame for a connected client, for the end of its pause.
     pub(super) fn owe(&mut self, client: ClientId) {
         if self.connected.contains(&client) {
             self.owed.insert((self.pauses.get(&client).copied().unwrap_or_default(), client));
@@ -33,7 +38,9 @@ impl NewsSchedule {
 
     /// Lets the client's next frame leave at once.
     pub(super) fn end_pause(&mut self, client: ClientId) {
-        if self.pauses.remove(&client).is_some_and(|until| self.owed.remove(&(until, client))) {
+        let Some(until) = self.pauses.remove(&client) else { return };
+        // `owed` is sorted by time, so a frame that waits for this pause must be entered anew.
+        if self.owed.remove(&(until, client)) {
             self.owe(client);
         }
     }
@@ -43,8 +50,10 @@ impl NewsSchedule {
         self.owed.pop_first().map(|(_, client)| client)
     }
 
-    /// The client has a new connection, which is owed the client's number at once.
+    /// Notes a new connection. It may have missed news, so it is owed a frame at once.
     pub(super) fn on_connected(&mut self, client: ClientId, application: &dyn Application) {
+        // A lane is one of several sessions that share a client's key. Unless the application keeps
+        // news by lane, only the client as a whole gets any.
         if lanes::client_of(client).is_some() && !application.has_news_by_lane() {
             return;
         }
@@ -82,10 +91,12 @@ impl NewsSchedule {
         let mut too_large = 0;
         while let Some(client) = self.take_due(now) {
             let upto = application.news(client);
+            // The number 0 means that nothing concerns the client, and is never sent.
             if upto == OrderNumber(0) {
                 continue;
             }
             let mut preview = application.news_preview(client);
+            // The number alone still tells the client to ask for its changes.
             if preview.len() > MAX_PREVIEW_BYTES {
                 too_large += 1;
                 preview = Vec::new();

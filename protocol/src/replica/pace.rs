@@ -1,12 +1,15 @@
 //! Detects a sequencer that delays requests, but by less than `T_change` (P7).
 //!
-//! The input is clients' [`Sent`] reports and the times of proposals and votes. The output is
-//! whether to leave the term. Clients send requests only to the sequencer. They report a sample to
-//! the backups after the answer, so the sequencer cannot favour it. A backup measures:
+//! A compromised sequencer could hold every request for just under that time-out, and so take most
+//! of the throughput for good. Followers therefore compare its speed with what a correct one would
+//! need, and leave its term if it is too slow. A wrong verdict costs time, but never safety.
+//!
+//! Clients send requests only to the sequencer. They report a sample to the followers in [`Sent`],
+//! after the answer, so the sequencer cannot favour the sample. A follower measures:
 //!
 //! * the **wait**, from sending the request to its PROPOSE;
 //! * the **work** proposed in the meantime, which takes time on a correct sequencer too;
-//! * the **round**, from a PROPOSE to the votes of this backup and `f` others. The sequencer
+//! * the **round**, from a PROPOSE to the votes of this follower and `f` others. The sequencer
 //!   cannot stretch it, and it grows with the load on the machines.
 //!
 //! Waits may be a small multiple of round plus work. The decision uses sums, so single stalls do
@@ -30,13 +33,13 @@ use crate::limits::{
 use crate::percentile::percentile;
 use crate::reader::Reader;
 
-/// What was delivered up to some point.
+/// Running totals of the delivered requests. The difference of two is the work between them.
 #[derive(Clone, Copy, Default)]
 pub(super) struct WorkTotals {
     last: OrderNumber,
-    /// What it takes a slow machine, in microseconds.
+    /// The time that a slow machine needs for these requests, in microseconds.
     work: u64,
-    /// Signed requests, of which a batch holds few.
+    /// The number of signatures. A batch holds few, so they cost further rounds.
     signed: u64,
 }
 
@@ -46,7 +49,8 @@ struct Proposal {
     batch: Batch,
     /// When the waits of its requests ended.
     read: Micros,
-    /// When the batch was last read: in an ECHO before the original, and at last in the original.
+    /// When the batch was last read. An ECHO, a vote that holds a copy of the batch, can come
+    /// before the original PROPOSE.
     last_read: Micros,
     /// The replica read the proposal in a burst after a pause, so its arrival time is unknown.
     late: bool,
@@ -67,11 +71,11 @@ struct Wait {
 
 /// How a client is served.
 struct WaitSummary {
-    /// The sum of its waits divided by the sum of the fair waits.
+    /// The sum of the client's waits divided by the sum of the fair waits.
     times: u64,
-    /// Most of them wait too long.
+    /// Whether most of the client's waits were too long.
     mostly: bool,
-    /// There are enough to judge by.
+    /// Whether the client has enough waits to judge by.
     enough: bool,
 }
 
@@ -82,7 +86,7 @@ pub(super) struct Pace {
     change: Micros,
     /// When each client's last accepted report arrived.
     heard: Vec<Micros>,
-    /// Whether it signed its last request.
+    /// Whether each client signed its last request.
     signs: Vec<bool>,
     /// Within how many batches a client's turn comes.
     turn_within: usize,
@@ -90,12 +94,14 @@ pub(super) struct Pace {
     proposals: VecDeque<Proposal>,
     /// Proposals since this replica acted last.
     unacted: u64,
-    /// Whether a round should be timed, and the proposal that is being timed.
+    /// Whether the next proposal's round should be timed. Timing costs wake-ups, so it is done only
+    /// once per term and report.
     wants_round: bool,
+    /// The batch whose round is being timed, and when that round began.
     timed: Option<(Batch, Micros)>,
     /// A typical round of this term: a moving average, in microseconds.
     round: Option<u64>,
-    /// P9: the lag, while disks or links are slow.
+    /// The least time to assume for a round, while disks or links are slow (P9).
     least_round: Option<Micros>,
     waits: VecDeque<Wait>,
     /// How many waits are kept, how long, and how often they are judged.
@@ -160,13 +166,13 @@ impl Pace {
         self.least_round = lag;
     }
 
-    /// K4: the requests sent so far may have waited for a key.
+    /// Excuses the requests sent so far, which may have waited for a client's new key (K4).
     pub(super) fn excuse(&mut self, now: Micros) {
         self.excused = now;
     }
 
     /// Resets the measurements. The new sequencer is not blamed for earlier waits, and gains
-    /// nothing from rounds that it stretched as a backup.
+    /// nothing from rounds that it stretched as a follower.
     pub(super) fn on_term(&mut self, now: Micros) {
         self.excused = now;
         self.wants_round = true;
@@ -228,9 +234,10 @@ impl Pace {
         }
     }
 
-    /// The reader has found a live batch, in its PROPOSE or in an ECHO.
+    /// Notes when a valid batch was read, in its PROPOSE or in an ECHO.
     pub(super) fn on_proposal(&mut self, now: Micros, batch: Batch) {
-        // Y4: an ECHO had the batch before. Its original may take a round longer without a charge.
+        // An ECHO had the batch before. The original may come one round later for free, but any
+        // further delay is the sequencer's own, and is added to the waits (Y4).
         if let Some(echoed) = self.proposals.back_mut().filter(|last| last.batch == batch) {
             echoed.read = echoed.read.max(now.since(Micros(self.round.unwrap_or(0))));
             echoed.last_read = now;
@@ -239,7 +246,8 @@ impl Pace {
         self.unacted += 1;
         let late = self.unacted > PIPELINE;
         if self.unacted == PIPELINE + 1 {
-            // More than can be in flight: those before it came while this replica was away too.
+            // A correct sequencer cannot have so many in flight, so this replica was stalled. The
+            // earlier proposals of the burst were read late too, and must not count as waits.
             let is_in_burst = |proposal: &&mut Proposal| proposal.batch.0 + PIPELINE >= batch.0;
             let before = self.proposals.iter_mut().rev().take_while(is_in_burst);
             before.for_each(|proposal| proposal.late = true);
@@ -257,10 +265,11 @@ impl Pace {
         }
     }
 
-    /// Y4: the reader has counted the ECHO that this replica wrote for `batch` at `written`. The
-    /// proposal was thus there by then, and both the round and the waits are dated back.
+    /// Dates the round and the waits of `batch` back to `written`, when this replica wrote its
+    /// ECHO. The ECHO has now counted as a vote, which proves that the proposal was there by then
+    /// (Y4).
     pub(super) fn on_counted_echo(&mut self, written: Micros, batch: Batch) {
-        if let Ok(index) = self.proposals.binary_search_by_key(&batch, |p| p.batch) {
+        if let Ok(index) = self.proposals.binary_search_by_key(&batch, |proposal| proposal.batch) {
             let echoed = &mut self.proposals[index];
             // The sequencer still answers for its own disk, if that takes longer than a round.
             let round_before = echoed.last_read.since(Micros(self.round.unwrap_or(0)));
@@ -295,7 +304,9 @@ impl Pace {
 
     /// Records a delivered batch. `before` holds the totals before it.
     pub(super) fn on_batch(&mut self, batch: Batch, before: WorkTotals) {
-        if let Ok(mut index) = self.proposals.binary_search_by_key(&batch, |p| p.batch) {
+        if let Ok(mut index) =
+            self.proposals.binary_search_by_key(&batch, |proposal| proposal.batch)
+        {
             if index > 0 && self.proposals[index - 1].done.is_none() {
                 // The snapshot that this replica started from already holds the earlier ones.
                 self.proposals.drain(..index);
@@ -311,22 +322,24 @@ impl Pace {
         }
     }
 
-    /// Sees whether votes came that are timed.
+    /// Ends the timed round if this replica and `f` other followers have voted for its batch.
     pub(super) fn time_votes(&mut self, now: Micros, reader: &Reader, config: &Config, term: Term) {
         if !self.is_timing_round() {
             return;
         }
         let Config { me, n, .. } = *config;
-        let others = ServerId::all(n).filter(|s| *s != me && *s != term.sequencer(n));
+        let others =
+            ServerId::all(n).filter(|server| *server != me && *server != term.sequencer(n));
         let mut votes: Vec<_> = others.map(|writer| reader.vote(writer, term)).collect();
-        // Of 2f - 1 others f - 1 may lie: the f-th is as fast as some correct one, or between two.
+        // If the sequencer lies, at most `f - 1` of the other `2f - 1` followers do. So the `f`-th
+        // vote is neither earlier nor later than all correct ones, and liars cannot skew the round.
         votes.sort_unstable_by(|a, b| b.cmp(a));
         if let Some(upto) = votes[n / 2 - 1].min(reader.vote(me, term)) {
             self.on_votes(now, upto);
         }
     }
 
-    /// This replica and `f` other backups have voted for all batches up to this one.
+    /// Adds the timed round to the moving average, if the votes `upto` this batch complete it.
     fn on_votes(&mut self, now: Micros, upto: Batch) {
         let Some((_, read)) = self.timed.filter(|(batch, _)| *batch <= upto) else { return };
         self.timed = None;
@@ -348,6 +361,7 @@ impl Pace {
     ) {
         let every = note_every(self.heard.len());
         let Some(heard) = self.heard.get_mut(client.index()) else { return };
+        // Reports are limited in rate, so that one client cannot crowd out the others' samples.
         if now.since(*heard) < heard_every(every) {
             return;
         }
@@ -374,12 +388,13 @@ impl Pace {
         order: OrderNumber,
     ) -> Option<(Micros, u64)> {
         let round = self.round.max(self.least_round.map(|lag| lag.0))?;
-        let before = |p: &Proposal| p.done.is_some_and(|(_, upto)| upto.last < order);
+        let before = |proposal: &Proposal| proposal.done.is_some_and(|(_, upto)| upto.last < order);
         let index = self.proposals.partition_point(before);
-        let holds = |p: &&Proposal| p.done.is_some_and(|(from, _)| from.last < order);
+        let holds = |proposal: &&Proposal| proposal.done.is_some_and(|(from, _)| from.last < order);
         let own = self.proposals.get(index).filter(holds).filter(|proposal| !proposal.late)?;
-        let first = self.proposals.partition_point(|p| p.read <= sent).min(index);
+        let first = self.proposals.partition_point(|proposal| proposal.read <= sent).min(index);
         let signs = self.signs.get(client.index()).is_some_and(|signs| *signs);
+        // The wait may have begun before the oldest proposal that is kept, so its work is unknown.
         if signs && first == 0 && self.proposals.len() == PROPOSALS_TIMED {
             return None;
         }
@@ -414,7 +429,7 @@ impl Pace {
         now.since(since) >= self.patience()
     }
 
-    /// Whether most clients wait too long; or one does, most of the time, and the others do not.
+    /// Whether most clients wait too long, or one client is starved while the others are served.
     fn looks_slow(&self, now: Micros) -> bool {
         if !enough_samples(now, self.waits.front(), self.waits.len()) {
             return false;

@@ -1,9 +1,11 @@
-//! Notices a sequencer that fills the checkpoint window with *padding*: ticks, replays and other
-//! requests that C2 skips.
+//! Notices a sequencer that fills the checkpoint window with *padding*: ticks (dummy requests),
+//! replays and other requests that replicas skip (C2).
 //!
-//! A full window stops a correct sequencer too, so P7 excuses the waits that overlap with one. But
-//! a sequencer can make up padding at will, and could so fill the window once during every wait.
-//! A leaky bucket tells the two cases apart: skipped requests fill it, and delivered ones drain it.
+//! The window limits the requests since the last stable checkpoint. A full window stops a correct
+//! sequencer too, so the check for slow sequencers excuses the waits that overlap with one (P7).
+//! But a sequencer can make up padding at will, and could so fill the window once during every
+//! wait. A leaky bucket tells the two cases apart: skipped requests fill it, and delivered ones
+//! drain it.
 
 use super::Config;
 use crate::canary::GuestCanary;
@@ -22,7 +24,7 @@ impl Padding {
         Padding { excess: 0, window: config.checkpoint_weight.saturating_mul(WINDOW_CHECKPOINTS) }
     }
 
-    /// A new sequencer does not answer for the padding of its predecessor.
+    /// Empties the bucket, because a new sequencer does not answer for its predecessor's padding.
     pub(super) fn on_term(&mut self) {
         self.excess = 0;
     }

@@ -1,14 +1,14 @@
-//! Decides which clients must sign their requests (section 7).
+//! Limits the changes of sequencer that a lying client can cause, by making it sign (section 7).
 //!
-//! The input is the terms that this replica left because of each client. The output is `SIGN`
-//! messages, and the times to forward signed requests again. Only the signed requests of a client
-//! on probation can cause suspicion.
+//! A request normally has one MAC for each host, and guests cannot check MACs. A client can send
+//! MACs that only some hosts accept. A correct sequencer then appears to starve it, and loses its
+//! term. A signature is valid for all hosts or for none, but costs more.
 //!
-//! MACs that only some hosts accept make a correct sequencer appear to starve a client, and guests
-//! cannot check MACs. A signature is valid for all hosts or none. A client goes on probation after
-//! causing `n` changes here. An honest client rarely does, because `n` successive sequencers
-//! include a correct one. If it does, it pays only for signatures. Probation lasts until this
-//! process ends.
+//! So a client goes on *probation* once this replica has left `n` terms for its unsigned requests.
+//! It is asked to sign, and only its signed requests can cause suspicion from then on. An honest
+//! client rarely gets there, because `n` successive sequencers include a correct one. If it does,
+//! it pays only for signatures. Probation lasts until this process ends, so that a liar cannot earn
+//! another `n` terms by waiting.
 
 use shared_registers::ids::{ClientId, Micros};
 
@@ -21,6 +21,7 @@ use crate::pool::Source;
 pub(super) struct Probation {
     /// Per client, how many terms this replica has left because of that client.
     changes: Vec<usize>,
+    /// The count at which probation begins: the number of servers.
     most: usize,
     /// A client that just went on probation and still needs a `SIGN`.
     news: Option<ClientId>,
@@ -36,6 +37,7 @@ impl Probation {
         probation
     }
 
+    /// Adds clients. In a cluster that requires signatures, each is on probation from the start.
     pub(super) fn grow(&mut self, clients: usize, config: &Config) {
         self.changes.resize(clients, if config.signatures { self.most } else { 0 });
     }
@@ -56,7 +58,8 @@ impl Probation {
         self.changes.iter().filter(|changes| **changes >= self.most).count()
     }
 
-    /// This replica leaves a term because of a request of this source.
+    /// Notes that this replica leaves a term for a request of this source. Only a client's unsigned
+    /// request is charged, because a signed one cannot frame a correct sequencer.
     pub(super) fn on_change(&mut self, source: Source) {
         if let Source::Client(client) = source
             && let Some(changes) = self.changes.get_mut(client.index())
@@ -76,7 +79,8 @@ impl Probation {
         self.remind_at
     }
 
-    /// Returns true at most once in this interval.
+    /// Whether it is time to forward the waiting signed requests again. True at most once in
+    /// `every`.
     pub(super) fn take_reminder(&mut self, now: Micros, every: Micros) -> bool {
         let is_due = now >= self.remind_at;
         if is_due {

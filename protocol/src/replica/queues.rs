@@ -1,4 +1,8 @@
 //! Reports the length and bound of each of a replica's collections, and the bytes that it holds.
+//!
+//! Clients and other guests may lie, and none of their input may grow a replica's memory without a
+//! bound. The modules that own the collections enforce the bounds. This list lets a driver such as
+//! the simulator check that `length <= bound` always holds.
 
 use shared_registers::limits::CLAIMS_HELD;
 
@@ -12,16 +16,17 @@ use crate::messages::Held;
 /// A collection of a replica, and its bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Queue {
-    /// What it holds.
+    /// What the collection holds.
     pub name: &'static str,
-    /// How long it is; of several of one kind, the longest.
+    /// The number of entries or bytes. Of several collections of one kind, this is the largest.
     pub length: usize,
-    /// How long it may be.
+    /// The most that `length` may be.
     pub bound: usize,
 }
 
 impl Replica {
-    /// Bytes that it holds, for status.
+    /// The bytes of retained messages, of the stable snapshot and of waiting requests, for the
+    /// status.
     pub(super) fn held(&self) -> Held {
         Held {
             history: self.history.bytes() as u64,
@@ -36,7 +41,7 @@ impl Replica {
         let [snapshots, made, claims] = self.checkpoints.held();
         let [waits, proposals] = self.pace.held();
         let [direct, signed, forwarded] = self.pool.largest();
-        // A source's only request may be as large as any.
+        // A source may always hold one request, even if that alone exceeds its limit of bytes.
         let largest = self.config.max_payload_bytes;
         let clients = self.pool.clients();
         let (left, may_leave) = self.probation.most_changes();
@@ -51,7 +56,8 @@ impl Replica {
             queue("replies kept for one client", self.ledger.longest(), KEPT_REPLIES),
             queue("deliveries kept", self.history.len(), self.config.retain_messages.max(1)),
             queue("clients in turn", self.sequencing.len(), clients),
-            // V2: the window, and the batch of the opening.
+            // A term may have `window` uncommitted batches (V2). Its first proposal may add one
+            // entry.
             queue("batches uncommitted", self.suspicion.len(), self.config.window as usize + 1),
             queue("snapshots pending", snapshots, PENDING_SNAPSHOTS),
             queue("snapshots made", made, PENDING_SNAPSHOTS),

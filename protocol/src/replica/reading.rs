@@ -1,5 +1,13 @@
-//! Passes records to the reader and executes the batches that they commit. The output is replies,
-//! news, and deliveries in the history (C1, C2, P5, L2).
+//! Reads the records of all streams, and executes the batches of requests that they commit.
+//!
+//! This is the execution half of state machine replication. The reader decides which batches have
+//! `f + 1` votes (C1). Every replica must then reach the same state and send the same replies, so
+//! what is executed depends only on the committed batches, never on local time or settings. A lying
+//! sequencer may propose a request twice or out of turn, and all replicas skip the same ones (C2).
+//!
+//! Execution can pause between two requests, while the snapshot store catches up (U14). Snapshots
+//! are taken only between batches. The local time `now` serves only the timers that watch the
+//! sequencer, and the pacing of notifications and self-repair.
 
 use shared_registers::ids::{Micros, OrderNumber};
 use shared_registers::order::{self, TICK};
@@ -18,15 +26,16 @@ use crate::reader::{CommittedBatch, ReadOrder, RecordEffect};
 /// A batch that is being executed.
 pub(super) struct Running {
     batch: CommittedBatch,
-    /// How many of its requests are done.
+    /// How many requests of the batch were delivered or skipped so far.
     executed: usize,
-    /// The last delivery before it.
+    /// The last order number that was delivered before the batch.
     before: OrderNumber,
-    /// P7: the work before it.
+    /// The totals of work before the batch, from which its fair time is computed (P7).
     work: WorkTotals,
 }
 
 impl Replica {
+    /// Reads one record, updates the timers, and executes whatever the record commits.
     pub(super) fn on_record(&mut self, now: Micros, record: &Record<'_>, out: &mut Vec<Action>) {
         self.counters.records_read += 1;
         let said = self.reader.read(record);
@@ -40,6 +49,8 @@ impl Replica {
             if let Some(claim) = self.reader.claim() {
                 self.checkpoints.on_own_claim(claim);
             }
+            // Counting from the stream lets a restarted guest inherit its predecessor's backoff
+            // (P7).
             if matches!(said, RecordEffect::Changed(_)) && left_as_slow(record, self.config.n) {
                 self.pace.on_left();
             }
@@ -54,16 +65,18 @@ impl Replica {
                 self.ticks.restart(now);
             }
             RecordEffect::Proposed(term) if term == self.term => self.note_proposal(now),
-            // Y4: an ECHO may be the first record that has the batch.
+            // An ECHO is a vote that holds a copy of the proposal. It can arrive before the PROPOSE
+            // itself, and then starts the batch's timers (Y4).
             RecordEffect::Voted(term) if term == self.term && is_marked(record.body) => {
                 let state = self.reader.term(term);
-                if state.is_some_and(|it| it.last() > it.last_original()) {
+                if state.is_some_and(|state| state.last() > state.last_original()) {
                     self.note_proposal(now);
                 }
                 if let Some((batch, written)) = own_echo {
                     self.pace.on_counted_echo(written, batch);
                 }
             }
+            // A heartbeat has the form of a vote that counts for nothing (U4).
             RecordEffect::Nothing => self.read_beat(now, record),
             _ => {}
         }
@@ -81,6 +94,7 @@ impl Replica {
         }
     }
 
+    /// Executes all committed batches in order, beginning with one that was paused.
     pub(super) fn deliver_committed(&mut self, now: Micros, out: &mut Vec<Action>) {
         while let Some(mut running) = self.paused.take().or_else(|| self.begin_batch(now)) {
             while let Some(order) = running.batch.orders.get(running.executed) {
@@ -90,6 +104,7 @@ impl Replica {
                 }
                 let before = self.last_delivered();
                 self.deliver_order(now, order, &running.batch, out);
+                // A sequencer answers only for the skipped requests that it has proposed itself.
                 if running.batch.term == self.term {
                     let is_delivered = self.last_delivered() > before;
                     self.padding.on_request(order::weight(order.payload.len()), is_delivered);
@@ -104,29 +119,34 @@ impl Replica {
         self.suspicion.on_committed(self.reader.committed());
     }
 
-    /// U14: whether it waits for its store, within a batch. It neither reads nor acts meanwhile.
+    /// Whether execution waits for the snapshot store in the middle of a batch. The replica neither
+    /// reads nor acts meanwhile (U14).
     pub fn is_paused(&self) -> bool {
         self.paused.is_some()
     }
 
-    /// Goes on after a pause, if it may. The pause is not the sequencer's fault.
+    /// Continues a paused batch if the store allows it. The pause is not the sequencer's fault, so
+    /// the timers excuse it like a full checkpoint window.
     pub(crate) fn resume(&mut self, now: Micros, out: &mut Vec<Action>) {
         self.suspicion.window.on_window(now, true);
         self.pace.on_act(now, true);
         self.deliver_committed(now, out);
     }
 
+    /// Does what is due between two batches, and takes the next committed one, if any.
     fn begin_batch(&mut self, now: Micros) -> Option<Running> {
-        // A snapshot holds what was delivered up to exactly one batch.
+        // A snapshot must hold the state after exactly one batch, so it is captured here.
         self.capture();
         self.note_reproduced();
         self.note_footprint(now);
         let batch = self.reader.take_committed()?;
         self.drop_stored_snapshots();
         self.digest_before(now, batch.batch, batch.time);
-        let assumed = broken(Canary::L3Period) && batch.orders.iter().any(|o| o.id == TICK);
+        let assumed = broken(Canary::L3Period) && batch.orders.iter().any(|order| order.id == TICK);
+        // The batch advances the lease clock by the time that the proposer's host has measured
+        // (L2). After a seal the state must not change, so the clock stands still (G3).
         if self.successor().is_none() || broken(Canary::G3ClockAfter) {
-            self.application.advance(if assumed { LEASE_TICK.0 } else { batch.elapsed.into() }); // L2
+            self.application.advance(if assumed { LEASE_TICK.0 } else { batch.elapsed.into() });
         }
         self.executed_at = now;
         Some(Running { batch, executed: 0, before: self.last_delivered(), work: self.pace.done() })
@@ -136,7 +156,8 @@ impl Replica {
         let Running { batch, before, work, .. } = running;
         let delivered = (self.last_delivered().0 - before.0) as usize;
         if delivered < batch.orders.len() {
-            // The batch's buffer also holds skipped requests, which the history does not count.
+            // Payloads share their batch's buffer, which also holds the skipped requests. The
+            // history does not count those bytes, so it copies its payloads to let the buffer go.
             self.history.copy_newest(delivered);
         }
         self.announce_batch(now, out);
@@ -145,7 +166,7 @@ impl Replica {
         self.checkpoints.on_taken(batch);
     }
 
-    // C2, P5
+    /// Executes and answers a committed request, unless it is not its sender's next one (C2, P5).
     fn deliver_order(
         &mut self,
         now: Micros,
@@ -168,6 +189,7 @@ impl Replica {
             None => self.application.execute(&message),
         };
         self.heavy_turns.on_executed(id.client, self.application.last_work());
+        // The request has taken effect, so it still gets a reply. All replicas send an empty one.
         if reply.len() > self.config.max_payload_bytes {
             self.counters.replies_too_large += 1;
             reply = Vec::new();
@@ -196,7 +218,7 @@ impl Replica {
     }
 }
 
-/// P7: whether the record is a CHANGE with the reason `Slow`.
+/// Whether the record is a CHANGE that blames the sequencer for being slow (P7).
 fn left_as_slow(record: &Record<'_>, n: usize) -> bool {
     matches!(Body::decode(record.body, n), Ok(Body::Change(Change { reason: Reason::Slow, .. })))
 }

@@ -1,6 +1,15 @@
-//! What a replica does for self-repair. Each part has its own state, and knows nothing of the
-//! replica. This file hands each what it needs. Beats, a wish for a new term, and possibly a
-//! [`StateFault`] come out.
+//! Self-repair: lets a cluster recover from faults without an operator.
+//!
+//! The protocol masks `f` faulty servers, but does not heal them, so unnoticed faults would add up.
+//! There are two cures. A new term (a change of sequencer) lets every server vote again, and begins
+//! with a checkpoint. A [`StateFault`] makes the guest exit, so that its guard, the trusted process
+//! that started it, starts a clean one.
+//!
+//! Liars must not be able to abuse either cure. A replica declares only itself faulty, on its own
+//! evidence or on the word of `f + 1` servers, and terms that end for repair are limited in rate.
+//!
+//! Each part below has its own state, and knows nothing of the replica. This file connects them. A
+//! *beat* is a heartbeat record, which also carries a digest of the state.
 //!
 //! | module | purpose | rules |
 //! |---|---|---|
@@ -40,7 +49,7 @@ pub(super) struct Repair {
     scrubbing: Scrubbing,
     shrinking: Shrinking,
     open_claims: OpenClaims,
-    /// The first one that was found.
+    /// The first fault that was found. It is never cleared.
     fault: Option<StateFault>,
 }
 
@@ -57,7 +66,7 @@ impl Repair {
         }
     }
 
-    /// The replica starts from a snapshot with so many bytes of the application.
+    /// Notes a start from a snapshot in which the application's state has this many bytes.
     pub(super) fn on_restored(&mut self, bytes: u64) {
         self.shrinking = Shrinking::with_peak(bytes);
     }
@@ -85,15 +94,16 @@ impl Replica {
         self.repair.fault
     }
 
-    /// J9: whether more than `f` others have another state than this replica, by their beats or by
-    /// their claims. Claims stay in the streams, so they also tell a guest that starts after the
-    /// cluster has stopped.
+    /// Whether more than `f` others have another state than this replica, by their beats or by
+    /// their checkpoint claims (J9). Claims stay in the streams, so they also tell a guest that
+    /// starts after the cluster has stopped.
     pub fn snapshots_differ(&self) -> bool {
         let Repair { digests, open_claims, .. } = &self.repair;
         digests.is_apart() || open_claims.most_contradict(self.reader.stable())
     }
 
-    /// U17: whether this server's stream holds a claim that is neither reproduced nor covered.
+    /// Whether the stream of `server` holds a checkpoint claim that may be false: this replica has
+    /// not reproduced it, and no stable checkpoint covers it (U17).
     pub fn has_open_claim(&self, server: ServerId) -> bool {
         self.repair.open_claims.is_open(server, self.reader.stable())
     }
@@ -112,13 +122,15 @@ impl Replica {
             || shrinking.wants_new_term(now, self.term, age)
     }
 
+    /// Notes whether any server has left the term, or has no room for a batch (U1).
     pub(super) fn note_who_is_out(&mut self, now: Micros) {
         let is_full = self.room.some_ring_is_full() && !broken(Canary::U1IgnoresRing);
         let is_out = is_full || self.some_server_has_left();
         self.repair.rejoining.note_out(now, is_out);
     }
 
-    /// U17: an intruder may also have left its term, or filled its ring.
+    /// Checks whether this guest has made up for its predecessors. An intruder may also have left
+    /// the term or filled the ring, so the replica must be able to take part again (U17).
     pub(super) fn note_takeover(&mut self) {
         if !self.repair.open_claims.has_taken_over()
             && self.is_active()
@@ -128,12 +140,13 @@ impl Replica {
         }
     }
 
-    /// U17: call this for the record that was just read.
+    /// Notes whether the record that was just read claims a checkpoint that may be false (U17).
     pub(super) fn judge_claim(&mut self, stamp: &Stamp) {
         self.repair.open_claims.judge(&self.reader, stamp, self.has_started);
     }
 
-    /// U17: remembers each checkpoint that this replica reaches, also one that it will not store.
+    /// Remembers each checkpoint that this replica reaches, also one that it will not store, so
+    /// that it can tell true claims from false ones (U17).
     pub(super) fn note_reproduced(&mut self) {
         let last = self.repair.open_claims.last_reproduced();
         let new = self.claimable().filter(|at| Some(*at) > last);
@@ -142,15 +155,16 @@ impl Replica {
         }
     }
 
-    /// U16: call this between batches.
+    /// Tracks the size of the state, to notice when it shrinks (U16). Call this between batches.
     pub(super) fn note_footprint(&mut self, now: Micros) {
         // Without a capacity, other servers may be of a release that would not follow.
-        let Some(footprint) = self.footprint().filter(|it| it.capacity.is_some()) else { return };
+        let with_capacity = self.footprint().filter(|footprint| footprint.capacity.is_some());
+        let Some(footprint) = with_capacity else { return };
         let is_checkpoint = self.is_at_checkpoint();
         self.repair.shrinking.on_footprint(now, footprint.bytes, is_checkpoint, &*self.application);
     }
 
-    /// U18: stores the state anew.
+    /// Stores the state again, because the copy on the disk may be damaged (U18).
     pub(crate) fn renew_checkpoint(&mut self) {
         self.checkpoints.renew(self.term, &self.reader, &*self.application);
     }
@@ -170,7 +184,8 @@ impl Replica {
         }
         self.repair.beats.on_written(now);
         self.counters.beats_written += 1;
-        // A whole beat without a batch counts as idle. So a period's digest is in one beat at least.
+        // Digests are normally taken before a batch, so an idle replica takes one here. It waits
+        // for a whole interval without a batch, so that the previous digest has been in a beat.
         if now.since(self.executed_at) >= BEAT_EVERY && self.repair.digests.has_rested(now) {
             self.take_digest(now, self.reader.taken().0);
         }
@@ -185,6 +200,7 @@ impl Replica {
     /// Takes a record that the reader ignores, in case it is another server's beat.
     pub(super) fn read_beat(&mut self, now: Micros, record: &Record<'_>) {
         let writer = record.stamp.writer;
+        // Replayed beats are ignored. They may be from another version of the application (U7).
         if self.has_started
             && writer != self.config.me
             && let Some(Beat(Some((batch, digest)))) = Beat::in_body(record.body, self.config.n)
@@ -193,7 +209,8 @@ impl Replica {
         }
     }
 
-    /// Call this before the batch is executed. `time` is its stamp.
+    /// Takes a digest of the state before `batch`, if its stamp `time` begins a new period. All
+    /// replicas see the same stamps, so they choose the same batches (U7).
     pub(super) fn digest_before(&mut self, now: Micros, batch: Batch, time: Micros) {
         if self.repair.digests.begins_period(time) && self.has_started {
             self.take_digest(now, Batch(batch.0 - 1));

@@ -1,13 +1,15 @@
-//! Decides from the free space in the own ring whether the replica may propose or vote (R7).
+//! Keeps a replica from filling its own *ring*, the fixed space that holds its records (R7).
 //!
-//! A full ring blocks only its own stream. But if more than `f` correct servers filled theirs, no
-//! checkpoint could become stable and nothing would be reclaimed.
+//! Space is freed only by a stable checkpoint, which needs `f + 1` servers to append a *claim* of
+//! it. If more than `f` correct servers filled their rings, too few could claim, and the cluster
+//! would stop for good.
 //!
-//! The sequencer's window protects the ring while proposals commit. It does not count uncommitted
-//! batches of earlier terms, which may include an earlier guest's frames. A batch is therefore
-//! proposed only if a reserve stays free after it. The reserve is for CHANGEs, empty openings,
-//! claims and one vote per term. That is enough for the checkpoint at a new term's base, which
-//! frees space.
+//! So the *last part* of the ring is a reserve that batches, ECHOs and heartbeats never enter. It
+//! is for CHANGEs, empty first proposals of a term, claims and one vote per term. That is enough to
+//! begin a new term, which brings a checkpoint and so frees space.
+//!
+//! The sequencer's checkpoint window also limits its proposals, but is not enough. It does not
+//! count uncommitted batches of earlier terms, which may include an earlier guest's frames.
 
 use shared_registers::host_side::TRAILER_BYTES;
 use shared_registers::limits::{AHEAD_BYTES, MAX_ORDERS_PER_BATCH, RegisterLimits};
@@ -21,23 +23,25 @@ use crate::limits::{BEAT_BYTES, LAST_PART};
 
 /// The free space in the rings.
 pub(super) struct Room {
-    /// `None` until it is reported. There is room for everything until then.
+    /// `None` until the host has reported the free space. Everything fits until then.
     own: Option<OwnRing>,
     /// The free bytes in the fullest ring of all.
     least_free: u64,
     stamp_bytes: u64,
 }
 
-/// What the host said last.
+/// The own ring as the host last reported it, in bytes.
 #[derive(Clone, Copy)]
 struct OwnRing {
     free: u64,
+    /// The size of the reserve.
     last_part: u64,
+    /// The space that the largest batch takes.
     largest: u64,
 }
 
 impl Config {
-    /// What a record takes besides its body, at most.
+    /// The most bytes that the host adds to a frame's body to make it a record.
     fn stamp_bytes(&self) -> u64 {
         (HEADER_BYTES + 8 * self.n + 8) as u64 + TRAILER_BYTES
     }
@@ -63,7 +67,7 @@ impl Room {
         self.least_free = free;
     }
 
-    /// U1: whether some server could not propose a batch.
+    /// Whether some server has no room to propose a batch, and so needs a new term (U1).
     pub(super) fn some_ring_is_full(&self) -> bool {
         self.own.is_some_and(|own| self.least_free < own.last_part + own.largest)
     }
@@ -71,11 +75,13 @@ impl Room {
     /// Whether the last part of the ring stays free after the frames in flight, and `more` bytes.
     fn fits(&self, frames: &Frames, more: u64) -> bool {
         let in_flight = frames.bytes() + frames.in_flight() as u64 * self.stamp_bytes;
+        // An ECHO is a vote into which the host copies the whole proposal, so its record can be far
+        // larger than its frame (Y3).
         let echoed = frames.echoes() as u64 * self.largest_echoed();
         self.own.is_none_or(|own| own.free >= in_flight + echoed + more + own.last_part)
     }
 
-    /// U4: whether the last part stays free after a beat.
+    /// Whether the last part stays free after a heartbeat (U4).
     pub(super) fn fits_beat(&self, frames: &Frames) -> bool {
         broken(Canary::U4InReserve) || self.fits(frames, self.stamp_bytes + BEAT_BYTES)
     }
@@ -85,8 +91,10 @@ impl Room {
         broken(Canary::R7Room) || self.own.is_none_or(|own| self.fits(frames, own.largest))
     }
 
-    /// Y4: whether half of the ring is free. The rest is for a term as the sequencer.
+    /// Whether half of the ring is free, so that an ECHO may be written. ECHOs only save time, and
+    /// must leave room for a later term as the sequencer (Y4).
     pub(super) fn fits_echo(&self, frames: &Frames) -> bool {
+        // `fits` adds the last part, which completes the half.
         let half = self.own.map_or(0, |own| own.last_part * (LAST_PART / 2 - 1));
         self.fits(frames, half.max(self.largest_echoed() + 2 * self.stamp_bytes))
     }
@@ -95,7 +103,8 @@ impl Room {
         self.own.map_or(0, |own| own.largest.min(AHEAD_BYTES as u64))
     }
 
-    /// Whether another vote may be written in a term. The last part allows only the first.
+    /// Whether another vote may be written in a term. The first may use the reserve, because the
+    /// term's checkpoint needs it.
     pub(super) fn fits_vote(&self, frames: &Frames, has_voted: bool) -> bool {
         !has_voted || self.fits(frames, 0)
     }

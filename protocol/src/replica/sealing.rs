@@ -1,5 +1,11 @@
-//! Ends the generation at the first valid seal (G3). Committed requests go in. From the seal on,
-//! nothing changes the state.
+//! Stops the cluster at an agreed point, so that its servers or keys can be changed (G3).
+//!
+//! A *generation* is the cluster with one set of servers and keys. A *seal* is a request, signed
+//! with the admin key, that names the next generation. It is ordered like any request, so all
+//! replicas stop at the same point.
+//!
+//! The first valid seal wins, and nothing changes the state after it. The next generation starts
+//! from that state, so it would lose any request that was executed later.
 
 use shared_registers::crypto::{ClusterId, PublicKey};
 use shared_registers::ids::ClientId;
@@ -21,18 +27,20 @@ impl Replica {
         self.ledger.successor()
     }
 
-    /// Executes a committed request if it is a valid seal. Returns whether the request is done
-    /// with: as a seal, or because it comes after one.
+    /// Executes a committed request if it is the first valid seal. Returns whether the caller must
+    /// skip the request: because it is that seal, or because it comes after it.
     pub(super) fn deliver_seal(&mut self, order: &ReadOrder, out: &mut Vec<Action>) -> bool {
         let is_sealed = self.successor().is_some();
         let (id, cluster) = (order.id, &self.config.cluster);
         let admin = self.admin_key.filter(|_| !is_sealed || broken(Canary::G3LastWins));
         let next =
             admin.and_then(|key| seal::successor((id.client, &order.payload), cluster, &key));
-        if !next.is_some_and(|next| self.ledger.seal(id, next)) {
+        let has_just_sealed = next.is_some_and(|next| self.ledger.seal(id, next));
+        if !has_just_sealed {
             return is_sealed && !broken(Canary::G3DeliversAfter);
         }
-        // The clients send these requests to the next generation.
+        // No held request can be delivered any more, and its timer would only end terms. The
+        // clients send these requests to the next generation.
         for client in (0..self.pool.clients() as u32).map(ClientId) {
             self.pool.forget(client, (u64::MAX, u64::MAX));
         }
@@ -41,6 +49,7 @@ impl Replica {
         true
     }
 
+    /// Fingerprints of the next generation and of the admin key for the status, or 0 for none.
     pub(super) fn seal_counters(&self) -> [(&'static str, u64); 2] {
         [
             (SEALED_FOR, self.successor().map_or(0, |next| fingerprint(&next.0))),

@@ -1,5 +1,21 @@
-//! Builds the sequencer's PROPOSE frames from the requests in the pool (P1), including the opening
-//! of a term (P4).
+//! The sequencer's work: it chooses which waiting requests go into each PROPOSE record (P1).
+//!
+//! The choice cannot make the order unsafe, but it must starve nobody. Two things threaten that:
+//!
+//! * A busy client could fill every batch. So clients take *turns*, round-robin, and a turn is
+//!   limited in requests, bytes and work.
+//! * Only the trusted host can check a request's MAC, and one wrong MAC makes it drop the whole
+//!   PROPOSE. So copies of a request are kept apart by *source*. A forwarding server, or a client
+//!   whose copy was refused before, is *distrusted*: it gets batches of its own, and spoils no
+//!   others.
+//!
+//! Replicas deliver only the next request of each *sender*, which is a client or one of its
+//! concurrent sessions (*lanes*). Several batches are in flight at once, so the sequencer
+//! *projects* which request will be next once they are delivered, and proposes only that one.
+//!
+//! A *term* is the time under one sequencer. Each after the first begins with an *opening*: a
+//! PROPOSE that cites `f + 1` CHANGEs. These fix the *base*, the last batch that the term inherits
+//! (P4).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -28,14 +44,17 @@ pub(super) struct Sequencing {
     projected: BTreeMap<Sender, Last>,
     /// Clients that may have a request to propose, in the order of their turns.
     queue: VecDeque<ClientId>,
+    /// The clients in `queue`, so that none is queued twice.
     queued: BTreeSet<ClientId>,
-    /// Whether the two above are to be rebuilt.
+    /// Whether `projected` and `queue` must be brought up to date before the next proposal.
     stale: bool,
     /// Whether forwarded copies may hold something to propose.
     forwarded: bool,
-    /// Batches of forwarded copies, and whose requests the last of them ended with.
+    /// How many batches were filled with forwarded copies. It rotates the choice of forwarder.
     forwarded_turns: u64,
+    /// The client whose request ended the last batch of forwarded copies.
     last_forwarded: Option<ClientId>,
+    /// How often a batch was begun. It decides when distrusted sources go first.
     batches: u64,
 }
 
@@ -50,24 +69,25 @@ impl Sequencing {
         self.forwarded = true;
     }
 
-    /// Clients that wait for their turn.
+    /// The number of clients that wait for their turn.
     pub(super) fn len(&self) -> usize {
         self.queue.len()
     }
 
-    /// A client may have something to propose.
+    /// Queues a client that may have something to propose, unless it is queued already.
     pub(super) fn enqueue_client(&mut self, client: ClientId) {
         if self.queued.insert(client) {
             self.queue.push_back(client);
         }
     }
 
+    /// The sender's last request that is delivered, or will be by the batches in flight.
     fn last(&self, ledger: &Ledger, sender: Sender) -> Last {
         let projected = self.projected.get(&sender).copied().unwrap_or_default();
         projected.max(ledger.last_of(sender))
     }
 
-    /// Notes that a request is proposed, if C2 will deliver it.
+    /// Notes a proposed request, unless replicas will skip it as not its sender's next one (C2).
     fn project(&mut self, ledger: &Ledger, id: OrderId) {
         let sender = ledger.sender(id);
         if judge(self.last(ledger, sender), id) == Verdict::Next {
@@ -80,30 +100,35 @@ impl Sequencing {
         let from = self.projected.range(Sender::whole(client)..);
         let own = from.take_while(|(sender, _)| sender.client == client);
         let done = own.filter(|(sender, last)| **last <= ledger.last_of(**sender));
-        for sender in Vec::from_iter(done.map(|(sender, _)| *sender)) {
+        let done: Vec<_> = done.map(|(sender, _)| *sender).collect();
+        for sender in done {
             self.projected.remove(&sender);
         }
     }
 
     /// The copy of `source` that is to be proposed next for a sender.
     fn next<'a>(&self, held: (&'a Pool, &Ledger), source: Source, of: Sender) -> Option<&'a Held> {
-        held.0.next_of_sender(source, of, self.last(held.1, of))
+        let (pool, ledger) = held;
+        pool.next_of_sender(source, of, self.last(ledger, of))
     }
 }
 
-/// Requests that fill a batch, by their copies.
+/// A batch that is being filled, and what it has used of its limits.
 #[derive(Default)]
 struct BatchBuilder {
     orders: Vec<(Source, OrderId)>,
     bytes: usize,
+    /// The most requests that the batch takes.
     most: usize,
+    /// The batch takes no further request once it has this many bytes.
     soft_bytes: usize,
     signatures: usize,
     /// The signature of the last request, if it has one.
     last_signature: Option<[u8; SIGNATURE_BYTES]>,
     /// Requests taken so far from each client whose turn ended with requests left.
     taken: BTreeMap<ClientId, usize>,
-    /// One of these turns ended for its bytes.
+    /// Whether a turn ended only for its bytes. The clients then get another round, if there is
+    /// room.
     unfinished: bool,
     work: BatchWork,
 }
@@ -120,7 +145,7 @@ impl BatchBuilder {
 }
 
 impl Replica {
-    // P1, P4: opens the term if it must be, then proposes what waits, several batches in flight.
+    /// Opens the term if necessary, and proposes as many batches as may be in flight (P1, P4).
     pub(super) fn propose(&mut self, out: &mut Vec<Action>) {
         if self.marks.gathers_requests(&self.frames, self.term) {
             return;
@@ -138,6 +163,7 @@ impl Replica {
         }
     }
 
+    /// Rebuilds the projection after a reset, from all batches that are proposed but not executed.
     fn refresh(&mut self) {
         if !std::mem::take(&mut self.sequencing.stale) {
             return;
@@ -176,17 +202,17 @@ impl Replica {
             && self.frames.proposals(self.term).next().is_none()
     }
 
-    // P4: the opening cites f + 1 CHANGEs of the previous term. It carries a batch if requests wait
-    // and R7's window allows. V2's window always allows it, since it begins at the base.
+    /// Writes the term's opening, which cites `f + 1` CHANGEs of the previous term (P4).
+    ///
+    /// The opening has a batch if requests wait and there is room (R7). Otherwise it is written
+    /// empty, with batch number 0, because the term's first checkpoint is what frees room. The
+    /// limit on uncommitted batches always allows one, since it counts from the base (V2).
     fn open_term(&mut self, out: &mut Vec<Action>) {
         let Some(evidence) = self.reader.evidence_for(self.term) else { return };
         let Some(base) = self.reader.base_of(self.term, &evidence) else { return };
         let (_, room) = self.window();
-        let orders = match self.reader.weight_at(&base) < room && self.room.fits_batch(&self.frames)
-        {
-            true => self.fill_batch(),
-            false => Vec::new(),
-        };
+        let has_room = self.reader.weight_at(&base) < room && self.room.fits_batch(&self.frames);
+        let orders = if has_room { self.fill_batch() } else { Vec::new() };
         let batch = if orders.is_empty() { Batch(0) } else { base.batch.next() };
         self.write_proposal(batch, evidence, orders, out);
     }
@@ -197,11 +223,13 @@ impl Replica {
         let state = self.reader.term(self.term).filter(|state| state.is_open())?;
         let in_flight = self.frames.proposals(self.term).count() as u64;
         let next = Batch(state.last_original().0 + in_flight + 1);
-        // P9: small batches would fill the pipeline during one slow sync.
+        // With slow disks, small batches would use up the pipeline during one sync. Waiting until
+        // the last proposal is read back gathers the requests into one large batch (P9).
         if self.suspicion.lags() && self.frames.proposals(self.term).next().is_some() {
             return None;
         }
-        // V2: at most W past what the term's own votes commit, or its base.
+        // Readers declare the term dead if a batch is more than `W` beyond what the term's own
+        // votes commit, or beyond its base (V2).
         let from = state.committed().unwrap_or(state.base().batch);
         let ahead = next.0 - from.0.min(next.0);
         let room = ahead <= PIPELINE.min(self.config.window) && !self.frames.full();
@@ -220,9 +248,10 @@ impl Replica {
             let held = self.pool.get(*source, *id).expect("a batch is filled with held orders");
             &held.message
         });
-        let messages = Vec::from_iter(copies);
+        let messages: Vec<_> = copies.collect();
         let mut bytes = Vec::with_capacity(SMALL_FRAME_BYTES);
-        let (term, copies) = (self.term, Vec::from_iter(messages.iter().map(|m| m.view(me))));
+        let term = self.term;
+        let copies: Vec<_> = messages.iter().map(|message| message.view(me)).collect();
         let weight = copies.iter().map(|order| order::weight(order.payload.len())).sum();
         let propose = Propose { term, batch, evidence, orders: copies };
         Body::Propose(propose).encode(&mut bytes);
@@ -254,6 +283,8 @@ impl Replica {
         filling.orders
     }
 
+    /// Gives one turn to each waiting trusted client, or, if `distrusted`, to one distrusted
+    /// client.
     fn fill_direct(&mut self, filling: &mut BatchBuilder, distrusted: bool) {
         // One round over the waiting clients. A client with requests left is queued again. A client
         // skipped because of the signature limit goes first in the next batch.
@@ -263,13 +294,15 @@ impl Replica {
                 break;
             }
             let Some(client) = self.sequencing.queue.pop_front() else { break };
-            // Section 7: a signed copy is valid, whatever else its client sent.
+            // A signed copy goes first. The guest has verified it, so it is trusted whatever else
+            // its client has sent (section 7).
             let (held, signed) = ((&self.pool, &self.ledger), Source::Signed(client));
             let mut senders = self.pool.senders(signed, client, &self.ledger);
             let signs = senders.any(|sender| self.sequencing.next(held, signed, sender).is_some());
             drop(senders);
             let source = if signs { signed } else { Source::Client(client) };
-            if (self.pool.failures(source) > 0) != distrusted {
+            let is_distrusted = self.pool.failures(source) > 0;
+            if is_distrusted != distrusted {
                 self.sequencing.queue.push_back(client);
                 continue;
             }
@@ -278,12 +311,13 @@ impl Replica {
                 continue;
             }
             let more = self.fill_from(source, client, filling);
-            // Behind the signed ones there may be others.
+            // Unsigned requests may wait behind the signed ones, so such a client stays queued.
             if more || signs {
                 self.sequencing.queue.push_back(client);
             } else {
                 self.sequencing.queued.remove(&client);
             }
+            // A distrusted client shares its batch with nobody.
             if distrusted && !filling.orders.is_empty() {
                 break;
             }
@@ -306,8 +340,9 @@ impl Replica {
         }
     }
 
-    /// Takes the copies of one forwarder, chosen alternately by fewest failures and by round-robin.
-    /// Starts after the client that was served last.
+    /// Takes the copies of one forwarder, starting after the client that was served last. The
+    /// forwarder is chosen alternately by fewest refused copies, which favours correct servers, and
+    /// by round-robin, which starves none.
     fn fill_forwarded(&mut self, filling: &mut BatchBuilder) {
         if !self.sequencing.forwarded {
             return;
@@ -320,7 +355,8 @@ impl Replica {
         }
         for server in servers {
             let mut clients = self.pool.forwarded_clients(server);
-            let done = clients.partition_point(|c| Some(*c) <= self.sequencing.last_forwarded);
+            let done =
+                clients.partition_point(|client| Some(*client) <= self.sequencing.last_forwarded);
             clients.rotate_left(done);
             for client in clients {
                 let before = filling.orders.len();
@@ -350,12 +386,14 @@ impl Replica {
             Some(Reverse((sequencing.next(held, source, sender)?.arrived, sender)))
         };
         let senders = self.pool.senders(source, client, &self.ledger);
-        let mut queue = BinaryHeap::from_iter(senders.filter_map(|it| waiting(sequencing, it)));
+        let mut queue: BinaryHeap<_> =
+            senders.filter_map(|sender| waiting(sequencing, sender)).collect();
         while let Some(Reverse((_, sender))) = queue.pop()
             && let Some(Held { message: next, .. }) = sequencing.next(held, source, sender)
         {
             let spent = filling.bytes - before >= BYTES_PER_CLIENT_TURN;
             let signature = next.signature.map(|signature| *signature);
+            // Adjacent requests that share a signature cost the host only one check.
             let costs = signature.is_some() && signature != filling.last_signature;
             if filling.full_for(costs) || taken >= ORDERS_PER_CLIENT_TURN || spent {
                 filling.taken.insert(client, taken);
@@ -363,10 +401,12 @@ impl Replica {
                 return true;
             }
             if !filling.work.try_add(client, self.application.work_of(client, &next.payload)) {
-                // The light requests of its other lanes still go in.
+                // The client has used up its work for this batch. Light requests of its other
+                // lanes, such as lease renewals, still go in.
                 has_heavy_left = true;
                 continue;
             }
+            // All lanes of a client share one turn, so each request counts (M7).
             taken += usize::from(queue.is_empty() || !broken(Canary::M7TurnByLane));
             filling.bytes += next.payload.len() + next.path().len() * PATH_STEP_BYTES;
             filling.orders.push((source, next.id));

@@ -1,7 +1,16 @@
-//! Decides when a replica suspects the sequencer, which may be itself.
+//! The failure detector: decides when a replica suspects the sequencer, which may be itself (P3).
 //!
-//! The input is host hints and the times of requests, proposals and deliveries. The output is the
-//! [`Reason`] for a CHANGE (P3, U2). This module also adapts `T_change` (P4, P9).
+//! A sequencer that crashes, breaks the rules or ignores a client would block requests for ever. A
+//! replica that suspects it writes a CHANGE record, and `f + 1` of those end its *term*. The
+//! reasons are an invalid proposal, a host that is down, a batch or first proposal that is overdue,
+//! a request that is overdue, and service that is steadily slow.
+//!
+//! A wrong suspicion never harms the order, but it costs time. Two things must hold for progress:
+//!
+//! * A correct sequencer eventually has enough time. The time-out `T_change` doubles with each term
+//!   up to a cap (P4), and follows slow disks and links beyond it (P9). Only requests that the
+//!   sequencer could deliver are timed.
+//! * A faulty sequencer cannot put off its time-out for ever, so every excuse is bounded (U3).
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -22,18 +31,19 @@ use crate::limits::{
 };
 use crate::pool::{Held, Source};
 
-/// How a host looks from here (R8).
+/// What the own host reports about its link to another host (R8).
 #[derive(Clone, Copy)]
 enum HostView {
     /// Nothing is known yet.
     Unknown,
-    /// Its link is up, and it was heard last at this time.
+    /// The link is up, and the host was last heard at this time.
     Heard(Micros),
-    /// Its link is broken since this time.
+    /// The link has been broken since this time. For a host that was never linked, the time may lie
+    /// in the future.
     Lost(Micros),
 }
 
-/// A request's timer. The one that is due first is the least.
+/// A request's timer. Timers are ordered by when they are due.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Timer {
     due: Micros,
@@ -46,20 +56,21 @@ pub(super) struct Suspicion {
     change: Micros,
     change_cap: Micros,
     host_down: Micros,
-    /// `T_change` as P4 has made it.
+    /// `T_change` as doubled by new terms and halved by deliveries (P4).
     term_timeout: Micros,
     lag: Lag,
-    /// P9: the least `T_change` that the disks and links allow.
+    /// The least `T_change` that the disks and links allow (P9).
     lag_timeout: Micros,
     term_began: Micros,
     new_term: bool,
     deliveries_in_term: u64,
     /// When each client's last request was delivered, so that another became its next.
     delivered_at: Vec<Micros>,
-    /// M7: the same for the senders of shared keys, if a further request of theirs was held then.
-    /// An entry goes with the delivery of the last of these, or with its lane.
+    /// When each sender of a shared key was last served, if a further request of it was held then
+    /// (M7). An entry is removed when its sender has no more held requests, or its lane closes.
     served_at: BTreeMap<Sender, Micros>,
-    /// M7: the keys whose patience has doubled, each with its patience.
+    /// For how many time-outs one lane (a concurrent session) of a client may wait while its other
+    /// lanes are served. Only clients for which [`LANE_PATIENCE`] has doubled have an entry (M7).
     patience: BTreeMap<ClientId, u64>,
     /// Live batches of the term that are not committed, and when they were read.
     uncommitted: VecDeque<(Batch, Micros)>,
@@ -67,10 +78,12 @@ pub(super) struct Suspicion {
     check_orders_at: Micros,
     pub(super) window: WindowExcuse,
     work: WorkExcuse,
-    /// U2: how many terms this replica has left for lack of an opening, since one came in time.
+    /// How many terms in a row this replica has left because their opening, the sequencer's first
+    /// proposal, did not come (U2).
     unopened: u32,
     /// Each host, as the local host last told of it.
     hosts: Vec<HostView>,
+    /// When the replica first acted, after replaying the old records.
     started: Option<Micros>,
 }
 
@@ -104,7 +117,7 @@ impl Suspicion {
         self.delivered_at.resize(clients, Micros(0));
     }
 
-    /// Live batches that are not committed.
+    /// The number of valid batches of the term that are not committed.
     pub(super) fn len(&self) -> usize {
         self.uncommitted.len()
     }
@@ -114,13 +127,15 @@ impl Suspicion {
         self.term_timeout.max(self.lag_timeout)
     }
 
-    /// P9: whether disks or links are too slow for the configured `T_change`.
+    /// Whether disks or links are too slow for the configured `T_change` (P9).
     pub(super) fn lags(&self) -> bool {
         self.lag_timeout > self.change
     }
 
-    // P4: T_change doubles per term up to a cap.
+    /// Restarts the timers for a new term. `T_change` doubles up to its cap, in case it was too
+    /// short for a correct sequencer (P4).
     pub(super) fn on_term(&mut self, now: Micros) {
+        // Replayed terms pass in an instant, and would look like a series of failed ones.
         if self.started.is_some() {
             self.lag.on_term(now);
         }
@@ -151,7 +166,8 @@ impl Suspicion {
         now.since(self.term_began)
     }
 
-    // P4: T_change halves only after M deliveries within one term.
+    /// Notes a delivery. `T_change` halves only after many of them within one term, which show that
+    /// the cluster works again (P4).
     pub(super) fn on_delivery(&mut self, now: Micros, client: ClientId) {
         self.deliveries_in_term += 1;
         if self.deliveries_in_term.is_multiple_of(HALVE_AFTER_DELIVERIES) {
@@ -166,10 +182,11 @@ impl Suspicion {
     /// Notes a delivery for a sender of a shared key. Without `more`, its next request will be
     /// timed from its arrival.
     pub(super) fn on_sender_served(&mut self, now: Micros, sender: Sender, more: bool) {
-        match more {
-            true => self.served_at.insert(sender, now),
-            false => self.served_at.remove(&sender),
-        };
+        if more {
+            self.served_at.insert(sender, now);
+        } else {
+            self.served_at.remove(&sender);
+        }
     }
 
     pub(super) fn on_proposal(&mut self, now: Micros, last: Batch) {
@@ -184,7 +201,8 @@ impl Suspicion {
         }
     }
 
-    // R8. A host that was never heard from gets more time to appear.
+    /// Updates the view of each host (R8). One that was never heard from gets more time. Otherwise
+    /// a server that has just started, and has no links yet, would leave the term alone.
     pub(super) fn on_hints(&mut self, now: Micros, hints: &[HostHint]) {
         for (view, hint) in self.hosts.iter_mut().zip(hints) {
             let lost = |at: Micros| match *view {
@@ -230,7 +248,8 @@ impl Suspicion {
 }
 
 impl Replica {
-    /// P9: `held_by` says how many of this replica's records another server's host holds.
+    /// Adapts `T_change` to the speed of disks and links (P9). `held_by` says how many of this
+    /// replica's records another server's host holds.
     pub(crate) fn measure_lag(&mut self, now: Micros, held_by: impl Fn(ServerId) -> Option<Seq>) {
         let Config { me, n, .. } = self.config;
         let read = self.reader.read_count(me);
@@ -253,8 +272,8 @@ impl Replica {
         self.pace.set_least_round(suspicion.lags().then_some(lag));
     }
 
-    /// P3: takes the time of the step that has just ended. Only heavy requests excuse the
-    /// sequencer, because a pause of this machine says nothing about the others.
+    /// Notes how long the last step took. Only heavy requests excuse the sequencer, because all
+    /// servers execute them, while a pause of this machine says nothing about the others (P3).
     pub(crate) fn on_step_timed(&mut self, began: Micros, ended: Micros) {
         if self.heavy_turns.take_work() >= WORK_PER_CLIENT_TURN && ended > began {
             self.suspicion.work.on_execution(began, ended);
@@ -263,12 +282,12 @@ impl Replica {
         }
     }
 
-    /// P9: how long the last own records took to reach `f + 1` hosts.
+    /// How long the last own records took to reach `f + 1` hosts (P9).
     pub(crate) fn lag(&self) -> Micros {
         self.suspicion.lag.measured()
     }
 
-    // P3
+    /// The reason to leave the term now, if there is one (P3).
     pub(super) fn suspects(&mut self, now: Micros) -> Option<Reason> {
         if self.reader.term(self.term).is_some_and(|state| state.is_dead()) {
             return Some(Reason::Dead);
@@ -295,11 +314,12 @@ impl Replica {
         if let Some(overdue) = self.overdue_order(now) {
             return Some(overdue);
         }
-        (!self.is_sequencer() && self.pace.is_slow(now)).then_some(Reason::Slow) // P7
+        // Clients report their waits only to followers, so only they judge the pace (P7).
+        (!self.is_sequencer() && self.pace.is_slow(now)).then_some(Reason::Slow)
     }
 
-    /// U2: when the term must have its opening, if it has none yet. The wait doubles beyond the cap
-    /// of `T_change`, or idle servers with slow disks would change terms for ever.
+    /// When the term must have its opening, if it has none yet (U2). The wait doubles beyond the
+    /// cap of `T_change`, or idle servers with slow disks would change terms for ever.
     pub(super) fn opening_deadline(&self) -> Option<Micros> {
         if self.reader.term(self.term).is_some() || broken(Canary::U2Unopened) {
             return None;
@@ -331,6 +351,9 @@ impl Replica {
         client: ClientId,
     ) -> impl Iterator<Item = (Source, &Held)> {
         let (signed, direct) = (Source::Signed(client), Source::Client(client));
+        // A correct sequencer cannot deliver a request for which its host lacks the key (K4). The
+        // unsigned requests of a client on probation may have MACs that its host refuses (section
+        // 7).
         let has_key = !self.sequencer_lacks_key(client);
         let sources = [
             has_key.then_some(signed),
@@ -339,13 +362,15 @@ impl Replica {
         sources.into_iter().flatten().flat_map(move |source| {
             self.pool.senders(source, client, &self.ledger).filter_map(move |sender| {
                 let next = |of| self.pool.next_of_sender(of, sender, self.ledger.last_of(sender));
-                // A signed copy takes precedence.
-                Some((source, next(source).filter(|_| source == signed || next(signed).is_none())?))
+                let held = next(source)?;
+                // The sequencer proposes a signed copy first, so only that copy is timed.
+                let is_timed = source == signed || next(signed).is_none();
+                is_timed.then_some((source, held))
             })
         })
     }
 
-    /// P7: handles a `SENT` report. Reports of unknown requests are ignored.
+    /// Handles a client's report of when it sent a request (P7). Unknown requests are ignored.
     pub(super) fn on_sent(&mut self, now: Micros, id: OrderId, ago: Micros) {
         if !self.is_sequencer()
             && let Some(reply) = self.ledger.reply(id)
@@ -354,8 +379,9 @@ impl Replica {
         }
     }
 
-    /// The timer of a watched request for lack of any delivery for its key, and the one that runs
-    /// although other lanes are served (M7).
+    /// The two timers of a watched request. The first restarts with any delivery for its client.
+    /// The second is longer, but restarts only with a delivery for its own lane, so that a
+    /// sequencer cannot starve one lane by serving the others (M7).
     fn timers_of(&self, held: &Held) -> [Timer; 2] {
         let Suspicion { served_at, patience, delivered_at, .. } = &self.suspicion;
         let term_timeout = self.suspicion.timeout();
@@ -374,8 +400,8 @@ impl Replica {
         [for_key, timer(served, patience.get(&id.client).copied().unwrap_or(LANE_PATIENCE))]
     }
 
-    /// A request that its client sent directly and that C2 would deliver next, not delivered
-    /// `T_change` after it came, became its client's next, and the term began.
+    /// Looks for a watched request whose timer has expired. A timer starts at the latest of three
+    /// events: the request arrived, it became its client's next one, and the term began.
     fn overdue_order(&mut self, now: Micros) -> Option<Reason> {
         if now < self.suspicion.check_orders_at {
             return None;
@@ -384,7 +410,8 @@ impl Replica {
         let (mut abandoned, mut overdue) = (Vec::new(), None);
         // A timer that starts after this check cannot expire within `T_change`.
         let mut earliest = now.plus(term_timeout);
-        for (source, held) in self.pool.holding().flat_map(|it| self.watched_requests(it)) {
+        for (source, held) in self.pool.holding().flat_map(|client| self.watched_requests(client)) {
+            // A waiting client keeps resending, so this one has crashed or given up.
             if now.since(held.refreshed) > Micros(ABANDONED_US) {
                 abandoned.push((source, held.message.id));
                 continue;
@@ -400,6 +427,8 @@ impl Replica {
         }
         if let Some((source, digest, starved, timer)) = overdue {
             self.suspicion.window.on_overdue(timer.waits_since);
+            // Only the lane's timer expired. A correct sequencer may need longer for a client with
+            // many lanes, so the next one gets twice the time (M7).
             if let Some(client) = starved {
                 let patience = self.suspicion.patience.entry(client).or_insert(LANE_PATIENCE);
                 *patience = patience.saturating_mul(2);

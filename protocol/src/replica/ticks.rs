@@ -1,8 +1,12 @@
-//! Keeps an idle cluster's streams moving (L3). The time goes in, and ticks come out: batches whose
-//! only request belongs to no client, so that every release skips it (C2).
+//! Makes an idle sequencer propose a dummy batch, a *tick*, now and then (L3).
 //!
-//! A tick carries the idle time to the lease clock. Its votes show the guards that guests of older
-//! releases work, which write no beats.
+//! Replicas must agree on when a lease ends, so the *lease clock* advances only with committed
+//! batches. Without ticks, no lease would end in an idle cluster. Ticks also drive the
+//! application's upkeep. And a guard, the process that replaces a guest, does so only while it sees
+//! records of the other guests: older releases write no heartbeats, but they do vote for ticks.
+//!
+//! A tick must be an ordinary batch to every release, and must deliver nothing. An empty proposal
+//! would be invalid (V2), so a tick has one request that belongs to no client and is skipped (C2).
 
 use shared_registers::crypto::MAC_BYTES;
 use shared_registers::ids::{Batch, Micros, ServerId};
@@ -14,7 +18,7 @@ use super::{Action, Replica};
 use crate::canary::{Canary, broken};
 use crate::limits::{LEASE_TICK, UPKEEP_TICK};
 
-/// What the guest knows of its surroundings.
+/// What the host and the guard say about ticks.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct TickSettings {
     /// Whether the host admits ticks. Earlier releases do not.
@@ -23,7 +27,7 @@ pub(crate) struct TickSettings {
     pub(crate) for_guard: Option<Micros>,
 }
 
-/// When the term last showed life.
+/// The timer for the next tick.
 #[derive(Default)]
 pub(super) struct Ticks {
     settings: TickSettings,
@@ -32,7 +36,7 @@ pub(super) struct Ticks {
 }
 
 impl Ticks {
-    /// A proposal was read, or a term began.
+    /// Restarts the timer. A proposal or a new term makes a tick needless for a while.
     pub(super) fn restart(&mut self, now: Micros) {
         self.last = Some(now);
     }
@@ -47,18 +51,20 @@ impl Replica {
         self.ticks.settings = settings;
     }
 
-    /// When this replica next has to act for lack of a proposal.
+    /// When the sequencer must propose a tick, or a follower must leave a term that its sequencer
+    /// has left. `None` if neither applies.
     pub(super) fn tick_deadline(&self) -> Option<Micros> {
         let TickSettings { admitted, for_guard } = self.ticks.settings;
         let last = self.ticks.last?;
-        let follows = !self.is_sequencer() && self.sequencer_has_left();
+        let is_abandoned = !self.is_sequencer() && self.sequencer_has_left();
         let for_leases =
-            (follows || self.application.waits_for_lease_clock()).then_some(LEASE_TICK);
+            (is_abandoned || self.application.waits_for_lease_clock()).then_some(LEASE_TICK);
         let for_upkeep =
             (self.is_sequencer() && self.application.has_upkeep() && self.successor().is_none())
                 .then_some(UPKEEP_TICK);
         let every = [for_leases, for_upkeep, for_guard].into_iter().flatten().min()?;
-        (follows || self.is_sequencer() && admitted).then(|| last.plus(every))
+        let may_tick = self.is_sequencer() && admitted;
+        (is_abandoned || may_tick).then(|| last.plus(every))
     }
 
     pub(super) fn sequencer_has_left(&self) -> bool {
@@ -75,14 +81,17 @@ impl Replica {
             self.ticks.restart(now);
             self.propose_tick(out);
         } else {
-            // No tick will come in this term, and no request is there to end it.
+            // The sequencer has left, so no tick will come in this term. An idle cluster has no
+            // overdue request that would end the term either.
             self.write_change(self.term, Reason::Follow, out);
         }
     }
 
     fn propose_tick(&mut self, out: &mut Vec<Action>) {
-        // A batch that cannot be committed would end the term.
+        // With more than `f` hosts away, the tick could not commit, and its time-out would end the
+        // term.
         let away = ServerId::all(self.config.n).filter(|host| self.suspicion.misses_host(*host));
+        // A heartbeat is the only frame that may be in flight.
         let is_idle = self.frames.in_flight() == usize::from(self.frames.has_beat());
         let is_needed = is_idle && away.count() <= self.config.n / 2;
         let Some(batch) = self.next_batch_number().filter(|_| is_needed) else { return };

@@ -1,8 +1,12 @@
-//! How long a full checkpoint window excuses a request that waits (P3, U3). The window's state and
-//! stable checkpoints go in.
+//! Limits how long a full checkpoint window excuses the sequencer for a waiting request (P3, U3).
 //!
-//! Lagging checkpoints are not the sequencer's fault, and another sequencer could not propose more.
-//! But a sequencer that keeps filling the window with other things has no excuse.
+//! Streams have a fixed size, so the sequencer must stop proposing when too many requests have
+//! piled up since the last stable checkpoint: the *window* is full. Another sequencer could do no
+//! better, so the request's timer restarts when the window opens.
+//!
+//! A lying sequencer could refill the window again and again, and so ignore a request for ever. The
+//! excuse therefore ends once a few checkpoints have become stable during the wait. That number
+//! doubles, up to a cap, whenever it has cost a sequencer its term, in case that one was correct.
 
 use std::collections::VecDeque;
 
@@ -17,7 +21,7 @@ pub(super) struct WindowExcuse {
     last_full: Micros,
     /// When the last checkpoints became stable, oldest first.
     stable_at: VecDeque<Micros>,
-    /// A request is excused until so many have become stable during its wait.
+    /// A request is excused until this many checkpoints have become stable during its wait.
     checkpoints: usize,
 }
 
@@ -28,6 +32,7 @@ impl WindowExcuse {
     }
 
     pub(super) fn on_window(&mut self, now: Micros, is_full: bool) {
+        // A window that has just opened counts as full until now.
         if self.is_full || is_full {
             self.last_full = now;
         }
@@ -41,7 +46,8 @@ impl WindowExcuse {
         self.stable_at.push_back(now);
     }
 
-    /// When the timer starts for a request that has waited `since` then.
+    /// When the timer starts for a request that began to wait at `since`: when the window was last
+    /// full, but no later than the checkpoint that used up the excuse.
     pub(super) fn timer_start(&self, since: Micros) -> Micros {
         if self.last_full <= since {
             return since;
@@ -52,8 +58,8 @@ impl WindowExcuse {
         used_up.map_or(self.last_full, |at| self.last_full.min(*at))
     }
 
-    /// The replica leaves the term for a request that has waited `since` then. If its excuse was
-    /// cut short, a correct sequencer may need more checkpoints.
+    /// Notes that the replica leaves the term for a request that began to wait at `since`. If the
+    /// excuse was cut short, it doubles, because a correct sequencer may need more checkpoints.
     pub(super) fn on_overdue(&mut self, since: Micros) {
         if self.timer_start(since) < self.last_full {
             self.checkpoints = (2 * self.checkpoints).min(EXCUSED_CHECKPOINTS_CAP);

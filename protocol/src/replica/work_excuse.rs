@@ -20,6 +20,7 @@ pub(super) struct WorkExcuse {
 }
 
 impl WorkExcuse {
+    /// Notes a heavy execution. Another correct server may be slower, so a multiple is excused.
     pub(super) fn on_execution(&mut self, began: Micros, ended: Micros) {
         if self.busy_times.len() == EXCUSED_EXECUTIONS {
             self.busy_times.pop_front();
@@ -28,7 +29,7 @@ impl WorkExcuse {
         self.busy_times.push_back(began..began.plus(longest));
     }
 
-    /// The time to add to a timer that has started at `start`.
+    /// The time to add to a timer that started at `start`: the part of each busy time after it.
     pub(super) fn after(&self, start: Micros) -> Micros {
         let overlaps = self.busy_times.iter().map(|busy| busy.end.since(busy.start.max(start)));
         overlaps.fold(Micros(0), Micros::plus)

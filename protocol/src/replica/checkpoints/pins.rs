@@ -1,7 +1,13 @@
-//! Bounds the memory that snapshots *pin*: chunks that the application has replaced since (U14).
-//! Confirmations of the store go in. Snapshots are dropped, or the execution pauses.
+//! Bounds the memory that old snapshots keep alive (U14).
 //!
-//! This has an effect only with a store, and for an application with a capacity.
+//! Snapshots are copy-on-write: they share chunks with the application's state. When the
+//! application replaces a chunk, a snapshot *pins* the old one. With a slow disk and many writes,
+//! pinned chunks could exhaust the guest's memory. So a snapshot is dropped once the store has
+//! written it, and execution pauses while unwritten snapshots pin too much.
+//!
+//! A pause changes no result, and must always end: the replica waits only for a snapshot that a
+//! working store is writing or is about to get. All this applies only with a store, and to an
+//! application with a capacity, which is a limit on the size of its state.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -15,13 +21,13 @@ use crate::canary::{Canary, broken};
 use crate::limits::pinned_bytes;
 use crate::snapshot::Snapshot;
 
-/// What stays in memory of a snapshot.
+/// What stays in memory of a dropped snapshot: enough to claim, compare and report it.
 #[derive(Clone)]
 pub(super) struct Outline {
     pub(super) checkpoint: Checkpoint,
     pub(super) delivered: OrderNumber,
     pub(super) bytes: u64,
-    /// Whether it was captured after the old records were replayed.
+    /// Whether the snapshot was captured live, and not while a starting guest replayed old records.
     pub(super) is_new: bool,
 }
 
@@ -29,14 +35,16 @@ pub(super) struct Outline {
 pub(super) struct Pins {
     /// The highest checkpoint whose snapshot the store has written.
     written: Option<(Term, Batch)>,
-    /// Higher ones that the store may still hold in memory.
+    /// The snapshots above `written` that were handed to the store, which may still hold them.
     handed: Vec<((Term, Batch), Weak<Snapshot>)>,
-    /// The application's replaced bytes at each batch of which a snapshot is held.
+    /// The application's running total of replaced bytes, at each batch of which a snapshot is
+    /// held. What the total has grown by since then is what that snapshot may pin.
     replaced_at: BTreeMap<Batch, u64>,
     /// The last [`CLAIMS_HELD`] snapshots that were dropped before they were stable.
     dropped: VecDeque<Outline>,
-    /// The most pinned bytes in the present batch.
+    /// The most bytes that may be pinned during the present batch. `None` means no limit.
     limit: Option<u64>,
+    /// Whether the replay of old records waits for every snapshot, however little it pins.
     is_cautious: bool,
     store_fails: bool,
 }
@@ -48,9 +56,10 @@ impl Pins {
     }
 
     pub(super) fn outline_at(&self, at: (Term, Batch)) -> Option<Outline> {
-        self.dropped.iter().find(|it| place_of(&it.checkpoint) == at).cloned()
+        self.dropped.iter().find(|outline| place_of(&outline.checkpoint) == at).cloned()
     }
 
+    /// The batches of the snapshots that the store still holds in memory.
     fn in_store(&self) -> impl Iterator<Item = Batch> {
         self.handed.iter().filter(|(_, held)| held.strong_count() > 0).map(|(at, _)| at.1)
     }
@@ -59,17 +68,19 @@ impl Pins {
 impl Checkpoints {
     pub(super) fn outline(&self, snapshot: &Snapshot) -> Outline {
         let checkpoint = snapshot.checkpoint().clone();
-        let is_new = self.pending.iter().any(|it| it.batch == checkpoint.batch && !it.is_replayed);
+        let is_new =
+            self.pending.iter().any(|held| held.batch == checkpoint.batch && !held.is_replayed);
         Outline { checkpoint, delivered: snapshot.delivered(), bytes: snapshot.bytes(), is_new }
     }
 
     fn held_batches(&self) -> impl Iterator<Item = Batch> {
-        let whole = self.made.iter().chain(&self.stable).map(|it| it.checkpoint().batch);
-        whole.chain(self.pending.iter().map(|it| it.batch)).chain(self.pins.in_store())
+        let whole =
+            self.made.iter().chain(&self.stable).map(|snapshot| snapshot.checkpoint().batch);
+        whole.chain(self.pending.iter().map(|held| held.batch)).chain(self.pins.in_store())
     }
 
     pub(super) fn on_captured(&mut self, batch: Batch, replaced: u64) {
-        let held = Vec::from_iter(self.held_batches());
+        let held: Vec<_> = self.held_batches().collect();
         self.pins.replaced_at.retain(|batch, _| held.contains(batch));
         self.pins.replaced_at.insert(batch, replaced);
     }
@@ -85,7 +96,7 @@ impl Replica {
         self.checkpoints.pins.store_fails = fails;
     }
 
-    /// The store has written this snapshot, and can serve it.
+    /// Notes that the store has written this snapshot and can serve it, so memory need not.
     pub(crate) fn on_written(&mut self, checkpoint: &Checkpoint) {
         let Pins { written, handed, .. } = &mut self.checkpoints.pins;
         *written = Some(place_of(checkpoint)).max(*written);
@@ -93,10 +104,12 @@ impl Replica {
         self.drop_stored_snapshots();
     }
 
-    /// Keeps those of the last batch. They pin nothing, and a new term may begin there.
+    /// Drops from memory the snapshots that the store has written or superseded. Those of the last
+    /// batch stay: they pin nothing yet, and a new term may need a checkpoint at that batch.
     pub(in crate::replica) fn drop_stored_snapshots(&mut self) {
         let footprint = self.checkpoints.stored.as_ref().and_then(|_| self.application.footprint());
-        self.checkpoints.pins.limit = footprint.and_then(|it| it.capacity).map(pinned_bytes);
+        self.checkpoints.pins.limit =
+            footprint.and_then(|footprint| footprint.capacity).map(pinned_bytes);
         if self.checkpoints.pins.limit.is_none() || broken(Canary::U14Pins) {
             return;
         }
@@ -113,6 +126,8 @@ impl Replica {
             all.pins.dropped.push_front(all.outline(&made));
             all.pins.dropped.truncate(CLAIMS_HELD);
         }
+        // Captured content stays only if it can still become a snapshot above the written one: as a
+        // claim of this replica, or as a stable checkpoint to which it has not pruned yet.
         let unsettled = self.reader.stable().map(place_of).filter(|at| Some(*at) != all.settled);
         let mut pending = std::mem::take(&mut all.pending);
         pending.retain(|held| {
@@ -122,8 +137,10 @@ impl Replica {
         self.checkpoints.pending = pending;
     }
 
-    /// Whether the next request must wait. It does so only for a snapshot that the store has, or is
-    /// about to get. It does not wait for a store that fails: only a checkpoint frees a full disk.
+    /// Whether the next request must wait until the store has written a snapshot.
+    ///
+    /// A failing store is not waited for. Its disk may be full, and only a later stable checkpoint
+    /// frees a full disk.
     pub(in crate::replica) fn must_wait_for_store(&self) -> bool {
         let Checkpoints { pins, stable, .. } = &self.checkpoints;
         let Some(limit) = pins.limit.filter(|_| !broken(Canary::U14NoPause)) else { return false };
@@ -131,7 +148,10 @@ impl Replica {
         let then = pins.replaced_at.get(&oldest).copied().unwrap_or(0);
         let is_much = self.application.replaced_bytes().saturating_sub(then) > limit;
         let stable = stable.as_ref().map(|stable| place_of(stable.checkpoint()));
-        (is_much || pins.is_cautious && !self.has_started)
+        let replays_cautiously = pins.is_cautious && !self.has_started;
+        // The last condition says that the store has a snapshot to write. Otherwise nothing would
+        // end the pause.
+        (is_much || replays_cautiously)
             && !pins.store_fails
             && (pins.in_store().next().is_some() || self.claimable().max(stable) > pins.written)
     }

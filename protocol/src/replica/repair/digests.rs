@@ -1,11 +1,17 @@
-//! Notices that this replica's state differs from the others' (U7). Batches and the other servers'
-//! beats go in. Digests for the own beats come out, and possibly a [`StateFault`].
+//! Notices that this replica's state differs from the others', by comparing digests (U7).
+//!
+//! A bug or bad memory can make a replica diverge. Checkpoints would show that, but may be days
+//! apart. So replicas hash their state at batches that all choose alike, and publish the digest in
+//! their heartbeat records, the *beats*. A replica gives up only if `f + 1` servers agree on
+//! another digest for the same batch. One of them is then correct, so `f` liars cannot make it
+//! exit.
 //!
 //! A replica that replays old records takes and reads no digests. They may be from another version
 //! of the application, and its successor would only meet them again.
 //!
 //! If every replica has a digest of its own, as with a snapshot in the order of a hash table, none
-//! is outvoted, and no checkpoint becomes stable. Such a replica serves on, and reports it (J9).
+//! is outvoted, and no checkpoint becomes stable. Such a replica is *apart*: it serves on, and
+//! reports the problem (J9).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,7 +31,7 @@ use crate::snapshot::Part;
 struct Kept {
     batch: Batch,
     digest: StateDigest,
-    /// When it was read or taken.
+    /// When the digest was read or taken.
     at: Micros,
 }
 
@@ -36,9 +42,9 @@ pub(super) struct Digests {
     batch_time: Option<Micros>,
     /// When the last digest began.
     began: Micros,
-    /// How long it took. `None` until the clock has moved on.
+    /// How long the last digest took. `None` until the clock has moved on.
     cost: Option<Micros>,
-    /// J9: the last batch for which more than `f` others had another digest, unless `f` others have
+    /// The last batch for which more than `f` others had another digest, unless `f` others have
     /// agreed with this replica since. It does not expire, because beats end when the rings are
     /// full, and that is when the operator needs the reason.
     apart_at: Option<Batch>,
@@ -54,14 +60,16 @@ impl Digests {
         self.kept[server.index()].back().map(|kept| (kept.batch, kept.digest))
     }
 
-    /// The replica reads no clock, so a digest lasts until the next time that it is given.
+    /// Finishes timing a digest. The replica reads no clock, so the next `now` that it is given
+    /// counts as the digest's end.
     pub(super) fn on_time(&mut self, now: Micros) {
         if self.cost.is_none() && now > self.began {
             self.cost = Some(now.since(self.began));
         }
     }
 
-    /// The time between two digests that keeps them within their share.
+    /// The least time between two digests, so that they take only a small share of the guest's
+    /// time.
     fn pause(&self) -> Micros {
         Micros(self.cost.unwrap_or_default().0.saturating_mul(DIGEST_PAUSE_FACTOR))
     }
@@ -83,7 +91,8 @@ impl Digests {
         kept.push_back(Kept { batch, digest, at });
     }
 
-    /// Otherwise one intruder's false digest could wait until the next intruder tells the same.
+    /// Lets the other servers' digests expire. Otherwise one intruder's false digest could wait
+    /// until a later intruder on another server repeats it, and `f + 1` lies would add up.
     fn forget_old_beats(&mut self, now: Micros, me: ServerId) {
         for (server, kept) in self.kept.iter_mut().enumerate() {
             if server != me.index() && !broken(Canary::U7Remembers) {
@@ -94,7 +103,8 @@ impl Digests {
 
     fn digest_at(&self, server: ServerId, batch: Batch) -> Option<StateDigest> {
         let mut kept = self.kept[server.index()].iter().rev();
-        kept.find(|it| it.batch == batch || broken(Canary::U7OtherBatch)).map(|it| it.digest)
+        let found = kept.find(|known| known.batch == batch || broken(Canary::U7OtherBatch));
+        found.map(|known| known.digest)
     }
 
     /// Whether `f + 1` servers agree on another digest for this batch than `me` has.
@@ -103,16 +113,17 @@ impl Digests {
         let n = self.kept.len();
         let needed = n / 2 + usize::from(!broken(Canary::U7OnF));
         let all = || ServerId::all(n).filter_map(|server| self.digest_at(server, batch));
-        all().any(|other| other != own && all().filter(|it| *it == other).count() >= needed)
+        let votes_for = |wanted: StateDigest| all().filter(|digest| *digest == wanted).count();
+        all().any(|other| other != own && votes_for(other) >= needed)
     }
 
-    /// J9: whether so many others differ from this replica that it can be part of no checkpoint.
+    /// Whether so many others differ from this replica that it can be part of no checkpoint (J9).
     pub(super) fn is_apart(&self) -> bool {
         self.apart_at.is_some()
     }
 
-    /// J9: at most `f` others lie, so one of `f + 1` that differ is correct. With fewer digests
-    /// than either answer needs, the last answer stays.
+    /// Updates whether this replica is apart (J9). At most `f` others lie, so one of `f + 1` that
+    /// differ is correct. With too few digests to tell either way, the last answer stays.
     fn note_who_differs(&mut self, me: ServerId, batch: Batch) {
         let Some(own) = self.digest_at(me, batch) else { return };
         let (n, f) = (self.kept.len(), self.kept.len() / 2);
@@ -128,7 +139,7 @@ impl Digests {
         }
     }
 
-    /// Whether a further digest would keep them within their share.
+    /// Whether enough time has passed since the last digest to afford another.
     pub(super) fn has_rested(&self, now: Micros) -> bool {
         now.since(self.began) >= self.pause()
     }
@@ -143,7 +154,7 @@ impl Digests {
     ) -> StateDigest {
         self.began = now;
         self.cost = None;
-        let parts = Vec::from_iter(parts.iter().flat_map(|part| part.entry().digest.0));
+        let parts: Vec<_> = parts.iter().flat_map(|part| part.entry().digest.0).collect();
         let numbers = [ledger.delivered().0, ledger.time().0, ledger.skipped()];
         let numbers = numbers.map(u64::to_le_bytes);
         let digest = Digest::of(&[b"difato state\0", numbers.as_flattened(), &parts]);

@@ -1,8 +1,15 @@
-//! Finds the claims that a later intruder could complete, and ends those of earlier guests (U17).
-//! The claims of all streams go in, and the checkpoints that this replica reaches by execution.
+//! Keeps the false checkpoint claims of successive intruders from adding up (U17).
 //!
-//! A claim is *open* if this replica has not reproduced it, and the stable cut does not cover its
-//! cut. Only a later checkpoint closes it, and an idle cluster gets one only with a new term.
+//! A *claim* is a record in which a server says that it has stored a checkpoint's snapshot. With
+//! `f + 1` equal claims the checkpoint is *stable*, and hosts free the records before its *cut*,
+//! its position in each stream. A claim outlives the guest that wrote it. Later intruders on other
+//! servers could repeat a false one, and hosts would free records for a snapshot that nobody has.
+//!
+//! A claim is *open* if this replica has not reproduced it by execution, and the stable cut does
+//! not *cover* its cut, that is, is not at least as far in every stream. Only a later checkpoint
+//! closes it, and an idle cluster gets one only with a new term. So a guest that finds an open
+//! claim of its predecessor leaves its term. A server is not clean as long as its stream has an
+//! open claim.
 
 use std::collections::VecDeque;
 
@@ -27,7 +34,7 @@ impl Reach {
     }
 
     fn is_covered_by(&self, checkpoint: Option<&Checkpoint>) -> bool {
-        self.0.is_empty() || checkpoint.is_some_and(|it| covers(&it.cut, &self.0))
+        self.0.is_empty() || checkpoint.is_some_and(|checkpoint| covers(&checkpoint.cut, &self.0))
     }
 }
 
@@ -39,13 +46,13 @@ pub(super) struct OpenClaims {
     me: ServerId,
     /// The last [`CLAIMS_HELD`] checkpoints that this replica has reached, oldest first.
     reproduced: VecDeque<Checkpoint>,
-    /// By writer, the claims that were none of those.
+    /// By writer, the claims that matched no checkpoint in `reproduced`.
     doubted: Vec<Reach>,
-    /// By writer, the doubted claims that name the term and the batch of one of those checkpoints.
+    /// By writer, the doubted claims that name the term and batch of a checkpoint in `reproduced`.
     contradicting: Vec<Reach>,
     /// All claims of this server's earlier guests, the true ones too.
     inherited: Reach,
-    /// Whether this guest has made up for all that they may have done. It stays true.
+    /// Whether this guest has made up for all that earlier guests may have done. It stays true.
     has_taken_over: bool,
 }
 
@@ -75,12 +82,15 @@ impl OpenClaims {
     /// Judges the claim of the record that was just read, if it has one. A correct claim has seen
     /// the votes for its batch, so this replica has executed that batch by now (V0).
     pub(super) fn judge(&mut self, reader: &Reader, stamp: &Stamp, has_started: bool) {
-        // No count takes a claim beyond its record's `seen`, and no checkpoint might cover it.
-        let Some(claim) = reader.claim().filter(|it| covers(&stamp.seen, &it.cut)) else {
+        // A claim whose cut lies beyond what its writer had seen is never counted, so it is
+        // harmless. If it were tracked, no checkpoint might ever close it.
+        let Some(claim) = reader.claim().filter(|claim| covers(&stamp.seen, &claim.cut)) else {
             return;
         };
         let is_own = stamp.writer == self.me;
-        if is_own && has_started || broken(Canary::U17Forgets) {
+        // Own records after the replay are from this guest, which need not doubt itself.
+        let is_from_this_guest = is_own && has_started;
+        if is_from_this_guest || broken(Canary::U17Forgets) {
             return;
         }
         let is_stable = reader.stable() == Some(claim);
@@ -98,7 +108,7 @@ impl OpenClaims {
         }
     }
 
-    /// J9: whether this replica has reached another checkpoint in the claim's place.
+    /// Whether this replica has reached another checkpoint in the claim's place (J9).
     ///
     /// An open claim alone shows no other state. A true claim stays open if the votes for its batch
     /// arrive here only after a later term has reached a checkpoint.
@@ -112,7 +122,7 @@ impl OpenClaims {
         self.doubted.get(server.index()).is_some_and(|doubted| !doubted.is_covered_by(stable))
     }
 
-    /// J9: whether more than `f` others have an open claim that contradicts this replica. A server
+    /// Whether more than `f` others have an open claim that contradicts this replica (J9). A server
     /// with a false claim counts as faulty until the claim is closed, so one of them is correct.
     pub(super) fn most_contradict(&self, stable: Option<&Checkpoint>) -> bool {
         let n = self.doubted.len();
@@ -123,11 +133,14 @@ impl OpenClaims {
         most_differ && !GuestCanary::J9IgnoresClaims.is_broken()
     }
 
-    /// No further term is needed while slow stores write a checkpoint that will close the own open
-    /// claim. That one must be higher, or this server's claim of it would not count.
+    /// Whether to leave the term, so that a new checkpoint closes this server's open claim.
+    ///
+    /// The replica stays if it has already reached such a checkpoint. With slow stores, each term
+    /// would otherwise end before its checkpoint is stable. That checkpoint must be higher than the
+    /// open claim, because a server's claims count only if they rise.
     pub(super) fn wants_new_term(&self, stable: Option<&Checkpoint>, term_age: Micros) -> bool {
         let doubted = &self.doubted[self.me.index()];
-        let coming = || self.reproduced.back().filter(|it| it.cut != doubted.0);
+        let coming = || self.reproduced.back().filter(|reached| reached.cut != doubted.0);
         self.is_open(self.me, stable)
             && !doubted.is_covered_by(coming())
             && term_age >= OPEN_CLAIM_FOR
@@ -138,14 +151,18 @@ impl OpenClaims {
         self.has_taken_over
     }
 
-    /// Call this while the replica can take part. An intruder may also have claimed a true
-    /// checkpoint without keeping the snapshot.
+    /// Notes the takeover once the stable checkpoint covers all claims of earlier guests. If they
+    /// have claimed that very checkpoint, its snapshot must be in the store too, because an
+    /// intruder may have kept none. Call this only while the replica can take part in its term.
     pub(super) fn try_take_over(&mut self, stable: Option<&Checkpoint>, own: &Checkpoints) {
-        let owed = stable.filter(|it| it.cut == self.inherited.0 && !broken(Canary::U17Unstored));
+        let owed =
+            stable.filter(|stable| stable.cut == self.inherited.0 && !broken(Canary::U17Unstored));
         self.has_taken_over |=
             self.inherited.is_covered_by(stable) && owed.is_none_or(|owed| own.is_stored(owed));
     }
 
+    /// For the status: one bit for each server with an open claim, and whether this guest has taken
+    /// over.
     pub(super) fn counters(&self, stable: Option<&Checkpoint>) -> [(&'static str, u64); 2] {
         let open = ServerId::all(self.doubted.len()).filter(|server| self.is_open(*server, stable));
         [

@@ -1,8 +1,12 @@
-//! Ends a term so that a server that is *out* can take part again (U1). The streams' segments and
-//! the room in their rings go in.
+//! Ends a term, the time under one sequencer, so that a server that is *out* can rejoin (U1).
 //!
-//! A CHANGE cannot be withdrawn, so only a new term helps. A liar looks like a server that often
-//! stalls, so such terms become rarer, but never stop.
+//! A server is out if it has left the term alone, or if its stream has no room for a batch. The
+//! others carry on, but with one fault less to spare. A CHANGE record cannot be withdrawn, so only
+//! a new term brings the server back. The new term's checkpoint also frees room.
+//!
+//! A liar could go out again and again to force term changes, and looks just like a server that
+//! often stalls. So there is an exponential backoff: a term must reach an age `R`, which doubles
+//! with each such change. `R` has a cap, so a correct server always gets back in.
 
 use shared_registers::ids::Micros;
 
@@ -28,7 +32,8 @@ impl Rejoining {
         now.since(self.out_since.unwrap_or(now))
     }
 
-    /// A term has ended. It counts even if other replicas were quicker to leave it. Otherwise a
+    /// Notes that a term has ended, and doubles `R` if a server was out. Half of [`OUT_FOR`] is
+    /// enough, so that the term counts even if other replicas were quicker to leave it. Otherwise a
     /// liar could use the short `R` of each replica in turn.
     pub(super) fn on_term(&mut self, now: Micros) {
         if self.out_for(now).0 >= OUT_FOR.0 / 2 && !broken(Canary::U1NoDoubling) {
@@ -42,6 +47,8 @@ impl Rejoining {
         self.out_since = is_out.then(|| self.out_since.unwrap_or(now));
     }
 
+    /// Whether to leave the term. Followers do so too, or a faulty sequencer could keep a server
+    /// out.
     pub(super) fn wants_new_term(&self, now: Micros, term_age: Micros, is_sequencer: bool) -> bool {
         if broken(Canary::U1Never) || broken(Canary::U1OnlySequencer) && !is_sequencer {
             return false;

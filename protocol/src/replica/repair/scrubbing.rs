@@ -1,6 +1,11 @@
-//! Hashes the unchanged parts of the state again, to find damage in memory (U8). Their digests are
-//! cached, so no snapshot or beat would show it. The time goes in, and possibly a [`StateFault`]
-//! comes out.
+//! Scrubs memory: hashes the unchanged parts of the state again, to find flipped bits (U8).
+//!
+//! A part's digest is computed once and cached. If bad memory damages the part later, snapshots and
+//! heartbeats still show the old digest, and the replica would look healthy with wrong data. A
+//! mismatch here is a [`StateFault`], for which the guest is replaced.
+//!
+//! Scrubbing runs on the thread that serves requests, so it must not delay them or hold on to
+//! memory. A pass goes in short steps at a limited rate, and refers to waiting parts only weakly.
 
 use std::sync::{Arc, Weak};
 
@@ -14,7 +19,8 @@ use crate::snapshot::{Part, PartCheck};
 
 #[derive(Default)]
 pub(super) struct Scrubbing {
-    /// What is left of this pass. A part that was replaced meanwhile is not kept alive.
+    /// The parts that this pass has yet to check. One that was replaced meanwhile is not kept
+    /// alive.
     parts: Vec<Weak<Part>>,
     /// The part that the last step did not finish.
     current: Option<PartCheck>,
@@ -25,18 +31,20 @@ pub(super) struct Scrubbing {
 }
 
 impl Scrubbing {
+    /// The unfinished check, or else that of the next part that still exists.
     fn next_check(&mut self) -> Option<PartCheck> {
         let mut alive = std::iter::from_fn(|| self.parts.pop()).filter_map(|part| part.upgrade());
         self.current.take().or_else(|| alive.next().map(PartCheck::new))
     }
 
-    /// Hashes for so short a time that requests hardly notice.
+    /// Hashes about [`SCRUB_STEP_BYTES`], and schedules the next step so as to keep the rate.
     fn step(&mut self, now: Micros, cluster: &ClusterId) -> Result<(), StateFault> {
         let mut hashed = 0;
         while hashed < SCRUB_STEP_BYTES
             && let Some(mut check) = self.next_check()
         {
             hashed += check.hash_head(SCRUB_STEP_BYTES - hashed);
+            // The step's budget ended within this part, so the next step continues with it.
             if !check.has_whole_head() {
                 self.current = Some(check);
                 break;
@@ -58,6 +66,7 @@ impl Scrubbing {
         if now < self.next_step || broken(Canary::U8Unchecked) {
             return Ok(());
         }
+        // No pass is running. The next one begins `SCRUB_EVERY` after the last one began.
         if self.parts.is_empty() && self.current.is_none() {
             self.next_step = self.began.get_or_insert(now).plus(SCRUB_EVERY);
             if now < self.next_step {

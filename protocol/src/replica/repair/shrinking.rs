@@ -1,8 +1,12 @@
-//! Ends a term once the state has shrunk (U16). The application's footprint goes in.
+//! Gets a new checkpoint once the state has shrunk, so that disk space comes back (U16).
 //!
 //! Disks and backups hold the last checkpoint, and an idle cluster's next one may be days away. In
-//! every release, a new term begins with one. All replicas see the same sizes and about the same
-//! age of the term, so they leave it together.
+//! every release, a new term (a change of sequencer) begins with a checkpoint, so the replica
+//! leaves its term. All replicas see the same sizes and about the same age of the term, so they
+//! leave it together.
+//!
+//! A client that fills and deletes must not cause constant changes. So every term but the first
+//! must reach a least age.
 
 use shared_registers::ids::{Micros, Term};
 
@@ -14,12 +18,12 @@ use crate::limits::{SHRUNK_AGE, SHRUNK_BYTES, SHRUNK_FOR, SHRUNK_PART};
 pub(super) struct Shrinking {
     /// The largest footprint since a checkpoint was last due.
     peak: u64,
-    /// Since when it has been much smaller.
+    /// Since when the footprint has been much smaller than `peak`.
     since: Option<Micros>,
 }
 
 impl Shrinking {
-    /// For a replica that starts from a snapshot with so many bytes of the application.
+    /// Starts from a snapshot in which the application's state has `peak` bytes.
     pub(super) fn with_peak(peak: u64) -> Shrinking {
         Shrinking { peak, since: None }
     }
@@ -33,9 +37,11 @@ impl Shrinking {
         application: &dyn Application,
     ) {
         self.peak = if is_checkpoint { bytes } else { bytes.max(self.peak) };
-        if self.peak - bytes < SHRUNK_BYTES.max(self.peak / SHRUNK_PART) {
+        let worth_a_checkpoint = SHRUNK_BYTES.max(self.peak / SHRUNK_PART);
+        if self.peak - bytes < worth_a_checkpoint {
             self.since = None;
         } else if self.since.is_none() && !application.has_upkeep() {
+            // The timer waits for the application's upkeep, which may shrink the state further.
             self.since = Some(now);
         }
     }
