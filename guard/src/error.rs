@@ -1,4 +1,8 @@
-//! The errors that stop a guard, each with a one-line message and an exit code.
+//! The errors that stop a guard, the process that supervises a server. Each has a one-line message
+//! and an exit code.
+//!
+//! Scripts rely on the codes to tell a mistake in the configuration, which a restart cannot cure,
+//! from a failure of the system. So the codes must stay.
 
 use std::io;
 use std::time::Duration;
@@ -23,6 +27,8 @@ pub enum GuardError {
         format_duration(*period),
         format_duration(MIN_TURN * *servers)
     )]
+    /// The period of replacement is too short. Each server gets an equal part of it, in which its
+    /// guest must restart.
     Period {
         /// The requested period.
         period: Duration,
@@ -57,12 +63,16 @@ pub enum GuardError {
 }
 
 impl GuardError {
+    /// For `map_err`: turns a system error into "cannot `what`: ...".
     pub(crate) fn system<E: Into<io::Error>>(what: &'static str) -> impl FnOnce(E) -> GuardError {
         move |error| GuardError::System { what, source: error.into() }
     }
 
     /// Returns 2 for invalid usage or configuration, 1 for a system failure, and 127 for
     /// [`Self::CannotRun`].
+    ///
+    /// `CannotRun` arises in the guard's child. The guard sees only that child's code, and reports
+    /// it as [`Self::NeverRan`], which is a mistake in the usage.
     pub fn exit_code(&self) -> u8 {
         match self {
             GuardError::System { .. } => 1,

@@ -1,4 +1,13 @@
-//! Runs one server, or only its guest, until SIGTERM or SIGINT.
+//! The guard's main loop: runs one server, or only its guest, until SIGTERM or SIGINT.
+//!
+//! A server has a trusted *host agent*, and a *guest* that an attacker may control, which runs
+//! behind a *wall*: a sandbox or a virtual machine. A server whose wall cannot be set up does not
+//! start. Until the server is ready, a process that exits with a code stops it, so that the
+//! operator sees a wrong configuration at once. Afterwards every exit leads to a restart, or an
+//! attacker could stop the host agent by crashing the guest.
+//!
+//! A cluster changes its members or its program by moving to a new *generation* of files. The guard
+//! keeps its processes stopped during that switch, and then reads the configuration anew.
 
 use std::ffi::OsString;
 use std::os::fd::{AsFd, OwnedFd};
@@ -39,6 +48,8 @@ pub fn run(options: &Options, stderr: OwnedFd, log: &mut Log<'_>) -> Result<(), 
     let mut server = Server::new((&paths, &cluster, me), None, guest, options.rejuvenate)?;
     let mut has_run = false;
     serve(&mut server, &mut Stop::new(None)?, log, |_, exits| {
+        // Code 127 means that the command could not be run, but only at the first exit. Later, the
+        // command is known to work, and a compromised guest could use that code to stop its guard.
         let never_ran = |exit: &Exit| exit.status.code() == Some(CANNOT_RUN.into());
         if !has_run && exits.iter().any(never_ran) {
             return Err(GuardError::NeverRan { program: options.command[0].display().to_string() });
@@ -91,12 +102,13 @@ pub fn run_server(
     Ok(())
 }
 
-/// While this exists, the server's files are being replaced by those of the next generation (G5).
-/// [`run_server`] keeps its processes stopped, and then starts anew.
+/// The path of the marker that exists while a server's files are being replaced by those of the
+/// next generation (G5). Meanwhile, [`run_server`] keeps its processes stopped.
 pub fn switching(paths: &Paths) -> PathBuf {
     paths.dir().join("switching")
 }
 
+/// Reads the configuration, sets up the wall, and runs the server until a signal or a switch.
 fn run_generation(
     options: &ServerOptions,
     programs: &[Vec<OsString>; 2],
@@ -109,7 +121,7 @@ fn run_generation(
     let settings = options.settings.or_file(&paths)?;
     let me =
         options.id.map_or_else(|| only_server(&paths, &cluster), |id| Ok(cluster.server(id)?.0))?;
-    // The folder must not look like a flag.
+    // With `./` in front, a folder whose name begins with `-` does not look like a flag.
     let dir = Path::new(".").join(&options.dir).into_os_string();
     let id = me.to_string();
     let flags = ["--dir".into(), dir.clone(), "--id".into(), id.clone().into()];
@@ -121,9 +133,12 @@ fn run_generation(
     let mut guest = Launch::new(guest, output()?);
     let label = |sandbox| Sandbox { label: format!("guest {me}: "), ..sandbox };
     guest.sandbox = settings.sandbox(&paths, &cluster, me).map(label);
-    let checked = guest.sandbox.as_ref().map(|_| check_kernel().map(|()| "in the sandbox"));
+    let mut wall = "without a wall";
     let advice = |why| format!("{why}; give --no-sandbox to run this server without protection");
-    let mut wall = checked.unwrap_or(Ok("without a wall")).map_err(advice).map_err(ConfigError)?;
+    if guest.sandbox.is_some() {
+        check_kernel().map_err(advice).map_err(ConfigError)?;
+        wall = "in the sandbox";
+    }
     let mut server = Server::new((&paths, &cluster, me), Some(host), guest, settings.rejuvenate)?;
     if settings.isolation == Some(Isolation::Vm) {
         server.set_machine(Some(Machine::find(&paths, Path::new(INSTALLED_IMAGE))?));
@@ -133,10 +148,13 @@ fn run_generation(
     settings.keep_wall(&paths, me)?;
     let mut is_ready = false;
     serve(&mut server, stop, log, |(server, log), exits| {
-        // Later exits may be an attacker's doing, and never stop the other process.
+        // An exit code before the server is ready means that it cannot start. Later exits may be an
+        // attacker's doing, and never stop the other process.
         if let Some(exit) = exits.iter().find(|exit| !is_ready && exit.status.code().is_some()) {
             let why = format!("its {} has ended; see the error above", exit.role);
             return Err(match exit.status.code() {
+                // Code 1 is a failure of the system. The guard's own exit code keeps that apart
+                // from a wrong configuration.
                 Some(1) => GuardError::system("start the server")(io::Error::other(why)),
                 _ => ConfigError(format!("cannot start the server: {why}")).into(),
             });
@@ -153,14 +171,17 @@ fn run_generation(
     Ok(())
 }
 
-/// The user's program that the guest runs, unless that is the built-in one (J2).
+/// The user's program that the guest runs, or `None` for the built-in one. A program that the
+/// cluster names comes before `--guest`, because all servers must run the same (J2).
 fn own_program(
     options: &ServerOptions,
     cluster: &Cluster,
     log: &mut Log<'_>,
 ) -> Result<Option<PathBuf>, ConfigError> {
     let Some(digest) = cluster.program() else {
-        options.guest.iter().for_each(|_| log(Level::Warn, UNNAMED_PROGRAM));
+        if options.guest.is_some() {
+            log(Level::Warn, UNNAMED_PROGRAM);
+        }
         return Ok(options.guest.clone());
     };
     // A flag that is left over from before the cluster named its program must not stop the server.
@@ -182,7 +203,9 @@ fn share(output: impl AsFd) -> Result<OwnedFd, GuardError> {
 /// The reasons to stop a server's processes.
 struct Stop {
     signals: Signals,
+    /// Remembers a signal, because `signals` reports each one only once.
     has_signal: bool,
+    /// The path that [`switching`] returns. `None` for a guard that runs only a guest.
     marker: Option<PathBuf>,
 }
 
@@ -198,8 +221,8 @@ impl Stop {
     }
 }
 
-/// Starts the server, and stops it after a signal or an error, or for a switch. `check` sees all
-/// exits.
+/// Starts the server, and stops it after a signal or an error, or for a switch. `check` is called
+/// in each round with the new exits, and its error stops the server.
 fn serve(
     server: &mut Server,
     stop: &mut Stop,
@@ -226,6 +249,8 @@ fn serve(
         Ok(())
     };
     let ended = supervise();
+    // A guest that runs is the last process. It stops first, and gets little time. The host agent
+    // then gets long enough to sync its files.
     terminate(server.processes().last().into_iter().collect(), GUEST_STOP);
     server.kill(Role::GuestReplica);
     terminate(server.processes().collect(), HOST_STOP);
@@ -236,6 +261,7 @@ fn serve(
 pub fn notify_systemd(line: &str) -> io::Result<()> {
     let Some(socket) = env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
     let address = match socket.as_bytes().strip_prefix(b"@") {
+        // systemd writes a name in the abstract namespace with a leading `@`.
         Some(name) => SocketAddr::from_abstract_name(name)?,
         None => SocketAddr::from_pathname(socket)?,
     };

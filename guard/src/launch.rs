@@ -1,7 +1,11 @@
-//! Starts a host agent or a guest, so that it ends with its guard.
+//! Starts a process of a server so that it ends with its *guard*, the process that supervises it.
+//! An orphan would keep the server's files and addresses, and nobody would replace it if an
+//! attacker had taken it over.
 //!
-//! The guard starts its own program as `guarded --guard PID [--tie TIE] -- COMMAND`. That process
-//! ties itself to the guard, and then becomes the command.
+//! The signal at the parent's death, the limits and the jail must be set in the child, before its
+//! command runs. Code between `fork` and `exec` would be unsafe, so the guard starts its own
+//! program as `guarded --guard PID [--tie TIE] -- COMMAND`. That process ties itself to the guard,
+//! and then becomes the command. If it cannot tie itself, the command never runs.
 
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;
@@ -25,9 +29,10 @@ use crate::sandbox::Sandbox;
 pub struct Launch {
     /// A program and its arguments.
     pub command: Vec<OsString>,
-    /// Variables that it gets in addition, unless it is sandboxed.
+    /// Further environment variables. A sandboxed process does not get them.
     pub variables: Vec<(&'static str, String)>,
-    /// Its standard output and standard error. Without a sandbox, it may rely on blocking writes.
+    /// The process's standard output and standard error. Without a sandbox, the process writes to
+    /// them directly, and may rely on blocking writes.
     pub output: [OwnedFd; 2],
     /// The wall around a guest.
     pub sandbox: Option<Sandbox>,
@@ -39,9 +44,11 @@ impl Launch {
         Launch { command, variables: Vec::new(), output, sandbox: None }
     }
 
-    /// Starts the command without a sandbox, in a process group of its own.
+    /// Starts the command without a sandbox, in a process group of its own. `more` is one more
+    /// environment variable.
     pub(crate) fn spawn(&self, tie: Tie, more: Option<(&str, String)>) -> io::Result<Process> {
         let mut command = tied(&self.command, tie);
+        // Only the guard may tell systemd that the server is ready.
         command.envs(self.variables.iter().cloned().chain(more)).env_remove("NOTIFY_SOCKET");
         let [stdout, stderr] = &self.output;
         command.stdin(Stdio::null()).stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
@@ -54,7 +61,8 @@ pub(crate) fn tied(words: &[OsString], tie: Tie) -> Command {
     // This path names the running program, even if its file has been replaced.
     let mut command = Command::new("/proc/self/exe");
     command.args(["guarded", "--guard", &std::process::id().to_string()]);
-    // A user's program that calls `guard::run` may know no other tie.
+    // The default is left out, because a user's program that calls `guard::run` may not know the
+    // flag `--tie`.
     if !matches!(tie, Tie::Guest) {
         command.args(["--tie", &tie.to_string()]);
     }
@@ -65,16 +73,17 @@ pub(crate) fn tied(words: &[OsString], tie: Tie) -> Command {
 /// What binds a process to its guard.
 #[derive(Clone, Copy, Debug, Default)]
 pub enum Tie {
-    /// It gets SIGTERM when the guard exits, and can sync its files.
+    /// The trusted host agent gets SIGTERM when the guard exits, so that it can sync its files.
     Host,
-    /// It gets SIGKILL.
+    /// A guest gets SIGKILL, because a compromised one could ignore any other signal.
     #[default]
     Guest,
-    /// It gets SIGKILL, has its own session and limits, and inherits no other descriptor (W1).
+    /// A sandboxed process gets SIGKILL too. It also has its own session and limits, and inherits
+    /// only the three standard descriptors (W1).
     Sandboxed {
-        /// RLIMIT_AS.
+        /// The most bytes that the process may map (RLIMIT_AS).
         address_space: u64,
-        /// RLIMIT_FSIZE.
+        /// The greatest length to which the process may write a file (RLIMIT_FSIZE).
         file: u64,
     },
 }
@@ -126,20 +135,27 @@ pub fn become_command(guard: i32, tie: Tie, command: &[OsString]) -> GuardError 
     GuardError::CannotRun { program: command[0].display().to_string(), source }
 }
 
+/// Takes from this process what a sandboxed `program` must not inherit, and sets its limits (W1).
 fn confine(address_space: u64, file: u64, program: &Path) -> io::Result<()> {
+    // A new session has no controlling terminal, so the process cannot reach the operator's.
     setsid()?;
     // The guard may have inherited descriptors that do not close on exec.
-    let names = Vec::from_iter(fs::read_dir("/proc/self/fd")?.flatten().map(|fd| fd.file_name()));
+    // The list is read whole before any is closed, because reading it takes a descriptor too.
+    let names: Vec<_> = fs::read_dir("/proc/self/fd")?.flatten().map(|fd| fd.file_name()).collect();
     let numbers = names.iter().filter_map(|name| name.to_str()?.parse::<i32>().ok());
     numbers.filter(|fd| *fd > 2).for_each(|fd| _ = close(fd));
-    // A machine without free memory kills the guest first. Some containers forbid this.
+    // A kernel that runs out of memory is to kill the guest, and not the trusted processes. Some
+    // containers forbid this setting, so a failure is ignored.
     let _ = fs::write("/proc/self/oom_score_adj", "1000");
     for (resource, wanted) in [
+        // A core file would hold the guest's keys, and take space on the host's disk.
         (Resource::RLIMIT_CORE, 0),
         (Resource::RLIMIT_NOFILE, OPEN_FILES),
         (Resource::RLIMIT_FSIZE, file),
         (Resource::RLIMIT_AS, address_space),
     ] {
+        // Raising the hard limit needs a privilege. Setting both limits keeps the process from
+        // raising its soft one.
         let limit = wanted.min(getrlimit(resource)?.1);
         setrlimit(resource, limit, limit)?;
     }

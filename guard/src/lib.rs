@@ -1,9 +1,15 @@
-//! The guard runs one server on its host, and keeps the guest behind a wall. It replaces the guest
-//! with a clean one on a schedule (proactive rejuvenation), and when the guest exits or hangs. It
-//! does so at once when the guest is *convicted*: `f + 1` servers report its invalid proposal.
+//! The guard runs one server of a cluster. A server has a trusted *host agent*, which keeps the
+//! replicated logs, and a *guest*, which faces the network and may be taken over by an attacker.
+//! The guard keeps the guest behind a *wall*: a sandbox or a virtual machine.
 //!
-//! The guard is trusted like the host agent. It decides by the clock and the read file, which only
-//! hosts write. A guest cannot delay its turn.
+//! A cluster of `2f + 1` servers tolerates `f` compromised guests, and an attacker with enough time
+//! would get more. So the guard replaces its guest with a clean one in the server's *turn* of a
+//! schedule (proactive rejuvenation), and when the guest exits or hangs. It does so at once when
+//! the guest is *convicted*: `f + 1` servers report its invalid proposal.
+//!
+//! The guard is trusted like the host agent. It decides on turns and convictions by the clock and
+//! the *read file*, the host's copy of all logs, which no guest can write. So a guest cannot delay
+//! its own turn.
 //!
 //! | module | job |
 //! |---|---|
@@ -61,7 +67,7 @@ pub use launch::{become_command, become_guest};
 pub struct Options {
     /// The cluster's folder.
     pub dir: PathBuf,
-    /// The id of the server whose guest it runs.
+    /// The id of the server whose guest the guard runs.
     pub id: u16,
     /// The guest is replaced once per period. `None` disables scheduled replacement.
     pub rejuvenate: Option<Duration>,
@@ -81,7 +87,7 @@ pub enum Level {
 /// Receives log lines.
 pub type Log<'a> = dyn FnMut(Level, &str) + 'a;
 
-/// A log line with its time. The labels are those of `difato guard`. Scripts may match them.
+/// Formats a log line with its time and level. Scripts may match the labels, so they must stay.
 pub fn log_line(level: Level, text: &str) -> String {
     let now = humantime::format_rfc3339_micros(SystemTime::now());
     format!("{now}  {} {text}", if level == Level::Warn { "WARN" } else { "INFO" })

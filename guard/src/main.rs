@@ -1,9 +1,12 @@
-//! The standalone program `guard`. It parses the arguments, runs the guard and logs to standard
-//! error.
+//! The standalone program `guard`, which supervises a server and replaces its untrusted guest
+//! process. The program runs on the host with no wall around it, so it is kept apart from the large
+//! command `difato`, to keep the trusted code small. It logs to standard error.
 //!
 //! * `guard server` is `difato server run`, with the programs `host-agent` and `guest-replica` from
 //!   its own folder. The unit `difato-server` starts it.
 //! * `guard -- COMMAND` is `difato guard`. The unit `difato-guest` starts it.
+//! * `guard guarded` is internal. The guard starts each child in this way, so that the child can
+//!   tie itself to the guard before it becomes its command.
 
 use std::ffi::OsString;
 use std::io::{self, Write};
@@ -17,7 +20,7 @@ use nix::unistd::dup2_stderr;
 use shared_registers::cluster::{ConfigError, Wall};
 use shared_registers::lines::Lines;
 
-// A deployed program must contain no canaries.
+// A canary breaks a rule on purpose, to test the tests. A deployed program must contain none.
 const _: () = assert!(!shared_registers::canary::BUILT_IN, "`canaries` is for the simulator alone");
 
 const USAGE: &str = "usage: guard --dir DIR --id I [--rejuvenate PERIOD] -- COMMAND, or guard \
@@ -28,11 +31,12 @@ enum Mode {
     Help,
     Guard(Options),
     Server(ServerOptions),
-    /// The guard's child process (see `launch.rs`).
+    /// The guard's child process, with the guard's process id and the command (see `launch.rs`).
     Child(i32, Tie, Vec<OsString>),
 }
 
 fn parse(mut args: Parser) -> Result<Mode, Error> {
+    // A mode is a leading word, which is taken before the flags are parsed.
     let [guarded, server] =
         ["guarded", "server"].map(|mode| args.try_raw_args()?.next_if(|word| word == mode));
     let guarded = guarded.is_some();
@@ -62,6 +66,7 @@ fn parse(mut args: Parser) -> Result<Mode, Error> {
             }
             Arg::Long("help") | Arg::Short('h') => return Ok(Mode::Help),
             Arg::Value(program) if !server => {
+                // All further words belong to the command, even those that look like our flags.
                 command.push(program);
                 command.extend(args.raw_args()?);
             }
@@ -98,6 +103,8 @@ fn run_server(
 
 fn main() -> ExitCode {
     let mode = parse(Parser::from_env());
+    // A child is handled before the log is set up, because its command must inherit the descriptors
+    // as the guard has passed them.
     if let Ok(Mode::Child(guard, tie, command)) = &mode {
         let error = become_command(*guard, *tie, command);
         let _ = writeln!(io::stderr(), "guard: {error}");
@@ -113,7 +120,7 @@ fn main() -> ExitCode {
     let ended = match mode {
         Ok(Mode::Guard(options)) => guard::run(&options, for_guest, &mut log),
         Ok(Mode::Server(options)) => run_server(&options, for_guest, &mut log),
-        // Standard output may be closed.
+        // Only `--help` is left. A closed standard output, as after `| head`, is no error.
         Ok(_) => writeln!(io::stdout(), "{USAGE}").or(Ok(())),
         Err(error) => Err(ConfigError(format!("{error}; {USAGE}")).into()),
     };

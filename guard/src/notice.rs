@@ -1,13 +1,23 @@
-//! What a guard tells the operator. It writes a few words into the write file, and the guest copies
-//! them into its status. So they reach every wall's guest, and are only as true as that guest.
+//! The notice, in which a guard tells the operator why it replaced its guest, and which scheduled
+//! replacements (*turns*) it has missed.
+//!
+//! The *guard* supervises a server, but answers no queries. Only the *guest*, the process that it
+//! supervises, does. So the guard writes a few 64-bit words into the *write file*, which the guest
+//! has mapped in a sandbox and in a virtual machine alike. The guest copies them into its status.
+//!
+//! An attacker may control the guest, so the notice in a status is only as true as that guest.
+//! Guard and guest may be of different releases, so the order of the words and the numbers of the
+//! causes must stay.
 
 use shared_registers::layout::write::GUARD_NOTICE_WORDS;
 
-/// The status counters in the notice, in the order of its words. The first is never 0.
+/// The names of the status counters in the notice, in the order of its words. A guard never writes
+/// 0 as the first.
 pub const COUNTERS: [&str; 5] =
     ["replaced_for", "rejuvenate_ms", "turns_missed", "turn_blocked_by", "host_agent_hangs"];
-/// U18: the counter in the word after them. It is the time of the forced turn in milliseconds since
-/// 1970, or 0 if no turn was missed. Guards up to release 0.4 do not write it.
+/// The counter in the word after [`COUNTERS`]: when the guard will replace the guest although other
+/// guests are down, in milliseconds since 1970 (U18). It is 0 if no turn was missed. Guards up to
+/// release 0.4 do not write it.
 pub const FORCED_TURN: &str = "forced_turn_at_ms";
 
 /// The notice. Only this type knows which word holds which field.
@@ -29,7 +39,7 @@ pub struct GuardNotice {
 }
 
 impl GuardNotice {
-    /// `None` if no guard has written these words.
+    /// Decodes a notice. Returns `None` if no guard has written one: no [`Cause`] has the number 0.
     pub fn from_words(words: [u64; GUARD_NOTICE_WORDS]) -> Option<GuardNotice> {
         let notice = GuardNotice {
             replaced_for: words[0],
@@ -42,7 +52,7 @@ impl GuardNotice {
         (notice.replaced_for != 0).then_some(notice)
     }
 
-    /// Its words in the write file.
+    /// The notice's words in the write file.
     pub fn to_words(self) -> [u64; GUARD_NOTICE_WORDS] {
         [
             self.replaced_for,
@@ -54,7 +64,7 @@ impl GuardNotice {
         ]
     }
 
-    /// Its fields as status counters.
+    /// The notice's fields as status counters.
     pub fn counters(self) -> impl Iterator<Item = (&'static str, u64)> {
         COUNTERS.into_iter().chain([FORCED_TURN]).zip(self.to_words())
     }
@@ -64,25 +74,25 @@ impl GuardNotice {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Cause {
-    /// It is the guard's first.
+    /// The present guest is the guard's first.
     Start = 1,
-    /// It was the last one's turn.
+    /// The schedule replaced the last guest in its turn.
     Turn,
-    /// The last one made an invalid proposal.
+    /// `f + 1` servers reported an invalid proposal of the last guest.
     Convicted,
-    /// It hung (U6).
+    /// The last guest hung (U6).
     Silent,
-    /// It needed new files or higher limits (W5).
+    /// The last guest needed new files or higher limits (W5).
     Asked,
-    /// Its state was wrong (U7, U8).
+    /// The last guest found that its state was wrong (U7, U8).
     StateDiffers,
-    /// It did what no correct guest does (W4).
+    /// The last guest did what no correct guest does, such as flooding its guard (W4).
     Offence,
-    /// It crashed, or was killed.
+    /// The last guest crashed, or was killed.
     Exited,
-    /// Its machine had lost the host agent (X6).
+    /// The last guest's virtual machine lost its host agent (X6).
     HostEnded,
-    /// It had outlasted two turns, and went although other guests were away (U18).
+    /// The last guest had outlasted two turns, and was replaced although others were away (U18).
     Forced,
 }
 

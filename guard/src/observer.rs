@@ -1,5 +1,12 @@
-//! Drives the guard's [core](crate::replacement) with the real clocks and files, and keeps the
-//! [notice](crate::notice) up to date.
+//! Connects the guard's [core](crate::replacement) to the real clocks and files.
+//!
+//! The core decides when to replace a server's *guest*, the process that an attacker may control.
+//! It does no I/O, so that the simulator can run it too. This module feeds it the host's *read
+//! file*, which has the records of all guests, and the guest's *wait word*, a sign of life in the
+//! *write file*. It also writes the [notice](crate::notice) for the operator into the write file.
+//!
+//! The guest can write anything into that file. So the wait word may only decide whether the guest
+//! hangs, or explain an exit, and never delays a scheduled replacement.
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
@@ -19,6 +26,7 @@ use crate::slot::{Role, Slot};
 use crate::units::NEVER;
 use crate::{Level, Log, host_hangs};
 
+/// Watches one server's processes, and says when one of them must be replaced.
 pub(crate) struct Observer {
     pub(crate) paths: Paths,
     began: Instant,
@@ -29,12 +37,15 @@ pub(crate) struct Observer {
     period: Duration,
     /// Why the last guest has ended.
     pub(crate) cause: Cause,
+    /// The watchdog timer of the host agent.
     host: Silence,
+    /// How often the host agent has hung, for the notice.
     host_hangs: u64,
 }
 
 impl Observer {
-    /// The guest is replaced once per `period`, if there is one, and if a server can be spared.
+    /// The guest is replaced once per `period`, if there is one. A lone server has no schedule,
+    /// because no other would serve meanwhile.
     pub(crate) fn new(
         (paths, cluster, me): (&Paths, &Cluster, ServerId),
         period: Option<Duration>,
@@ -66,7 +77,8 @@ impl Observer {
             return self.host.on_start(host_hangs::pulse(&self.core));
         }
         let word = read_wait_word(&self.paths.write_file(me)).unwrap_or(WAIT_OFF);
-        // A guest that the guard has ended must not choose another reason.
+        // A guest leaves this word when it exits because its state is wrong (U7). The word counts
+        // only after such an exit, or a guest that the guard has ended could hide the real cause.
         if word == WAIT_BAD_STATE && self.cause == Cause::Exited {
             self.cause = Cause::StateDiffers;
         }
@@ -82,14 +94,16 @@ impl Observer {
         }
     }
 
-    /// Returns why the guest is to be replaced now. Only one that runs can hang.
+    /// Returns why the guest is to be replaced now, if it is. Also keeps the notice up to date.
     pub(crate) fn reason(&mut self, guest: &Slot, log: &mut Log<'_>) -> Option<(Cause, String)> {
         let now = self.began.elapsed();
         let me = self.core.me;
+        // This is true only in the first call, so the warning comes once.
         if self.follow_at.is_zero() {
             self.warn_if_short(log);
         }
-        // The guest must be the first to change the header, which shows that it has started.
+        // The guard writes nothing into the write file until the guest has changed its wait word. A
+        // changed header is taken as the sign that the guest has started (see `started.rs`).
         let has_started = self.core.silence.quiet.is_some();
         let write_file = self.paths.write_file(me);
         if now >= self.follow_at {
@@ -102,6 +116,7 @@ impl Observer {
         if has_started {
             write_words(&write_file, write::GUARD_NOTICE, &self.notice().to_words());
         }
+        // Only a guest that runs can hang, so the timer is off between two guests.
         let word = read_wait_word(&write_file).filter(|_| guest.process().is_some());
         self.core.step((now, wall()), word.unwrap_or(WAIT_OFF), log)
     }

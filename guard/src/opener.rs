@@ -1,6 +1,12 @@
-//! Opens what a guest needs (W4). A [`Request`] goes in, and a new descriptor comes out.
+//! Opens the files and sockets that a guest needs, from a fixed list of [`Request`]s (W4).
 //!
-//! The guard does this for a sandboxed guest. Any other guest does it by itself.
+//! The *guest* is the process of a server that an attacker may control. In a sandbox it can open
+//! nothing, so the trusted *guard* does that for it. A request names a purpose, and never a path or
+//! an address. So whatever a guest asks for, it gets only its own files and connections to the
+//! cluster's guests. A guest without a sandbox runs this code itself.
+//!
+//! The *read file* and the *write file* are the memory that a guest shares with its host, and the
+//! *doorbell* is the socket on which the two wake each other.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -40,7 +46,8 @@ pub enum Request {
     Doorbell,
     /// The guest's own `/proc/PID/status`. The answer's size is the memory limit.
     Memory,
-    /// No descriptor. The answer's size is the time between ticks in milliseconds, or 0 (L3).
+    /// No descriptor. The answer's size is the time between an idle guest's signs of life (*ticks*)
+    /// in milliseconds, or 0 (L3).
     Tick,
     /// A connection to another guest, which may still be under way.
     Link(ServerId),
@@ -50,8 +57,8 @@ pub enum Request {
     Ceiling,
 }
 
-/// Requests other than links are numbered in this order. A guard may start the guest of a later
-/// release, so the numbers stay.
+/// The byte of a request other than a link is its index here. A guard may start the guest of a
+/// later release, so new requests go at the end.
 const NUMBERED: [Request; 11] = {
     use Request::*;
     [
@@ -72,7 +79,8 @@ const NUMBERED: [Request; 11] = {
 const LINKS: u8 = 128;
 
 impl Request {
-    /// The byte on the control socket.
+    /// The request's byte on the control socket. It is found by searching the decoder, so that the
+    /// two cannot disagree.
     pub fn to_byte(self) -> u8 {
         (0..=u8::MAX).find(|byte| Request::from_byte(*byte) == Some(self)).unwrap_or(u8::MAX)
     }
@@ -86,7 +94,7 @@ impl Request {
 /// The answer to a [`Request`].
 #[derive(Debug, Default)]
 pub struct Opened {
-    /// Non-blocking, if it is a socket.
+    /// The descriptor, if the request asks for one. A socket is non-blocking.
     pub fd: Option<OwnedFd>,
     /// The size of a file, unless the request says otherwise.
     pub size: u64,
@@ -123,7 +131,9 @@ impl Opener {
         Opener { paths: paths.clone(), me, places: Places::look_up(paths, cluster, me, log) }
     }
 
-    /// Never waits for another process. The requests about limits and ticks fail.
+    /// Opens a new descriptor for `request`. Never waits for another process, so a dead peer cannot
+    /// hold up the guard. The requests for the disk, the limits, the tick and the port fail here,
+    /// because only the sandbox's broker can answer them.
     pub fn open(&self, request: Request) -> io::Result<Opened> {
         let paths = &self.paths;
         let me = self.me;
@@ -137,7 +147,8 @@ impl Opener {
             }
             Request::Listener => {
                 let listener = TcpListener::bind(address(me)?)?;
-                // The standard library's queue is too short for all processes of one key.
+                // The standard library's queue is too short when all processes that share a
+                // client's key connect at once. A second `listen` lengthens it.
                 listen(&listener, Backlog::MAXCONN)?;
                 listener.set_nonblocking(true)?;
                 Ok(Opened::socket(listener))
@@ -149,8 +160,8 @@ impl Opener {
     }
 }
 
-/// Begins to connect. Until that is done the socket neither reads nor writes; if it fails, both
-/// fail.
+/// Begins to connect, without waiting. Until the connection is made, the socket neither reads nor
+/// writes. If connecting fails, reads and writes fail too, which is how the guest learns of it.
 fn dial(address: SocketAddr) -> io::Result<OwnedFd> {
     let family = if address.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
     let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;

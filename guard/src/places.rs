@@ -1,7 +1,10 @@
-//! Resolves the payload addresses in `cluster.toml` to socket addresses. Background threads keep
-//! resolving host names while the guest runs. The name server may start after this process, and a
-//! replacement machine has a new address. They also notice when `difato server move` has changed
-//! the address of another guest.
+//! Keeps the network addresses of a cluster's guests, the processes that serve clients, up to date.
+//!
+//! `cluster.toml` may give host names. Resolving them once would not do: the name server may start
+//! after this process, and a replacement machine has a new address. A lookup can also be slow, and
+//! asking for an address must never wait for one. So background threads keep resolving the names
+//! while the guest runs. They also notice when `difato server move` has changed the address of
+//! another guest in the file.
 
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
@@ -18,11 +21,12 @@ use crate::{Level, Log};
 /// How often `cluster.toml` is checked for a change.
 const MOVES_POLL: Duration = Duration::from_secs(1);
 
-/// The currently known addresses of all guests.
+/// The currently known addresses of all guests, by server id. A name that is not resolved yet has a
+/// placeholder address, which is never handed out.
 pub(crate) struct Places(Arc<Mutex<Vec<SocketAddr>>>);
 
 impl Places {
-    /// Starts resolving.
+    /// Starts the background threads, which end after the `Places` is dropped.
     pub(crate) fn look_up(
         paths: &Paths,
         cluster: &Cluster,
@@ -69,18 +73,21 @@ fn follow(
             Ok((id, Ok(address))) => set(id, address),
             Ok((_, Err(why))) => log(Level::Warn, &why),
             Err(RecvTimeoutError::Timeout) => {}
-            // There are no names.
+            // No address is a name, so no thread resolves any, and the channel does not wait.
             Err(RecvTimeoutError::Disconnected) => thread::sleep(MOVES_POLL),
         }
         let file = paths.cluster_toml().metadata().ok();
         let current = file.map(|file| (file.ino(), file.len(), file.modified().ok()));
-        if std::mem::replace(&mut version, current) == current {
+        let is_unchanged = std::mem::replace(&mut version, current) == current;
+        if is_unchanged {
             continue;
         }
+        // A file that is broken, or that describes another cluster, says nothing about our peers.
         let Some(new) = Cluster::load(paths).ok().filter(|new| new.id() == cluster.id()) else {
             continue;
         };
         for (id, place) in ServerId::all(cluster.n()).zip(configured(&new)) {
+            // This guest's own address is not followed, because its listener is bound already.
             if id != me && std::mem::replace(&mut places[id.index()], place) != place {
                 log(Level::Info, &format!("guest {id} has moved to {}", names::to_text(&place)));
                 set(id, place);

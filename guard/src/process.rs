@@ -1,8 +1,12 @@
-//! Child processes that do not outlive their owner. The guard, `cluster up`, the benchmarks and
-//! the tests start theirs here.
+//! Child processes that do not outlive their owner. An orphan would keep its ports and file locks,
+//! and so block the next start. The guard, `cluster up`, the benchmarks and the tests all start
+//! their children here.
 //!
 //! A [`Process`] is killed when it is dropped. If its owner is killed instead, nothing is dropped,
 //! so the child calls [`exit_with_parent`].
+//!
+//! Once a child is reaped, the kernel may give its id to another process. From then on, signals go
+//! only to the child's process group, if it has one of its own.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -63,11 +67,13 @@ impl Process {
     pub fn signal(&self, signal: Signal) -> nix::Result<()> {
         let pid = Pid::from_raw(self.pid() as i32);
         match (self.signals_group, self.status) {
-            // A group exists until its leader is reaped and all other members have exited.
+            // The leader is reaped, but its children may live on, and the group exists until they
+            // have exited.
             (true, Some(_)) => killpg(pid, signal),
-            // The child may not have started its session yet.
+            // The child may not have started its session yet, and then has no group.
             (true, None) => killpg(pid, signal).or_else(|_| kill(pid, signal)),
             (false, None) => kill(pid, signal),
+            // The id may belong to another process by now.
             (false, Some(_)) => Err(Errno::ESRCH),
         }
     }
@@ -84,7 +90,7 @@ impl Process {
         Ok(*self.status.insert(self.child.wait()?))
     }
 
-    /// Waits until the process has exited. Kills it after `patience`.
+    /// Waits until the process has exited, and kills it if that takes longer than `patience`.
     pub(crate) fn end_within(&mut self, patience: Duration) {
         wait_for_all(&mut [self], patience);
         let _ = self.kill();
@@ -92,7 +98,7 @@ impl Process {
 
     /// Sends SIGKILL, and waits until the process has exited.
     pub fn kill(&mut self) -> io::Result<ExitStatus> {
-        // It may have exited already.
+        // The signal fails if the process has exited already, which is fine.
         let _ = self.signal(Signal::SIGKILL);
         self.wait()
     }

@@ -1,5 +1,12 @@
-//! The guard's I/O with a server's register files. It maps the read file whenever that is new,
-//! reads the guest's wait word, and writes the [notice](crate::notice).
+//! The guard's I/O with a server's *registers*, the two files that the trusted host agent shares
+//! with the untrusted guest process.
+//!
+//! The guard maps the *read file* to follow the records of all guests. In the *write file*, it
+//! reads the guest's sign of life, and writes the [notice](crate::notice).
+//!
+//! Either file may be missing, replaced or cut short at any time, and a guard that runs as root
+//! uses paths that another user owns. None of that may crash or block the guard, or make it write
+//! to another file. So failures are not errors here: the next poll tries again.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
@@ -34,17 +41,20 @@ impl Mapping {
 /// Maps the read file again if it was created, replaced, cut short or damaged.
 pub(crate) fn follow(path: &Path, mapping: &mut Option<Mapping>, core: &mut Replacement) {
     let inode = fs::metadata(path).map(|file| file.ino()).ok();
-    let is_current = |it: &Mapping| Some(it.inode) == inode && !it.sigbus.faulted();
+    let is_current = |mapped: &Mapping| Some(mapped.inode) == inode && !mapped.sigbus.faulted();
     if !core.watch.is_attached() || !mapping.as_ref().is_some_and(is_current) {
-        // A process has only one `SigbusGuard` for each server.
+        // The old mapping is dropped first, because a process has only one `SigbusGuard` for each
+        // server.
         *mapping = None;
         *mapping = Mapping::open(path);
-        core.watch.attach(mapping.as_ref().map(|it| it.file.clone()));
+        core.watch.attach(mapping.as_ref().map(|mapped| mapped.file.clone()));
+        // A file that is not valid yet, as during a host's recovery, is not kept mapped.
         mapping.take_if(|_| !core.watch.is_attached());
     }
 }
 
-/// Opens a write file, and reads its first `count` words.
+/// Opens a write file, and reads its first `count` words. `O_NONBLOCK` keeps a FIFO at that path
+/// from blocking the guard.
 fn open_header(path: &Path, count: usize) -> Option<(File, Vec<[u8; 8]>)> {
     let file =
         OpenOptions::new().read(true).write(true).custom_flags(O_NONBLOCK).open(path).ok()?;
@@ -53,7 +63,8 @@ fn open_header(path: &Path, count: usize) -> Option<(File, Vec<[u8; 8]>)> {
     Some((file, header))
 }
 
-/// U5: the guest's sign of life.
+/// Reads the *wait word*, a counter that a guest raises to show life while it cannot write records
+/// (U5).
 pub(crate) fn read_wait_word(path: &Path) -> Option<u64> {
     let (_, header) = open_header(path, write::WAITS + 1)?;
     Some(u64::from_le_bytes(header[write::WAITS]))
@@ -63,7 +74,8 @@ pub(crate) fn read_wait_word(path: &Path) -> Option<u64> {
 pub(crate) fn write_words(path: &Path, at: usize, words: &[u64]) {
     let Some((file, header)) = open_header(path, at + words.len()) else { return };
     let words = Vec::from_iter(words.iter().map(|word| word.to_le_bytes()));
-    // A guard may be root, and the path another user's link to any file.
+    // The magic number shows that this is a write file. A guard may be root, and the path another
+    // user's link to any file.
     if header[write::MAGIC] == WRITE_MAGIC.to_le_bytes() && header[at..] != words {
         let _ = file.write_all_at(words.as_flattened(), 8 * at as u64);
     }

@@ -1,5 +1,10 @@
-//! Tells the commands on this machine which wall a running guard enforces. Unlike a guest's status,
-//! this is no claim. The guard locks the file `DIR/run/wall-I` for as long as it runs.
+//! Tells the commands on this machine which *wall*, such as a sandbox or a virtual machine, a
+//! running guard has put around its guest process.
+//!
+//! The guest's own status names a wall too, but a compromised guest can lie. So the trusted guard
+//! writes the wall into the file `DIR/run/wall-I`, and locks that file for as long as it runs. The
+//! kernel drops the lock when the guard dies, so the text counts only while the file is locked. The
+//! lock also keeps a second guard from running the same server.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Read};
@@ -14,15 +19,18 @@ use shared_registers::ids::ServerId;
 
 use crate::read_file::open_regular;
 
+/// The file's first line for each wall. All have the same length, so one write replaces another.
 const WORDS: [(Isolation, &[u8; 8]); 4] = [
     (Isolation::None, b"none   \n"),
     (Isolation::Emulator, b"tcg    \n"),
     (Isolation::Sandbox, b"sandbox\n"),
     (Isolation::Vm, b"vm     \n"),
 ];
-/// Follows the wall's word. A guard without this line would keep its `--guest` in a generation that
-/// names another program (J6).
+/// The file's second line, which says that this guard runs the program that `cluster.toml` names.
+/// An older guard lacks the line, and would keep running its `--guest` after the cluster has
+/// changed to another program (J6).
 const OBEYS_DIGEST: &[u8] = b"runs named programs\n";
+/// An exclusive lock. The length 0 stands for the whole file.
 const WHOLE_FILE: flock =
     flock { l_type: F_WRLCK as _, l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
 
@@ -30,15 +38,18 @@ fn path(paths: &Paths, id: ServerId) -> PathBuf {
     paths.run().join(format!("wall-{id}"))
 }
 
-/// The locked file, if it can be written. Otherwise the host agent will name the trouble.
+/// The locked file. `None` if it cannot be written, which does not stop the guard: the host agent
+/// uses the same folder, and will name the trouble.
 pub(crate) struct Report(Option<File>);
 
 impl Report {
-    /// Fails if another guard runs this server.
+    /// Locks the file, and empties it of the last guard's text. Fails if another guard runs this
+    /// server.
     pub(crate) fn claim(paths: &Paths, id: ServerId) -> Result<Report, ConfigError> {
         let open = || -> io::Result<File> {
             DirBuilder::new().recursive(true).mode(0o700).create(paths.run())?;
             let mut options = OpenOptions::new();
+            // A guard may be root, and must not follow another user's link to some other file.
             options.write(true).create(true).mode(0o644).custom_flags(libc::O_NOFOLLOW);
             options.open(path(paths, id))
         };
@@ -48,10 +59,12 @@ impl Report {
                 "server {id} of {} is running already; stop it first",
                 paths.dir().display()
             ))),
+            // Only a lock that another guard holds is a reason to refuse. Other failures are not.
             _ => Ok(Report(file.set_len(0).ok().map(|()| file))),
         }
     }
 
+    /// Writes the wall behind which the guest has just started.
     pub(crate) fn set(&self, wall: Isolation) {
         let word = WORDS.iter().find(|(of, _)| *of == wall);
         // On a full disk the file stays empty, and says nothing.
@@ -70,6 +83,7 @@ pub fn running_isolation(paths: &Paths, id: ServerId) -> Option<Isolation> {
     let mut word = [0; 8];
     file.read_exact(&mut word).ok()?;
     let (wall, _) = WORDS.into_iter().find(|(_, known)| **known == word)?;
+    // A file that nobody has locked is left over from a guard that has ended.
     (i32::from(lock.l_type) != F_UNLCK).then_some(wall)
 }
 

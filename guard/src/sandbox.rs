@@ -1,8 +1,15 @@
-//! The sandbox (W1 to W6): a guest that can name no path, address or other process.
+//! The sandbox: starts a guest that can name no path, address or other process (W1 to W6).
+//!
+//! The *guest* is the process of a server that an attacker may control. The protocol assumes that
+//! the guest reaches its trusted host only through two shared files, the *registers*. The sandbox
+//! enforces this by privilege separation. The guest locks itself with a seccomp filter, and from
+//! then on has only the descriptors that the *guard*, this process, opens for it. The guest's
+//! program is trusted until it locks, and gets no descriptor from the guard before that.
 //!
 //! The guest's program runs twice, with `--sandbox STEP` and a control socket as standard input.
 //! First it [prepares](Step::Prepare), and tells the size of the stored state. Then it
-//! [serves](Step::Serve), within limits that suit this size.
+//! [serves](Step::Serve), within limits that suit this size. Two runs are needed because a
+//! process's limits are set before it starts, and the guard must not decode a guest's disk itself.
 //!
 //! | module | runs in | job |
 //! |---|---|---|
@@ -38,7 +45,8 @@ pub use lock::{check_kernel, drop_rights, lock, lock_with_holes};
 pub(crate) use sizes::Limits;
 pub use sizes::{default_guest_memory, machine_memory};
 
-/// The exit code of a guest whose registers are stale, or whose limits are too low (W5).
+/// The exit code with which a guest asks for a successor, because its registers are stale or its
+/// limits are too low. A locked guest cannot mend either by itself (W5).
 pub const REPLACE_ME: u8 = 75;
 /// The first byte of a program that prepares. The size of the state follows as a `u64`.
 pub const HELLO: u8 = 1;
@@ -69,13 +77,13 @@ impl FromStr for Step {
 pub struct Sandbox {
     /// The cluster's folder.
     pub paths: Paths,
-    /// Its configuration. Each start reads it again, as the guest does.
+    /// The cluster's configuration. Each start reads it again, as the guest does.
     pub cluster: Cluster,
     /// The server.
     pub me: ServerId,
     /// The guest's memory, without the register files. `None` gives it a share of the machine.
     pub memory: Option<u64>,
-    /// The guest's disk, likewise.
+    /// The size of the guest's disk. `None` gives it a share of the free space.
     pub disk: Option<u64>,
     /// How many servers share the machine.
     pub servers: u64,
@@ -85,23 +93,29 @@ pub struct Sandbox {
 
 /// What the guard holds of a sandboxed process. Dropping it copies the rest of the log.
 pub(crate) struct Walled {
-    /// The machine whose relay the process is. Declared first, so that it ends before its log.
+    /// The virtual machine, if the sandboxed process is only its relay. Declared first, so that
+    /// QEMU ends before the broker copies the rest of the log.
     pub(crate) machine: Option<Run>,
     sandbox: Sandbox,
     broker: Broker,
-    /// The disk counts as filled from this length on.
+    /// The length at which the guest has filled its disk. `u64::MAX` if the length shows nothing,
+    /// because the disk had its whole length from the start.
     disk_full: u64,
+    /// The upper bound of [`Self::disk_offer`].
     largest_offer: u64,
 }
 
 impl Walled {
-    /// U15: the disk that the free space would give a new guest now.
+    /// The disk limit that the free space would give a new guest now. A guest that started on a
+    /// full disk reports this, so that the commands do not judge it by its low limit (U15).
     pub(crate) fn disk_offer(&self) -> u64 {
         sizes::room_for_disk(&self.sandbox).min(self.largest_offer)
     }
 
-    /// What the guest has done that no correct guest does.
+    /// What the guest has done that no correct guest does, in words for the log (W4).
     pub(crate) fn offence(&self) -> Option<&'static str> {
+        // The kernel has one length limit for all files of a process. That limit suits the disk, so
+        // it does not keep the guest from enlarging its write file.
         let enlarged =
             || self.sandbox.write_file_has_grown().then_some("it has enlarged its write file");
         let filled =
@@ -111,7 +125,11 @@ impl Walled {
 }
 
 impl Sandbox {
-    /// Starts the guest. If its preparation fails, the result is that process, which has ended.
+    /// Runs the guest's program to prepare, and then starts it to serve. With a `machine`, the
+    /// process that serves is the machine's relay.
+    ///
+    /// If the preparation fails, the result is the process that prepared, which has ended. The
+    /// caller then reports it and tries again, as after any other exit.
     pub(crate) fn start(
         mut self,
         (launch, machine): (&Launch, Option<&Machine>),
@@ -145,6 +163,7 @@ impl Sandbox {
             let (run, relays) = run.map_err(GuardError::system("prepare the machine"))?;
             walled.machine = Some(run);
             port = Some(relays);
+            // The chosen limits went to the machine. The relay holds no state and writes no file.
             limits = Limits { memory: RELAY_MEMORY, ..Limits::default() };
         } else if self.disk_bytes() < limits.disk {
             walled.disk_full = limits.disk;
@@ -155,7 +174,9 @@ impl Sandbox {
         Ok((process, walled))
     }
 
-    /// W1. Returns the process and its control socket.
+    /// Starts one `step` of the guest's program, and returns the process and its control socket.
+    /// The process inherits almost nothing, because the guard's variables and descriptors may hold
+    /// secrets (W1).
     fn spawn(
         &self,
         (launch, machine): (&Launch, Option<&Machine>),
@@ -165,7 +186,9 @@ impl Sandbox {
     ) -> Result<(Process, UnixStream), GuardError> {
         let geometry = self.cluster.geometry(self.me);
         let registers = geometry.read_file_bytes() + geometry.write_file_bytes();
-        let (memory, disk) = limits.map_or((u64::MAX, u64::MAX), |it| (it.memory, it.disk));
+        let (memory, disk) =
+            limits.map_or((u64::MAX, u64::MAX), |limits| (limits.memory, limits.disk));
+        // The mapped registers take address space, but do not count as the guest's memory.
         let tie = Tie::Sandboxed { address_space: memory.saturating_add(registers), file: disk };
         let spawn = || -> io::Result<_> {
             let (control, theirs) = UnixStream::pair()?;
@@ -190,6 +213,7 @@ impl Sandbox {
         let mut hello = [0];
         let mut size = [0; 8];
         let program = launch.command[0].display();
+        // A program that does not know machines ignores the image, and greets as for the sandbox.
         if control.read_exact(&mut hello).is_ok() && machine.is_some() && hello == [HELLO] {
             Err(ConfigError(format!("{program} is too old for the wall `vm`; build it again")))?;
         } else if hello != [machine.map_or(HELLO, |_| machine::HELLO)] {
@@ -197,11 +221,14 @@ impl Sandbox {
             Err(ConfigError(format!("{program} did not start in the sandbox; {advice}")))?;
         }
         loop {
+            // This is checked before the wait, so that a locked program gets one whole timeout.
             let was_locked = lock::is_locked(process.pid());
             match control.read_exact(&mut size) {
                 Ok(()) => return Ok(Some(u64::from_le_bytes(size))),
                 // Until it locks, the program is trusted. It may be converting a large state.
                 Err(error) if error.kind() == ErrorKind::WouldBlock && !was_locked => {}
+                // The program has failed, or is too slow for one that reads a guest's data. It gets
+                // a moment to exit by itself, so that the log shows its own exit code.
                 Err(_) => {
                     process.end_within(Duration::from_secs(1));
                     return Ok(None);
@@ -224,7 +251,7 @@ impl Sandbox {
         if self.write_file_has_grown() {
             let file = OpenOptions::new().write(true).open(self.paths.write_file(self.me));
             let size = self.cluster.geometry(self.me).write_file_bytes();
-            // The host agent's next start does the same.
+            // A failure is ignored, because the host agent's next start trims the file too.
             let _ = file.and_then(|file| file.set_len(size));
         }
     }

@@ -1,4 +1,9 @@
-//! The processes of one server: starts them, restarts them, and replaces the guest.
+//! Supervises the processes of one server: starts them, restarts them, and replaces the guest.
+//!
+//! A server has a trusted *host agent*, and a *guest* that an attacker may control. A guest is
+//! replaced by killing it and starting its program anew, which removes an intruder. A process
+//! always ends before its successor starts, because both would use the same files. The caller
+//! drives a [`Server`] by polling [`Server::exits`] and [`Server::supervise`].
 //!
 //! `difato guard` has a [`Server`] without a host agent, `difato server run` a whole one, and
 //! `difato cluster up` one for each id. Use it on the main thread, because a child ends with the
@@ -30,8 +35,10 @@ pub struct Server {
     /// The host agent, if there is one, and then the guest.
     slots: Vec<Slot>,
     observer: Observer,
-    /// The files before the start, until both processes have started.
+    /// What the server's files looked like before the start. `None` once both processes have
+    /// changed them.
     before: Option<Signs>,
+    /// Tells local commands which wall the guest has. `None` for a server without a host agent.
     report: Option<Report>,
 }
 
@@ -77,7 +84,7 @@ impl Server {
         self.guest().machine = machine;
     }
 
-    /// Starts a process, in place of one that runs.
+    /// Starts the process with this `role`. One that still runs is killed first.
     pub fn start(&mut self, role: Role, log: &mut Log<'_>) -> Result<(), GuardError> {
         self.kill(role);
         self.observer.on_start(role);
@@ -94,12 +101,12 @@ impl Server {
         self.slot(role)?.kill()
     }
 
-    /// A process that runs, or that was not yet found dead.
+    /// The process with this `role`, if it runs or was not yet found dead.
     pub fn process(&self, role: Role) -> Option<&Process> {
         self.slots.iter().find(|slot| slot.role == role)?.process()
     }
 
-    /// All such processes, the host agent first.
+    /// All processes that run or were not yet found dead, the host agent first.
     pub fn processes(&mut self) -> impl Iterator<Item = &mut Process> {
         self.slots.iter_mut().filter_map(Slot::process_mut)
     }
@@ -113,10 +120,12 @@ impl Server {
     /// The processes that have exited since the last call. A guest that asks to be replaced is
     /// not among them, and is replaced at once (W5).
     pub fn exits(&mut self, log: &mut Log<'_>) -> Vec<Exit> {
+        // The next host agent may make new files, and a virtual machine would not notice (X6).
         if self.guest().tend_machine() == Some(Ended::HostAgent) {
             self.replace(Cause::HostEnded, "its machine has lost the host agent", log);
         }
-        let mut exits = Vec::from_iter(self.slots.iter_mut().filter_map(Slot::take_exit));
+        let mut exits: Vec<_> = self.slots.iter_mut().filter_map(Slot::take_exit).collect();
+        // Only a guest that asks to be replaced has no pause, and the guest's slot is the last.
         if exits.pop_if(|exit| exit.pause.is_zero()).is_some() {
             self.replace(Cause::Asked, "it has asked for that; see its log", log);
         } else if exits.iter().any(|exit| exit.role == Role::GuestReplica) {
@@ -143,12 +152,14 @@ impl Server {
             log(Level::Warn, &format!("host agent {} hangs; restarting it", self.me));
             self.try_start(Role::HostAgent, log);
         }
+        // An offender's successor waits for the restart delay, as after a crash. Otherwise an
+        // intruder could cause restarts at will.
         if let Some(why) = self.guest().stop_offender() {
             self.observer.cause = Cause::Offence;
             log(Level::Warn, &format!("guest {} is replaced by a clean one: {why}", self.me));
         }
         let due = self.slots.iter().filter(|slot| slot.is_due());
-        let mut due = Vec::from_iter(due.map(|slot| slot.role));
+        let mut due: Vec<_> = due.map(|slot| slot.role).collect();
         due.retain(|role| self.try_start(*role, log));
         due
     }
@@ -159,6 +170,7 @@ impl Server {
         self.try_start(Role::GuestReplica, log);
     }
 
+    /// Returns whether the process has started. If not, its slot makes another try due.
     fn try_start(&mut self, role: Role, log: &mut Log<'_>) -> bool {
         let started = self.start(role, log);
         started.inspect_err(|error| log(Level::Warn, &format!("{error}; trying again"))).is_ok()

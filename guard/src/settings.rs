@@ -1,4 +1,10 @@
-//! What `server.toml` and the command line say about a server's guest.
+//! Merges what the command line and `server.toml` say about a server's *guest*, the process that an
+//! attacker may control: its limits, how often it is replaced, and its *wall*, which is a sandbox
+//! or a virtual machine.
+//!
+//! A flag comes before the file, and the file before the default. A file that names no wall means
+//! no wall. So a lost line could silently expose the host, and [`Settings::keep_wall`] refuses to
+//! start a server that has had a wall and now names none (W8).
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
@@ -11,13 +17,15 @@ use crate::limits::DEFAULT_PERIOD;
 use crate::sandbox::Sandbox;
 use crate::units;
 
-/// The settings of a guest. Those of the command line replace those of the file.
+/// The settings of a guest. A field that is `None` leaves the choice to [`Self::or_file`].
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Settings {
-    /// `None` leaves the choice to the file.
+    /// Whether the guest's program runs in the sandbox. That includes the wall `vm`, whose relay is
+    /// sandboxed.
     pub wall: Option<Wall>,
-    /// As `wall`, which it replaces. It stays `None` if the file names no wall either.
+    /// The exact wall, which tells a virtual machine from the sandbox, and comes before `wall`. It
+    /// stays `None` if neither a flag nor the file names a wall.
     pub isolation: Option<Isolation>,
     /// See [`Sandbox::memory`].
     pub memory: Option<u64>,
@@ -31,7 +39,8 @@ impl Settings {
     /// Takes what is not set here from `DIR/server.toml`, or else the default.
     pub fn or_file(self, paths: &Paths) -> Result<Settings, ConfigError> {
         let file = ServerSettings::load(paths)?;
-        // A size may be a plain number.
+        // A size may be a TOML number or a string. A value of any other type becomes the empty
+        // text, which the parsers refuse.
         let [memory, disk, rejuvenate] = [file.memory, file.disk, file.rejuvenate].map(|value| {
             let value = value?;
             let number = value.as_integer().map(|number| number.to_string());
@@ -48,10 +57,12 @@ impl Settings {
         })
     }
 
-    /// Notes that the folder has a wall. From then on, it fails if none is named (W8).
+    /// Marks the folder if the server has a wall. Fails if the folder is marked and no wall is
+    /// named, because the line was probably lost. An explicit `none` is accepted (W8).
     pub fn keep_wall(&self, paths: &Paths, me: ServerId) -> Result<(), ConfigError> {
-        // A guest that prepares for its wall leaves the second file, in earlier releases too.
-        // The third is there before the first start.
+        // Any of these files shows that the server has had a wall. This function leaves the first.
+        // A guest that prepares for its wall leaves the second, in earlier releases too. The third
+        // is there before the first start.
         let marks =
             [paths.run().join("walled"), paths.snapshots(me).join("size"), paths.had("wall")];
         if self.wall == Some(Wall::Sandbox) {
@@ -66,7 +77,7 @@ impl Settings {
         Ok(())
     }
 
-    /// The sandbox of a guest that has the machine to itself, if that is its wall.
+    /// The sandbox of a guest that has the machine to itself, or `None` if the guest has no wall.
     pub fn sandbox(&self, paths: &Paths, cluster: &Cluster, me: ServerId) -> Option<Sandbox> {
         let Settings { wall, memory, disk, .. } = *self;
         let paths = paths.clone();
@@ -91,7 +102,8 @@ fn parse<T>(
 pub(crate) fn only_server(paths: &Paths, cluster: &Cluster) -> Result<ServerId, ConfigError> {
     let has_key = |id: &ServerId| fs::symlink_metadata(paths.host_keys(*id)).is_ok();
     let keys = paths.keys();
-    match Vec::from_iter(ServerId::all(cluster.n()).filter(has_key))[..] {
+    let servers: Vec<_> = ServerId::all(cluster.n()).filter(has_key).collect();
+    match servers[..] {
         [only] => Ok(only),
         [] => Err(format!("{} has no host key that this user can see", keys.display())),
         _ => Err(format!("{} has the keys of several servers; give --id", keys.display())),

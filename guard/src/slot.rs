@@ -1,5 +1,9 @@
-//! One process of a server through all its runs: starts it, notices its exit, and knows when the
-//! next start is due.
+//! Supervises one process of a server through all its runs: starts it, notices its exit, and knows
+//! when the next start is due.
+//!
+//! A server has one slot for its trusted *host agent*, and one for its *guest*, which an attacker
+//! may control. A slot never holds two processes: a start first kills the last one. Restarts use
+//! exponential backoff, so a process that keeps crashing cannot keep the host busy.
 
 use std::fmt;
 use std::process::ExitStatus;
@@ -20,9 +24,9 @@ use crate::sandbox::{REPLACE_ME, Walled};
 /// Which process of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// The trusted one.
+    /// The trusted process, which keeps the server's copy of the replicated logs.
     HostAgent,
-    /// The one that may be compromised.
+    /// The process that serves clients, and may be compromised.
     GuestReplica,
 }
 
@@ -44,7 +48,7 @@ pub struct Exit {
     pub pid: u32,
     /// Its exit code or signal.
     pub status: ExitStatus,
-    /// How long it ran.
+    /// How long the process ran.
     pub lived: Duration,
     /// The time until its next start is due.
     pub pause: Duration,
@@ -52,18 +56,20 @@ pub struct Exit {
 
 /// A process whose exit the guard has not yet seen. Dropping it kills its whole group.
 struct Run {
-    /// Declared first, so that it ends before the rest of its log is copied.
+    /// Declared first, so that the process ends before `walled` copies the rest of its log.
     process: Process,
     walled: Option<Walled>,
     began: Instant,
 }
 
+/// The place of one process in a server, which outlasts the process's restarts.
 pub(crate) struct Slot {
     pub(crate) role: Role,
     pub(crate) launch: Launch,
-    /// With this, a sandboxed process is the relay of a guest in a virtual machine.
+    /// The virtual machine for the guest, if it gets one. The slot's process is then only the relay
+    /// that carries the machine's connections.
     pub(crate) machine: Option<Machine>,
-    /// An idle guest is to write a record once in this time.
+    /// How often an idle guest is to write a record, so that the other guards see it is alive.
     tick: Option<Duration>,
     run: Option<Run>,
     /// When the next start is due, after an exit.
@@ -102,7 +108,7 @@ impl Slot {
                 let tie = if role == Role::HostAgent { Tie::Host } else { Tie::Guest };
                 let tick = self.tick.map(|tick| (TICK_VARIABLE, tick.as_millis().to_string()));
                 let process = self.launch.spawn(tie, tick);
-                process.map(|it| (it, None)).map_err(GuardError::system("start a process"))
+                process.map(|child| (child, None)).map_err(GuardError::system("start a process"))
             }
         };
         let (process, walled) = started.inspect_err(|_| _ = self.delay(Duration::ZERO))?;
@@ -128,6 +134,7 @@ impl Slot {
         pause
     }
 
+    /// The wall behind which this slot starts its process.
     pub(crate) fn isolation(&self) -> Isolation {
         match (&self.launch.sandbox, &self.machine) {
             (None, _) => Isolation::None,
@@ -137,10 +144,12 @@ impl Slot {
         }
     }
 
-    /// Starts a machine once its host agent is there. A relay does not outlive its QEMU (X1).
+    /// Starts a virtual machine once its host agent is there, and reports the end of either.
     pub(crate) fn tend_machine(&mut self) -> Option<Ended> {
         let run = self.run.as_mut()?;
         let ended = run.walled.as_mut()?.machine.as_mut()?.tend()?;
+        // A relay must not outlive its QEMU (X1). It gets a moment to exit by itself, because it
+        // passes on the guest's exit code (X5).
         if ended == Ended::Qemu {
             run.process.end_within(Duration::from_secs(1));
         }
@@ -158,16 +167,18 @@ impl Slot {
     }
 
     /// Returns how the process has exited, if it has. The exit's pause is zero for a sandboxed
-    /// guest that asks to be replaced, unless that happens too often.
+    /// guest that asks to be replaced, because that is no failure (W5).
     pub(crate) fn take_exit(&mut self) -> Option<Exit> {
         let run = self.run.as_mut()?;
         let status = run.process.ended()?;
         let lived = run.began.elapsed();
-        let asks = run.walled.is_some() && status.code() == Some(REPLACE_ME.into());
-        // This also kills the children that it has left.
+        let asks_for_successor = run.walled.is_some() && status.code() == Some(REPLACE_ME.into());
+        // The process has ended, but the children that it has left must be killed too.
         let pid = self.kill()?;
-        let pause = Some(self.delay(lived)).filter(|pause| !asks || *pause > EXCUSED_PAUSE);
-        let pause = pause.unwrap_or_default();
+        let delay = self.delay(lived);
+        // The delay grows in any case, so a guest that keeps asking has to wait like any other.
+        let is_excused = asks_for_successor && delay <= EXCUSED_PAUSE;
+        let pause = if is_excused { Duration::ZERO } else { delay };
         Some(Exit { role: self.role, pid, status, lived, pause })
     }
 }

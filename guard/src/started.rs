@@ -1,10 +1,14 @@
-//! Tells whether a server has started in this folder. Its files go in.
+//! Tells whether a server's two processes, the host agent and the guest, have started in this
+//! folder. The guard reports the server as ready only then.
 //!
 //! A status answer does not show that. A copy of the folder has the same keys, and its processes
-//! answer if they hold the addresses. So there are two signs:
+//! answer if they hold the addresses. So the guard compares the folder's files with what they were
+//! before the start, and needs both of these signs:
 //!
-//! * The doorbell socket is new. A host agent makes it once it has its lock and its address.
-//! * The write file's header has changed. A guest writes it once it has its address and its host.
+//! * The *doorbell*, the socket on which agent and guest wake each other, is new. A host agent
+//!   makes it once it has its lock and its address.
+//! * The header of the *write file*, which the guest shares with the agent, has changed. A guest
+//!   writes it once it has its address and its host.
 
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -17,8 +21,11 @@ use crate::read_file::open_regular;
 
 /// The state of a server's files.
 pub(crate) struct Signs {
+    /// The doorbell's inode and change time. The time is needed because a new socket may get the
+    /// inode of the old one.
     bell: Option<(u64, i64, i64)>,
-    /// All zeros if there is no file yet, as in a new one.
+    /// The write file's header. A missing file counts as all zeros, like a new one, so that the
+    /// file's creation is not mistaken for the guest's start.
     header: Vec<u8>,
 }
 

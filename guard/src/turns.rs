@@ -1,8 +1,10 @@
-//! The rejuvenation schedule. Takes the wall-clock time and decides whether this server's guest is
-//! due for replacement.
+//! The schedule by which each server's *guest*, the process that an attacker may control, is
+//! replaced with a clean one (proactive rejuvenation).
 //!
-//! A period is divided into `n` turns, one per server. Hosts exchange no messages for this. Their
-//! clocks must differ by less than half a turn.
+//! A guest is down while it restarts, so the servers must not replace theirs at the same time. A
+//! period is therefore divided into `n` *turns* by the wall clock, and turn `t` belongs to server
+//! `t mod n`. The first half of a turn is for the replacement, and the second half for the restart.
+//! Hosts exchange no messages for this. Their clocks must differ by less than half a turn.
 
 use std::time::Duration;
 
@@ -14,8 +16,9 @@ use crate::limits::{MIN_TURN, SILENCE};
 pub struct Turns {
     me: ServerId,
     pub(crate) n: usize,
+    /// The length of one turn.
     pub(crate) turn: Duration,
-    /// The last turn that was taken or reported as missed.
+    /// The number of the last turn that was taken or reported as missed. No turn counts twice.
     last: u128,
 }
 
@@ -25,14 +28,17 @@ impl Turns {
     pub fn new(me: ServerId, n: usize, period: Duration, wall: Duration) -> Option<Turns> {
         let turn = period / n as u32;
         let mut this = Turns { me, n, turn, last: 0 };
+        // The guest is clean already, so the present turn counts as taken.
         this.last = this.at(wall);
         (turn >= MIN_TURN).then_some(this)
     }
 
+    /// The number of the turn at the time `wall`, counted from 1970.
     fn at(&self, wall: Duration) -> u128 {
         wall.as_nanos() / self.turn.as_nanos().max(1)
     }
 
+    /// Whether `turn` is this server's, and was neither taken nor reported as missed.
     fn is_pending(&self, turn: u128) -> bool {
         turn % self.n as u128 == u128::from(self.me.0) && turn != self.last
     }
@@ -49,13 +55,17 @@ impl Turns {
         self.elapsed_in_turn(wall) + self.turn / 2
     }
 
-    /// U18: for how long a record shows that its guest is active. At the middle of a turn, this
-    /// excludes the guest that was ended at the middle of the last one.
+    /// For how long a record shows that its guest is active, when a turn is to be forced although
+    /// other guests are down (U18).
+    ///
+    /// Turns are forced at their middle. This time is shorter than a turn, so it excludes the guest
+    /// that was ended at the middle of the last one.
     pub(crate) fn recent(&self) -> Duration {
         SILENCE.min(self.turn / 4 * 3)
     }
 
-    /// The middle of this server's next turn, after it has skipped `skipped` more.
+    /// The time of the middle of this server's next turn, after the server has skipped `skipped`
+    /// more.
     pub(crate) fn middle_after(&self, skipped: u32, wall: Duration) -> Duration {
         let present = self.at(wall);
         let ahead = (0u32..).take_while(|i| !self.is_pending(present + u128::from(*i))).count();
@@ -64,7 +74,8 @@ impl Turns {
         middle.saturating_add(self.turn.saturating_mul(turns))
     }
 
-    /// How often every guest must write, so that each turn begins with all known to be active.
+    /// How often every guest must write a record, so that each turn begins with all known to be
+    /// active.
     pub fn tick(&self) -> Duration {
         self.turn / 2
     }

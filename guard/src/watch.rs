@@ -1,5 +1,15 @@
-//! Follows the read file, and reports which guests are active and whether the guarded one is
-//! convicted. Only hosts write the file, so it reliably shows what each guest wrote.
+//! Tells the guard which guests are active, and whether its own guest is proven faulty.
+//!
+//! A *guest* is the process of a server that an attacker may control, and the trusted *guard*
+//! replaces it. The guard must not do so while too many other guests are down, and it cannot ask
+//! guests, because they may lie. So it follows the *read file*, in which its host keeps each
+//! guest's append-only stream of records. Only hosts write that file, so it reliably shows what
+//! each guest wrote.
+//!
+//! Any new record is a sign of life: the paper's PROPOSE, ACCEPT and CHANGE, and also ECHO, which
+//! is a vote like ACCEPT that carries its whole batch. Only a CHANGE can accuse the *sequencer*,
+//! the server that proposes during a *term*. The guest is *convicted* when `f + 1` servers accuse
+//! it, so the at most `f` faulty ones can never convict a correct guest.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -13,7 +23,8 @@ use shared_registers::words::Words;
 
 use crate::read_file::{Streams, attach};
 
-/// Votes to convict are kept for this many of the newest terms.
+/// Votes to convict are kept for this many of the newest terms, so that a liar cannot grow the
+/// guard's memory.
 const TERMS_HELD: usize = 16;
 /// A guest is inactive if `f + 1` others wrote this long after its last record. Active guests beat
 /// this often (U4). Mistaking a slow guest for an inactive one only delays a replacement.
@@ -35,6 +46,7 @@ impl Convictions {
             return false;
         }
         writers.push(writer);
+        // With `==`, later votes in the same term do not convict the guest's clean successor.
         let convicted = writers.len() == f + 1;
         while self.terms.len() > TERMS_HELD {
             self.terms.pop_first();
@@ -67,20 +79,21 @@ impl<R: Words + Clone> Watch<R> {
         Watch { geometry, f: geometry.n / 2, open: None, wrote, convictions, convicted: None }
     }
 
-    /// Whether it has a valid read file. If not, [attach](Self::attach) the file again.
+    /// Whether the watch has a valid read file. If not, [attach](Self::attach) the file again.
     pub fn is_attached(&self) -> bool {
         self.open.is_some()
     }
 
-    /// Reads a file from its start. These records are of unknown age, so they do not count as
-    /// activity. A known term causes no second conviction.
+    /// Reads a file from its start. The records in it are of unknown age, so they do not count as
+    /// activity. A term that has convicted a guest before does not convict again.
     pub fn attach(&mut self, file: Option<R>) {
         let registers = file.clone().and_then(|file| attach(self.geometry, file).ok());
         self.open = registers.zip(file).map(|(registers, header)| Open { registers, header });
         self.read_all(None);
     }
 
-    /// Reads new records.
+    /// Reads the new records of all streams. They count as activity at the time `now`, if that is
+    /// given.
     pub(crate) fn read_all(&mut self, now: Option<Duration>) {
         ServerId::all(self.geometry.n).for_each(|writer| self.read(writer, now));
     }
@@ -91,11 +104,12 @@ impl<R: Words + Clone> Watch<R> {
         while let Some(open) = &mut self.open {
             match open.registers.next(writer) {
                 Next::Nothing => return,
+                // The host has freed records that were not read yet. Go on at the oldest one left.
                 Next::Reclaimed => open.registers.rewind(writer),
-                // The host is recovering (R6). Reread the file from the start.
+                // The host is recovering, so the file must be attached anew (R6).
                 Next::Damaged => self.open = None,
                 Next::Record(record) => {
-                    let left = match Body::decode(record.body, n) {
+                    let dead_term = match Body::decode(record.body, n) {
                         Ok(Body::Change(change)) if change.reason == Reason::Dead => {
                             Some(change.term)
                         }
@@ -103,15 +117,19 @@ impl<R: Words + Clone> Watch<R> {
                     };
                     open.registers.advance(writer);
                     self.wrote[writer.index()] = now.or(self.wrote[writer.index()]);
-                    self.convict(writer, left);
+                    self.convict(writer, dead_term);
                 }
             }
         }
     }
 
-    fn convict(&mut self, writer: ServerId, left: Option<Term>) {
+    /// Counts `writer`'s report of an invalid proposal in `dead_term`, if the guarded server was
+    /// that term's sequencer. Other servers have their own guards.
+    fn convict(&mut self, writer: ServerId, dead_term: Option<Term>) {
         let me = self.geometry.server;
-        let Some(term) = left.filter(|term| term.sequencer(self.geometry.n) == me) else { return };
+        let Some(term) = dead_term.filter(|term| term.sequencer(self.geometry.n) == me) else {
+            return;
+        };
         if self.convictions.add(self.f, writer, term) {
             self.convicted = Some(term);
         }
@@ -123,8 +141,8 @@ impl<R: Words + Clone> Watch<R> {
     }
 
     /// The other servers whose guests are not known to be active: they have not written after
-    /// `since`, they were left behind, or their host is disconnected. Retired servers (R6) do not
-    /// count.
+    /// `since`, they were left behind, or their host is disconnected. Retired servers do not count,
+    /// because they never come back, and would block every replacement (R6).
     pub(crate) fn away(&self, since: Duration) -> Vec<ServerId> {
         let away = |server: &ServerId| {
             *server != self.geometry.server

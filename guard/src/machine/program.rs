@@ -1,10 +1,15 @@
-//! Finds a QEMU that can run a guest (X8). What a host lacks comes with advice for its distribution.
+//! Finds a QEMU that can run a guest's virtual machine, before a server starts (X8).
+//!
+//! Distributions ship QEMU in different versions, and some leave out devices. A machine on such a
+//! QEMU would fail at each start, with a message that does not say what to do. So this module
+//! searches QEMU's help texts for the features that a machine needs, and each error says how to get
+//! what is missing on this distribution.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
-/// How a distribution gets what the wall needs.
+/// What an operator does on one distribution to get QEMU, and to get the guest's boot image.
 pub(super) struct Advice {
     qemu: &'static str,
     pub(super) image: &'static str,
@@ -21,8 +26,10 @@ pub(super) fn advice() -> Advice {
 }
 
 fn advice_for(os_release: &str) -> Advice {
+    // This matches the lines `ID` and `ID_LIKE`, so a derivative gets its parent's advice.
     let is = |name| os_release.lines().any(|line| line.starts_with("ID") && line.contains(name));
-    // Red Hat's systems also call themselves like Fedora.
+    // The first match counts. Red Hat's systems also call themselves like Fedora, so they come
+    // first.
     let known = [
         ("debian", "run `sudo apt install qemu-system-x86`"),
         ("rhel", "Red Hat builds it without the device ivshmem, so use the sandbox here"),
@@ -37,25 +44,29 @@ fn advice_for(os_release: &str) -> Advice {
     }
 }
 
-/// The error is what the wall needs.
+/// Returns the first QEMU in `PATH`, if it is fit. The error completes the sentence "the wall `vm`
+/// needs ...".
 pub(super) fn find() -> Result<PathBuf, String> {
     let search = env::var_os("PATH").unwrap_or("/usr/bin".into());
-    let mut places = env::split_paths(&search).map(|it| it.join("qemu-system-x86_64"));
+    let mut places = env::split_paths(&search).map(|dir| dir.join("qemu-system-x86_64"));
     let advice = advice().qemu;
-    let qemu = places.find_map(|it| it.canonicalize().ok()).ok_or(format!("QEMU; {advice}"))?;
+    let qemu = places.find_map(|path| path.canonicalize().ok()).ok_or(format!("QEMU; {advice}"))?;
     let at = qemu.display();
+    // This device maps the files that a guest shares with its host into the machine.
     if !lists(&qemu, "-device help", "ivshmem-plain") {
         return Err(format!("a QEMU with the device ivshmem, which {at} lacks; {advice}"));
     }
-    // This is the newest option that a machine needs.
+    // This is the newest option that a machine needs, so it stands for the version.
     if !lists(&qemu, "-device max-x86_64-cpu,help", "kvm-pv-enforce-cpuid") {
         return Err(format!("QEMU 6.2 or newer, but {at} is older; upgrade, or use the sandbox"));
     }
     Ok(qemu)
 }
 
-/// Whether the help that QEMU prints for these options has the word. If it prints none, the answer
-/// is yes, so that its start shows what is wrong with it.
+/// Whether the help that QEMU prints for `options` contains `word`.
+///
+/// If QEMU prints no help at all, the answer is yes. Such a QEMU is broken in some other way, and
+/// its start will show the real error, where "too old" would mislead.
 pub(super) fn lists(qemu: &Path, options: &str, word: &str) -> bool {
     let help = Command::new(qemu).args(options.split(' ')).output();
     let help = help.map(|said| said.stdout).unwrap_or_default();

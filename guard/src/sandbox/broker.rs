@@ -1,8 +1,14 @@
-//! Serves one sandboxed process from a thread (W3, W4). Requests and log bytes go in. Descriptors
-//! and escaped lines come out.
+//! The broker of the sandbox: opens files and sockets for a locked guest, and copies its log (W3,
+//! W4).
+//!
+//! The *guest* is the process of a server that an attacker may control. It cannot open anything, so
+//! it asks the trusted *guard*, in which this thread runs. A request is one byte, which leaves
+//! nothing to parse, and the answer carries a descriptor. No request is answered before the guest
+//! has locked itself.
 //!
 //! The thread never waits for the guest. It reads only so much in a second, so a flood costs the
-//! guard little and delays no replacement.
+//! guard little and delays no replacement. What no correct guest does is noted as an *offence*, for
+//! which the guard replaces the guest.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice, PipeReader, PipeWriter, Read};
@@ -28,7 +34,8 @@ use crate::limits::{
 use crate::log_line;
 use crate::opener::{Opened, Opener, Request};
 
-/// An answer has an error number or 0, a size, a device and an inode, as little-endian `u64`.
+/// The length of an answer, in little-endian `u64`: an error number or 0, a size, a device and an
+/// inode.
 pub const ANSWER_WORDS: usize = 4;
 
 /// What a guest that serves may ask for, beyond what its [`Opener`] has.
@@ -37,19 +44,23 @@ pub(super) struct Grants {
     pub(super) pid: u32,
     pub(super) limits: Limits,
     pub(super) tick: Option<Duration>,
-    /// A relay has this, and gets nothing else but its connections (X2).
+    /// The socket to a virtual machine, if the process is that machine's relay. A relay gets only
+    /// this socket and its network connections (X2).
     pub(super) port: Option<UnixStream>,
 }
 
-/// The handle of the thread. Drop it after its process has ended.
+/// The handle of the broker's thread. Drop it after the guest has ended, so that the whole log is
+/// copied.
 pub(super) struct Broker {
+    /// The guest's first offence, in words for the log.
     offence: Arc<OnceLock<&'static str>>,
     /// Closing the pipe stops the thread.
     running: Option<(PipeWriter, JoinHandle<()>)>,
 }
 
 impl Broker {
-    /// Without `grants`, it only copies the log.
+    /// Starts the thread, which reads the guest's log from `pipe`. Without `grants`, the thread
+    /// answers no requests, and only copies the log.
     pub(super) fn start(
         sandbox: &Sandbox,
         launch: &Launch,
@@ -86,6 +97,8 @@ impl Drop for Broker {
     }
 }
 
+/// The broker's loop, until the pipe `stopped` closes. Requests and log bytes each have a budget
+/// for one second. A source that has spent its budget is not read until the next second.
 fn serve(
     mut log: GuestLog,
     mut desk: Option<Desk>,
@@ -100,6 +113,7 @@ fn serve(
     loop {
         let spent = [requests >= REQUESTS_PER_SECOND, bytes >= LOG_BYTES_PER_SECOND];
         if Instant::now() >= second_ends {
+            // Only a run of such seconds is an offence, so a short burst is forgiven.
             floods = if spent.contains(&true) { floods + 1 } else { 0 };
             if floods >= FLOOD_SECONDS {
                 let _ = offence.set("it floods its guard");
@@ -112,9 +126,11 @@ fn serve(
         }
         let control = desk.as_ref().filter(|_| !spent[0]).map(|desk| desk.grants.control.as_fd());
         let pipe = Some(log.pipe.as_fd()).filter(|_| log_is_open && !spent[1]);
-        // In place of a source that is not to be read, the first is watched twice.
+        // `poll` always gets three descriptors. `stopped` stands in for a source that is not to be
+        // read, which is harmless: if `stopped` is readable, the loop ends first.
         let sources = [None, control, pipe].map(|source| source.unwrap_or(stopped.as_fd()));
         let left = second_ends.saturating_duration_since(Instant::now());
+        // `poll` rounds down to milliseconds, and the loop would spin through the last one.
         let [stop, asks, logs] = readable(sources, left + Duration::from_millis(1));
         if stop {
             return log.copy_rest();
@@ -125,7 +141,9 @@ fn serve(
             log_is_open = count > 0;
         }
         if let Some(Err(why)) = desk.as_mut().filter(|_| asks).map(Desk::answer) {
-            why.inspect(|why| _ = offence.set(why));
+            if let Some(why) = why {
+                let _ = offence.set(why);
+            }
             desk = None;
         }
         requests += usize::from(asks);
@@ -135,29 +153,33 @@ fn serve(
 /// Which descriptors can be read without waiting, after at most `patience`.
 fn readable<const N: usize>(sources: [impl AsFd; N], patience: Duration) -> [bool; N] {
     let mut sources = sources.each_ref().map(|fd| PollFd::new(fd.as_fd(), PollFlags::POLLIN));
-    // After a signal, none is readable.
+    // An error is ignored: after an interruption by a signal, no source counts as readable.
     let _ = poll(&mut sources, PollTimeout::try_from(patience).unwrap_or(PollTimeout::MAX));
     sources.map(|source| source.any() != Some(false))
 }
 
-/// Copies a guest's log, line by line.
+/// Copies a guest's log, line by line. The text may be an attacker's, so it is labelled, escaped
+/// and limited in rate.
 struct GuestLog {
     pipe: PipeReader,
     lines: Lines,
     label: String,
     unfinished: Vec<u8>,
-    /// How many bytes may be written now.
+    /// How many bytes may be written now: a token bucket, which [`serve`] refills each second.
     room: usize,
 }
 
 impl GuestLog {
-    /// Returns how many bytes it has read. Short lines count for more, to bound their number.
+    /// Reads from the pipe once, and returns the bytes to charge to the guest, or 0 at the pipe's
+    /// end. Short lines count for more than their length, to bound their number.
     fn copy(&mut self) -> usize {
         let mut bytes = [0; LINE_BYTES];
         let count = self.pipe.read(&mut bytes).unwrap_or(0);
         let mut lines = 0;
         for &byte in &bytes[..count] {
-            self.unfinished.extend(Some(byte).filter(|byte| *byte != b'\n'));
+            if byte != b'\n' {
+                self.unfinished.push(byte);
+            }
             if byte == b'\n' || self.unfinished.len() >= LINE_BYTES {
                 self.finish_line();
                 lines += 1;
@@ -169,6 +191,8 @@ impl GuestLog {
     fn finish_line(&mut self) {
         let mut line = self.label.clone();
         for c in String::from_utf8_lossy(&self.unfinished).chars() {
+            // Control characters could forge a line or steer the operator's terminal. Quotes and
+            // backslashes can do neither, and are easier to read as they are.
             match c {
                 '\'' | '"' | '\\' => line.push(c),
                 _ => line.extend(c.escape_debug()),
@@ -184,7 +208,7 @@ impl GuestLog {
         self.unfinished.clear();
     }
 
-    /// Copies what the process wrote before it ended.
+    /// Copies what the process wrote before it ended, which often says why it did.
     fn copy_rest(mut self) {
         let mut bytes = 0;
         while bytes < LOG_BYTES_PER_SECOND && readable([&self.pipe], Duration::ZERO) == [true] {
@@ -214,15 +238,17 @@ impl Desk {
         Ok(Desk { sandbox: sandbox.clone(), opener, grants, is_locked: false })
     }
 
-    /// Answers one request. An error ends the service, and names the guest's offence if it has one.
+    /// Answers one request. After an error, no more requests are read. The error names the guest's
+    /// offence, or is `None` if the guest has merely closed its socket.
     fn answer(&mut self) -> Result<(), Option<&'static str>> {
         let mut byte = [0];
         self.grants.control.read_exact(&mut byte).map_err(|_| None)?;
+        // A lock cannot be undone, so `/proc` is read only until it shows the lock.
         self.is_locked = self.is_locked || is_locked(self.grants.pid);
         if !self.is_locked {
             return Err(Some("it has not locked itself into the sandbox"));
         }
-        // A guest of a later release may know more requests.
+        // An unknown request is no offence, because a guest of a later release may know more.
         let request = Request::from_byte(byte[0]).ok_or(io::Error::from(Errno::EINVAL));
         let (errno, opened) = match request.and_then(|request| self.open(request)) {
             Ok(opened) => (0, opened),
@@ -237,6 +263,7 @@ impl Desk {
         match sendmsg::<()>(to, &bytes, rights.as_slice(), MsgFlags::MSG_NOSIGNAL, None) {
             Ok(_) => Ok(()),
             Err(Errno::EPIPE) => Err(None),
+            // A correct guest reads each answer, so its socket never fills up.
             Err(_) => Err(Some("it does not take the answers of its guard")),
         }
     }
@@ -244,6 +271,7 @@ impl Desk {
     fn open(&self, request: Request) -> io::Result<Opened> {
         let Grants { pid, limits, tick, .. } = self.grants;
         let with_size = |file, size| Ok(Opened { size, ..Opened::file(file)? });
+        // A relay only forwards bytes, so it gets no keys, no registers and no disk (X2).
         if let Some(port) = &self.grants.port {
             return match request {
                 Request::Port => port.try_clone().map(Opened::socket),

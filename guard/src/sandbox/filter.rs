@@ -1,8 +1,13 @@
-//! The seccomp filter (W2): the system calls of a sandboxed guest, and their allowed arguments. Any
-//! other call fails with EPERM (W6). A call for another architecture kills the process.
+//! The seccomp filter of a sandboxed guest: an allowlist of system calls and their arguments (W2).
 //!
-//! No allowed call takes a path, an address or another process. Never add `sendmsg`, `connect`,
-//! `statx` or `ftruncate`.
+//! The *guest* is the process of a server that an attacker may control, and this filter is what
+//! keeps it from its trusted host. No allowed call takes a path, an address or another process, so
+//! the guest can use only the descriptors that its guard hands it. Never add `sendmsg` or
+//! `connect`, which take an address, `statx`, which takes a path, or `ftruncate`, which could cut a
+//! file that the host has mapped.
+//!
+//! Any other call fails with EPERM. A kill would stop all guests at once when a new C library tries
+//! a new call (W6). Only a call for another architecture kills the process.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,9 +20,24 @@ use seccompiler::{
     TargetArch,
 };
 
+/// In place of a call's number: the processor has no such call, or this build does not need it.
 const ABSENT: i64 = -1;
 
-/// Each call with its numbers on x86-64 and on arm64. Their constants below are the same.
+/// Each allowed call with its numbers on x86-64 and on arm64. The constants in [`forms`] are the
+/// same on both. A guest needs the calls for these purposes:
+///
+/// * To manage its memory: `brk`, `madvise`, `mmap`, `mprotect`, `mremap` and `munmap`.
+/// * To serve connections on the sockets that it was handed: `accept4`, `ioctl`, `recvfrom`,
+///   `sendto` and `setsockopt`.
+/// * To receive descriptors from its guard, and to copy and close them: `recvmsg`, `fcntl`,
+///   `close`.
+/// * To use its snapshot disk, its other files and its log: the forms of `read` and `write`,
+///   `fdatasync` and `fallocate`.
+/// * To wait for events, for the time and for its other threads: the `epoll` and `poll` calls,
+///   `clock_gettime`, `clock_nanosleep`, `futex` and `sched_yield`.
+/// * To draw nonces and seeds: `getrandom`.
+/// * To handle its own signals: the `rt_sig` calls, `sigaltstack` and `restart_syscall`.
+/// * To end: `exit` and `exit_group`, and for an abort `getpid`, `gettid` and `tgkill`.
 const CALLS: [(&str, i64, i64); 41] = [
     ("accept4", 288, 242),
     ("brk", 12, 214),
@@ -63,7 +83,8 @@ const CALLS: [(&str, i64, i64); 41] = [
     ("write", 1, 64),
 ];
 
-/// The filter for this processor and this process.
+/// The filter for this processor and this process. The process may punch holes into files from the
+/// offset `holes_from` on.
 pub(super) fn for_this_process(holes_from: u64) -> io::Result<BpfProgram> {
     let arch = match std::env::consts::ARCH {
         "x86_64" => TargetArch::x86_64,
@@ -85,7 +106,8 @@ fn build(arch: TargetArch, pid: u32, holes_from: u64) -> Result<BpfProgram, Back
     SeccompFilter::new(allowed, refuse, SeccompAction::Allow, arch)?.try_into()
 }
 
-/// The allowed forms of a call. A call without any may have all arguments.
+/// The allowed forms of a call. A call passes if it meets all conditions of any one form. A call
+/// without forms may have any arguments. In the conditions, `at` is the index of an argument.
 fn forms(name: &str, pid: u32, holes_from: u64) -> Result<Vec<SeccompRule>, BackendError> {
     use libc::*;
     let is = |at, value: c_int| SeccompCondition::new(at, Dword, Eq, value as u64);
@@ -94,28 +116,39 @@ fn forms(name: &str, pid: u32, holes_from: u64) -> Result<Vec<SeccompRule>, Back
     };
     let one_of = |at, values: &[c_int]| values.iter().map(|value| vec![is(at, *value)]).collect();
     let forms: Vec<Vec<_>> = match name {
+        // Holes give the disk's free blocks back. The filter cannot tell one file from another, so
+        // the offset protects the write file, whose blocks the host agent has reserved.
         "fallocate" => vec![vec![
             is(1, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE),
             SeccompCondition::new(2, Qword, Ge, holes_from),
         ]],
+        // Checks and copies of descriptors, but no locks, and no signals to another process.
         "fcntl" => one_of(1, &[F_GETFD, F_DUPFD_CLOEXEC]),
+        // Only the request that makes a socket non-blocking.
         "ioctl" => one_of(1, &[FIONBIO as c_int]),
+        // Plain waits and wake-ups suffice for locks. The other operations would only expose more
+        // of the kernel.
         "futex" => [FUTEX_WAIT, FUTEX_WAIT_BITSET, FUTEX_WAKE]
             .map(|op| vec![masked(1, !(FUTEX_PRIVATE_FLAG | FUTEX_CLOCK_REALTIME), op)])
             .into(),
+        // Signals go only to the guest's own threads.
         "tgkill" => one_of(0, &[pid as c_int]),
-        // Shared memory without a file outlives most of its mapping, and so escapes RLIMIT_AS.
+        // No new memory is executable. A mapping also lacks one of these two flags: shared memory
+        // without a file outlives most of its mapping, and so would escape RLIMIT_AS.
         "mmap" => [MAP_SHARED, MAP_ANONYMOUS]
             .map(|flag| vec![masked(2, PROT_EXEC, 0), masked(3, flag, 0)])
             .into(),
         "mprotect" => vec![vec![masked(2, PROT_EXEC, 0)]],
+        // Advice on reading ahead, and on freeing memory. `MADV_REMOVE` is left out, because it
+        // would punch holes into the mapped write file.
         "madvise" => {
             let read = MADV_POPULATE_READ;
             let write = MADV_POPULATE_WRITE;
             one_of(2, &[MADV_RANDOM, MADV_SEQUENTIAL, MADV_DONTNEED, MADV_FREE, read, write])
         }
-        // With an address, or with MSG_FASTOPEN, this call would dial.
+        // With an address, or with MSG_FASTOPEN, this call would open a connection.
         "sendto" => vec![vec![is(3, MSG_NOSIGNAL), SeccompCondition::new(4, Qword, Eq, 0)]],
+        // Options that send small frames at once, and that detect a dead peer.
         "setsockopt" => [TCP_NODELAY, TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_USER_TIMEOUT]
             .map(|option| vec![is(1, IPPROTO_TCP), is(2, option)])
             .into_iter()

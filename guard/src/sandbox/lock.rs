@@ -1,4 +1,13 @@
-//! Shuts the calling process in (W2), and lets a guard see that (W3).
+//! Lets a guest lock itself into the sandbox, and lets its guard verify that (W2, W3).
+//!
+//! The *guest* is the process of a server that an attacker may control, and the *guard* is the
+//! trusted process that starts it. The guest's program needs files and threads to start up, so it
+//! sets the seccomp filter on itself afterwards. It must do so before it reads anything that an
+//! attacker may have written. The filter cannot be removed, and the guard hands out no descriptor
+//! until `/proc` shows the filter.
+//!
+//! The sandbox's guarantee rests on the filter alone. Giving up root and entering Landlock are a
+//! second line of defence.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,10 +28,11 @@ const NOBODY: u32 = 65534;
 /// thread starts. Nothing relies on either step, and each is skipped where the system lacks it.
 pub fn drop_rights() -> io::Result<()> {
     if geteuid().is_root() {
+        // The parent is noted first, so that its exit during the next step is noticed.
         let guard = getppid().as_raw();
-        // A user namespace may have no other id.
+        // These calls may fail, because a user namespace may have no other id.
         let _ = (setgroups(&[]), setgid(Gid::from_raw(NOBODY)), setuid(Uid::from_raw(NOBODY)));
-        // A change of the ids clears the death signal.
+        // A change of the ids clears the signal that kills the guest when its guard exits.
         exit_with_parent(guard, Signal::SIGKILL).map_err(io::Error::other)?;
     }
     let _ = Ruleset::default()
@@ -37,30 +47,36 @@ pub fn lock() -> io::Result<()> {
     lock_with_holes(u64::MAX)
 }
 
-/// As [`lock`], but the process may punch holes into files `from` this offset on. That must be past
-/// the end of the write file, whose blocks the host agent has reserved.
+/// As [`lock`], but the process may punch holes into files `from` this offset on, to free blocks of
+/// its disk. The offset must be past the end of the write file, which the guest shares with the
+/// host agent, and whose blocks the agent has reserved.
 pub fn lock_with_holes(from: u64) -> io::Result<()> {
     seccompiler::apply_filter_all_threads(&filter::for_this_process(from)?)
         .map_err(io::Error::other)
 }
 
-/// Whether a child has locked itself. `Seccomp: 2` would prove nothing, because systemd and
-/// containers set filters of their own.
+/// Whether a child has locked itself, which shows in having more filters than the guard. `Seccomp:
+/// 2` would prove nothing, because systemd and containers set filters of their own.
 pub(super) fn is_locked(pid: u32) -> bool {
     let count = |of: &str| filters(&fs::read_to_string(format!("/proc/{of}/status")).ok()?);
     count(&pid.to_string()).zip(count("thread-self")).is_some_and(|(child, own)| child > own)
 }
 
+/// The number of seccomp filters in the text of a `/proc/PID/status`. Linux shows it from 5.9 on.
 fn filters(status: &str) -> Option<u32> {
     status.lines().find_map(|line| line.strip_prefix("Seccomp_filters:")?.trim().parse().ok())
 }
 
-/// Tries the lock on a thread of its own. The error is the reason why no guest can lock here.
+/// Checks that a guest can lock itself here, and that the guard can see it. The error says why not.
+///
+/// A filter cannot be removed, so the check sets it on a thread of its own, which then ends.
 pub fn check_kernel() -> Result<(), String> {
     let attempt = || {
+        // With another namespace's `/proc`, `is_locked` would look at the wrong process.
         if fs::read_link("/proc/self")?.as_os_str() != std::process::id().to_string().as_str() {
             return Err(io::Error::other("/proc shows another process namespace"));
         }
+        // The file is opened now, because the filter forbids opening files.
         let status = File::open("/proc/thread-self/status")?;
         let count = || {
             let mut text = vec![0; 16 << 10];

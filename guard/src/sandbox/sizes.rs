@@ -1,10 +1,10 @@
-//! Chooses a guest's limits on memory and disk (W1). The settings, the machine and the size of the
-//! stored state go in.
+//! Chooses the limits on memory and disk for a *guest*, the process of a server that an attacker
+//! may control. Without limits, such a guest could starve its trusted host (W1, U15).
 //!
 //! All guests hold the same state, so a limit that is too low would stop all of them at once. A
 //! limit therefore grows with the state, but memory never passes the setting or the machine. The
-//! state's size is that of a snapshot which `f + 1` servers have claimed, so a guest cannot raise
-//! its own limits.
+//! state's size is that of a snapshot which `f + 1` servers have claimed. At most `f` are faulty,
+//! so a guest cannot raise its own limits.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -30,12 +30,15 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
+    /// The limits for a guest whose stored state has `stored` bytes. Warns if a limit differs from
+    /// its setting, or if the state hardly fits.
     pub(super) fn choose(
         sandbox: &Sandbox,
         (stored, is_vm): (u64, bool),
         warn: &mut dyn FnMut(&str),
     ) -> Limits {
-        // The requests after the stable snapshot fit into a ring.
+        // The guest also replays the requests after its snapshot. Those fit into one ring, the
+        // buffer in which the host keeps a server's records.
         let state = stored.saturating_add(sandbox.cluster.limits.ring_bytes);
         let needed = |base| state.saturating_mul(STATE_FACTOR).saturating_add(base);
         let me = sandbox.me;
@@ -43,12 +46,14 @@ impl Limits {
         let (memory, ceiling) = memory(sandbox.memory, needed(BASE_MEMORY), machine, is_vm);
         let largest_offer = match sandbox.disk {
             Some(_) => 0,
-            // X11: a machine's disk has its whole length from the start, so its default is smaller.
+            // A virtual machine's disk has its whole length from the start, so its default is
+            // smaller (X11).
             None if is_vm => memory.saturating_mul(STATE_FACTOR),
             None => u64::MAX,
         };
         let default = room_for_disk(sandbox).min(largest_offer);
-        // A shorter disk would lose the blocks at its end.
+        // The disk never shrinks, whatever the setting, because it would lose the blocks at its
+        // end.
         let disk = sandbox.disk.unwrap_or(default).max(needed(BASE_DISK)).max(sandbox.disk_bytes());
         for (name, set, got) in [("memory", sandbox.memory, memory), ("disk", sandbox.disk, disk)] {
             let Some(set) = set.filter(|set| *set != got) else { continue };
@@ -65,25 +70,31 @@ impl Limits {
                  `memory` in server.toml, or give the machine more"
             ));
         }
+        // A virtual machine's disk is a block device, so its length is rounded up to whole MiB.
         let disk = if is_vm { disk.div_ceil(1 << 20).saturating_mul(1 << 20) } else { disk };
         Limits { memory, ceiling, disk, largest_offer }
     }
 }
 
+/// The part of `all` that guests get by default.
 fn share(all: u64) -> u64 {
     all / 100 * GUEST_PERCENT
 }
 
-/// The memory that a guest gets without a setting, if its whole server may use so much.
+/// The memory that a guest gets without a setting, if its whole server may use `of_server` bytes.
 pub fn default_guest_memory(of_server: u64, is_vm: bool) -> u64 {
     memory(None, 0, of_server, is_vm).0
 }
 
-/// A guest's limit and its ceiling (U15). A setting with which no guest could run is no ceiling.
+/// Returns a guest's memory limit, and the ceiling that no later guest's limit passes (U15).
 fn memory(set: Option<u64>, needed: u64, machine: u64, is_vm: bool) -> (u64, u64) {
     let left = machine.saturating_sub(HOST_MEMORY);
+    // A virtual machine takes a fixed amount and a twentieth of its guest's memory. So the guest
+    // can have 20 of the remaining 21 parts.
     let left = if is_vm { left.saturating_sub(MACHINE_MEMORY) / 21 * 20 } else { left };
+    // On a very small machine, the guest's minimum comes before the host's reserve.
     let most = left.max(BASE_MEMORY.min(machine));
+    // A setting with which no guest could run is no ceiling.
     let ceiling = set.filter(|set| *set >= BASE_MEMORY).map_or(most, |set| set.min(most));
     (set.unwrap_or(share(machine)).max(needed).min(ceiling), ceiling)
 }
@@ -93,15 +104,17 @@ pub fn machine_memory() -> u64 {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let kib = text.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
     let machine = kib.and_then(|kib| kib.trim().parse::<u64>().ok()).map(|kib| kib << 10);
-    // A unit may hide that file.
-    let machine = machine.unwrap_or_else(|| sysinfo().map_or(0, |it| it.ram_total()));
+    // A systemd unit may hide `/proc/meminfo`.
+    let machine = machine.unwrap_or_else(|| sysinfo().map_or(0, |info| info.ram_total()));
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or("0::/".into());
     machine.min(group_memory(&groups, Path::new("/sys/fs/cgroup")))
 }
 
-/// The lowest limit on the way from each of these groups to the root, in either version.
+/// The lowest memory limit of the control `groups` and their ancestors, since each of those limits
+/// applies. `groups` is the text of `/proc/PID/cgroup`.
 fn group_memory(groups: &str, root: &Path) -> u64 {
     let lowest = |line: &str| {
+        // A line is `ID:CONTROLLERS:/GROUP`. Version 2 names no controller, and version 1 does.
         let (root, file, group) = match line.split_once(':')?.1.split_once(":/")? {
             ("", group) => (root.into(), "memory.max", group),
             ("memory", group) => (root.join("memory"), "memory.limit_in_bytes", group),
@@ -113,7 +126,8 @@ fn group_memory(groups: &str, root: &Path) -> u64 {
     groups.lines().filter_map(lowest).min().unwrap_or(u64::MAX)
 }
 
-/// A guest's share of the free space, in which its own disk counts as free.
+/// A guest's share of the free space. Its own disk counts as free, or the share would shrink as the
+/// guest uses it.
 pub(super) fn room_for_disk(sandbox: &Sandbox) -> u64 {
     let disk = sandbox.paths.snapshot_disk(sandbox.me);
     let free = statvfs(disk.parent().unwrap_or(&disk));
