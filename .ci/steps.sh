@@ -9,7 +9,7 @@ export DIFATO_FAULTY=$target/debug/examples/faulty-guest
 etcd_suites=(etcdctl python node tls settings failover moving large monitoring
     details differential users rights revocation policy leases catching_up admission
     bundles feeds access_log answers version steady_change sorting refused_key addresses websockets
-    transactions)
+    transactions logs)
 # Whether the sandbox, virtual machines and packages get programs of the profile dist.
 dist='' image=$target/test-image
 

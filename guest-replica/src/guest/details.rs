@@ -22,7 +22,7 @@ pub(super) fn received(id: OrderId, from: &str, receipt: Receipt) {
         Receipt::Taken => debug!("took {tag} from {from}"),
         Receipt::Useless => debug!("dropped {tag} from {from}: it is known, or over a limit"),
         Receipt::Forged => debug!("dropped {tag} from {from}: its signature is wrong"),
-        Receipt::Other => debug!("got {tag} from {from}"),
+        _ => debug!("got {tag} from {from}"),
     }
 }
 
