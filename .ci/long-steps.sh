@@ -214,6 +214,10 @@ step_vm_wall() { use_dist; vm_part wall; }
 # covers: vm/ guard/src/ guest-replica/src/ host-agent/src/ tests/vm/ .ci/vm
 step_vm_failures() { use_dist; vm_part failures; }
 
+# both kinds of virtual machine under this machine's own KVM, and their figures for 0/4 KB
+# covers: vm/ guard/src/machine guest-replica/src/machine tools/cluster/src/local/machine .ci/vm
+step_kvm() { use_dist; vm_part kvm; }
+
 # programs, examples and Python tests of releases 0.1 to 0.6; `tests` opens their data
 # covers: client/src/ coordination/src/ coordination/client/src/ protocol/src/ python/
 # covers: tests/released/ tests/cluster/mixed_releases .ci/released .ci/previous-release

@@ -10,6 +10,10 @@ declare -A has_run=()
 # hides in an ordinary step.
 for_release=${CI_LONG:-}
 unset CI_LONG
+# Whether a check that did not run fails the run.
+is_strict=${CI_STRICT:-$for_release}
+# The long steps that a whole run has not selected. That is a choice, so it never fails the run.
+left_out=()
 
 minutes() { printf '%d:%02d' $(($1 / 60)) $(($1 % 60)); }
 say() { printf '\n== %s (%s)\n' "$*" "$(minutes "$SECONDS")"; }
@@ -42,14 +46,13 @@ run() {
 
 # usage: whole_run [LONG STEP...]
 whole_run() {
-    local step others=()
+    local step
     [[ $# -eq 0 ]] || say "these long steps will follow: $*"
     ordinary_steps
     run "$@"
     for step in $(.ci/select --all); do
-        [[ " $* " == *" $step "* ]] || others+=("$step")
+        [[ " $* " == *" $step "* ]] || left_out+=("$step")
     done
-    [[ ${#others[@]} -eq 0 ]] || .ci/not-checked "the long steps ${others[*]} (see .ci/run --help)"
 }
 
 # usage: start_with_nice NICENESS STEP...
@@ -75,17 +78,44 @@ finish() {
     return "$status"
 }
 
+# usage: counted NUMBER NOUN
+counted() { if [[ $1 -eq 1 ]]; then echo "1 $2"; else echo "$1 $2s"; fi; }
+
+# Reads reports of the form `WHAT (WHY)`, and prints those whose WHAT is not in .ci/cannot-run-yet.
+unexcused() {
+    local report
+    while IFS= read -r report; do
+        grep -qxF -- "${report%% (*}" .ci/cannot-run-yet || echo "$report"
+    done
+}
+
+# A strict run fails only here, so that one run shows all that a machine lacks.
 summary() {
-    local code=$? group
+    local code=$? group skipped missing verdict=passed
     for group in "${groups[@]}"; do kill -- "-$group" 2>/dev/null || true; done
     say "the steps that passed; some ran side by side"
     sort -b -V -k 4,4 "$durations"
-    if [[ -s $NOT_CHECKED ]]; then
-        say "NOT CHECKED on this machine:"
-        cat "$NOT_CHECKED"
-    fi
+    mapfile -t skipped < <(sort -u "$NOT_CHECKED")
+    mapfile -t missing < <(sort -u "$NOT_CHECKED" | unexcused)
     rm -f "$NOT_CHECKED" "$durations"
-    if [[ $code -eq 0 ]]; then say "passed"; else say "FAILED: see above"; fi
+    if [[ ${#left_out[@]} -gt 0 ]]; then
+        say "the long steps that were not selected; see .ci/run --help"
+        echo "${left_out[*]}"
+        verdict+=", without $(counted ${#left_out[@]} 'long step')"
+    fi
+    if [[ ${#skipped[@]} -gt 0 ]]; then
+        say "NOT CHECKED on this machine:"
+        printf '%s\n' "${skipped[@]}"
+        verdict+=", but $(counted ${#skipped[@]} check) did not run"
+    fi
+    if [[ $code -ne 0 ]]; then
+        say "FAILED: see above"
+    elif [[ -n $is_strict && ${#missing[@]} -gt 0 ]]; then
+        say "FAILED: $(counted ${#missing[@]} check) did not run, which CI_STRICT and CI_LONG forbid"
+        exit 1
+    else
+        say "$verdict"
+    fi
 }
 
 main() {

@@ -106,8 +106,8 @@ step_workflow() {
     fi
 }
 
-# how --since selects long steps, and how the linters find their files
-step_selection() { tests/ci/selection; }
+# how --since selects long steps, how the linters find their files, and how a run ends
+step_selection() { tests/ci/selection; tests/ci/verdict; }
 
 # the size of the trusted code
 step_trusted_base() { .ci/trusted-base; }

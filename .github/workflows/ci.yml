@@ -8,6 +8,8 @@ on:
     - cron: "17 2 * * *"
 permissions:
   contents: read
+env:
+  CI_STRICT: "1" # A check that did not run fails its job.
 
 jobs:
   select:
@@ -16,8 +18,8 @@ jobs:
       long: ${{ steps.list.outputs.long }}
     steps:
       - uses: actions/checkout@v5
-      - id: list
-        run: echo "long=$(.ci/select --all | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+      - id: list # The step kvm has its own job.
+        run: echo "long=$(.ci/select --all | grep -vx kvm | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
 
   check:
     needs: select
@@ -28,7 +30,7 @@ jobs:
     runs-on: ubuntu-latest
     # The steps need Debian, root, namespaces and loop devices.
     container:
-      image: rust:bookworm
+      image: rust:1.95.0-bookworm # Keep the same version in the job kvm.
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
@@ -38,3 +40,16 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - run: apt-get update && apt-get install -y python3-venv && .ci/debian-packages
       - run: .ci/run ${{ matrix.step }}
+
+  # Both kinds of virtual machine under the runner's own KVM. A fallback to the emulator fails.
+  kvm:
+    if: github.event_name == 'schedule'
+    runs-on: ubuntu-latest
+    container:
+      image: rust:1.95.0-bookworm
+      options: --privileged --init --device /dev/kvm
+    steps:
+      - uses: actions/checkout@v5
+      - run: git config --global --add safe.directory "$PWD"
+      - run: apt-get update && .ci/debian-packages
+      - run: .ci/run kvm

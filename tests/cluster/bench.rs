@@ -213,6 +213,7 @@ fn the_coordination_service_is_measured() {
     if is_root_without(CAP_SYS_NICE) {
         let said = difato(["bench", "coordination", "--pin"]).env("TMPDIR", &tmp).measure();
         assert!(said.code == Some(1) && said.stderr.contains("needs CAP_SYS_NICE"), "{said}");
+        testing::not_checked("a benchmark with --pin (root lacks CAP_SYS_NICE here)");
     } else {
         flags.push("--pin");
     }

@@ -25,6 +25,9 @@ fn w2_forbidden_actions_work_without_the_wall_and_fail_inside_it() {
     println!("{said}");
     let users = if geteuid().is_root() { 2 } else { 1 };
     assert_eq!(said.matches("0 inside it").count(), users);
+    if !geteuid().is_root() {
+        testing::not_checked("the sandbox of a guest that root starts (it needs root)");
+    }
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn who_owns_a_machine_owns_no_more() {
     let cluster = if vlans() {
         Machines::up(&one_card)
     } else {
-        println!("NOT TRIED: the trusted network as a VLAN (this kernel makes no VLAN devices)");
+        testing::not_checked("the trusted network as a VLAN (this kernel makes no VLAN devices)");
         Machines::up(&one_card[..1])
     };
     cluster.script("start-guest", &["0"]);
@@ -52,7 +52,9 @@ fn who_owns_a_machine_owns_no_more() {
 
 /// Whether this kernel makes VLAN devices: tried in a network namespace of its own.
 fn vlans() -> bool {
-    let script = "ip link add a type veth peer name b && ip link add link a name v type vlan id 5";
+    // Without `name`, `ip` would take a short name for the abbreviation of a keyword.
+    let script = "ip link add name card type veth peer name other && \
+                  ip link add link card name tagged type vlan id 5";
     try_run(&["unshare", "--net", "sh", "-c", script]).is_ok()
 }
 

@@ -25,6 +25,27 @@ pub mod memory;
 pub mod processes;
 pub mod streams;
 
+/// Reports a check that cannot run on this machine, as `.ci/not-checked` does for scripts. `report`
+/// has the form `WHAT (WHY)`.
+///
+/// Cargo hides what a passing test prints. So the report also goes into the file that `.ci/run`
+/// names in `NOT_CHECKED`, and a strict run fails for it.
+///
+/// # Panics
+///
+/// If that file cannot be written.
+pub fn not_checked(report: &str) {
+    use std::io::Write;
+
+    eprintln!("NOT CHECKED: {report}");
+    if let Some(path) = std::env::var_os("NOT_CHECKED") {
+        let file = std::fs::File::options().append(true).open(path);
+        // One write keeps the line whole while other tests append theirs.
+        let written = file.and_then(|mut file| file.write_all(format!("{report}\n").as_bytes()));
+        written.expect("NOT_CHECKED names a file that can be written");
+    }
+}
+
 /// The value of an environment variable; `otherwise` if it is not set.
 ///
 /// # Panics

@@ -89,7 +89,9 @@ fn assert_has_no_rights(decoder: i32, parent: i32) {
     assert!(field(decoder, "Uid:").split('\t').all(|id| id != "0"));
     assert_eq!(field(decoder, "CapPrm:"), "0000000000000000");
     // A container's root may lack the right to look into another user's process.
-    let Ok(variables) = fs::read_to_string(format!("/proc/{decoder}/environ")) else { return };
+    let Ok(variables) = fs::read_to_string(format!("/proc/{decoder}/environ")) else {
+        return testing::not_checked("a decoder's variables and files (it needs CAP_SYS_PTRACE)");
+    };
     assert!(variables.split_terminator('\0').all(|it| it.starts_with("DIFATO_DECODER=")));
     for fd in fs::read_dir(format!("/proc/{decoder}/fd")).unwrap() {
         let file = fs::read_link(fd.unwrap().path()).unwrap();

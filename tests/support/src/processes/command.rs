@@ -32,11 +32,10 @@ pub fn faulty(what: &str) -> Option<PathBuf> {
     let named = std::env::var_os(FAULTY).map(PathBuf::from);
     let found = named.or(Some(usual).filter(|usual| usual.exists()));
     if found.is_none() {
-        eprintln!(
-            "NOT CHECKED: {what}, because there is no build with a faulty guest; make one with `cargo build \
-             --release --locked --features faulty-guest --target-dir target/faulty`, or name one with \
-             {FAULTY}"
-        );
+        crate::not_checked(&format!(
+            "{what} (there is no build with a faulty guest; make one with `cargo build --release \
+             --locked --features faulty-guest --target-dir target/faulty`, or name one with {FAULTY})"
+        ));
     }
     found
 }
