@@ -574,6 +574,20 @@ mod tests {
         sim.history().hash()
     }
 
+    /// The client would not name its lane again, and so would get no news from that server.
+    #[test]
+    fn m8_a_lost_name_of_a_lane_ends_its_connection() {
+        let (client, server) = (ClientId(0), ServerId(1));
+        for (count, stays_open) in [(2, true), (1, false), (lanes::BIND, false)] {
+            let mut sim = Sim::calm(1);
+            sim.run_until(Micros::from_ms(500));
+            sim.plan.payload.loss = 1000;
+            let message = ToServer::FetchReply { session: lanes::FIRST_LANE, count };
+            sim.send_to_server(client, server, message);
+            assert_eq!(sim.payload.connection(client, server).up, stays_open, "count {count}");
+        }
+    }
+
     /// These messages are at most stored, so only their bytes can change the hash.
     #[test]
     fn two_runs_differ_whose_messages_differ_in_one_byte() {

@@ -162,3 +162,80 @@ fn record_at(ring: &Ring, file: &Memory, at: u64) -> (Vec<u8>, Vec<u8>) {
     ring.get(file, at + padded(len), TRAILER_BYTES as usize, &mut trailer);
     (bytes, trailer)
 }
+
+#[cfg(test)]
+mod tests {
+    use shared_registers::ids::Micros;
+
+    use super::*;
+
+    const HOST: ServerId = ServerId(0);
+
+    /// A cluster in which `HOST` has stopped, with records of every stream in its file.
+    fn with_stopped_host() -> Sim {
+        let mut sim = Sim::calm(1);
+        sim.probe();
+        sim.run_until(Micros::from_ms(1_000));
+        sim.crash_host(HOST);
+        sim
+    }
+
+    /// Overwrites the word that has the length of each stream's oldest record.
+    fn damage_first_lengths(sim: &Sim) {
+        let server = &sim.servers[HOST.index()];
+        for writer in ServerId::all(sim.plan.n) {
+            let at = server.read.load(stream_word(writer, read::FIRST_AT), Ordering::Relaxed);
+            server.config.geometry.stream_ring(writer).put(&server.read, at, &[0xff; 8]);
+        }
+    }
+
+    /// Whether one of many draws raises a count of reclaimed records. Each is undone.
+    fn raises_a_count(sim: &mut Sim) -> bool {
+        (0..100).any(|_| {
+            let Some(Tampered::Reclaimed(writer, before)) = sim.damage_header(HOST) else {
+                return false;
+            };
+            let file = &sim.servers[HOST.index()].read;
+            file.store(stream_word(writer, read::FIRST_SEQ), before.0, Ordering::Relaxed);
+            true
+        })
+    }
+
+    /// No host can correct both a count and a record within that count.
+    #[test]
+    fn t4_a_count_is_raised_only_over_intact_records() {
+        let mut sim = with_stopped_host();
+        assert!(raises_a_count(&mut sim));
+        damage_first_lengths(&sim);
+        assert!(!raises_a_count(&mut sim));
+    }
+
+    #[test]
+    fn a_damaged_length_does_not_lead_beyond_the_ring() {
+        let sim = with_stopped_host();
+        damage_first_lengths(&sim);
+        let server = &sim.servers[HOST.index()];
+        let ring = server.config.geometry.stream_ring(HOST);
+        let at = server.read.load(stream_word(HOST, read::FIRST_AT), Ordering::Relaxed);
+        assert_eq!(record_at(&ring, &server.read, at).0.len() as u64, ring.bytes);
+    }
+
+    /// A kill can leave the previous position too, so a host is right to go on with it.
+    #[test]
+    fn t4_the_previous_position_in_the_write_file_is_no_damage() {
+        let mut sim = with_stopped_host();
+        let (previous, present) = (0x100_u64, 0x180_u64);
+        let crc = |position: u64| u64::from(crc32fast::hash(&position.to_le_bytes()));
+        let mut has_hit_previous = false;
+        for _ in 0..5_000 {
+            let file = &sim.servers[HOST.index()].read;
+            file.store(read::CONSUMED, present, Ordering::Relaxed);
+            file.store(read::CONSUMED_CRCS, crc(previous) << 32 | crc(present), Ordering::Relaxed);
+            let must_recover = matches!(sim.damage_header(HOST), Some(Tampered::Consumed));
+            let damaged = sim.servers[HOST.index()].read.load(read::CONSUMED, Ordering::Relaxed);
+            assert_eq!(must_recover, damaged != previous && damaged != present);
+            has_hit_previous |= damaged == previous;
+        }
+        assert!(has_hit_previous);
+    }
+}

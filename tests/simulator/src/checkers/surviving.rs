@@ -320,6 +320,25 @@ mod tests {
         assert_eq!(left(&events), [0, 1, 3, 4]);
     }
 
+    /// The host was killed in the last step of its recovery, and had already written anew.
+    #[test]
+    fn a_recovery_that_only_the_next_start_reports_has_ended_at_the_crash() {
+        let host = ServerId(1);
+        let mut intact_start = started(1, [0; 3]);
+        if let Event::HostStarted { recovers, .. } = &mut intact_start {
+            *recovers = false;
+        }
+        let events = [
+            started(1, [0; 3]),
+            Event::HostCrashed { host },
+            intact_start,
+            exposed(0, [0, 1, 0]),
+            committed(0, 1, Digest::default()),
+            Event::HostRecovered { host, end: 0, synced: true },
+        ];
+        assert_eq!(left(&events), [0, 1, 2, 3, 4, 5]);
+    }
+
     #[test]
     fn a_delivery_that_is_repeated_keeps_the_snapshot_before_it() {
         let crashed = Event::HostCrashed { host: ServerId(1) };

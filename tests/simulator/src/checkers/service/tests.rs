@@ -145,3 +145,57 @@ fn false_missing_and_late_news_is_rejected() {
         }),
     ]);
 }
+
+/// A calm run, as the checkers see it.
+fn calm_truth() -> (Truth, Beliefs) {
+    let (events, facts) = calm_run();
+    let truth = Truth::replay(&events, &facts).unwrap();
+    let beliefs = Beliefs::gather(&events, truth.end);
+    (truth, beliefs)
+}
+
+#[test]
+fn news_is_not_due_after_the_run_has_stopped_the_guests() {
+    let (mut truth, mut beliefs) = calm_truth();
+    beliefs.0.iter_mut().for_each(|process| process.news.truncate(1));
+    assert!(news::check_announced(&truth, &beliefs).is_err());
+    truth.guests_stopped = Micros(0);
+    assert_eq!(news::check_announced(&truth, &beliefs), Ok(()));
+}
+
+/// A frame that was delayed just before the faults ended keeps the news behind it waiting.
+#[test]
+fn news_behind_a_delayed_frame_is_not_late() {
+    let (events, facts) = calm_run();
+    let healed = events.iter().find(|(_, event)| matches!(event, Event::Healed { .. })).unwrap().0;
+    let held_up = Micros::from_ms(800);
+    let truth = Truth::replay(&events, &Facts { held_up, ..facts }).unwrap();
+    let first_due = truth.order.values().map(|request| request.everywhere).min();
+    assert_eq!(first_due, Some(healed.plus(held_up)));
+}
+
+/// One tick serves a wait, and another ends its lease. Both count for the next request.
+#[test]
+fn l8_a_tick_may_serve_a_wait_just_before_its_lease_ends() {
+    let (mut truth, _) = calm_truth();
+    let wait = truth.tickets.values().find(|wait| wait.served.is_some()).unwrap().clone();
+    let order = wait.served.as_ref().unwrap().0;
+    truth.tickets.retain(|_, other| other.order == wait.order);
+    truth.ended.insert(wait.lease, truth::LeaseEnd { order, expired: true });
+    let nobody = Beliefs(Vec::new());
+    assert!(leases::check_grants(&truth, &nobody).unwrap_err().contains("after the end"));
+    truth.tickets.values_mut().for_each(|wait| wait.is_served_by_tick = true);
+    assert_eq!(leases::check_grants(&truth, &nobody), Ok(()));
+}
+
+/// A tick's grant counts for the next request, but a preview can show it before that one has run.
+#[test]
+fn l8_a_client_may_learn_of_a_ticks_grant_before_the_next_request() {
+    let (mut truth, beliefs) = calm_truth();
+    for (order, ..) in truth.tickets.values_mut().filter_map(|wait| wait.served.as_mut()) {
+        *order = order.next();
+    }
+    assert!(leases::check_grants(&truth, &beliefs).is_err());
+    truth.tickets.values_mut().for_each(|wait| wait.is_served_by_tick = true);
+    assert_eq!(leases::check_grants(&truth, &beliefs), Ok(()));
+}
