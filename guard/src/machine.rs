@@ -15,12 +15,14 @@
 //! | module | job |
 //! |---|---|
 //! | `run` | starts QEMU once the host agent is there, and notices the end of either |
+//! | `kvm_errors` | notices that QEMU has paused the machine after an error of KVM |
 //! | `program` | finds QEMU, and asks what it can do |
 //! | `qemu` | QEMU's command line |
 //! | `jail`, `filter` | confine QEMU with Landlock and seccomp |
 
 mod filter;
 pub(crate) mod jail;
+pub(crate) mod kvm_errors;
 mod program;
 mod qemu;
 pub(crate) mod run;

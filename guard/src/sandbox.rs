@@ -158,9 +158,11 @@ impl Sandbox {
         walled.largest_offer = limits.largest_offer;
         let (output, input) = pipe()?;
         let mut port = None;
+        let mut kvm_errors = None;
         if let Some(machine) = machine {
             let run = Run::new((machine, &self), launch, (limits, tick), &input);
             let (run, relays) = run.map_err(GuardError::system("prepare the machine"))?;
+            kvm_errors = Some(run.kvm_errors.clone());
             walled.machine = Some(run);
             port = Some(relays);
             // The chosen limits went to the machine. The relay holds no state and writes no file.
@@ -169,7 +171,7 @@ impl Sandbox {
             walled.disk_full = limits.disk;
         }
         let (process, control) = self.spawn((launch, machine), "serve", Some(limits), &input)?;
-        let grants = Grants { control, pid: process.pid(), limits, tick, port };
+        let grants = Grants { control, pid: process.pid(), limits, tick, port, kvm_errors };
         walled.broker = Broker::start(&self, launch, output, Some(grants))?;
         Ok((process, walled))
     }

@@ -83,6 +83,27 @@ fn what_a_guest_says_is_kept_apart_and_within_a_bound() {
     assert_eq!(fs::read_dir(&logs).unwrap().count(), 2);
 }
 
+/// The stub stays after its message, as a QEMU does that has paused its machine.
+#[test]
+#[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
+fn x16_a_machine_is_killed_after_an_error_of_kvm_but_not_for_its_console() {
+    let host = Host::new();
+    let run = |script: &str| {
+        host.program("qemu-system-x86_64", &format!("[ $1 != --version ] || exit; {script}"));
+        host.run("start --accel tcg --console -")
+    };
+    for error in [
+        "KVM internal error. Suberror: 1",
+        "KVM: entry failed, hardware error 0x7",
+        "error: kvm run failed Bad address",
+    ] {
+        let said = run(&format!("echo '{error}' >&2; exec sleep 30"));
+        assert!(said.contains(error) && said.contains("after an error of KVM"), "{said}");
+    }
+    let said = run("echo 'KVM internal error. Suberror: 1'; echo 'a warning' >&2; sleep 3");
+    assert!(said.contains("a warning") && said.contains("ended by itself"), "{said}");
+}
+
 /// A stub for the QEMU version in `$bin/version`, based on QEMU's manual and source. The reconnect
 /// option changed in 9.2 and 10.2. Version 11.0 exits if the socket has no listener at startup.
 const QEMU: &str = r#"

@@ -21,8 +21,10 @@ use std::time::Duration;
 
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::signal::Signal;
 use shared_registers::bell;
 
+use super::kvm_errors::KvmErrors;
 use super::{IMAGE_VARIABLE, Machine, archive, jail, qemu};
 use crate::launch::{Launch, Tie, tied};
 use crate::limits::{KERNEL_MEMORY, QEMU_MEMORY};
@@ -45,6 +47,8 @@ pub(crate) struct Run {
     /// The connection to the doorbell. QEMU reads a copy of it, and the guard keeps this one to see
     /// the host agent hang up.
     bell: Option<UnixStream>,
+    /// Whoever copies the machine's log must show each line to a clone of this.
+    pub(crate) kvm_errors: KvmErrors,
 }
 
 impl Run {
@@ -76,7 +80,8 @@ impl Run {
         command.env(IMAGE_VARIABLE, &machine.image).env(jail::SERVER_VARIABLE, me.to_string());
         let (port, relays) = UnixStream::pair()?;
         let waiting = Some((command, port));
-        Ok((Run { waiting, qemu: None, bell_path: paths.bell(me), bell: None }, relays))
+        let kvm_errors = KvmErrors::default();
+        Ok((Run { waiting, qemu: None, bell_path: paths.bell(me), bell: None, kvm_errors }, relays))
     }
 
     /// Starts QEMU once the host agent is there, and reports the end of either. Never waits.
@@ -87,6 +92,10 @@ impl Run {
             // A QEMU that cannot start counts as one that has ended.
             return self.start_at_first_ring().err().map(|_| Ended::Qemu);
         };
+        // A paused machine never goes on. Once QEMU is dead, it is replaced as after a crash (X16).
+        if self.kvm_errors.has_seen_one() && qemu.ended().is_none() {
+            let _ = qemu.signal(Signal::SIGKILL);
+        }
         // Without flags, `poll` reports only a hang-up or an error. The rings are for QEMU to read.
         let hung_up = poll(&mut [PollFd::new(bell.as_fd(), PollFlags::empty())], PollTimeout::ZERO);
         qemu.ended().map(|_| Ended::Qemu).or((hung_up == Ok(1)).then_some(Ended::HostAgent))
@@ -132,4 +141,36 @@ fn prepare_disk(path: &Path, bytes: u64) -> io::Result<bool> {
     }
     let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
     Ok(fallocate(&disk, hole, 0, start.len() as i64).is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread::sleep;
+    use std::time::Instant;
+
+    use super::*;
+
+    /// `sleep` stands in for a QEMU that has paused its machine.
+    #[test]
+    fn x16_a_machine_ends_after_an_error_of_kvm() {
+        let qemu = Process::spawn_group(Command::new("sleep").arg("600")).unwrap();
+        let (bell, _host_agent) = UnixStream::pair().unwrap();
+        let mut run = Run {
+            waiting: None,
+            qemu: Some(qemu),
+            bell_path: PathBuf::new(),
+            bell: Some(bell),
+            kvm_errors: KvmErrors::default(),
+        };
+        assert!(run.tend().is_none());
+        sleep(Duration::from_millis(50));
+        assert!(run.tend().is_none());
+
+        run.kvm_errors.clone().look_at(b"KVM internal error. Suberror: 1");
+        let began = Instant::now();
+        while run.tend() != Some(Ended::Qemu) {
+            assert!(began.elapsed() < Duration::from_secs(10), "QEMU still runs");
+            sleep(Duration::from_millis(1));
+        }
+    }
 }

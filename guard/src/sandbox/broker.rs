@@ -32,6 +32,7 @@ use crate::limits::{
     REQUESTS_PER_SECOND, SHORTEST_LINE,
 };
 use crate::log_line;
+use crate::machine::kvm_errors::KvmErrors;
 use crate::opener::{Opened, Opener, Request};
 
 /// The length of an answer, in little-endian `u64`: an error number or 0, a size, a device and an
@@ -47,6 +48,8 @@ pub(super) struct Grants {
     /// The socket to a virtual machine, if the process is that machine's relay. A relay gets only
     /// this socket and its network connections (X2).
     pub(super) port: Option<UnixStream>,
+    /// Gets the lines of the log, if a machine's QEMU writes into it too (X16).
+    pub(super) kvm_errors: Option<KvmErrors>,
 }
 
 /// The handle of the broker's thread. Drop it after the guest has ended, so that the whole log is
@@ -70,8 +73,8 @@ impl Broker {
         let start = || -> io::Result<Broker> {
             let lines = Lines::new(&launch.output[1])?;
             let label = sandbox.label.clone();
-            let log =
-                GuestLog { pipe, lines, label, unfinished: Vec::new(), room: LOG_BURST_BYTES };
+            let kvm_errors = grants.as_ref().and_then(|grants| grants.kvm_errors.clone());
+            let log = GuestLog::new(pipe, lines, label, kvm_errors);
             let desk = grants.map(|grants| Desk::new(sandbox, launch, grants)).transpose()?;
             let (stopped, stop) = io::pipe()?;
             let offence = Arc::new(OnceLock::new());
@@ -167,9 +170,17 @@ struct GuestLog {
     unfinished: Vec<u8>,
     /// How many bytes may be written now: a token bucket, which [`serve`] refills each second.
     room: usize,
+    kvm_errors: Option<KvmErrors>,
+    /// Whether `unfinished` is the rest of a line that was too long.
+    is_continued: bool,
 }
 
 impl GuestLog {
+    fn new(pipe: PipeReader, lines: Lines, label: String, kvm_errors: Option<KvmErrors>) -> Self {
+        let (unfinished, room) = (Vec::new(), LOG_BURST_BYTES);
+        GuestLog { pipe, lines, label, unfinished, room, kvm_errors, is_continued: false }
+    }
+
     /// Reads from the pipe once, and returns the bytes to charge to the guest, or 0 at the pipe's
     /// end. Short lines count for more than their length, to bound their number.
     fn copy(&mut self) -> usize {
@@ -181,6 +192,11 @@ impl GuestLog {
                 self.unfinished.push(byte);
             }
             if byte == b'\n' || self.unfinished.len() >= LINE_BYTES {
+                // The rest of a long line may begin with any text, such as a client's.
+                if let Some(kvm_errors) = self.kvm_errors.as_ref().filter(|_| !self.is_continued) {
+                    kvm_errors.look_at(&self.unfinished);
+                }
+                self.is_continued = byte != b'\n';
                 self.finish_line();
                 lines += 1;
             }
@@ -291,6 +307,47 @@ impl Desk {
                 Ok(Opened { size, ..Opened::default() })
             }
             request => self.opener.open(request),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    /// Whether the guard finds an error of KVM in this log, of which it has no room to keep a line.
+    fn shows_kvm_error(text: &str) -> bool {
+        let (pipe, mut qemu) = io::pipe().unwrap();
+        let lines = Lines::new(tempfile::tempfile().unwrap()).unwrap();
+        let kvm_errors = KvmErrors::default();
+        let log = GuestLog::new(pipe, lines, String::new(), Some(kvm_errors.clone()));
+        qemu.write_all(text.as_bytes()).unwrap();
+        GuestLog { room: 0, ..log }.copy_rest();
+        kvm_errors.has_seen_one()
+    }
+
+    #[test]
+    fn x16_only_qemus_lines_about_kvm_count() {
+        let long = "x".repeat(LINE_BYTES);
+        for text in [
+            "KVM internal error. Suberror: 1\n",
+            "INFO ready\nKVM: entry failed, hardware error 0x80000021\n",
+            "KVM: unknown exit, hardware reason 31\n",
+            "error: kvm run failed Bad address\n",
+            "INFO half a liKVM internal error. Suberror: 3\nRAX=0000000000000000 RBX=0\n",
+            &format!("{long}x\nKVM internal error. Suberror: 1\n"),
+        ] {
+            assert!(shows_kvm_error(text), "{text}");
+        }
+        for text in [
+            "qemu-system-x86_64: warning: KVM lacks a feature\n",
+            "WARN there is no space KVM internal error\n",
+            "[    1.5] RAX: 0000000000000000\n",
+            &format!("{long}KVM internal error. Suberror: 1\n"),
+        ] {
+            assert!(!shows_kvm_error(text), "{text}");
         }
     }
 }
