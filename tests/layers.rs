@@ -28,7 +28,9 @@ fn files_with(folder: &str, words: &[&str]) -> Vec<PathBuf> {
 
 #[test]
 fn the_replicas_fields_are_open_to_at_most_15_files() {
-    let files = files_with("protocol/src", &["impl Replica {"]);
+    let mut files = files_with("protocol/src", &["impl Replica {"]);
+    // The invariants only read the fields, and only for tests.
+    files.retain(|file| !file.ends_with("invariants.rs"));
     assert!((1..=15).contains(&files.len()), "give new state a type of its own: {files:#?}");
 }
 
@@ -88,4 +90,48 @@ fn the_guest_does_not_reach_legacy_through_its_public_path() {
 fn only_one_type_tells_the_tools_which_key_files_a_cluster_has() {
     let files = files_with("tools", &[".keys_expire()", ".dials_with_tickets()"]);
     assert_eq!(files.len(), 1, "use `KeyScheme`: {files:#?}");
+}
+
+/// The folders with the code of programs and libraries.
+const PRODUCTION: [&str; 14] = [
+    "bench",
+    "client",
+    "coordination",
+    "examples",
+    "guard",
+    "guest-replica",
+    "host-agent",
+    "protocol",
+    "python/src",
+    "relay",
+    "shared-registers",
+    "src",
+    "tools",
+    "vm",
+];
+
+/// All correct guests have the same state, so an invariant that fails would stop them all at once.
+#[test]
+fn only_tests_check_invariants() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut mentions = Vec::new();
+    for (path, code) in PRODUCTION.iter().flat_map(|folder| sources(&root.join(folder))) {
+        let path = path.strip_prefix(root).unwrap();
+        let parts = path.with_extension("");
+        if parts.iter().any(|part| part == "tests" || part == "invariants") {
+            continue;
+        }
+        let lines = code.lines().map(str::trim).filter(|line| *line != "mod invariants;");
+        let lines = lines.filter(|line| line.contains("invariants"));
+        mentions.extend(lines.map(|line| format!("{}: {line}", path.display())));
+    }
+    // The trait's method and its implementations, which only pass a call on.
+    let allowed = [
+        "coordination/src/service.rs: fn check_invariants(&self) {",
+        "coordination/src/service.rs: invariants::check(self);",
+        "guest-replica/src/crashes/noting.rs: fn check_invariants(&self) {",
+        "guest-replica/src/crashes/noting.rs: self.inner.check_invariants();",
+        "protocol/src/application.rs: fn check_invariants(&self) {}",
+    ];
+    assert_eq!(mentions, allowed);
 }

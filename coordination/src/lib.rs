@@ -87,3 +87,7 @@ pub const NAME: &str = "coordination";
 pub const DEFAULT_SPACE: &str = "default";
 /// The space that a new cluster has for the etcd API. One client may fill all of it.
 pub const ETCD_SPACE: &str = "etcd";
+
+#[cfg(test)]
+#[path = "../../tests/support/corruption.rs"]
+mod corruption;

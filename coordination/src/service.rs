@@ -24,6 +24,7 @@
 //! | `moving` | who decides whether a space's data has moved from etcd, or back |
 //! | `protection`, `converting` | encrypted spaces, and how a space gets a new key |
 //! | `copying`, `switching` | how it gets one while programs run |
+//! | `invariants` | what always holds, for tests |
 
 mod budget;
 mod canary;
@@ -43,6 +44,7 @@ mod footprint;
 mod history;
 mod importing;
 mod interest;
+mod invariants;
 mod items;
 mod lanes;
 mod large;
@@ -447,6 +449,10 @@ impl Application for Service {
 
     fn order_is_public(&self) -> bool {
         false
+    }
+
+    fn check_invariants(&self) {
+        invariants::check(self);
     }
 
     fn snapshot(&mut self) -> Vec<Bytes> {

@@ -9,6 +9,7 @@
 mod ahead;
 mod confirmation;
 mod histories;
+mod invariants;
 mod keys;
 mod lengths;
 mod marking;

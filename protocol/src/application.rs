@@ -275,6 +275,11 @@ pub trait Application: Send {
     fn order_is_public(&self) -> bool {
         true
     }
+
+    /// Panics if the state breaks one of its invariants. Only tests, the simulator and the fuzzers
+    /// call this. All servers have the same state, so in production it would stop them all at once.
+    #[doc(hidden)]
+    fn check_invariants(&self) {}
 }
 
 /// [`Application::restore`] for a stateless application.

@@ -579,6 +579,18 @@ pub const fn broken(_: Canary) -> bool {
     false
 }
 
+/// Whether any rule of a host or a guest is broken now, in this thread.
+#[doc(hidden)]
+pub fn is_any_broken() -> bool {
+    #[cfg(feature = "canaries")]
+    return armed::is_set()
+        || GUEST_BROKEN.get().is_some()
+        || host::BROKEN.get().is_some()
+        || host::HOST_BROKEN.get().is_some();
+    #[cfg(not(feature = "canaries"))]
+    false
+}
+
 #[cfg(feature = "canaries")]
 pub use armed::{broken, with};
 
@@ -595,6 +607,10 @@ mod armed {
     /// Whether `canary` is the rule that is broken now, in this thread.
     pub fn broken(canary: Canary) -> bool {
         BROKEN.get() == Some(canary)
+    }
+
+    pub(super) fn is_set() -> bool {
+        BROKEN.get().is_some()
     }
 
     /// Returns the rule that was broken before.

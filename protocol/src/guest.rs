@@ -67,6 +67,7 @@ mod claims;
 mod events;
 mod frames;
 mod held;
+mod invariants;
 mod polls;
 pub mod port;
 mod pulse;

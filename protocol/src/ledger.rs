@@ -5,6 +5,7 @@
 //! the same on all replicas.
 
 mod entry;
+mod invariants;
 mod lanes;
 mod parts;
 

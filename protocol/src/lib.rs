@@ -114,3 +114,7 @@ pub mod tickets;
 pub mod trace;
 #[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod transfer;
+
+#[cfg(test)]
+#[path = "../../tests/support/corruption.rs"]
+mod corruption;

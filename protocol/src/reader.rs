@@ -11,6 +11,7 @@
 //! (section 6).
 
 mod echoes;
+mod invariants;
 mod marked;
 mod start;
 mod term;

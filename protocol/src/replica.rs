@@ -31,6 +31,7 @@
 //! | `work_excuse` | excuses the time of heavy requests | P3 |
 //! | `repair` | beats, checks the state, and ends a term to mend something | U1 to U8, U16 to U18 |
 //! | `queues` | reports the sizes of collections | |
+//! | `invariants` | lists what always holds, for tests | |
 
 mod answers;
 mod checkpoints;
@@ -38,6 +39,7 @@ mod clients;
 mod frames;
 mod heavy;
 mod intake;
+mod invariants;
 mod lag;
 mod lanes;
 mod marks;

@@ -5,6 +5,8 @@
 //! A *mass deletion* is one record for many changes. The entries that it took from the space's
 //! index are sorted by key, so they serve as its list of changes and as its index.
 
+mod invariants;
+
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Excluded, Included};

@@ -1,5 +1,7 @@
 //! Leases: their table, the requests about them, and what happens when one ends.
 
+mod invariants;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included};
 

@@ -164,6 +164,10 @@ impl<W: WordsMut + Send> Application for Noting<W> {
         self.place.noted(Call::Gauges, NOBODY, || self.inner.gauges())
     }
 
+    fn check_invariants(&self) {
+        self.inner.check_invariants();
+    }
+
     fn order_is_public(&self) -> bool {
         self.place.noted(Call::OrderIsPublic, NOBODY, || self.inner.order_is_public())
     }

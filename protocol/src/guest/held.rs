@@ -8,6 +8,8 @@
 //! `f + 1` committing votes and their causal past, or one marked vote (Y7). Each answer thus
 //! vouches for its server's disk, and a client needs only `f + 1` equal answers.
 
+mod invariants;
+
 use std::collections::{BTreeSet, VecDeque};
 
 use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, ServerId, Term};

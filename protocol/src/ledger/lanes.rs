@@ -35,7 +35,7 @@ pub(super) struct Lanes {
     /// By session.
     pub(super) open: BTreeMap<u64, Lane>,
     /// The highest sessions that are over. All are above `floor`.
-    ended: BTreeSet<u64>,
+    pub(super) ended: BTreeSet<u64>,
     /// A session up to this one is over, unless it is open.
     pub(super) floor: u64,
     /// Bytes of the large replies of all open lanes.

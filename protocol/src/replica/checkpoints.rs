@@ -8,6 +8,7 @@
 //! is added later, when the term's own votes commit the batch. Terms that begin at the same batch
 //! share the content.
 
+mod invariants;
 mod pins;
 mod renewal;
 

@@ -4,6 +4,8 @@
 //! notice discards the dropped frame and all later ones (R1). That is safe, because they can be
 //! rebuilt from the pool and the streams (P6).
 
+mod invariants;
+
 use std::collections::VecDeque;
 
 use crate::canary::{Canary, broken};
