@@ -46,6 +46,7 @@ impl Server {
         let chunks = self.service.snapshot();
         self.service = Service::with_sizes(self.sizes);
         self.service.restore(&chunks).unwrap();
+        self.service.check_invariants();
     }
 
     pub(crate) fn execute(&mut self, client: u32, payload: &[u8]) -> Reply {
@@ -66,7 +67,17 @@ impl Server {
         self.order += 1;
         let id = OrderId { client: ClientId(client), ..OrderId::default() };
         let message = Delivered { order: OrderNumber(self.order), id, time: Micros(0), payload };
-        self.service.execute(&message)
+        let reply = self.service.execute(&message);
+        self.check_if_due();
+        reply
+    }
+
+    /// A check goes through the whole state, which can be large with the real limits.
+    fn check_if_due(&self) {
+        let is_small = self.sizes.history_changes < HISTORY_CHANGES;
+        if self.order.is_power_of_two() || is_small && self.order.is_multiple_of(8) {
+            self.service.check_invariants();
+        }
     }
 
     /// Also checks that a query, unless it is declined, gives what ordering does.

@@ -14,6 +14,7 @@ use coordination::{
 use protocol::application::{Application, ClientId, Delivered, Micros, OrderId, OrderNumber};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use testing::invariants::CheckSchedule;
 
 use crate::{Options, Report};
 use patterns::{Clients, LEASE, Step};
@@ -31,6 +32,7 @@ struct World {
     order: u64,
     rng: ChaCha8Rng,
     refusals: u64,
+    checks: CheckSchedule,
 }
 
 fn require(holds: bool, why: impl FnOnce() -> String) -> Result<(), String> {
@@ -59,6 +61,9 @@ impl World {
                 service.level_info(),
             )
         });
+        if self.checks.is_due() {
+            self.steady.check_invariants();
+        }
         require(now == twins.1, || format!("{now:?} is {:?} after a restore", twins.1))?;
         require(reply == twins.0, || "the twin's reply differs".into())?;
         // After a change of the capacity, the footprint falls in steps.
@@ -145,7 +150,8 @@ pub fn run(seed: u64, _: &Options) -> Report {
         let mut both = [SIZES; 2].map(Service::with_sizes);
         both.iter_mut().filter(|_| is_large).for_each(Service::raise_limits);
         let [steady, twin] = both;
-        let mut world = World { steady, twin, order: 0, rng, refusals: 0 };
+        let checks = CheckSchedule::default();
+        let mut world = World { steady, twin, order: 0, rng, refusals: 0, checks };
         let result = world.write_ten_times(capacity).and_then(|()| world.empty());
         let World { order, steady, refusals, .. } = world;
         let failure = result.err().map(|why| format!("capacity: {why} (at request {order})"));

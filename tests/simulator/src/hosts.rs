@@ -22,6 +22,7 @@ use shared_registers::layout::read;
 use shared_registers::limits::{AHEAD_FROM_US, LINK_SEND_BYTES, MAX_FRAMES_PER_TURN};
 use shared_registers::record::Record;
 use shared_registers::words::{Words, WordsMut};
+use testing::invariants::CheckSchedule;
 use testing::memory::Memory;
 
 use crate::cluster;
@@ -140,6 +141,7 @@ impl Sim {
             exposed = process.registers().exposed_all().into_vec();
         }
         server.host = Some(process);
+        server.host_checks = CheckSchedule::default();
         (server.attended, server.was_marked) = (false, true);
         server.host_epoch += 1;
         (server.dies_after, server.tick, server.crashed_with_all) = (None, None, false);
@@ -382,6 +384,7 @@ impl Sim {
             }
         }
         self.check_no_difference(host);
+        self.check_host_if_due(host);
         let queues = self.servers[host.index()].host.as_ref().map(Host::queues);
         queues.into_iter().flatten().for_each(|queue| self.measure(host, queue));
         if !self.servers[host.index()].recovering {
@@ -442,6 +445,15 @@ impl Sim {
     }
 
     /// Does what the agent does after a step: sends frames, rings the doorbell and sleeps.
+    fn check_host_if_due(&mut self, host: ServerId) {
+        let server = &mut self.servers[host.index()];
+        if let Some(process) = &server.host
+            && server.host_checks.is_due()
+        {
+            process.check_invariants();
+        }
+    }
+
     fn after_host_step(&mut self, host: ServerId) {
         self.send_ahead(host);
         for peer in ServerId::all(self.plan.n).filter(|peer| *peer != host) {

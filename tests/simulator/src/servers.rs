@@ -25,6 +25,7 @@ use crate::history::{Event as Happened, HighWaterMarks};
 use crate::plan::Plan;
 use crate::recovery::Loss;
 use crate::service::faults::RawClock;
+use testing::invariants::CheckSchedule;
 use testing::memory::{FaultyWords, Memory};
 
 /// Where virtual time begins for wall clocks: some day of 2023.
@@ -42,6 +43,8 @@ pub(crate) struct Server {
     pub(crate) host: Option<Host<Memory, Memory>>,
     /// The host agent's epoch, which increases with each start and crash.
     pub(crate) host_epoch: u64,
+    /// When to check the invariants of the present host process.
+    pub(crate) host_checks: CheckSchedule,
     pub(crate) host_clock: Clock,
     pub(crate) raw_clock: RawClock,
     /// The maximum lengths of the host's queues, across restarts.
@@ -137,6 +140,7 @@ impl Server {
             write: memory(geometry.write_file_bytes(), plan),
             host: None,
             host_epoch: 0,
+            host_checks: CheckSchedule::default(),
             host_clock,
             raw_clock: RawClock::new(host_clock),
             longest: HighWaterMarks::default(),

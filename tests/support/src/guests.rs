@@ -24,6 +24,7 @@ use shared_registers::record::{Body, Record};
 
 use crate::bodies::encoded;
 use crate::hosts::{Hosts, Shape, id};
+use crate::invariants::CheckSchedule;
 use crate::keys::{CLUSTER, publics};
 use crate::memory::{FaultyWords, Memory};
 
@@ -89,6 +90,7 @@ struct GuestSlot {
     storing: VecDeque<Arc<Snapshot>>,
     /// The snapshots on its disk.
     stored: Vec<Arc<Snapshot>>,
+    checks: CheckSchedule,
 }
 
 /// Guests and their hosts.
@@ -381,14 +383,22 @@ impl Guests {
         work: impl FnOnce(&mut Port<'_, 'static, Memory, Memory>, &mut Collector) -> bool,
     ) -> bool {
         let (now, mut driver, mut out) = (self.now(), Collector::default(), Vec::new());
-        let Some(guest) = &mut self.slots[i].guest else { return false };
+        let GuestSlot { guest: Some(guest), checks, .. } = &mut self.slots[i] else { return false };
         driver.execution_time = self.execution_time;
         driver.delivered = guest.replica().map(Replica::last_delivered).unwrap_or_default();
         let more = work(&mut Port::new(now, guest, self.hosts.guest(i), &mut out), &mut driver);
         assert!(out.is_empty(), "actions are left after the turn: {out:?}");
+        if checks.is_due() {
+            guest.check_invariants();
+        }
         self.answers.extend(driver.answers.into_iter().map(|(to, answer)| (to, id(i), answer)));
         self.named_answers.extend(driver.named_answers.into_iter().map(|named| (id(i), named)));
         self.apply_actions(i, driver.actions) || driver.used_registers || more
+    }
+
+    /// Stops checking the invariants of a server's guests, for a test that damages their state.
+    pub fn stop_checking(&mut self, i: usize) {
+        self.slots[i].checks = CheckSchedule::NEVER;
     }
 
     /// Time passes, a millisecond at a time.

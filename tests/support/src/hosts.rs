@@ -17,6 +17,7 @@ use shared_registers::limits::RegisterLimits;
 use shared_registers::record::Record;
 use shared_registers::words::{Words, WordsMut};
 
+use crate::invariants::CheckSchedule;
 use crate::keys::{CLUSTER, host_keys};
 use crate::memory::{FaultyWords, MakeWords, Memory};
 
@@ -129,6 +130,8 @@ pub struct Hosts {
     pub synced: Vec<Vec<u64>>,
     /// The host whose background syncs do not happen by themselves.
     pub slow_disk: Option<usize>,
+    /// By host.
+    checks: Vec<CheckSchedule>,
 }
 
 impl Hosts {
@@ -141,7 +144,8 @@ impl Hosts {
         };
         let (servers, links, synced) =
             (Vec::new(), BTreeSet::new(), vec![vec![0; shape.n]; shape.n]);
-        let mut this = Hosts { shape, now, servers, links, synced, slow_disk: None };
+        let checks = vec![CheckSchedule::default(); shape.n];
+        let mut this = Hosts { shape, now, servers, links, synced, slow_disk: None, checks };
         this.servers = (0..shape.n).map(|i| this.server(i)).collect();
         this
     }
@@ -306,7 +310,20 @@ impl Hosts {
         let looks =
             |host: &mut TestHost| host.step(now, Input::Guest).expect("only peers' frames fail");
         let turn = looks(self.host(i));
-        if self.sync(i) { looks(self.host(i)) } else { turn }
+        let turn = if self.sync(i) { looks(self.host(i)) } else { turn };
+        self.check_if_due(i);
+        turn
+    }
+
+    /// Checks a host's invariants now and then. A killed host runs on without its stores, which no
+    /// real process does.
+    fn check_if_due(&mut self, i: usize) {
+        if let Server { host: Some(host), read, .. } = &self.servers[i]
+            && !read.is_killed()
+            && self.checks[i].is_due()
+        {
+            host.check_invariants();
+        }
     }
 
     /// Completes the background sync that a host asks for. Returns whether it asked for one.
@@ -426,6 +443,7 @@ impl Hosts {
         if let Some(host) = &mut self.servers[i].host {
             host.step(now, input).expect("nothing came from a peer");
         }
+        self.check_if_due(i);
     }
 
     /// Time passes. Where an exchange's period ends, every host ticks.

@@ -8,6 +8,7 @@
 //! | [`memory`] | register files with simulated crashes and power failures |
 //! | [`hosts`] | hosts and their links; the test plays the guests |
 //! | [`guests`] | hosts with real guests |
+//! | [`invariants`] | when hosts and guests are checked |
 //! | [`streams`] | random streams of guests that sometimes break the rules |
 //! | [`mailboxes`] | an application with a lease clock and news |
 //! | `processes` | clusters of real processes (optional feature) |
@@ -18,6 +19,7 @@ pub mod bodies;
 pub mod first_records;
 pub mod guests;
 pub mod hosts;
+pub mod invariants;
 pub mod keys;
 pub mod mailboxes;
 pub mod memory;

@@ -11,6 +11,7 @@ use shared_registers::record::{Accept, Body, Change, Propose, Reason, Record, St
 use crate::bodies::encoded;
 use crate::guests::{self, roomy};
 use crate::hosts::Shape;
+use crate::invariants::CheckSchedule;
 use crate::keys::CLUSTER;
 
 const CLIENTS: u32 = 3;
@@ -61,6 +62,7 @@ struct Writers {
     /// How often guests break rules: once in this many records.
     mischief: usize,
     patience: usize,
+    checks: CheckSchedule,
 }
 
 /// The streams of `2f + 1` guests, with about `records` records in all.
@@ -70,7 +72,8 @@ pub fn random_streams(f: usize, seed: u64, records: usize) -> Vec<Vec<Vec<u8>>> 
     let (mischief, patience) = (4 + random.below(30), 4 + random.below(60));
     let guests = (0..n).map(|_| Replica::new(config(n), application())).collect();
     let (streams, last) = (vec![Vec::new(); n], [(1, 0); CLIENTS as usize]);
-    Writers { n, random, streams, guests, last, mischief, patience }.run(records)
+    let checks = CheckSchedule::default();
+    Writers { n, random, streams, guests, last, mischief, patience, checks }.run(records)
 }
 
 impl Writers {
@@ -96,6 +99,9 @@ impl Writers {
             return false;
         }
         self.guests[i].step(Micros(0), Input::Record(record), &mut Vec::new());
+        if self.checks.is_due() {
+            self.guests[i].check_invariants();
+        }
         true
     }
 

@@ -62,6 +62,7 @@ pub(crate) fn run(mut bytes: &[u8]) {
                 || Reply::decode_with_copy(&reply).is_ok()
                 || Reply::decode_with_protection(&reply).is_ok();
             assert!(decodes, "clients can decode every reply");
+            service.check_invariants();
             (queried, reply, previews(service, order), service.snapshot(), service.level_info())
         });
         assert_eq!(first, second);

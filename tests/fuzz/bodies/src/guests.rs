@@ -260,10 +260,8 @@ impl World {
         for i in self.guests.live() {
             let guest = self.guests.guest(i);
             assert!(guest.frames_waiting() <= MAX_FRAMES, "frames pile up");
+            guest.check_invariants();
             let Some(replica) = guest.replica() else { continue };
-            for queue in replica.queues() {
-                assert!(queue.length <= queue.bound, "{queue:?}");
-            }
             assert!(self.delivered[i] <= replica.last_delivered());
             self.delivered[i] = replica.last_delivered();
         }

@@ -292,6 +292,7 @@ impl World {
     }
 
     fn check(&mut self) {
+        self.host().check_invariants();
         let Server { host, guest, .. } = &mut self.server;
         let host = host.as_ref().expect("it is gone only while it starts again");
         let registers = host.registers();

@@ -6,6 +6,7 @@ use coordination::{QueryReply, Reply, Request, Service, Settings, Sizes, Who};
 use protocol::application::{
     Application, ClientId, Delivered, Micros, OrderId, OrderNumber, Query,
 };
+use testing::invariants::CheckSchedule;
 
 use super::dice::{Dice, ENTRY_BYTES};
 use super::{Checked, MARKER, require, same};
@@ -24,6 +25,7 @@ pub(super) struct Servers {
     twin: Service,
     pub(super) order: u64,
     dice: Dice,
+    checks: CheckSchedule,
     /// Whether no client has sent a value without a key.
     pub(super) is_blind: bool,
 }
@@ -39,7 +41,8 @@ impl Servers {
             service.raise_level(LEVEL, CAPACITY).expect("this level is known");
             service
         });
-        let mut servers = Servers { steady, twin, order: 0, dice: dice.fork(), is_blind: true };
+        let (dice, checks) = (dice.fork(), CheckSchedule::default());
+        let mut servers = Servers { steady, twin, order: 0, dice, checks, is_blind: true };
         let settings = Settings { creators: Who::NOBODY, max_entry_bytes: ENTRY_BYTES as u64 };
         servers.ask(0, &Request::Settings(Some(settings)).encode())?;
         Ok(servers)
@@ -74,6 +77,9 @@ impl Servers {
         let [own, twins] = [&mut self.steady, &mut self.twin].map(|service| {
             (service.execute(&message), service.news_preview(id.client), service.level_info())
         });
+        if self.checks.is_due() {
+            self.steady.check_invariants();
+        }
         same("the twin's reply", &twins, &own).map(|()| own.0)
     }
 

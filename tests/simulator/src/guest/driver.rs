@@ -18,6 +18,7 @@ use protocol::routes::Routes;
 use protocol::tickets::{Question, Questions};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, Seq, ServerId, Term};
+use testing::invariants::CheckSchedule;
 use testing::memory::{FaultyWords, Memory};
 
 use super::byzantine::Byzantine;
@@ -46,6 +47,7 @@ pub struct Guest {
     questions: Questions,
     /// P6: a term of this server that another had left before this guest began to act.
     deserted: Option<Term>,
+    checks: CheckSchedule,
 }
 
 impl Guest {
@@ -91,6 +93,7 @@ impl Guest {
             actions: Vec::new(),
             questions: Questions::default(),
             deserted: None,
+            checks: CheckSchedule::default(),
         }
     }
 
@@ -310,6 +313,9 @@ impl Guest {
         assert_eq!(core.replica().and_then(Replica::state_fault), None, "of a correct guest");
         let reports = core.replica().is_some_and(Replica::snapshots_differ);
         assert!(!reports, "J9: a correct guest reports that the snapshots differ");
+        if self.checks.is_due() {
+            core.check_invariants();
+        }
         self.io.report_notes(core);
         let wanted = core.wanted();
         registers.doze(wanted);

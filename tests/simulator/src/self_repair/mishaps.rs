@@ -245,6 +245,7 @@ fn damaged_memory(world: &mut World) -> Checked {
     world.run_for(70)?;
     #[cfg(feature = "canaries")]
     {
+        world.guests.stop_checking(0);
         world.guests.guest_mut(0).damage_memory();
         world.await_replacement(61, 0, Cause::StateDiffers)?;
     }
