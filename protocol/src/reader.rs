@@ -38,6 +38,7 @@
 //! module `start` starts a reader from a checkpoint, and prunes a running reader to one.
 
 mod echoes;
+mod invariants;
 mod marked;
 mod start;
 mod term;

@@ -18,6 +18,7 @@
 //! delivered. The reader's `Start` is added later, when the term's own votes commit the batch.
 //! Terms that begin at the same batch share the content.
 
+mod invariants;
 mod pins;
 mod renewal;
 

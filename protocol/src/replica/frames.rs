@@ -10,6 +10,8 @@
 //! (R1). The replica then forgets them. That is safe, because it can rebuild them from the pool of
 //! requests and the streams (P6).
 
+mod invariants;
+
 use std::collections::VecDeque;
 
 use crate::canary::{Canary, broken};
