@@ -5,6 +5,8 @@
 //! server) compare snapshots or one of them restarts. [`check`] finds such faults by differential
 //! testing: one instance keeps running, as a healthy guest does, and the other restarts before
 //! every request. Both must give the same replies and snapshots at every step.
+//!
+//! `docs/internals/protocol` has the rules that labels such as J10 name, and a glossary.
 
 mod damage;
 

@@ -8,6 +8,8 @@
 //! counted. Servers recognize a repeated request by its session and count. By default a client
 //! starts a new session, which ends the earlier ones of its key. It can instead share the key
 //! ([`ClientConfig::in_lane`]), or continue an earlier session ([`ClientConfig::resume`]).
+//!
+//! `docs/internals/protocol` has the rules that labels such as P7 name, and a glossary.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -253,6 +255,7 @@ impl ClientConfig {
                 self.client
             )));
         }
+        // No client is ever given these: 0 stands for no session, and none could follow the last.
         if session == 0 || session == u64::MAX || !(1..=MAX_COUNT).contains(&count) {
             return Err(ConfigError(format!(
                 "invalid request id {session}.{count}; use the id that the earlier run reported"

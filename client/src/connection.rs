@@ -12,6 +12,8 @@
 //!
 //! One task owns and polls all connections, so one wake-up handles input from several servers. That
 //! task also runs the timers: see [`Connection::next_deadline`].
+//!
+//! `docs/internals/protocol` has the rules that labels such as Z7 name, and a glossary.
 
 mod attempt;
 mod wire;

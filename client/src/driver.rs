@@ -17,6 +17,8 @@
 //! * No frame is used after its connection's key has expired, because the key may be stolen (E3).
 //! * No server can starve the others. Each pass reads a bounded amount from each server, and
 //!   reading pauses for a server that sends too many useless frames.
+//!
+//! `docs/internals/protocol` has the rules that labels such as E3 name, and a glossary.
 
 mod following;
 mod lane;

@@ -4,6 +4,8 @@
 //! operator signs a *plan*, which lists the next generation's servers and their public keys. Each
 //! party derives its new keys (G1) and its new `cluster.toml` from that plan. So no secret of a
 //! host has to travel, and a client can follow the cluster with the key file that it has (G8).
+//!
+//! `docs/internals/protocol` has the rules that labels such as G1 name, and a glossary.
 
 mod keys;
 mod settings;

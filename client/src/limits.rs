@@ -4,6 +4,8 @@
 //! A faulty server may flood the client, stop reading, or vanish, and the application may be slow
 //! or drop its calls. None of that may grow the client's memory without a bound, or keep the client
 //! from hearing the correct servers.
+//!
+//! `docs/internals/protocol` has the rules that labels such as M6 name, and a glossary.
 
 use std::time::Duration;
 

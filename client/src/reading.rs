@@ -4,6 +4,8 @@
 //! from its present state, and the background task compares the answers (Q1, Q3). A query can fail,
 //! for example if a server lags or lies. [`Client::read`] then orders the read, so that its result
 //! is always linearizable. [`Client::query`] leaves that step to its caller.
+//!
+//! `docs/internals/protocol` has the rules that labels such as Q3 name, and a glossary.
 
 use protocol::queries::Freshness;
 use shared_registers::ids::{OrderId, OrderNumber};

@@ -7,6 +7,8 @@
 //! A guest needs its trusted *host* to authenticate. While the host is down or stalled, the guest
 //! can only send a notice that anybody could forge. A status has the counter `unverified` if and
 //! only if it was made from such a notice.
+//!
+//! `docs/internals/protocol` has the rules that labels such as E3 name, and a glossary.
 
 use std::future::poll_fn;
 use std::task::Poll;

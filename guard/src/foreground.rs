@@ -8,6 +8,8 @@
 //!
 //! A cluster changes its members or its program by moving to a new *generation* of files. The guard
 //! keeps its processes stopped during that switch, and then reads the configuration anew.
+//!
+//! `docs/internals/protocol` has the rules that labels such as G5 name, and a glossary.
 
 use std::ffi::OsString;
 use std::os::fd::{AsFd, OwnedFd};

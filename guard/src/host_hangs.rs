@@ -3,6 +3,8 @@
 //! A restart cures an agent that is stuck, but not one that waits for a slow disk: its successor
 //! would wait for the same disk. So the guard watches a number that a running agent keeps changing
 //! in a shared file, and asks `/proc` why the agent is quiet before it calls the silence a hang.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U6 name, and a glossary.
 
 use std::fs;
 use std::time::Duration;

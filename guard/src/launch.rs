@@ -6,6 +6,8 @@
 //! command runs. Code between `fork` and `exec` would be unsafe, so the guard starts its own
 //! program as `guarded --guard PID [--tie TIE] -- COMMAND`. That process ties itself to the guard,
 //! and then becomes the command. If it cannot tie itself, the command never runs.
+//!
+//! `docs/internals/protocol` has the rules that labels such as W1 name, and a glossary.
 
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;

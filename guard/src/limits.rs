@@ -4,6 +4,8 @@
 //! it, and replaces it when it hangs and in its server's *turn* of a schedule. Whatever a guest can
 //! make its host spend needs a bound, and each bound must leave room for a correct guest: all
 //! guests do the same work, so a bound that is too tight would stop them all at once.
+//!
+//! `docs/internals/protocol` has the rules that labels such as E3 name, and a glossary.
 
 use std::time::Duration;
 

@@ -19,6 +19,8 @@
 //! | `program` | finds QEMU, and asks what it can do |
 //! | `qemu` | QEMU's command line |
 //! | `jail`, `filter` | confine QEMU with Landlock and seccomp |
+//!
+//! `docs/internals/protocol` has the rules that labels such as X11 name, and a glossary.
 
 mod filter;
 pub(crate) mod jail;

@@ -8,6 +8,8 @@
 //! An attacker may control the guest, so the notice in a status is only as true as that guest.
 //! Guard and guest may be of different releases, so the order of the words and the numbers of the
 //! causes must stay.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U18 name, and a glossary.
 
 use shared_registers::layout::write::GUARD_NOTICE_WORDS;
 

@@ -7,6 +7,8 @@
 //!
 //! The guest can write anything into that file. So the wait word may only decide whether the guest
 //! hangs, or explain an exit, and never delays a scheduled replacement.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U7 name, and a glossary.
 
 use std::time::{Duration, Instant, UNIX_EPOCH};
 

@@ -7,6 +7,8 @@
 //!
 //! The *read file* and the *write file* are the memory that a guest shares with its host, and the
 //! *doorbell* is the socket on which the two wake each other.
+//!
+//! `docs/internals/protocol` has the rules that labels such as W4 name, and a glossary.
 
 use std::fs::{File, OpenOptions};
 use std::io;

@@ -7,6 +7,8 @@
 //! Either file may be missing, replaced or cut short at any time, and a guard that runs as root
 //! uses paths that another user owns. None of that may crash or block the guard, or make it write
 //! to another file. So failures are not errors here: the next poll tries again.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U5 name, and a glossary.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};

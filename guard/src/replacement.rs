@@ -14,10 +14,13 @@
 //! [`Replacement::step`] does no I/O and reads no clock, so the simulator runs it too.
 //! `broken(Canary::..)` is false in production. The simulator uses it to break one rule, and checks
 //! that a test notices.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U6 name, and a glossary.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use protocol::canary::{Canary, broken};
 use shared_registers::ids::ServerId;
 use shared_registers::layout::Geometry;

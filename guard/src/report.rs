@@ -5,6 +5,8 @@
 //! writes the wall into the file `DIR/run/wall-I`, and locks that file for as long as it runs. The
 //! kernel drops the lock when the guard dies, so the text counts only while the file is locked. The
 //! lock also keeps a second guard from running the same server.
+//!
+//! `docs/internals/protocol` has the rules that labels such as J6 name, and a glossary.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, Read};

@@ -16,6 +16,8 @@
 //! | `filter`, `lock` | the guest, before it serves | shuts the guest in |
 //! | `broker` | the guard | answers the guest's requests, and copies its log |
 //! | `sizes` | the guard | chooses the limits on memory and disk |
+//!
+//! `docs/internals/protocol` has the rules that labels such as W6 name, and a glossary.
 
 mod broker;
 mod filter;

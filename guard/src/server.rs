@@ -8,6 +8,8 @@
 //! `difato guard` has a [`Server`] without a host agent, `difato server run` a whole one, and
 //! `difato cluster up` one for each id. Use it on the main thread, because a child ends with the
 //! *thread* that started it.
+//!
+//! `docs/internals/protocol` has the rules that labels such as W5 name, and a glossary.
 
 use std::time::Duration;
 

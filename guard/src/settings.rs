@@ -5,6 +5,8 @@
 //! A flag comes before the file, and the file before the default. A file that names no wall means
 //! no wall. So a lost line could silently expose the host, and [`Settings::keep_wall`] refuses to
 //! start a server that has had a wall and now names none (W8).
+//!
+//! `docs/internals/protocol` has the rules that labels such as W8 name, and a glossary.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;

@@ -7,9 +7,12 @@
 //! The timer runs only after a process has changed its word once, which spares programs of releases
 //! that have no such word. `broken(Canary::..)` is false in production. The simulator uses it to
 //! break one rule, and checks that a test notices.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U6 name, and a glossary.
 
 use std::time::Duration;
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use protocol::canary::{Canary, broken};
 use protocol::limits::WAIT_OFF;
 

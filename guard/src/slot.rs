@@ -4,6 +4,8 @@
 //! A server has one slot for its trusted *host agent*, and one for its *guest*, which an attacker
 //! may control. A slot never holds two processes: a start first kills the last one. Restarts use
 //! exponential backoff, so a process that keeps crashing cannot keep the host busy.
+//!
+//! `docs/internals/protocol` has the rules that labels such as X1 name, and a glossary.
 
 use std::fmt;
 use std::process::ExitStatus;

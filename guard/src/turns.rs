@@ -5,6 +5,8 @@
 //! period is therefore divided into `n` *turns* by the wall clock, and turn `t` belongs to server
 //! `t mod n`. The first half of a turn is for the replacement, and the second half for the restart.
 //! Hosts exchange no messages for this. Their clocks must differ by less than half a turn.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U18 name, and a glossary.
 
 use std::time::Duration;
 
@@ -55,11 +57,11 @@ impl Turns {
         self.elapsed_in_turn(wall) + self.turn / 2
     }
 
-    /// For how long a record shows that its guest is active, when a turn is to be forced although
-    /// other guests are down (U18).
+    /// For how long a guest counts as active after its last record in the registers.
     ///
-    /// Turns are forced at their middle. This time is shorter than a turn, so it excludes the guest
-    /// that was ended at the middle of the last one.
+    /// A guard postpones a replacement while other guests are down, but in the end *forces* it, at
+    /// the middle of its turn (U18). It then asks which guests are active. The window is a quarter
+    /// shorter than a turn, so that it leaves out the guest that the last forced turn has ended.
     pub(crate) fn recent(&self) -> Duration {
         SILENCE.min(self.turn / 4 * 3)
     }

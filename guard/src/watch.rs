@@ -10,6 +10,8 @@
 //! is a vote like ACCEPT that carries its whole batch. Only a CHANGE can accuse the *sequencer*,
 //! the server that proposes during a *term*. The guest is *convicted* when `f + 1` servers accuse
 //! it, so the at most `f` faulty ones can never convict a correct guest.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U4 name, and a glossary.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

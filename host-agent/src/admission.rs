@@ -10,7 +10,10 @@
 //! A frame is untrusted. The host checks only what safety depends on: the frame's number (R3), its
 //! format, each request's MAC or signature, and the rule on CHANGE. The readers of a record decide
 //! whether it is valid in the protocol.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R1 name, and a glossary.
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use shared_registers::canary::{Canary, broken};
 use shared_registers::crypto::{ClusterId, DIGEST_BYTES, Digest};
 use shared_registers::host_side::{Counter, Frame};

@@ -14,6 +14,8 @@
 //! * Admit the guest's frames, give it tickets, and wake it if it waits for either.
 //! * Send the new records to the peers.
 //! * Read from the peers, and wake the guest if it waits for what arrived.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R10 name, and a glossary.
 
 mod doorbell;
 mod error;

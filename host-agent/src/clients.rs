@@ -11,6 +11,8 @@
 //! MAC of the rest | version u32 | length u32, table | length u32, notice |
 //!   per client: request key, public key (zeros if it is revoked)
 //! ```
+//!
+//! `docs/internals/protocol` has the rules that labels such as K2 name, and a glossary.
 
 use std::fs::{self, File};
 use std::io;

@@ -10,6 +10,8 @@
 //! has_compared u8 | found u8 | remembers u8 | allows_marks u8 | marks_votes u8 |
 //! n x fingerprint of the last counted record u64
 //! ```
+//!
+//! `docs/internals/protocol` has the rules that labels such as Y9 name, and a glossary.
 
 use shared_registers::codec::{Malformed, Put, Reader};
 use shared_registers::host_side::Fingerprint;

@@ -11,6 +11,8 @@
 //!
 //! A file is recovered in place, because the guest may have it mapped. It is neither emptied nor
 //! replaced.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R6 name, and a glossary.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io;

@@ -18,6 +18,8 @@
 //! The driver (the agent's event loop or a simulator) passes events to [`Host::step`]. It fetches
 //! each peer's outgoing frames from [`Host::next_frame`], one at a time, while the link has room.
 //! The registers are the only queue of records.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R3 name, and a glossary.
 
 mod ahead;
 mod confirmation;
@@ -29,6 +31,7 @@ mod marking;
 mod outdated;
 mod syncing;
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use shared_registers::canary::{Canary, HostCanary, broken};
 use shared_registers::codec::Malformed;
 use shared_registers::host_side::{

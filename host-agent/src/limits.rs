@@ -4,6 +4,8 @@
 //! The agent serves an untrusted guest and all other hosts (its peers) on one thread. So every
 //! collection, every loop over their input and every repeated log line needs a bound. Otherwise one
 //! sender could exhaust the memory, starve the others or flood the log.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R13 name, and a glossary.
 
 /// Bytes of guest frames that a host processes before it serves its peers again. The frame that
 /// crosses the limit is the last one.

@@ -8,6 +8,8 @@
 //! The host with the higher id dials. An accepted connection is a *stranger* until its handshake is
 //! complete. Strangers are limited in number and time. Nothing here blocks: a pending connection is
 //! a link whose socket is not yet writable.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R12 name, and a glossary.
 
 use std::collections::BTreeMap;
 use std::io;

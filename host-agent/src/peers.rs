@@ -39,7 +39,10 @@
 //!
 //! LENGTHS also carry everything that recovery needs (R6, see `recovery`). A connection begins with
 //! LENGTHS. If they come from an obsolete incarnation, its other frames are ignored.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R5 name, and a glossary.
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use shared_registers::canary::{Canary, broken};
 use shared_registers::codec::{Malformed, Put, Reader};
 use shared_registers::crypto::Digest;

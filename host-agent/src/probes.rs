@@ -5,6 +5,8 @@
 //! Only the host with the higher id dials, so a missing link says nothing about such a peer: it may
 //! be down, or its next dial may be seconds away. A TCP connection to the peer's port tells the two
 //! cases apart. The probe sends no byte and closes at once, which hosts of all releases ignore.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R13 name, and a glossary.
 
 use std::net::TcpStream;
 

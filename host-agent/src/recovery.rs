@@ -40,9 +40,12 @@
 //! Records from third hosts are accepted throughout, because the sender's answer counts them or
 //! will. Incarnations are even. An odd floor means that the host is retired and need not be waited
 //! for. It comes back as the next higher incarnation, like any recovering host.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R6 name, and a glossary.
 
 use std::collections::BTreeMap;
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::layout::is_retired;

@@ -5,6 +5,8 @@
 //! block in use must be reserved before the host serves, and belong to that file alone. A
 //! copy-on-write file needs new blocks for each write, so it is replaced by a copy with that
 //! feature off. The copy is synced before it takes the name, so a crash leaves one whole file.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R11 name, and a glossary.
 
 use std::fs::{self, File};
 use std::io::{self, Read};

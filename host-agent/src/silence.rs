@@ -4,6 +4,8 @@
 //! A host sends nothing while it syncs. With a fixed time-out, hosts with slow disks or links would
 //! never stay connected. So a peer is allowed twice its longest recent silence. The allowance is
 //! capped and expires, so that a dead peer is always noticed.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R8 name, and a glossary.
 
 use shared_registers::ids::Micros;
 

@@ -4,7 +4,10 @@
 //! Syncing afterwards is quicker, but a host that then loses power has to ask every peer where its
 //! log ends, and stays out until all have answered. So a host must sync first whenever a peer could
 //! not answer. A time-out detects such peers, and the mode lingers so that it does not flap.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R10 name, and a glossary.
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::Micros;
 

@@ -6,6 +6,8 @@
 //! These syncs do not run in the event loop, because a slow disk would then stall the host.
 //!
 //! At most one background sync runs at a time. It vouches only for what the host had when it began.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R6 name, and a glossary.
 
 use std::io;
 use std::path::{Path, PathBuf};

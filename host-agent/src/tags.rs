@@ -4,6 +4,8 @@
 //! torn records after a power failure, because clients choose the payloads and can make them fit.
 //! The file also says from which offset on records have tags. It must be on the disk before a
 //! record is appended, and no guest may read it.
+//!
+//! `docs/internals/protocol` has the rules that labels such as T2 name, and a glossary.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};

@@ -4,6 +4,8 @@
 //! through [`timed`], which marks it in the file's header, where the guest and the watchdog see it.
 //! As in a sequence lock, a thread's word is odd exactly while its sync runs, and new for each
 //! sync.
+//!
+//! `docs/internals/protocol` has the rules that labels such as Y1 name, and a glossary.
 
 use std::io;
 use std::sync::atomic::Ordering::{self, Relaxed};

@@ -59,6 +59,7 @@ use term::{LiveBatch, Opening};
 pub use term::{Mark, TermState};
 use writer::{ChangeAt, Writer};
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, GuestCanary, broken};
 use crate::generation::seal;
 use crate::limits::SHARED_PAYLOAD_BYTES;

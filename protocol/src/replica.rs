@@ -85,6 +85,7 @@ use shared_registers::record::{Accept, Body, Change, Reason, Record, Stamp, Vote
 use shared_registers::words::News;
 
 use crate::application::{Application, Footprint};
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, GuestCanary, broken};
 use crate::counters::ReplicaCounters;
 use crate::guest::Action;

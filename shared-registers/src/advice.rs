@@ -2,6 +2,8 @@
 //! place, so that the logs and the status never recommend different cures. The disks of all servers
 //! may fill together, so advice about a full disk must never suggest removing a server's files
 //! (R11).
+//!
+//! `docs/internals/protocol` has the rules that labels such as R11 name, and a glossary.
 
 use std::fs;
 

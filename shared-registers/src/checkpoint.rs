@@ -12,6 +12,7 @@
 
 use std::collections::VecDeque;
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::ids::ServerId;
 use crate::limits::CLAIMS_HELD;

@@ -26,6 +26,8 @@
 //! DIR/run/wall-0              its wall, while a guard runs the server
 //! DIR/logs/                   one file per process
 //! ```
+//!
+//! `docs/internals/protocol` has the rules that labels such as L1 name, and a glossary.
 
 mod key_file;
 pub mod marks;

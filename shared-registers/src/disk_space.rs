@@ -3,6 +3,8 @@
 //! A store into a mapped file raises SIGBUS if it needs a new block and none is free. Reserving the
 //! blocks in advance is not enough on btrfs, which writes every change to new blocks
 //! (copy-on-write). So the files must have copy-on-write switched off there.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R11 name, and a glossary.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};

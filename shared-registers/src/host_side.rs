@@ -14,6 +14,8 @@
 //! * A host that may have lost records admits nothing until it has *recovered*, that is, fetched
 //!   them from its peers. Otherwise it could put a second record at a used position, and a vote
 //!   could vanish (R6).
+//!
+//! `docs/internals/protocol` has the rules that labels such as R1 name, and a glossary.
 
 mod fingerprints;
 mod marking;
@@ -25,6 +27,7 @@ mod tickets;
 use std::cell::Cell;
 use std::sync::atomic::Ordering;
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, HostCanary, broken};
 use crate::ids::{Micros, Seq, ServerId};
 use crate::layout::{
@@ -173,7 +176,7 @@ pub struct HostRegisters<R: WordsMut, W: Words> {
     disk: bool,
     /// Whether the host *syncs first*: a record reaches the disk before any peer learns of it. The
     /// file then has the mark [`read::DURABLE`], and needs no recovery after a reboot (R10).
-    durable: bool,
+    syncs_first: bool,
     /// Whether *copies*, the records of other servers, count before their sync although the host
     /// syncs first. That needs a guest which holds back its replies until the sync (R9, R10).
     shows_copies: bool,
@@ -227,9 +230,9 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         geometry.check_read(&read)?;
         geometry.check_write(&write)?;
         let mut this = Self::empty(geometry, read, write, tags);
-        this.durable = this.header(read::DURABLE) == SET;
+        this.syncs_first = this.header(read::DURABLE) == SET;
         this.drops = this.read.load(read::DROPS, Ordering::Relaxed);
-        if this.durable && broken(Canary::R10EndsRecovery) {
+        if this.syncs_first && broken(Canary::R10EndsRecovery) {
             this.set_header(read::RECOVERING, 0);
         }
         if this.recovering() {
@@ -255,7 +258,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         for writer in ServerId::all(geometry.n) {
             this.scan(writer)?;
         }
-        if this.durable {
+        if this.syncs_first {
             this.expose_anew();
         }
         this.check_own_past()?;
@@ -290,7 +293,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         geometry.check_read(&read)?;
         geometry.check_write(&write)?;
         let mut this = Self::empty(geometry, read, write, tags);
-        this.durable = this.header(read::DURABLE) == SET;
+        this.syncs_first = this.header(read::DURABLE) == SET;
         this.begin_recovery();
         this.drops = this.read.load(read::DROPS, Ordering::Relaxed);
         for server in ServerId::all(geometry.n) {
@@ -328,7 +331,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
         if self.header(read::BOOT) != boot && !self.recovering() {
             self.set_header(read::UNCONFIRMED, SET);
-            if self.durable {
+            if self.syncs_first {
                 // The write file is never synced, so its frames may be torn.
                 self.skip_frames();
             }
@@ -367,8 +370,10 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     }
 
     /// Whether the last host that used the file kept up the CRCs, and the tags if they were on.
-    /// Release 0.2 keeps neither. It raises `SAYS_SYNCED` but not `CHECKS_KEPT`, which shows that
-    /// it has used the file.
+    ///
+    /// Every host raises `SAYS_SYNCED` when a guest connects, and a host that keeps the checks
+    /// copies it to `CHECKS_KEPT`. Release 0.2 keeps neither check and makes no copy, so a lower
+    /// copy shows that it has used the file. A copy of 0 was never written.
     fn kept_checks(&self) -> bool {
         self.header(read::CHECKS_KEPT) >= self.header(read::SAYS_SYNCED).max(1)
     }
@@ -448,7 +453,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             bell,
             copy: Vec::new(),
             disk: false,
-            durable: false,
+            syncs_first: false,
             shows_copies: false,
             unsynced_copies: false,
             uncounted: false,

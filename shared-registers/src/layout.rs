@@ -10,10 +10,12 @@
 //! A server's ring holds its *stream*, the append-only log of its records. The guest cannot change
 //! the read file, and the host trusts nothing in the write file. The header has no checksum as a
 //! whole, so the words that decide about recovery are encoded such that a flipped bit cannot make a
-//! host skip one.
+//! host skip a recovery.
 //!
 //! Both files are padded to a power of two, because a virtual machine sees them as devices. Each
 //! side's doorbell word is in the file that it writes.
+//!
+//! `docs/internals/protocol` has the rules that labels such as Y9 name, and a glossary.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -189,7 +191,8 @@ pub mod write {
     pub const MAGIC: usize = 0;
     /// [`super::VERSION`].
     pub const VERSION: usize = 1;
-    /// The disk that a new guest would get by the free space (U15). The guard writes it.
+    /// The disk that a new guest would get by the free space (U15). The guard, which is the trusted
+    /// process that starts and replaces the guest, writes this one word.
     pub const DISK_OFFER: usize = 15;
     /// The guest's bell word.
     pub const GUEST_NAP: usize = 16;

@@ -5,6 +5,8 @@
 //! Each server's records lie in a *ring* (a ring buffer), which must hold all of them since the
 //! last stable checkpoint. The sizes of batches and the distance between checkpoints follow from
 //! that.
+//!
+//! `docs/internals/protocol` has the rules that labels such as T1 name, and a glossary.
 
 /// Most servers of a cluster (`f = 15`): the read file's header has room for this many.
 pub const MAX_SERVERS: usize = 31;

@@ -9,6 +9,8 @@
 //!
 //! The digest travels with the request. It is untrusted until the proposer's host has recomputed it
 //! (R1). A digest in a stream is correct, so readers do not hash again.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R1 name, and a glossary.
 
 use crate::codec::{Malformed, Reader};
 use crate::crypto::{

@@ -20,6 +20,8 @@
 //!
 //! `len` counts the whole record, `crc` (CRC-32) covers all that follows it. The top bit of `n` is
 //! set if the body is [marked](is_marked), so that a reader which does not know that body stops.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R4 name, and a glossary.
 
 use crate::codec::{Malformed, Put, Reader};
 use crate::crypto::Digest;

@@ -9,9 +9,12 @@
 //! The guest writes a *question* into a slot of the write file: a party, three bytes of zeros and
 //! the digest. The host writes the ticket and a [`check`] into the same slot of the read file (E2).
 //! A question for a [`voucher`] has [`VOUCHER`] after the party, and a nonce for the digest (Q12).
+//!
+//! `docs/internals/protocol` has the rules that labels such as E1 name, and a glossary.
 
 use nix::time::ClockId;
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::crypto::{ClusterId, DIGEST_BYTES, Digest, MacKey, Secret};
 use crate::ids::Micros;

@@ -67,7 +67,7 @@ pub trait WordsMut: Words {
     fn clear(&self, start: usize, count: usize) {
         (start..start + count).for_each(|index| self.store(index, 0, Ordering::Relaxed));
     }
-    /// Stores `bytes` from word `start` on. The rest of the last word becomes zero or stays.
+    /// Stores `bytes` from word `start` on. Callers must not rely on the rest of the last word.
     fn copy_in(&self, start: usize, bytes: &[u8]) {
         let (words, rest) = bytes.as_chunks::<8>();
         for (i, word) in words.iter().enumerate() {
@@ -200,7 +200,7 @@ impl Mapping {
         self.reached[chunk].store(true, Ordering::Relaxed);
         let at = PAGE_BYTES + chunk * POPULATED_BYTES;
         let bytes = POPULATED_BYTES.min(self.map.len() - at);
-        // Read pages that are only on disk in large blocks.
+        // `Sequential` makes the kernel read ahead, so that missing pages come in large blocks.
         for advice in [Advice::Sequential, how, Advice::Random] {
             let _ = self.map.advise_range(advice, at, bytes);
         }

@@ -9,6 +9,8 @@
 //! The other end is the server's *guest*, an untrusted process. It gets the key of each connection,
 //! the *ticket*, from its trusted *host*. If the guest cannot authenticate, it may send a notice in
 //! place of the handshake. Nothing authenticates such a notice.
+//!
+//! `docs/internals/protocol` has the rules that labels such as G8 name, and a glossary.
 
 use std::future::Future;
 use std::io;

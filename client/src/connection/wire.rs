@@ -6,6 +6,8 @@
 //!
 //! Writing returns no error. A failure is stored, and the next read reports it, so that the owner
 //! handles the loss of a connection in one place.
+//!
+//! `docs/internals/protocol` has the rules that labels such as E3 name, and a glossary.
 
 use std::io::{self, ErrorKind, Write};
 use std::net;

@@ -9,6 +9,8 @@
 //! the plan's servers on separate connections. It moves only when `f + 1` of them have
 //! authenticated and report a stable checkpoint. Unanswered requests are then resent under the same
 //! ids, so that none is ordered twice.
+//!
+//! `docs/internals/protocol` has the rules that labels such as G8 name, and a glossary.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

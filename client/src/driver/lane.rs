@@ -8,6 +8,8 @@
 //!
 //! A key has a limited number of lanes, so a process closes its lane at the end. It must not do so
 //! if its caller may resume the lane, because a closed lane stays closed.
+//!
+//! `docs/internals/protocol` has the rules that labels such as M6 name, and a glossary.
 
 use protocol::client_session::{Failure, Fallback, NoLane};
 use protocol::lanes::{Token, is_lane};

@@ -6,6 +6,8 @@
 //! for, and the subscriber returns room as it reads.
 //!
 //! A client has at most one subscription. Up to `f` servers may lie, so no `f` of them can end it.
+//!
+//! `docs/internals/protocol` has the rules that labels such as N3 name, and a glossary.
 
 use std::collections::BTreeSet;
 
@@ -122,7 +124,7 @@ impl Driver {
             }
         }
         self.listener_outputs = listener_outputs;
-        // `end_listening` applies outputs itself, so it can only run after the loop.
+        // `end_listening` calls this function again, so it can only run after the loop.
         if ended.is_some() {
             self.end_listening(ended);
         }

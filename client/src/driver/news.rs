@@ -8,6 +8,8 @@
 //! Because news comes unasked, a faulty server could flood the client with it.
 //! [`NewsFeed::justify`] says which frames the client's own requests explain. The others count
 //! towards the flood limit.
+//!
+//! `docs/internals/protocol` has the rules that labels such as N2 name, and a glossary.
 
 use protocol::client_session::{MAX_IN_FLIGHT, Ticket};
 use protocol::news::{News, Tally};

@@ -8,6 +8,8 @@
 //! [`ClientError`] is a released enum that can get no new variant. So several failures that are no
 //! time-outs also use [`ClientError::Deadline`], with a field of [`NoAnswer`] that tells them
 //! apart.
+//!
+//! `docs/internals/protocol` has the rules that labels such as M4 name, and a glossary.
 
 use protocol::client_session::{Failure, NoLane, ServerResponse, Ticket};
 use protocol::queries;

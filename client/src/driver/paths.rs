@@ -9,6 +9,8 @@
 //! The session (ordered requests) and the asker (reads) each find servers that are slow to send
 //! long results. This module passes each one's findings to the other, so that only one late result
 //! is paid for.
+//!
+//! `docs/internals/protocol` has the rules that labels such as Z8 name, and a glossary.
 
 use protocol::client_session::Remedy;
 use shared_registers::ids::{Micros, ServerId};

@@ -7,6 +7,8 @@
 //!
 //! A client has at most one open poll. Every caller gets an end: if its sender is dropped, as when
 //! a newer poll replaces it, the caller sees [`PollEnd::Failed`].
+//!
+//! `docs/internals/protocol` has the rules that labels such as N5 name, and a glossary.
 
 use std::time::Duration;
 

@@ -7,6 +7,8 @@
 //! A read of [`Client::read`] must keep its place among its client's calls: it sees every earlier
 //! write, and no later one. For that, this module tells the asker what the client has in flight
 //! (Q6).
+//!
+//! `docs/internals/protocol` has the rules that labels such as Q3 name, and a glossary.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

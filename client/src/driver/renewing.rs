@@ -8,6 +8,8 @@
 //!
 //! Expiry goes by the boot clock, which keeps running while the machine is suspended. A cluster
 //! with fixed keys has no tickets, and its connections never expire.
+//!
+//! `docs/internals/protocol` has the rules that labels such as E5 name, and a glossary.
 
 use std::time::Duration;
 

@@ -7,6 +7,8 @@
 //! A status comes from the server's *guest*, the untrusted process that speaks to clients, and
 //! describes its *host*, the trusted machine that stores the records. Up to `f` guests may lie. So
 //! every conclusion needs `f + 1` servers, and even then it may only choose a time-out.
+//!
+//! `docs/internals/protocol` has the rules that labels such as Z10 name, and a glossary.
 
 pub(crate) mod survey;
 

@@ -10,6 +10,8 @@
 //!
 //! A client's X25519 key is its Ed25519 key in Montgomery form. So its key file stays, and hosts
 //! have its public half already.
+//!
+//! `docs/internals/protocol` has the rules that labels such as G1 name, and a glossary.
 
 use curve25519_dalek::MontgomeryPoint;
 use curve25519_dalek::edwards::CompressedEdwardsY;

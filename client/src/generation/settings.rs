@@ -5,6 +5,8 @@
 //! the old servers (G8). The file belongs to the operator, so its comments and other settings stay.
 //! Other processes may read it at any time, so it is replaced by an atomic rename, and only with a
 //! text that parses.
+//!
+//! `docs/internals/protocol` has the rules that labels such as G8 name, and a glossary.
 
 use std::fs::{self, File};
 use std::io::{self, Write};

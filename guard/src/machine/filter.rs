@@ -7,6 +7,8 @@
 //!
 //! Any other call fails with ENOSYS, so that the C library falls back to an older call that the
 //! filter can check. For example, `clone3` has its flags in memory, and `clone` in a register.
+//!
+//! `docs/internals/protocol` has the rules that labels such as X7 name, and a glossary.
 
 use std::collections::BTreeMap;
 

@@ -7,6 +7,8 @@
 //! In the jail, QEMU can read only the system's programs and libraries and the files of its own
 //! machine. It can write only `/dev/kvm`, the guest's disk and the *write file*, in which the guest
 //! passes data to its host. If any step fails, QEMU does not start.
+//!
+//! `docs/internals/protocol` has the rules that labels such as X7 name, and a glossary.
 
 use std::error::Error;
 use std::fs::File;

@@ -5,6 +5,8 @@
 //!
 //! The guest's console goes into the same log. A guest that prints such a line ends only its own
 //! machine, as it could by powering off.
+//!
+//! `docs/internals/protocol` has the rules that labels such as X16 name, and a glossary.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -4,6 +4,8 @@
 //! QEMU would fail at each start, with a message that does not say what to do. So this module
 //! searches QEMU's help texts for the features that a machine needs, and each error says how to get
 //! what is missing on this distribution.
+//!
+//! `docs/internals/protocol` has the rules that labels such as X8 name, and a glossary.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

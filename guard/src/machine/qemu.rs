@@ -9,6 +9,8 @@
 //! QEMU runs in the cluster's folder, and the options name that folder's files by relative paths.
 //! So no user's text is in the strings that are split at spaces here, and that QEMU splits at
 //! commas.
+//!
+//! `docs/internals/protocol` has the rules that labels such as X14 name, and a glossary.
 
 use std::ffi::OsString;
 use std::time::Duration;

@@ -9,6 +9,8 @@
 //!
 //! The machine has no network card. A sandboxed process, the *relay*, carries its connections
 //! through a socket pair, the *port*.
+//!
+//! `docs/internals/protocol` has the rules that labels such as X11 name, and a glossary.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, PipeWriter, Read, Write};

@@ -9,6 +9,8 @@
 //! The thread never waits for the guest. It reads only so much in a second, so a flood costs the
 //! guard little and delays no replacement. What no correct guest does is noted as an *offence*, for
 //! which the guard replaces the guest.
+//!
+//! `docs/internals/protocol` has the rules that labels such as W3 name, and a glossary.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice, PipeReader, PipeWriter, Read};

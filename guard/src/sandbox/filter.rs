@@ -8,6 +8,8 @@
 //!
 //! Any other call fails with EPERM. A kill would stop all guests at once when a new C library tries
 //! a new call (W6). Only a call for another architecture kills the process.
+//!
+//! `docs/internals/protocol` has the rules that labels such as W2 name, and a glossary.
 
 use std::collections::BTreeMap;
 use std::io;

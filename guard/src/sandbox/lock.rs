@@ -8,6 +8,8 @@
 //!
 //! The sandbox's guarantee rests on the filter alone. Giving up root and entering Landlock are a
 //! second line of defence.
+//!
+//! `docs/internals/protocol` has the rules that labels such as W3 name, and a glossary.
 
 use std::fs::{self, File};
 use std::io;

@@ -5,6 +5,8 @@
 //! limit therefore grows with the state, but memory never passes the setting or the machine. The
 //! state's size is that of a snapshot which `f + 1` servers have claimed. At most `f` are faulty,
 //! so a guest cannot raise its own limits.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U15 name, and a glossary.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

@@ -4,6 +4,8 @@
 //! byte without a meaning. The connection also shows whether the guest's process exists (R8).
 //!
 //! The guest is untrusted, so nothing here blocks, and the work for each event is bounded.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R8 name, and a glossary.
 
 use std::io::{ErrorKind, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};

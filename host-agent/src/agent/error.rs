@@ -3,6 +3,8 @@
 //! The agent stops only for what an operator must fix. Bad input from its guest or the network is
 //! counted and dropped, and never appears here. Each message is shown to the operator as it is, so
 //! it must say what happened, where, and what to do.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R6 name, and a glossary.
 
 use std::io;
 use std::net::SocketAddr;

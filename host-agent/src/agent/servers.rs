@@ -7,6 +7,8 @@
 //! recoveries.
 //!
 //! Floors never fall, so an old entry has no effect. A file that cannot be read changes nothing.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R6 name, and a glossary.
 
 use shared_registers::cluster::{Cluster, Retired, RetiredServer, names};
 use shared_registers::ids::{Micros, ServerId};

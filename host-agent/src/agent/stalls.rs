@@ -9,6 +9,8 @@
 //!
 //! The event loop calls these functions in every iteration. So each remembers what it has said, and
 //! logs only on a change or after an interval.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R13 name, and a glossary.
 
 use shared_registers::advice::start_or_retire;
 use shared_registers::host_side::StreamFull;

@@ -9,7 +9,10 @@
 //! The proposer may lose the original in a power failure, and must not propose another batch under
 //! the same number. So a copy never enters the proposer's stream (its log of records), and a host
 //! that has started anew is *fenced*: it drops PROPOSEs until its guest has left the term.
+//!
+//! `docs/internals/protocol` has the rules that labels such as Y3 name, and a glossary.
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use shared_registers::canary::HostCanary;
 use shared_registers::codec::Malformed;
 use shared_registers::ids::{Seq, ServerId};

@@ -9,7 +9,10 @@
 //!
 //! The stream counts as *confirmed* only after `f` peers, which have lost nothing themselves, have
 //! answered with LENGTHS, the frame that tells how many records they hold.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R13 name, and a glossary.
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use shared_registers::canary::HostCanary;
 use shared_registers::ids::{Micros, ServerId};
 use shared_registers::layout::is_retired;

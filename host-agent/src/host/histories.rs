@@ -7,7 +7,10 @@
 //!
 //! Hosts that differ exchange nothing but LENGTHS, and neither discards anything. The difference
 //! lasts while one of them has evidence, or both have a note of it in their files.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R12 name, and a glossary.
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use shared_registers::canary::HostCanary;
 use shared_registers::host_side::Fingerprint;
 use shared_registers::ids::{Seq, ServerId};

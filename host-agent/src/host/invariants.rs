@@ -1,6 +1,8 @@
 //! What holds in a host between two steps, whatever any guest writes.
 //!
 //! Only tests, the simulator and the fuzzers check this list. It is no part of the trusted code.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R10 name, and a glossary.
 
 use shared_registers::ids::ServerId;
 use shared_registers::record::{Checkpoint, PROPOSE, Record};

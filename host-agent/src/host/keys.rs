@@ -4,6 +4,8 @@
 //! Kerberos, the guest gets only a *ticket*, a key derived for one connection (E1). So an intruder
 //! who copies the guest's memory can neither forge requests nor answer in this server's name for
 //! ever.
+//!
+//! `docs/internals/protocol` has the rules that labels such as K2 name, and a glossary.
 
 use shared_registers::channel::Party;
 use shared_registers::crypto::MacKey;

@@ -8,7 +8,10 @@
 //!
 //! Histories are compared first, because nothing may be adopted from a host that has other records
 //! at the same positions (R12, R13).
+//!
+//! `docs/internals/protocol` has the rules that labels such as R6 name, and a glossary.
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use shared_registers::canary::HostCanary;
 use shared_registers::ids::{Seq, ServerId};
 use shared_registers::layout::is_retired;

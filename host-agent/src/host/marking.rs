@@ -6,7 +6,10 @@
 //!
 //! Older releases would take a marked record for damage. So the hosts negotiate the feature:
 //! marking begins only once all servers that are not retired allow it, and never ends.
+//!
+//! `docs/internals/protocol` has the rules that labels such as Y1 name, and a glossary.
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use shared_registers::canary::HostCanary;
 use shared_registers::ids::ServerId;
 use shared_registers::layout::is_retired;

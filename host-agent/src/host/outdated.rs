@@ -6,7 +6,10 @@
 //! A recovery continues the stream from the peers' copies. So it may begin only if this host cannot
 //! have put new records at the lost positions unnoticed. Otherwise the stream has two histories,
 //! and the host keeps apart from that peer (R12) or stops.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R13 name, and a glossary.
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use shared_registers::canary::HostCanary;
 use shared_registers::ids::{Seq, ServerId};
 use shared_registers::layout::{SET, is_retired, read};

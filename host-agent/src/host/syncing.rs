@@ -7,7 +7,10 @@
 //!
 //! The host never enters that mode while a background sync runs, and starts none in it. In both
 //! modes, records are reclaimed only for a checkpoint whose claims are on the disk.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R9 name, and a glossary.
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use shared_registers::canary::{Canary, broken};
 use shared_registers::host_side::Sync;
 use shared_registers::ids::{Micros, ServerId};

@@ -16,6 +16,8 @@
 //!
 //! Conditions with `is_broken` switch a rule off to test the simulator, and are `false` in
 //! production.
+//!
+//! `docs/internals/protocol` has the rules that labels such as Y4 name, and a glossary.
 
 use shared_registers::ids::Term;
 use shared_registers::record::{Body, Propose, Record, Stamp};
@@ -23,6 +25,7 @@ use shared_registers::record::{Body, Propose, Record, Stamp};
 use super::term::Opening;
 use super::{Reader, RecordEffect};
 use crate::bodies::echoed;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::GuestCanary;
 
 impl Reader {

@@ -1,6 +1,8 @@
 //! What holds in a reader between two records, whatever `f` guests write.
 //!
 //! Only tests, the simulator and the fuzzers check this list.
+//!
+//! `docs/internals/protocol` has the rules that labels such as V2 name, and a glossary.
 
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, Term};

@@ -13,11 +13,14 @@
 //!
 //! Conditions with `is_broken` switch a rule off to test the simulator, and are `false` in
 //! production.
+//!
+//! `docs/internals/protocol` has the rules that labels such as Y8 name, and a glossary.
 
 use shared_registers::ids::{Batch, Term};
 use shared_registers::record::{Record, is_marked};
 
 use super::{Reader, RecordEffect};
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::GuestCanary;
 
 impl Reader {

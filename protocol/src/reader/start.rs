@@ -40,6 +40,7 @@ use shared_registers::record::{Checkpoint, Stamp};
 use super::term::{LiveBatch, Mark, Opening, TermState};
 use super::writer::{ChangeAt, Writer};
 use super::{Base, Reader};
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 
 /// One stream at the cut.

@@ -13,6 +13,8 @@
 //! * The commit only rises (C1).
 //!
 //! The reader decides what is valid. This module only stores the verdicts.
+//!
+//! `docs/internals/protocol` has the rules that labels such as V2 name, and a glossary.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -11,11 +11,14 @@
 //! its highest, and a binary search finds it.
 //!
 //! Conditions with `broken` switch a rule off to test the simulator, and are `false` in production.
+//!
+//! `docs/internals/protocol` has the rules that labels such as V3 name, and a glossary.
 
 use std::collections::BTreeMap;
 
 use shared_registers::ids::{Batch, Seq, Term};
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 
 /// How many of the last votes a look-up tries before it searches all.

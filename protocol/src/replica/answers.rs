@@ -9,12 +9,15 @@
 //! has kept, and is not executed again. `STALE` instead names the client's last delivered request.
 //! A *query* is a read that is answered without being ordered, so a replica declines it whenever
 //! its state may be behind what a client has been told.
+//!
+//! `docs/internals/protocol` has the rules that labels such as N1 name, and a glossary.
 
 use bytes::Bytes;
 use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
 
 use super::{Action, Config, Replica};
 use crate::application::{Polled, Query};
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::lanes;
 use crate::ledger::Verdict;

@@ -17,6 +17,8 @@
 //! A snapshot is made in two steps. Its content is *captured* while its batch is the last one
 //! delivered. The reader's `Start` is added later, when the term's own votes commit the batch.
 //! Terms that begin at the same batch share the content.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U14 name, and a glossary.
 
 mod invariants;
 mod pins;
@@ -34,6 +36,7 @@ use shared_registers::record::{Accept, Body, Checkpoint};
 use super::frames::FrameSummary;
 use super::{Action, Config, Replica, StateFault};
 use crate::application::Application;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::history::History;
 use crate::ledger::Ledger;

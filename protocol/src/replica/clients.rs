@@ -6,12 +6,15 @@
 //!
 //! Standings decide only which requests are held and timed, never which are delivered. Otherwise
 //! replicas with different lists of clients would reach different states (K5).
+//!
+//! `docs/internals/protocol` has the rules that labels such as K4 name, and a glossary.
 
 use std::sync::Arc;
 
 use shared_registers::ids::{ClientId, Micros, OrderId};
 
 use super::Replica;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::ledger::Verdict;
 use crate::roster::slots::Standing;

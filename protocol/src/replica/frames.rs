@@ -9,11 +9,14 @@
 //! read. If the host *drops* a frame, for example for a wrong MAC, it drops all later ones too
 //! (R1). The replica then forgets them. That is safe, because it can rebuild them from the pool of
 //! requests and the streams (P6).
+//!
+//! `docs/internals/protocol` has the rules that labels such as Y4 name, and a glossary.
 
 mod invariants;
 
 use std::collections::VecDeque;
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::guest::registers::DropNotice;
 use shared_registers::ids::{Batch, Micros, OrderId, Seq, Term};

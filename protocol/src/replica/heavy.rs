@@ -8,11 +8,14 @@
 //!
 //! A correct sequencer thus delays a heavy client on purpose. Followers remember who has had a
 //! whole turn, so that they do not take that client's wait for a slow sequencer (P7).
+//!
+//! `docs/internals/protocol` has the rules that labels such as P1 name, and a glossary.
 
 use std::collections::BTreeMap;
 
 use shared_registers::ids::{ClientId, Micros};
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::limits::WORK_PER_CLIENT_TURN;
 

@@ -9,10 +9,13 @@
 //! Clients and servers may lie, so every request is held within the limits of its source. A
 //! delivered request is never held again. Its client gets the kept reply, or `STALE` with the id of
 //! its last delivered request.
+//!
+//! `docs/internals/protocol` has the rules that labels such as P5 name, and a glossary.
 
 use shared_registers::ids::{Micros, OrderId, ServerId};
 
 use super::{Action, Replica};
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::ledger::Verdict;
 use crate::limits::{

@@ -2,6 +2,8 @@
 //!
 //! The list goes on in `frames/invariants.rs` and `checkpoints/invariants.rs`. Only tests, the
 //! simulator and the fuzzers check it.
+//!
+//! `docs/internals/protocol` has the rules that labels such as P4 name, and a glossary.
 
 use super::Replica;
 

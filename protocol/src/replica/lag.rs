@@ -8,12 +8,15 @@
 //! Normally the quickest `f + 1` hosts count, because a commit needs no more. But their guests may
 //! be silent. So after `n` short terms in a row, the slowest follower counts too, for as long as
 //! batches wait for its votes.
+//!
+//! `docs/internals/protocol` has the rules that labels such as P9 name, and a glossary.
 
 use std::collections::VecDeque;
 
 use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::limits::MAX_SERVERS;
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::limits::{LAG_STEP, SLOWEST_COUNTS_FOR, UNSETTLED_WITHIN};
 
@@ -111,6 +114,7 @@ impl Lag {
     /// the slowest follower is still needed, and keeps counting.
     pub(super) fn on_votes_awaited(&mut self, waited: Micros) {
         let usual = self.measured();
+        // Twice the usual lag and one step leave room for noise.
         if self.updated < self.patient_until && waited > usual.plus(usual).plus(LAG_STEP) {
             self.patient_until = self.updated.plus(SLOWEST_COUNTS_FOR);
         }

@@ -8,6 +8,8 @@
 //! open. But they get no order number, and are not executed by the application. A lane that is over
 //! stays so, or its requests could be replayed (M4). Limits apply per key, but no lane may starve
 //! (M7).
+//!
+//! `docs/internals/protocol` has the rules that labels such as M7 name, and a glossary.
 
 use shared_registers::ids::{ClientId, Micros, OrderId};
 

@@ -13,6 +13,8 @@
 //! * An offer is only a hint, which a lying sequencer can fake. The replica relies on an ECHO only
 //!   once it has read it back and the reader has counted it (Y4).
 //! * A restarted guest answers no query from a state older than its predecessor's answers (Y8).
+//!
+//! `docs/internals/protocol` has the rules that labels such as Y9 name, and a glossary.
 
 use shared_registers::ids::{Batch, ServerId, Term};
 use shared_registers::limits::AHEAD_BYTES;
@@ -20,6 +22,7 @@ use shared_registers::record::{ECHO, offer};
 
 use super::frames::Frames;
 use crate::bodies::encode_echo;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::GuestCanary;
 use crate::reader::{Reader, RecordEffect};
 

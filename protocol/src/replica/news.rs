@@ -6,6 +6,8 @@
 //! Frames are coalesced, so that a busy cluster cannot flood a client: each is followed by a pause,
 //! and no frame is queued here. The schedule only notes who is *owed* one, and builds it from the
 //! newest state when it is due. A client is owed at most one frame, and only while it is connected.
+//!
+//! `docs/internals/protocol` has the rules that labels such as N1 name, and a glossary.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -17,12 +17,15 @@
 //! therefore become rare, even with lying clients or erratic machines.
 //!
 //! [`Sent`]: crate::messages::ToServer::Sent
+//!
+//! `docs/internals/protocol` has the rules that labels such as P7 name, and a glossary.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, ServerId, Term};
 
 use super::Config;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::GuestCanary;
 use crate::limits::{
     BYTES_PER_WORK_US, LEAST_WAITS, LONGEST_IN, LONGEST_WAITS, ORDER_WORK_US, PACE_DOUBLINGS,

@@ -6,8 +6,11 @@
 //! But a sequencer can make up padding at will, and could so fill the window once during every
 //! wait. A leaky bucket tells the two cases apart: skipped requests fill it, and delivered ones
 //! drain it.
+//!
+//! `docs/internals/protocol` has the rules that labels such as C2 name, and a glossary.
 
 use super::Config;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::GuestCanary;
 use crate::limits::WINDOW_CHECKPOINTS;
 

@@ -13,6 +13,7 @@
 use shared_registers::ids::{ClientId, Micros};
 
 use super::{Action, Config};
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::messages::ToClient;
 use crate::pool::Source;

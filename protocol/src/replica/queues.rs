@@ -3,6 +3,8 @@
 //! Clients and other guests may lie, and none of their input may grow a replica's memory without a
 //! bound. The modules that own the collections enforce the bounds. This list lets a driver such as
 //! the simulator check that `length <= bound` always holds.
+//!
+//! `docs/internals/protocol` has the rules that labels such as V2 name, and a glossary.
 
 use shared_registers::limits::CLAIMS_HELD;
 

@@ -8,6 +8,8 @@
 //! Execution can pause between two requests, while the snapshot store catches up (U14). Snapshots
 //! are taken only between batches. The local time `now` serves only the timers that watch the
 //! sequencer, and the pacing of notifications and self-repair.
+//!
+//! `docs/internals/protocol` has the rules that labels such as C1 name, and a glossary.
 
 use shared_registers::ids::{Micros, OrderNumber};
 use shared_registers::order::{self, TICK};
@@ -16,6 +18,7 @@ use shared_registers::record::{Body, Change, Reason, Record, is_marked};
 use super::pace::WorkTotals;
 use super::{Action, Replica};
 use crate::application::Delivered;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::history::Kept;
 use crate::ledger::Verdict;

@@ -19,6 +19,8 @@
 //! | `scrubbing` | finds damage in memory | U8 |
 //! | `shrinking` | ends a term for a smaller checkpoint | U16 |
 //! | `open_claims` | ends a term for an earlier guest's claim | U17 |
+//!
+//! `docs/internals/protocol` has the rules that labels such as U7 name, and a glossary.
 
 mod beats;
 mod digests;
@@ -33,6 +35,7 @@ use shared_registers::record::{Record, Stamp};
 use super::frames::FrameSummary;
 use super::{Action, Config, Replica, StateFault};
 use crate::beat::{Beat, StateDigest};
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::limits::BEAT_EVERY;
 use beats::Beats;
@@ -129,8 +132,9 @@ impl Replica {
         self.repair.rejoining.note_out(now, is_out);
     }
 
-    /// Checks whether this guest has made up for its predecessors. An intruder may also have left
-    /// the term or filled the ring, so the replica must be able to take part again (U17).
+    /// Checks whether this guest has repaired what earlier guests of its server have left in its
+    /// stream. An intruder may also have left the term, or filled the stream's ring with records,
+    /// so the replica must be able to take part again (U17).
     pub(super) fn note_takeover(&mut self) {
         if !self.repair.open_claims.has_taken_over()
             && self.is_active()
@@ -157,7 +161,8 @@ impl Replica {
 
     /// Tracks the size of the state, to notice when it shrinks (U16). Call this between batches.
     pub(super) fn note_footprint(&mut self, now: Micros) {
-        // Without a capacity, other servers may be of a release that would not follow.
+        // Without a capacity, other servers may be of an older release. They would not join the
+        // change of term with which a replica frees its memory.
         let with_capacity = self.footprint().filter(|footprint| footprint.capacity.is_some());
         let Some(footprint) = with_capacity else { return };
         let is_checkpoint = self.is_at_checkpoint();
@@ -186,6 +191,7 @@ impl Replica {
         self.counters.beats_written += 1;
         // Digests are normally taken before a batch, so an idle replica takes one here. It waits
         // for a whole interval without a batch, so that the previous digest has been in a beat.
+        // A digest costs time, so it also keeps the usual pause after the previous one.
         if now.since(self.executed_at) >= BEAT_EVERY && self.repair.digests.has_rested(now) {
             self.take_digest(now, self.reader.taken().0);
         }

@@ -10,6 +10,8 @@
 //!
 //! The sequencer's checkpoint window also limits its proposals, but is not enough. It does not
 //! count uncommitted batches of earlier terms, which may include an earlier guest's frames.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R7 name, and a glossary.
 
 use shared_registers::host_side::TRAILER_BYTES;
 use shared_registers::limits::{AHEAD_BYTES, MAX_ORDERS_PER_BATCH, RegisterLimits};
@@ -18,6 +20,7 @@ use shared_registers::record::HEADER_BYTES;
 
 use super::Config;
 use super::frames::Frames;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::limits::{BEAT_BYTES, LAST_PART};
 

@@ -6,11 +6,14 @@
 //!
 //! The first valid seal wins, and nothing changes the state after it. The next generation starts
 //! from that state, so it would lose any request that was executed later.
+//!
+//! `docs/internals/protocol` has the rules that labels such as G3 name, and a glossary.
 
 use shared_registers::crypto::{ClusterId, PublicKey};
 use shared_registers::ids::ClientId;
 
 use super::{Action, Replica};
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::generation::{ADMIN_KEY, SEALED_FOR, fingerprint, seal};
 use crate::reader::ReadOrder;
@@ -39,13 +42,15 @@ impl Replica {
         if !has_just_sealed {
             return is_sealed && !broken(Canary::G3DeliversAfter);
         }
-        // No held request can be delivered any more, and its timer would only end terms. The
-        // clients send these requests to the next generation.
+        // No held request can be delivered any more, and its timer would only keep replacing the
+        // sequencer. So all are forgotten, whatever their session and count. The clients send them
+        // to the next generation.
         for client in (0..self.pool.clients() as u32).map(ClientId) {
             self.pool.forget(client, (u64::MAX, u64::MAX));
         }
         self.sequencing.reset();
-        self.answer(id, false, out);
+        let was_asked_for_bytes = false;
+        self.answer(id, was_asked_for_bytes, out);
         true
     }
 

@@ -16,6 +16,8 @@
 //! A *term* is the time under one sequencer. Each after the first begins with an *opening*: a
 //! PROPOSE that cites `f + 1` CHANGEs. These fix the *base*, the last batch that the term inherits
 //! (P4).
+//!
+//! `docs/internals/protocol` has the rules that labels such as P1 name, and a glossary.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -29,6 +31,7 @@ use super::frames::{FrameSummary, SMALL_FRAME_BYTES};
 use super::heavy::BatchWork;
 use super::{Action, Replica};
 use crate::bodies::{EncodeBody, PATH_STEP_BYTES, encode_paths};
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::lanes::Sender;
 use crate::ledger::{Last, Ledger, Verdict, judge};

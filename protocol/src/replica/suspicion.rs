@@ -11,9 +11,12 @@
 //!   up to a cap (P4), and follows slow disks and links beyond it (P9). Only requests that the
 //!   sequencer could deliver are timed.
 //! * A faulty sequencer cannot put off its time-out for ever, so every excuse is bounded (U3).
+//!
+//! `docs/internals/protocol` has the rules that labels such as P3 name, and a glossary.
 
 use std::collections::{BTreeMap, VecDeque};
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::guest::registers::HostHint;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderId, Seq, ServerId};

@@ -7,6 +7,8 @@
 //!
 //! A tick must be an ordinary batch to every release, and must deliver nothing. An empty proposal
 //! would be invalid (V2), so a tick has one request that belongs to no client and is skipped (C2).
+//!
+//! `docs/internals/protocol` has the rules that labels such as L3 name, and a glossary.
 
 use shared_registers::crypto::MAC_BYTES;
 use shared_registers::ids::{Batch, Micros, ServerId};
@@ -15,6 +17,7 @@ use shared_registers::record::{Body, Propose, Reason};
 
 use super::frames::FrameSummary;
 use super::{Action, Replica};
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::limits::{LEASE_TICK, UPKEEP_TICK};
 

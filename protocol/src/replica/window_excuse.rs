@@ -7,11 +7,14 @@
 //! A lying sequencer could refill the window again and again, and so ignore a request for ever. The
 //! excuse therefore ends once a few checkpoints have become stable during the wait. That number
 //! doubles, up to a cap, whenever it has cost a sequencer its term, in case that one was correct.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U3 name, and a glossary.
 
 use std::collections::VecDeque;
 
 use shared_registers::ids::Micros;
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::limits::{EXCUSED_CHECKPOINTS, EXCUSED_CHECKPOINTS_CAP, STABLE_TIMES_KEPT};
 

@@ -3,6 +3,8 @@
 //! A replica neither votes nor proposes while its application runs. Every replica executes the same
 //! requests, so a replica's own time tells how long the others are busy. Without this excuse, a
 //! request that takes longer than `T_change` would cost a correct sequencer its term.
+//!
+//! `docs/internals/protocol` has the rules that labels such as P3 name, and a glossary.
 
 use std::collections::VecDeque;
 use std::ops::Range;

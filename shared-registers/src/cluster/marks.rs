@@ -4,6 +4,8 @@
 //!
 //! So a folder in which a setting has had a stronger value than its default keeps a *mark* for that
 //! key, the empty file [`Paths::had`]. With a mark, only an explicit value can weaken the setting.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R10 name, and a glossary.
 
 use std::path::Path;
 

@@ -1,8 +1,10 @@
-//! The name of a user's program: the SHA-256 digest of its file (J1).
+//! The name of a user's program: the SHA-256 digest of its executable file (J1).
 //!
 //! Guests replay the requests since the last checkpoint, so a program with other rules could undo
 //! answered requests. A version number would need somebody to remember to raise it. A digest
-//! changes by itself.
+//! changes by itself. Two programs must have the same name only if they have the same bytes.
+//!
+//! `docs/internals/protocol` has the rules that labels such as J1 name, and a glossary.
 
 use std::fmt;
 
@@ -14,7 +16,8 @@ const PREFIX: &str = "sha256:";
 pub struct ProgramDigest(pub [u8; 32]);
 
 impl ProgramDigest {
-    /// Reads a value of `application`. Returns `None` for any other name, such as `log`.
+    /// Reads a value of `application`. Returns `None` for a built-in application such as `log`, and
+    /// for a malformed digest. People copy digests by hand, so upper case is accepted.
     pub fn from_application(application: &str) -> Option<ProgramDigest> {
         let application = application.to_ascii_lowercase();
         let mut digest = [0; 32];

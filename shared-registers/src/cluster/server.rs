@@ -5,6 +5,8 @@
 //!
 //! A lost line or file must not switch off a protection of the stored records. See
 //! [`ServerSettings::load`].
+//!
+//! `docs/internals/protocol` has the rules that labels such as T1 name, and a glossary.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;

@@ -10,10 +10,13 @@
 //!
 //! The comparison may miss a difference, but must never invent one, because hosts that differ stop
 //! exchanging records. So whatever is unknown or damaged contradicts nothing.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R12 name, and a glossary.
 
 use std::sync::atomic::Ordering;
 
 use super::HostRegisters;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::HostCanary;
 use crate::ids::{Seq, ServerId};
 use crate::layout::{floor_from_word, floor_to_word, read};

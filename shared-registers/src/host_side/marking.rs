@@ -7,10 +7,13 @@
 //!
 //! Earlier releases take a marked record for damage. So the read file's format is raised, and
 //! synced, before the first such record, and is never lowered.
+//!
+//! `docs/internals/protocol` has the rules that labels such as Y9 name, and a glossary.
 
 use std::sync::atomic::Ordering;
 
 use super::HostRegisters;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::HostCanary;
 use crate::ids::ServerId;
 use crate::layout::{MARKED_VERSION, read, write};

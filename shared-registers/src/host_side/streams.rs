@@ -30,11 +30,14 @@
 //!
 //! **Most syncs with durability `disk` skip the header**, which saves a write. A start therefore
 //! also keeps the intact records beyond the count.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R4 name, and a glossary.
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
 use super::{Fingerprint, HostRegisters, ReopenError, StreamFull, TRAILER_BYTES};
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::ids::{Seq, ServerId, Term};
 use crate::layout::{hint_word, read, stream_word};
@@ -44,7 +47,7 @@ use crate::words::{News, Words, WordsMut, padded};
 
 /// The host's index of one stream. The size of the ring bounds all its collections.
 ///
-/// All counts include reclaimed records, and `first <= stable <= exposed <= counted <= copied`.
+/// All counts include reclaimed records, and `first <= stable <= exposed <= counted <= appended`.
 pub(super) struct Stream {
     /// The offset of each stored record, followed by the end offset of the last one. A record's
     /// trailer (T1) counts as a part of it.
@@ -55,8 +58,8 @@ pub(super) struct Stream {
     /// The number of reclaimed records.
     first: u64,
     /// The number of appended records.
-    copied: u64,
-    /// How many of the copied records count: all except those that wait for a sync (R6).
+    appended: u64,
+    /// How many of the appended records count: all except those that wait for a sync (R6).
     counted: u64,
     /// The number of records that the guest may read.
     pub(super) exposed: u64,
@@ -82,7 +85,7 @@ impl Stream {
             places: VecDeque::from([at]),
             fingerprints: VecDeque::new(),
             first,
-            copied: first,
+            appended: first,
             counted: first,
             exposed: first,
             stable: first,
@@ -109,7 +112,7 @@ impl Stream {
         // skips the search.
         let stored =
             (at > self.places[0]).then(|| self.places.partition_point(|place| *place < at));
-        self.copied.min(self.first + stored.unwrap_or(0) as u64)
+        self.appended.min(self.first + stored.unwrap_or(0) as u64)
     }
 
     /// The highest CHANGE term among the first `upto` records, whether stored or reclaimed.
@@ -123,10 +126,10 @@ impl Stream {
         self.fingerprints.push_back(fingerprint);
         self.places.push_back(end);
         if let Some(term) = record.change() {
-            let highest = self.last_change(self.copied).max(Some(term)).unwrap_or(term);
+            let highest = self.last_change(self.appended).max(Some(term)).unwrap_or(term);
             self.changes.push_back((record.stamp.seq.0, highest));
         }
-        self.copied += 1;
+        self.appended += 1;
     }
 
     /// Removes all records after the first `upto`.
@@ -135,7 +138,7 @@ impl Stream {
         self.fingerprints.truncate((upto - self.first) as usize);
         self.changes.retain(|(seq, _)| *seq <= upto);
         self.waiting.truncate((upto - self.exposed) as usize);
-        self.copied = upto;
+        self.appended = upto;
         self.counted = self.counted.min(upto);
     }
 
@@ -195,18 +198,18 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             self.finish_jump(writer, reclaimed);
         }
         self.store(writer, read::ARRIVING, 0);
-        let exposed = if self.durable { 0 } else { self.load(writer, read::EXPOSED_SEQ) };
+        let exposed = if self.syncs_first { 0 } else { self.load(writer, read::EXPOSED_SEQ) };
         match self.find(writer, exposed) {
-            (stream, None) if self.durable => {
+            (stream, None) if self.syncs_first => {
                 self.streams[writer.index()] = Stream { exposed: stream.first, ..stream };
                 Ok(())
             }
-            (stream, None) if (stream.first..=stream.copied).contains(&exposed) => {
+            (stream, None) if (stream.first..=stream.appended).contains(&exposed) => {
                 self.install(writer, Stream { exposed, ..stream });
                 Ok(())
             }
             (stream, seq) => {
-                Err(ReopenError::Damaged { writer, seq: seq.unwrap_or(stream.copied) })
+                Err(ReopenError::Damaged { writer, seq: seq.unwrap_or(stream.appended) })
             }
         }
     }
@@ -233,7 +236,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// stale bytes after newly appended records are never mistaken for a record.
     pub(super) fn salvage(&mut self, writer: ServerId) {
         let (stream, _) = self.find(writer, 0);
-        let copied = stream.copied;
+        let copied = stream.appended;
         // With this sequence of stores, a restart after a kill finds only records that exist.
         self.install(writer, Stream { exposed: stream.first, ..stream });
         self.store(writer, read::ARRIVING, 0);
@@ -300,7 +303,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             let Some((record, _)) = first else {
                 // If the header counts no stored record, only an unsynced copy is missing, which is
                 // no damage (R10).
-                return if self.durable && reclaimed == copied { (stream, None) } else { torn() };
+                return if self.syncs_first && reclaimed == copied {
+                    (stream, None)
+                } else {
+                    torn()
+                };
             };
             let seq = record.stamp.seq.0;
             // The record's own number says where the stream begins. After a kill while reclaiming,
@@ -314,11 +321,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
         // Most syncs skip the header, so intact records may follow those that it counts. The scan
         // then goes on to the first bad record, which is damage only if it was counted.
-        let count_lags = self.durable || self.recovering();
+        let count_lags = self.syncs_first || self.recovering();
         let end = if count_lags { first_at + ring.bytes } else { end };
         let mut damaged = None;
-        while stream.copied < copied || count_lags {
-            let seq = stream.copied + 1;
+        while stream.appended < copied || count_lags {
+            let seq = stream.appended + 1;
             let at = stream.end();
             let (record, behind) = match self.intact_record(writer, at, end, &mut bytes) {
                 Some((record, behind)) if record.stamp.seq.0 == seq => (record, behind),
@@ -333,12 +340,13 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
                 stream.waiting.push_back(record.stamp.seen);
             }
         }
-        if stream.copied < reclaimed {
+        if stream.appended < reclaimed {
             return torn();
         }
         // The count of reclaimed records has no checksum and may be too high, so intact records
         // below it are kept (T4). The exception is a CHANGE that `changed`, which has a checksum,
-        // shows to be reclaimed. The records up to that CHANGE are removed.
+        // shows to be reclaimed. A CHANGE, with which a writer leaves a term, would otherwise count
+        // both as reclaimed and as stored, so the records up to it are removed.
         let is_reclaimed = |stream: &Stream| {
             let change = stream.changes.front().map(|(_, term)| *term);
             let holds_reclaimed_change = change.is_some() && change == changed;
@@ -351,7 +359,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             stream.pop();
         }
         stream.stable = stream.first;
-        stream.counted = stream.copied;
+        stream.counted = stream.appended;
         (stream, damaged)
     }
 
@@ -421,15 +429,15 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     /// The number of appended records of `writer`, including those that wait for a sync (R6).
     pub fn appended(&self, writer: ServerId) -> Seq {
-        Seq(self.streams[writer.index()].copied)
+        Seq(self.streams[writer.index()].appended)
     }
 
     /// Lets all appended records of `writer` count, and says so in the header. A host that syncs
     /// first may call this only after the sync (R10).
     pub(super) fn count_appended(&mut self, writer: ServerId) {
         let stream = &mut self.streams[writer.index()];
-        if stream.counted < stream.copied || self.unsynced_copies {
-            stream.counted = stream.copied;
+        if stream.counted < stream.appended || self.unsynced_copies {
+            stream.counted = stream.appended;
             let seq = stream.counted;
             let end = stream.end();
             self.store(writer, read::COPIED_AT, end);
@@ -473,7 +481,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let writer = record.stamp.writer;
         let ring = self.geometry.stream_ring(writer);
         let stream = &self.streams[writer.index()];
-        assert_eq!(record.stamp.seq.0, stream.copied + 1, "record out of sequence");
+        assert_eq!(record.stamp.seq.0, stream.appended + 1, "record out of sequence");
         let at = stream.end();
         let trailer = self.new_trailer(stream.end(), bytes);
         let trailer = trailer.as_ref().map_or(&[][..], |trailer| trailer);
@@ -488,7 +496,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.mark_end(writer, trailer);
         let shows = self.shows_copies || broken(Canary::R10ShowsToAll);
         let is_copy = writer != self.geometry.server;
-        if !self.durable || broken(Canary::R10CountsUnsynced) {
+        if !self.syncs_first || broken(Canary::R10CountsUnsynced) {
             self.count_appended(writer);
         } else if shows && is_copy && !self.recovering() && !self.uncounted {
             // Show the copy unsynced, so that one sync covers both the copy and the guest's vote
@@ -521,8 +529,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             return false;
         }
         // A sync is expensive, so reclaim extra space with each one.
-        self.reclaim(writer, len + if self.durable { ring.bytes / RECLAIM_AHEAD } else { 0 });
-        if self.durable {
+        self.reclaim(writer, len + if self.syncs_first { ring.bytes / RECLAIM_AHEAD } else { 0 });
+        if self.syncs_first {
             // No background sync runs in this mode, and the header on disk must stop referring to
             // the reclaimed records before they are overwritten (R6).
             self.must_sync();
@@ -556,10 +564,10 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         let all = ServerId::all(self.geometry.n);
         let cut = |writer: &ServerId| {
             let stream = &mut self.streams[writer.index()];
-            let has_unexposed = stream.exposed < stream.copied;
+            let has_unexposed = stream.exposed < stream.appended;
             if has_unexposed {
                 stream.truncate(stream.exposed);
-                let copied = stream.copied;
+                let copied = stream.appended;
                 let end = stream.end();
                 self.trim_ring(*writer, copied);
                 self.store(*writer, read::COPIED_AT, end);
@@ -618,12 +626,12 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         {
             let stream = &self.streams[writer.index()];
             let own = writer == self.geometry.server && !self.recovering();
-            if stream.copied >= *cut || own {
+            if stream.appended >= *cut || own {
                 continue;
             }
             assert!(*cut <= MAX_RECORDS, "the caller validates a peer's cut");
             let end = stream.end();
-            let changed = stream.last_change(stream.copied).max(*changed);
+            let changed = stream.last_change(stream.appended).max(*changed);
             // Leave the new `CHANGED` where a restart can find it. Adding 1 keeps the word from
             // being 0, which means that no jump is under way.
             self.store(writer, read::ARRIVING, to_word(changed).saturating_add(1));
@@ -636,7 +644,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             any = true;
             self.header_changed = true;
         }
-        if any && self.durable {
+        if any && self.syncs_first {
             // The header on disk must show the jump before the old records are overwritten (R6).
             self.must_sync();
             self.streams.iter_mut().for_each(|stream| stream.safe = stream.places[0]);
@@ -706,7 +714,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// Copies record `seq` of `writer` to the end of `out`, if it is here.
     pub fn record(&self, writer: ServerId, seq: Seq, out: &mut Vec<u8>) -> bool {
         let stream = &self.streams[writer.index()];
-        if seq.0 <= stream.first || seq.0 > stream.copied {
+        if seq.0 <= stream.first || seq.0 > stream.appended {
             return false;
         }
         let ring = self.geometry.stream_ring(writer);
@@ -725,7 +733,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         bytes: &mut Vec<u8>,
     ) -> Option<(Stamp, Checkpoint)> {
         let stream = &self.streams[writer.index()];
-        if seq.0 <= stream.first || seq.0 > stream.copied {
+        if seq.0 <= stream.first || seq.0 > stream.appended {
             return None;
         }
         let n = self.geometry.n;

@@ -17,12 +17,15 @@
 //!   records at once, and holds its replies as above. Any other guest sees only synced records.
 //!
 //! The mode is negotiated again with each new guest ([`HostRegisters::reset_sync_mode`]).
+//!
+//! `docs/internals/protocol` has the rules that labels such as R9 name, and a glossary.
 
 use std::io;
 use std::sync::atomic::Ordering;
 
 use super::HostRegisters;
 use crate::advice::FREE_SPACE;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::disk_space::is_out_of_space;
 use crate::ids::ServerId;
@@ -46,7 +49,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// must be synced again afterwards. Before this call, the file need not survive a power
     /// failure.
     pub fn durable(self, durable: bool) -> Self {
-        let mut this = HostRegisters { durable, disk: durable, lasts: true, ..self };
+        let mut this = HostRegisters { syncs_first: durable, disk: durable, lasts: true, ..self };
         this.set_header(read::DURABLE, if durable { SET } else { 0 });
         ServerId::all(this.geometry.n).for_each(|writer| this.mark_end(writer, &[]));
         this.mark_exposed_synced();
@@ -77,13 +80,13 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if std::mem::take(&mut self.shows_copies) && self.unsynced_copies {
             self.must_sync();
         }
-        if !self.durable {
+        if !self.syncs_first {
             if broken(Canary::R10MarkEarly) {
                 self.set_header(read::DURABLE, SET);
             }
             // The mark must not reach the disk before the records.
             self.must_sync();
-            self.durable = true;
+            self.syncs_first = true;
             self.set_header(read::DURABLE, SET);
             // Sync the mark now, because an idle host would never do so.
             if !broken(Canary::R10MarkUnsynced) {
@@ -102,7 +105,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     fn may_show_unsynced(&self) -> bool {
         let opted_in =
             || self.write.load(write::HEEDS, Ordering::Acquire) == self.header(read::SAYS_SYNCED);
-        self.disk && self.durable && !self.recovering() && opted_in()
+        self.disk && self.syncs_first && !self.recovering() && opted_in()
     }
 
     /// Stays in sync-first mode, and shows copies at once if the guest has opted in (R9, R10).
@@ -157,7 +160,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         }
         self.commit();
         self.mark_exposed_synced();
-        self.durable = false;
+        self.syncs_first = false;
         self.shows_copies = false;
         true
     }
@@ -174,12 +177,12 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     /// Whether a record leaves this host only once it is synced.
     pub fn syncs_first(&self) -> bool {
-        self.durable
+        self.syncs_first
     }
 
     /// Whether records count at once and reach the disk with a later background sync.
     pub fn syncs_later(&self) -> bool {
-        self.lasts && !self.durable
+        self.lasts && !self.syncs_first
     }
 
     /// With durability `disk`, syncs pending records and state that peers rely on (R6). Returns
@@ -239,7 +242,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// Whether to start a background sync now, because the guest waits for one or a stream will
     /// soon need one to free space.
     pub fn wants_sync(&self) -> bool {
-        !self.durable && (self.requested_sync().is_some() || self.needs_room())
+        !self.syncs_first && (self.requested_sync().is_some() || self.needs_room())
     }
 
     /// Whether the guest waits for a commit (R10).
@@ -263,7 +266,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     fn requested_sync(&self) -> Option<u64> {
         let wants = self.write.load(write::WANTS_SYNC, Ordering::Acquire);
         let me = self.geometry.server;
-        let own = if self.durable { self.appended(me) } else { self.exposed(me) }.0;
+        let own = if self.syncs_first { self.appended(me) } else { self.exposed(me) }.0;
         // The low 16 bits count the guest's requests, so that a repeated one looks new.
         let wanted_records = wants >> 16;
         (wants != self.begun && own >= wanted_records).then_some(wants)
@@ -301,7 +304,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
             stream.safe = stream.safe.max(*first);
         }
         // The host has begun to sync first meanwhile, and has published newer counts.
-        if self.durable {
+        if self.syncs_first {
             return;
         }
         for (writer, exposed) in ServerId::all(self.geometry.n).zip(&sync.exposed) {

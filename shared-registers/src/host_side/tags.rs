@@ -8,10 +8,13 @@
 //! No guest or client may learn the key. From the offset at which tags began, a missing trailer is
 //! damage, because a forger could otherwise leave it out. Hosts without tags leave room for
 //! trailers too, so that a record which fits at its own host also fits at a host with tags.
+//!
+//! `docs/internals/protocol` has the rules that labels such as T3 name, and a glossary.
 
 use zeroize::Zeroizing;
 
 use super::{HostRegisters, StreamFull};
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::crypto::{HASHED_BYTES, Secret};
 use crate::ids::ServerId;

@@ -6,10 +6,13 @@
 //!
 //! No lasting key ever reaches the read file. A host that may have lost records never vouches.
 //! Whatever the guest writes, one call computes at most one answer per slot.
+//!
+//! `docs/internals/protocol` has the rules that labels such as E2 name, and a glossary.
 
 use std::sync::atomic::Ordering;
 
 use super::HostRegisters;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::channel::Party;
 use crate::crypto::{Digest, MacKey, Secret};

@@ -7,6 +7,8 @@
 //!
 //! The handler may interrupt any code, so it must not lock or allocate. That is why its state is in
 //! static atomics, and its messages are prepared in advance.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R11 name, and a glossary.
 
 use std::fs::File;
 use std::io;

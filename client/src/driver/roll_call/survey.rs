@@ -7,6 +7,8 @@
 //!
 //! So what a server says about itself counts only against it. All else needs `f + 1` servers, which
 //! include a correct one.
+//!
+//! `docs/internals/protocol` has the rules that labels such as Z11 name, and a glossary.
 
 use std::time::Duration;
 

@@ -8,6 +8,8 @@
 //! A pause changes no result, and must always end: the replica waits only for a snapshot that a
 //! working store is writing or is about to get. All this applies only with a store, and to an
 //! application with a capacity, which is a limit on the size of its state.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U14 name, and a glossary.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -17,6 +19,7 @@ use shared_registers::limits::CLAIMS_HELD;
 use shared_registers::record::Checkpoint;
 
 use super::{Checkpoints, Replica, place_of};
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::limits::pinned_bytes;
 use crate::snapshot::Snapshot;

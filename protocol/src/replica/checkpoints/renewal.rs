@@ -6,11 +6,14 @@
 //!
 //! Only a checkpoint's snapshot is of use to a successor. If memory no longer has the stable one,
 //! the replica asks for a new term, because each term begins with a checkpoint.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U18 name, and a glossary.
 
 use shared_registers::ids::Term;
 
 use super::Checkpoints;
 use crate::application::Application;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::reader::Reader;
 

@@ -1,4 +1,6 @@
 //! The replica's invariants about its frames in flight. They say what a correct replica writes.
+//!
+//! `docs/internals/protocol` has the rules that labels such as R1 name, and a glossary.
 
 use shared_registers::ids::Term;
 

@@ -4,6 +4,8 @@
 //! many guests are away at once, it does so only while it sees records of the others. Without
 //! beats, one guest with nothing to vote for would look dead, and could stop all replacements. The
 //! interval is therefore never longer than the guard asks for.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U4 name, and a glossary.
 
 use shared_registers::ids::Micros;
 

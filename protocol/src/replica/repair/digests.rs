@@ -12,6 +12,8 @@
 //! If every replica has a digest of its own, as with a snapshot in the order of a hash table, none
 //! is outvoted, and no checkpoint becomes stable. Such a replica is *apart*: it serves on, and
 //! reports the problem (J9).
+//!
+//! `docs/internals/protocol` has the rules that labels such as U7 name, and a glossary.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,6 +22,7 @@ use shared_registers::crypto::Digest;
 use shared_registers::ids::{Batch, Micros, ServerId};
 
 use crate::beat::StateDigest;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, GuestCanary, broken};
 use crate::ledger::Ledger;
 use crate::limits::{DIGEST_EVERY, DIGEST_PAUSE_FACTOR, DIGESTS_KEPT, GUEST_REMEMBERED};

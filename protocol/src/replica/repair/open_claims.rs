@@ -10,6 +10,8 @@
 //! closes it, and an idle cluster gets one only with a new term. So a guest that finds an open
 //! claim of its predecessor leaves its term. A server is not clean as long as its stream has an
 //! open claim.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U17 name, and a glossary.
 
 use std::collections::VecDeque;
 
@@ -17,6 +19,7 @@ use shared_registers::ids::{Batch, Micros, ServerId, Term};
 use shared_registers::limits::CLAIMS_HELD;
 use shared_registers::record::{Checkpoint, Stamp};
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, GuestCanary, broken};
 use crate::leftovers::{OPEN_CLAIMS, TAKEN_OVER};
 use crate::limits::OPEN_CLAIM_FOR;

@@ -7,9 +7,12 @@
 //! A liar could go out again and again to force term changes, and looks just like a server that
 //! often stalls. So there is an exponential backoff: a term must reach an age `R`, which doubles
 //! with each such change. `R` has a cap, so a correct server always gets back in.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U1 name, and a glossary.
 
 use shared_registers::ids::Micros;
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::limits::{OUT_FOR, REJOIN_AGE, REJOIN_AGE_CAP, REJOIN_FORGOTTEN};
 

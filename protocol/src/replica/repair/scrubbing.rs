@@ -6,12 +6,15 @@
 //!
 //! Scrubbing runs on the thread that serves requests, so it must not delay them or hold on to
 //! memory. A pass goes in short steps at a limited rate, and refers to waiting parts only weakly.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U8 name, and a glossary.
 
 use std::sync::{Arc, Weak};
 
 use shared_registers::crypto::ClusterId;
 use shared_registers::ids::Micros;
 
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::limits::{SCRUB_BYTES_PER_US, SCRUB_EVERY, SCRUB_STEP_BYTES};
 use crate::replica::StateFault;
@@ -44,7 +47,8 @@ impl Scrubbing {
             && let Some(mut check) = self.next_check()
         {
             hashed += check.hash_head(SCRUB_STEP_BYTES - hashed);
-            // The step's budget ended within this part, so the next step continues with it.
+            // A part's head is the bytes that it holds itself, and can be long. If the step's
+            // budget has ended within them, the next step continues there.
             if !check.has_whole_head() {
                 self.current = Some(check);
                 break;

@@ -7,10 +7,13 @@
 //!
 //! A client that fills and deletes must not cause constant changes. So every term but the first
 //! must reach a least age.
+//!
+//! `docs/internals/protocol` has the rules that labels such as U16 name, and a glossary.
 
 use shared_registers::ids::{Micros, Term};
 
 use crate::application::Application;
+// Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use crate::canary::{Canary, broken};
 use crate::limits::{SHRUNK_AGE, SHRUNK_BYTES, SHRUNK_FOR, SHRUNK_PART};
 
