@@ -2,6 +2,7 @@
 
 import sys
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 from differential.stores import Failure, new_space, start_etcd, start_front_end
@@ -56,6 +57,36 @@ class Transactions(unittest.TestCase):
                         answer = store.ask("Txn", compare=[compare], success=[operation])
                         self.assertEqual(answer.get("succeeded", False), expected)
                 store.ask("Put", key=b"/p/010099", value=b"changed")
+
+    def test_a_long_comparison_that_only_reads_ends_while_its_keys_change(self):
+        store = self.serve()
+        self.fill(store, 10_100)
+        below_z = BELOW | {"target": VALUE, "result": LESS, "value": b"z"}
+        read = {"request_range": {"key": b"/p/000000"}}
+        with ThreadPoolExecutor(1) as reader:
+            answer = reader.submit(store.ask, "Txn", compare=[below_z], success=[read])
+            while not answer.done():
+                store.ask("Put", key=b"/p/000000", value=b"w")
+        self.assertTrue(answer.result()["succeeded"])
+
+    def test_the_heaviest_transactions_cost_no_lease(self):
+        store = self.serve(encrypted=False)
+        revision = self.fill(store, 10_100)
+        unchanged = BELOW | {"target": MOD, "result": LESS, "mod_revision": revision + 1}
+        lease = store.ask("LeaseGrant", TTL=5)["ID"]
+
+        def compare_490000_keys():
+            for _ in range(20):
+                answer = store.ask("Txn", compare=[unchanged] * 49, success=[put(b"result")])
+                self.assertTrue(answer["succeeded"])
+
+        with ThreadPoolExecutor(1) as writer:
+            done = writer.submit(compare_490000_keys)
+            while not done.done():
+                [renewed] = store.start("stream_stream", "LeaseKeepAlive", iter([{"ID": lease}]), None)
+                self.assertGreater(renewed["TTL"], 0)
+        done.result()
+        self.assertGreater(store.ask("LeaseTimeToLive", ID=lease)["TTL"], 0)
 
     def test_transactions_nest_129_levels_deep(self):
         store = self.serve()

@@ -140,6 +140,20 @@ class WebSockets(Accounts):
         self.assertEqual(error["message"], "etcdserver: request is too large")
         self.assert_closed(socket)
 
+        # A call that has its request, and goes on, holds nothing of a further message.
+        socket = self.dial("election/observe")
+        self.root.Campaign(name=b"e", lease=self.lease())
+        self.assertIn("result", self.ask(socket, {"name": b"e"}))
+        socket.sock.sendall(struct.pack(">BBQI", 0x81, 0xFF, 3 << 20, 0) + bytes(2 << 20))
+        until(lambda: used() == 0)
+
+        # Messages that follow a long one at once are not lost.
+        socket = self.dial()
+        watch = to_json(WATCH)
+        frames = [websocket.ABNF.create_frame(it, 1) for it in (" " * 100_000 + watch, watch)]
+        socket.sock.sendall(b"".join(frame.format() for frame in frames))
+        self.assertEqual([json.loads(socket.recv())["result"]["created"] for _ in frames], [True] * 2)
+
         # Neither pings nor the frames around finished messages add up.
         socket = self.dial()
         for _ in range(500):

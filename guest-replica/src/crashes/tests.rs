@@ -40,6 +40,7 @@ dying! {
     execute(mut; &Delivered<'_>) -> Vec<u8> = Vec::new();
     execute_in_lane(mut; ClientId, &Delivered<'_>) -> Vec<u8> = Vec::new();
     last_work(;) -> u64 = 9;
+    check_invariants(;) -> () = {};
     starts_after(mut; OrderNumber) -> () = {};
     application_name(;) -> &str = "";
     query(; &Query<'_>) -> Option<Vec<u8>> = None;

@@ -46,7 +46,7 @@ fn patience_beside(payload: &[u8]) -> u64 {
     let (mut cluster, change) = cluster();
     cluster.ignored = Some((0, 1));
     cluster.send(1, order(3, 1, 1, 1, b"waits"));
-    cluster.send(0, order(3, 0, 1, 2, payload));
+    cluster.send(0, order(3, 0, 2, 1, payload));
     cluster.execution_time = Micros(3 * change.0);
     cluster.turn(0);
     cluster.hosts.settle();
@@ -75,8 +75,16 @@ fn u5_a_replay_of_slow_requests_is_divided_into_turns() {
     }
     cluster.restart_guest(2);
     cluster.execution_time = Micros::from_ms(600);
-    cluster.turn(2);
-    assert!((2..10).contains(&cluster.replica(2).last_delivered().0));
+    // The first turns only look for a checkpoint to start from.
+    let replayed = |cluster: &Guests| {
+        cluster.guest(2).replica().map_or(0, |replica| replica.last_delivered().0)
+    };
+    for _ in 0..10 {
+        if replayed(&cluster) == 0 {
+            cluster.turn(2);
+        }
+    }
+    assert!((2..10).contains(&replayed(&cluster)), "{}", replayed(&cluster));
     cluster.execution_time = Micros(0);
     cluster.settle();
     assert!(cluster.delivered(10));

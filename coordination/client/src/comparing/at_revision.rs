@@ -8,7 +8,7 @@
 
 use std::time::Instant;
 
-use crate::limits::EXAMINED_PER_READ;
+use crate::limits::EXAMINED_PER_REQUEST;
 use crate::transport::{Place, Replied};
 use crate::{
     Answer, Batch, BatchOutcome, Bytes, Error, Found, Get, Operation, Outcome, Refusal, Request,
@@ -130,7 +130,7 @@ impl View<'_> {
             }
             seen += page.entries.len() as u64;
             passed &= page.entries.iter().all(|entry| test.compare.holds(entry.value.cmp(operand)));
-            if seen > EXAMINED_PER_READ as u64 {
+            if seen > EXAMINED_PER_REQUEST as u64 {
                 return Ok(None);
             }
             // A count includes the entries that this client may not read.

@@ -30,6 +30,8 @@ struct Call {
     began: Instant,
     /// Its outdated verdicts, since it was last tried by reads alone.
     stale: u32,
+    /// When the caller stops waiting for further attempts. Set once the cluster has refused one.
+    gives_up_at: Option<Instant>,
     caller: oneshot::Sender<Result<Replied>>,
     trail: Trail,
 }
@@ -51,6 +53,7 @@ impl Call {
         tokio::select! {
             biased;
             () = self.caller.closed() => Some(Err(Error::Cancelled)),
+            () = until(self.gives_up_at) => Some(Err(Error::Contended)),
             read = self.trail.clone().follow(read) => read.transpose(),
         }
     }
@@ -68,6 +71,14 @@ impl Call {
 
     fn answer(self, result: Result<Replied>) {
         let _ = self.caller.send(result);
+    }
+}
+
+/// Returns at `end`, or never. Only reads race with this, so a call that it ends has not written.
+async fn until(end: Option<Instant>) {
+    match end {
+        Some(end) => tokio::time::sleep_until(end.into()).await,
+        None => std::future::pending().await,
     }
 }
 
@@ -200,6 +211,7 @@ impl Queue {
         let decided = tokio::select! {
             biased;
             () = first.caller.closed() => return,
+            () = until(first.gives_up_at) => Err(Error::Contended),
             decided = first.space.decide(&first.key, &first.tests, freshness) => decided,
         };
         let mut chain = match decided {
@@ -209,7 +221,11 @@ impl Queue {
         self.take_arrivals();
         for call in self.calls.iter().take(self.chain_length - 1) {
             let is_alike = call.space.name == first.space.name && call.key.id() == first.key.id();
-            if !is_alike || !chain.try_add(&call.key, &call.batch, &call.tests, self.keeps_order) {
+            let is_late = call.gives_up_at.is_some() && call.space.has_compared_long_enough();
+            if !is_alike
+                || is_late
+                || !chain.try_add(&call.key, &call.batch, &call.tests, self.keeps_order)
+            {
                 break;
             }
         }
@@ -245,6 +261,7 @@ impl Queue {
             } else if call.is_overdue() {
                 call.answer(Err(Error::Contended));
             } else {
+                call.gives_up_at = call.space.compares_until;
                 call.stale += u32::from(is_stale(&result));
                 repeated.push(call);
             }
@@ -288,6 +305,7 @@ impl Space {
             place,
             began: Instant::now(),
             stale: 0,
+            gives_up_at: None,
             caller,
         });
         let queues = &self.driver().transport.comparisons;

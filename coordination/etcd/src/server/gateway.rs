@@ -19,7 +19,7 @@ use super::admitted::Admitted;
 use crate::encoding::Encoded;
 use crate::errors::{INVALID_TOKEN, Messages, NO_USER_NAME, Result, TOO_LARGE};
 use crate::json::Scan;
-use crate::limits::{MAX_JSON_BYTES, REQUEST_TIMEOUT};
+use crate::limits::{MAX_JSON_BYTES, REQUEST_TIMEOUT, SMALL_BYTES};
 use crate::methods::Answers;
 use crate::refusals::Limit;
 
@@ -165,7 +165,12 @@ impl<B: HttpBody<Data = Bytes, Error: Error + Send + Sync + 'static> + Unpin> Ob
             let unseen = &self.buffer[self.scan.length..self.buffer.len().min(MAX_JSON_BYTES)];
             if unseen.iter().any(|byte| self.scan.ends_with(*byte)) {
                 let length = std::mem::take(&mut self.scan).length;
-                return Ok(Some(self.buffer.split_to(length).freeze()));
+                let object = self.buffer.split_to(length).freeze();
+                // The rest would keep the object's memory for as long as the stream is open.
+                if length >= SMALL_BYTES && self.buffer.len() < length {
+                    self.buffer = BytesMut::from(&self.buffer[..]);
+                }
+                return Ok(Some(object));
             }
             if self.buffer.len() > MAX_JSON_BYTES {
                 discard(&mut self.body).await;

@@ -48,7 +48,7 @@ impl AllowedHosts {
     pub(super) fn check(&self, head: &Parts, reach: Reach, is_secure: bool) -> Result<()> {
         let host = authority(head);
         if head.headers.contains_key(ORIGIN) {
-            self.check_origin(head, host.as_ref())?;
+            self.check_origin(head, host.as_ref(), is_secure)?;
         }
         // With TLS the browser checks the name, and without TLS it does not speak HTTP/2.
         // Prometheus and load balancers may use any name for the machine.
@@ -80,14 +80,14 @@ impl AllowedHosts {
 
     /// Many libraries for WebSockets send their URL as `Origin`. A page has that origin only if it
     /// came from the same name, so the name must be one that no stranger can point here.
-    fn check_origin(&self, head: &Parts, host: Option<&Authority>) -> Result<()> {
+    fn check_origin(&self, head: &Parts, host: Option<&Authority>, is_secure: bool) -> Result<()> {
         if !websocket::is_requested(head) {
             let why = "web pages may not use this port; send the request without an Origin header";
             return Err(Status::permission_denied(why));
         }
         let is_own = |host: &Authority| {
             let mut origins = head.headers.get_all(ORIGIN).iter();
-            origins.all(|origin| is_origin_of(origin.as_bytes(), host))
+            origins.all(|origin| is_origin_of(origin.as_bytes(), host, is_secure))
         };
         if host.is_some_and(|host| is_own(host) && self.is_trusted(&plain(host.host()))) {
             return Ok(());
@@ -105,10 +105,15 @@ impl AllowedHosts {
     }
 }
 
-fn is_origin_of(origin: &[u8], host: &Authority) -> bool {
+/// Without a port, `http://name` is another server than a front end with TLS under that name.
+fn is_origin_of(origin: &[u8], host: &Authority, is_secure: bool) -> bool {
     Uri::try_from(origin).is_ok_and(|origin| {
-        matches!(origin.scheme_str(), Some("http" | "https" | "ws" | "wss"))
-            && origin.authority() == Some(host)
+        let has_own_scheme = match origin.scheme_str() {
+            Some("https" | "wss") => true,
+            Some("http" | "ws") => !is_secure || host.port().is_some(),
+            _ => false,
+        };
+        has_own_scheme && origin.authority() == Some(host)
     })
 }
 

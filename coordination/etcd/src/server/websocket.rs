@@ -6,8 +6,6 @@
 
 mod frames;
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use futures_util::future::poll_immediate;
 use futures_util::stream::BoxStream;
@@ -96,7 +94,7 @@ impl Session {
         let Session { upgrade, admitted } = self;
         let Ok(socket) = upgrade.await else { return };
         let mut socket = TokioIo::new(socket);
-        let mut frames = Frames::new(Arc::clone(&admitted.record), admitted.is_urgent);
+        let mut frames = Frames::new(&admitted);
         let (requests, received) = mpsc::channel(1);
         let body = request_body(received, &admitted);
         let answer = answer(admitted, body, unsent);

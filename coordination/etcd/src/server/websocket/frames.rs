@@ -3,20 +3,21 @@
 //! tungstenite does the protocol on two buffers in memory. The socket stays with our own code,
 //! because the bytes of an unfinished message must count as soon as they are read.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, Cursor, ErrorKind, Read, Write};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes, BytesMut};
-use tungstenite::protocol::frame::Frame;
 use tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
+use tungstenite::protocol::frame::{Frame, FrameHeader};
 use tungstenite::protocol::{CloseFrame, Role, WebSocketConfig, WebSocketContext};
 use tungstenite::{Error, Message};
 
 use crate::errors::{Result, TOO_LARGE};
 use crate::limits::{MAX_JSON_BYTES, WEBSOCKET_READ_BYTES};
 use crate::locked;
+use crate::methods::Method;
 use crate::refusals::Limit;
-use crate::server::admitted::Record;
+use crate::server::admitted::{Admitted, Record};
 
 /// The bytes of a caller's ping or pong besides its payload: two of header, and four of mask.
 const CONTROL_HEAD_BYTES: usize = 6;
@@ -33,11 +34,27 @@ pub(super) enum Incoming {
 struct Buffers {
     input: BytesMut,
     output: Vec<u8>,
+    /// The bytes of the present frame that tungstenite has not got yet.
+    frame_left: usize,
 }
 
+/// A read never goes beyond the end of a frame. So after a message, tungstenite holds no bytes of
+/// the next one, and can be replaced.
 impl Read for Buffers {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let count = self.input.len().min(out.len());
+        if self.frame_left == 0 {
+            let mut header = Cursor::new(&self.input[..]);
+            self.frame_left = match FrameHeader::parse(&mut header) {
+                Ok(Some((_, payload))) => {
+                    header.position().saturating_add(payload).try_into().unwrap_or(usize::MAX)
+                }
+                Ok(None) => 0,
+                // tungstenite finds the same fault, and reports it.
+                Err(_) => usize::MAX,
+            };
+        }
+        let count = self.input.len().min(out.len()).min(self.frame_left);
+        self.frame_left -= count;
         self.input.copy_to_slice(&mut out[..count]);
         // To tungstenite, no bytes would mean the end of the connection.
         if count == 0 { Err(ErrorKind::WouldBlock.into()) } else { Ok(count) }
@@ -59,6 +76,8 @@ pub(super) struct Frames {
     buffers: Buffers,
     record: Arc<Record>,
     is_urgent: bool,
+    /// The call takes only the first message.
+    has_one_request: bool,
     /// The bytes that were read since the last whole message. They count in the record.
     unfinished: usize,
     /// The call has got an error, so all further bytes are dropped.
@@ -68,18 +87,23 @@ pub(super) struct Frames {
     close_code: CloseCode,
 }
 
+fn protocol(max_message_bytes: usize) -> WebSocketContext {
+    let config = WebSocketConfig::default()
+        .read_buffer_size(WEBSOCKET_READ_BYTES)
+        .write_buffer_size(0)
+        .max_frame_size(Some(max_message_bytes))
+        .max_message_size(Some(max_message_bytes));
+    WebSocketContext::new(Role::Server, Some(config))
+}
+
 impl Frames {
-    pub(super) fn new(record: Arc<Record>, is_urgent: bool) -> Frames {
-        let config = WebSocketConfig::default()
-            .read_buffer_size(WEBSOCKET_READ_BYTES)
-            .write_buffer_size(0)
-            .max_frame_size(Some(MAX_JSON_BYTES))
-            .max_message_size(Some(MAX_JSON_BYTES));
+    pub(super) fn new(admitted: &Admitted) -> Frames {
         Frames {
-            protocol: WebSocketContext::new(Role::Server, Some(config)),
+            protocol: protocol(MAX_JSON_BYTES),
             buffers: Buffers::default(),
-            record,
-            is_urgent,
+            record: Arc::clone(&admitted.record),
+            is_urgent: admitted.is_urgent,
+            has_one_request: matches!(admitted.method, Method::Single(_)),
             unfinished: 0,
             is_refused: false,
             is_within_answer: false,
@@ -106,6 +130,7 @@ impl Frames {
         while !self.is_refused {
             match self.protocol.read(&mut self.buffers) {
                 Ok(message @ (Message::Text(_) | Message::Binary(_))) => {
+                    self.limit_what_follows(message.len());
                     return Incoming::Request(self.hand_over(message.into_data()));
                 }
                 Ok(Message::Close(_)) => return Incoming::Closed,
@@ -117,6 +142,8 @@ impl Frames {
                 Err(Error::Io(why)) if why.kind() == ErrorKind::WouldBlock => break,
                 Err(Error::Capacity(_)) => {
                     (self.is_refused, self.close_code) = (true, CloseCode::Size);
+                    let unfinished = std::mem::take(&mut self.unfinished);
+                    self.release(unfinished);
                     return Incoming::Request(Err(Limit::Json.causes(TOO_LARGE)));
                 }
                 Err(_) => {
@@ -126,6 +153,17 @@ impl Frames {
             }
         }
         Incoming::Nothing
+    }
+
+    /// Replaces tungstenite after a long message, because it would keep a buffer of that size, which
+    /// no budget counts. After a call's only request, no time-out watches further messages, so those
+    /// must be too short to hold memory.
+    fn limit_what_follows(&mut self, message_bytes: usize) {
+        if self.has_one_request {
+            self.protocol = protocol(WEBSOCKET_READ_BYTES);
+        } else if message_bytes > WEBSOCKET_READ_BYTES {
+            self.protocol = protocol(MAX_JSON_BYTES);
+        }
     }
 
     /// From here on the message itself counts, until the call has taken it. The rest of the last
