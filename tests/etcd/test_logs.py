@@ -66,7 +66,7 @@ class Logs(Accounts):
         until(lambda: re.search(r"Range by user \S+ at \S+ \(OutOfRange", front.log()))
 
     def test_plain_values_stay_out_of_the_trace_and_a_held_reply_is_named(self):
-        self.start_servers("--durability=disk", level="trace")
+        self.start_servers("--application=coordination", "--durability=disk", level="trace")
         with mock.patch.dict(os.environ, DIFATO_LOG="trace"):
             front = self.serve("default")
 
@@ -75,7 +75,9 @@ class Logs(Accounts):
             return any("holds the reply to r" in log.read_text() for log in self.guests)
 
         until(holds_a_reply)
-        self.assertEqual(base64.b64decode(Caller(front).Range(key=b"key")["kvs"][0]["value"]), VALUE)
+        self.assertEqual(
+            base64.b64decode(Caller(front).Range(key=b"key")["kvs"][0]["value"]), VALUE
+        )
         until(lambda: "Range by a caller" in front.log())
 
     def test_calls_that_share_a_request_or_wait_for_a_comparison_name_it(self):

@@ -83,7 +83,9 @@ class Transactions(unittest.TestCase):
         with ThreadPoolExecutor(1) as writer:
             done = writer.submit(compare_490000_keys)
             while not done.done():
-                [renewed] = store.start("stream_stream", "LeaseKeepAlive", iter([{"ID": lease}]), None)
+                [renewed] = store.start(
+                    "stream_stream", "LeaseKeepAlive", iter([{"ID": lease}]), None
+                )
                 self.assertGreater(renewed["TTL"], 0)
         done.result()
         self.assertGreater(store.ask("LeaseTimeToLive", ID=lease)["TTL"], 0)

@@ -152,7 +152,9 @@ class WebSockets(Accounts):
         watch = to_json(WATCH)
         frames = [websocket.ABNF.create_frame(it, 1) for it in (" " * 100_000 + watch, watch)]
         socket.sock.sendall(b"".join(frame.format() for frame in frames))
-        self.assertEqual([json.loads(socket.recv())["result"]["created"] for _ in frames], [True] * 2)
+        self.assertEqual(
+            [json.loads(socket.recv())["result"]["created"] for _ in frames], [True] * 2
+        )
 
         # Neither pings nor the frames around finished messages add up.
         socket = self.dial()

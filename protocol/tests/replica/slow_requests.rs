@@ -40,6 +40,21 @@ fn cluster() -> (Guests, Micros) {
     (Guests::running(shape, config, || Box::new(Worker::default())), change)
 }
 
+/// Runs guests 0 and 1 until the second has delivered `count` requests. Guest 2 reads nothing.
+fn run_two_guests_until(cluster: &mut Guests, count: u64) {
+    for _ in 0..100 {
+        for server in 0..2 {
+            cluster.turn(server);
+            cluster.hosts.admit(server);
+            cluster.hosts.settle();
+        }
+        if cluster.replica(1).last_delivered().0 == count {
+            return;
+        }
+    }
+    panic!("request {count} was not delivered");
+}
+
 /// Guest 1 holds a request that the sequencer does not propose, and meanwhile spends three times
 /// `T_change` on `payload`. Returns how long it stays in the term, in units of `T_change`.
 fn patience_beside(payload: &[u8]) -> u64 {
@@ -48,9 +63,7 @@ fn patience_beside(payload: &[u8]) -> u64 {
     cluster.send(1, order(3, 1, 1, 1, b"waits"));
     cluster.send(0, order(3, 0, 2, 1, payload));
     cluster.execution_time = Micros(3 * change.0);
-    cluster.turn(0);
-    cluster.hosts.settle();
-    cluster.turn(1);
+    run_two_guests_until(&mut cluster, 1);
     cluster.execution_time = Micros(0);
     let has_left = |cluster: &Guests| cluster.counter(1, "changes_written") > 0;
     cluster.pass_until(20 * change.0 / 1000, has_left) * 1000 / change.0
@@ -70,21 +83,13 @@ fn p3_a_pause_of_the_own_machine_excuses_nothing() {
 fn u5_a_replay_of_slow_requests_is_divided_into_turns() {
     let (mut cluster, _) = cluster();
     for count in 1..=10 {
-        cluster.send_all(&order(3, 0, 1, count, HEAVY));
-        cluster.settle();
+        cluster.send(0, order(3, 0, 1, count, b"light"));
+        run_two_guests_until(&mut cluster, count);
     }
-    cluster.restart_guest(2);
     cluster.execution_time = Micros::from_ms(600);
-    // The first turns only look for a checkpoint to start from.
-    let replayed = |cluster: &Guests| {
-        cluster.guest(2).replica().map_or(0, |replica| replica.last_delivered().0)
-    };
-    for _ in 0..10 {
-        if replayed(&cluster) == 0 {
-            cluster.turn(2);
-        }
-    }
-    assert!((2..10).contains(&replayed(&cluster)), "{}", replayed(&cluster));
+    cluster.turn(2);
+    let replayed = cluster.replica(2).last_delivered().0;
+    assert!((2..10).contains(&replayed), "{replayed}");
     cluster.execution_time = Micros(0);
     cluster.settle();
     assert!(cluster.delivered(10));
