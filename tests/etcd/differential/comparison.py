@@ -286,7 +286,9 @@ class Run(ExitStack):
 
     def compare_state(self):
         for _ in range(3):
-            self.seen["large transactions"] += not code(self.both("Txn", self.random.large_txn())[0])
+            self.seen["large transactions"] += not code(
+                self.both("Txn", self.random.large_txn())[0]
+            )
         self.both("Range", EVERYTHING)
         for lease in self.both("LeaseLeases", {})[0].get("leases", []):
             self.both("LeaseTimeToLive", lease | {"keys": True})
