@@ -3,6 +3,7 @@
 import base64
 import os
 import re
+import signal
 import socket
 import tempfile
 import time
@@ -29,10 +30,11 @@ class Logs(Accounts):
         self.enterContext(mock.patch.dict(os.environ, DIFATO_DIR=str(folder)))
         difato("cluster", "init", folder, *flags)
         program = "env", f"DIFATO_LOG={level}", os.environ["DIFATO"]
+        self.processes = []
         for server in range(3):
             place = "--dir", folder, f"--id={server}"
-            self.launch(*around_host, *program, "host-agent", *place)
-            self.launch(*program, "guest-replica", *place)
+            host = self.launch(*around_host, *program, "host-agent", *place)
+            self.processes.append((host, self.launch(*program, "guest-replica", *place)))
         self.hosts, self.guests = self.logs[-6::2], self.logs[-5::2]
 
     def assert_says(self, log, tag, *steps):
@@ -122,7 +124,7 @@ class Logs(Accounts):
         self.start_servers("--encrypted", "--durability=disk", around_host=slow_syncs)
         front = self.serve("etcd")
         (folder / "slow").touch()
-        cause = r"for a server's disk \(server \d reports a sync of \d+ ms\)"
+        cause = r"for a server's disk \(server \d reports a recent sync of \d+ ms\)"
         self.slow_line(front, cause, lambda: Caller(front).Put(key=b"key"))
         self.assertNotIn("for the network", front.log())
 
@@ -132,6 +134,34 @@ class Logs(Accounts):
         self.addCleanup(LongLink(folder, 0.2).close)
         far = self.serve(self.space, f"--dir={folder}")
         self.slow_line(far, "for the network", lambda: Caller(far).Put(key=b"key"))
+        # This call waits for a request that it shares with others.
+        other = self.serve(self.space, f"--dir={folder}")
+        self.slow_line(other, "for the network", Caller(other).AuthStatus)
+
+    def test_an_outage_is_named_although_it_is_over(self):
+        self.start_servers("--encrypted")
+        for part in range(2):
+            front = self.serve("etcd")
+            stopped = [server[part] for server in self.processes[1:]]
+            with ThreadPoolExecutor(1) as caller:
+                for process in stopped:
+                    process.send_signal(signal.SIGSTOP)
+                caller.submit(Caller(front).Put, key=b"key")
+                until(lambda front=front: "has left" in front.log())
+                for process in stopped:
+                    process.send_signal(signal.SIGCONT)
+            until(lambda front=front: "slow call" in front.log())
+            self.assertIn("of which too few responded", front.log())
+
+    def test_a_wait_for_memory_is_named(self):
+        self.start("--memory-budget=128MiB", "--warning-unary-request-duration=1ms", enable=False)
+
+        def write_many():
+            with ThreadPoolExecutor(32) as writers:
+                value = bytes(1_000_000)
+                list(writers.map(lambda _: self.root.Put(key=b"key", value=value), range(32)))
+
+        self.slow_line(self.a, "in this front end's queue", write_many)
 
     def test_a_slow_caller_is_named_and_a_wait_for_a_lock_is_not_slow(self):
         self.start("--warning-unary-request-duration=2s", enable=False)

@@ -46,6 +46,8 @@ pub(super) struct Presence {
     sync_time: Duration,
     /// The longest recent sync that the server reports of its own disk.
     own_sync_time: Duration,
+    /// How long the server reports that its host has stood still.
+    host_still: Duration,
     /// How long its last three answers took, the latest first.
     round_trips: [Option<Duration>; 3],
     /// When any byte last came from the server.
@@ -96,6 +98,7 @@ impl Presence {
         let later_questions = u32::try_from(self.unanswered).unwrap_or(u32::MAX);
         self.round_trips.rotate_right(1);
         self.round_trips[0] = self.asked.map(|asked| now - asked + INTERVAL * later_questions);
+        self.host_still = Duration::from_millis(counter("host_still_ms").unwrap_or(0));
         self.own_sync_time = Duration::from_millis(counter("host_sync_ms").unwrap_or(0));
         self.silent_since = None;
         self.is_cut_off =

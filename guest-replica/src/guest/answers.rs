@@ -125,7 +125,7 @@ impl Guest<'_> {
         }
         let receipt = self.receive(Event::Guest(token, from, message));
         if let Some(id) = request {
-            details::received(id, "another guest", receipt);
+            details::received(id, "another guest", receipt, self.core.is_active());
         }
         if receipt == Receipt::Forged {
             self.forgeries.take(self.now, from.index());
@@ -162,7 +162,7 @@ impl Guest<'_> {
         }
         let receipt = self.receive(Event::Client(token, client, message));
         if let Some(id) = request {
-            details::received(id, "its client", receipt);
+            details::received(id, "its client", receipt, self.core.is_active());
         }
         if matches!(receipt, Receipt::Useless | Receipt::Forged) {
             self.useless.take(self.now, client.index());

@@ -15,13 +15,14 @@ pub(super) fn are_on() -> bool {
     tracing::enabled!(Level::DEBUG)
 }
 
-/// `from` is "its client" or "another guest".
-pub(super) fn received(id: OrderId, from: &str, receipt: Receipt) {
+/// `from` is "its client" or "another guest". `is_active` is false while this guest catches up.
+pub(super) fn received(id: OrderId, from: &str, receipt: Receipt, is_active: bool) {
     let tag = Tag(id);
     match receipt {
         Receipt::Taken => debug!("took {tag} from {from}"),
         Receipt::Useless => debug!("dropped {tag} from {from}: it is known, or over a limit"),
         Receipt::Forged => debug!("dropped {tag} from {from}: its signature is wrong"),
+        _ if !is_active => debug!("dropped {tag} from {from}: this guest is catching up"),
         _ => debug!("got {tag} from {from}"),
     }
 }

@@ -76,3 +76,17 @@ fn the_program_ends_as_it_should_when_nobody_reads_why() {
     let ended = program.stdin(Stdio::null()).stderr(writer).status().unwrap();
     assert_eq!(ended.code(), Some(2));
 }
+
+#[test]
+fn debug_lines_beyond_their_rate_are_counted_and_hide_no_other_line() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let mut lines = Lines::new(file.as_file()).unwrap();
+    let (line, count) = ("x".repeat(999), 100_000);
+    (0..count).for_each(|_| lines.write_debug(&line));
+    lines.write("an error");
+    let text = std::fs::read_to_string(file.path()).unwrap();
+    let dropped = |line: &str| line.strip_prefix('(')?.split(' ').next()?.parse::<usize>().ok();
+    let dropped: usize = text.lines().filter_map(dropped).sum();
+    assert_eq!(text.lines().filter(|it| *it == line).count() + dropped, count);
+    assert!(dropped > count / 2 && text.ends_with("an error\n"), "{dropped}");
+}

@@ -42,6 +42,8 @@ pub struct Delays {
     /// Each counts with its quickest recent answer, so that a busy moment does not pass for a slow
     /// network.
     pub round_trip: Duration,
+    /// For how long fewer than `f + 1` servers have responded just now, with their hosts.
+    pub pause: Duration,
     /// The longest sync that `f + 1` servers wait for, on their own disks or in their quorum.
     pub confirmed_sync: Duration,
     /// By server: the longest recent sync that it reports of its own disk.
@@ -105,9 +107,16 @@ fn delays(servers: &Servers, f: usize, now: Instant) -> Option<Delays> {
     let quickest = |server: &Presence| server.round_trips.into_iter().flatten().min();
     let mut round_trips: Vec<_> = present().filter_map(quickest).collect();
     round_trips.sort_unstable();
+    let pause = |server: &Presence| {
+        let silence = server.silent_since.map(|since| now - since);
+        server.round_trips[0].max(silence).unwrap_or_default().max(server.host_still)
+    };
+    let mut pauses: Vec<_> = present().map(pause).collect();
+    pauses.sort_unstable();
     let own_sync = |server: &Option<&Presence>| server.map(|server| server.own_sync_time);
     Some(Delays {
         round_trip: *round_trips.get(f)?,
+        pause: *pauses.get(f)?,
         confirmed_sync: confirmed(present(), f, now)?,
         own_syncs: servers.iter().map(|server| own_sync(server).unwrap_or_default()).collect(),
     })

@@ -26,6 +26,7 @@ use crate::context::Context;
 use crate::errors::{OLDER_POLICY, Result, TIMED_OUT, failed};
 use crate::leases::OWN_LEASES;
 use crate::limits::RETRY_PAUSE;
+use crate::stages::Stage;
 use crate::{Settings, locked};
 
 // No caller can see or name a freeze.
@@ -266,6 +267,7 @@ impl Context {
 
     /// The result of a request that begins after now.
     async fn share_confirmation(&self) -> Result<SpaceInfo> {
+        let _wait = self.enter(Stage::Reading);
         let asked = Instant::now();
         let mut last = self.front.auth.last_confirmation.lock().await;
         if let Some((_, result)) = last.as_ref().filter(|(began, _)| *began > asked) {

@@ -115,12 +115,8 @@ async fn new_hash(context: &Context, password: &str, hashed: &str) -> Result<Byt
     check_encrypted(context)?;
     context.grant().await?;
     if !password.is_empty() || hashed.is_empty() {
-        return context
-            .front
-            .auth
-            .passwords
-            .hash(context.permit().caller().source(), password)
-            .await;
+        let hash = context.front.auth.passwords.hash(context.permit().caller().source(), password);
+        return context.wait_on_purpose(hash).await;
     }
     let hash = STANDARD.decode(hashed).map_err(|_| NO_PASSWORD)?;
     check_cost(&hash).map(|()| hash.into())

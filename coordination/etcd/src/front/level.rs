@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use crate::context::Context;
 use crate::errors::{Result, failed};
 use crate::limits::{LEVEL_INTERVAL, SAFE_HISTORY_MS, SAFE_HISTORY_REVISIONS};
+use crate::stages::Stage;
 
 /// How a write gets the entries that it returns.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -52,6 +53,7 @@ impl Context {
         if self.front.level.is_current() {
             return Ok(false);
         }
+        let _wait = self.enter(Stage::Reading);
         let mut source = self.front.level.0.subscribe();
         let is_history = async {
             let known = source.wait_for(|it| *it != EntrySource::NotYetKnown).await;

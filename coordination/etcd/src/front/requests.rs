@@ -199,6 +199,7 @@ impl Context {
         self.front.quorum.on_reply(sent, Instant::now());
         drop(permits);
         self.front.admission.note_order_time(ordered.elapsed());
+        self.front.slow_calls.note_order_time(ordered.elapsed());
         if ordered.elapsed() >= SLOW_ORDER_TIME {
             self.front.coordination().note_slow_order(ordered.elapsed());
         }

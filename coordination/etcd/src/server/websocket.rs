@@ -195,6 +195,8 @@ async fn write(socket: &mut Socket, frames: &mut Frames) -> io::Result<()> {
 async fn close(mut socket: Socket, mut frames: Frames) -> io::Result<u64> {
     frames.close();
     write(&mut socket, &mut frames).await?;
+    // The call ends here, however long its caller takes to close.
+    drop(frames);
     socket.shutdown().await?;
     io::copy(&mut socket, &mut io::sink()).await
 }
