@@ -214,6 +214,13 @@ pub(crate) enum Benchmark {
         /// Also plot the results of `bench scale`.
         #[arg(long, conflicts_with = "wall")]
         scale: bool,
+        /// Measure the running cluster of this folder, whose application must be echo-sized
+        /// [default: start temporary clusters].
+        #[arg(long, requires = "client", conflicts_with_all = ["wall", "scale", "faulty"])]
+        dir: Option<PathBuf>,
+        /// The client id to send as, with --dir.
+        #[arg(long, value_name = "C", requires = "dir")]
+        client: Option<u32>,
         #[command(flatten)]
         options: FigureOptions,
     },
@@ -370,12 +377,12 @@ pub(crate) struct FigureOptions {
     #[arg(long, value_enum, default_value_t)]
     pub(crate) wall: WallName,
     /// Which guests run the faulty PROGRAM.
-    #[arg(long, value_enum, default_value_t = FaultyServers::One)]
+    #[arg(long, value_enum, default_value_t = FaultyServers::All)]
     pub(crate) faulty_servers: FaultyServers,
     #[command(flatten)]
     pub(crate) measure: Measure,
-    /// Unmeasured warm-up requests for each payload. A faulty sequencer gets only 5, because more
-    /// would end its term before the measurement.
+    /// Unmeasured warm-up requests for each payload. A single faulty server gets only 5, because
+    /// more would end its term before the measurement.
     #[arg(long, value_name = "N", default_value_t = WARMUP)]
     pub(crate) warmup: u64,
 }
@@ -383,9 +390,9 @@ pub(crate) struct FigureOptions {
 /// `--faulty-servers`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum FaultyServers {
-    /// Server 0, the first sequencer.
+    /// Server 0, the first sequencer. Its first wrong proposal ends its term for good.
     One,
-    /// Every server.
+    /// Every server, as in the paper. One proposal in ten is then wrong.
     All,
 }
 

@@ -24,6 +24,7 @@ pub(super) use self::report::Comparison;
 use self::report::Profile;
 use crate::args::RivalsArgs;
 use crate::failover::{AnswerTimes, under_load};
+use crate::platform::Platform;
 use crate::{plot, result_file};
 
 /// The counters of what DifATo sends over a network to order a request.
@@ -59,7 +60,10 @@ pub(super) fn measure(args: &RivalsArgs) -> Result<Vec<Comparison>> {
     }
     output::print(&report::render(&rows, method))?;
     if let Some(file) = drawing {
-        let svg = plot::render(&report::panels(&rows))?;
+        let svg = plot::render(
+            &report::panels(&rows),
+            &[format!("Measured on {}.", Platform::here(None))],
+        )?;
         result_file::replace(file, &svg).context("cannot write the plot")?;
     }
     Ok(rows)

@@ -24,6 +24,7 @@ use shared_registers::cluster::Isolation;
 use shared_registers::ids::ServerId;
 
 use crate::args::FaultyServers;
+use crate::slices;
 
 /// Unmeasured requests, during which the hosts connect. Too few to trigger a wrong proposal.
 const WARMUP: u64 = 5;
@@ -45,8 +46,8 @@ pub(crate) fn program(path: &Path) -> Result<Program> {
     )))
 }
 
-/// Measures each payload on a new cluster from its first requests, so that the result includes the
-/// term of a single faulty server.
+/// With all servers faulty, the payloads alternate on one cluster. A single faulty server has only
+/// one term, so each payload then gets a new cluster, and is measured from its first requests.
 pub(crate) async fn measure(
     wall: Isolation,
     program: &Program,
@@ -56,29 +57,48 @@ pub(crate) async fn measure(
 ) -> Result<Vec<Row>> {
     let mut spec = Spec::new(1, 1);
     let n = 2 * spec.f + 1;
-    let faulty = match servers {
-        FaultyServers::One => 1,
-        FaultyServers::All => n,
+    let (faulty, shapes_per_cluster, load) = match servers {
+        FaultyServers::One => (1, 1, Load { warmup: WARMUP, ..load }),
+        FaultyServers::All => (n, shapes.len().max(1), load),
     };
     // This fault is the default, so it needs no variable, and the guest can have its wall.
     let program = Program { subcommand: Some("guest-replica"), ..program.clone() };
     spec.programs = ServerId::all(n).take(faulty).map(|id| (id, program.clone())).collect();
     let scenario = format!("faulty sequencer, {faulty} of {n} servers");
     let mut rows = Vec::new();
-    for shape in shapes {
+    for shapes in shapes.chunks(shapes_per_cluster) {
         let cluster = TempCluster::start_behind(wall, &spec).await?;
-        shape.check(&cluster.operator.cluster)?;
-        let group =
-            Group::connect(cluster.dir(), &cluster.operator.cluster, (0, 1), Meter::of(&cluster))?;
-        let mut tally = Tally::new(*shape, 1, load.outstanding);
-        group.measure(*shape, Load { warmup: WARMUP, ..load }, &mut tally).await?;
-        let said = cluster.query_status().await;
-        let (terms, wrong) = (said.newest_term()?, said.sum("wrong_proposals"));
-        output::print(&format!(
-            "{scenario}, {shape}: {wrong} wrong proposals, {terms} terms left"
-        ))?;
-        rows.push(tally.row(&cluster.label(&scenario)));
+        rows.extend(measure_on(&cluster, &scenario, shapes, load).await?);
         cluster.close()?;
     }
     Ok(rows)
+}
+
+/// Also prints how many proposals were wrong during each payload, with its warm-up.
+async fn measure_on(
+    cluster: &TempCluster,
+    scenario: &str,
+    shapes: &[Shape],
+    load: Load,
+) -> Result<Vec<Row>> {
+    let config = &cluster.operator.cluster;
+    shapes.iter().try_for_each(|shape| shape.check(config))?;
+    let group = Group::connect(cluster.dir(), config, (0, 1), Meter::of(cluster))?;
+    let mut tallies: Vec<_> = shapes.iter().map(|shape| Tally::new(*shape, 1, 1)).collect();
+    let mut faults = vec![(0, 0); shapes.len()];
+    let mut before = (0, 0);
+    for (index, slice) in slices::plan(&vec![load; shapes.len()]) {
+        group.measure(shapes[index], slice, &mut tallies[index]).await?;
+        let said = cluster.ask_all().await?;
+        let now = (said.sum("wrong_proposals"), said.newest_term()?.0);
+        faults[index].0 += now.0.saturating_sub(before.0);
+        faults[index].1 += now.1.saturating_sub(before.1);
+        before = now;
+    }
+    for (shape, (wrong, terms)) in shapes.iter().zip(faults) {
+        output::print(&format!(
+            "{scenario}, {shape}: {wrong} wrong proposals, {terms} terms left"
+        ))?;
+    }
+    Ok(tallies.iter().map(|tally| tally.row(&cluster.label(scenario))).collect())
 }

@@ -1,22 +1,18 @@
-//! `bench faulty` and `bench plot`: measure on temporary clusters, return the rows, and draw the
-//! paper's figures.
+//! `bench faulty` and `bench plot`: measure a cluster, return the rows, and draw the paper's figures.
 
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use cluster_tools::load::cpu::Meter;
-use cluster_tools::load::group::{Group, Load};
+use cluster_tools::load::group::Load;
 use cluster_tools::load::payload::Shape;
 use cluster_tools::load::rows::{Row, render};
-use cluster_tools::load::tally::{CLUSTER, Tally};
 use cluster_tools::output;
-use cluster_tools::temp_cluster::{Spec, TempCluster};
-use shared_registers::cluster::Isolation;
 
-use crate::args::FigureOptions;
+use crate::args::{FaultyServers, FigureOptions};
 use crate::platform::{Platform, RowOnPlatform};
 use crate::plot::{self, Axis, Panel, Point, Series};
 use crate::scale::{self, OUTSTANDING, Scale, Scaled};
+use crate::subject::Subject;
 use crate::{faulty, result_file};
 
 /// Axes that several panels share.
@@ -26,10 +22,12 @@ const SHAPE: &str = "request / reply (bytes)";
 
 /// Measures the payloads without faults, and with the program `faulty` if there is one. With a file
 /// to `plot` into, measures more loads and draws everything. `scale` adds `bench scale`.
+/// `running` names a cluster's folder and a client, to measure in place of a temporary cluster.
 pub(crate) async fn measure(
     plot: Option<&Path>,
     faulty: Option<&Path>,
     scale: bool,
+    running: Option<(&Path, u32)>,
     args: &FigureOptions,
 ) -> Result<Vec<RowOnPlatform>> {
     // Open the file first, so that a bad path fails before the measurement.
@@ -39,25 +37,34 @@ pub(crate) async fn measure(
     let (wall, shapes) = (args.wall.into(), &args.measure.payloads);
     let (requests, warmup) = (args.measure.requests, args.warmup);
     let load = Load { requests, warmup, outstanding: 1 };
-    let (plain, platform) = measure_plain(wall, shapes, &[load]).await?;
-    output::print(&format!("Measured on {platform}."))?;
-    output::print(&render(&plain))?;
+    let subject = match running {
+        Some((dir, client)) => Subject::connect(dir, client, shapes).await?,
+        None => Subject::start(wall, shapes).await?,
+    };
+    let (platform, caption) = (subject.platform.clone(), subject.caption.clone());
+    let print = |rows: &[Row]| output::print(&format!("{}\n{}", caption.join(" "), render(rows)));
+    let plain = subject.measure(shapes, &[load]).await?;
+    print(&plain)?;
     panels.push(by_payload("Figure 3a: latency without faults", &plain));
     rows.extend(plain);
+    let loads = OUTSTANDING.map(|outstanding| Load { requests, warmup, outstanding });
+    let loaded = if plot.is_some() { subject.measure(shapes, &loads).await? } else { Vec::new() };
+    subject.close().await?;
     if let Some(program) = &faulty {
         let wrong = faulty::measure(wall, program, args.faulty_servers, shapes, load).await?;
-        output::print(&render(&wrong))?;
-        let title = "Figure 3b: one proposal in ten of the sequencer is wrong";
+        print(&wrong)?;
+        let title = match args.faulty_servers {
+            FaultyServers::All => "Figure 3b: one proposal in ten of the sequencer is wrong",
+            FaultyServers::One => "One faulty server: its first wrong proposal ends its term",
+        };
         panels.push(by_payload(title, &wrong));
         rows.extend(wrong);
     }
     align(&mut panels);
     if plot.is_some() {
-        let loads = OUTSTANDING.map(|outstanding| Load { requests, warmup, outstanding });
-        let (all, _) = measure_plain(wall, shapes, &loads).await?;
-        output::print(&render(&all))?;
-        panels.push(against_throughput(shapes, &all));
-        rows.extend(all);
+        print(&loaded)?;
+        panels.push(against_throughput(shapes, &loaded));
+        rows.extend(loaded);
     }
     // A picture travels without its table, and no emulator's figure may pass for one of KVM.
     if let Some((_, wall)) = rows.first().and_then(|row| row.scenario.split_once(", ")) {
@@ -73,35 +80,11 @@ pub(crate) async fn measure(
         rows.extend(scale.into_rows().map(|row| platform.attach(row)));
     }
     if let Some(file) = drawing {
-        result_file::replace(file, &plot::render(&panels)?).context("cannot write the figures")?;
+        result_file::replace(file, &plot::render(&panels, &caption)?)
+            .context("cannot write the figures")?;
         output::print(&format!("{} figures drawn", panels.len()))?;
     }
     Ok(rows)
-}
-
-/// Measures each load with each payload on one default cluster.
-async fn measure_plain(
-    wall: Isolation,
-    shapes: &[Shape],
-    loads: &[Load],
-) -> Result<(Vec<Row>, Platform)> {
-    let cluster = TempCluster::start_behind(wall, &Spec::new(1, 1)).await?;
-    let config = &cluster.operator.cluster;
-    shapes.iter().try_for_each(|shape| shape.check(config))?;
-    let group = Group::connect(cluster.dir(), config, (0, 1), Meter::of(&cluster))?;
-    let mut rows = Vec::new();
-    for shape in shapes {
-        for load in loads {
-            let load = load.long_enough(group.len(), *shape);
-            let mut tally = Tally::new(*shape, group.len(), load.outstanding);
-            group.measure(*shape, load, &mut tally).await?;
-            rows.push(tally.row(&cluster.label(CLUSTER)));
-        }
-    }
-    drop(group);
-    let platform = Platform::here(cluster.supervisor.machine());
-    cluster.close()?;
-    Ok((rows, platform))
 }
 
 /// Figures 3a and 3b: latency by payload, one request at a time.

@@ -15,6 +15,7 @@
 //! | `targets` | compares results with their targets |
 //! | `campaign` | all loads that the targets need, in alternating slices |
 //! | `rounds` | the order in which compared sides are measured |
+//! | `slices` | the payloads of one load, in alternating slices |
 //! | `distribution` | sorted samples and their percentiles |
 //! | `failover` | how long service pauses when the sequencer is killed |
 //! | `fairness` | what a client that floods costs a quiet one |
@@ -22,7 +23,7 @@
 //! | `attacks` | honest clients under attack |
 //! | `hostile` | clients that lie |
 //! | `scale` | how cost grows with servers, clients, payloads and batches |
-//! | `figures` | runs and plots the measurements on temporary clusters |
+//! | `figures`, `subject` | the paper's figures, and the cluster that they measure |
 //! | `coordination` | the coordination service: writes, watches, locks, many entries, encryption |
 //! | `comparison` | DifATo beside Streamlet and BFT2F |
 //! | `platform` | the processor, kernel and QEMU of a measurement |
@@ -55,6 +56,8 @@ pub mod relayed_guest;
 mod result_file;
 mod rounds;
 mod scale;
+mod slices;
+mod subject;
 mod targets;
 mod trace;
 mod walls;
@@ -156,16 +159,17 @@ fn measure(benchmark: Benchmark, missed: &mut usize) -> Result<Vec<Element>> {
         }
         Benchmark::Fairness(run) => collect(fairness::measure(run.seconds), Element::Row),
         Benchmark::Faulty { program, options } => {
-            collect(figures::measure(None, Some(&program), false, &options), Element::Figure)
+            collect(figures::measure(None, Some(&program), false, None, &options), Element::Figure)
         }
         Benchmark::Attacks { program, seconds } => {
             let program = faulty::program(&program)?;
             collect(attacks::measure(&program, seconds), |one| Element::Attack(Box::new(one)))
         }
-        Benchmark::Plot { file, faulty, scale, options } => collect(
-            figures::measure(Some(&file), faulty.as_deref(), scale, &options),
-            Element::Figure,
-        ),
+        Benchmark::Plot { file, faulty, scale, dir, client, options } => {
+            let running = dir.as_deref().zip(client);
+            let rows = figures::measure(Some(&file), faulty.as_deref(), scale, running, &options);
+            collect(rows, Element::Figure)
+        }
         Benchmark::Rivals(args) => {
             Ok(comparison::measure(&args)?.into_iter().map(Element::Rival).collect())
         }

@@ -1,11 +1,15 @@
 //! Takes panels of points and lines, and renders them as one SVG document.
 
+mod labels;
+
 use std::ops::Range;
 
 use anyhow::{Result, anyhow};
 use plotters::coord::Shift;
 use plotters::coord::ranged1d::{DefaultFormatting, KeyPointHint};
 use plotters::prelude::*;
+
+use self::labels::{Rectangle, Room};
 
 /// Panels beside each other.
 const COLUMNS: usize = 2;
@@ -15,6 +19,8 @@ const PANEL: (u32, u32) = (560, 420);
 const TITLE: u32 = 17;
 const TEXT: u32 = 13;
 const NOTE: u32 = 11;
+/// The height of a line of the caption.
+const CAPTION_LINE: u32 = 18;
 const FONT: &str = "sans-serif";
 /// They differ in print without colour too.
 const COLOURS: [RGBColor; 5] = [
@@ -196,18 +202,25 @@ fn number(value: f64) -> String {
     }
 }
 
-/// The panels as an SVG document.
-pub(crate) fn render(panels: &[Panel]) -> Result<String> {
+/// The panels as an SVG document. A picture travels without its table, so the lines of `caption`
+/// say where it was measured.
+pub(crate) fn render(panels: &[Panel], caption: &[String]) -> Result<String> {
     let mut svg = String::new();
     let columns = COLUMNS.min(panels.len()).max(1);
     let rows = panels.len().div_ceil(columns).max(1);
-    let size = (PANEL.0 * columns as u32, PANEL.1 * rows as u32);
+    let panels_height = PANEL.1 * rows as u32;
+    let size = (PANEL.0 * columns as u32, panels_height + CAPTION_LINE * caption.len() as u32);
     {
         let root = SVGBackend::with_string(&mut svg, size).into_drawing_area();
         // Its errors name the string's lifetime.
         let failed = |error: DrawingAreaErrorKind<_>| anyhow!("cannot draw the figures: {error}");
         root.fill(&WHITE).map_err(failed)?;
-        for (area, panel) in root.split_evenly((rows, columns)).iter().zip(panels) {
+        let (above, below) = root.split_vertically(panels_height);
+        for (line, text) in (0..).zip(caption) {
+            let at = (12, line * CAPTION_LINE as i32);
+            below.draw(&Text::new(text.as_str(), at, (FONT, TEXT))).map_err(failed)?;
+        }
+        for (area, panel) in above.split_evenly((rows, columns)).iter().zip(panels) {
             draw_panel(area, panel).map_err(failed)?;
         }
         root.present().map_err(failed)?;
@@ -243,9 +256,15 @@ fn draw_panel<B: DrawingBackend>(area: &DrawingArea<B, Shift>, panel: &Panel) ->
         .x_label_formatter(&|place| panel.x.name(*place))
         .y_label_formatter(&|place| panel.y.name(*place))
         .draw()?;
+    let placed = |point: &Point| (panel.x.place(point.x), panel.y.place(point.y));
+    let there = |place: &(f64, f64)| place.0.is_finite() && place.1.is_finite();
+    let plotting = chart.plotting_area().clone();
+    let dots: Vec<_> =
+        points().map(placed).filter(there).map(|place| plotting.map_coordinate(&place)).collect();
+    let (x, y) = plotting.get_pixel_range();
+    let legend = legend_area((x.start, y.start), panel);
+    let mut room = Room::new(Rectangle { x, y }, legend, &dots);
     for (series, colour) in panel.series.iter().zip(COLOURS.iter().cycle()) {
-        let placed = |point: &Point| (panel.x.place(point.x), panel.y.place(point.y));
-        let there = |place: &(f64, f64)| place.0.is_finite() && place.1.is_finite();
         let places: Vec<_> = series.points.iter().map(placed).filter(there).collect();
         if panel.lines {
             chart.draw_series(LineSeries::new(places.iter().copied(), colour.stroke_width(2)))?;
@@ -255,10 +274,11 @@ fn draw_panel<B: DrawingBackend>(area: &DrawingArea<B, Shift>, panel: &Panel) ->
             .label(&series.name)
             .legend(|(x, y)| Circle::new((x + 9, y), 4, colour.filled()));
         let notes = series.points.iter().filter(|point| !point.note.is_empty());
-        chart.draw_series(notes.filter(|point| there(&placed(point))).map(|point| {
+        chart.draw_series(notes.filter(|point| there(&placed(point))).filter_map(|point| {
+            let offset = room.place(plotting.map_coordinate(&placed(point)), &point.note, NOTE)?;
             let text =
-                Text::new(point.note.clone(), (7, -13), (FONT, NOTE).into_font().color(colour));
-            EmptyElement::at(placed(point)) + text
+                Text::new(point.note.clone(), offset, (FONT, NOTE).into_font().color(colour));
+            Some(EmptyElement::at(placed(point)) + text)
         }))?;
     }
     chart
@@ -268,6 +288,16 @@ fn draw_panel<B: DrawingBackend>(area: &DrawingArea<B, Shift>, panel: &Panel) ->
         .border_style(BLACK.mix(0.3))
         .label_font((FONT, TEXT))
         .draw()
+}
+
+/// The most that the legend covers, in the upper left `corner` of a panel.
+fn legend_area(corner: (i32, i32), panel: &Panel) -> Rectangle {
+    // plotters adds a margin, and a column for the dots.
+    const FRAME: (i32, i32) = (55, 25);
+    let names = panel.series.iter().map(|series| Rectangle::of_text(corner, &series.name, TEXT));
+    let right = names.map(|name| name.x.end).max().unwrap_or(corner.0) + FRAME.0;
+    let bottom = corner.1 + (panel.series.len() as u32 * TEXT * 5 / 4) as i32 + FRAME.1;
+    Rectangle { x: corner.0..right, y: corner.1..bottom }
 }
 
 #[cfg(test)]
@@ -289,18 +319,25 @@ mod tests {
 
     #[test]
     fn what_is_written_stands_in_the_picture() {
-        let svg = render(&[panel(), panel(), panel()]).unwrap();
-        for text in ["Figure 3a", "payload (bytes)", "latency (us)", "a &lt; b &amp; c", "160"] {
+        let svg = render(&[panel(), panel(), panel()], &["On a machine".into()]).unwrap();
+        for text in [
+            "Figure 3a",
+            "payload (bytes)",
+            "latency (us)",
+            "a &lt; b &amp; c",
+            "160",
+            "On a machine",
+        ] {
             assert!(svg.contains(text), "no {text}: {svg}");
         }
-        assert!(svg.contains("width=\"1120\" height=\"840\""), "{svg}");
+        assert!(svg.contains("width=\"1120\" height=\"858\""), "{svg}");
     }
 
     #[test]
     fn panels_without_points_are_drawn_too() {
         let empty = Panel { series: Vec::new(), ..panel() };
-        assert!(render(&[empty]).unwrap().contains("Figure 3a"));
-        assert!(render(&[]).is_ok());
+        assert!(render(&[empty], &[]).unwrap().contains("Figure 3a"));
+        assert!(render(&[], &[]).is_ok());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use roxmltree::Document;
 use serde_json::Value;
 use testing::processes::command::CommandOutput;
 use testing::processes::permit::Permit;
-use testing::processes::{path, wall};
+use testing::processes::{Builder, path, wall};
 
 use crate::{DIFATO, difato, faulty_guest};
 
@@ -112,10 +112,24 @@ fn the_figures_are_drawn() {
         "latency, median (µs)",
         "16/64 bytes",
         "256",
+        "3 servers without syncs, guests in the sandbox.",
     ];
     for text in wanted {
         assert!(texts.iter().any(|found| found == text), "no `{text}`: {texts:?}");
     }
+}
+
+#[test]
+fn the_figures_of_a_running_cluster_are_drawn() {
+    let cluster = Builder::new(DIFATO).start();
+    let file = cluster.folder.dir.join("figures.svg");
+    let running = ["plot", path(&file), "--dir", path(&cluster.folder.dir), "--client=1"];
+    let said = difato(["bench"]).args(running).args(FEW).measure().done();
+    let texts = texts(&file);
+    for text in ["Client on ", "by their word.", "Figure 3a", "16/64 bytes"] {
+        assert!(texts.iter().any(|found| found.contains(text)), "no `{text}`: {texts:?}");
+    }
+    assert_eq!(said.matches("Client on ").count(), 2, "each table has the caption: {said}");
 }
 
 #[test]
@@ -136,10 +150,9 @@ fn a_faulty_sequencer_costs_terms_and_no_requests() {
     let program = faulty_guest();
     let temp = tempfile::tempdir().unwrap();
     let file = temp.path().join("figures.svg");
-    for (servers, count) in [("one", 1), ("all", 3)] {
-        let more = ["--faulty", path(&program), "--faulty-servers", servers];
-        let plot = ["plot", path(&file), "--wall", wall::name()];
-        let said = bench(&[&plot[..], &FEW, &more].concat()).done();
+    for (choice, count) in [(&["--faulty-servers=one"][..], 1), (&[], 3)] {
+        let plot = ["plot", path(&file), "--wall", wall::name(), "--faulty", path(&program)];
+        let said = bench(&[&plot[..], &FEW, choice].concat()).done();
         let scenario = format!("faulty sequencer, {count} of 3 servers, 0/0: ");
         let line = said.lines().find_map(|line| line.strip_prefix(&scenario));
         let line = line.unwrap_or_else(|| panic!("no `{scenario}`: {said}"));
@@ -147,9 +160,10 @@ fn a_faulty_sequencer_costs_terms_and_no_requests() {
         let (wrong, terms) = (words.next().unwrap(), words.next().unwrap());
         // One of its tenth batches may have been in flight behind the wrong one.
         assert!(wrong >= 1 && terms >= 1 && terms <= wrong, "{said}");
-        assert!(servers == "all" || terms == 1, "a correct sequencer stays: {said}");
+        assert!(count == 3 || terms == 1, "a correct sequencer stays: {said}");
+        assert!(count == 1 || wrong >= 5, "one in ten of 70 proposals is wrong: {said}");
         let title = "Figure 3b: one proposal in ten of the sequencer is wrong";
-        assert!(texts(&file).iter().any(|text| text == title), "{said}");
+        assert_eq!(texts(&file).iter().any(|text| text == title), count == 3, "{said}");
         assert_eq!(texts(&file).contains(&"median, under KVM".into()), wall::is_vm());
     }
 }

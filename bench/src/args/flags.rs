@@ -42,7 +42,7 @@ pub(super) struct Flags {
           value_parser = value_parser!(u64).range(1..),
           conflicts_with_all = [&OTHERS[..], &ATTACKS].concat())]
     attacks: Option<u64>,
-    #[arg(long, value_enum, requires = "faulty", default_value_t = FaultyServers::One)]
+    #[arg(long, value_enum, requires = "faulty", default_value_t = FaultyServers::All)]
     faulty_servers: FaultyServers,
     #[arg(long, conflicts_with_all = [&OTHERS[..], &["payloads"]].concat())]
     scale: bool,
@@ -83,7 +83,14 @@ impl Flags {
         let (faulty_servers, measure) = (self.faulty_servers, load.measure.clone());
         let options = FigureOptions { wall: Default::default(), faulty_servers, measure, warmup };
         if let Some(file) = plot {
-            return Ok(vec![Benchmark::Plot { file, faulty, scale, options }]);
+            return Ok(vec![Benchmark::Plot {
+                file,
+                faulty,
+                scale,
+                dir: None,
+                client: None,
+                options,
+            }]);
         }
         let selected = [
             self.targets.then_some(Benchmark::Targets { f, requests }),

@@ -39,7 +39,7 @@ The scenarios are `cluster` and `floor`; `f dead`, `f dead, the sequencer among 
 pub(super) const SCALE: &str = "A scenario is, for example, `5 servers`.";
 
 pub(super) const FAULTY: &str = "\
-The scenario is `cluster` or, for example, `faulty sequencer, 1 of 3 servers`. Each row also has
+The scenario is `cluster` or, for example, `faulty sequencer, 3 of 3 servers`. Each row also has
 `platform`, as in `bench plot`.";
 
 pub(super) const PLOT: &str = "\
@@ -47,7 +47,8 @@ The scenario is `cluster`, or one of `bench faulty` or `bench scale`. Loads with
 requests send more than --requests. With --wall vm, `, under KVM` or `, emulated` follows.
 
 Each row also has `platform`: difato (its version), processor, cores, kernel, and with --wall vm
-qemu, accelerator (`kvm` or `tcg`) and guest_kernel, which are otherwise null.";
+qemu, accelerator (`kvm` or `tcg`) and guest_kernel, which are otherwise null. With --dir, it
+describes the client's machine.";
 
 pub(super) const STEADY: &str = "The scenario is `steady`.";
 

@@ -1,0 +1,120 @@
+//! The cluster without faults that the paper's figures measure: a temporary one, or one that runs
+//! already. Loads go in. Rows come out, and a caption that says what they were measured on.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Result;
+use cluster_tools::error::bad_input;
+use cluster_tools::init::args::ApplicationName;
+use cluster_tools::load::cpu::Meter;
+use cluster_tools::load::group::{Group, Load};
+use cluster_tools::load::payload::Shape;
+use cluster_tools::load::rows::Row;
+use cluster_tools::load::tally::CLUSTER;
+use cluster_tools::session::Operator;
+use cluster_tools::temp_cluster::{Spec, TempCluster};
+use shared_registers::cluster::{Cluster, Durability, Isolation, Paths};
+
+use crate::platform::Platform;
+use crate::slices;
+
+/// How long a running cluster may take to name its walls.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+/// By the number that a guest's status has for its wall.
+const WALLS: [&str; 4] = [
+    "without a wall",
+    "in the sandbox",
+    "in virtual machines under KVM",
+    "in virtual machines on an emulated processor",
+];
+
+pub(crate) struct Subject {
+    group: Group,
+    temporary: Option<TempCluster>,
+    scenario: String,
+    pub(crate) platform: Platform,
+    /// The machine, and then the servers with their wall.
+    pub(crate) caption: Vec<String>,
+}
+
+impl Subject {
+    pub(crate) async fn start(wall: Isolation, shapes: &[Shape]) -> Result<Subject> {
+        let cluster = TempCluster::start_behind(wall, &Spec::new(1, 1)).await?;
+        let config = &cluster.operator.cluster;
+        shapes.iter().try_for_each(|shape| shape.check(config))?;
+        let group = Group::connect(cluster.dir(), config, (0, 1), Meter::of(&cluster))?;
+        let platform = Platform::here(cluster.supervisor.machine());
+        let wall = WALLS[match cluster.supervisor.isolation() {
+            Isolation::None => 0,
+            Isolation::Vm => 2,
+            Isolation::Emulator => 3,
+            _ => 1,
+        }];
+        let caption = vec![
+            format!("Measured on {platform}."),
+            format!("{}, guests {wall}.", servers(config)),
+        ];
+        let scenario = cluster.label(CLUSTER);
+        Ok(Subject { group, temporary: Some(cluster), scenario, platform, caption })
+    }
+
+    /// Only the client's machine is known here, and only the guests can name their walls.
+    pub(crate) async fn connect(dir: &Path, client: u32, shapes: &[Shape]) -> Result<Subject> {
+        let paths = Paths::new(dir);
+        let config = Cluster::load(&paths)?;
+        if config.application != ApplicationName::EchoSized.name() {
+            return Err(bad_input(format!(
+                "{} sets application = \"{}\"; the paper's figures need \"echo-sized\"",
+                paths.cluster_toml().display(),
+                config.application
+            )));
+        }
+        shapes.iter().try_for_each(|shape| shape.check(&config))?;
+        let group = Group::connect(dir, &config, (client, 1), Meter::of_load())?;
+        let platform = Platform::here(None);
+        let caption = vec![
+            format!("Client on {platform}."),
+            format!("{}, {}.", servers(&config), reported_walls(dir).await),
+        ];
+        Ok(Subject { group, temporary: None, scenario: CLUSTER.to_owned(), platform, caption })
+    }
+
+    /// Returns a row for each payload and load, by payload.
+    pub(crate) async fn measure(&self, shapes: &[Shape], loads: &[Load]) -> Result<Vec<Row>> {
+        let mut by_load = Vec::new();
+        for load in loads {
+            by_load.push(slices::measure(&self.group, shapes, *load).await?);
+        }
+        let tallies =
+            (0..shapes.len()).flat_map(|shape| by_load.iter().map(move |all| &all[shape]));
+        Ok(tallies.map(|tally| tally.row(&self.scenario)).collect())
+    }
+
+    pub(crate) async fn close(self) -> Result<()> {
+        self.group.report_liars().await;
+        drop(self.group);
+        self.temporary.map_or(Ok(()), TempCluster::close)
+    }
+}
+
+fn servers(config: &Cluster) -> String {
+    let durability = if config.durability == Durability::Disk { "with" } else { "without" };
+    format!("{} servers {durability} syncs", config.n())
+}
+
+async fn reported_walls(dir: &Path) -> String {
+    let Ok(operator) = Operator::load(dir) else {
+        return "walls unknown without the operator's key".to_owned();
+    };
+    let statuses = operator.query_status(STATUS_TIMEOUT).await;
+    let wall = |status: &Result<_, _>| {
+        let number = status.as_ref().ok().and_then(client::Status::wall)?;
+        WALLS.get(usize::try_from(number).ok()?).copied()
+    };
+    let mut walls: Vec<_> =
+        statuses.iter().map(|status| wall(status).unwrap_or("behind an unknown wall")).collect();
+    walls.sort_unstable();
+    walls.dedup();
+    format!("guests {} by their word", walls.join(" and "))
+}
