@@ -178,7 +178,7 @@ step_ledger() { install_parts ledger ledger-kills ledger-ansible ledger-vm; }
 # on machines: the data of 0.3, and the upgrades from 0.2, 0.4.0 and 0.5.0
 # covers: tools/cluster/src/commands/finish_upgrade tools/cluster/src/commands/server
 # covers: tools/cluster/src/remote tools/folder/ packaging/difato/ packaging/maintainer-script
-# covers: docs/tasks/upgrading.md tests/deploy/ .ci/install
+# covers: docs/tasks/upgrading.md docs/tasks/upgrading-older.md tests/deploy/ .ci/install
 step_upgrades() { install_parts released older from-0.4 previous; }
 
 # on machines, behind the wall vm: upgrades, the unit under KVM, a new machine, and Ansible

@@ -75,8 +75,8 @@ class Pages(unittest.TestCase):
             with self.subTest(page=page.name):
                 self.assertEqual([row for row in rows if len(row) > 140], [])
 
-    def test_only_the_upgrading_page_names_old_releases(self):
-        for page in {README, *MANUAL} - {ROOT / "docs/tasks/upgrading.md"}:
+    def test_only_one_page_names_old_releases(self):
+        for page in {README, *MANUAL} - {ROOT / "docs/tasks/upgrading-older.md"}:
             with self.subTest(page=page.name):
                 self.assertEqual(OLD_RELEASE.findall(page.read_text(encoding="utf-8")), [])
 
