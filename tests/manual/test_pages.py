@@ -5,6 +5,7 @@ import subprocess
 import unittest
 
 import project
+from books import BOOKS, unlisted
 from pages import GUIDE, MANUAL, README, ROOT, all_pages, anchors, blocks, links, prose
 
 # test_examples.py runs the first three kinds. tests/deploy runs most of the next two, and
@@ -47,10 +48,9 @@ class Pages(unittest.TestCase):
             source, link = line.split(":")
             self.assert_leads_somewhere(ROOT / source, ROOT, link)
 
-    def test_every_page_is_in_its_index(self):
-        indexes = "docs/README.md", "docs/internals/README.md", "docs/internals/protocol.md"
-        listed = {(ROOT / index).parent / link for index in indexes for link in links(ROOT / index)}
-        self.assertEqual(set(ROOT.glob("docs/*/**/*.md")) - listed, set())
+    def test_every_page_is_in_the_contents_of_its_book(self):
+        for book in BOOKS:
+            self.assertEqual(unlisted(book), [], f"list these pages in {book.index_page}")
 
     def test_no_example_escapes_its_test(self):
         for page in [README, *MANUAL]:
