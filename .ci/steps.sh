@@ -198,6 +198,9 @@ step_kubernetes() { build; .ci/kubernetes; }
 # links and examples of the manual
 step_manual() { build; .ci/manual; }
 
+# the manual and the internals as books, without a broken link
+step_books() { .ci/books; }
+
 # the manual's commands in a random order
 step_random_operator() {
     build
