@@ -5,8 +5,8 @@ mod labels;
 use std::ops::Range;
 
 use anyhow::{Result, anyhow};
-use plotters::coord::Shift;
 use plotters::coord::ranged1d::{DefaultFormatting, KeyPointHint};
+use plotters::coord::{CoordTranslate, Shift};
 use plotters::prelude::*;
 
 use self::labels::{Rectangle, Room};
@@ -166,6 +166,7 @@ impl Axis {
 }
 
 /// An axis as drawn: its coordinate range and ticks.
+#[derive(Clone)]
 struct Places {
     range: Range<f64>,
     ticks: Vec<f64>,
@@ -258,10 +259,10 @@ fn draw_panel<B: DrawingBackend>(area: &DrawingArea<B, Shift>, panel: &Panel) ->
         .draw()?;
     let placed = |point: &Point| (panel.x.place(point.x), panel.y.place(point.y));
     let there = |place: &(f64, f64)| place.0.is_finite() && place.1.is_finite();
-    let plotting = chart.plotting_area().clone();
+    let pixels = chart.as_coord_spec().clone();
     let dots: Vec<_> =
-        points().map(placed).filter(there).map(|place| plotting.map_coordinate(&place)).collect();
-    let (x, y) = plotting.get_pixel_range();
+        points().map(placed).filter(there).map(|place| pixels.translate(&place)).collect();
+    let (x, y) = chart.plotting_area().get_pixel_range();
     let legend = legend_area((x.start, y.start), panel);
     let mut room = Room::new(Rectangle { x, y }, legend, &dots);
     for (series, colour) in panel.series.iter().zip(COLOURS.iter().cycle()) {
@@ -275,7 +276,7 @@ fn draw_panel<B: DrawingBackend>(area: &DrawingArea<B, Shift>, panel: &Panel) ->
             .legend(|(x, y)| Circle::new((x + 9, y), 4, colour.filled()));
         let notes = series.points.iter().filter(|point| !point.note.is_empty());
         chart.draw_series(notes.filter(|point| there(&placed(point))).filter_map(|point| {
-            let offset = room.place(plotting.map_coordinate(&placed(point)), &point.note, NOTE)?;
+            let offset = room.place(pixels.translate(&placed(point)), &point.note, NOTE)?;
             let text =
                 Text::new(point.note.clone(), offset, (FONT, NOTE).into_font().color(colour));
             Some(EmptyElement::at(placed(point)) + text)

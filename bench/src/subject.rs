@@ -14,6 +14,8 @@ use cluster_tools::load::rows::Row;
 use cluster_tools::load::tally::CLUSTER;
 use cluster_tools::session::Operator;
 use cluster_tools::temp_cluster::{Spec, TempCluster};
+use protocol::counters::StatusCounters;
+use protocol::messages::Status;
 use shared_registers::cluster::{Cluster, Durability, Isolation, Paths};
 
 use crate::platform::Platform;
@@ -99,7 +101,7 @@ impl Subject {
 }
 
 fn servers(config: &Cluster) -> String {
-    let durability = if config.durability == Durability::Disk { "with" } else { "without" };
+    let durability = if config.limits.durability == Durability::Disk { "with" } else { "without" };
     format!("{} servers {durability} syncs", config.n())
 }
 
@@ -108,8 +110,8 @@ async fn reported_walls(dir: &Path) -> String {
         return "walls unknown without the operator's key".to_owned();
     };
     let statuses = operator.query_status(STATUS_TIMEOUT).await;
-    let wall = |status: &Result<_, _>| {
-        let number = status.as_ref().ok().and_then(client::Status::wall)?;
+    let wall = |status: &Result<Status, _>| {
+        let number = status.as_ref().ok()?.wall()?;
         WALLS.get(usize::try_from(number).ok()?).copied()
     };
     let mut walls: Vec<_> =
