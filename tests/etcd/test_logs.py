@@ -91,7 +91,7 @@ class Logs(Accounts):
         self.root.Lock(name=b"lock", lease=self.lease())
         with ThreadPoolExecutor(100) as writers:
             list(writers.map(lambda number: self.root.Put(key=b"%d" % number), range(300)))
-        until(lambda: len(re.findall("Put by", self.a.log())) == 301 or "dropped" in self.a.log())
+        until(lambda: self.a.log().count("DEBUG Put by") == 301 or "dropped" in self.a.log())
         calls = re.findall(r"(Put|Txn|Lock) by a caller at \S+ \((.*)\) took \d\S+\n", self.a.log())
         self.assertEqual({method for method, _ in calls}, {"Put", "Txn", "Lock"})
         for method, result in calls:
@@ -153,15 +153,20 @@ class Logs(Accounts):
             until(lambda front=front: "slow call" in front.log())
             self.assertIn("of which too few responded", front.log())
 
-    def test_a_wait_for_memory_is_named(self):
-        self.start("--memory-budget=128MiB", "--warning-unary-request-duration=1ms", enable=False)
+    def test_a_wait_for_a_turn_is_named(self):
+        self.start(enable=False)
+        difato("space", "change", self.space, "--client=0", "--max-entry-bytes=1.5MiB")
+        folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.addCleanup(LongLink(folder, 0.1).close)
+        far = self.serve(self.space, f"--dir={folder}")
 
         def write_many():
-            with ThreadPoolExecutor(32) as writers:
+            # Only three of these are sent at a time.
+            with ThreadPoolExecutor(15) as writers:
                 value = bytes(1_000_000)
-                list(writers.map(lambda _: self.root.Put(key=b"key", value=value), range(32)))
+                list(writers.map(lambda _: Caller(far).Put(key=b"key", value=value), range(15)))
 
-        self.slow_line(self.a, "in this front end's queue", write_many)
+        self.slow_line(far, "in this front end's queue", write_many)
 
     def test_a_slow_caller_is_named_and_a_wait_for_a_lock_is_not_slow(self):
         self.start("--warning-unary-request-duration=2s", enable=False)

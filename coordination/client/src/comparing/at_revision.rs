@@ -8,7 +8,7 @@
 
 use std::time::Instant;
 
-use crate::limits::EXAMINED_PER_REQUEST;
+use crate::limits::{EXAMINED_PER_READ, EXAMINED_PER_REQUEST};
 use crate::transport::{Place, Replied};
 use crate::{
     Answer, Batch, BatchOutcome, Bytes, Error, Found, Get, Operation, Outcome, Refusal, Request,
@@ -120,12 +120,27 @@ impl View<'_> {
         self.compare(test, operand, first).await
     }
 
+    /// The entries of a test's range, from the beginning of this page on. One read may count only
+    /// some of them. `None` if a read is refused, or if the service would refuse so long a test.
+    async fn count_from(&self, test: &Test, page: &Found) -> Result<Option<u64>> {
+        let (mut count, mut resume) = (page.count, page.uncounted.clone());
+        for _ in 0..=EXAMINED_PER_REQUEST / EXAMINED_PER_READ {
+            if resume.is_none() {
+                return Ok(Some(count));
+            }
+            let rest = Get { resume, limit: Some(0), ..Get::new(test.range.clone()) };
+            let Some(rest) = self.page(rest).await? else { break };
+            (count, resume) = (count.saturating_add(rest.count), rest.uncounted);
+        }
+        Ok(None)
+    }
+
     async fn compare(&self, test: &Test, operand: &Bytes, mut page: Found) -> Result<Option<bool>> {
-        let total = page.count;
+        let Some(total) = self.count_from(test, &page).await? else { return Ok(None) };
         let mut seen = 0;
         let mut passed = total > 0;
         loop {
-            if page.uncounted.is_some() || page.entries.iter().any(|entry| entry.secret) {
+            if page.entries.iter().any(|entry| entry.secret) {
                 return Ok(None);
             }
             seen += page.entries.len() as u64;
@@ -138,9 +153,9 @@ impl View<'_> {
                 return Ok((seen == total).then_some(passed));
             }
             if page.entries.is_empty() {
-                return Ok(
-                    (!passed && total.checked_sub(seen) == Some(page.count)).then_some(false)
-                );
+                let rest = self.count_from(test, &page).await?;
+                let has_seen_all = rest.is_some_and(|rest| seen.checked_add(rest) == Some(total));
+                return Ok((!passed && has_seen_all).then_some(false));
             }
             let limit = (!passed).then_some(0);
             let rest = Get { resume: page.next, limit, ..Get::new(test.range.clone()) };
