@@ -132,6 +132,7 @@ fn every_command_reads_the_folder_and_the_client_from_the_environment() {
             "bench",
             "bench coordination",
             "bench load",
+            "bench plot",
             "dashboard",
             "server backup",
             "server finish",
