@@ -21,6 +21,7 @@
 //!
 //! `docs/internals/protocol` has the rules that labels such as R3 name, and a glossary.
 
+mod admitting;
 mod ahead;
 mod confirmation;
 mod histories;
@@ -34,24 +35,20 @@ mod syncing;
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
 use shared_registers::canary::{Canary, HostCanary, broken};
 use shared_registers::codec::Malformed;
-use shared_registers::host_side::{
-    Counter, Fingerprint, Frame, HostRegisters, StreamFull, Sync, Taken,
-};
-use shared_registers::ids::{Micros, Seq, ServerId, Term};
-use shared_registers::layout::{DropReason, read};
-use shared_registers::limits::MAX_FRAMES_PER_TURN;
+use shared_registers::host_side::{Counter, Fingerprint, HostRegisters, StreamFull, Sync};
+use shared_registers::ids::{Micros, Seq, ServerId};
+use shared_registers::layout::read;
 use shared_registers::order::OrderKey;
-use shared_registers::record::{ACCEPT, Checkpoint, Record, is_marked, proposes};
+use shared_registers::record::{ACCEPT, Checkpoint, Record};
 use shared_registers::words::{News, Words, WordsMut};
 
 use self::ahead::Offer;
 use self::confirmation::Confirmation;
 use self::histories::PeerHistory;
 use self::outdated::Start;
-use crate::admission::{Admission, Moment, Refusal};
+use crate::admission::Admission;
 use crate::checkpoints::Checkpoints;
 use crate::details::Refused;
-use crate::limits::MAX_BYTES_PER_TURN;
 use crate::peers::{Jump, Owed, OwnLengths, PeerFrame, Peers, RECORD};
 use crate::recovery::Recovery;
 use crate::sync_first::SyncFirst;
@@ -412,137 +409,6 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             ("bytes of a frame copied out", self.body.len(), body),
             ("bytes of a record", self.bytes.len(), geometry.max_record_bytes()),
         ]
-    }
-
-    /// Takes a bounded number of the guest's frames, so that a flood cannot starve the peers.
-    fn admit_frames(&mut self, now: Now) -> Turn {
-        if self.guest_must_wait() {
-            return Turn::default();
-        }
-        self.check_sync_mode(now);
-        let mut bytes = 0;
-        for _ in 0..MAX_FRAMES_PER_TURN {
-            if bytes > MAX_BYTES_PER_TURN {
-                break;
-            }
-            let (seq, drops) = match self.deferred.take() {
-                Some(frame) => frame,
-                None => match self.registers.take() {
-                    Taken::Nothing => return Turn::default(),
-                    Taken::Garbage => {
-                        let next = self.registers.appended(self.me).next();
-                        self.registers.notify_drop(next, DropReason::Framing, &[]);
-                        if let Some(refused) = &mut self.refused {
-                            refused.note(&DropReason::Framing.into(), &[], self.n);
-                        }
-                        self.news |= News::ELSE;
-                        continue;
-                    }
-                    Taken::Frame(frame) => {
-                        self.body.clear();
-                        self.body.extend_from_slice(frame.body);
-                        let frame = (frame.seq, frame.drops);
-                        // `now` was read before this frame was copied, and may be older than its
-                        // requests. A lease that one of them renews would then end early, so the
-                        // frame waits for the next step (L1).
-                        if self.is_timed() && !broken(Canary::ClockBeforeFrame) {
-                            self.deferred = Some(frame);
-                            break;
-                        }
-                        frame
-                    }
-                },
-            };
-            bytes += self.body.len();
-            if let Err(full) = self.admit_frame(now, seq, drops) {
-                // Only this guest waits for room. Its frame stays in the write file (R7).
-                self.registers.set_stream_full(true);
-                return Turn { more: false, full: self.note_full(full) };
-            }
-            self.registers.consume();
-            self.news |= News::of(self.me);
-        }
-        Turn { more: self.has_frames(), full: None }
-    }
-
-    /// Whether the copied frame is a PROPOSE of the guest's current term, which moves the lease
-    /// clock (L1).
-    fn is_timed(&self) -> bool {
-        let last_left_term =
-            || self.registers.last_change(self.me, self.registers.appended(self.me));
-        self.lease_clock && proposes(&self.body, last_left_term().map_or(Term(0), Term::next))
-    }
-
-    /// Admits the frame whose body was copied out, or drops it (R1).
-    fn admit_frame(&mut self, now: Now, seq: Seq, drops: u64) -> Result<(), StreamFull> {
-        let mut seen =
-            if broken(Canary::R4Stamp) { self.copied_all() } else { self.registers.exposed_all() };
-        // Own records that still wait for their sync precede this one too.
-        let own = self.registers.appended(self.me);
-        seen[self.me.index()] = own.0;
-        let timed = self.is_timed();
-        let elapsed = self.proposed_at.filter(|_| timed).map_or(0, |at| now.raw.since(at).0);
-        let moment = Moment {
-            drops: self.registers.drops(),
-            seen,
-            time: now.wall,
-            elapsed: u32::try_from(elapsed).unwrap_or(u32::MAX),
-            incarnation: self.registers.floor(self.me),
-            is_fenced: self.is_fenced,
-            is_echo: self.fill_echo(),
-        };
-        self.mark_proposal();
-        let frame = Frame { seq, drops, body: &self.body };
-        let exposed = |writer| {
-            let upto = if writer == self.me { own } else { self.registers.exposed(writer) };
-            self.registers.last_change(writer, upto)
-        };
-        let changes = || ServerId::all(self.n).map(exposed).collect();
-        let admitted = self.admission.admit(&frame, moment, changes);
-        if let (Err(why), Some(refused)) = (&admitted, &mut self.refused) {
-            refused.note(why, &self.body, self.n);
-        }
-        match admitted {
-            Ok((mut record, counter)) => {
-                // Only a canary reads the frame again. In production this is `None`.
-                let again = self.registers.fetch_again();
-                record.body = again.as_deref().unwrap_or(record.body);
-                self.bytes.clear();
-                Record::encode(&record.stamp, record.body, &mut self.bytes);
-                self.registers.check_room_with_tags(self.bytes.len())?;
-                self.registers.append(&record, &self.bytes)?;
-                self.start.has_admitted = true;
-                if timed || record.change().is_some() {
-                    // A CHANGE clears the time, so that no span between two terms is counted (L1).
-                    self.proposed_at = timed.then_some(now.raw);
-                }
-                match counter {
-                    Counter::Proposes if is_marked(record.body) => self.note_proposal(own.next()),
-                    Counter::Changes => self.set_fenced(false),
-                    _ => {}
-                }
-                self.registers.count(counter, 1);
-                self.registers.count(Counter::AdmittedBytes, self.bytes.len() as u64);
-                self.expose();
-            }
-            Err(Refusal::Stale) => self.registers.count(Counter::DroppedStale, 1),
-            Err(Refusal::Unacknowledged) => {
-                self.registers.count(Counter::DroppedUnacknowledged, 1);
-            }
-            Err(Refusal::Fenced) => {
-                // A correct guest may have proposed before it saw the fence (Y2).
-                self.registers.notify_without_blame(own.next(), DropReason::Change, &[]);
-                self.news |= News::ELSE;
-            }
-            Err(Refusal::Drop { reason, orders, bad_macs }) => {
-                self.registers.count(Counter::OrderMacFailed, bad_macs);
-                // The loss begins at the next free sequence number, whatever the frame claimed.
-                let next = self.registers.appended(self.me).next();
-                self.registers.notify_drop(next, reason, &orders);
-                self.news |= News::ELSE;
-            }
-        }
-        Ok(())
     }
 
     fn on_peer_frame(&mut self, now: Now, peer: ServerId, bytes: &[u8]) -> Result<Turn, PeerFault> {

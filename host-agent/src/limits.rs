@@ -112,5 +112,5 @@ pub(crate) const COPY_STEP_BYTES: usize = 1 << 20;
 
 /// The records of one stream that the debug log describes in one iteration. The rest are counted.
 pub(crate) const LOGGED_RECORDS: u64 = 64;
-/// The same for its lines about refused frames.
+/// The lines about refused frames that the debug log gets in one iteration.
 pub(crate) const LOGGED_REFUSALS: usize = 256;

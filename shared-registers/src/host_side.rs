@@ -17,6 +17,7 @@
 //!
 //! `docs/internals/protocol` has the rules that labels such as R1 name, and a glossary.
 
+mod counters;
 mod fingerprints;
 mod marking;
 mod streams;
@@ -36,70 +37,12 @@ use crate::layout::{
 };
 use crate::limits::MAX_ORDERS_PER_BATCH;
 use crate::words::{Doorbell, News, Words, WordsMut, padded};
+pub use counters::Counter;
 pub use fingerprints::Fingerprint;
 use streams::Stream;
 pub use syncing::Sync;
 pub use tags::{TRAILER_BYTES, Tags, Trailer};
 use tickets::Asked;
-
-/// A host's counters. Each is a word of the read file, so that the guest can report it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[repr(usize)]
-pub enum Counter {
-    /// PROPOSEs admitted from this host's guest.
-    Proposes,
-    /// ACCEPTs admitted, and ECHOs, which are votes in place of an ACCEPT (Y4).
-    Accepts,
-    /// CHANGEs admitted.
-    Changes,
-    /// Bytes of the records admitted.
-    AdmittedBytes,
-    /// Requests whose MAC or digest failed verification here.
-    OrderMacFailed,
-    /// Frames dropped because they came after a drop that they do not acknowledge.
-    DroppedUnacknowledged,
-    /// Frames that were admitted before and came again.
-    DroppedStale,
-    /// Polls of the write file that found an invalid head.
-    BadHead,
-    /// Record frames sent to peers.
-    RecordFramesSent,
-    /// Record frames received from peers.
-    RecordFramesReceived,
-    /// Records from peers that were here already.
-    RecordsDuplicate,
-    /// Records from peers that cannot follow what is here.
-    RecordsOutOfOrder,
-    /// Bytes sent to peers.
-    LinkBytesSent,
-    /// Bytes received from peers.
-    LinkBytesReceived,
-    /// Connections or frames on the trusted network that do not authenticate or decode.
-    LinkRefused,
-    /// Times that a peer's link came up.
-    LinkUps,
-    /// Checkpoints that became stable here (section 6).
-    Checkpoints,
-    /// Times that this host jumped over records that were reclaimed elsewhere.
-    Jumps,
-    /// Frames ignored because they came from an earlier incarnation of a host (R6).
-    EarlierIncarnation,
-    /// Frames dropped, by [`DropReason`]: this counter plus the reason.
-    Dropped,
-}
-
-impl Counter {
-    fn word(self) -> usize {
-        read::COUNTERS + self as usize
-    }
-
-    /// The words of [`Counter::Dropped`] for one reason, relative to the counters.
-    pub fn dropped(reason: DropReason) -> usize {
-        Counter::Dropped as usize + reason as usize
-    }
-}
-
-const _: () = assert!(Counter::Dropped as usize + 8 <= read::COUNTERS_LEN);
 
 /// A frame that was copied out of the write file.
 pub struct Frame<'a> {
@@ -617,22 +560,6 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         self.read.store(read::MENDED, count, Ordering::Relaxed);
         self.read.store(read::MENDED_AT, at.0, Ordering::Relaxed);
         self.unsynced.set(true);
-    }
-
-    /// Adds to a counter.
-    pub fn count(&self, counter: Counter, by: u64) {
-        self.add(counter as usize, by);
-    }
-
-    fn add(&self, index: usize, by: u64) {
-        let word = read::COUNTERS + index;
-        let value = self.read.load(word, Ordering::Relaxed).wrapping_add(by);
-        self.read.store(word, value, Ordering::Relaxed);
-    }
-
-    /// A counter's value.
-    pub fn counter(&self, counter: Counter) -> u64 {
-        self.read.load(counter.word(), Ordering::Relaxed)
     }
 
     /// Announces that the host is about to sleep. The caller must then check for frames once more.

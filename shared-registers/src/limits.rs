@@ -108,5 +108,4 @@ impl RegisterLimits {
 pub(crate) const FULL_DISK_BYTES: u64 = 8 << 20;
 
 /// The bytes of debug lines that a process writes in a second. Further lines are only counted.
-#[doc(hidden)]
-pub const DEBUG_BYTES_PER_SECOND: usize = 256 << 10;
+pub(crate) const DEBUG_BYTES_PER_SECOND: usize = 256 << 10;
