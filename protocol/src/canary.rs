@@ -553,6 +553,12 @@ pub enum GuestCanary {
     P7KeepsEmptyBatches,
     /// P7: a full checkpoint window excuses the sequencer, whatever has filled it.
     P7AnyFullWindow,
+    /// P3: the time of heavy requests counts against the sequencer.
+    P3NoWorkExcuse,
+    /// P3: any long step excuses the sequencer, also a pause of this machine.
+    P3AnyLongStep,
+    /// U5: a guest ends no series of records because of its time.
+    U5EndlessSeries,
 }
 
 impl GuestCanary {

@@ -11,7 +11,6 @@ mod news;
 mod oracle;
 mod port;
 mod probation;
-mod slow_requests;
 mod stories;
 mod syncs;
 mod tally;

@@ -31,6 +31,7 @@
 //! | [`renewals`] | bundles of renewals behind heavy requests |
 //! | [`encryption`] | encrypted spaces, in a world of their own |
 //! | [`delays`] | disks and links that stay slow |
+//! | [`slow_requests`] | requests that execute for longer than a time-out, in scenes of guests |
 //! | [`slow_stores`] | the memory and the disk that snapshots take |
 //! | [`self_repair`] | mishaps that take minutes, in a world of their own |
 //! | `stepped` | the network, the process and the report that such worlds share |
@@ -82,6 +83,7 @@ pub mod self_repair;
 mod servers;
 pub mod service;
 pub mod sharing;
+pub mod slow_requests;
 pub mod slow_stores;
 mod stepped;
 mod sync_first;

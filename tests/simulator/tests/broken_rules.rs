@@ -73,6 +73,7 @@ fn the_scenes_of_hosts_notice_their_canaries() {
 fn the_scenes_of_guests_notice_their_canaries() {
     let late_claim: fn() = leftovers::late_claim::a_late_claim_and_a_lie_cause_no_report;
     let all = scenes::OF_GUESTS.into_iter().chain(simulator::pace::scenes::ALL);
+    let all = all.chain(simulator::slow_requests::SCENES);
     for (scene, canary) in all.chain([(late_claim, GuestCanary::J9AnyOpenClaim)]) {
         scene();
         GUEST_BROKEN.set(Some(canary));

@@ -111,6 +111,11 @@ fn no_trick_hides_a_slow_sequencer() {
 }
 
 #[test]
+fn slow_requests_cost_no_term_and_stall_no_guest() {
+    simulator::slow_requests::SCENES.iter().for_each(|(scene, _)| scene());
+}
+
+#[test]
 fn a_slow_sequencer_that_writes_records_which_readers_ignore_is_replaced_in_time() {
     // PACE_SEEDS sets another number.
     for seed in 1..=testing::setting("PACE_SEEDS", if is_long() { 12_u64 } else { 2 }) {

@@ -1,4 +1,4 @@
-//! Seeds that have found a defect lately.
+//! Seeds that fail again if their defect is put back.
 //!
 //! A seed repeats its run only until the random draws or the protocol's timing change. From then on
 //! it passes with or without the defect. So each defect also has a canary, a scripted scene or a

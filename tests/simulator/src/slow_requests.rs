@@ -1,11 +1,19 @@
-//! Requests that take the application longer than `T_change` (P3, U5).
+//! Requests that take the application longer than `T_change` (P3, U5). In other runs an execution
+//! takes no time, so these scenes set that time themselves. A scene that fails panics.
 
-use bytes::Bytes;
-use protocol::application::{Application, Delivered, Malformed};
+use protocol::application::{Application, Bytes, Delivered, Malformed};
+use protocol::canary::GuestCanary;
 use protocol::limits::WORK_PER_CLIENT_TURN;
 use shared_registers::ids::Micros;
 use testing::guests::{Guests, config, roomy};
 use testing::keys::order;
+
+/// The scenes, each with the broken rule that it must notice.
+pub const SCENES: [(fn(), GuestCanary); 3] = [
+    (p3_a_heavy_request_excuses_the_sequencer_for_twice_its_time, GuestCanary::P3NoWorkExcuse),
+    (p3_a_pause_of_the_own_machine_excuses_nothing, GuestCanary::P3AnyLongStep),
+    (u5_a_replay_of_slow_requests_is_divided_into_turns, GuestCanary::U5EndlessSeries),
+];
 
 const HEAVY: &[u8] = b"heavy";
 
@@ -69,17 +77,14 @@ fn patience_beside(payload: &[u8]) -> u64 {
     cluster.pass_until(20 * change.0 / 1000, has_left) * 1000 / change.0
 }
 
-#[test]
 fn p3_a_heavy_request_excuses_the_sequencer_for_twice_its_time() {
     assert_eq!(patience_beside(HEAVY), 1 + 2 * 3);
 }
 
-#[test]
 fn p3_a_pause_of_the_own_machine_excuses_nothing() {
     assert!(patience_beside(b"light") <= 1);
 }
 
-#[test]
 fn u5_a_replay_of_slow_requests_is_divided_into_turns() {
     let (mut cluster, _) = cluster();
     for count in 1..=10 {
