@@ -77,6 +77,7 @@ a_careless_choice_is_reported_and_corrected() {
     await expect 'difato_service_split_spaces 1' split_spaces
     expect_failure 'follow different sides' operator "$login command $take_over $machines"
     expect 'but --serve etcd was chosen here' as_root etcd1 difato etcd settle
+    expect_failure 'choose --serve front-ends' as_root etcd1 difato etcd settle --serve etcd
     for name in etcd1 etcd2; do
         expect 'the front ends serve' as_root $name difato etcd settle --serve front-ends
     done

@@ -58,7 +58,7 @@ pub(in crate::etcd::takeover) fn settle(
 
     let is_new_choice = by_hand.is_some() && by_hand != chosen;
     let alone = match (stored.alone, outcome, by_hand) {
-        (_, Some(right), _) if is_new_choice && by_hand != outcome => {
+        (_, Some(right), Some(side)) if side != right => {
             return Err(Trouble::KnownOutcome(right));
         }
         (Some(earlier), None, _) if is_new_choice => {

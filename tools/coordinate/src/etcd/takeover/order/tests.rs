@@ -209,6 +209,7 @@ fn careless_choices(broken: Option<Broken>) {
             let (after, result) = model.at_end_of(direction, None);
             assert!(result.is_err() && after.state() == model.state(), "a run has picked a side");
         }
+        assert_eq!(model.choose_everywhere(Side::Etcd), MACHINES, "the wrong choice was repeated");
         assert_eq!(model.choose_everywhere(Side::FrontEnds), 0);
         model.is_split = false;
         assert!(!model.reports_split());
@@ -300,6 +301,29 @@ fn o14_the_time_in_which_nobody_serves_is_bounded() {
 #[test]
 fn o14_a_later_run_cannot_lengthen_that_time() {
     outages_in_later_runs(None);
+}
+
+/// Two members still serve, and going back stops them too.
+#[test]
+fn o14_going_back_from_one_failed_member_has_the_same_bound() {
+    let [_, (start, direction), _] = moves_in(true, None);
+    let steps = 0..start.at_end_of(direction, None).0.steps();
+    let ended = steps.map(|step| start.at_end_of(direction, Some((step, Fault::MemberBreaks(1)))));
+    let unfinished = ended.filter(|(_, result)| {
+        matches!(result, Err(super::Failure::Unsettled(Some(Side::Etcd), _)))
+    });
+    let states = distinct(unfinished.map(|(model, _)| model));
+    assert!(!states.is_empty());
+    // The loss of a second member would cost etcd its quorum, whatever the command does.
+    let faults = [Fault::Vanishes(1), Fault::Fails, Fault::LosesAnswer, Fault::Killed];
+    for mut state in states {
+        assert!(state.write(false), "{state:?}");
+        for fault in faults {
+            assert_outage_is_bounded(&state, TakeOver, fault, SILENCE_S);
+        }
+        assert_outage_is_bounded(&state, TakeOver, Fault::Stuck, DEADLINE_S);
+        state.after(TakeOver, None).0.assert_served(Side::FrontEnds);
+    }
 }
 
 #[test]

@@ -35,6 +35,8 @@ pub(super) enum Fault {
     Stuck,
     /// etcd ends on all machines, and cannot start again.
     EtcdBreaks,
+    /// etcd can no longer start on this machine.
+    MemberBreaks(usize),
     /// Somebody changes a user of etcd, which the alarm lets pass.
     ChangesUser,
     /// The cluster answers no more in this run.
@@ -260,6 +262,7 @@ impl Model {
             }
             Fault::Stuck => self.wait(STUCK_S),
             Fault::EtcdBreaks => self.etcd_is_broken = true,
+            Fault::MemberBreaks(at) => self.machines[at].cannot_start = Some(Side::Etcd),
             Fault::ClusterFails => self.cluster_is_down = true,
             Fault::SleepsPastTimers(machines) => self.run_timers(machines),
             Fault::SleepsPastColleague(first, second) => {
