@@ -43,8 +43,7 @@ pub(super) fn run(args: &SetupArgs) -> Result<()> {
     let told = if args.id.is_none() { tell_servers(&folder, &machine) } else { Ok(()) };
     let started = start(&args.dir, &machine, args);
     if gets_new_id {
-        let others = Visit::default().make(&args.dir, |it| it.client != machine.client)?;
-        others.warn("the new list of clients");
+        tell_other_machines(&args.dir, machine.client)?;
     }
     operator_folder::remind(&args.dir);
     let so_far = if started.is_ok() {
@@ -62,6 +61,14 @@ pub(super) fn run(args: &SetupArgs) -> Result<()> {
         check = check.only_machines_of([machine.client].into());
     }
     check.finish(|other| other.client == machine.client, so_far)
+}
+
+/// Brings the list of clients to all machines but that of `newest`, which got it with its id. A
+/// machine that misses it only causes a warning.
+pub fn tell_other_machines(dir: &Path, newest: u32) -> Result<()> {
+    let others = Visit::default().make(dir, |machine| machine.client != newest)?;
+    others.warn("the new list of clients");
+    Ok(())
 }
 
 fn describe_front_end(machine: &Machine, args: &SetupArgs) -> String {

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, ensure};
+use cluster_folder::machines::Machines;
 use cluster_tools::members::setup;
 use cluster_tools::side_by_side::side_by_side;
 use coordination_client::{MoveDirection, MoveInfo, SpaceInfo};
+use shared_registers::cluster::Paths;
 
 use super::{Member, RealWorld, reached};
 use crate::etcd::takeover::agent::{Loaded, Step};
@@ -33,11 +35,16 @@ impl RealWorld<'_> {
     /// the plan. Only a take-over from files may still need what the space holds.
     pub(super) fn begin_take_over(&self, route: Route, record: &mut Record) -> Result<()> {
         let (cluster, package) = (self.cluster, self.options.package.as_deref());
+        let listed = Machines::load(&Paths::new(&cluster.dir))?;
         let clients = self.options.machines.iter().map(|machine| {
             cluster.check_interrupt()?;
             setup::prepare_front_end(&cluster.dir, machine, package, &record.space)
         });
         let clients: Vec<u32> = clients.collect::<Result<_>>()?;
+        // Each new id has outdated the list of clients on the machines before it.
+        if let Some(newest) = clients.iter().filter(|id| listed.of_client(**id).is_none()).max() {
+            setup::tell_other_machines(&cluster.dir, *newest)?;
+        }
         // Going back gives the space the users that it had before the hand-back.
         let users = record.rights.take().unwrap_or_else(|| Rights::only(Vec::new()));
         record.rights = Some(users.with_users(&clients));
