@@ -79,9 +79,14 @@ impl Drop for NoPrompts {
     }
 }
 
+/// What a step that has asked for `wanted` gets now.
+fn in_force(wanted: Prompts) -> Prompts {
+    if NEVER_PROMPTS.load(Ordering::Relaxed) { Prompts::Refused } else { wanted }
+}
+
 /// Logs in unless the connection is open. Returns the arguments of ssh for a session on it.
 pub(super) fn session_arguments(machine: &str, prompts: Prompts) -> Result<Vec<String>> {
-    let prompts = if NEVER_PROMPTS.load(Ordering::Relaxed) { Prompts::Refused } else { prompts };
+    let prompts = in_force(prompts);
     let connection = Connection::to(Destination::of_machine(machine));
     let socket = connection.open(prompts, 0)?;
     Ok(connection.session_arguments(socket.as_deref(), prompts))
@@ -273,5 +278,24 @@ impl Connection {
         }
         let _turn = locked(&TERMINAL);
         attempt(prompts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn o14_ssh_asks_nothing_during_the_pause() {
+        let connection = Connection::to(Destination::of_machine("machine.invalid"));
+        // The test must not depend on the user's settings for ssh.
+        assert!(connection.settings.set(None).is_ok());
+        let asks_nothing = |prompts| {
+            let arguments = connection.session_arguments(None, prompts);
+            arguments.iter().any(|argument| argument.contains(NO_PROMPTS))
+        };
+        assert!(!asks_nothing(Prompts::Allowed));
+        let _pause = NoPrompts::begin();
+        assert!(asks_nothing(in_force(Prompts::Allowed)));
     }
 }

@@ -128,7 +128,7 @@ impl Link {
         self.state().claim.is_some()
     }
 
-    /// The same for the steps that have come after release 0.6.0.
+    /// Whether the machine knows the steps that have come after release 0.6.0.
     pub(super) fn knows_deadlines(&self) -> bool {
         self.knows_deadlines
     }

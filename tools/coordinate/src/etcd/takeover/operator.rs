@@ -63,7 +63,7 @@ struct Progress {
     copied: Option<data::Copied>,
     prepared: Option<data::Prepared>,
     exported: Option<data::Exported>,
-    /// That of the plan.
+    /// How long the pause may last, as the plan has shown it.
     deadline: Duration,
     /// Whether etcd takes writes again after an undone take-over.
     has_thawed: bool,

@@ -71,16 +71,21 @@ impl Login {
     /// As in `etcdctl`, the user's variable holds the password only if the other one is unset.
     fn read() -> Result<Login> {
         let user = variable("ETCDCTL_USER").unwrap_or_else(|| "root".to_owned().into());
-        let login = |name: &str, line: &[u8]| {
-            Ok(Login { name: name.trim().into(), password: password(line)?.into() })
-        };
         if let Some(line) = variable("ETCDCTL_PASSWORD") {
-            return login(&user, line.as_bytes());
+            return Login::new(&user, line.as_bytes());
         }
         let (name, line) = user.split_once(':').unwrap_or((&user, ""));
         if !line.is_empty() {
-            return login(name, line.as_bytes());
+            return Login::new(name, line.as_bytes());
         }
+        Login::ask_for(name)
+    }
+
+    fn new(name: &str, line: &[u8]) -> Result<Login> {
+        Ok(Login { name: name.trim().into(), password: password(line)?.into() })
+    }
+
+    fn ask_for(name: &str) -> Result<Login> {
         ensure!(
             !IS_PROMPT_REFUSED.load(Ordering::Relaxed),
             "etcd's authentication was switched on during the take-over"
@@ -94,7 +99,7 @@ impl Login {
         *BEFORE_PROMPT.lock().unwrap_or_else(PoisonError::into_inner) = tcgetattr(io::stdin()).ok();
         let line = ask(&format!("password of etcd's user {name}: "));
         leave_prompt();
-        login(name, &Zeroizing::new(line?))
+        Login::new(name, &Zeroizing::new(line?))
     }
 
     pub(super) fn refusal(&self) -> Error {
@@ -109,4 +114,16 @@ impl Login {
 
 fn variable(name: &str) -> Option<Zeroizing<String>> {
     env::var(name).ok().filter(|value| !value.trim().is_empty()).map(Zeroizing::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn o14_no_password_is_asked_for_during_the_pause() {
+        let _paused = NoPasswordPrompt::begin();
+        let refusal = Login::ask_for("root").err().unwrap();
+        assert!(refusal.to_string().contains("switched on during the take-over"), "{refusal}");
+    }
 }

@@ -314,7 +314,7 @@ pub(crate) fn check_quorum(access: &Access, dir: &Path) -> Result<()> {
     member.call(Call::AwaitQuorum, Duration::ZERO, &mut io::sink()).map(drop)
 }
 
-/// The same for a member that may be starting.
+/// Waits a short time for a member that may be starting.
 pub(crate) fn await_etcd_briefly(access: &Access, dir: &Path) -> Result<()> {
     let member = Running { access, login: None, data_dir: dir, dir };
     member.call(Call::AwaitQuorum, SHORT_START_PATIENCE, &mut io::sink()).map(drop)

@@ -48,7 +48,7 @@ fn latest_start(log: &str) -> String {
     lines[start.unwrap_or(0)..].join("\n")
 }
 
-/// The same for a file that has got a program's output.
+/// The last lines of a file that has got a program's output.
 pub(super) fn of_file(mut log: &File) -> String {
     let mut bytes = Vec::new();
     // What cannot be read is left out.
