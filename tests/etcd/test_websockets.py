@@ -140,11 +140,12 @@ class WebSockets(Accounts):
         self.assertEqual(error["message"], "etcdserver: request is too large")
         self.assert_closed(socket)
 
-        # A call that has its request, and goes on, holds nothing of a further message.
+        # A call that has its request ends at a long further message, and holds nothing of it.
         socket = self.dial("election/observe")
         self.root.Campaign(name=b"e", lease=self.lease())
         self.assertIn("result", self.ask(socket, {"name": b"e"}))
         socket.sock.sendall(struct.pack(">BBQI", 0x81, 0xFF, 3 << 20, 0) + bytes(2 << 20))
+        self.assert_closed(socket)
         until(lambda: used() == 0)
 
         # Messages that follow a long one at once are not lost.

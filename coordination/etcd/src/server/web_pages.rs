@@ -31,7 +31,7 @@ pub(super) enum Reach {
 pub(super) struct AllowedHosts {
     /// The names of `--host-whitelist`, without `*`.
     listed: Vec<String>,
-    /// That flag has `*`, or is not given.
+    /// Whether `--host-whitelist` has `*`, or is not given.
     allows_any: bool,
     /// The hosts of the front end's own addresses.
     own: Vec<String>,

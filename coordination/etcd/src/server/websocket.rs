@@ -170,8 +170,11 @@ async fn carry(
             }
             room = requests.reserve(), if request.is_some() => match (room, request.take()) {
                 (Ok(room), Some(request)) => room.send(request),
-                // The call has all that it needs.
-                (_, unwanted) => frames.discard(unwanted),
+                // The call has all that it needs. After a refused message, no ping or close could
+                // be read any more, so the socket ends.
+                (_, Some(Err(_))) => return Ok(()),
+                (_, Some(Ok(unwanted))) => frames.release(unwanted.len()),
+                (_, None) => {}
             },
             count = socket.read_buf(frames.input()), if request.is_none() => match count? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),

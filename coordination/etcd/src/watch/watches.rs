@@ -66,7 +66,7 @@ pub(crate) struct Watches {
     pub(super) newest: Revision,
     /// Once [`Self::pop`] returns nothing, the attached watches have everything up to here.
     delivered: Revision,
-    /// Those of one bundle of requests, of one delivery, or one for each watch.
+    /// The unsent answers: to one bundle of requests, for one delivery, or one for each watch.
     answers: VecDeque<WatchResponse>,
     /// The memory of the fragments among them.
     fragments: Option<Charge>,

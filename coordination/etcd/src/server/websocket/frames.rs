@@ -174,10 +174,6 @@ impl Frames {
         self.charge(message.len()).map(|()| message)
     }
 
-    pub(super) fn discard(&self, request: Option<Result<Bytes>>) {
-        self.release(request.and_then(Result::ok).map_or(0, |message| message.len()));
-    }
-
     fn charge(&mut self, bytes: usize) -> Result<()> {
         let share = &self.record.front.budget.requests;
         let charged = locked(&self.record.received).add(bytes, share, self.is_urgent);
@@ -185,7 +181,7 @@ impl Frames {
         charged
     }
 
-    fn release(&self, bytes: usize) {
+    pub(super) fn release(&self, bytes: usize) {
         locked(&self.record.received).remove(bytes);
     }
 
