@@ -67,6 +67,47 @@ class Logs(Accounts):
         self.assertTrue(outcome(self.root.Range, key=b"key", revision=99))
         until(lambda: re.search(r"Range by user \S+ at \S+ \(OutOfRange", front.log()))
 
+    def test_a_delayed_request_is_followed_behind_the_sandbox(self):
+        folder = Path(self.enterContext(tempfile.TemporaryDirectory())) / "c"
+        self.enterContext(mock.patch.dict(os.environ, DIFATO_DIR=str(folder)))
+        difato("cluster", "init", folder, "--encrypted")
+        settings = folder / "cluster.toml"
+        settings.write_text(settings.read_text().replace("client_rate = 0", "client_rate = 5"))
+        server = "env", "DIFATO_LOG=debug", os.environ["DIFATO"], "server", "run", "--dir", folder
+        for number in range(3):
+            self.launch(*server, f"--id={number}")
+        logs = self.logs[-3:]
+        caller = Caller(self.serve("etcd"))
+
+        def all_logs():
+            return "".join(log.read_text() for log in logs)
+
+        def delayed():
+            caller.Put(key=b"key", value=VALUE)
+            return re.search(f"delays ({TAG}): its client is at a limit", all_logs())
+
+        until(delayed)
+        tag = delayed()[1]
+        self.assert_says(all_logs, tag, "delays", "committed", "replied to")
+        for log in logs:
+            self.assert_says(log.read_text, tag, "(admitted|copied) record")
+
+    def test_a_request_that_comes_again_is_logged_as_dropped(self):
+        self.start_servers("--encrypted", level="debug")
+        front = self.serve("etcd", "--log-level=debug")
+        # Without an answer, the front end sends its request again and again.
+        hosts = [host for host, _ in self.processes[1:]]
+        with ThreadPoolExecutor(1) as caller:
+            for host in hosts:
+                host.send_signal(signal.SIGSTOP)
+            caller.submit(Caller(front).Put, key=b"key")
+            try:
+                dropped = f"dropped {TAG} from .*: it is known"
+                until(lambda: any(re.search(dropped, log.read_text()) for log in self.guests))
+            finally:
+                for host in hosts:
+                    host.send_signal(signal.SIGCONT)
+
     def test_plain_values_stay_out_of_the_trace_and_a_held_reply_is_named(self):
         self.start_servers("--application=coordination", "--durability=disk", level="trace")
         with mock.patch.dict(os.environ, DIFATO_LOG="trace"):

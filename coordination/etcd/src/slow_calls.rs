@@ -51,6 +51,11 @@ struct SlowCall {
     /// By server: a sync that was over before this call, or zero. A server reports its longest sync
     /// for up to 30 s. If a much quicker request has been ordered since, that sync delays nothing.
     past_syncs: Vec<Duration>,
+    /// The surveys since the call ended, up to [`SURVEYS_BEFORE_A_LINE`].
+    surveys: u32,
+    /// What the last of those surveys has measured, or `None` if too few servers responded. The
+    /// line may be due much later, and a delay that begins meanwhile says nothing about this call.
+    delays: Option<Delays>,
 }
 
 #[derive(Default)]
@@ -74,6 +79,8 @@ impl SlowCalls {
                 spent,
                 ended: Instant::now(),
                 past_syncs: self.past_syncs(),
+                surveys: 0,
+                delays: None,
             });
         }
     }
@@ -120,13 +127,19 @@ impl SlowCalls {
         }
         let mut state = locked(&self.state);
         state.surveys += u32::from(state.slowest.is_some());
+        if let Some(call) = &mut state.slowest
+            && call.surveys < SURVEYS_BEFORE_A_LINE
+        {
+            call.surveys += 1;
+            call.delays = delays.cloned();
+        }
         let is_too_soon = state.last_line.is_some_and(|last| now < last + WARNING_INTERVAL);
         if state.surveys < SURVEYS_BEFORE_A_LINE || is_too_soon {
             return None;
         }
         let next = State { last_line: Some(now), ..State::default() };
         let State { slowest, calls, .. } = std::mem::replace(&mut *state, next);
-        let SlowCall { name, spent, ended, past_syncs } = slowest?;
+        let SlowCall { name, spent, ended, past_syncs, delays, .. } = slowest?;
         let (stage, waited) = spent.longest();
         let pause = self.longest_pause(ended.checked_sub(spent.total()).unwrap_or(ended), ended);
         let others = match calls - 1 {
@@ -138,7 +151,7 @@ impl SlowCalls {
             "slow call: {name} took {} ms, {} ms of them {}{others}",
             spent.latency().as_millis(),
             waited.as_millis(),
-            cause(stage, waited, delays, &past_syncs, pause),
+            cause(stage, waited, delays.as_ref(), &past_syncs, pause),
         ))
     }
 }
@@ -237,6 +250,19 @@ mod tests {
         calls.note_order_time(Duration::from_millis(2));
         assert!(!blames_the_disk(400));
         assert!(blames_the_disk(500), "that is a new sync");
+    }
+
+    #[test]
+    fn an_outage_that_begins_after_a_call_is_not_blamed_for_it() {
+        let (calls, start) = (SlowCalls::default(), Instant::now());
+        let after = |seconds| start + Duration::from_secs(seconds);
+        locked(&calls.state).last_line = Some(start);
+        calls.note(Spent::only(Stage::Ordering, Duration::from_millis(800)), || "Put".to_owned());
+        for second in 1..=2 {
+            assert_eq!(calls.on_survey(Some(&Delays::default()), after(second)), None);
+        }
+        let line = calls.on_survey(None, start + WARNING_INTERVAL).unwrap();
+        assert!(line.contains("for the ordering"), "{line}");
     }
 
     #[test]

@@ -42,6 +42,11 @@ const STAGES: [Stage; 6] = [
 pub(crate) struct Spent([Duration; STAGES.len()]);
 
 impl Spent {
+    #[cfg(test)]
+    pub(crate) fn only(stage: Stage, time: Duration) -> Spent {
+        Spent(STAGES.map(|each| if each == stage { time } else { Duration::ZERO }))
+    }
+
     /// The call's duration without its deliberate waits.
     pub(crate) fn latency(&self) -> Duration {
         self.0[1..].iter().sum()

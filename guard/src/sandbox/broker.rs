@@ -116,7 +116,8 @@ fn serve(
     let mut log_is_open = true;
     let mut second_ends = Instant::now();
     let mut floods = 0;
-    // An operator who has asked for debug lines gets all that a correct guest writes.
+    // An operator who has asked for debug lines gets a whole burst each second. A very busy guest
+    // can still exceed that, and the log then counts the dropped lines.
     let kept_per_second = if details::are_wanted() { LOG_BURST_BYTES } else { LOG_BYTES_KEPT };
     loop {
         let spent = [requests >= REQUESTS_PER_SECOND, bytes >= LOG_BYTES_PER_SECOND];
