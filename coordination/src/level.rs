@@ -21,6 +21,7 @@ pub const RECEIPT_LEVEL: u32 = 4;
 pub const MOVE_LEVEL: u32 = 4;
 /// From this level on, undoing a move keeps the rights that others have set since, and the members
 /// of a move can report that they serve the other side.
+#[doc(hidden)]
 pub const MOVE_NOTES_LEVEL: u32 = 5;
 /// From this level on, an ordered batch may be as deep and as long as a transaction of etcd.
 #[doc(hidden)]

@@ -5,6 +5,7 @@
 
 mod bad_days;
 mod capacity;
+mod deep_batch;
 mod entries;
 mod errors;
 mod hidden;

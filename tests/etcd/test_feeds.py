@@ -31,7 +31,9 @@ def received(front):
     port = front.url.rpartition(":")[2]
     sockets = run("ss", "-tinpHO", f"sport != :{port}").splitlines()
     own = [line for line in sockets if f"pid={front.process.pid}," in line]
-    return {line.split()[3]: int(re.search(r"bytes_received:(\d+)", line)[1]) for line in own}
+    # `ss` leaves the count out for a connection that has received nothing yet.
+    counts = {line.split()[3]: re.search(r"bytes_received:(\d+)", line) for line in own}
+    return {address: int(found[1]) if found else 0 for address, found in counts.items()}
 
 
 def received_during(front, work):
@@ -161,14 +163,18 @@ class Feeds(Accounts):
         watcher = self.watch(**prefix(b"key/"))[1]
         with ThreadPoolExecutor(4) as writers:
             written = writers.map(lambda number: self.put(b"key/%d" % number), range(1200))
-            answers = [watcher.take() for _ in range(1200)]
+            answers, events = [], 0
+            while events < 1200:
+                answers.append(watcher.take())
+                events += len(answers[-1].events)
         seen = [(it.header.revision, [e.kv.mod_revision for e in it.events]) for it in answers]
         self.assertEqual(seen, [(revision, [revision]) for revision in sorted(written)])
 
     def test_n6_a_feed_narrows_when_watches_end_and_joins_only_neighbours(self):
         def write_elsewhere():
-            for number in range(200):
-                self.put(b"m/%d" % (number % 32), size=25_000)
+            # Few writes, so that even a busy machine makes them within one connection's life.
+            for number in range(32):
+                self.put(b"m/%d" % number, size=160_000)
             watcher.progress()
 
         self.start()

@@ -28,7 +28,8 @@ class Distant(Accounts):
         """`self.far` is a front end behind the link, and `self.dir` the flag for its commands."""
         self.start(**options)
         folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        self.addCleanup(LongLink(folder, DELAY_S).close)
+        self.link = LongLink(folder, DELAY_S)
+        self.addCleanup(self.link.close)
         self.dir = f"--dir={folder}"
         self.far = self.serve(self.space, self.dir)
 
@@ -166,20 +167,40 @@ class Distant(Accounts):
                 self.assertEqual(int(base64.b64decode(entry["value"])) + 1, int(entry["version"]))
                 self.assertEqual(entry["mod_revision"], answer["header"]["revision"])
 
-    def test_a_comparison_that_keeps_losing_says_in_time_that_nothing_was_written(self):
-        def attempt(seconds):
-            headers = {"Grpc-Timeout": f"{seconds}S"}
-            return request(self.far.url, "/v3/kv/txn", body=to_json(below_limit), **headers)[:2]
-
-        self.begin(enable=False)
+    def put_below_limit(self, seconds, key=b"written"):
+        """Returns the status and the text of a write that depends on an encrypted value."""
         below_limit = {
             "compare": [{"key": b"usage", "target": "VALUE", "result": "LESS", "value": b"z"}],
-            "success": [{"request_put": {"key": b"written"}}],
+            "success": [{"request_put": {"key": key}}],
         }
-        with self.steadily(lambda number: self.root.Put(key=b"usage", value=b"%d" % number)):
+        headers = {"Grpc-Timeout": f"{seconds}S"}
+        return request(self.far.url, "/v3/kv/txn", body=to_json(below_limit), **headers)[:2]
+
+    def test_comparisons_that_keep_losing_say_in_time_that_nothing_was_written(self):
+        def attempt_until_refused(key):
             # On a busy machine, the writer may pause for long enough to let an attempt through.
-            while (answer := attempt(10))[0] == 200:
-                self.root.DeleteRange(key=b"written")
-        self.assertEqual(answer[0], 409, answer)
-        self.assertRegex(answer[1], "nothing was written.*kept changing.*mod_revision")
-        self.assertEqual(keys(self.root.Range(key=b"written")), [])
+            while (answer := self.put_below_limit(10, key))[0] == 200:
+                self.root.DeleteRange(key=key)
+            return answer
+
+        self.begin(enable=False)
+        # All but the first of these only wait behind a refused attempt.
+        written = [b"written/%d" % number for number in range(4)]
+        with (
+            self.steadily(lambda number: self.root.Put(key=b"usage", value=b"%d" % number)),
+            ThreadPoolExecutor(len(written)) as callers,
+        ):
+            answers = list(callers.map(attempt_until_refused, written))
+        for status, text in answers:
+            self.assertEqual(status, 409, text)
+            self.assertRegex(text, "nothing was written.*kept changing.*mod_revision")
+        self.assertEqual(keys(self.root.Range(**prefix(b"written/"))), [])
+
+    def test_a_comparison_whose_attempt_gets_no_answer_times_out(self):
+        self.begin(enable=False)
+        self.root.Put(key=b"usage", value=b"1")
+        self.assertEqual(self.put_below_limit(30)[0], 200)
+        self.link.delay_s = 3
+        status, text = self.put_below_limit(2)
+        self.assertNotEqual(status, 200)
+        self.assertRegex(text, "timed out|deadline exceeded")

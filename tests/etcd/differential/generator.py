@@ -27,9 +27,10 @@ USERS = ["ann", "bob", "zoë"]
 ROLES = ["first", "second", "third/ü"]
 PASSWORDS = ["one", "two", "pass word ü", "x" * 72]
 OPERANDS = ["version", "create_revision", "mod_revision", "value", "lease"]
-GREATER = 1
-# The default of etcd's `--max-txn-ops`.
+GREATER, LESS = 1, 2
+# The defaults of etcd's `--max-txn-ops` and `--max-request-bytes`.
 MAX_OPERATIONS = 128
+MAX_REQUEST_BYTES = 3 << 19
 
 
 class Generator(random.Random):
@@ -129,26 +130,53 @@ class Generator(random.Random):
             "failure": [self.operation(depth) for _ in range(self.randint(0, 2))],
         }
 
-    def large_txn(self, left=MAX_OPERATIONS, widest=None):
-        """A valid transaction of any width and depth that etcd's default limit allows.
+    def large_txn(self):
+        """A valid transaction at one of etcd's default limits: of depth, of width or of size."""
+        return self.choices([self.deep_txn, self.wide_txn, self.heavy_txn], [4, 1, 1])[0]()
 
-        The longest list of each level uses up that many operations for the levels inside it.
-        """
+    def some_range(self):
+        return dict(zip(("key", "range_end"), self.choice(RANGES), strict=True))
+
+    def branches(self, wanted, other, tests=1):
+        """A transaction whose comparisons lead to the operations `wanted`, on either side."""
+        holding = [self.some_range() | {"result": GREATER, "version": -1} for _ in range(tests)]
+        if self.chance(0.7):
+            return {"compare": holding, "success": wanted, "failure": other}
+        holding[-1]["result"] = LESS
+        return {"compare": holding, "success": other, "failure": wanted}
+
+    def deep_txn(self, left=MAX_OPERATIONS, widest=None):
+        """The longest list of each level uses up that many operations for the levels inside it."""
         widest = widest or self.choice([1, 3, 20, 64, MAX_OPERATIONS])
         width = min(left, self.choice([widest, self.randint(1, widest)]))
 
-        def keys():
-            return dict(zip(("key", "range_end"), self.choice(RANGES), strict=True))
-
         def reads():
-            return [{"request_range": keys()} for _ in range(width - 1)]
+            return [{"request_range": self.some_range()} for _ in range(width - 1)]
 
-        # These always hold, so that the inner levels run.
-        tests = [keys() | {"result": GREATER, "version": -1} for _ in range(width)]
         last = {"request_put": {"key": self.choice(KEYS), "value": self.choice(VALUES)}}
         if left > width:
-            last = {"request_txn": self.large_txn(left - width, widest)}
-        return {"compare": tests, "success": [*reads(), last], "failure": reads()}
+            last = {"request_txn": self.deep_txn(left - width, widest)}
+        return self.branches([*reads(), last], reads(), width)
+
+    def wide_txn(self):
+        """Two levels that nest in every slot. A width of 64 gives the most steps, about 25,000."""
+        outer = self.choice([64, self.randint(1, MAX_OPERATIONS - 1)])
+        inner = MAX_OPERATIONS - outer
+
+        def reads():
+            return [{"request_range": {"key": self.choice(KEYS)}} for _ in range(inner)]
+
+        def nested():
+            return [{"request_txn": self.branches(reads(), reads(), inner)} for _ in range(outer)]
+
+        return self.branches(nested(), nested(), outer)
+
+    def heavy_txn(self):
+        """Nearly as many bytes as a request may have. Its branch that runs stores none of them."""
+        values = self.choice([1, 2, len(KEYS)])
+        value = bytes((MAX_REQUEST_BYTES - 1000) // values)
+        puts = [{"request_put": {"key": key, "value": value}} for key in KEYS[:values]]
+        return self.branches([{"request_range": self.some_range()}], puts)
 
     def watch(self):
         return (

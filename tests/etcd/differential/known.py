@@ -79,7 +79,10 @@ def ways(txn):
             else:
                 steps = ways(op["request_txn"]) if "request_txn" in op else [([], [])]
             paths = [(puts + p, deletes + d) for puts, deletes in paths for p, d in steps]
-        found += paths
+        # Equal ways count once, or those of a wide transaction would multiply without end.
+        for path in paths:
+            if path not in found:
+                found.append(path)
     return found
 
 
