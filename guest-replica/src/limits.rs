@@ -1,6 +1,8 @@
 //! The named bounds of the guest process. They protect against a hostile payload network, malicious
 //! clients and compromised guests. Configurable limits are in `cluster.toml`.
 
+use std::time::Duration;
+
 use protocol::limits::MAX_LANES;
 use shared_registers::ids::Micros;
 use shared_registers::limits::{CLAIMS_HELD, MAX_CLIENTS, MAX_SERVERS};
@@ -83,6 +85,12 @@ pub(crate) const PIECES_PER_TURN: usize = 64;
 pub(crate) const SNAPSHOTS_STORED: usize = CLAIMS_HELD + 1;
 /// The write buffer for a virtual machine's disk. Parts consist of many small pieces.
 pub(crate) const STORE_BUFFER_BYTES: usize = 256 << 10;
+/// The store's thread pauses for [`STORE_PAUSE`] after it has written this much of a snapshot.
+pub(crate) const STORE_BYTES_PER_PAUSE: u64 = 1 << 20;
+/// About three times as long as the copying of those bytes takes.
+pub(crate) const STORE_PAUSE: Duration = Duration::from_millis(1);
+/// The most pauses in one snapshot. A large one must not delay its checkpoint by much more.
+pub(crate) const STORE_PAUSES: u64 = 16;
 /// The most damaged files that are remembered until they are mended.
 pub(crate) const DAMAGED_FILES: usize = protocol::limits::MAX_PARTS;
 /// U10: an active guest of this age drops the note of a call that it has not ended in.

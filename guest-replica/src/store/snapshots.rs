@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
+use std::thread;
 
 use protocol::limits::MAX_MANIFEST_BYTES;
 use protocol::snapshot::{Entry, Manifest, Part, Snapshot};
@@ -18,7 +19,9 @@ use super::damage::{Damage, Damaged};
 use super::files::{Files, Name};
 use super::lock;
 use super::owner::Owner;
-use crate::limits::{SNAPSHOTS_STORED, STORE_BUFFER_BYTES};
+use crate::limits::{
+    SNAPSHOTS_STORED, STORE_BUFFER_BYTES, STORE_BYTES_PER_PAUSE, STORE_PAUSE, STORE_PAUSES,
+};
 
 /// Parts that this process has written or verified. All other parts are written again.
 pub(super) type VerifiedParts = Mutex<BTreeSet<Digest>>;
@@ -207,7 +210,7 @@ impl Snapshots {
         if std::mem::replace(&mut self.leftovers, true) {
             self.delete_unnamed(&parts, verified_parts)?;
         }
-        let mut bytes = 0;
+        let (mut bytes, mut pauses) = (0, 0);
         for part in snapshot.parts() {
             let digest = part.entry().digest;
             let known = lock(verified_parts).contains(&digest);
@@ -226,6 +229,13 @@ impl Snapshots {
             self.files.write(Name::Part(digest), &pieces)?;
             lock(verified_parts).insert(digest);
             bytes += part.entry().size;
+            // All guests store a snapshot at the same moment. Without these pauses, their copying
+            // would keep the cores from the requests for milliseconds.
+            if pauses < STORE_PAUSES.min(bytes / STORE_BYTES_PER_PAUSE) {
+                pauses += 1;
+                // With musl, `sleep` may use a system call that the sandbox forbids.
+                thread::park_timeout(STORE_PAUSE);
+            }
         }
         let checkpoint = snapshot.checkpoint();
         self.files.write(Name::Manifest(checkpoint.digest), &[&snapshot.manifest()[..]])?;
