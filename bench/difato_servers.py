@@ -37,10 +37,11 @@ def native(
     quick: bool = False,
     encrypted: bool = False,
     guest: str | None = None,
+    application: str = "coordination",
 ) -> Iterator[Cluster]:
     """Runs the servers with default settings, or in the quick mode. The address is the folder.
 
-    With a `guest`, the cluster names that program, in place of the coordination service.
+    With a `guest`, the cluster names that program, in place of the built-in `application`.
     """
     folder, network = setup.folder / "cluster", setup.network
     program = located(program)
@@ -51,7 +52,9 @@ def native(
         "cluster",
         "init",
         folder,
-        *(["--guest", guest] if guest else ["--application", "coordination"]),
+        *(["--guest", guest] if guest else ["--application", application]),
+        "--durability",
+        "disk",
         *machines,
         "--f",
         count // 2,
