@@ -168,7 +168,12 @@ fn roll_back_in_time(world: &mut Hosts, rollback: &Rollback) -> bool {
     let (first, last) = ((host + rollback.first) % N, (host + N - rollback.first) % N);
     let copy = world.copy_disk(host);
     rollback.acts.iter().for_each(|act| perform(world, act));
-    let held: Vec<_> = [first, last].iter().flat_map(|peer| world.records(*peer, host)).collect();
+    // A copy that still waits for its causal past has reached no guest, and may be forgotten (R6).
+    let exposed = |peer: usize| {
+        let count = world.registers(peer).exposed(id(host)).0;
+        world.records(peer, host).filter(move |(seq, _)| *seq <= count)
+    };
+    let held: Vec<_> = exposed(first).chain(exposed(last)).collect();
     world.cut(first, last);
     put_back(world, host, &copy, reboots);
     let only_last = world.copied(last, host) > world.copied(first, host)
@@ -193,6 +198,25 @@ fn roll_back_in_time(world: &mut Hosts, rollback: &Rollback) -> bool {
     }
     assert!((0..N).all(|i| world.waits(i).is_none() && !world.host(i).is_unconfirmed()));
     only_last
+}
+
+#[test]
+fn a_copy_without_its_causal_past_causes_no_alarm() {
+    use Act::{Send, Write};
+    let acts = vec![
+        Write(1, 1),
+        Send(1, 0, 1),
+        Write(0, 1),
+        Send(0, 1, 1),
+        Send(1, 2, 1),
+        Write(1, 1),
+        Send(1, 2, 1),
+        Send(2, 0, 1),
+    ];
+    let (reboots, is_listening) = (false, false);
+    let rollback =
+        Rollback { acts, host: 1, reboots, alone_ms: 0, first: 1, is_listening, late_percent: 0 };
+    roll_back_in_time(&mut Hosts::connected(shape(true)), &rollback);
 }
 
 #[test]
