@@ -21,9 +21,9 @@ step_slow() {
 step_install() { install_parts packages cluster; }
 
 # guests in virtual machines
-# covers: vm/ relay/ guard/src/ guest-replica/src/ host-agent/src/ shared-registers/src/ README.md
+# covers: vm/ relay/ guard/src/ guest-replica/src/ host-agent/src/ shared-registers/src/
 # covers: tools/cluster/src/local tools/coordinate/src/watchdog tests/sandbox/ tests/vm/ .ci/vm
-# covers: .ci/programs
+# covers: .ci/programs docs/tasks/vm-scripts.md
 step_vm() { vm_part basics; }
 
 # Clippy, with the other sets of features
@@ -181,11 +181,11 @@ step_ledger() { install_parts ledger ledger-kills ledger-ansible ledger-vm; }
 # covers: docs/tasks/upgrading.md docs/tasks/upgrading-older.md tests/deploy/ .ci/install
 step_upgrades() { install_parts released older from-0.4 previous; }
 
-# on machines, behind the wall vm: upgrades, the unit under KVM, a new machine, and Ansible
+# on machines, with virtual ones: upgrades, all units under KVM, a new machine, and Ansible
 # covers: vm/ relay/src/ guard/src/ tools/cluster/src/local/machine
 # covers: tools/cluster/src/commands/trial_boot.rs tools/cluster/src/remote packaging/ansible/
-# covers: packaging/difato tests/deploy/ .ci/install
-step_deploy_vm() { install_parts vm vm-unit vm-long vm-ansible; }
+# covers: packaging/difato docs/tasks/vm-scripts.md tests/deploy/ .ci/install
+step_deploy_vm() { install_parts vm vm-unit vm-scripts vm-long vm-ansible; }
 
 # all cluster tests in the sandbox, with a release's static and dynamic guests
 # covers: guard/src/sandbox guest-replica/src/ Cargo.lock .ci/sandbox .ci/programs

@@ -147,15 +147,31 @@ vm-ansible() {
     expect ansible etcdctl get unit
 }
 
-vm-unit() {
-    begin
-    give_image
-    say "the unit under KVM"
-    expect '' operator 'sudo apt install -y --no-install-recommends qemu-system-x86 ./difato-guest-image.deb'
-    install -D "$top/tests/deploy/unit-under-kvm" "$work/tree/job"
+# usage: under_kvm JOB   Boots a copy of the operator's machine with KVM, and runs that script there.
+under_kvm() {
+    install -D "$top/tests/deploy/$1" "$work/tree/job"
     cp -ax "$work/operator/root" "$work/tree/system"
     # That machine has no network to wait for.
     rm -r "$work/tree/system/etc/systemd/system/network-online.target.wants"
     dpkg -x "${DIFATO_KERNEL:?names the package of a kernel}" "$work/kernel"
     "$top/tests/vm/nested-kvm" "$work/kernel" "$work/tree"
+    rm -r "$work/tree" "$work/kernel"
+}
+
+vm-unit() {
+    begin
+    give_image
+    say "the unit under KVM"
+    expect '' operator 'sudo apt install -y --no-install-recommends qemu-system-x86 ./difato-guest-image.deb'
+    under_kvm unit-under-kvm
+}
+
+vm-scripts() {
+    begin
+    give_image
+    give_operator "${package%/*}/difato-host_${package##*/difato_}" difato-host.deb
+    give_operator "$top/docs/tasks/vm-scripts.md" page.md
+    say "the three units of the scripts under KVM"
+    expect '' operator 'sudo apt install -y --no-install-recommends kmod qemu-system-x86 ./difato-host.deb ./difato-guest-image.deb'
+    LIMIT=1500 under_kvm scripts-under-kvm
 }

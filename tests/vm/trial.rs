@@ -1,4 +1,4 @@
-//! Runs the client's commands of the README's section on the paper's system, and checks their
+//! Runs the client's commands of the trial in `docs/tasks/vm-scripts.md`, and checks their
 //! output. The long step `checkout` runs that whole block, with the build of the image.
 
 use testing::processes::machines::{Machines, run, sources};
@@ -6,9 +6,9 @@ use testing::processes::path;
 
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
-fn the_readmes_client_sends_listens_and_measures() {
-    let readme = include_str!("../../README.md");
-    let (_, rest) = readme.split_once("sudo vm/cluster up /tmp/v\n").unwrap();
+fn the_manuals_client_sends_listens_and_measures() {
+    let page = include_str!("../../docs/tasks/vm-scripts.md");
+    let (_, rest) = page.split_once("sudo vm/cluster up /tmp/v\n").unwrap();
     let (commands, _) = rest.split_once("sudo vm/cluster down /tmp/v\n").unwrap();
     let cluster = Machines::up(&[]);
     let script = commands.replace("sudo ", "").replace("/tmp/v", path(&cluster.dir()));
