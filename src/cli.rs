@@ -28,7 +28,7 @@ use crate::manual::args::{CompletionsArgs, ManArgs};
 use crate::role::args::{GuardArgs, GuardedArgs, GuestArgs, RoleArgs};
 use cluster_tools::generation;
 
-/// DifATo provides locks, leader election and configuration like etcd, even if one replica lies.
+/// DifATo puts messages in one order, and stands in for etcd, even if one replica lies.
 #[derive(Parser)]
 #[command(name = "difato", version = VERSION, after_help = environment::HELP, verbatim_doc_comment)]
 pub(crate) struct Cli {

@@ -2,7 +2,7 @@
 
 The blocks of one page run in one shell, with /tmp and all processes in namespaces of their own.
 
-* `sh` and `console` blocks run in an empty folder, on a network of their own, after the README's
+* `sh` and `console` blocks run in an empty folder, on a network of their own, after the guide's
   trial cluster has started. Every `sh` command must succeed. A `console` command must print the
   lines below it, in which `...` stands for any text.
 * `sh checkout` blocks build or measure. They run in this checkout, and only with CI_LONG=1.
@@ -19,6 +19,7 @@ from pathlib import Path
 
 from pages import MANUAL, README, ROOT, blocks
 
+TRIAL_PAGE = ROOT / "docs/guide/try-it.md"
 PRELUDE = """
 set -eo pipefail
 trap 'echo "FAILED: $BASH_COMMAND"' ERR
@@ -96,7 +97,7 @@ class Examples(unittest.TestCase):
 
 
 def add_tests(page):
-    trial = next(block for block in blocks(README) if block.kind == "sh")
+    trial = next(block for block in blocks(TRIAL_PAGE) if block.kind == "sh")
     quick = [block for block in blocks(page) if block.kind in ("sh", "console") and block != trial]
     slow = [block for block in blocks(page) if block.kind == "sh checkout"]
 
