@@ -176,7 +176,9 @@ class Watches(Counting):
             self.write([b"a/%d" % number], 100_000)
         until(lambda: self.count(BEHIND) == 1 + len(others))
         before = self.count(READS)
-        with ThreadPoolExecutor(10) as pool:
+        # A front end drops a page that nobody has used for 10 s. Watchers that read side by side
+        # use each page together, so many of them would leave it unused for that long.
+        with ThreadPoolExecutor(2) as pool:
             list(pool.map(lambda watcher: self.check(watcher, watch), others))
         # Each lacks over 20 pages.
         self.assertLess(self.count(READS) - before, 60)
