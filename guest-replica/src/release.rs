@@ -4,7 +4,7 @@
 
 macro_rules! version {
     () => {
-        "0.6.0"
+        "0.7.0"
     };
 }
 pub(crate) use version;
