@@ -179,12 +179,27 @@ interrupted_play() {
     expect last etcdctl get register
 }
 
+# The guard replaces a guest that hangs, and a slow play may need longer than that. So this also
+# stops each new guest of the machine $1, until its server has left the present generation.
+keep_guests_frozen() {
+    local generation guest
+    generation=$(generation_of "$1")
+    while guest=$(guest_of "$1") && [[ $(generation_of "$1") == "$generation" ]]; do
+        [[ -z $guest ]] || as_root "$1" sh -c "kill -STOP $guest" || true
+        sleep 0.1
+    done
+}
+
 play_with_frozen_guest() {
+    local freezer
     say "the play takes the saved keys, and does not wait for a guest that hangs"
     expect '' page 'Save the keys'
     inventory 'server3 server0 server1'
     as_root server1 sh -c "kill -STOP $(guest_of server1)"
+    keep_guests_frozen server1 2>/dev/null &
+    freezer=$!
     expect 'PLAY RECAP' operator "DIFATO_KEYS=/home/user/cluster.keys $change_play -e difato_wait_seconds=3600"
+    wait "$freezer"
     grep -A 3 'Switch without the state' <<<"$said" | grep -qF 'changed: [10.0.0.2]'
     has_changed server3 server0 server1
     expect last etcdctl get register
