@@ -175,11 +175,11 @@ step_application() { install_parts application; }
 # covers: tests/programs/ tests/deploy/ .ci/install
 step_ledger() { install_parts ledger ledger-kills ledger-ansible ledger-vm; }
 
-# on machines: the data of 0.3, and the upgrades from 0.2, 0.4.0 and 0.5.0
+# on machines: the data of 0.3, and the upgrades from 0.2, 0.4.0, 0.5.0 and 0.6.0
 # covers: tools/cluster/src/commands/finish_upgrade tools/cluster/src/commands/server
 # covers: tools/cluster/src/remote tools/folder/ packaging/difato/ packaging/maintainer-script
 # covers: docs/tasks/upgrading.md docs/tasks/upgrading-older.md tests/deploy/ .ci/install
-step_upgrades() { install_parts released older from-0.4 previous; }
+step_upgrades() { install_parts released older from-0.4 previous upgrade-0.6 program-0.6; }
 
 # on machines, with virtual ones: upgrades, all units under KVM, a new machine, and Ansible
 # covers: vm/ relay/src/ guard/src/ tools/cluster/src/local/machine

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
-# The parts `previous` and `from-0.4` of three-machines: an encrypted cluster of 0.5.0 or 0.4.0 is
-# upgraded under load, as docs/tasks/upgrading.md says. The front ends under load and the holder of
-# a lock are programs of that release.
+# The parts `upgrade-0.6`, `previous` and `from-0.4` of three-machines: an encrypted cluster of 0.6.0,
+# 0.5.0 or 0.4.0 is upgraded under load, as docs/tasks/upgrading.md says. The front ends under load
+# and the holder of a lock are programs of that release.
 # shellcheck disable=SC2154 # lib.sh, machines.sh and three-machines set the variables
 
 # usage: set_up_release VERSION [FURTHER MACHINE...]
@@ -74,9 +74,9 @@ list_the_client_machine() {
     grpc_watch_saw_each_write
 }
 
-previous() {
-    local before
-    set_up_release 0.5.0 server3
+# usage: upgrade_with_a_listed_machine VERSION   The caller declares $before. The load keeps running.
+upgrade_with_a_listed_machine() {
+    set_up_release "$1" server3
     expect 'serves the etcd API' operator \
         'difato client setup --dir c 10.0.0.8 --package difato.deb --etcd'
     has_daily_backups "${servers[@]}"
@@ -85,14 +85,17 @@ previous() {
         difato backup --check old.backup --keys cluster.keys'
     start_load
     start_grpc_watch
-    upgrade_operator 0.5.0
+    upgrade_operator "$1"
     before=$(lock_holder)
     expect 'all that a restore needs' page 'Back up'
     upgrade_servers
     expect "$(operator 'difato --version')" as_root server3 difato --version
-    one_server_goes_back 0.5.0
+    one_server_goes_back "$1"
     upgrade_servers
-    expect_failure 'the upgrade is unfinished' page 'Back up more often'
+}
+
+# usage: finish_with_a_listed_machine VERSION
+finish_with_a_listed_machine() {
     finish_upgrade
     expect 'every 10 minutes' page 'Back up more often'
     print_pause "backups"
@@ -105,10 +108,23 @@ previous() {
     expect 'all that a restore needs' page 'Restore a daily backup'
     lock_is_held_as "$before"
 
-    say "a key comes back from a backup of 0.5.0"
+    say "a key comes back from a backup of $1"
     expect 'Put back 1 entry' operator 'difato delete --dir c greeting
         difato put-back --dir c greeting --backup old.backup --yes'
     serves
+}
+
+upgrade-0.6() {
+    local before
+    upgrade_with_a_listed_machine 0.6.0
+    finish_with_a_listed_machine 0.6.0
+}
+
+previous() {
+    local before
+    upgrade_with_a_listed_machine 0.5.0
+    expect_failure 'the upgrade is unfinished' page 'Back up more often'
+    finish_with_a_listed_machine 0.5.0
 }
 
 from-0.4() {
