@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use coordination::limits::{EXAMINED_PER_READ, EXAMINED_PER_REQUEST, LONG_BATCH_STEPS};
 use coordination::limits::{MAX_CAPACITY, MAX_STEPS, WIDE_OPERATIONS};
 use coordination::{Batch, Compare, Delete, ETCD_SPACE, Key, Operation, Put, Range, Request};
-use coordination::{Service, SpaceRequest, Subject, Test, key};
+use coordination::{Error, Measure, Reply, Service, SpaceRequest, Subject, Test, key};
 use protocol::application::{Application, Delivered, Micros, OrderId, OrderNumber};
 
 const KEYS: usize = EXAMINED_PER_REQUEST;
@@ -16,8 +16,9 @@ const ROUNDS: usize = 5;
 /// A put with this lease makes its batch fail, so that the service must undo all its changes.
 const NO_LEASE: i64 = -2;
 
+/// The keys are short enough for a request to hold two of them in each step of a long batch.
 fn nth(number: usize) -> Key {
-    key![format!("/registry/pods/default/web-{number:016}").as_bytes()]
+    key![format!("/registry/pods/{number:08}").as_bytes()]
 }
 
 fn between(first: usize, count: usize) -> Range {
@@ -28,8 +29,13 @@ fn execute(service: &mut Service, batch: Batch) -> Duration {
     let payload = &Request::Space(ETCD_SPACE.into(), SpaceRequest::Batch(batch)).encode();
     let (order, id, time) = (OrderNumber(1), OrderId::default(), Micros(0));
     let began = Instant::now();
-    service.execute(&Delivered { order, id, time, payload });
-    began.elapsed()
+    let reply = service.execute(&Delivered { order, id, time, payload });
+    let elapsed = began.elapsed();
+    // The time of a batch that is refused before it runs would say nothing.
+    if let Err(Error::TooLarge(what, _)) = Reply::decode(&reply).expect("a reply").answer {
+        assert_eq!(what, Measure::Examined, "the batch was refused");
+    }
+    elapsed
 }
 
 /// Tests that examine so many entries in all, `each` at a time.
