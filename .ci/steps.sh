@@ -112,9 +112,14 @@ step_selection() { tests/ci/selection; tests/ci/verdict; }
 # the size of the trusted code
 step_trusted_base() { .ci/trusted-base; }
 
-# features, licences, sources and known vulnerabilities
+# features, lock files, licences, sources and known vulnerabilities
 step_dependencies() {
+    local lock
     .ci/same-features
+    # Only long steps build these packages, but a new dependency of our crates can outdate them.
+    for lock in $(git ls-files '*/Cargo.lock'); do
+        cargo update --quiet --workspace --locked --manifest-path "${lock%.lock}.toml"
+    done
     PATH=$PATH:$target/cargo-deny/bin
     # conda-forge's build saves minutes of compiling.
     cargo deny --version >/dev/null 2>&1 ||
