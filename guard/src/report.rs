@@ -96,6 +96,7 @@ pub fn running_wall(paths: &Paths, id: ServerId) -> Option<Wall> {
 
 /// Whether a guard runs the server in this folder, and will run the program that `cluster.toml`
 /// names (J2).
+#[doc(hidden)]
 pub fn runs_named_programs(paths: &Paths, id: ServerId) -> bool {
     running_isolation(paths, id).is_some()
         && std::fs::read(path(paths, id)).is_ok_and(|text| text.ends_with(OBEYS_DIGEST))

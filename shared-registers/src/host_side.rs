@@ -285,11 +285,13 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     /// Whether the file may have been rolled back, as far as this host knows. Only its peers can
     /// tell, so meanwhile the host neither admits a record nor vouches for its lengths (R13).
+    #[doc(hidden)]
     pub fn is_unconfirmed(&self) -> bool {
         self.header(read::UNCONFIRMED) != 0
     }
 
     /// Ends the wait for the peers to confirm that this host's stream was not rolled back (R13).
+    #[doc(hidden)]
     pub fn confirm(&mut self) {
         self.set_header(read::UNCONFIRMED, 0);
     }

@@ -49,7 +49,7 @@ pub const DISK_FULL: u64 = u64::from_le_bytes(*b"diskfull");
 pub const OUTDATED: u64 = u64::from_le_bytes(*b"outdated");
 
 /// The value of [`read::UNCONFIRMED`] after a start without a reboot (R13).
-pub const STARTED: u64 = u64::from_le_bytes(*b"started.");
+pub(crate) const STARTED: u64 = u64::from_le_bytes(*b"started.");
 
 /// The value of [`read::RECOVERING`] after a sync has failed with this error.
 pub fn sync_failure_mark(error: &std::io::Error) -> u64 {
@@ -112,7 +112,7 @@ pub mod read {
     /// Drop notice: a [`super::DropReason`].
     pub const DROP_REASON: usize = 26;
     /// [`super::SET`] from a reboot until the peers have confirmed the own stream, and
-    /// [`super::STARTED`] from any other start until then (R13).
+    /// `STARTED` from any other start until then (R13).
     pub const UNCONFIRMED: usize = 27;
     /// Drop notice: one bit per request of the frame that failed; 16 words.
     pub const DROP_ORDERS: usize = 28;
