@@ -64,10 +64,12 @@ name_the_rebuilt_counter() {
         all_active 3
     done
     status_says "${digest:0:8}"
+    status_says "version $(operator 'difato --version' | cut -d ' ' -f 2) on servers 0, 1, 2"
     still_adds "without --guest"
 }
 
 program-0.6() {
+    local name
     set_up_old_counter
     start_adding
     upgrade_operator 0.6.0
@@ -75,13 +77,18 @@ program-0.6() {
 
     say "the upgrade, under load"
     expect '' page Upgrade
-    status_says "version $(operator 'difato --version' | cut -d ' ' -f 2) on servers 0, 1, 2"
+    for name in "${servers[@]}"; do
+        expect "$(operator 'difato --version')" as_root "$name" difato --version
+    done
+    # A guest has the version of the crates that its program was built with.
+    status_says 'version 0.6.0 on servers 0, 1, 2'
     still_adds "server upgrade"
-    expect 'The upgrade is finished.' page 'Finish the upgrade'
+    expect 'cluster change --guest' page 'Finish the upgrade'
     all_active 3
     still_adds finish-upgrade
 
     name_the_rebuilt_counter
+    expect 'The upgrade is finished.' page 'Finish the upgrade'
     stop_adding
     expect '' page 'Save the keys'
     operator 'rm monday.backup'
