@@ -47,7 +47,8 @@ impl OneSync {
             let obstacle = (status.host_marks_votes() != Some(1)).then(|| {
                 format!(
                     "The hosts cannot switch to marked records, which save syncs, because the guest \
-                     of {} {why}.",
+                     of {} {why}. If that is your own program, build it again, and name it with \
+                     `difato cluster change --guest PROGRAM`.",
                     ssh::name(server)
                 )
             });
