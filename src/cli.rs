@@ -180,7 +180,8 @@ mod tests {
             include_str!("../tests/released/flags-d0164e9.tsv"),
             include_str!("../tests/released/flags-0.5.0.tsv"),
             include_str!("../tests/released/flags-0.6.0.tsv"),
-            include_str!("../tests/released/flags-2066653.tsv")
+            include_str!("../tests/released/flags-2066653.tsv"),
+            include_str!("../tests/released/flags-0.7.0.tsv")
         );
         for (words, flags) in released.lines().map(|line| line.split_once('\t').unwrap()) {
             let command = words.split(' ').try_fold(&root, |at, word| at.find_subcommand(word));

@@ -1,4 +1,4 @@
-//! Tests compatibility with the releases e720b25, 937869b, b4d88ef, d0164e9, 0.5.0 and 0.6.0.
+//! Tests compatibility with the releases e720b25, 937869b, b4d88ef, d0164e9, and 0.5.0 to 0.7.0.
 //! `tests/released` holds unchanged programs that were written for them, and the folders of
 //! clusters that they stopped.
 
@@ -6,6 +6,7 @@ mod encrypted;
 mod lost_line;
 mod v0_5;
 mod v0_6;
+mod v0_7;
 
 use std::collections::BTreeSet;
 use std::fs::File;

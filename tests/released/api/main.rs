@@ -1,4 +1,4 @@
-//! Compiles only while the public API of the releases from 937869b (0.2) to 0.6.0 is there.
+//! Compiles only while the public API of the releases from 937869b (0.2) to 0.7.0 is there.
 //! It names every public item and method, builds each struct by literal, matches each enum
 //! exhaustively, and implements traits with only their required methods. The lists in this folder
 //! are those of 937869b, and each later release has a folder with what it added. Never change the
@@ -71,6 +71,7 @@ mod b4d88ef;
 mod d0164e9;
 mod v0_5;
 mod v0_6;
+mod v0_7;
 
 items! {
     client::application: Application Bytes Delivered EchoSized KeyValue Log;
