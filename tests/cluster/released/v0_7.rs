@@ -83,17 +83,17 @@ fn a_backup_of_0_7_names_its_program_and_is_restored_with_a_later_one() {
     let checked = run("difato backup --check sum.backup --keys sum.keys");
     assert!(checked.contains(COUNTER_DIGEST), "{checked}");
 
-    let counter = test_program("counter");
-    let counter = path(&counter);
-    run(&format!(
-        "for id in 0 1 2; do
+    // Another byte gives the file another digest, even where this build equals that of 0.7.0.
+    run(&format!("cp '{}' later; echo >>later", path(&test_program("counter"))));
+    run("for id in 0 1 2; do
              difato server prepare --dir n$id --trusted 127.0.0.1:$((27301 + id)) \
                  --payload 127.0.0.1:$((27401 + id)) >$id.pub
          done
-         flags='--guest {counter} --replay'
-         difato cluster plan --dir sum --keys sum.keys --backup sum.backup $flags [012].pub
-         for id in 0 1 2; do difato restore sum.backup --dir n$id --plan sum/plan.toml $flags; done"
-    ));
+         difato cluster plan --dir sum --keys sum.keys --backup sum.backup \
+             --guest later --replay [012].pub
+         for id in 0 1 2; do
+             difato restore sum/plan.backup --dir n$id --plan sum/plan.toml --guest later
+         done");
     let servers = start_servers(&folder, "n");
     run("difato cluster seal --dir sum --keys sum.keys");
     let answer = run("difato send --dir sum --client 1 --replies 8");
