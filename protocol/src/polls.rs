@@ -40,6 +40,10 @@ enum PollCanary {
     NoLateMarks,
     /// An answer outlasts its connection.
     KeepsAnswer,
+    /// The time for the bytes ends a poll whose agreement is lost.
+    LosesPatience,
+    /// Each new agreement gives the sender new time.
+    RestartsWait,
 }
 
 #[cfg(not(test))]
@@ -118,13 +122,27 @@ impl Server {
 
 struct Open {
     payload: Bytes,
-    /// When it times out or, once the digest is agreed, when the bytes are overdue.
+    /// When it times out without an agreed digest.
     due: Micros,
+    /// When the bytes are overdue. The first agreement on the digest sets it.
+    bytes_due: Option<Micros>,
     /// When the wait for the bytes ends, after all who have them were asked.
     latest: Micros,
-    /// Since when the sender's frame has put `due` off.
+    /// Since when the sender's frame has put the deadline off.
     overdue_since: Option<Micros>,
+    /// Whether `f + 1` answers agree now. An answer is lost when its connection is renewed.
     is_agreed: bool,
+}
+
+impl Open {
+    fn deadline(&self) -> Micros {
+        match self.bytes_due {
+            None => self.due,
+            Some(bytes_due) if self.is_agreed || is_broken(PollCanary::LosesPatience) => bytes_due,
+            // The lost answer has been asked for again, and gets the poll's whole patience.
+            Some(bytes_due) => bytes_due.max(self.due),
+        }
+    }
 }
 
 /// The client's side of polls.
@@ -162,7 +180,7 @@ impl Poller {
 
     /// When [`Input::Tick`] is due.
     pub fn next_deadline(&self) -> Option<Micros> {
-        self.open.as_ref().map(|open| open.due)
+        self.open.as_ref().map(Open::deadline)
     }
 
     /// The server that was last asked for the bytes.
@@ -186,9 +204,14 @@ impl Poller {
         match input {
             Input::Poll { payload, patience, sequencer } => {
                 let due = now.plus(patience);
-                let latest = due.plus(LONGEST_POLL);
-                self.open =
-                    Some(Open { payload, due, latest, overdue_since: None, is_agreed: false });
+                self.open = Some(Open {
+                    payload,
+                    due,
+                    bytes_due: None,
+                    latest: due.plus(LONGEST_POLL),
+                    overdue_since: None,
+                    is_agreed: false,
+                });
                 self.begin(sequencer, out);
             }
             Input::Probe => {
@@ -221,7 +244,7 @@ impl Poller {
         self.is_sender_slow |= is_slow && !is_broken(PollCanary::KeepsSender);
         let since = *open.overdue_since.get_or_insert(now);
         if is_receiving && now.since(since) < frame_time && !is_broken(PollCanary::IgnoresFrame) {
-            open.due = now.plus(QUERY_GRACE);
+            *open.bytes_due.as_mut().unwrap_or(&mut open.due) = now.plus(QUERY_GRACE);
         }
     }
 
@@ -298,6 +321,7 @@ impl Poller {
         let name = |result: &QueryResult| (result.digest, result.len);
         let copies = |of| results().filter(move |result| name(result) == of);
         let Some(agreed) = results().map(name).find(|it| copies(*it).count() > f) else {
+            open.is_agreed = false;
             let most = results().map(|it| copies(name(it)).count()).max().unwrap_or(0);
             let answers = servers.iter().filter(|it| it.answer.is_some()).count();
             let gives_up = broken(Canary::N5OneDeclines) && answers > results().count();
@@ -307,31 +331,33 @@ impl Poller {
             if answers > f && !is_broken(PollCanary::AwaitsSilent) {
                 open.due = open.due.min(now.plus(POLL_STRAGGLER_TIME));
             }
-            return (now >= open.due).then_some(PollEnd::TimedOut);
+            return (now >= open.deadline()).then_some(PollEnd::TimedOut);
         };
         if let Some(bytes) = copies(agreed).find_map(|result| result.bytes.clone()) {
             let mark = believed(servers.iter().map(|server| server.mark));
             return Some(PollEnd::Agreed { bytes, mark });
         }
         let bytes_due = now.plus(QUERY_GRACE).plus(Micros(agreed.1 as u64 / QUERY_BYTES_PER_US));
-        if !std::mem::replace(&mut open.is_agreed, true) {
-            open.due = bytes_due;
+        // A liar can take its answer back and send it again. That must not earn it more time.
+        if open.bytes_due.is_none() || (!open.is_agreed && is_broken(PollCanary::RestartsWait)) {
+            open.bytes_due = Some(bytes_due);
         }
+        open.is_agreed = true;
         let has_it = |server: &Server| server.result().map(name) == Some(agreed);
         let sender = &servers[self.sender];
-        if now < open.due && (sender.may_answer() || has_it(sender)) {
+        if now < open.deadline() && (sender.may_answer() || has_it(sender)) {
             return None;
         }
         let next = servers.iter().position(|server| has_it(server) && !server.sends_bytes);
         match next.filter(|_| !broken(Canary::N5OneSender)) {
             Some(next) => {
-                open.due = bytes_due;
+                open.bytes_due = Some(bytes_due);
                 open.overdue_since = None;
                 self.sender = next;
                 self.is_sender_slow = true;
                 self.send(next, out);
             }
-            None if now < open.latest => open.due = open.latest,
+            None if now < open.latest => open.bytes_due = Some(open.latest),
             None => return Some(PollEnd::Failed),
         }
         None

@@ -249,3 +249,35 @@ fn n5_answers_from_two_break_ins_do_not_add_up() {
         assert_eq!(world.advance(), None);
     });
 }
+
+#[test]
+fn n5_a_connection_that_is_renewed_during_the_wait_for_the_bytes_ends_no_poll() {
+    catches(&[PollCanary::LosesPatience], || {
+        let mut world = World::new(vec![Correct, Silent, Correct]);
+        world.begin();
+        (0..2).for_each(|_| assert_eq!(world.advance(), None));
+        // The new answer of server 2 arrives after the bytes were due.
+        let bytes_due = world.poller.next_deadline().unwrap();
+        world.now = Micros(bytes_due.0 - 1);
+        assert_eq!(world.step(Input::Connected(ServerId(2))), None);
+        assert_eq!(world.poller.next_deadline(), Some(PATIENCE));
+        let end = (0..10).find_map(|_| world.advance());
+        assert!(matches!(end, Some(PollEnd::Agreed { .. })), "{end:?}");
+    });
+}
+
+#[test]
+fn n5_a_sender_that_renews_its_connection_again_and_again_is_replaced() {
+    catches(&[PollCanary::RestartsWait], || {
+        let mut world = World::new(vec![Silent, WithholdsBytes, Correct]);
+        world.begin();
+        (0..2).for_each(|_| assert_eq!(world.advance(), None));
+        let bytes_due = world.poller.next_deadline().unwrap();
+        while world.now < bytes_due {
+            world.now = world.now.plus(Micros::from_ms(5));
+            assert_eq!(world.step(Input::Connected(ServerId(1))), None);
+            assert_eq!(world.advance(), None);
+        }
+        assert_eq!(world.poller.sender(), ServerId(2));
+    });
+}
