@@ -417,7 +417,12 @@ fn a_guest_that_loses_its_host_hangs_up_on_those_who_ordered_and_on_nobody_else(
     client.order(&request(0, 2, b"y"));
     client.await_closed();
     restart_hosts(&mut cluster);
-    broadcast(&cluster, 0, 2..=3, b"y");
+    // The guest may have kept request 2. Then it answers that one, and its repetition too.
+    let mut clients = [cluster.client(0, 0)];
+    clients[0].order(&request(0, 2, b"y"));
+    let answer = reply(&mut clients[0]);
+    assert_eq!((answer.count, answer.order), (2, OrderNumber(2)));
+    send_to_all(&mut clients, 3);
     assert_eq!(delivery(&mut listener).order, OrderNumber(2));
 }
 
