@@ -28,7 +28,11 @@ impl Servers {
         assert!(self.has(key), "{ids:?}");
         for id in 0..3 {
             let status = await_status(&self.folder, id, |_| true);
-            assert_eq!(counter(&status, "host_differs_from"), 0, "{ids:?}");
+            // Hosts before 0.6.0 do not compare histories, so they lack this counter.
+            let compares = status.counters.iter().any(|(name, _)| name == "host_differs_from");
+            if compares || self.programs[usize::from(id)] == DIFATO {
+                assert_eq!(counter(&status, "host_differs_from"), 0, "{ids:?}");
+            }
             assert!(!self.server(id).stderr().contains("may be missing"), "{ids:?}");
         }
     }
