@@ -4,6 +4,7 @@
 # shellcheck disable=SC2154 # lib.sh, machines.sh and three-machines set the variables
 
 server_dir=/var/lib/difato-server
+switch_output=/run/difato-change/said
 change_play='ansible-playbook -i hosts.yml /usr/share/difato/ansible/change.yml'
 run_on_app() { as_root app systemd-run --quiet --unit "$1" --uid "$2" "${@:3}"; }
 route_on() { nsenter --net --target "$(init_of "$1")" ip route "${@:2}"; }
@@ -179,27 +180,33 @@ interrupted_play() {
     expect last etcdctl get register
 }
 
-# The guard replaces a guest that hangs, and a slow play may need longer than that. So this also
-# stops each new guest of the machine $1, until its server has left the present generation.
-keep_guests_frozen() {
-    local generation guest
+rule_on() { nsenter --net --target "$(init_of "$1")" ip rule "${@:2}"; }
+freeze_guest() { as_root "$1" sh -c "kill -STOP $(guest_of "$1")"; }
+
+# The guard replaces a guest that hangs, and a slow play needs longer than that. So this keeps each
+# further guest of the machine $1 from fetching the state, until its server has left the present
+# generation. It begins when the host is ready, because the host tries those ports before that.
+withhold_state() {
+    local generation no_calls=(ipproto tcp dport 7001 prohibit)
     generation=$(generation_of "$1")
-    while guest=$(guest_of "$1") && [[ $(generation_of "$1") == "$generation" ]]; do
-        [[ -z $guest ]] || as_root "$1" sh -c "kill -STOP $guest" || true
-        sleep 0.1
-    done
+    patience=300 await as_root "$1" grep -q ^Ready $switch_output
+    rule_on "$1" add "${no_calls[@]}"
+    freeze_guest "$1" || true # No guest runs while the guard replaces it.
+    while [[ $(generation_of "$1") == "$generation" ]]; do sleep 0.1; done
+    rule_on "$1" delete "${no_calls[@]}"
 }
 
 play_with_frozen_guest() {
-    local freezer
+    local withholder
     say "the play takes the saved keys, and does not wait for a guest that hangs"
     expect '' page 'Save the keys'
     inventory 'server3 server0 server1'
-    as_root server1 sh -c "kill -STOP $(guest_of server1)"
-    keep_guests_frozen server1 2>/dev/null &
-    freezer=$!
+    as_root server1 rm -f $switch_output
+    freeze_guest server1
+    withhold_state server1 &
+    withholder=$!
     expect 'PLAY RECAP' operator "DIFATO_KEYS=/home/user/cluster.keys $change_play -e difato_wait_seconds=3600"
-    wait "$freezer"
+    wait "$withholder"
     grep -A 3 'Switch without the state' <<<"$said" | grep -qF 'changed: [10.0.0.2]'
     has_changed server3 server0 server1
     expect last etcdctl get register
