@@ -604,7 +604,7 @@ impl Paths {
         self.0.join("server.toml")
     }
 
-    /// The empty file which notes that the setting `key` once had a stronger value. See [`marks`].
+    /// The empty file which notes that the setting `key` once had a stronger value.
     pub fn had(&self, key: &str) -> PathBuf {
         self.0.join(format!(".had-{key}"))
     }
