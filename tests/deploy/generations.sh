@@ -183,9 +183,9 @@ interrupted_play() {
 rule_on() { nsenter --net --target "$(init_of "$1")" ip rule "${@:2}"; }
 freeze_guest() { as_root "$1" sh -c "kill -STOP $(guest_of "$1")"; }
 
-# The guard replaces a guest that hangs, and a slow play needs longer than that. So this keeps each
-# further guest of the machine $1 from fetching the state, until its server has left the present
-# generation. It begins when the host is ready, because the host tries those ports before that.
+# The guard replaces a guest that hangs, and a slow play needs longer than that. So a routing rule
+# keeps later guests of the machine $1 from fetching the state, until its server has left the present
+# generation. The rule waits for `Ready`, because the host first checks that it reaches port 7001.
 withhold_state() {
     local generation no_calls=(ipproto tcp dport 7001 prohibit)
     generation=$(generation_of "$1")
