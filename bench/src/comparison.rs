@@ -59,11 +59,11 @@ pub(super) fn measure(args: &RivalsArgs) -> Result<Vec<Comparison>> {
         }
     }
     output::print(&report::render(&rows, method))?;
+    let caption =
+        format!("Measured on {}. DifATo's guests run in the sandbox.", Platform::here(None));
+    output::print(&caption)?;
     if let Some(file) = drawing {
-        let svg = plot::render(
-            &report::panels(&rows),
-            &[format!("Measured on {}.", Platform::here(None))],
-        )?;
+        let svg = plot::render(&report::panels(&rows), &[caption])?;
         result_file::replace(file, &svg).context("cannot write the plot")?;
     }
     Ok(rows)

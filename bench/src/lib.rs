@@ -27,6 +27,7 @@
 //! | `coordination` | the coordination service: writes, watches, locks, many entries, encryption |
 //! | `comparison` | DifATo beside Streamlet and BFT2F |
 //! | `platform` | the processor, kernel and QEMU of a measurement |
+//! | `caption` | the lines that name the machine and the wall of a table or picture |
 //! | `plot` | panels in an SVG file |
 //! | `result_file` | the JSON and SVG files |
 
@@ -35,6 +36,7 @@
 pub mod args;
 mod attacks;
 mod campaign;
+mod caption;
 mod comparison;
 mod coordination;
 mod cost;

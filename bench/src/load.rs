@@ -19,11 +19,11 @@ use cluster_tools::temp_cluster::TempCluster;
 use shared_registers::cluster::{Cluster, Durability, Paths};
 
 use self::service::Values;
-use crate::Element;
 use crate::args::LoadArgs;
 use crate::floor::Floor;
 use crate::hops::HOPS;
 use crate::trace::{MOST_TRACED, Tracer};
+use crate::{Element, caption};
 
 pub(crate) async fn measure(args: &LoadArgs) -> Result<Vec<Element>> {
     let Some(dir) = &args.dir else {
@@ -33,6 +33,7 @@ pub(crate) async fn measure(args: &LoadArgs) -> Result<Vec<Element>> {
         let group = connect(args, cluster.dir(), config, 0, Meter::of(&cluster))?;
         let traced = args.trace.then_some((&cluster.operator, cluster.dir(), 0));
         let elements = with_trace(args, group, config.n(), traced).await?;
+        output::print(&caption::of_temporary(&cluster).join(" "))?;
         cluster.close()?;
         return Ok(elements);
     };
@@ -60,7 +61,9 @@ pub(crate) async fn measure(args: &LoadArgs) -> Result<Vec<Element>> {
     let operator = args.trace.then(|| Operator::load(dir)).transpose()?;
     let group = connect(args, dir, &cluster, client, Meter::of_load())?;
     let traced = operator.as_ref().map(|operator| (operator, dir.as_path(), client));
-    with_trace(args, group, cluster.n(), traced).await
+    let elements = with_trace(args, group, cluster.n(), traced).await?;
+    output::print(&caption::of_running(dir, &cluster).await.join(" "))?;
+    Ok(elements)
 }
 
 async fn measure_service(args: &LoadArgs, dir: &Path, cluster: &Cluster) -> Result<Vec<Element>> {
@@ -78,6 +81,7 @@ async fn measure_service(args: &LoadArgs, dir: &Path, cluster: &Cluster) -> Resu
     };
     let (rows, removed) = (measure.await, values.remove().await);
     let rows = rows.and_then(|rows| removed.map(|()| rows))?;
+    output::print(&caption::of_running(dir, cluster).await.join(" "))?;
     output::print("No entry and no lease is left.")?;
     Ok(rows.into_iter().map(Element::Row).collect())
 }

@@ -14,6 +14,8 @@ use cluster_tools::output;
 use cluster_tools::table::columns;
 use cluster_tools::temp_cluster::{Spec, TempCluster};
 
+use crate::platform::Platform;
+
 /// Faulty servers tolerated.
 const FAULTS: [usize; 3] = [1, 2, 3];
 /// Requests of one client outstanding at a time: what makes batches.
@@ -149,7 +151,8 @@ fn connect(cluster: &TempCluster, clients: u32) -> Result<Group> {
 }
 
 fn print(title: &str, rows: &[Scaled]) -> Result<()> {
-    output::print(&format!("{title}:\n{}\n", render(rows)))
+    let (table, platform) = (render(rows), Platform::here(None));
+    output::print(&format!("{title}:\n{table}\nMeasured on {platform}, guests in the sandbox.\n"))
 }
 
 fn render(rows: &[Scaled]) -> String {

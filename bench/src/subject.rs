@@ -2,7 +2,6 @@
 //! already. Loads go in. Rows come out, and a caption that says what they were measured on.
 
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::Result;
 use cluster_tools::error::bad_input;
@@ -12,24 +11,11 @@ use cluster_tools::load::group::{Group, Load};
 use cluster_tools::load::payload::Shape;
 use cluster_tools::load::rows::Row;
 use cluster_tools::load::tally::CLUSTER;
-use cluster_tools::session::Operator;
 use cluster_tools::temp_cluster::{Spec, TempCluster};
-use protocol::counters::StatusCounters;
-use protocol::messages::Status;
-use shared_registers::cluster::{Cluster, Durability, Isolation, Paths};
+use shared_registers::cluster::{Cluster, Isolation, Paths};
 
 use crate::platform::Platform;
-use crate::slices;
-
-/// How long a running cluster may take to name its walls.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
-/// By the number that a guest's status has for its wall.
-const WALLS: [&str; 4] = [
-    "without a wall",
-    "in the sandbox",
-    "in virtual machines under KVM",
-    "in virtual machines on an emulated processor",
-];
+use crate::{caption, slices};
 
 pub(crate) struct Subject {
     group: Group,
@@ -47,21 +33,11 @@ impl Subject {
         shapes.iter().try_for_each(|shape| shape.check(config))?;
         let group = Group::connect(cluster.dir(), config, (0, 1), Meter::of(&cluster))?;
         let platform = Platform::here(cluster.supervisor.machine());
-        let wall = WALLS[match cluster.supervisor.isolation() {
-            Isolation::None => 0,
-            Isolation::Vm => 2,
-            Isolation::Emulator => 3,
-            _ => 1,
-        }];
-        let caption = vec![
-            format!("Measured on {platform}."),
-            format!("{}, guests {wall}.", servers(config)),
-        ];
+        let caption = caption::of_temporary(&cluster);
         let scenario = cluster.label(CLUSTER);
         Ok(Subject { group, temporary: Some(cluster), scenario, platform, caption })
     }
 
-    /// Only the client's machine is known here, and only the guests can name their walls.
     pub(crate) async fn connect(dir: &Path, client: u32, shapes: &[Shape]) -> Result<Subject> {
         let paths = Paths::new(dir);
         let config = Cluster::load(&paths)?;
@@ -75,10 +51,7 @@ impl Subject {
         shapes.iter().try_for_each(|shape| shape.check(&config))?;
         let group = Group::connect(dir, &config, (client, 1), Meter::of_load())?;
         let platform = Platform::here(None);
-        let caption = vec![
-            format!("Client on {platform}."),
-            format!("{}, {}.", servers(&config), reported_walls(dir).await),
-        ];
+        let caption = caption::of_running(dir, &config).await;
         Ok(Subject { group, temporary: None, scenario: CLUSTER.to_owned(), platform, caption })
     }
 
@@ -98,25 +71,4 @@ impl Subject {
         drop(self.group);
         self.temporary.map_or(Ok(()), TempCluster::close)
     }
-}
-
-fn servers(config: &Cluster) -> String {
-    let durability = if config.limits.durability == Durability::Disk { "with" } else { "without" };
-    format!("{} servers {durability} syncs", config.n())
-}
-
-async fn reported_walls(dir: &Path) -> String {
-    let Ok(operator) = Operator::load(dir) else {
-        return "walls unknown without the operator's key".to_owned();
-    };
-    let statuses = operator.query_status(STATUS_TIMEOUT).await;
-    let wall = |status: &Result<Status, _>| {
-        let number = status.as_ref().ok()?.wall()?;
-        WALLS.get(usize::try_from(number).ok()?).copied()
-    };
-    let mut walls: Vec<_> =
-        statuses.iter().map(|status| wall(status).unwrap_or("behind an unknown wall")).collect();
-    walls.sort_unstable();
-    walls.dedup();
-    format!("guests {} by their word", walls.join(" and "))
 }

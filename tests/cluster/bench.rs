@@ -63,6 +63,7 @@ fn a_running_cluster_is_measured() {
     let more = ["--clients", "3", "--payloads", &shapes_flag, "--json", path(&file)];
     let table = cluster.folder.command("bench", &[&args[..], &more[..]].concat()).done();
     assert!(shapes.iter().all(|shape| table.contains(shape)), "{table}");
+    assert!(table.contains("Client on ") && table.contains("by their word."), "{table}");
 
     let rows = rows(&file);
     assert_eq!(rows.len(), 3);
@@ -91,7 +92,7 @@ fn a_cluster_of_its_own_is_measured_and_removed() {
     let more = ["--f", "2", "--durability", "disk", "--clients", "2", "--outstanding", "16"];
     let said = difato(args).args(more).args(["--json", path(&file)]).env("TMPDIR", &tmp).measure();
     let table = said.done();
-    for words in ["payload", "1000/64", "guests", "hosts", "load", "MB/s"] {
+    for words in ["payload", "1000/64", "guests", "hosts", "load", "MB/s", "Measured on "] {
         assert!(table.contains(words), "no `{words}`: {table}");
     }
     let rows = rows(&file);

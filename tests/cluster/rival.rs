@@ -100,6 +100,7 @@ fn the_benchmark_counts_messages_and_plots_every_protocol() {
     let rows: Vec<Value> = serde_json::from_slice(&fs::read(json).unwrap()).unwrap();
     let svg = fs::read_to_string(svg).unwrap();
     roxmltree::Document::parse(&svg).unwrap();
+    assert!(text.contains("Measured on ") && svg.contains("Measured on "), "{text}");
     let servers: Vec<u64> = rows.iter().map(|row| row["servers"].as_u64().unwrap()).collect();
     assert_eq!(servers, [3, 3, 3, 4, 4]);
     for row in &rows {

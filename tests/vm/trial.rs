@@ -1,6 +1,8 @@
 //! Runs the client's commands of the trial in `docs/tasks/vm-scripts.md`, and checks their
 //! output. The long step `checkout` runs that whole block, with the build of the image.
 
+use std::fs;
+
 use testing::processes::machines::{Machines, run, sources};
 use testing::processes::path;
 
@@ -17,4 +19,14 @@ fn the_manuals_client_sends_listens_and_measures() {
     for part in ["hello", "world", "0/0", "0/4096", "4096/4096"] {
         assert!(said.contains(part), "no `{part}`: {said}");
     }
+
+    // No emulator may pass for KVM, in the status or under a table.
+    let settings = fs::read_to_string(cluster.dir().join("vm.conf")).unwrap();
+    let (kind, words) = match settings.lines().any(|line| line == "accel=kvm") {
+        true => ("vm", "under KVM"),
+        false => ("emulator", "on an emulated processor"),
+    };
+    assert!(said.contains(&format!("guests in virtual machines {words} by their word")), "{said}");
+    let kinds = Vec::from_iter(cluster.status().iter().map(|it| it["wall"]["kind"].clone()));
+    assert_eq!(kinds, [kind; 3]);
 }

@@ -64,6 +64,7 @@ impl Wall {
         let kind = match &*setup.supply {
             Supply::Guard(_) => Kind::Sandbox,
             Supply::Machine(devices) if devices.is_emulated => Kind::Emulator,
+            _ if is_init && boot::is_emulated() => Kind::Emulator,
             _ if is_init => Kind::VirtualMachine,
             _ => Kind::None,
         };

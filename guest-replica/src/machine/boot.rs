@@ -47,6 +47,11 @@ use crate::one_sync;
 /// Where a machine's cluster folder is laid out.
 pub const FOLDER: &str = guard::machine::FOLDER;
 
+/// Whether `vm/run-guest` says on the kernel's command line that QEMU emulates the processor.
+pub(crate) fn is_emulated() -> bool {
+    std::env::var_os("DIFATO_EMULATED").is_some_and(|value| value == "1")
+}
+
 /// Why a virtual machine cannot boot as a guest.
 #[derive(Debug, thiserror::Error)]
 pub enum VmError {

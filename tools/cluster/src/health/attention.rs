@@ -17,7 +17,7 @@ use crate::addresses;
 use crate::health::finding::{self, group_by, inflect};
 use crate::health::liars::{self, Lie};
 use crate::health::snapshot::Snapshot;
-use crate::health::walls::{SET_WALL, Source, WallKind, has_wall_vm, without_wall};
+use crate::health::walls::{SET_WALL, Source, has_script, without_wall};
 use crate::health::warnings::Warning;
 use crate::health::{Cause, SEALED, differing};
 use crate::remote::next_steps;
@@ -266,8 +266,7 @@ impl Machine {
     fn new(now: &Snapshot, id: ServerId, dir: &Path, server: &ServerAddresses) -> Machine {
         // A silent server does not tell its wall, so it is taken to be like most others.
         let machines = now.servers().filter(|(id, status)| {
-            now.walls[id.index()].kind == WallKind::VirtualMachine
-                && !status.is_some_and(has_wall_vm)
+            status.is_some_and(|status| has_script(now.walls[id.index()], status))
         });
         let is_virtual = 2 * machines.count() > now.reports.iter().flatten().count();
         let runner = match addresses::is_local(&server.trusted) {

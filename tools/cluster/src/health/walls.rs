@@ -112,9 +112,10 @@ pub(crate) fn find(enforced: &[Option<Isolation>], reports: &[StatusReport]) -> 
     reports.iter().enumerate().map(of).collect()
 }
 
-/// Whether a guest claims `wall = "vm"`. One that `vm/run-guest` has started knows no limit.
-pub(crate) fn has_wall_vm(status: &Status) -> bool {
-    status.wall() == Some(2) && status.memory_limit_bytes() > Some(0)
+/// Whether `vm/run-guest` has started this guest. Unlike one with `wall = "vm"`, it knows no limit.
+pub(crate) fn has_script(wall: ServerWall, status: &Status) -> bool {
+    matches!(wall.kind, WallKind::VirtualMachine | WallKind::Emulator)
+        && status.memory_limit_bytes().unwrap_or(0) == 0
 }
 
 /// The servers without a wall, as "server 1 has" or "servers 1, 2 have".
@@ -178,6 +179,16 @@ pub(crate) mod tests {
         assert_eq!(shown(Some(Isolation::Sandbox)), ["sandbox (enforced)"; 6]);
         let claimed = ["none (claimed)", "sandbox (claimed)", "vm (claimed)"];
         assert_eq!(shown(None), [claimed, ["unknown"; 3]].concat());
+    }
+
+    #[test]
+    fn only_a_machine_without_a_limit_has_the_script() {
+        let by_script = |wall, limit| {
+            let status = reporting(&[("wall", wall), ("memory_limit_bytes", limit)]);
+            has_script(ServerWall::new(None, &Ok(status.clone())), &status)
+        };
+        assert_eq!([0, 1, 2, 3].map(|wall| by_script(wall, 0)), [false, false, true, true]);
+        assert_eq!([0, 1, 2, 3].map(|wall| by_script(wall, 1 << 30)), [false; 4]);
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::health::finding::{self, Finding};
 use crate::health::legacy::fixed_keys;
 pub(super) use crate::health::legacy::fixed_keys::add_command as add_command_for_fixed_keys;
 use crate::health::level::Level;
-use crate::health::walls::{Resource, ServerWall, WallKind, has_wall_vm};
+use crate::health::walls::{Resource, ServerWall, has_script};
 use crate::health::{
     StatusReport, backups, clean, differing, fit, large_limits, level, moves, outvoted, repairs,
     usage,
@@ -68,7 +68,7 @@ pub(crate) fn find(
                 Finding::new(id, "<servers> <runs|run> a release that is too old for this cluster");
             found.push(old.advice("<it counts|they count> as faulty; upgrade <it|them>"));
         }
-        let has_script = walls[id.index()].kind == WallKind::VirtualMachine && !has_wall_vm(status);
+        let has_script = has_script(walls[id.index()], status);
         // A full guest that fits its capacity may come close to its limits.
         let from = if capacity.is_some() { BEYOND_CAPACITY } else { NEARLY_FULL };
         let resources = Resource::reported_by(status).into_iter();
