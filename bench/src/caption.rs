@@ -1,6 +1,7 @@
 //! The lines that say what a table or a picture was measured on: first the machine, and then the
 //! servers with their wall.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
@@ -21,6 +22,14 @@ const WALLS: [&str; 4] = [
     "in virtual machines under KVM",
     "in virtual machines on an emulated processor",
 ];
+const UNKNOWN_WALL: &str = "behind an unknown wall";
+
+/// The caption of a running cluster.
+pub(crate) struct Running {
+    pub(crate) lines: Vec<String>,
+    /// The ids of the servers that did not answer.
+    pub(crate) silent: Vec<usize>,
+}
 
 pub(crate) fn of_temporary(cluster: &TempCluster) -> Vec<String> {
     let wall = WALLS[match cluster.supervisor.isolation() {
@@ -36,11 +45,20 @@ pub(crate) fn of_temporary(cluster: &TempCluster) -> Vec<String> {
 }
 
 /// Only the client's machine is known here, and only the guests can name their walls.
-pub(crate) async fn of_running(dir: &Path, config: &Cluster) -> Vec<String> {
-    vec![
-        format!("Client on {}.", Platform::here(None)),
-        format!("{}, {}.", servers(config), reported_walls(dir).await),
-    ]
+pub(crate) async fn of_running(dir: &Path, config: &Cluster) -> Running {
+    let (mut silent, mut servers) = (Vec::new(), servers(config));
+    if let Ok(operator) = Operator::load(dir) {
+        let reports = operator.query_status(STATUS_TIMEOUT).await;
+        silent.extend((0..reports.len()).filter(|id| reports[*id].is_err()));
+        for id in &silent {
+            servers += &format!(", server {id} does not answer");
+        }
+        servers += &format!(", guests {} by their word", walls(reports.iter().flatten()));
+    } else {
+        servers += ", walls and health unknown without the operator's key";
+    }
+    let lines = vec![format!("Client on {}.", Platform::here(None)), format!("{servers}.")];
+    Running { lines, silent }
 }
 
 fn servers(config: &Cluster) -> String {
@@ -48,18 +66,8 @@ fn servers(config: &Cluster) -> String {
     format!("{} servers {durability} syncs", config.n())
 }
 
-async fn reported_walls(dir: &Path) -> String {
-    let Ok(operator) = Operator::load(dir) else {
-        return "walls unknown without the operator's key".to_owned();
-    };
-    let statuses = operator.query_status(STATUS_TIMEOUT).await;
-    let wall = |status: &Result<Status, _>| {
-        let number = status.as_ref().ok()?.wall()?;
-        WALLS.get(usize::try_from(number).ok()?).copied()
-    };
-    let mut walls: Vec<_> =
-        statuses.iter().map(|status| wall(status).unwrap_or("behind an unknown wall")).collect();
-    walls.sort_unstable();
-    walls.dedup();
-    format!("guests {} by their word", walls.join(" and "))
+fn walls<'a>(statuses: impl Iterator<Item = &'a Status>) -> String {
+    let wall = |status: &Status| WALLS.get(usize::try_from(status.wall()?).ok()?).copied();
+    let walls = BTreeSet::from_iter(statuses.map(|status| wall(status).unwrap_or(UNKNOWN_WALL)));
+    if walls.is_empty() { UNKNOWN_WALL.to_owned() } else { Vec::from_iter(walls).join(" and ") }
 }

@@ -62,7 +62,7 @@ pub(crate) async fn measure(args: &LoadArgs) -> Result<Vec<Element>> {
     let group = connect(args, dir, &cluster, client, Meter::of_load())?;
     let traced = operator.as_ref().map(|operator| (operator, dir.as_path(), client));
     let elements = with_trace(args, group, cluster.n(), traced).await?;
-    output::print(&caption::of_running(dir, &cluster).await.join(" "))?;
+    output::print(&caption::of_running(dir, &cluster).await.lines.join(" "))?;
     Ok(elements)
 }
 
@@ -81,7 +81,7 @@ async fn measure_service(args: &LoadArgs, dir: &Path, cluster: &Cluster) -> Resu
     };
     let (rows, removed) = (measure.await, values.remove().await);
     let rows = rows.and_then(|rows| removed.map(|()| rows))?;
-    output::print(&caption::of_running(dir, cluster).await.join(" "))?;
+    output::print(&caption::of_running(dir, cluster).await.lines.join(" "))?;
     output::print("No entry and no lease is left.")?;
     Ok(rows.into_iter().map(Element::Row).collect())
 }

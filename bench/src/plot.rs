@@ -265,6 +265,11 @@ fn draw_panel<B: DrawingBackend>(area: &DrawingArea<B, Shift>, panel: &Panel) ->
     let (x, y) = chart.plotting_area().get_pixel_range();
     let legend = legend_area((x.start, y.start), panel);
     let mut room = Room::new(Rectangle { x, y }, legend, &dots);
+    for series in panel.series.iter().filter(|_| panel.lines) {
+        let places = series.points.iter().map(placed).filter(there);
+        let corners = Vec::from_iter(places.map(|place| pixels.translate(&place)));
+        corners.windows(2).for_each(|ends| room.take_line(ends[0], ends[1]));
+    }
     for (series, colour) in panel.series.iter().zip(COLOURS.iter().cycle()) {
         let places: Vec<_> = series.points.iter().map(placed).filter(there).collect();
         if panel.lines {

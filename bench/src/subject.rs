@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use cluster_tools::error::bad_input;
 use cluster_tools::init::args::ApplicationName;
 use cluster_tools::load::cpu::Meter;
@@ -14,8 +14,9 @@ use cluster_tools::load::tally::CLUSTER;
 use cluster_tools::temp_cluster::{Spec, TempCluster};
 use shared_registers::cluster::{Cluster, Isolation, Paths};
 
+use crate::caption::{self, Running};
 use crate::platform::Platform;
-use crate::{caption, slices};
+use crate::slices;
 
 pub(crate) struct Subject {
     group: Group,
@@ -51,7 +52,13 @@ impl Subject {
         shapes.iter().try_for_each(|shape| shape.check(&config))?;
         let group = Group::connect(dir, &config, (client, 1), Meter::of_load())?;
         let platform = Platform::here(None);
-        let caption = caption::of_running(dir, &config).await;
+        let Running { lines: caption, silent } = caption::of_running(dir, &config).await;
+        if let Some(id) = silent.first() {
+            bail!(
+                "server {id} does not answer, but the paper's figures show a cluster without \
+                 faults; see `difato status`, or measure it with `difato bench load`"
+            );
+        }
         Ok(Subject { group, temporary: None, scenario: CLUSTER.to_owned(), platform, caption })
     }
 

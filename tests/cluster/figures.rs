@@ -7,7 +7,7 @@ use roxmltree::Document;
 use serde_json::Value;
 use testing::processes::command::CommandOutput;
 use testing::processes::permit::Permit;
-use testing::processes::{Builder, path, wall};
+use testing::processes::{Builder, Role, path, wall};
 
 use crate::{DIFATO, difato, faulty_guest};
 
@@ -130,6 +130,19 @@ fn the_figures_of_a_running_cluster_are_drawn() {
         assert!(texts.iter().any(|found| found.contains(text)), "no `{text}`: {texts:?}");
     }
     assert_eq!(said.matches("Client on ").count(), 2, "each table has the caption: {said}");
+}
+
+#[test]
+fn a_cluster_that_lacks_a_server_does_not_pass_for_one_without_faults() {
+    let mut cluster = Builder::new(DIFATO).start();
+    cluster.kill(Role::Guest, 2);
+    let file = cluster.folder.dir.join("figures.svg");
+    let running = ["--dir", path(&cluster.folder.dir), "--client=1"];
+    let plot = difato(["bench", "plot", path(&file)]).args(running).args(FEW).measure();
+    assert!(plot.code == Some(1) && plot.stderr.contains("server 2 does not answer"), "{plot}");
+    assert!(!file.exists(), "a failed benchmark leaves no empty picture");
+    let table = difato(["bench", "load"]).args(running).args(FEW).measure().done();
+    assert!(table.contains("3 servers without syncs, server 2 does not answer, "), "{table}");
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Finds a place for each point's label, so that it covers no other label, no point and no legend.
-//! All numbers are pixels.
+//! Finds a place for each point's label, so that it covers no other label, no point, no line and no
+//! legend. All numbers are pixels.
 
 use std::ops::Range;
 
@@ -43,6 +43,16 @@ impl Room {
         Room { bounds, taken: points.iter().map(dot).chain([legend]).collect() }
     }
 
+    /// Keeps labels off the straight line between two points.
+    pub(super) fn take_line(&mut self, from: (i32, i32), to: (i32, i32)) {
+        let (width, height) = (to.0 - from.0, to.1 - from.1);
+        let steps = width.abs().max(height.abs());
+        self.taken.extend((0..steps).map(|step| {
+            let (x, y) = (from.0 + width * step / steps, from.1 + height * step / steps);
+            Rectangle { x: x - 1..x + 1, y: y - 1..y + 1 }
+        }));
+    }
+
     /// Takes the first free place beside a point, and returns its offset from the point. `None` if
     /// all are taken: a label further away could pass for that of another point.
     pub(super) fn place(&mut self, point: (i32, i32), text: &str, size: u32) -> Option<(i32, i32)> {
@@ -59,6 +69,10 @@ impl Room {
             (right, 0),
             (left, -height),
             (left, 0),
+            (0, above),
+            (0, below),
+            (-width, above),
+            (-width, below),
         ];
         let at = |(x, y): (i32, i32)| Rectangle::of_text((point.0 + x, point.1 + y), text, size);
         let offset = offsets.into_iter().find(|offset| {
@@ -85,5 +99,14 @@ mod tests {
         for (index, label) in room.taken.iter().enumerate().skip(before) {
             assert!(!room.taken[..index].iter().any(|other| other.overlaps(label)), "{label:?}");
         }
+    }
+
+    #[test]
+    fn a_label_stands_above_a_level_line() {
+        let bounds = Rectangle { x: 0..200, y: 0..200 };
+        let mut room = Room::new(bounds, Rectangle { x: 0..1, y: 0..1 }, &[(100, 100)]);
+        room.take_line((10, 100), (190, 100));
+        let (_, y) = room.place((100, 100), "16", 11).unwrap();
+        assert!(y + 11 < 0, "{y}");
     }
 }
