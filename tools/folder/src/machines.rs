@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{Cluster, Paths, decode};
 use shared_registers::limits::MAX_CLIENTS;
 
+use crate::catalog::inventory::with_lost_lines;
 use crate::catalog::seen::Seen;
 use crate::error::bad_input;
 use crate::state::read_whole;
@@ -105,6 +106,22 @@ impl Machines {
         directory::check_present(paths)?;
         let revoked = directory::load(paths)?.revoked;
         Ok(Machines { revoked, clients: client_count(paths), ..machines })
+    }
+
+    /// The list with the entries and lines that the file has lost, which the next comparison brings
+    /// back (F6). It is for commands that may run without a comparison.
+    pub fn load_with_lost(paths: &Paths) -> Result<Machines> {
+        let (own, seen) = (Machines::load(paths)?, Seen::load(paths));
+        let has_catalog = seen.is_confirmed && seen.catalog.id() != 0;
+        let Some(base) = seen.inventory.filter(|_| has_catalog) else { return Ok(own) };
+        let clients = client_count(paths);
+        let in_base = |id| base.machines.iter().find(|it| it.client == id);
+        let kept = own.all.iter().map(|it| with_lost_lines(it, in_base(it.client)));
+        // An entry with an unknown id does not come back.
+        let is_lost = |id| own.of_client(id).is_none() && Some(id) < clients;
+        let lost = base.machines.iter().filter(|it| is_lost(it.client)).cloned();
+        let revoked = directory::load(paths)?.revoked;
+        Ok(Machines { all: kept.chain(lost).collect(), revoked, clients })
     }
 
     pub(crate) fn parse(bytes: &[u8]) -> Result<Machines, String> {

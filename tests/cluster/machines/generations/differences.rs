@@ -280,6 +280,20 @@ fn f9_a_space_key_that_a_withdrawn_client_had_is_shown_to_all_until_it_is_replac
 }
 
 #[test]
+fn f9_a_lost_entry_hides_no_machine_that_has_missed_a_key() {
+    let fleet = Fleet::with_two_folders();
+    fleet.ends_with("touch a.down b.down; difato client rotate --dir c --ssh 4", 1, "has missed a");
+    fleet.run(ALL_UP);
+    for loss in [": >c/machines.toml", "rm c/machines.toml"] {
+        fleet.run(loss);
+        fleet.warns("c", "a (client 4) may lack the new client key");
+        fleet.warns("c", "b (client 5) may lack the new list of clients");
+    }
+    fleet.mend("c", "a (client 4) may lack the new client key");
+    fleet.works("a");
+}
+
+#[test]
 fn f9_a_machine_that_has_missed_a_key_is_shown_to_all_until_any_folder_updates_it() {
     let fleet = Fleet::with_two_folders();
     fleet.ends_with("touch a.down b.down; difato client rotate --dir c --ssh 4", 1, "has missed a");

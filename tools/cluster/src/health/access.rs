@@ -57,7 +57,7 @@ impl View<'_> {
         let (reported, own) = (Reported::of(reports), OpenItems::load(&folder.paths));
         Some(View {
             list: own_list(&folder).ok()?,
-            machines: Machines::load(&folder.paths).unwrap_or_default(),
+            machines: Machines::load_with_lost(&folder.paths).unwrap_or_default(),
             items: &own.unshared | &(&reported.items - &own.closed),
             dir: quote_path(dir),
             folder,

@@ -41,7 +41,7 @@ fn choose<T: PartialEq + Clone>(base: Option<&T>, own: &T, theirs: &T) -> (T, bo
 }
 
 /// Without its line `spaces`, a machine would get the keys of all spaces.
-fn with_lost_lines(own: &Machine, base: Option<&Machine>) -> Machine {
+pub(crate) fn with_lost_lines(own: &Machine, base: Option<&Machine>) -> Machine {
     let mut whole = own.clone();
     let Some(base) = base else { return whole };
     whole.spaces = whole.spaces.or_else(|| base.spaces.clone());

@@ -101,7 +101,7 @@ impl Delivery {
 impl LockedFolder {
     /// A mistake in `machines.toml` must not hold up a revocation, so the catalog's list stands in.
     fn listed_machines(&self) -> Vec<Machine> {
-        match Machines::load(&self.paths) {
+        match Machines::load_with_lost(&self.paths) {
             Ok(machines) => machines.active().cloned().collect(),
             Err(_) => Seen::load(&self.paths).inventory.unwrap_or_default().machines,
         }

@@ -56,7 +56,7 @@ impl Report {
         ids: impl IntoIterator<Item = u32>,
     ) -> Report {
         // A mistake in that file must not hide a change of keys.
-        let machines = Machines::load(&folder.paths).unwrap_or_default();
+        let machines = Machines::load_with_lost(&folder.paths).unwrap_or_default();
         let client = |id| {
             let (active, path) =
                 (!directory.revoked.contains(&id), folder.paths.client_keys(ClientId(id)));

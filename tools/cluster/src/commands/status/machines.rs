@@ -10,7 +10,7 @@ const SHOWN: usize = 12;
 
 /// `None` if the folder lists no machine.
 pub(super) fn describe(dir: &Path) -> Option<String> {
-    let machines = match Machines::load(&Paths::new(dir)) {
+    let machines = match Machines::load_with_lost(&Paths::new(dir)) {
         Ok(machines) => machines,
         Err(why) => return Some(format!("{why:#}")),
     };
