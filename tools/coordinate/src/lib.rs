@@ -49,6 +49,7 @@ use std::time::Duration;
 use anyhow::Result;
 use client::{Reach, name_liars};
 use cluster_tools::error::{bad_input, is_bad_client_input};
+use cluster_tools::operator_folder::advice_on_new_keys;
 use cluster_tools::{outages, output, session};
 pub(crate) use coordination_client::key_text as keys;
 use coordination_client::{Coordination, DEFAULT_SPACE, Error, Space, Who, persist};
@@ -131,6 +132,9 @@ impl Target {
             && let Some(liars) = name_liars(&service.ignored().await.unwrap_or_default())
         {
             output::eprint(&liars);
+        }
+        if let Some(advice) = done.as_ref().err().and_then(|it| advice_on_new_keys(&dir, it)) {
+            output::eprint(&advice);
         }
         let is_served = |it: Reach| it.is_enough() && (done.is_ok() || it.key_trouble().is_none());
         let reached =

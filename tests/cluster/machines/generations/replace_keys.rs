@@ -63,6 +63,7 @@ fn f8_no_old_key_works_and_an_earlier_backup_restores() {
 
     // A colleague's folder follows with the new file, and can change the servers.
     fleet.ends_with("difato client add --dir d --ssh", 2, "keys were replaced");
+    fleet.ends_with("difato space list --dir d --client 0", 69, "restore-keys --dir d");
     let status = fleet.try_run("difato status --dir d");
     assert!(status.to_string().contains("difato cluster restore-keys --dir d"), "{status}");
     assert!(!fleet.ends_with(FETCH, 0, "").contains("outdated"));

@@ -13,7 +13,7 @@ use cluster_folder::shell::quote_path;
 use coordination_client::key_file::{self, KeyFile};
 use nix::unistd::{AccessFlags, access};
 use protocol::generation::Origin;
-use shared_registers::cluster::marks;
+use shared_registers::cluster::{Paths, marks};
 use shared_registers::ids::ClientId;
 
 use crate::health::outdated::Outdated;
@@ -69,6 +69,14 @@ pub(crate) fn restore_keys_command(dir: &Path) -> String {
 /// The advice for a folder that lacks what a colleague has made.
 pub(crate) fn fetch_keys_advice(dir: &Path) -> String {
     format!("fetch the newest saved keys, and run `{}`", restore_keys_command(dir))
+}
+
+/// The advice for a request that has failed with `error`, if the servers have newer keys than this
+/// operator's folder. The library advises a new `cluster.toml`, which lacks the replaced keys.
+pub fn advice_on_new_keys(dir: &Path, error: &anyhow::Error) -> Option<String> {
+    let is_behind = format!("{error:#}").contains("it has new keys");
+    (is_behind && Folder::is_operators(&Paths::new(dir)))
+        .then(|| format!("if a colleague has replaced the keys, {}", fetch_keys_advice(dir)))
 }
 
 pub(crate) fn replace_keys_command(folder: &Folder) -> String {
