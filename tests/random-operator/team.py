@@ -13,7 +13,15 @@ from access import client_list
 from files import read_toml
 from machines import Machine, Result, record
 from servers import await_serving, without_ssh
-from team_advice import SAVE, insist, keep_copy, make_key, note_new_key, set_client_rate
+from team_advice import (
+    SAVE,
+    insist,
+    keep_copy,
+    make_key,
+    note_new_key,
+    remove_mistyped_machines,
+    set_client_rate,
+)
 from team_world import SAVED_KEYS, App, TeamWorld
 
 # Besides the front end.
@@ -231,8 +239,7 @@ def mistype_a_machine(world: TeamWorld) -> None:
         operator.run("difato client update")
     revoke(world, operator, "--ssh")
     record(world.root, f"# {file} loses those lines")
-    entries = re.split(r"(?m)^(?=\[\[machine)", file.read_text())
-    file.write_text("".join(entry for entry in entries if "ghost" not in entry))
+    remove_mistyped_machines(operator)
     for colleague in dict.fromkeys([operator, *world.operators]):
         insist(world, colleague, "difato client update")
 

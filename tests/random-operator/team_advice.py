@@ -44,6 +44,16 @@ def set_client_rate(machine: Machine, rate: int) -> None:
     machine.must(f"sed -i 's/^client_rate = .*/client_rate = {rate}/' $DIFATO_DIR/cluster.toml")
 
 
+def remove_mistyped_machines(operator: Machine) -> str:
+    """Returns the entries that it has taken out of `machines.toml`."""
+    file = operator.folder / "machines.toml"
+    entries = re.split(r"(?m)^(?=\[\[machine)", file.read_text() if file.exists() else "")
+    mistyped = "".join(entry for entry in entries if "ghost" in entry)
+    if mistyped:
+        file.write_text("".join(entry for entry in entries if "ghost" not in entry))
+    return mistyped
+
+
 def insist(world: TeamWorld, operator: Machine, line: str, first: Result | None = None) -> Result:
     """Runs a command, and does what its refusals say."""
     if re.match("difato client (add|rotate|revoke)", line) and "--ssh" not in line:
@@ -58,8 +68,13 @@ def insist(world: TeamWorld, operator: Machine, line: str, first: Result | None 
             result.expect(working <= world.access.working, "a refusal comes after the first change")
             set_client_rate(operator, client_rate(world.servers[0]))
         elif re.search(NEEDS_SAVED_KEYS, result.stderr):
+            # These commands refuse a mistyped file, but the command in hand must meet it again.
+            mistyped = remove_mistyped_machines(operator)
             ask_colleagues_to_save(world)
             operator.must(FETCH)
+            if mistyped:
+                with (operator.folder / "machines.toml").open("a") as file:
+                    file.write(f"\n{mistyped}")
         else:
             names_a_rival = re.search("another (folder|command)|two folders", result.stderr)
             result.expect(names_a_rival, "a refusal names no remedy")
