@@ -280,6 +280,17 @@ fn f9_a_space_key_that_a_withdrawn_client_had_is_shown_to_all_until_it_is_replac
 }
 
 #[test]
+fn f9_no_item_of_a_revoked_machine_reaches_the_hosts_late() {
+    let fleet = Fleet::with_two_folders();
+    fleet.run(&format!("cp -a d behind; {HOSTS_DOWN}; touch a.down b.down"));
+    fleet.try_run("difato client add --dir c --force");
+    fleet.run(&format!("{ALL_UP}; difato client revoke --dir d --ssh 5"));
+    fleet.ends_with("difato client apply --dir c --ssh", 1, "another folder");
+    fleet.run("difato client apply --dir c --ssh");
+    fleet.is_over("behind", "b (client 5) may lack");
+}
+
+#[test]
 fn f9_a_lost_entry_hides_no_machine_that_has_missed_a_key() {
     let fleet = Fleet::with_two_folders();
     fleet.ends_with("touch a.down b.down; difato client rotate --dir c --ssh 4", 1, "has missed a");

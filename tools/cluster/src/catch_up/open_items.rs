@@ -14,6 +14,7 @@ use protocol::generation::fingerprint;
 use crate::health::StatusReport;
 use crate::health::access::edits::edited_machines;
 use crate::health::access::reported::Reported;
+use crate::health::comparison::own_list;
 use crate::remote::open_items::{change, share};
 
 /// Call it when the folder has merged the hosts' `catalog`, and before its own edits go into the
@@ -37,13 +38,17 @@ pub(super) fn exchange(dir: &Path, reports: &[StatusReport]) {
     let _ = folder.note_exposed(reported.items.iter().copied().filter(|item| item.is_exposure()));
     let revived = RevivedKeys::of(&folder).map(|note| fingerprint(note.admin_key.bytes()));
     let revived = revived.map(|admin_key| Item::new(Kind::RevivedKeys, 0, admin_key));
+    let list = own_list(&folder).ok();
     let paths = folder.unlock().paths;
     let replacement = replacing_path(&paths).exists().then_some(Item::REPLACEMENT);
     let in_force: BTreeSet<u64> = reported.space_keys.values().copied().map(key_tag).collect();
     let is_obsolete = |item: &Item| {
         let is_replaced = (item.is_exposure() && !in_force.contains(&item.subject()))
             || (item.is(Kind::RevivedKeys) && reported.if_revived != Some(*item));
-        reported.is_majority && is_replaced
+        // A colleague's revocation has closed only the items that the hosts had then.
+        let is_revoked = Kind::OF_MACHINES.into_iter().any(|kind| item.is(kind))
+            && list.as_ref().is_some_and(|list| list.roster.is_revoked(item.client()));
+        reported.is_majority && (is_replaced || is_revoked)
     };
     change(dir, |items| {
         if reported.is_majority {
