@@ -48,7 +48,11 @@ def restore(world: TeamWorld) -> None:
     with world.access.paused():
         stop_cluster(world, erased=world.random.sample(world.servers, world.random.randint(0, 1)))
         line = f"difato cluster restore {backup.file} --keys {SAVED_KEYS} --yes {flag}"
-        insist(world, operator, line)
+        result = operator.run(line)
+        # A colleague may not have saved a space's key yet. `status` then leads to the rest.
+        lacks_key = "No key here opens" in result.stdout and "are restored, but" in result.stderr
+        if not lacks_key:
+            insist(world, operator, line, first=result)
     world.spaces = list(backup.spaces)
     team_advice.note_new_key(world, operator)
     keep_copy(world)
