@@ -49,9 +49,13 @@ def restore(world: TeamWorld) -> None:
         stop_cluster(world, erased=world.random.sample(world.servers, world.random.randint(0, 1)))
         line = f"difato cluster restore {backup.file} --keys {SAVED_KEYS} --yes {flag}"
         result = operator.run(line)
-        # A colleague may not have saved a space's key yet. `status` then leads to the rest.
-        lacks_key = "No key here opens" in result.stdout and "are restored, but" in result.stderr
-        if not lacks_key:
+        # A colleague may not have saved a space's key yet.
+        if "No key here opens" in result.stdout and "are restored, but" in result.stderr:
+            ask_colleagues_to_save(world)
+            operator.must(FETCH)
+            # If this misses a machine too, `status` must lead on.
+            operator.run(f"{UPDATE} --confirm-restore")
+        else:
             insist(world, operator, line, first=result)
     world.spaces = list(backup.spaces)
     team_advice.note_new_key(world, operator)
