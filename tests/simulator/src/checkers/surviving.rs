@@ -33,8 +33,8 @@ struct State {
     /// By stream and record: the events of its admission.
     admitted: BTreeMap<ServerId, Vec<Vec<usize>>>,
     lives: BTreeMap<ServerId, Vec<HostPeriod>>,
-    /// By stream, when its host recovered last.
-    recovered: BTreeMap<ServerId, usize>,
+    /// By stream, when its host recovered, and how many records it had then.
+    recovered: BTreeMap<ServerId, Vec<(usize, u64)>>,
     died: BTreeMap<ServerId, usize>,
     /// The hosts whose last start needed no recovery.
     intact: BTreeSet<ServerId>,
@@ -68,18 +68,21 @@ impl State {
         self.vanished.extend(gone.into_iter().flatten());
         // If a host crashed in the step that ended its recovery, its next start reports that end.
         let at = *self.died.get(&host).filter(|_| self.intact.contains(&host)).unwrap_or(&at);
-        let since = self.recovered.insert(host, at).unwrap_or(0);
+        let earlier = self.recovered.entry(host).or_default();
         for (server, lives) in &self.lives {
             for life in lives {
+                // A record that has outlasted one recovery can still vanish in the next.
                 let beyond = |(when, upto): &&(usize, Vec<u64>)| {
-                    (since + 1..at).contains(when)
+                    *when < at
                         && upto.get(host.index()).is_some_and(|upto| *upto > end)
+                        && earlier.iter().all(|(then, kept)| then < when || *kept > end)
                 };
                 if let Some((from, _)) = life.shown.iter().find(beyond) {
                     self.void.push((*server, *from, life.end.unwrap_or(at)));
                 }
             }
         }
+        earlier.push((at, end));
     }
 
     fn take(&mut self, at: usize, event: &Event) {
@@ -310,6 +313,17 @@ mod tests {
         assert_eq!(left(&with(2)), (0..12).collect::<Vec<_>>());
         assert_eq!(left(&with(1)), [0, 1, 2, 4, 6, 7, 8, 9, 10, 11]);
         assert_eq!(left(&lost[..7]), (0..7).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn a_record_that_outlasts_one_recovery_can_vanish_in_the_next() {
+        let write = admitted(1, 1, [0; 3], Statement::Nothing);
+        let conclude = || committed(1, 1, Digest::default());
+        let recovered = |end| Event::HostRecovered { host: ServerId(1), end, synced: true };
+        let once = [write, exposed(1, [0, 1, 0]), conclude(), started(1, [0, 1, 0]), recovered(1)];
+        let twice = |end| [&once[..], &[started(1, [0; 3]), recovered(end), conclude()]].concat();
+        assert_eq!(left(&twice(1)), (0..8).collect::<Vec<_>>());
+        assert_eq!(left(&twice(0)), [1, 3, 4, 5, 6, 7]);
     }
 
     #[test]
