@@ -71,7 +71,8 @@ impl State {
         let earlier = self.recovered.entry(host).or_default();
         for (server, lives) in &self.lives {
             for life in lives {
-                // A record that has outlasted one recovery can still vanish in the next.
+                // A record that has outlasted one recovery can still vanish in the next. So what
+                // was shown before an earlier recovery counts, if that recovery kept those records.
                 let beyond = |(when, upto): &&(usize, Vec<u64>)| {
                     *when < at
                         && upto.get(host.index()).is_some_and(|upto| *upto > end)
