@@ -10,6 +10,17 @@ fn put(key: &str) -> String {
     format!("{{'request_put': {{'key': <{key}>}}}}")
 }
 
+/// A body of under 1 MiB that is nested 36,000 levels deep, in strings that `serde_json` parses
+/// again. Each string began a new count of the depth, until the stack overflowed
+/// (RUSTSEC-2026-0650).
+fn nested_in_strings() -> String {
+    (0..300).fold("1".to_owned(), |inner, _| {
+        let arrays = "[".repeat(120) + &inner + &"]".repeat(120);
+        let escaped = arrays.replace('\\', r"\u005c").replace('"', r"\u0022");
+        format!(r#"{{"$serde_json::private::RawValue":"{escaped}"}}"#)
+    })
+}
+
 pub(super) fn ranges(etcd: &Etcd) {
     let puts = [("a", "4"), ("b", "2"), ("c", "1"), ("d", "3"), ("a", "4")];
     assert_eq!(puts.map(|(key, value)| etcd.put(key, value)), [2, 3, 4, 5, 6]);
@@ -163,6 +174,7 @@ pub(super) fn bad_input(etcd: &Etcd) {
         (range, "", "[]", 400, "expected an object"),
         (range, "", "key=a", 400, "not JSON"),
         (range, "", &"[".repeat(100_000), 400, "levels deep"),
+        (range, "", &nested_in_strings(), 400, "not JSON"),
         (range, "Authorization: x\r\n", valid, 200, "header"),
         (range, "Grpc-Metadata-Token: x\r\n", valid, 200, "header"),
         (range, "Grpc-Timeout: soon\r\n", valid, 200, "header"),
