@@ -72,6 +72,17 @@ take_over_data() {
     fi
 }
 
+# Updates cargo-deny's copy of the advisory database: from the clone that ADVISORY_DB names, or else
+# over the network. A wrong ADVISORY_DB ends the run, because its user counts on the check.
+fetch_advisories() {
+    if [[ -z ${ADVISORY_DB:-} ]]; then
+        cargo deny fetch db >/dev/null 2>&1
+        return
+    fi
+    GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.$(realpath -m "$ADVISORY_DB").insteadOf" \
+        GIT_CONFIG_VALUE_0=https://github.com/RustSec/advisory-db cargo deny fetch db || exit
+}
+
 # takes the builds of third-party crates from the last run
 step_restore_cache() { .ci/crate-cache restore; }
 
@@ -129,11 +140,14 @@ step_dependencies() {
     # Only this feature brings in the model checker.
     cargo deny --log-level error --manifest-path tests/simulator/Cargo.toml --features canaries \
         check bans licenses sources
-    if cargo deny fetch db >/dev/null 2>&1; then
-        cargo deny --log-level error check advisories
-    else
-        .ci/not-checked "known vulnerabilities (the advisory database cannot be fetched here)"
+    if ! fetch_advisories; then
+        .ci/not-checked "known vulnerabilities (set ADVISORY_DB to a clone of rustsec/advisory-db)"
+        return
     fi
+    for lock in $(git ls-files '*Cargo.lock'); do
+        cargo deny --log-level error --manifest-path "${lock%.lock}.toml" --workspace --all-features \
+            check --config deny.toml --disable-fetch advisories
+    done
 }
 
 # builds the tests
