@@ -315,7 +315,7 @@ impl Cluster {
             clients,
             application: application.to_owned(),
             client_auth: ClientAuth::default(),
-            guest_keys: KeyMode::Fixed,
+            guest_keys: KeyMode::Expiring,
             admin_key: None,
             plan: Vec::new(),
             lease_clock: false,
@@ -326,8 +326,23 @@ impl Cluster {
         }
     }
 
-    /// Reads and checks `DIR/cluster.toml`.
+    /// Reads and checks `DIR/cluster.toml`, and refuses a folder that needs `difato migrate` (E6).
     pub fn load(paths: &Paths) -> Result<Cluster, ConfigError> {
+        let cluster = Cluster::load_any(paths)?;
+        if !cluster.keys_expire() {
+            return Err(ConfigError(format!(
+                "{} lacks `guest_keys = \"expiring\"`, so this folder has the keys of an earlier \
+                 release; stop its programs, and run `difato migrate --dir {}`",
+                paths.cluster_toml().display(),
+                paths.dir().display()
+            )));
+        }
+        Ok(cluster)
+    }
+
+    /// Reads and checks `DIR/cluster.toml`, also in a folder that needs `difato migrate`. No host,
+    /// guest or client may run on the result.
+    pub fn load_any(paths: &Paths) -> Result<Cluster, ConfigError> {
         let path = paths.cluster_toml();
         let text = text::read(&path).map_err(|error| {
             let mut files = fs::read_dir(paths.dir()).into_iter().flatten().flatten();
@@ -341,12 +356,11 @@ impl Cluster {
             };
             ConfigError(format!("cannot read {}: {error}{help}", path.display()))
         })?;
-        let cluster = Cluster::parse(&text)
-            .map_err(|why| ConfigError(format!("{}: {why}; correct the file", path.display())))?;
-        Ok(cluster)
+        Cluster::parse(&text)
+            .map_err(|why| ConfigError(format!("{}: {why}; correct the file", path.display())))
     }
 
-    /// Reads and checks the text of a `cluster.toml`.
+    /// Reads and checks the text of a `cluster.toml` of any release, such as one from a backup.
     pub fn parse(text: &str) -> Result<Cluster, String> {
         let mut cluster: Cluster = toml::from_str(text).map_err(|error| describe(text, &error))?;
         cluster.servers.sort_by_key(|server| server.id);
@@ -405,7 +419,7 @@ impl Cluster {
         !self.guest_keys.is_fixed()
     }
 
-    /// Whether guests accept only tickets (E6).
+    /// Whether the file has `guest_keys = "expiring"`. If not, its folder needs `difato migrate`.
     pub fn keys_expire(&self) -> bool {
         self.guest_keys == KeyMode::Expiring
     }

@@ -57,6 +57,22 @@ fn only_where_nothing_is_a_new_cluster_is_suggested() {
 }
 
 #[test]
+fn e6_a_folder_with_other_keys_is_refused_but_its_text_can_be_read() {
+    let folder = tempfile::tempdir().unwrap();
+    let paths = Paths::new(folder.path());
+    let command = format!("`difato migrate --dir {}`", folder.path().display());
+    for line in ["", "guest_keys = 'fixed'", "guest_keys = 'Prepared'"] {
+        let text = sample().replace("guest_keys = \"expiring\"", line);
+        fs::write(paths.cluster_toml(), text).unwrap();
+        let error = Cluster::load(&paths).unwrap_err().0;
+        assert!(error.contains(&command), "{line}: {error}");
+        assert!(!Cluster::load_any(&paths).unwrap().keys_expire(), "{line}");
+    }
+    fs::write(paths.cluster_toml(), sample()).unwrap();
+    assert!(Cluster::load(&paths).unwrap().keys_expire());
+}
+
+#[test]
 fn a_wrong_key_is_named() {
     let cases = [
         ("f = 1", "f = 40", "f = 40"),
@@ -67,7 +83,7 @@ fn a_wrong_key_is_named() {
         ("clients = 4", "clients = -4", "clients: "),
         ("window = 4", "window = \"many\"", "window: "),
         ("f = 1", "f = ", "f: "),
-        ("[timing]", "[timing", "line 7: "),
+        ("[timing]", "[timing", "line 8: "),
         ("window = 4", "window = 0", "window = 0"),
         ("window = 4", "windo = 64", ", windo: unknown field `windo`"),
         ("f = 1\n", "", "missing field `f`"),
