@@ -97,10 +97,9 @@ fn difato<'a>(args: impl IntoIterator<Item = &'a str>) -> CommandLine {
     CommandLine::new(DIFATO, args)
 }
 
-/// An example of this package. `.ci/released` sets the variable to test other builds of them.
+/// An example of this package.
 fn example(name: &str) -> PathBuf {
-    let other_build = std::env::var_os("DIFATO_EXAMPLES").map(PathBuf::from);
-    other_build.map_or_else(|| test_program(name), |folder| folder.join(name))
+    test_program(name)
 }
 
 /// An example of this package, from this build.

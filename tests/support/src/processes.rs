@@ -7,6 +7,7 @@
 //! | [`machines`] | a cluster of virtual machines |
 //! | [`fake`] | scripted servers for tests of a client |
 //! | [`folder`] | a cluster's folder |
+//! | [`origin`] | lets a new cluster begin at a lower level |
 //! | [`command`] | runs a command and captures its output |
 //! | [`test_process`] | runs the test executable as a child process |
 //! | [`clients`] | clients, through the library |
@@ -25,6 +26,7 @@ pub mod fake;
 pub mod fake_guest;
 pub mod folder;
 pub mod machines;
+pub mod origin;
 pub mod peer;
 pub mod permit;
 pub mod resident;

@@ -27,9 +27,6 @@ const RING_BYTES: u64 = 16 << 20;
 /// If this names a guest program, all ordinary guests run as that program, in the sandbox.
 const SANDBOXED_GUEST: &str = "DIFATO_SANDBOXED_GUEST";
 
-/// If this is set, all clusters have fixed keys, for programs that were compiled at 937869b.
-const FIXED_KEYS: &str = "DIFATO_FIXED_KEYS";
-
 /// A process of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
@@ -58,6 +55,8 @@ pub struct Builder {
     guest: Option<Program>,
     fixed_keys: bool,
     old_limits: bool,
+    /// The level at which the coordination service begins, unless it is the highest.
+    level: Option<u32>,
     /// Further flags of `cluster init`.
     flags: Vec<String>,
 }
@@ -70,7 +69,7 @@ impl Builder {
     /// its own package know.
     pub fn new(program: &'static str) -> Builder {
         let settings = vec![("ring_bytes", RING_BYTES.to_string())];
-        let (application, fixed_keys) = ("echo-sized", std::env::var_os(FIXED_KEYS).is_some());
+        let (application, fixed_keys) = ("echo-sized", false);
         let (guest, old_limits, flags) = (None, false, Vec::new());
         Builder {
             program,
@@ -81,6 +80,7 @@ impl Builder {
             guest,
             fixed_keys,
             old_limits,
+            level: None,
             flags,
         }
     }
@@ -91,15 +91,20 @@ impl Builder {
         self
     }
 
-    /// Gives the coordination service the limits that it has in a cluster of an earlier release.
+    /// Lets the coordination service begin at level 0, and with the small limits of release 0.2.
     pub fn old_limits(mut self) -> Builder {
         self.old_limits = true;
-        self.level_0()
+        self
     }
 
-    /// Lets the coordination service begin without a capacity, as in a cluster of b4d88ef.
-    pub fn level_0(mut self) -> Builder {
-        self.flags.push("--older-servers".to_owned());
+    /// As [`Builder::level`] with 0.
+    pub fn level_0(self) -> Builder {
+        self.level(0)
+    }
+
+    /// Lets the coordination service begin at a lower level, as in an upgrade that is unfinished.
+    pub fn level(mut self, level: u32) -> Builder {
+        self.level = Some(level);
         self
     }
 
@@ -165,12 +170,9 @@ impl Builder {
             .run();
         assert_eq!(said.code, Some(0), "{said}");
         if self.old_limits {
-            // The mark of the large limits comes just before the last eight bytes of the id.
-            let mut id = folder.description().id().0;
-            id[16..24].fill(0);
-            let digits = String::from_iter(id.map(|byte| format!("{byte:02x}")));
-            folder.set("cluster_id", &format!("{digits:?}"));
-            folder.set("max_payload_bytes", "2097152");
+            folder.begin_with_small_limits();
+        } else if let Some(level) = self.level {
+            folder.begin_at_level(level);
         }
         for (key, value) in &self.settings {
             folder.set(key, value);

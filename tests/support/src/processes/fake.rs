@@ -12,6 +12,7 @@ use protocol::messages::{
     Body, Credit, Delivery, Refusal, Reply, Status, ToClient, ToServer, decode, encode,
     max_frame_bytes,
 };
+use protocol::tickets::{Endpoint, Handshake, Progress};
 use shared_registers::channel::{Channel, Event, Party};
 use shared_registers::cluster::{ClientKeys, Cluster, OperatorKeys, ServerAddresses};
 use shared_registers::crypto::Digest;
@@ -21,7 +22,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 
-use crate::keys::{CLUSTER, client_file, order_key, reply_key};
+use crate::keys::{CLUSTER, client_file, order_key};
 
 /// The only client that it knows.
 const CLIENT: ClientId = ClientId(0);
@@ -35,7 +36,7 @@ pub enum Behaviour {
     Honest,
     /// Makes up replies and deliveries.
     Lying,
-    /// Holds other reply keys than the client.
+    /// Holds other keys than the client.
     WrongKey,
     /// Is connected and says nothing.
     Silent,
@@ -145,7 +146,7 @@ impl Fake {
 
     /// The operator's keys.
     pub fn operator_keys(&self) -> OperatorKeys {
-        OperatorKeys { replies: self.keys().replies }
+        OperatorKeys { replies: self.keys().orders }
     }
 
     /// The client's configuration.
@@ -196,16 +197,34 @@ impl Server {
         }
     }
 
+    /// Accepts the client's handshake. A fake server is its own host, and so derives the ticket.
+    async fn open(&self, stream: &mut TcpStream) -> Option<Channel> {
+        let id = ServerId(self.id as u16);
+        let client = if self.behaviour == Behaviour::WrongKey { ClientId(50) } else { CLIENT };
+        let max_frame = max_frame_bytes(1 << 20);
+        let endpoint = Endpoint { me: Party::Guest(id), cluster: CLUSTER, max_frame };
+        let mut handshake = Handshake::accept(endpoint, ([self.id as u8; 16], Micros(0)));
+        loop {
+            let mut bytes = vec![0; handshake.wanted()];
+            let count = stream.read(&mut bytes).await.ok().filter(|count| *count > 0)?;
+            match handshake.receive(&bytes[..count]).ok()? {
+                Progress::NeedsKey(..) => {
+                    let mut proof = Vec::new();
+                    handshake.use_lasting_key(&order_key(client, id), &mut proof).ok()?;
+                    stream.write_all(&proof).await.ok()?;
+                }
+                Progress::Open(opened) => return Some(opened.channel),
+                _ => {}
+            }
+        }
+    }
+
     async fn serve(
         &self,
         mut stream: TcpStream,
         told: &mut mpsc::UnboundedReceiver<ToClient>,
     ) -> Option<()> {
-        let id = ServerId(self.id as u16);
-        let client = if self.behaviour == Behaviour::WrongKey { ClientId(50) } else { CLIENT };
-        let (key, me) = (reply_key(client, id).mac_key(), Party::Guest(id));
-        let mut channel =
-            Channel::accept(me, CLUSTER, [self.id as u8; 16], max_frame_bytes(1 << 20));
+        let mut channel = self.open(&mut stream).await?;
         let (mut bytes, mut out, mut frames) = (vec![0; 1 << 16], Vec::new(), 0);
         loop {
             let mut answers = Vec::new();
@@ -214,9 +233,9 @@ impl Server {
                     Ok(count) if count > 0 => channel.receive(&bytes[..count]),
                     _ => return None,
                 },
-                message = told.recv(), if channel.is_open() => answers.push(message?),
+                message = told.recv() => answers.push(message?),
             }
-            while let Some(event) = channel.next(&|_| Some(key.clone()), &mut out).ok()? {
+            while let Some(event) = channel.next(&|_| None, &mut out).ok()? {
                 if let Event::Frame(frame) = event {
                     frames += 1;
                     answers.extend(self.on_message(decode(frame).unwrap()));
@@ -232,9 +251,7 @@ impl Server {
                 seal_all(&messages, damaged, &mut channel, &mut out);
             }
             stream.write_all(&std::mem::take(&mut out)).await.ok()?;
-            if let Behaviour::Flooding(lie) = self.behaviour
-                && channel.is_open()
-            {
+            if let Behaviour::Flooding(lie) = self.behaviour {
                 flood(stream.into_std().unwrap(), channel, lie, self.shared.clone());
                 return std::future::pending().await;
             }
