@@ -172,7 +172,7 @@ step_lints() { need_component clippy clippy; clippy --workspace --all-targets; }
 
 # the documentation of the crates
 step_docs() {
-    RUSTDOCFLAGS="-D warnings --cfg internals" cargo doc --quiet --locked --workspace --no-deps
+    RUSTDOCFLAGS="-D warnings" cargo doc --quiet --locked --workspace --no-deps
 }
 
 # the format, the linter and the tests of Go, with the spoiled histories of the crowd's checker

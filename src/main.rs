@@ -28,7 +28,7 @@ mod team_chat;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use cluster_tools::server::args::{AnyServerCommand, ServerCommand};
+use cluster_tools::server::args::ServerCommand;
 use cluster_tools::{
     backup, demo, finish_upgrade, generation, init, listen, members, monitor, output, retire, send,
     server, status, trial_boot, up,
@@ -70,7 +70,7 @@ fn is_server_process(command: &Command) -> bool {
     matches!(
         command,
         Cluster(ClusterCommand::Up(_))
-            | Server(AnyServerCommand::Released(ServerCommand::Run(_)))
+            | Server(ServerCommand::Run(_))
             | HostAgent(_)
             | GuestReplica(_)
             | Guard(_)
@@ -117,8 +117,8 @@ fn run(command: Command) -> Result<()> {
         Command::Dashboard(args) => monitor::dashboard::run(&args),
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => backup::restore::run(&args),
-        Command::Server(command) => server::run_any(&command),
-        Command::Client(command) => members::run_any(command),
+        Command::Server(command) => server::run(&command),
+        Command::Client(command) => members::run(command),
         Command::Keys(command) => members::keys::run(&command),
         Command::Retire(args) => retire::run(&args),
         Command::Demo(args) => demo::run(args),

@@ -9,7 +9,7 @@ use cluster_tools::session::Operator;
 use cluster_tools::temp_cluster::TempCluster;
 use protocol::counters::StatusCounters;
 use protocol::messages::Status;
-use shared_registers::cluster::{Cluster, Durability, Isolation};
+use shared_registers::cluster::{Cluster, Durability, Wall};
 
 use crate::platform::Platform;
 
@@ -32,10 +32,10 @@ pub(crate) struct Running {
 }
 
 pub(crate) fn of_temporary(cluster: &TempCluster) -> Vec<String> {
-    let wall = WALLS[match cluster.supervisor.isolation() {
-        Isolation::None => 0,
-        Isolation::Vm => 2,
-        Isolation::Emulator => 3,
+    let wall = WALLS[match cluster.supervisor.wall() {
+        Wall::None => 0,
+        Wall::Vm => 2,
+        Wall::Emulator => 3,
         _ => 1,
     }];
     vec![

@@ -20,7 +20,7 @@ use cluster_tools::output;
 use cluster_tools::supervisor::Program;
 use cluster_tools::temp_cluster::{Spec, TempCluster};
 use guest_replica::FAULTY_VERSION;
-use shared_registers::cluster::Isolation;
+use shared_registers::cluster::Wall;
 use shared_registers::ids::ServerId;
 
 use crate::args::FaultyServers;
@@ -49,7 +49,7 @@ pub(crate) fn program(path: &Path) -> Result<Program> {
 /// With all servers faulty, the payloads alternate on one cluster. A single faulty server has only
 /// one term, so each payload then gets a new cluster, and is measured from its first requests.
 pub(crate) async fn measure(
-    wall: Isolation,
+    wall: Wall,
     program: &Program,
     servers: FaultyServers,
     shapes: &[Shape],
@@ -67,7 +67,7 @@ pub(crate) async fn measure(
     let scenario = format!("faulty sequencer, {faulty} of {n} servers");
     let mut rows = Vec::new();
     for shapes in shapes.chunks(shapes_per_cluster) {
-        let cluster = TempCluster::start_behind(wall, &spec).await?;
+        let cluster = TempCluster::start(&Spec { wall, ..spec }).await?;
         rows.extend(measure_on(&cluster, &scenario, shapes, load).await?);
         cluster.close()?;
     }

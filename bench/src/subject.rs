@@ -12,7 +12,7 @@ use cluster_tools::load::payload::Shape;
 use cluster_tools::load::rows::Row;
 use cluster_tools::load::tally::CLUSTER;
 use cluster_tools::temp_cluster::{Spec, TempCluster};
-use shared_registers::cluster::{Cluster, Isolation, Paths};
+use shared_registers::cluster::{Cluster, Paths, Wall};
 
 use crate::caption::{self, Running};
 use crate::platform::Platform;
@@ -28,8 +28,8 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    pub(crate) async fn start(wall: Isolation, shapes: &[Shape]) -> Result<Subject> {
-        let cluster = TempCluster::start_behind(wall, &Spec::new(1, 1)).await?;
+    pub(crate) async fn start(wall: Wall, shapes: &[Shape]) -> Result<Subject> {
+        let cluster = TempCluster::start(&Spec { wall, ..Spec::new(1, 1) }).await?;
         let config = &cluster.operator.cluster;
         shapes.iter().try_for_each(|shape| shape.check(config))?;
         let group = Group::connect(cluster.dir(), config, (0, 1), Meter::of(&cluster))?;

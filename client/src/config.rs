@@ -168,7 +168,6 @@ impl ClientConfig {
     /// Makes a lane ask for room for `max_in_flight` requests from the start, because widening it
     /// later holds up all requests (M6). The lanes of a key share a pool, so only a few of them can
     /// have that much.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_full_window(self) -> ClientConfig {
         ClientConfig { full_window: true, ..self }

@@ -92,7 +92,6 @@ use tokio::time::Instant;
 use driver::{Command, Driver, Request};
 
 pub use config::ClientConfig;
-#[doc(hidden)]
 pub use driver::roll_call::survey::{Delays, Survey};
 pub use error::{ClientError, NoAnswer, Reach, ServerAccount};
 pub use outcome::Outcome;
@@ -111,17 +110,7 @@ pub use shared_registers::{
 };
 pub use subscription::{Message, Subscription};
 pub use tokio;
-#[doc(hidden)]
 pub use trail::Trail;
-
-// Released programs use these paths.
-#[doc(hidden)]
-pub use self::{
-    admin::*,
-    application::{Application, Bytes, Malformed},
-    raw as messages,
-    raw::Witness,
-};
 
 /// What an operator's tool needs: status queries, and reports of servers that lie.
 pub mod admin {
@@ -408,7 +397,6 @@ impl Client {
 
     /// Opens this client's lane without sending a request. Call it until it returns the lane's
     /// session. Sessions just above that one are free for new lanes, whatever the clocks say (J5).
-    #[doc(hidden)]
     pub async fn open_lane(&self) -> Result<Option<u64>, NoLane> {
         self.run_in_driver(Driver::open_lane).await.unwrap_or(Ok(None))
     }

@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use client::{
-    Client, ClientConfig, ClientError, Ignored, Outcome, ServerAccount, StatusError, query_status,
-};
+use client::admin::{Ignored, StatusError, query_status};
+use client::{Client, ClientConfig, ClientError, Outcome, ServerAccount};
 use protocol::listener;
 use shared_registers::ids::{ClientId, OrderId, OrderNumber, Term};
 use testing::processes::clients::runtime;
@@ -108,7 +107,7 @@ fn a_flood_of_replies_for_another_session_is_left_alone_and_accuses_nobody() {
             client.invoke(vec![7]).await.unwrap();
         }
         assert!(begun.elapsed() >= ms(2000), "it has not paused");
-        assert_eq!(client::name_liars(&client.ignored().await.unwrap()), None);
+        assert_eq!(client::admin::name_liars(&client.ignored().await.unwrap()), None);
     });
 }
 

@@ -21,10 +21,8 @@ pub const RECEIPT_LEVEL: u32 = 4;
 pub const MOVE_LEVEL: u32 = 4;
 /// From this level on, undoing a move keeps the rights that others have set since, and the members
 /// of a move can report that they serve the other side.
-#[doc(hidden)]
 pub const MOVE_NOTES_LEVEL: u32 = 5;
 /// From this level on, an ordered batch may be as deep and as long as a transaction of etcd.
-#[doc(hidden)]
 pub const LONG_BATCH_LEVEL: u32 = 5;
 
 /// The level of the service, and how much of its capacity is in use.

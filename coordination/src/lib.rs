@@ -35,7 +35,6 @@ mod feed;
 mod filter;
 pub mod first_settings;
 mod import;
-#[doc(hidden)]
 pub mod kept_buffer;
 mod key;
 mod large;
@@ -50,10 +49,8 @@ mod request;
 mod rules;
 mod service;
 pub mod session;
-#[doc(hidden)]
 pub mod usage;
 mod validation;
-#[doc(hidden)]
 pub mod waiters;
 mod wire;
 

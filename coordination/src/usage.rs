@@ -112,7 +112,6 @@ impl Unfinished {
 /// `dissent:KIND:NAME`, which is 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub enum Dissent {
     /// No member has reported that it follows the outcome.
     Unopposed,

@@ -46,7 +46,6 @@ impl Request {
     }
 
     /// Like [`Self::validate_wide`], with the limits that an ordered batch has from level 5 on.
-    #[doc(hidden)]
     pub fn validate_long(&self) -> Checked {
         self.validate_within(MAX_SPACE_BYTES, Allowed { wide: true, filters: true, long: true })
     }

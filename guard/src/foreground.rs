@@ -19,7 +19,7 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
 use std::{env, io, thread};
 
-use shared_registers::cluster::{Cluster, ConfigError, Isolation, Paths};
+use shared_registers::cluster::{Cluster, ConfigError, Paths, Wall};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -40,7 +40,7 @@ const UNNAMED_PROGRAM: &str = "this cluster does not name the program of --guest
 
 /// Guards a guest until SIGTERM or SIGINT. The guest's standard error goes to `stderr`.
 ///
-/// Call this on the main thread. The program must run [`become_guest`](crate::become_guest) when it
+/// Call this on the main thread. The program must run [`become_command`](crate::become_command) when it
 /// is started with `guarded --guard PID -- COMMAND`.
 pub fn run(options: &Options, stderr: OwnedFd, log: &mut Log<'_>) -> Result<(), GuardError> {
     let paths = Paths::new(&options.dir);
@@ -142,7 +142,7 @@ fn run_generation(
         wall = "in the sandbox";
     }
     let mut server = Server::new((&paths, &cluster, me), Some(host), guest, settings.rejuvenate)?;
-    if settings.isolation == Some(Isolation::Vm) {
+    if settings.wall == Some(Wall::Vm) {
         server.set_machine(Some(Machine::find(&paths, Path::new(INSTALLED_IMAGE))?));
         check_kvm()?;
         wall = "in a virtual machine";

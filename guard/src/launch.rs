@@ -112,13 +112,8 @@ impl FromStr for Tie {
     }
 }
 
-/// Replaces this process with the guest's command, which is killed when the guard exits. `guard` is
-/// the pid of the guard, which must be the parent. Returns only on failure.
-pub fn become_guest(guard: i32, command: &[OsString]) -> GuardError {
-    become_command(guard, Tie::Guest, command)
-}
-
-/// As [`become_guest`], for any process of a server.
+/// Replaces this process with the command of a server's process, which ends when the guard exits.
+/// `guard` is the pid of the guard, which must be the parent. Returns only on failure.
 pub fn become_command(guard: i32, tie: Tie, command: &[OsString]) -> GuardError {
     let signal = if matches!(tie, Tie::Host) { Signal::SIGTERM } else { Signal::SIGKILL };
     match exit_with_parent(guard, signal) {

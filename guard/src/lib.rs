@@ -61,7 +61,7 @@ use std::time::{Duration, SystemTime};
 
 pub use error::GuardError;
 pub use foreground::{ServerOptions, notify_systemd, run, run_server, switching};
-pub use launch::{become_command, become_guest};
+pub use launch::become_command;
 
 /// The options of a guard.
 pub struct Options {

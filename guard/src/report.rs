@@ -16,17 +16,17 @@ use std::path::PathBuf;
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc::{self, F_UNLCK, F_WRLCK, flock};
-use shared_registers::cluster::{ConfigError, Isolation, Paths, Wall};
+use shared_registers::cluster::{ConfigError, Paths, Wall};
 use shared_registers::ids::ServerId;
 
 use crate::read_file::open_regular;
 
 /// The file's first line for each wall. All have the same length, so one write replaces another.
-const WORDS: [(Isolation, &[u8; 8]); 4] = [
-    (Isolation::None, b"none   \n"),
-    (Isolation::Emulator, b"tcg    \n"),
-    (Isolation::Sandbox, b"sandbox\n"),
-    (Isolation::Vm, b"vm     \n"),
+const WORDS: [(Wall, &[u8; 8]); 4] = [
+    (Wall::None, b"none   \n"),
+    (Wall::Emulator, b"tcg    \n"),
+    (Wall::Sandbox, b"sandbox\n"),
+    (Wall::Vm, b"vm     \n"),
 ];
 /// The file's second line, which says that this guard runs the program that `cluster.toml` names.
 /// An older guard lacks the line, and would keep running its `--guest` after the cluster has
@@ -67,7 +67,7 @@ impl Report {
     }
 
     /// Writes the wall behind which the guest has just started.
-    pub(crate) fn set(&self, wall: Isolation) {
+    pub(crate) fn set(&self, wall: Wall) {
         let word = WORDS.iter().find(|(of, _)| *of == wall);
         // On a full disk the file stays empty, and says nothing.
         if let Some((file, (_, word))) = self.0.as_ref().zip(word) {
@@ -78,7 +78,7 @@ impl Report {
 
 /// The wall around the guest of this server, if a guard runs the server in this folder, and this
 /// release knows that wall.
-pub fn running_isolation(paths: &Paths, id: ServerId) -> Option<Isolation> {
+pub fn running_wall(paths: &Paths, id: ServerId) -> Option<Wall> {
     let mut file = open_regular(&path(paths, id)).ok()?;
     let mut lock = WHOLE_FILE;
     fcntl(&file, FcntlArg::F_OFD_GETLK(&mut lock)).ok()?;
@@ -89,15 +89,9 @@ pub fn running_isolation(paths: &Paths, id: ServerId) -> Option<Isolation> {
     (i32::from(lock.l_type) != F_UNLCK).then_some(wall)
 }
 
-/// As [`running_isolation`], for the guest's process on the host.
-pub fn running_wall(paths: &Paths, id: ServerId) -> Option<Wall> {
-    running_isolation(paths, id).map(Wall::from)
-}
-
 /// Whether a guard runs the server in this folder, and will run the program that `cluster.toml`
 /// names (J2).
-#[doc(hidden)]
 pub fn runs_named_programs(paths: &Paths, id: ServerId) -> bool {
-    running_isolation(paths, id).is_some()
+    running_wall(paths, id).is_some()
         && std::fs::read(path(paths, id)).is_ok_and(|text| text.ends_with(OBEYS_DIGEST))
 }

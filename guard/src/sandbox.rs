@@ -43,7 +43,7 @@ use crate::process::Process;
 use crate::{Level, Log};
 pub use broker::ANSWER_WORDS;
 use broker::{Broker, Grants};
-pub use lock::{check_kernel, drop_rights, lock, lock_with_holes};
+pub use lock::{check_kernel, drop_rights, lock};
 pub(crate) use sizes::Limits;
 pub use sizes::{default_guest_memory, machine_memory};
 

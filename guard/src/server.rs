@@ -92,7 +92,7 @@ impl Server {
         self.observer.on_start(role);
         self.slot(role).map_or(Ok(()), |slot| slot.start(log))?;
         if role == Role::GuestReplica {
-            let wall = self.guest().isolation();
+            let wall = self.guest().wall();
             self.report.iter().for_each(|report| report.set(wall));
         }
         Ok(())

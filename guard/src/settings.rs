@@ -12,7 +12,7 @@ use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::time::Duration;
 
-use shared_registers::cluster::{Cluster, ConfigError, Isolation, Paths, ServerSettings, Wall};
+use shared_registers::cluster::{Cluster, ConfigError, Paths, ServerSettings, Wall};
 use shared_registers::ids::ServerId;
 
 use crate::limits::DEFAULT_PERIOD;
@@ -23,12 +23,8 @@ use crate::units;
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct Settings {
-    /// Whether the guest's program runs in the sandbox. That includes the wall `vm`, whose relay is
-    /// sandboxed.
+    /// The wall around the guest. It stays `None` if neither a flag nor the file names one.
     pub wall: Option<Wall>,
-    /// The exact wall, which tells a virtual machine from the sandbox, and comes before `wall`. It
-    /// stays `None` if neither a flag nor the file names a wall.
-    pub isolation: Option<Isolation>,
     /// See [`Sandbox::memory`].
     pub memory: Option<u64>,
     /// See [`Sandbox::disk`].
@@ -49,14 +45,18 @@ impl Settings {
             Some(number.unwrap_or_else(|| value.as_str().unwrap_or_default().to_owned()))
         });
         let rejuvenate = self.rejuvenate.or(parse(paths, "rejuvenate", rejuvenate, units::period)?);
-        let isolation = self.isolation.or(self.wall.map(Isolation::from)).or(file.isolation);
         Ok(Settings {
-            wall: Some(isolation.map_or(Wall::None, Wall::from)),
-            isolation,
+            wall: self.wall.or(file.wall),
             memory: self.memory.or(parse(paths, "memory", memory, units::size)?),
             disk: self.disk.or(parse(paths, "disk", disk, units::size)?),
             rejuvenate: rejuvenate.or(Some(DEFAULT_PERIOD)),
         })
+    }
+
+    /// Whether the guest's process on the host runs in the sandbox. That includes the wall `vm`,
+    /// whose relay is sandboxed.
+    pub fn has_wall(&self) -> bool {
+        self.wall.is_some_and(|wall| wall != Wall::None)
     }
 
     /// Marks the folder if the server has a wall. Fails if the folder is marked and no wall is
@@ -67,10 +67,10 @@ impl Settings {
         // is there before the first start.
         let marks =
             [paths.run().join("walled"), paths.snapshots(me).join("size"), paths.had("wall")];
-        if self.wall == Some(Wall::Sandbox) {
+        if self.has_wall() {
             let _ = fs::DirBuilder::new().mode(0o700).create(paths.run());
             let _ = fs::File::create_new(&marks[0]);
-        } else if self.isolation.is_none() && marks.iter().any(|mark| mark.exists()) {
+        } else if self.wall.is_none() && marks.iter().any(|mark| mark.exists()) {
             let file = paths.server_toml();
             let walls = r#""sandbox", "vm" or "none""#;
             let why = format!("{} names no wall, but server {me} has had one", file.display());
@@ -81,12 +81,12 @@ impl Settings {
 
     /// The sandbox of a guest that has the machine to itself, or `None` if the guest has no wall.
     pub fn sandbox(&self, paths: &Paths, cluster: &Cluster, me: ServerId) -> Option<Sandbox> {
-        let Settings { wall, memory, disk, .. } = *self;
+        let Settings { memory, disk, .. } = *self;
         let paths = paths.clone();
         let cluster = cluster.clone();
         let label = String::new();
         let sandbox = Sandbox { paths, cluster, me, memory, disk, servers: 1, label };
-        (wall == Some(Wall::Sandbox)).then_some(sandbox)
+        self.has_wall().then_some(sandbox)
     }
 }
 

@@ -12,7 +12,7 @@ use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
 use protocol::limits::TICK_VARIABLE;
-use shared_registers::cluster::Isolation;
+use shared_registers::cluster::Wall;
 
 use crate::Log;
 use crate::error::GuardError;
@@ -137,12 +137,12 @@ impl Slot {
     }
 
     /// The wall behind which this slot starts its process.
-    pub(crate) fn isolation(&self) -> Isolation {
+    pub(crate) fn wall(&self) -> Wall {
         match (&self.launch.sandbox, &self.machine) {
-            (None, _) => Isolation::None,
-            (_, None) => Isolation::Sandbox,
-            (_, Some(Machine { is_emulated: true, .. })) => Isolation::Emulator,
-            (_, Some(_)) => Isolation::Vm,
+            (None, _) => Wall::None,
+            (_, None) => Wall::Sandbox,
+            (_, Some(Machine { is_emulated: true, .. })) => Wall::Emulator,
+            (_, Some(_)) => Wall::Vm,
         }
     }
 

@@ -232,7 +232,7 @@ pub fn serve(answer: impl FnOnce(&mut Channel, File) -> io::Result<()>) -> ! {
         drop_rights()?;
         // Root stays root where there is no other user. Some units forbid this call.
         let _ = caps::clear(None, CapSet::Permitted);
-        channel.send_flag(lock().is_ok())?;
+        channel.send_flag(lock(None).is_ok())?;
         answer(&mut channel, file)
     };
     process::exit(run().is_err().into())

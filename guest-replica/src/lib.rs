@@ -1,7 +1,6 @@
 //! The guest process of a DifATo server.
 //!
-//! Programs use `client::application`. All modules here but [`program`] are internal and hidden.
-//! `RUSTDOCFLAGS="--cfg internals" cargo doc` shows them.
+//! Programs use `client::application`. All modules here but [`program`] are internal.
 //!
 //! A guest runs behind a wall on its host. Up to `f` guests may be compromised and behave
 //! arbitrarily. A guest rebuilds all its state from registers and snapshots (P6).
@@ -62,60 +61,46 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use protocol::application::Application;
 use shared_registers::words::explain_bus_errors;
 
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod backup_notice;
 mod bell;
 mod built_in;
 mod clients;
 mod connections;
 mod crashes;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod decoder;
 mod error;
 #[cfg(feature = "faulty-guest")]
 mod faulty;
 mod guest;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod in_force;
 mod keys;
 mod legacy;
 mod limits;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod log;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod machine;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod named;
 mod net;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod one_sync;
 mod peers;
 pub mod program;
 mod rate;
 mod registers;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod release;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod sandbox;
 mod setup;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod sizing;
 mod store;
 mod supply;
 mod trace;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod vm;
 
 pub use crashes::Crash;
-#[doc(hidden)]
 pub use crashes::{CrashNote, Trigger};
 pub use error::GuestError;
 pub use guest::INVALID_PROPOSAL;
 pub use limits::{CONNECTIONS_PER_CLIENT, MAX_UNPROVEN, SLOW_WRITE_MS};
 pub use setup::{raise_open_files, replica_config};
-#[doc(hidden)]
 pub use store::fuzzing;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub use store::offline;
 
 use setup::Setup;
@@ -146,7 +131,6 @@ pub const VERSION: &str = if FAULTY_GUEST {
 pub const FAULT_VARIABLE: &str = "DIFATO_FAULT";
 
 /// Ends each message that blames one server on the word of a majority, which may be the liars.
-#[doc(hidden)]
 pub const OR_MAJORITY_LIES: &str = "it may also be that most of the other guests were broken into \
     and lie, so first copy away the older backups and the server's files; see \"One server \
     disagrees with the others\" in docs/tasks/theft.md";

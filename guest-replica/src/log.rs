@@ -7,7 +7,6 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use nix::unistd::dup2_stderr;
 use shared_registers::details::LEVEL_VARIABLE;
 use shared_registers::lines::Lines;
-#[doc(hidden)]
 pub use tracing::level_filters::LevelFilter;
 use tracing::{Level, Metadata};
 use tracing_subscriber::filter::Targets;
@@ -50,7 +49,6 @@ pub fn start() -> Result<(), UnknownLevel> {
 }
 
 /// The level that `DIFATO_LOG` asks for. It is `info` if the variable is not set, or is empty.
-#[doc(hidden)]
 pub fn chosen_level() -> Result<LevelFilter, UnknownLevel> {
     match std::env::var(LEVEL_VARIABLE) {
         Ok(level) if !level.trim().is_empty() => {
@@ -62,7 +60,6 @@ pub fn chosen_level() -> Result<LevelFilter, UnknownLevel> {
 
 /// Starts the log of a client, if `level` asks for debug lines. At other levels a client's command
 /// says in its own words what has gone wrong. Call this once.
-#[doc(hidden)]
 pub fn start_for_client(level: LevelFilter) {
     if level >= LevelFilter::DEBUG {
         subscribe(level, CLIENT_CRATES.into_iter().map(|name| (name, level)).collect());

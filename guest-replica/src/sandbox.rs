@@ -12,7 +12,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 
 use guard::machine::IMAGE_VARIABLE;
 pub use guard::sandbox::Step;
-use guard::sandbox::{HELLO, REPLACE_ME, drop_rights, lock, lock_with_holes};
+use guard::sandbox::{HELLO, REPLACE_ME, drop_rights, lock};
 use protocol::application::Application;
 use shared_registers::cluster::{Cluster, Paths, names};
 use shared_registers::disk_space::disable_copy_on_write;
@@ -97,7 +97,7 @@ fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), G
     let has_one_sync_file = crate::one_sync::has_file(&options.dir);
     drop_rights().map_err(GuestError::system("give up this process's rights"))?;
     let resources = Resources::new()?;
-    lock_with_holes(geometry.write_file_bytes())
+    lock(Some(geometry.write_file_bytes()))
         .map_err(GuestError::system("lock this process into the sandbox"))?;
     let setup =
         Setup::from_supply(options, Supply::Guard(control), first_settings, has_one_sync_file)?;
@@ -141,7 +141,7 @@ fn prepare(setup: &Setup, mut application: Factory) -> Result<u64, GuestError> {
     let known = state::KnownSize::open(setup);
     explain_bus_errors().map_err(GuestError::system("handle SIGBUS"))?;
     drop_rights().map_err(GuestError::system("give up this process's rights"))?;
-    lock().map_err(GuestError::system("lock this process into the sandbox"))?;
+    lock(None).map_err(GuestError::system("lock this process into the sandbox"))?;
     Ok(known.update(read_file.and_then(|read_file| state::size(setup, disk, read_file))))
 }
 

@@ -63,17 +63,12 @@ pub struct Options {
 
 /// Runs the host agent of one server until SIGTERM or SIGINT. Both are blocked in the calling
 /// thread: call this from a process's only thread, or before others are made.
+/// `debug_log` gets a line for each record, refusal and sync, and must not block.
 ///
 /// # Errors
 ///
 /// Every error is a message for the operator. The caller prints it and exits with code 2.
-pub fn run(options: &Options, log: &mut dyn FnMut(Level, &str)) -> Result<(), AgentError> {
-    run_with_details(options, log, None)
-}
-
-/// Like [`run`]. `debug_log` gets a line for each record, refusal and sync, and must not block.
-#[doc(hidden)]
-pub fn run_with_details(
+pub fn run(
     options: &Options,
     log: &mut dyn FnMut(Level, &str),
     debug_log: Option<&mut dyn FnMut(&str)>,

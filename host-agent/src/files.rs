@@ -251,7 +251,7 @@ fn reopen(
             |error: &_| words.store(read::RECOVERING, sync_failure_mark(error), Ordering::Release);
         read.sync_all().inspect_err(note_failure).map_err(AgentError::file(path))?;
     }
-    let mut registers = match HostRegisters::reopen_tagged(geometry, words, write()?, tags) {
+    let mut registers = match HostRegisters::reopen(geometry, words, write()?, tags) {
         Ok(registers) => registers,
         Err(why @ ReopenError::Layout(_)) => return Ok(Err((why.to_string(), true))),
         Err(why) => return Ok(Err((why.to_string(), was_whole && why != ReopenError::Recovering))),
@@ -301,7 +301,7 @@ fn recover(
         return Err(AgentError::file(path)(io::Error::other(why)));
     }
     let had_tags = tags.is_some();
-    let mut registers = HostRegisters::recover_tagged(geometry, words, write, tags)
+    let mut registers = HostRegisters::recover(geometry, words, write, tags)
         .map_err(|why| AgentError::registers(path, why.into()))?;
     registers.begin_use(boot);
     Ok(Opened { registers, read, wrong: Some(wrong), damaged, had_tags })

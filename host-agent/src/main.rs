@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use host_agent::Options;
-use host_agent::agent::run_with_details;
 use host_agent::lines::Lines;
+use host_agent::run;
 use nix::unistd::dup2_stderr;
 use shared_registers::details;
 
@@ -53,7 +53,7 @@ fn main() -> ExitCode {
     let mut debug = |line: &str| lines.borrow_mut().write_debug(&format!("Debug: {line}"));
     let outcome = parse(std::env::args_os().skip(1)).and_then(|options| {
         let debug = details::are_wanted().then_some(&mut debug as _);
-        run_with_details(&options, &mut log, debug).map_err(|error| error.to_string())
+        run(&options, &mut log, debug).map_err(|error| error.to_string())
     });
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

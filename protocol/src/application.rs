@@ -193,7 +193,6 @@ pub trait Application: Send {
     /// Announces that the state that is about to be restored includes all requests up to `last`.
     /// Only the guest's own wrapper needs this, to name the place of a crash (U10). The default
     /// does nothing.
-    #[doc(hidden)]
     fn starts_after(&mut self, last: OrderNumber) {
         let _ = last;
     }
@@ -230,7 +229,6 @@ pub trait Application: Send {
     /// Whether the operator has given up the way back to release 0.5 (Y9). If all guests say so,
     /// the hosts change the format of their files for good, which saves syncs. The default is
     /// `false`.
-    #[doc(hidden)]
     fn allows_marks(&self) -> bool {
         false
     }
@@ -346,7 +344,6 @@ pub trait Application: Send {
 
     /// Panics if the state breaks one of its invariants. Only tests, the simulator and the fuzzers
     /// call this. All servers have the same state, so in production it would stop them all at once.
-    #[doc(hidden)]
     fn check_invariants(&self) {}
 }
 

@@ -586,7 +586,6 @@ pub const fn broken(_: Canary) -> bool {
 }
 
 /// Whether any rule of a host or a guest is broken now, in this thread.
-#[doc(hidden)]
 pub fn is_any_broken() -> bool {
     #[cfg(feature = "canaries")]
     return armed::is_set()

@@ -212,10 +212,6 @@ pub enum ServerResponse {
     Stale(u64),
 }
 
-// An alias that keeps existing callers compiling.
-#[doc(hidden)]
-pub use self::ServerResponse as Said;
-
 /// What the servers said about an unanswered request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unanswered {

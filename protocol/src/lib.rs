@@ -1,7 +1,6 @@
 //! The DifATo protocol as pure state machines: no sockets, files, threads, clocks or randomness.
 //!
-//! Programs use the crate `client`. All modules here but [`application`] are internal and hidden.
-//! `RUSTDOCFLAGS="--cfg internals" cargo doc` shows them.
+//! Programs use the crate `client`. All modules here but [`application`] are internal.
 //!
 //! A driver (the guest process, the client library or a simulator) passes in the time, messages and
 //! records. It gets back actions to carry out. Start reading at `guest`.
@@ -51,68 +50,37 @@
 #![forbid(unsafe_code)]
 
 pub mod application;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod beat;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod bodies;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod brief_status;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod canary;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod client_session;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod counters;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod generation;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod guest;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod history;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod ignored;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod lanes;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod ledger;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod leftovers;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod limits;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod listener;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod messages;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod news;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod oracle;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod percentile;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod polls;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod pool;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod queries;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod reader;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod replica;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod roster;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod routes;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod signing;
 mod slow_servers;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod snapshot;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod tickets;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod trace;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod transfer;
 
 #[cfg(test)]

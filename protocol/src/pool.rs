@@ -240,13 +240,6 @@ impl Pool {
         }
     }
 
-    /// The client's next request after `last` (C2) among its signed and direct copies, with its
-    /// source. A signed copy takes precedence.
-    pub fn own_next_of(&self, client: ClientId, last: Last) -> Option<(Source, &Held)> {
-        let own = [Source::Signed(client), Source::Client(client)];
-        own.into_iter().find_map(|source| Some((source, self.next_of(source, client, last)?)))
-    }
-
     /// How many copies of a source the local host refused.
     pub fn failures(&self, source: Source) -> u64 {
         self.copies(source).map_or(0, |copies| copies.failures)

@@ -125,10 +125,6 @@ pub enum RecordEffect {
     Nothing,
 }
 
-// An alias that keeps existing callers compiling.
-#[doc(hidden)]
-pub use self::RecordEffect as Said;
-
 /// The reader of all streams of a cluster.
 pub struct Reader {
     n: usize,

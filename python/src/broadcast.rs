@@ -128,7 +128,7 @@ pub(crate) fn status(dir: PathBuf, timeout: f64) -> Result<Call> {
     let cluster = Cluster::load(&paths)?;
     let keys: OperatorKeys = load_keys(&paths.operator_keys())?;
     Ok(Call::new(async move {
-        let answers = client::query_status(&cluster, &keys, duration(timeout)).await;
+        let answers = client::admin::query_status(&cluster, &keys, duration(timeout)).await;
         let servers = answers.into_iter().enumerate().map(|(id, answer)| match answer {
             Ok(status) => {
                 let counters = BTreeMap::from_iter(status.counters);

@@ -3,10 +3,9 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use coordination_client::{
-    Batch, Compare, Delete, Error, Key, Outcome, Range, Refusal, Result, Space, Subject, Test,
-    lock_key, persist,
-};
+use coordination_client::batch::{Compare, Outcome, Subject, Test};
+use coordination_client::calls::persist;
+use coordination_client::{Batch, Delete, Error, Key, Range, Refusal, Result, Space, lock_key};
 use tokio::time::{Instant, timeout};
 
 use crate::holding::Holding;

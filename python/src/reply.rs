@@ -1,7 +1,8 @@
 //! Replies of the service go in. Dictionaries for the data classes of `difato._data` come out.
 
+use coordination_client::admin::Who;
 use coordination_client::key_text::to_text;
-use coordination_client::{self as service, Who};
+use coordination_client::{self as service};
 use pyo3::prelude::*;
 
 #[derive(IntoPyObject)]

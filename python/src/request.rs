@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use coordination_client::{self as service, Compare, Delete, Field, Get, Key, Subject, key_text};
+use coordination_client::batch::{Compare, Get, Subject};
+use coordination_client::{self as service, Delete, Field, Key, key_text};
 use pyo3::prelude::*;
 
 use crate::error::{Failure, Result};

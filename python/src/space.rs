@@ -1,6 +1,7 @@
 //! The requests within a space. Each method checks its arguments and returns a [`Call`].
 
-use coordination_client::{self as service, Batch, Value};
+use coordination_client::calls::Value;
+use coordination_client::{self as service, Batch};
 use pyo3::prelude::*;
 
 use crate::call::{Call, Source};

@@ -51,7 +51,7 @@ use crate::limits::{MAX_CLIENTS, MAX_PAYLOAD_BYTES, MAX_SERVERS, RegisterLimits}
 
 pub use key_file::{load_keys, parse_keys};
 pub use program::ProgramDigest;
-pub use server::{Isolation, ServerSettings, Wall};
+pub use server::{ServerSettings, Wall};
 pub use text::decode;
 
 /// A client waits at most 16 times `resend_ms` before it resends a request. A server treats a

@@ -159,12 +159,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     /// Reopens the read file of an earlier run in the same boot. Checks every record and ignores
     /// unpublished data. The caller restores the stable cut with [`Self::set_stable`].
-    pub fn reopen(geometry: Geometry, read: R, write: W) -> Result<Self, ReopenError> {
-        Self::reopen_tagged(geometry, read, write, None)
-    }
-
-    /// Like [`Self::reopen`], and also checks the records against the `tags` of that run (T2).
-    pub fn reopen_tagged(
+    /// Also checks the records against the `tags` of that run, if it had any (T2).
+    pub fn reopen(
         geometry: Geometry,
         read: R,
         write: W,
@@ -212,12 +208,8 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// is intact. Also formats it if this server is still retired, because the other hosts then
     /// ignore its records. Skips the frames in the write file, because they were written for a
     /// stream that may be lost. Both files must have the sizes given by `geometry`.
-    pub fn recover(geometry: Geometry, read: R, write: W) -> Result<Self, LayoutError> {
-        Self::recover_tagged(geometry, read, write, None)
-    }
-
-    /// Like [`Self::recover`], but a record is intact only if it also fits the `tags` (T2).
-    pub fn recover_tagged(
+    /// With `tags`, a record is intact only if it also fits them (T2).
+    pub fn recover(
         geometry: Geometry,
         read: R,
         write: W,
@@ -285,13 +277,11 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
 
     /// Whether the file may have been rolled back, as far as this host knows. Only its peers can
     /// tell, so meanwhile the host neither admits a record nor vouches for its lengths (R13).
-    #[doc(hidden)]
     pub fn is_unconfirmed(&self) -> bool {
         self.header(read::UNCONFIRMED) != 0
     }
 
     /// Ends the wait for the peers to confirm that this host's stream was not rolled back (R13).
-    #[doc(hidden)]
     pub fn confirm(&mut self) {
         self.set_header(read::UNCONFIRMED, 0);
     }
@@ -640,7 +630,7 @@ mod tests {
             for (writer, which, value) in pokes {
                 read.store(stream_word(ServerId(*writer), *which), *value, Ordering::Relaxed);
             }
-            HostRegisters::reopen(geometry, read, write).map(|_| ())
+            HostRegisters::reopen(geometry, read, write, None).map(|_| ())
         };
         let damaged = |writer, seq| Err(ReopenError::Damaged { writer: ServerId(writer), seq });
         assert_eq!(reopened(&[]), Ok(()));
@@ -681,7 +671,7 @@ mod tests {
         host.set_header(read::CLEAN, SET);
         assert!(!host.may_lack_records(8));
         drop(host);
-        let host = HostRegisters::recover(geometry, read.clone(), write).unwrap();
+        let host = HostRegisters::recover(geometry, read.clone(), write, None).unwrap();
         for bit in 0..64 {
             flip(read::RECOVERING, bit);
             assert!(host.recovering(), "bit {bit}");

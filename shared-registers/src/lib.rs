@@ -47,7 +47,6 @@ pub mod checkpoint;
 pub mod cluster;
 pub mod codec;
 pub mod crypto;
-#[doc(hidden)]
 pub mod details;
 pub mod disk_space;
 pub mod host_side;

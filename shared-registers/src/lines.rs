@@ -45,7 +45,6 @@ impl Lines {
 
     /// Like [`Self::write`], but drops lines beyond a fixed number of bytes in a second. Clients
     /// and guests decide how many debug lines there are, and must not fill a disk with them.
-    #[doc(hidden)]
     pub fn write_debug(&mut self, line: &str) {
         if self.debug_second.0.elapsed() >= Duration::from_secs(1) {
             self.debug_second = (Instant::now(), 0);

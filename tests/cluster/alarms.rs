@@ -3,7 +3,7 @@
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 
-use client::StatusError;
+use client::admin::StatusError;
 use serde_json::{Value, json};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::ServerId;
@@ -46,7 +46,7 @@ fn a_pause_raises_no_alarm_but_a_wrong_key_does() {
 
     let mut keys = folder.operator_keys();
     keys.replies[0] = Secret::new([7; 32]);
-    let query = client::query_server(&cluster.description, &keys, ServerId(0), PATIENCE);
+    let query = client::admin::query_server(&cluster.description, &keys, ServerId(0), PATIENCE);
     assert_eq!(runtime().block_on(query), Err(StatusError::WrongKey));
     cluster.await_counter(0, "refused_connections", 1);
 }

@@ -3,10 +3,14 @@
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
+use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::batch::Test;
+use coordination_client::calls::Position;
+use coordination_client::failure::Loss;
 use coordination_client::key_file::{self, KeyFile};
 use coordination_client::{
-    Batch, Config, Coordination, Error, Key, Loss, Position, Put, Range, Refusal, Space,
-    SpaceOptions, Test, Watch, Who, key, limits, lock_key, pattern, secret,
+    Batch, Config, Coordination, Error, Key, Put, Range, Refusal, Space, Watch, key, limits,
+    lock_key, pattern, secret,
 };
 use nix::sys::signal::Signal;
 use testing::processes::clients::runtime;

@@ -23,8 +23,9 @@ mod switching;
 use std::fs;
 use std::path::PathBuf;
 
+use coordination_client::admin::KeyId;
 use coordination_client::key_file::{self, KeyFile};
-use coordination_client::{Config, Coordination, KeyId};
+use coordination_client::{Config, Coordination};
 use serde_json::Value;
 use shared_registers::cluster::Paths;
 use testing::processes::command::{CommandLine, CommandOutput};

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use client::{Client, ClientConfig, Freshness};
-use coordination_client::{Config, Coordination, Error, Range, Space, SpaceOptions, Who, key};
+use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::{Config, Coordination, Error, Range, Space, key};
 use testing::processes::clients::runtime;
 use testing::processes::{Builder, Cluster, PATIENCE, Role, counter, until};
 use tokio::runtime::Runtime;

@@ -3,7 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use coordination_client::{Config, Coordination, Range, SpaceOptions, Who, key};
+use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::{Config, Coordination, Range, key};
 use nix::sys::signal::Signal;
 use protocol::limits::TICKET_LIFETIME;
 use protocol::messages::ToClient;

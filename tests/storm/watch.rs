@@ -43,7 +43,8 @@ impl Watch {
                         loop {
                             let asked = now();
                             let said =
-                                client::query_server(&description, &keys, server, PATIENCE).await;
+                                client::admin::query_server(&description, &keys, server, PATIENCE)
+                                    .await;
                             if let Ok(status) = said {
                                 known.lock().unwrap()[server.index()] = Some((asked, status));
                             }

@@ -36,7 +36,6 @@ impl Polling {
 impl Client {
     /// Starts a probe of how far the servers have come. The receiver follows the
     /// [mark](Poller::probed_mark) that the next polls find, until this function is called again.
-    #[doc(hidden)]
     pub fn probe_mark(&self) -> watch::Receiver<u64> {
         let (probed, marks) = watch::channel(0);
         // If the client has stopped, the next poll fails.

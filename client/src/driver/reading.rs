@@ -74,7 +74,6 @@ fn voucher_keys(config: &ClientConfig) -> VoucherKeys {
 impl Client {
     /// Tells the client that an ordered request has taken this long. For some seconds, its queries
     /// then get as much more time, because their answers wait for the same slow syncs (Q15).
-    #[doc(hidden)]
     pub fn note_slow_order(&self, taken: Duration) {
         let taken = Micros(taken.as_micros() as u64);
         let note = move |driver: &mut Driver, now| {

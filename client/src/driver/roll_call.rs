@@ -176,7 +176,6 @@ impl Client {
     /// earlier calls. If `f + 1` servers can work and have answered in time, returns the longest
     /// sync time that `f + 1` of them confirm. During a change of generation, returns the length of
     /// the pause that is allowed for it.
-    #[doc(hidden)]
     pub async fn roll_call(&self) -> Option<Duration> {
         self.run_in_driver(Driver::roll_call).await.ok()?
     }

@@ -8,10 +8,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::batch::{Get, Operation};
 use coordination_client::limits::MAX_OPERATIONS;
 use coordination_client::{
-    Batch, Coordination, Error, Field, Get, Operation, Put, Range, Refusal, SecretValue, Space,
-    SpaceOptions, Who, key, secret,
+    Batch, Coordination, Error, Field, Put, Range, Refusal, SecretValue, Space, key, secret,
 };
 use futures_util::future::join_all;
 use shared_registers::cluster::Paths;

@@ -3,7 +3,8 @@
 use std::sync::{Arc, Weak};
 
 use anyhow::Result;
-use coordination_client::{Batch, Entry, Put, Range, Test, key};
+use coordination_client::batch::Test;
+use coordination_client::{Batch, Entry, Put, Range, key};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use coordination_client::Field::Int;
+use coordination_client::batch::{Compare, Found, Get, Outcome, Subject, Test};
 use coordination_client::{
-    Batch, Compare, Entry, Error, Field, Found, Get, Key, Outcome, Range, Refusal, Revision, Space,
-    Subject, Test, key, pattern,
+    Batch, Entry, Error, Field, Key, Range, Refusal, Revision, Space, key, pattern,
 };
 
 use crate::directory::{Directory, Topic, is_permanent};

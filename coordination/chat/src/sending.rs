@@ -7,10 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
-use coordination_client::{
-    Batch, Compare, Error, Executed, Get, Outcome, Put, Range, SecretValue, Space, Subject, Test,
-    key,
-};
+use coordination_client::batch::{Compare, Executed, Get, Outcome, Subject, Test};
+use coordination_client::{Batch, Error, Put, Range, SecretValue, Space, key};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

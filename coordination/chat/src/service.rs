@@ -6,8 +6,9 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use coordination_client::batch::Test;
 use coordination_client::{
-    Batch, Coordination, Entry, Error, Event, Put, Range, Refusal, Space, Test, key,
+    Batch, Coordination, Entry, Error, Event, Put, Range, Refusal, Space, key,
 };
 use futures_util::future::join_all;
 use shared_registers::cluster::{Cluster as ClusterFile, Paths};

@@ -45,7 +45,6 @@ impl Space {
     /// This space, for a caller that waits less long than the connection's deadline. After `end`,
     /// a batch whose compared values keep changing fails with [`Error::Contended`]. An attempt that
     /// is in flight then is still awaited, because it may write.
-    #[doc(hidden)]
     pub fn comparing_until(&self, end: Instant) -> Space {
         Space { compares_until: Some(end), ..self.clone() }
     }

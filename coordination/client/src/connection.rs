@@ -137,7 +137,6 @@ impl Coordination {
     }
 
     /// Creates an encrypted space whose key only the returned handle has, for a trial.
-    #[doc(hidden)]
     pub async fn create_trial_space(&self, name: &str, options: SpaceOptions) -> Result<Space> {
         let key = crate::key_file::KeyFile::generate(name, 1)?.key;
         let space = self.space_unchecked(name).with_key(key);
@@ -232,13 +231,11 @@ impl Coordination {
     }
 
     /// The longest sync that the servers report, if enough of them are there.
-    #[doc(hidden)]
     pub async fn roll_call(&self) -> Option<Duration> {
         self.0.driver.transport.client().ok()?.roll_call().await
     }
 
     /// Gives queries more time after an ordered request that has taken this long (Q15).
-    #[doc(hidden)]
     pub fn note_slow_order(&self, taken: Duration) {
         if let Ok(client) = self.0.driver.transport.client() {
             client.note_slow_order(taken);
@@ -246,7 +243,6 @@ impl Coordination {
     }
 
     /// Which servers are absent, and the term. `None` once the connection is closed.
-    #[doc(hidden)]
     pub async fn survey(&self) -> Option<client::Survey> {
         self.0.driver.transport.client().ok()?.survey().await
     }

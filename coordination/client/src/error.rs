@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use client::{ClientError, Outcome, SHARE_KEYS};
+use client::admin::SHARE_KEYS;
+use client::{ClientError, Outcome};
 use coordination::Objection;
 use shared_registers::cluster::ConfigError;
 
@@ -180,7 +181,6 @@ impl Error {
     }
 
     /// Whether `f + 1` servers or their hosts do not accept this client's key.
-    #[doc(hidden)]
     pub fn is_key_refused(&self) -> bool {
         match self {
             Error::Unanswered(ClientError::WrongKey { .. }) => true,

@@ -102,7 +102,7 @@ impl Claim {
         Error::Config(ConfigError(format!(
             "every client id above 0 with a key file here is in use ({holder} has client \
              {client}); {}",
-            client::SHARE_KEYS
+            client::admin::SHARE_KEYS
         )))
     }
 }

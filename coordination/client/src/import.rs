@@ -44,7 +44,6 @@ impl Space {
     }
 
     /// The same within the move `id` (O8). If that is over, all steps of the import fail.
-    #[doc(hidden)]
     pub async fn import_in_move(&self, id: u64, oldest: Revision) -> Result<Import> {
         let import = Import { next_index: 1, ..Import::new(self)? };
         let step = MoveStep::Import { run: import.run, oldest };
@@ -149,7 +148,6 @@ impl Import {
     }
 
     /// Waits until the cluster has all that was added, and starts the minute anew.
-    #[doc(hidden)]
     pub async fn sync(&mut self) -> Result<()> {
         self.step(ImportStep::Changes(Vec::new())).await
     }

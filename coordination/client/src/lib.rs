@@ -174,14 +174,12 @@ mod writing;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-#[doc(hidden)]
 pub use client::{Delays, ServerAccount, Survey, Trail};
-#[doc(hidden)]
 pub use coordination::kept_buffer::KeptBuffer;
 #[doc(inline)]
 pub use coordination::{
-    Batch, Bytes, DEFAULT_SPACE, Entry, Error as Refusal, Event, Field, Key, Range, Revision, key,
-    pattern,
+    Batch, Bytes, DEFAULT_SPACE, Delete, Entry, Error as Refusal, Event, Field, Key, Put, Range,
+    Revision, key, pattern,
 };
 
 pub use config::Config;
@@ -194,9 +192,7 @@ pub use space::Space;
 pub use tuples::Tuples;
 pub use watch::Watch;
 
-// Released programs name these items at the root.
-#[doc(hidden)]
-pub use self::{admin::*, batch::*, calls::*, failure::*, raw::*};
+use self::{admin::*, batch::*, calls::*, failure::*, raw::*};
 
 /// The options, arguments and results of the calls of a [`Space`].
 ///
@@ -255,7 +251,6 @@ pub mod admin {
 pub mod raw {
     #[doc(no_inline)]
     pub use client::ClientConfig;
-    #[doc(hidden)]
     pub use coordination::level::{MOVE_LEVEL, MOVE_NOTES_LEVEL};
     #[doc(inline)]
     pub use coordination::{

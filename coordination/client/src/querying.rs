@@ -48,7 +48,6 @@ impl Space {
 
     /// L5: looks for a lease that this caller may renew. The result is linearizable, and is never
     /// ordered. See [`StaleRead::Lease`].
-    #[doc(hidden)]
     pub async fn query_lease(&self, number: LeaseId) -> Option<QueryReply> {
         let encode = |_| self.stale_query(StaleRead::Lease(number));
         // Like the answer to `Show`, its answer has nothing to decrypt.

@@ -114,7 +114,6 @@ impl Output {
 }
 
 /// Makes a snapshot of the file `member/snap/db` of a stopped member.
-#[doc(hidden)]
 pub fn write_with_hash(database: &mut dyn io::Read, out: &mut dyn Write) -> io::Result<()> {
     let mut hashing = Hashing(Context::new(&SHA256), out);
     io::copy(database, &mut hashing)?;

@@ -5,9 +5,9 @@
 
 use std::sync::{Arc, Mutex, Weak};
 
-use coordination_client::{
-    Answer, Batch, BatchOutcome, Get, Operation, Outcome, QueryReply, Range, Reply, SpaceRequest,
-};
+use coordination_client::batch::{BatchOutcome, Get, Operation, Outcome};
+use coordination_client::raw::{Answer, QueryReply, Reply, SpaceRequest};
+use coordination_client::{Batch, Range};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 

@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordination_client::{
-    Batch, Compare, Delete, Key, LeaseChange, Put, Revision, Subject, Test, key,
-};
+use coordination_client::batch::{Compare, LeaseChange, Subject, Test};
+use coordination_client::{Batch, Delete, Key, Put, Revision, key};
 use futures_util::{StreamExt, stream};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::{Code, Status};

@@ -1,6 +1,7 @@
 //! etcd's errors, and the service's refusals as these. Clients compare the texts.
 
-use coordination_client::{Capacity, ClientError, Error, Measure, Mistake, Refusal, Taken};
+use coordination_client::failure::{Capacity, ClientError, Measure, Mistake, Taken};
+use coordination_client::{Error, Refusal};
 use futures_util::stream::BoxStream;
 use tonic::Code;
 use tonic::Status;

@@ -10,10 +10,11 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
-use coordination_client::{
-    Answer, BatchOutcome, Coordination, Error, LevelInfo, LimitsInfo, Measure, Outcome, Refusal,
-    Reply, Revision, Space, SpaceInfo,
-};
+use coordination_client::admin::{LevelInfo, LimitsInfo, SpaceInfo};
+use coordination_client::batch::{BatchOutcome, Outcome};
+use coordination_client::failure::Measure;
+use coordination_client::raw::{Answer, Reply};
+use coordination_client::{Coordination, Error, Refusal, Revision, Space};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;

@@ -1,7 +1,8 @@
 //! Converts keys, ranges and entries. An etcd key is a key of one field of bytes.
 
 use bytes::{Bytes, BytesMut};
-use coordination_client::{self as service, Entry, Field, FieldPattern, Key, Range, key};
+use coordination_client::calls::FieldPattern;
+use coordination_client::{self as service, Entry, Field, Key, Range, key};
 
 use crate::messages::{Event, KeyValue, event_type};
 

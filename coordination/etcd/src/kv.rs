@@ -9,8 +9,10 @@ mod stream;
 mod txn;
 mod writes;
 
+use coordination_client::batch::{Compare, Outcome, Subject, Test};
 use coordination_client::limits::EXAMINED_PER_READ;
-use coordination_client::{Batch, Compare, Delete, Outcome, Revision, SpaceRequest, Subject, Test};
+use coordination_client::raw::SpaceRequest;
+use coordination_client::{Batch, Delete, Revision};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use self::admission::ReadAdmission;

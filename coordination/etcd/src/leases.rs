@@ -6,9 +6,9 @@ mod slow_grants;
 
 use std::ops::Range;
 
-use coordination_client::{
-    Answer, Error, LeaseId, LeaseInfo, Refusal, Reply, Request, SpaceRequest,
-};
+use coordination_client::calls::{LeaseId, LeaseInfo};
+use coordination_client::raw::{Answer, Reply, Request, SpaceRequest};
+use coordination_client::{Error, Refusal};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

@@ -50,7 +50,6 @@ mod maintenance;
 mod messages;
 mod methods;
 mod metrics;
-#[doc(hidden)]
 pub mod moving;
 mod refusals;
 #[cfg(test)]

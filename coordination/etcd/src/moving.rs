@@ -4,7 +4,8 @@ mod changes;
 mod channel;
 mod member;
 
-use coordination_client::{LeaseId, LeaseInfo, Result, Space};
+use coordination_client::calls::{LeaseId, LeaseInfo};
+use coordination_client::{Result, Space};
 
 pub use self::changes::next_change;
 pub use self::channel::{Endpoint, MemberError};

@@ -39,7 +39,9 @@ use std::io::{self, ErrorKind};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
-use coordination_client::{ClientError, Config, Coordination, Error, Request, SpaceRequest};
+use coordination_client::failure::ClientError;
+use coordination_client::raw::{Request, SpaceRequest};
+use coordination_client::{Config, Coordination, Error};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;

@@ -9,9 +9,11 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Write};
 
 use bytes::Bytes;
-use coordination_client::{
-    Answer, Batch, Entry, Get, LeaseId, Outcome, Position, Range, Revision, SpaceInfo, SpaceRequest,
-};
+use coordination_client::admin::SpaceInfo;
+use coordination_client::batch::{Get, Outcome};
+use coordination_client::calls::{LeaseId, Position};
+use coordination_client::raw::{Answer, SpaceRequest};
+use coordination_client::{Batch, Entry, Range, Revision};
 use etcd_snapshot::{Change, Lease, Output, Version, Writer};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::runtime::Handle;

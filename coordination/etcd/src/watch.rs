@@ -29,8 +29,10 @@ mod span;
 mod watches;
 
 use bytes::Bytes;
+use coordination_client::Revision;
+use coordination_client::admin::SpaceInfo;
+use coordination_client::failure::Measure;
 use coordination_client::limits::MAX_KEY_BYTES;
-use coordination_client::{Measure, Revision, SpaceInfo};
 use futures_util::stream::{self, Fuse};
 use futures_util::{FutureExt, StreamExt};
 use prost::Message;

@@ -6,7 +6,6 @@ use super::items::{Summary, Version};
 use crate::{Entry, Key, LeaseInfo, Protection, Range, Revision};
 
 /// All of a space but its entries.
-#[doc(hidden)]
 #[non_exhaustive]
 pub struct StoredSpace {
     /// Its revision.
@@ -19,7 +18,6 @@ pub struct StoredSpace {
 
 impl Service {
     /// The space with this name, if it exists.
-    #[doc(hidden)]
     pub fn stored_space(&self, name: &str) -> Option<StoredSpace> {
         let id = self.spaces.find(name)?;
         Some(StoredSpace {
@@ -30,7 +28,6 @@ impl Service {
     }
 
     /// Its entries, by key. The values of an encrypted space stay encrypted.
-    #[doc(hidden)]
     pub fn stored_entries(&self, name: &str) -> impl Iterator<Item = Entry> {
         let space = self.spaces.find(name).map(|id| self.spaces.get(id));
         let entries = space.map(|space| space.entries.within(&Range::ALL.selection().span));

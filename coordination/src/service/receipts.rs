@@ -113,7 +113,6 @@ fn has_changed(done: &BatchOutcome) -> bool {
 
 impl Request {
     /// Whether its reply can be long, and sending it again would not give that reply (L7).
-    #[doc(hidden)]
     pub fn needs_receipt(&self) -> bool {
         match self {
             Request::Space(_, SpaceRequest::Batch(batch)) => !batch.only_reads(),

@@ -45,14 +45,12 @@ pub fn drop_rights() -> io::Result<()> {
 }
 
 /// Puts the filter on all threads of this process, for good.
-pub fn lock() -> io::Result<()> {
-    lock_with_holes(u64::MAX)
-}
-
-/// As [`lock`], but the process may punch holes into files `from` this offset on, to free blocks of
-/// its disk. The offset must be past the end of the write file, which the guest shares with the
-/// host agent, and whose blocks the agent has reserved.
-pub fn lock_with_holes(from: u64) -> io::Result<()> {
+///
+/// The process may punch holes into files from the offset `holes_from` on, to free blocks of its
+/// disk. The offset must be past the end of the write file, which the guest shares with the host
+/// agent, and whose blocks the agent has reserved.
+pub fn lock(holes_from: Option<u64>) -> io::Result<()> {
+    let from = holes_from.unwrap_or(u64::MAX);
     seccompiler::apply_filter_all_threads(&filter::for_this_process(from)?)
         .map_err(io::Error::other)
 }

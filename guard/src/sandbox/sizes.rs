@@ -84,7 +84,6 @@ fn share(all: u64) -> u64 {
 }
 
 /// The memory that a guest gets without a setting, if its whole server may use `of_server` bytes.
-#[doc(hidden)]
 pub fn default_guest_memory(of_server: u64, is_vm: bool) -> u64 {
     memory(None, 0, of_server, is_vm).0
 }

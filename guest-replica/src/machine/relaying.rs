@@ -26,7 +26,7 @@ pub(crate) fn run(options: &Options, control: Control) -> Result<u8, GuestError>
     allow_connections();
     drop_rights().map_err(GuestError::system("give up this process's rights"))?;
     let outside = Outside::new().map_err(GuestError::system("create an epoll instance"))?;
-    lock().map_err(GuestError::system("lock this process into the sandbox"))?;
+    lock(None).map_err(GuestError::system("lock this process into the sandbox"))?;
     let port = setup.supply.descriptor(Request::Port);
     carry(outside, &setup, port.map_err(GuestError::system("get the machine's port"))?, stop)
 }

@@ -64,7 +64,7 @@ fn as_a_process() {
     let id = id as u16;
     if kind == "host" {
         let options = host_agent::Options { dir, id };
-        host_agent::run(&options, &mut |_, line| eprintln!("{line}")).unwrap();
+        host_agent::run(&options, &mut |_, line| eprintln!("{line}"), None).unwrap();
     } else if Description::load(&Paths::new(&dir)).unwrap().application == "mailboxes" {
         guest_replica::run_with(Options { dir, id }, Mailboxes::default).unwrap();
     } else {

@@ -58,14 +58,12 @@ impl Confirmation {
 
 impl<R: WordsMut, W: Words> Host<R, W> {
     /// Whether the host has started, and still waits for its peers to confirm its stream.
-    #[doc(hidden)]
     pub fn is_unconfirmed(&self) -> bool {
         self.registers.is_unconfirmed()
     }
 
     /// Notes whether a peer's port accepts connections. Such a peer runs, and its own dial may be
     /// pending, so an unconfirmed host waits longer for it.
-    #[doc(hidden)]
     pub fn note_port(&mut self, peer: ServerId, is_listening: bool) {
         self.confirmation.peers[peer.index()].is_listening = is_listening;
     }

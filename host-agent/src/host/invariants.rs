@@ -12,7 +12,6 @@ use super::Host;
 
 impl<R: WordsMut, W: Words> Host<R, W> {
     /// Panics if an invariant is broken. Production code must not call this.
-    #[doc(hidden)]
     pub fn check_invariants(&self) {
         ServerId::all(self.n).for_each(|writer| self.check_stream(writer));
         self.check_own_guest();

@@ -127,6 +127,6 @@ fn r10_a_copy_that_is_gone_without_a_reboot_needs_a_recovery() {
     world.crash(1);
     world.poke(1, first_word(&world, 0) + 2, |time| time ^ 1);
     let (read, write) = world.files(1);
-    let found = HostRegisters::reopen(world.shape.geometry(1), read, write).unwrap();
+    let found = HostRegisters::reopen(world.shape.geometry(1), read, write, None).unwrap();
     assert!(found.may_lack_records(world.peek(1, read::BOOT)));
 }

@@ -202,7 +202,7 @@ fn a_disk_that_fails_ends_a_durable_host_and_the_others_tell_it_where_it_was() {
     assert_eq!((world.copied(1, 0), world.exposed(1)[0]), (1, 1));
     let (read, write) = world.files(0);
     read.break_disk(false);
-    let again = HostRegisters::reopen(world.shape.geometry(0), read, write);
+    let again = HostRegisters::reopen(world.shape.geometry(0), read, write, None);
     assert_eq!(again.err(), Some(ReopenError::Recovering));
     // As it is told to: with nothing.
     world.lose(0);

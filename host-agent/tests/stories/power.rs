@@ -154,7 +154,7 @@ fn power(world: &mut Hosts, i: usize, seed: u64) {
     // With durability `disk` it needs to ask nobody, unless it was at it.
     let geometry = world.shape.geometry(i);
     let files = world.files(i);
-    let whole = HostRegisters::reopen(geometry, files.0, files.1);
+    let whole = HostRegisters::reopen(geometry, files.0, files.1, None);
     match whole {
         Ok(_) if world.shape.durable => world.restart(i),
         Err(why) if world.shape.durable => {

@@ -162,7 +162,7 @@ fn a_damaged_record_cuts_its_stream_there_and_no_bytes_behind_it_come_back() {
     }
     let files = world.files(0);
     let geometry = world.shape.geometry(0);
-    let reopened = HostRegisters::reopen(geometry, files.0, files.1);
+    let reopened = HostRegisters::reopen(geometry, files.0, files.1, None);
     let error = reopened.map(|_| ()).unwrap_err().to_string();
     assert!(error.contains("damaged record: number 3 of stream 0"), "{error}");
     world.recover(0);
@@ -534,7 +534,7 @@ fn a_host_that_is_killed_as_it_recovers_recovers_again() {
     world.crash(0);
     let files = world.files(0);
     let geometry = world.shape.geometry(0);
-    let again = HostRegisters::reopen(geometry, files.0, files.1);
+    let again = HostRegisters::reopen(geometry, files.0, files.1, None);
     assert!(again.is_err_and(|error| error.to_string().contains("only partly recovered")));
     world.recover(0);
     world.join(0);

@@ -22,7 +22,7 @@ pub(crate) fn reboot(world: &mut Hosts, i: usize) {
     let (read, write) = world.files(i);
     read.power_failure(|| false);
     let boot = world.peek(i, read::BOOT) + 1;
-    let reopened = HostRegisters::reopen(world.shape.geometry(i), read.clone(), write);
+    let reopened = HostRegisters::reopen(world.shape.geometry(i), read.clone(), write, None);
     match reopened.ok().filter(|registers| !registers.may_lack_records(boot)) {
         Some(mut registers) => {
             registers.begin_use(boot);

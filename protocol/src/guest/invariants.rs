@@ -6,7 +6,6 @@ use crate::replica::Replica;
 impl Guest<'_> {
     /// Panics if an invariant of the replica or of the held answers is broken. Production code must
     /// not call this.
-    #[doc(hidden)]
     pub fn check_invariants(&self) {
         let replica = self.replica();
         if let Some(replica) = replica {

@@ -36,7 +36,6 @@ pub trait Watch {
     }
 
     /// Called after [`Self::after`], with those of its results that wait for the disks.
-    #[doc(hidden)]
     fn on_held(&mut self, _: Results<'_, '_>) {}
 
     /// Called when the guest's own votes have committed a batch (P8), or it tries to go on after a

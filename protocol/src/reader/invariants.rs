@@ -12,7 +12,6 @@ use super::{Reader, TermState};
 
 impl Reader {
     /// Panics if an invariant is broken. Production code must not call this.
-    #[doc(hidden)]
     pub fn check_invariants(&self) {
         for (index, writer) in self.writers.iter().enumerate() {
             check_stream(writer, self.stable().map_or(0, |stable| stable.cut[index]));

@@ -10,7 +10,6 @@ use super::Replica;
 impl Replica {
     /// Panics if an invariant of the replica, its reader, its ledger or its application is broken.
     /// Production code must not call this.
-    #[doc(hidden)]
     pub fn check_invariants(&self) {
         self.reader.check_invariants();
         self.ledger.check_invariants();

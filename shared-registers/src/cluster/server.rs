@@ -1,7 +1,6 @@
 //! Reads `DIR/server.toml`: the settings that concern one server alone, such as the *wall* that
 //! isolates its guest (the replica, which may be compromised) from its trusted host. They have a
-//! file of their own because earlier releases ignore this file, whereas they refuse unknown keys in
-//! `cluster.toml`.
+//! file of their own because `cluster.toml` is the same on all machines.
 //!
 //! A lost line or file must not switch off a protection of the stored records. See
 //! [`ServerSettings::load`].
@@ -11,7 +10,7 @@
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-use serde::{Deserialize, Deserializer};
+use serde::Deserialize;
 use toml::Value;
 
 use super::marks::lacks_key;
@@ -23,7 +22,7 @@ const HINT: &str =
 /// `server.toml`. Without the file, or without a key, the setting is off, unless
 /// [`ServerSettings::load`] keeps it.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
-#[serde(deny_unknown_fields, default, remote = "Self")]
+#[serde(deny_unknown_fields, default)]
 #[non_exhaustive]
 pub struct ServerSettings {
     /// Whether the host follows each record with a tag (T1).
@@ -31,11 +30,7 @@ pub struct ServerSettings {
     /// With durability `disk`: whether the host always syncs a record before it leaves (R10).
     pub always_sync_first: bool,
     /// The wall that the guard puts around the guest (W8), if the file names one.
-    #[serde(rename = "wall")]
-    pub isolation: Option<Isolation>,
-    /// The wall around the guest's process on the host. A virtual machine's is its relay.
-    #[serde(skip)]
-    pub wall: Wall,
+    pub wall: Option<Wall>,
     /// The folder with the kernel of a virtual machine (X10).
     pub image: Option<PathBuf>,
     /// The memory limit of a sandboxed guest. The guard parses this and the following values.
@@ -46,52 +41,19 @@ pub struct ServerSettings {
     pub rejuvenate: Option<Value>,
 }
 
-/// What keeps a guest process from its host.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Wall {
-    /// Nothing: the guest can read its host's keys.
-    #[default]
-    None,
-    /// The guest has only the descriptors that its guard opens (W1 to W8).
-    Sandbox,
-}
-
 /// What keeps a guest from its host, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum Isolation {
-    /// See [`Wall::None`].
+pub enum Wall {
+    /// Nothing: the guest can read its host's keys.
     None,
     /// A virtual machine without KVM. Only a trial falls back to it (X8).
     #[serde(skip)]
     Emulator,
-    /// See [`Wall::Sandbox`].
+    /// The guest has only the descriptors that its guard opens (W1 to W8).
     Sandbox,
     /// A virtual machine under KVM (X1 to X12).
     Vm,
-}
-
-impl From<Wall> for Isolation {
-    fn from(wall: Wall) -> Isolation {
-        if wall == Wall::None { Isolation::None } else { Isolation::Sandbox }
-    }
-}
-
-impl From<Isolation> for Wall {
-    fn from(isolation: Isolation) -> Wall {
-        if isolation == Isolation::None { Wall::None } else { Wall::Sandbox }
-    }
-}
-
-impl<'de> Deserialize<'de> for ServerSettings {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<ServerSettings, D::Error> {
-        // This is no recursion: `remote = "Self"` makes serde derive an inherent function, which
-        // takes precedence. The wrapper exists to fill in `wall`.
-        let read = ServerSettings::deserialize(from)?;
-        Ok(ServerSettings { wall: read.isolation.map_or(Wall::None, Wall::from), ..read })
-    }
 }
 
 /// Whether the cluster was created with *first settings*, a line that `cluster.toml` gets at its

@@ -164,7 +164,8 @@ fn doomed() {
     match role.as_str() {
         "host" => {
             let read = Doomed::new(map(&folder, "read"), left);
-            let mut host = HostRegisters::reopen(files(), read, map(&folder, "write")).unwrap();
+            let mut host =
+                HostRegisters::reopen(files(), read, map(&folder, "write"), None).unwrap();
             host.expose();
             loop {
                 if !host_turn(&mut host) {
@@ -176,7 +177,8 @@ fn doomed() {
             let file = OpenOptions::new().read(true).write(true).open(folder.join("read")).unwrap();
             let words = MappedReadWrite::map_synced(&file, 0).unwrap();
             let read = Doomed { words, writes: left.load(Ordering::Relaxed) % 2 == 1, left };
-            let mut host = HostRegisters::reopen(laps(), read, map(&folder, "write")).unwrap();
+            let mut host =
+                HostRegisters::reopen(laps(), read, map(&folder, "write"), None).unwrap();
             host.expose();
             loop {
                 // It waits for nobody who reads.
@@ -327,7 +329,7 @@ fn a_host_takes_old_or_new_while_its_guest_is_killed() {
     make(folder.path(), files());
     let read = map(folder.path(), "read");
     let write = map(folder.path(), "write");
-    let mut host = HostRegisters::reopen(files(), read, write).unwrap();
+    let mut host = HostRegisters::reopen(files(), read, write, None).unwrap();
     for stores in lives(2) {
         let status = live("guest", folder.path(), stores, || host_turn(&mut host));
         assert_eq!(status.signal(), Some(Signal::SIGKILL as i32), "after {stores} stores");
@@ -344,6 +346,6 @@ fn a_guest_that_publishes_before_it_stores_is_caught() {
     make(folder.path(), files());
     let read = map(folder.path(), "read");
     let write = map(folder.path(), "write");
-    let mut host = HostRegisters::reopen(files(), read, write).unwrap();
+    let mut host = HostRegisters::reopen(files(), read, write, None).unwrap();
     live("careless", folder.path(), 2, || host_turn(&mut host));
 }

@@ -55,8 +55,8 @@ impl Machine {
         let geometry = *self.host.geometry();
         let (read, write) = self.files;
         read.power_failure(|| std::mem::take(&mut header_written));
-        drop(HostRegisters::reopen(geometry, read.clone(), write.clone()));
-        HostRegisters::recover(geometry, read, write).unwrap().exposed_all().into()
+        drop(HostRegisters::reopen(geometry, read.clone(), write.clone(), None));
+        HostRegisters::recover(geometry, read, write, None).unwrap().exposed_all().into()
     }
 }
 
@@ -77,7 +77,7 @@ fn an_old_header_is_noticed_without_a_reboot() {
     machine.sync();
     let geometry = *machine.host.geometry();
     let (read, write) = machine.files;
-    let reopen = || HostRegisters::reopen(geometry, read.clone(), write.clone()).unwrap();
+    let reopen = || HostRegisters::reopen(geometry, read.clone(), write.clone(), None).unwrap();
     assert!(!reopen().has_uncounted(id(1)), "a killed host finds the header in memory");
     read.power_failure(|| false);
     assert!(reopen().has_uncounted(id(1)));
@@ -118,7 +118,7 @@ fn r10_a_kill_while_the_host_leaves_sync_first_mode_is_no_damage() {
         read.kill_at_word(read::DURABLE, stores);
         assert!(machine.host.poll_opt_in());
         read.revive();
-        let reopened = HostRegisters::reopen(*machine.host.geometry(), read, write);
+        let reopened = HostRegisters::reopen(*machine.host.geometry(), read, write, None);
         assert_eq!(reopened.map(|host| host.exposed_all().into_vec()), Ok(vec![0, 1, 0]));
     }
 }

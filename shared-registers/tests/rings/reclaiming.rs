@@ -81,7 +81,7 @@ impl Files {
 
     fn reopen(&self) -> Host {
         self.read.left.store(u64::MAX, Ordering::Relaxed);
-        HostRegisters::reopen(geometry(), self.read.clone(), self.write.clone()).unwrap()
+        HostRegisters::reopen(geometry(), self.read.clone(), self.write.clone(), None).unwrap()
     }
 
     fn guest(&self) -> Guest {
@@ -269,7 +269,8 @@ fn a_bit_that_is_flipped_in_the_last_change_is_found() {
     let at = stream_word(OTHER, read::CHANGED);
     let right = files.read.load(at, Ordering::Relaxed);
     assert_ne!(right, 0);
-    let reopen = || HostRegisters::reopen(geometry(), files.read.clone(), files.write.clone());
+    let reopen =
+        || HostRegisters::reopen(geometry(), files.read.clone(), files.write.clone(), None);
     for bit in 0..64 {
         files.read.store(at, right ^ 1 << bit, Ordering::Relaxed);
         assert!(reopen().is_err(), "bit {bit}");
@@ -398,6 +399,6 @@ fn records_that_are_reclaimed_stay_until_the_disk_says_that_others_are_the_first
     drop(host);
     let mut pages = 0..;
     read.power_failure(|| pages.next() != Some(0));
-    let host = HostRegisters::recover(geometry(), read, write).unwrap();
+    let host = HostRegisters::recover(geometry(), read, write, None).unwrap();
     assert_eq!((host.first(OTHER), host.copied(OTHER)), (Seq(0), Seq(last)));
 }

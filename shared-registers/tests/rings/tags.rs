@@ -60,13 +60,13 @@ impl Machine {
     fn reopen(&self) -> Result<Registers, ReopenError> {
         let read = self.read.clone();
         let write = self.write.clone();
-        HostRegisters::reopen_tagged(self.geometry, read, write, self.tags.clone())
+        HostRegisters::reopen(self.geometry, read, write, self.tags.clone())
     }
 
     fn recover(&self) -> Registers {
         let read = self.read.clone();
         let write = self.write.clone();
-        HostRegisters::recover_tagged(self.geometry, read, write, self.tags.clone()).unwrap()
+        HostRegisters::recover(self.geometry, read, write, self.tags.clone()).unwrap()
     }
 
     /// Starts as the host agent does.

@@ -1,6 +1,7 @@
 //! Seeded writes of a client that goes on when the service is full.
 
-use coordination_client::{Batch, Bytes, Capacity, Error, Key, Put, Range, Refusal, key};
+use coordination_client::failure::Capacity;
+use coordination_client::{Batch, Bytes, Error, Key, Put, Range, Refusal, key};
 use futures_util::future::join_all;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -95,7 +96,9 @@ impl Writer<'_> {
         let has_fitted = if pattern == Pattern::KeptValues {
             let (first, bytes) = self.batch(pattern);
             let keep = |batch: Batch, put: &_| match put {
-                coordination_client::Operation::Put(put) => batch.then(keeping(put.key.clone())),
+                coordination_client::batch::Operation::Put(put) => {
+                    batch.then(keeping(put.key.clone()))
+                }
                 _ => batch,
             };
             let kept = (first.then.iter().fold(Batch::default(), keep), bytes);
@@ -108,7 +111,7 @@ impl Writer<'_> {
             let (service, group) = (self.service, self.rng.random_range(0..GROUPS));
             let deleted = service.run(service.space.delete(Range::Under(key![group]))).unwrap();
             if deleted.count > 0 && self.rng.random_bool(0.3) {
-                let forget = coordination_client::SpaceRequest::Forget(deleted.revision);
+                let forget = coordination_client::raw::SpaceRequest::Forget(deleted.revision);
                 service.run(service.space.request(forget)).unwrap().answer.unwrap();
             }
         }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use coordination::limits::{DEFAULT_CAPACITY, LEASES_PER_CLIENT, WATCHES_PER_KEY};
 use coordination::{Capacity, Error, Request, SpaceRequest, Ticket};
-use coordination_client::{Batch, Bytes, ETCD_SPACE, Put, Range, key};
+use coordination_client::admin::ETCD_SPACE;
+use coordination_client::{Batch, Bytes, Put, Range, key};
 use futures_util::future::join_all;
 use shared_registers::ids::ServerId;
 use testing::processes::command::children_of;

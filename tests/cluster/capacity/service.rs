@@ -5,9 +5,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use coordination_client::{
-    Batch, Config, Coordination, ETCD_SPACE, LevelInfo, Lock, Space, SpaceOptions, persist,
-};
+use coordination_client::admin::{ETCD_SPACE, LevelInfo, SpaceOptions};
+use coordination_client::calls::persist;
+use coordination_client::{Batch, Config, Coordination, Lock, Space};
 use guest_replica::sizing::{Needs, guest_needs};
 use shared_registers::cluster::Limits;
 use shared_registers::ids::ServerId;

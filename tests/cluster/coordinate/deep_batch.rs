@@ -1,8 +1,10 @@
 //! The deepest batch fits the stack of a real guest (U22). `tests/vm/cluster-tests` runs this test
 //! behind the wall `vm` too.
 
+use coordination_client::batch::Get;
 use coordination_client::limits::LONG_BATCH_DEPTH;
-use coordination_client::{Answer, Batch, Config, Coordination, Get, Put, SpaceRequest, key};
+use coordination_client::raw::{Answer, SpaceRequest};
+use coordination_client::{Batch, Config, Coordination, Put, key};
 use testing::processes::clients::runtime;
 use testing::processes::permit::Permit;
 use testing::processes::{Folder, PATIENCE};

@@ -1,8 +1,8 @@
 //! Spaces, rights and limits. Each refusal is one sentence, and changes nothing.
 
-use coordination_client::{
-    Batch, Content, Coordination, Put, Request, SpaceRequest, Test, key, limits,
-};
+use coordination_client::batch::{Content, Test};
+use coordination_client::raw::{Request, SpaceRequest};
+use coordination_client::{Batch, Coordination, Put, key, limits};
 use serde_json::json;
 use testing::processes::Builder;
 use testing::processes::clients::runtime;

@@ -4,7 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use coordination_client::{Coordination, key, persist};
+use coordination_client::calls::persist;
+use coordination_client::{Coordination, key};
 use serde_json::json;
 use testing::processes::background::{Background, Stop};
 use testing::processes::clients::runtime;

@@ -4,7 +4,8 @@ use std::time::{Duration, Instant};
 
 use client::{Client, ClientConfig, Fallback};
 use cluster_tools::session::Operator;
-use coordination_client::{Config, Coordination, Error, Request, key};
+use coordination_client::raw::Request;
+use coordination_client::{Config, Coordination, Error, key};
 use protocol::limits::MAX_LANES;
 use testing::processes::clients::runtime;
 use testing::processes::{PATIENCE, Role, path};
@@ -197,7 +198,7 @@ fn processes_with_many_large_requests_in_flight_keep_their_order_and_their_seque
                 let revisions =
                     futures_util::future::try_join_all((0..100).map(put)).await.unwrap();
                 assert!(revisions.is_sorted_by_key(|written| written.revision));
-                assert_eq!(client::name_liars(&service.ignored().await.unwrap()), None);
+                assert_eq!(client::admin::name_liars(&service.ignored().await.unwrap()), None);
             });
         }
         tasks.join_all().await;
@@ -226,7 +227,7 @@ fn plain_clients_share_a_key_beside_one_without_a_lane_and_listeners_see_the_key
             let _ = client.broadcast(Vec::new()).await;
         }
         for client in lanes.iter().chain([&own, &listener]) {
-            assert_eq!(client::name_liars(&client.ignored().await.unwrap()), None);
+            assert_eq!(client::admin::name_liars(&client.ignored().await.unwrap()), None);
         }
     });
     await_lanes(&cluster, 0);

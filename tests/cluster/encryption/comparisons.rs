@@ -4,10 +4,10 @@
 use std::cell::Cell;
 use std::thread;
 
-use coordination_client::{
-    Answer, Batch, BatchOutcome, Compare, Get, Outcome, Put, Range, Space, SpaceLimits,
-    SpaceRequest, Subject, Test, key, secret,
-};
+use coordination_client::admin::SpaceLimits;
+use coordination_client::batch::{BatchOutcome, Compare, Get, Outcome, Subject, Test};
+use coordination_client::raw::{Answer, SpaceRequest};
+use coordination_client::{Batch, Put, Range, Space, key, secret};
 use futures_util::future::join_all;
 use testing::processes::Cluster;
 use testing::processes::clients::runtime;

@@ -1,6 +1,7 @@
 //! Freezes of a policy (A12), between two clients of the library.
 
-use coordination_client::{Error, Guard, Space, key};
+use coordination_client::raw::Guard;
+use coordination_client::{Error, Space, key};
 use testing::processes::PATIENCE;
 use testing::processes::clients::runtime;
 

@@ -6,7 +6,8 @@ use std::process::Command;
 
 use coordination::first_settings::first_state;
 use coordination::{Envelope, Get, Operation, Range, Request, Service, SpaceRequest, key};
-use coordination_client::{Batch, Compare, Error, Subject, Test};
+use coordination_client::batch::{Compare, Subject, Test};
+use coordination_client::{Batch, Error};
 use guest_replica::Options;
 use protocol::application::{
     Application, Bytes, ClientId, Delivered, Malformed, OrderNumber, Query,

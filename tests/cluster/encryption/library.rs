@@ -1,10 +1,9 @@
 //! What the library does differently in an encrypted space: comparisons, sizes and imports.
 
 use coordination::{ImportedChange, ImportedVersion};
-use coordination_client::{
-    Batch, Compare, Delete, Error, Get, Key, Outcome, Put, Range, Refusal, Space, SpaceOptions,
-    Subject, Test, Who, key, pattern,
-};
+use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::batch::{Compare, Get, Outcome, Subject, Test};
+use coordination_client::{Batch, Delete, Error, Key, Put, Range, Refusal, Space, key, pattern};
 use futures_util::future::try_join_all;
 use testing::processes::PATIENCE;
 use testing::processes::clients::runtime;

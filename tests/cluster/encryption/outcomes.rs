@@ -2,10 +2,9 @@
 
 use std::pin::pin;
 
-use coordination_client::{
-    Batch, Delete, Error, Executed, Key, Lease, Loss, Outcome, Put, Range, Space, Test, key,
-    lock_key,
-};
+use coordination_client::batch::{Executed, Outcome, Test};
+use coordination_client::failure::Loss;
+use coordination_client::{Batch, Delete, Error, Key, Lease, Put, Range, Space, key, lock_key};
 use futures_util::future::{join_all, poll_immediate};
 use testing::processes::PATIENCE;
 use testing::processes::clients::runtime;

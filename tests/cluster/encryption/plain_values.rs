@@ -1,9 +1,9 @@
 //! A client of an encrypted cluster sends a plain value only to a space that is plain (S3).
 
 use coordination::{ImportedChange, ImportedVersion, Ticket};
-use coordination_client::{
-    Batch, Compare, Error, Put, Refusal, Request, Space, SpaceRequest, Subject, Test, key,
-};
+use coordination_client::batch::{Compare, Subject, Test};
+use coordination_client::raw::{Request, SpaceRequest};
+use coordination_client::{Batch, Error, Put, Refusal, Space, key};
 use futures_util::future::{poll_immediate, try_join_all};
 use testing::processes::clients::runtime;
 

@@ -4,7 +4,9 @@ use std::io::Write;
 use std::process::ChildStdin;
 
 use client::{Client, ClientConfig};
-use coordination_client::{Batch, Put, Range, Request, SpaceOptions, SpaceRequest, Who, key};
+use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::raw::{Request, SpaceRequest};
+use coordination_client::{Batch, Put, Range, key};
 use serde_json::{Value, json};
 use testing::processes::command::{CommandLine, Running};
 use testing::processes::{path, until};

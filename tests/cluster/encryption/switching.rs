@@ -5,11 +5,11 @@ use std::fs;
 use std::time::Duration;
 
 use coordination::limits::HOLD_US;
+use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::batch::{Compare, Subject, Test};
 use coordination_client::key_file::{self, KeyFile};
-use coordination_client::{
-    Batch, Compare, Delete, Error, Put, Range, Refusal, Space, SpaceOptions, SpaceRequest, Subject,
-    Test, Who, key,
-};
+use coordination_client::raw::SpaceRequest;
+use coordination_client::{Batch, Delete, Error, Put, Range, Refusal, Space, key};
 use futures_util::future::{poll_immediate, try_join, try_join_all};
 use futures_util::stream::{StreamExt, iter};
 use shared_registers::cluster::Paths;

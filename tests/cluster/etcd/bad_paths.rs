@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use client::{Client, ClientConfig, OrderNumber};
-use coordination_client::{
-    Batch, Config, Coordination, Get, Range, Space, SpaceRequest, boot_time, key,
-};
+use coordination_client::batch::Get;
+use coordination_client::calls::boot_time;
+use coordination_client::raw::SpaceRequest;
+use coordination_client::{Batch, Config, Coordination, Range, Space, key};
 use testing::processes::clients::{Caller, runtime};
 use testing::processes::command::Running;
 use testing::processes::{Builder, Cluster, PATIENCE, Role, path, until};

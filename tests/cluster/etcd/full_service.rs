@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use coordination_client::failure::Capacity;
 use coordination_client::limits::MIN_CAPACITY;
-use coordination_client::{Capacity, Coordination, Error, Range, Refusal, Space, key};
+use coordination_client::{Coordination, Error, Range, Refusal, Space, key};
 use testing::processes::clients::runtime;
 use testing::processes::{PATIENCE, path, until};
 use tokio::time::timeout;

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use coordination_client::{
-    Batch, Coordination, Put, Range, Space, SpaceOptions, key, pattern, secret,
-};
+use coordination_client::admin::SpaceOptions;
+use coordination_client::{Batch, Coordination, Put, Range, Space, key, pattern, secret};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use testing::processes::Cluster;

@@ -8,7 +8,8 @@
 use std::fmt::Debug;
 
 use anyhow::{Context, Result};
-use coordination_client::{Coordination, Error, SpaceOptions, key};
+use coordination_client::admin::{SpaceOptions};
+use coordination_client::{Coordination, Error, key};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
@@ -27,7 +28,7 @@ async fn main() -> Result<()> {
     // As `difato space change etcd --bytes 1GiB` does.
     let options = SpaceOptions { bytes: 1 << 30, ..space.info().await?.options };
     print("change", space.set_options(options).await.map(|info| info.options.bytes));
-    println!("liars: {:?}", client::name_liars(&service.ignored().await?));
+    println!("liars: {:?}", client::admin::name_liars(&service.ignored().await?));
     service.close().await;
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use guard::opener::{Opener, Request};
-use guard::sandbox::{drop_rights, lock_with_holes};
+use guard::sandbox::{drop_rights, lock};
 use nix::libc::*;
 use nix::sys::socket::{SockaddrIn, SockaddrLike, UnixAddr};
 use serde_json::Value;
@@ -203,7 +203,7 @@ pub(crate) fn attempt(dir: &Path, is_walled: bool, orders: &Value) {
         if orders["all layers"] == true {
             drop_rights().unwrap();
         }
-        lock_with_holes(cluster.geometry(me).write_file_bytes()).unwrap();
+        lock(Some(cluster.geometry(me).write_file_bytes())).unwrap();
         Box::new(|request| ask(request).0.unwrap())
     } else {
         let (opener, disk) =

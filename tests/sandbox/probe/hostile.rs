@@ -32,7 +32,7 @@ pub(crate) fn run(dir: &str, id: u16, step: Option<Step>) -> ExitCode {
     }
     if deed != "stay unlocked" {
         drop_rights().unwrap();
-        lock().unwrap();
+        lock(None).unwrap();
     }
     println!("begins to {deed}");
     misbehave(&deed);

@@ -84,13 +84,13 @@ impl Server {
         let geometry = self.config.geometry;
         let files = || (self.read.clone(), self.write.clone());
         let (read, write) = files();
-        let reopen = || HostRegisters::reopen_tagged(geometry, read, write, self.tags.clone()).ok();
+        let reopen = || HostRegisters::reopen(geometry, read, write, self.tags.clone()).ok();
         let whole = (!too_short).then(reopen);
         let whole = whole.flatten().filter(|registers| !registers.may_lack_records(self.boot));
         let recovers = whole.is_none();
         let mut registers = whole.unwrap_or_else(|| {
             let (read, write) = files();
-            HostRegisters::recover_tagged(geometry, read, write, self.tags.clone())
+            HostRegisters::recover(geometry, read, write, self.tags.clone())
                 .expect("files of their size")
         });
         registers.begin_use(self.boot);

@@ -500,7 +500,7 @@ impl Hosts {
     /// Restarts a host in recovery, with the intact part of its files (R6).
     pub fn recover(&mut self, i: usize) {
         let (read, write) = self.files(i);
-        let registers = HostRegisters::recover(self.shape.geometry(i), read, write);
+        let registers = HostRegisters::recover(self.shape.geometry(i), read, write, None);
         self.start(i, registers.expect("files of the right size"));
     }
 
@@ -508,9 +508,9 @@ impl Hosts {
     /// files may lack records (R6).
     pub fn start_in_boot(&mut self, i: usize, boot: u64) {
         let (geometry, (read, write)) = (self.shape.geometry(i), self.files(i));
-        let whole = HostRegisters::reopen(geometry, read.clone(), write.clone()).ok();
+        let whole = HostRegisters::reopen(geometry, read.clone(), write.clone(), None).ok();
         let mut registers = whole.filter(|it| !it.may_lack_records(boot)).unwrap_or_else(|| {
-            HostRegisters::recover(geometry, read, write).expect("files of the right size")
+            HostRegisters::recover(geometry, read, write, None).expect("files of the right size")
         });
         registers.begin_use(boot);
         self.start(i, registers);
@@ -542,7 +542,7 @@ impl Hosts {
     }
 
     fn reopen(&self, i: usize, (read, write): (Memory, Memory)) -> HostRegisters<Memory, Memory> {
-        let registers = HostRegisters::reopen(self.shape.geometry(i), read, write);
+        let registers = HostRegisters::reopen(self.shape.geometry(i), read, write, None);
         registers.expect("its files are whole")
     }
 

@@ -41,9 +41,6 @@ use std::time::{Duration, Instant};
 
 pub use cluster::{Builder, Cluster, Program, Role, counter};
 pub use folder::Folder;
-// The names of release 937869b.
-#[doc(hidden)]
-pub use {fake_guest as seat, test_process as own};
 
 /// The timeout for every wait.
 pub const PATIENCE: Duration = Duration::from_secs(30);

@@ -198,7 +198,7 @@ fn compare_for(dir: &Path, goal: Goal) -> Result<Comparison> {
 /// Without the operator's key, no guest answers.
 pub(crate) fn ask_guests(dir: &Path) -> Result<Vec<StatusReport>> {
     let Ok(operator) = Operator::load_or_derive(dir) else {
-        return Ok(vec![Err(client::StatusError::Ended); Folder::open(dir)?.cluster.n()]);
+        return Ok(vec![Err(client::admin::StatusError::Ended); Folder::open(dir)?.cluster.n()]);
     };
     Ok(session::runtime()?.block_on(operator.query_status(STATUS_TIMEOUT)))
 }

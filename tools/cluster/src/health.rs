@@ -53,7 +53,7 @@ pub(crate) mod warnings;
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use client::StatusError;
+use client::admin::StatusError;
 use protocol::messages::Status;
 use shared_registers::advice::start_or_retire;
 use shared_registers::ids::{ServerId, Term};

@@ -1,8 +1,6 @@
 //! The commands of `difato` that create, run and inspect a cluster, and what all commands share.
 //!
-//! This crate is internal to `difato`, and its items are hidden. Those of release 0.5.0 keep
-//! working. **Later ones are unstable**, and may change in any release.
-//! `RUSTDOCFLAGS="--cfg internals" cargo doc` shows them.
+//! This crate is internal to `difato`, so any item may change in any release.
 //!
 //! Imports point only downwards in this table. No command imports another, except for `demo`,
 //! `finish_upgrade`, `replace_keys` and the dispatchers. The crate `cluster-folder` owns a
@@ -26,47 +24,30 @@
 #![allow(rustdoc::private_intra_doc_links)]
 
 mod addresses;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod catch_up;
 mod commands;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod environment;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod error;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod final_check;
 mod health;
 #[cfg(test)]
 mod layers;
 mod local;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod output;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod question;
 mod remote;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod session;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod side_by_side;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod table;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod units;
 
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub use cluster_folder::registers;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub use commands::{
     backup, daily_backups, demo, finish_upgrade, fit, generation, init, listen, members, monitor,
     replace_keys, restore_keys, retire, save_keys, send, server, status, trial_boot, up,
 };
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub use health::readiness::check_ready;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub use health::{capacity, large_limits, operator_folder, outages};
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub use local::{load, supervisor, temp_cluster};
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub use remote::machines;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub use remote::ssh::{NoPrompts, converse, exit_code, is_ssh_prompting};

@@ -89,7 +89,6 @@ fn held_lines() -> MutexGuard<'static, Option<Vec<String>>> {
 
 /// Holds all warnings back until it is dropped, for a command that learns its most urgent line
 /// late, or that must not wait for its terminal.
-#[doc(hidden)]
 pub struct HeldWarnings(());
 
 impl HeldWarnings {

@@ -7,8 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use client::admin::{Ignored, StatusError, name_liars};
 use client::generation::request_keys;
-use client::{Client, ClientConfig, Ignored, StatusError, name_liars};
+use client::{Client, ClientConfig};
 use cluster_folder::KeyScheme;
 use cluster_folder::clients::operator_keys;
 use cluster_folder::cluster_text::ClusterText;
@@ -191,7 +192,7 @@ impl Operator {
 
     /// Queries all servers in parallel, for at most `time_limit`. Returns the results by server id.
     pub async fn query_status(&self, time_limit: Duration) -> Vec<Result<Status, StatusError>> {
-        client::query_status(&self.cluster, &self.keys, time_limit).await
+        client::admin::query_status(&self.cluster, &self.keys, time_limit).await
     }
 
     /// Fetches one server's trace points, starting at number `from`.
@@ -201,6 +202,6 @@ impl Operator {
         from: u64,
         time_limit: Duration,
     ) -> Result<Points, StatusError> {
-        client::query_trace(&self.cluster, &self.keys, server, from, time_limit).await
+        client::admin::query_trace(&self.cluster, &self.keys, server, from, time_limit).await
     }
 }

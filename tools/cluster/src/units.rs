@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordination::limits::{MAX_CAPACITY, MIN_CAPACITY};
-use coordination_client::Who;
+use coordination_client::admin::Who;
 use coordination_client::limits::MAX_TTL_MS;
 pub use guard::units::size;
 use hex::FromHex;

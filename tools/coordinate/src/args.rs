@@ -7,7 +7,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use cluster_tools::environment;
 use cluster_tools::units::{time, who};
-use coordination_client::{Key, LeaseId, Revision, Who};
+use coordination_client::admin::Who;
+use coordination_client::calls::LeaseId;
+use coordination_client::{Key, Revision};
 
 use crate::etcd::args::EtcdArgs;
 use crate::keys;

@@ -6,11 +6,11 @@ use std::os::unix::ffi::OsStrExt;
 use anyhow::Result;
 use cluster_tools::error::{Exit, bad_input};
 use cluster_tools::output::{self, Output};
+use coordination_client::admin::Who;
+use coordination_client::batch::{Compare, Executed, Operation, Outcome, Subject, Test};
+use coordination_client::calls::Value;
 use coordination_client::limits::LARGE_ENTRY_BYTES;
-use coordination_client::{
-    Batch, Compare, Delete, Error, Executed, Operation, Outcome, Put, Range, Revision, Space,
-    Subject, Test, Value, Who, secret,
-};
+use coordination_client::{Batch, Delete, Error, Put, Range, Revision, Space, secret};
 use serde_json::json;
 
 use crate::args::{Conditions, DeleteArgs, ForgetArgs, GetArgs, InSpace, PutArgs, Selection};

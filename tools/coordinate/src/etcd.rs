@@ -32,14 +32,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use client::admin::name_liars;
 use client::generation::SignedPlan;
-use client::name_liars;
 use cluster_folder::served_space;
 use cluster_tools::error::bad_input;
 use cluster_tools::machines::ready_line;
 use cluster_tools::session::Interrupt;
 use cluster_tools::{outages, output};
-use coordination_client::{Config, Coordination, ETCD_SPACE};
+use coordination_client::admin::ETCD_SPACE;
+use coordination_client::{Config, Coordination};
 use coordination_etcd::{Address, Options, Ports, Server, Tls};
 use guard::sandbox::machine_memory;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};

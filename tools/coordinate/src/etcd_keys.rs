@@ -4,7 +4,8 @@
 use std::fmt;
 
 use cluster_tools::output;
-use coordination_client::{DEFAULT_SPACE, ETCD_SPACE, Field, Key, Range, Space};
+use coordination_client::admin::ETCD_SPACE;
+use coordination_client::{DEFAULT_SPACE, Field, Key, Range, Space};
 
 use crate::keys;
 

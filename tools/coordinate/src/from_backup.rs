@@ -17,7 +17,8 @@ use cluster_tools::daily_backups::stored;
 use cluster_tools::error::{BREAK_IN, bad_input};
 use cluster_tools::operator_folder::read_saved_keys;
 use cluster_tools::{output, units};
-use coordination_client::{DEFAULT_SPACE, ETCD_SPACE, Range};
+use coordination_client::admin::ETCD_SPACE;
+use coordination_client::{DEFAULT_SPACE, Range};
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::ids::OrderNumber;
 

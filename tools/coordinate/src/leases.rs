@@ -6,7 +6,8 @@ use anyhow::Result;
 use cluster_tools::output;
 use cluster_tools::session::Interrupt;
 use cluster_tools::units::seconds;
-use coordination_client::{LeaseId, LeaseInfo, Space};
+use coordination_client::Space;
+use coordination_client::calls::{LeaseId, LeaseInfo};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 

@@ -1,8 +1,6 @@
 //! The commands of the coordination service. Arguments go in, and text or JSON lines come out.
 //!
-//! This crate is internal to `difato`, and its items are hidden. Those of release 0.5.0 keep
-//! working. **Later ones are unstable**, and may change in any release.
-//! `RUSTDOCFLAGS="--cfg internals" cargo doc` shows them.
+//! This crate is internal to `difato`, so any item may change in any release.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -20,39 +18,35 @@
 // Only `difato` uses this crate, so its documentation is read with `--document-private-items`.
 #![allow(rustdoc::private_intra_doc_links)]
 
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod args;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod databases;
 mod entries;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod etcd;
 mod etcd_keys;
 mod from_backup;
 mod leases;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod lock;
 mod print;
 mod progress;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod put_back;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod spaces;
 mod take;
 mod watch;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod watchdog;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
-use client::{Reach, name_liars};
+use client::Reach;
+use client::admin::name_liars;
 use cluster_tools::error::{bad_input, is_bad_client_input};
 use cluster_tools::operator_folder::advice_on_new_keys;
 use cluster_tools::{outages, output, session};
+use coordination_client::admin::Who;
+use coordination_client::calls::persist;
 pub(crate) use coordination_client::key_text as keys;
-use coordination_client::{Coordination, DEFAULT_SPACE, Error, Space, Who, persist};
+use coordination_client::{Coordination, DEFAULT_SPACE, Error, Space};
 use shared_registers::cluster::{Cluster, Paths};
 use tokio::time::timeout;
 
@@ -68,7 +62,6 @@ const INTERRUPTED: u8 = 130;
 const UNREACHED_CLOSE: Duration = Duration::from_millis(300);
 
 /// Runs one of the commands.
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub fn run(command: CoordinateCommand) -> Result<()> {
     session::runtime()?.block_on(async {
         match &command {
@@ -88,7 +81,6 @@ pub fn run(command: CoordinateCommand) -> Result<()> {
 }
 
 /// The exit code for an error of the library.
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub fn exit_code(error: &Error) -> u8 {
     match error {
         Error::Unanswered(error) if is_bad_client_input(error) => 2,

@@ -13,11 +13,11 @@ use client::Reach;
 use cluster_tools::error::{Exit, bad_input};
 use cluster_tools::units::seconds;
 use cluster_tools::{environment, output};
+use coordination_client::batch::{Compare, Subject, Test};
+use coordination_client::calls::{LeaseId, LockBuilder, boot_time};
 use coordination_client::escape::escape;
-use coordination_client::{
-    Compare, Entry, Error, LeaseId, Lock, LockBuilder, Loss, Range, Space, Subject, Test,
-    boot_time, lock_key,
-};
+use coordination_client::failure::Loss;
+use coordination_client::{Entry, Error, Lock, Range, Space, lock_key};
 use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};

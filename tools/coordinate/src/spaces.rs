@@ -14,11 +14,9 @@ use cluster_folder::Folder;
 use cluster_folder::shell::quote_path;
 use cluster_tools::error::bad_input;
 use cluster_tools::{capacity, large_limits, output};
+use coordination_client::admin::{LevelInfo, SpaceInfo, SpaceLimits, SpaceOptions, Who};
 use coordination_client::limits::{HISTORY_BYTES, MAX_SPACE_BYTES, PLAIN_SPACE_TIME};
-use coordination_client::{
-    Coordination, Error, LevelInfo, Refusal, Space, SpaceInfo, SpaceLimits, SpaceOptions, Who,
-    key_file,
-};
+use coordination_client::{Coordination, Error, Refusal, Space, key_file};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use shared_registers::cluster::Paths;

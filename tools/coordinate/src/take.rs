@@ -9,9 +9,8 @@ use std::time::Duration;
 use anyhow::Result;
 use cluster_tools::error::{Exit, bad_input};
 use cluster_tools::output;
-use coordination_client::{
-    Batch, Compare, Delete, Entry, Error, Executed, Outcome, Range, Revision, Space, Subject, Test,
-};
+use coordination_client::batch::{Compare, Executed, Outcome, Subject, Test};
+use coordination_client::{Batch, Delete, Entry, Error, Range, Revision, Space};
 use nix::sys::signal::Signal::SIGPIPE;
 use tokio::sync::oneshot;
 use tokio::time::sleep;

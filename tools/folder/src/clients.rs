@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use client::directory;
-use coordination_client::sealing_key;
+use coordination_client::admin::sealing_key;
 use protocol::roster::{Directory, FormerKeys, GuestPublics, Roster};
 use protocol::signing::SigningKey;
 use shared_registers::cluster::{

@@ -12,9 +12,7 @@ use anyhow::Result;
 use client::generation::HostSecret;
 use coordination_client::key_file::{self, KeyFile};
 use protocol::generation::{Origin, Plan, PlannedServer};
-use shared_registers::cluster::{
-    Cluster, Isolation, Paths, Retired, RetiredServer, ServerAddresses,
-};
+use shared_registers::cluster::{Cluster, Paths, Retired, RetiredServer, ServerAddresses, Wall};
 use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{Micros, ServerId};
 use tempfile::TempDir;
@@ -85,13 +83,13 @@ fn create(dir: &Path, keys_expire: bool) -> Result<()> {
     let server = |id| ServerAddresses { id, trusted: address(id, 10), payload: address(id, 20) };
     let mut cluster = Cluster::new(ClusterId([1; 32]), 1, 2, "log", (0..3).map(server).collect());
     let signing = creation::secret_table(1, 2)?.remove(0);
-    cluster.sealing_keys = signing.iter().map(coordination_client::sealing_key).collect();
+    cluster.sealing_keys = signing.iter().map(coordination_client::admin::sealing_key).collect();
     creation::create(
         dir,
         &if keys_expire { cluster.with_expiring_keys() } else { cluster },
         None,
         (&signing, &SpaceKeys::of([KeyFile::generate("default", 1)?])),
-        Isolation::Sandbox,
+        Wall::Sandbox,
     )
 }
 

@@ -22,7 +22,7 @@ use coordination::first_settings::FirstSettings;
 use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;
 use shared_registers::cluster::{
-    ClientKeys, Cluster, HostKeys, Isolation, OperatorKeys, Paths, PeerKey,
+    ClientKeys, Cluster, HostKeys, OperatorKeys, Paths, PeerKey, Wall,
 };
 use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, ServerId};
@@ -112,7 +112,7 @@ pub fn create(
     cluster: &Cluster,
     first: Option<&FirstSettings>,
     (signing, spaces): (&[Secret], &SpaceKeys),
-    wall: Isolation,
+    wall: Wall,
 ) -> Result<()> {
     new_folder::create(dir, |paths| {
         write_all(paths, cluster, first, signing)?;

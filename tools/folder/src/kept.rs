@@ -10,7 +10,7 @@ use anyhow::Result;
 use client::directory;
 use coordination::first_settings::{COPY, ClusterOrigin};
 use nix::unistd::Uid;
-use shared_registers::cluster::{Isolation, Paths, ServerSettings, decode, marks};
+use shared_registers::cluster::{Paths, ServerSettings, Wall, decode, marks};
 
 use crate::cluster_text::ClusterText;
 use crate::files::{cannot_replace, read_text};
@@ -48,11 +48,11 @@ pub(crate) fn update(paths: &Paths) -> Result<()> {
     // A client's folder has no such file, and no use for the other marks.
     let server = ServerSettings::load(paths).ok().filter(|_| paths.server_toml().exists());
     let Some(server) = server else { return Ok(()) };
-    let is_vm = server.isolation == Some(Isolation::Vm);
-    if server.isolation.is_some() && !is_vm && paths.had(VM).exists() {
+    let is_vm = server.wall == Some(Wall::Vm);
+    if server.wall.is_some() && !is_vm && paths.had(VM).exists() {
         steps::remove(&paths.had(VM))?;
     }
-    let walls = [(WALL, server.isolation > Some(Isolation::None)), (VM, is_vm)];
+    let walls = [(WALL, server.wall > Some(Wall::None)), (VM, is_vm)];
     let all = marks::strengths(&text.cluster()?, &server).into_iter().chain(walls);
     all.filter(|(_, is_strong)| *is_strong).try_for_each(|(key, _)| mark(paths, key))
 }

@@ -1,9 +1,7 @@
 //! Every file in a cluster's folder. This crate prints nothing, parses no arguments and opens no
 //! connection.
 //!
-//! This crate is internal to `difato`, and its items are hidden. Those of release 0.5.0 keep
-//! working. **Later ones are unstable**, and may change in any release.
-//! `RUSTDOCFLAGS="--cfg internals" cargo doc` shows them.
+//! This crate is internal to `difato`, so any item may change in any release.
 //!
 //! * [`Folder`] reads. It says which servers are here, whether one runs, and whose folder it is.
 //! * Only a [`LockedFolder`] changes a folder that is in use. It has read `cluster.toml` under the
@@ -41,79 +39,46 @@
 // Only `difato` uses this crate, so its documentation is read with `--document-private-items`.
 #![allow(missing_docs, rustdoc::private_intra_doc_links)]
 
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod admin;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod bundle;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod catalog;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod clients;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod cluster_text;
 #[cfg(test)]
 mod crash_tests;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod creation;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod daily;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod error;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod etcd_users;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod files;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod fitting;
 mod folder;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod host;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod kept;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod key_claim;
 mod key_scheme;
 mod kinds;
 mod legacy;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod machines;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod new_folder;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod next;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod one_sync;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod open_items;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod plan_file;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod programs;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod registers;
 mod replace;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod retired;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod revived_keys;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod saved_keys;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod served_space;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod server_bundle;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod server_settings;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod shell;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod space_keys;
 mod staging;
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub mod state;
 mod steps;
 
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub use folder::{Folder, Lock, LockedFolder};
-#[cfg_attr(not(any(clippy, internals)), doc(hidden))]
 pub use key_scheme::KeyScheme;

@@ -13,7 +13,7 @@ use nix::fcntl::{Flock, FlockArg};
 use protocol::generation::Origin;
 use protocol::roster::GuestPublics;
 use protocol::snapshot::Snapshot;
-use shared_registers::cluster::{Cluster, HostKeys, Isolation, Paths, PeerKey, ServerSettings};
+use shared_registers::cluster::{Cluster, HostKeys, Paths, PeerKey, ServerSettings, Wall};
 use shared_registers::ids::{ClientId, ServerId};
 
 use crate::cluster_text::ClusterText;
@@ -96,8 +96,8 @@ impl SwitchLock {
         }
         // A host that joins again may have kept a file with a weaker wall.
         let chosen = file.attachment.server_settings.as_deref().filter(|_| !stays);
-        let named = ServerSettings::load(&self.paths).ok().and_then(|own| own.isolation);
-        let is_weaker = chosen.is_some() && named != Some(Isolation::Vm);
+        let named = ServerSettings::load(&self.paths).ok().and_then(|own| own.wall);
+        let is_weaker = chosen.is_some() && named != Some(Wall::Vm);
         if is_weaker || !self.paths.server_toml().exists() {
             let syncs_first = match stays {
                 true => server_settings::always_syncs_first(&self.paths),

@@ -18,8 +18,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use client::directory;
+use coordination_client::admin::sealing_key;
 use coordination_client::key_file::FOLDER;
-use coordination_client::sealing_key;
 use protocol::generation::SignedPlan;
 use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use coordination_client::ETCD_SPACE;
+use coordination_client::admin::ETCD_SPACE;
 use shared_registers::cluster::Paths;
 
 use crate::error::bad_input;

@@ -3,7 +3,7 @@
 use std::io;
 
 use anyhow::Result;
-use shared_registers::cluster::{Isolation, Paths, ServerSettings};
+use shared_registers::cluster::{Paths, ServerSettings, Wall};
 use shared_registers::ids::ServerId;
 use toml_edit::{DocumentMut, value};
 
@@ -38,16 +38,16 @@ fn default_text(always_sync_first: bool) -> String {
     format!("{NEW}always_sync_first = {always_sync_first}\n")
 }
 
-fn with_wall(wall: Isolation) -> String {
+fn with_wall(wall: Wall) -> String {
     let line = match wall {
-        Isolation::None => "wall = \"none\"",
-        Isolation::Sandbox => "wall = \"sandbox\"",
+        Wall::None => "wall = \"none\"",
+        Wall::Sandbox => "wall = \"sandbox\"",
         _ => "wall = \"vm\"",
     };
     default_text(true).replace("wall = \"sandbox\"", line)
 }
 
-pub(crate) fn write_new(paths: &Paths, wall: Isolation) -> io::Result<()> {
+pub(crate) fn write_new(paths: &Paths, wall: Wall) -> io::Result<()> {
     write(paths, Some(&with_wall(wall)), true)
 }
 
@@ -95,18 +95,18 @@ fn read_file(paths: &Paths) -> Result<DocumentMut> {
 
 /// The text of a folder's settings, if the defaults would have a weaker wall.
 pub fn with_wall_vm(paths: &Paths) -> Result<Option<String>> {
-    let named = ServerSettings::load(paths)?.isolation;
-    let is_vm = named.map_or_else(|| paths.had(kept::VM).exists(), |wall| wall == Isolation::Vm);
+    let named = ServerSettings::load(paths)?.wall;
+    let is_vm = named.map_or_else(|| paths.had(kept::VM).exists(), |wall| wall == Wall::Vm);
     is_vm.then(|| completed(paths)?.map_or_else(|| read_text(&paths.server_toml()), Ok)).transpose()
 }
 
 /// As [`with_wall_vm`], on a host. If its file names no wall or has a mistake, its last guest counts.
 pub fn of_host(paths: &Paths, servers: usize) -> Option<String> {
-    if ServerSettings::load(paths).is_ok_and(|settings| settings.isolation.is_some()) {
+    if ServerSettings::load(paths).is_ok_and(|settings| settings.wall.is_some()) {
         return with_wall_vm(paths).unwrap_or_default();
     }
     let had_machine = |id| guard::machine::archive(paths, id).exists();
-    ServerId::all(servers).any(had_machine).then(|| with_wall(Isolation::Vm))
+    ServerId::all(servers).any(had_machine).then(|| with_wall(Wall::Vm))
 }
 
 /// The folder of the image, if these settings name one.

@@ -140,7 +140,6 @@ impl Driver {
 impl Client {
     /// Asks the servers for their status, without waiting: the result rests on the answers to
     /// earlier calls. `None` once the client is closed.
-    #[doc(hidden)]
     pub async fn survey(&self) -> Option<Survey> {
         self.run_in_driver(Driver::survey).await.ok()
     }

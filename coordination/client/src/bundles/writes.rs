@@ -72,7 +72,6 @@ fn take_bundles(waiting: &mut mpsc::Receiver<(Bytes, Caller)>) -> Vec<Bundle> {
 
 impl Space {
     /// Whether [`Self::request`] may now put this batch into a bundle, if it is short enough.
-    #[doc(hidden)]
     pub fn bundles(&self, batch: &Batch) -> bool {
         self.coordination.writes().is_known.load(Ordering::Relaxed) && batch.fits_bundle()
     }

@@ -55,7 +55,6 @@ struct Snapshot {
 /// What the files of a log hold together.
 #[derive(Debug, Default)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct Log {
     /// The member that has written it.
     pub member_id: u64,

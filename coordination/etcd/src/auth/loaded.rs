@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use blake3::Hash;
 use bytes::Bytes;
+use coordination_client::admin::{SpaceInfo, Who};
 use coordination_client::limits::FREEZE_LEASES;
-use coordination_client::{Error, Guard, PolicyFreeze, Space, SpaceInfo, Stamp, Who};
+use coordination_client::raw::{Guard, PolicyFreeze, Stamp};
+use coordination_client::{Error, Space};
 use futures_util::future::BoxFuture;
 use prometheus_client::metrics::counter::Counter;
 use tokio::task::JoinSet;

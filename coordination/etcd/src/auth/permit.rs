@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use coordination_client::batch::{LeaseChange, Operation};
 use coordination_client::limits::MAX_ENVELOPE_BYTES;
-use coordination_client::{Batch, Guard, LeaseChange, Operation, Revision, Space, SpaceRequest};
+use coordination_client::raw::{Guard, SpaceRequest};
+use coordination_client::{Batch, Revision, Space};
 
 use super::loaded::{Account, Loaded};
 use super::needs::{Need, Use};

@@ -1,10 +1,10 @@
 //! Follows the level of a cluster whose upgrade is not finished, and stands in for the rules that
 //! it lacks: the front end ends expired leases (L8), and keeps the replies to writes short (L7).
 
+use coordination_client::admin::{Compaction, LevelInfo, LimitsInfo, SpaceInfo};
 use coordination_client::limits::{
     CHANGE_COST_BYTES, MANY_LEASES_LEVEL, RECEIPT_LEVEL, data_limit,
 };
-use coordination_client::{Compaction, LevelInfo, LimitsInfo, SpaceInfo};
 use tokio::sync::watch;
 use tokio::time::sleep;
 

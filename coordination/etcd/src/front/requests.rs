@@ -3,12 +3,12 @@
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering;
 
+use coordination_client::admin::{Compaction, LevelInfo, LimitsInfo, SpaceInfo};
+use coordination_client::batch::{BatchOutcome, Found, Get, Operation, Outcome, Subject};
+use coordination_client::failure::{Capacity, ClientError};
 use coordination_client::limits::QUERY_IDLE_US;
-use coordination_client::{
-    Answer, Batch, BatchOutcome, Capacity, ClientError, Compaction, Entry, Error, Found, Get,
-    LevelInfo, LimitsInfo, Operation, Outcome, Pages, QueryReply, Range, Refusal, Reply, Revision,
-    Space, SpaceIdentity, SpaceInfo, SpaceRequest, Subject,
-};
+use coordination_client::raw::{Answer, Pages, QueryReply, Reply, SpaceIdentity, SpaceRequest};
+use coordination_client::{Batch, Entry, Error, Range, Refusal, Revision, Space};
 use futures_util::future::try_join;
 use tokio::time::{Instant, sleep, sleep_until};
 

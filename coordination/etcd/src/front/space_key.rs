@@ -1,7 +1,8 @@
 //! Whether the front end has the key of its space. Errors of requests go in, and lines for the log,
 //! the health and the metrics come out.
 
-use coordination_client::{Error, KeyId};
+use coordination_client::Error;
+use coordination_client::admin::KeyId;
 
 use super::Front;
 use crate::context::Context;

@@ -7,7 +7,8 @@
 
 mod sizes;
 
-use coordination_client::{Answer, Batch, Entry, Range, Reply};
+use coordination_client::raw::{Answer, Reply};
+use coordination_client::{Batch, Entry, Range};
 use futures_util::FutureExt;
 
 pub(crate) use self::sizes::ReadSizes;

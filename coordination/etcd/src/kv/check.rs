@@ -1,9 +1,9 @@
 //! etcd's requests go in, are checked as etcd checks them, and come out as parts of a batch.
 
+use coordination_client::batch::{Compare, Get, LeaseChange, Operation, Subject, Test};
+use coordination_client::failure::Measure;
 use coordination_client::limits::LONG_BATCH_STEPS;
-use coordination_client::{
-    Batch, Compare, Delete, Get, LeaseChange, Measure, Operation, Put, Range, Subject, Test, key,
-};
+use coordination_client::{Batch, Delete, Put, Range, key};
 
 use super::filters;
 use super::writes::Writes;

@@ -1,7 +1,9 @@
 //! Lets the servers filter and sort a range (Q14). etcd's request and the read of one page go in,
 //! and that read comes out with its filter. The pages are then merged like any others.
 
-use coordination_client::{Filter, Get, Range, SortBy};
+use coordination_client::Range;
+use coordination_client::batch::Get;
+use coordination_client::raw::{Filter, SortBy};
 
 use crate::messages::{KeyValue, RangeRequest, sort_order, sort_target};
 

@@ -1,7 +1,9 @@
 //! The first page of a range goes in, and etcd's answer comes out: whole, filtered and sorted.
 
 use bytes::Bytes;
-use coordination_client::{Entry, Found, Get, Pages, Revision, SpaceIdentity};
+use coordination_client::batch::{Found, Get};
+use coordination_client::raw::{Pages, SpaceIdentity};
+use coordination_client::{Entry, Revision};
 use tokio::task::yield_now;
 
 use super::admission::ReadAdmission;

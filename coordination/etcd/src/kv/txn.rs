@@ -1,7 +1,9 @@
 //! Runs a transaction as one batch, and turns each outcome into an answer with its own revision.
 
 use bytes::Bytes;
-use coordination_client::{BatchOutcome, Outcome, Revision, SpaceRequest};
+use coordination_client::Revision;
+use coordination_client::batch::{BatchOutcome, Outcome};
+use coordination_client::raw::SpaceRequest;
 use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use tonic::Status;

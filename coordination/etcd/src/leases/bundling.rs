@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use coordination_client::calls::LeaseId;
 use coordination_client::limits::LEASES_PER_BUNDLE;
-use coordination_client::{Error, LeaseId, Reply, Space, SpaceRequest, Trail};
+use coordination_client::raw::{Reply, SpaceRequest};
+use coordination_client::{Error, Space, Trail};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::yield_now;

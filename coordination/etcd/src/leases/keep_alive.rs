@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
 
+use coordination_client::Error;
+use coordination_client::calls::LeaseId;
 use coordination_client::limits::LEASES_PER_BUNDLE;
-use coordination_client::{Error, LeaseId, Reply};
+use coordination_client::raw::Reply;
 use futures_util::{StreamExt, stream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};

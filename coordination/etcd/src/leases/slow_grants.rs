@@ -7,7 +7,8 @@
 use std::collections::HashMap;
 use std::sync::Mutex;
 
-use coordination_client::{Answer, LeaseId, LeaseInfo, Reply, SpaceRequest};
+use coordination_client::calls::{LeaseId, LeaseInfo};
+use coordination_client::raw::{Answer, Reply, SpaceRequest};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 

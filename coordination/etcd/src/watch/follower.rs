@@ -7,7 +7,8 @@
 
 use std::sync::Arc;
 
-use coordination_client::{Error, Range, Revision, Space, SpaceInfo};
+use coordination_client::admin::SpaceInfo;
+use coordination_client::{Error, Range, Revision, Space};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::task::JoinSet;

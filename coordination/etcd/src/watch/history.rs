@@ -1,6 +1,8 @@
 //! Reads the history of a range. Pages go in, and the events of whole revisions come out.
 
-use coordination_client::{Answer, Position, Range, Refusal, Revision, SpaceRequest};
+use coordination_client::calls::Position;
+use coordination_client::raw::{Answer, SpaceRequest};
+use coordination_client::{Range, Refusal, Revision};
 use futures_util::future::join_all;
 
 use super::memory::{Meter, SharedEvent, cost_of};

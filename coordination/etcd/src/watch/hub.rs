@@ -8,7 +8,9 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use coordination_client::{Revision, Revisions, SpaceInfo};
+use coordination_client::Revision;
+use coordination_client::admin::SpaceInfo;
+use coordination_client::calls::Revisions;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};

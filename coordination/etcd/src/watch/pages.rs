@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, Weak};
 
-use coordination_client::{Refusal, Revision, SpaceInfo};
+use coordination_client::admin::SpaceInfo;
+use coordination_client::{Refusal, Revision};
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 use tokio::time::{Instant, sleep};
 use tonic::Status;

@@ -1,8 +1,9 @@
 //! Tests that no replaced key comes back into use unnoticed: with a space that is created again
 //! (F8), or with a restore from outdated saved keys (G9).
 
+use coordination_client::Coordination;
+use coordination_client::admin::{SpaceOptions, Who};
 use coordination_client::key_file::{self, KeyFile};
-use coordination_client::{Coordination, SpaceOptions, Who};
 use shared_registers::cluster::Paths;
 use testing::processes::until;
 use tokio::runtime::Runtime;

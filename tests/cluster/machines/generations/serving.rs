@@ -3,7 +3,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use coordination_client::{Config, Coordination, SpaceOptions, Who, key, secret};
+use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::{Config, Coordination, key, secret};
 use testing::processes::clients::runtime;
 use testing::processes::{PATIENCE, until, wall};
 use tokio::time::{sleep, timeout};

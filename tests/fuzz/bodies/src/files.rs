@@ -135,7 +135,8 @@ pub(crate) fn read_file(bytes: &[u8]) {
         read_all(&mut guest);
         let _ = guest.write(Seq(3), b"a frame");
     }
-    let Ok(registers) = HostRegisters::reopen(geometry, files.0.clone(), files.1.clone()) else {
+    let Ok(registers) = HostRegisters::reopen(geometry, files.0.clone(), files.1.clone(), None)
+    else {
         return;
     };
     let counts = |host: &HostRegisters<Memory, Memory>| {
@@ -145,7 +146,8 @@ pub(crate) fn read_file(bytes: &[u8]) {
     assert!(before.iter().all(|(copied, exposed)| exposed <= copied));
     exercise_host(shape.process(0, registers, Now::default()), &files.1);
     // A file that was reopened once can be reopened again.
-    let again = HostRegisters::reopen(geometry, files.0, files.1).expect("the host's own file");
+    let again =
+        HostRegisters::reopen(geometry, files.0, files.1, None).expect("the host's own file");
     let after = counts(&again);
     assert!(before.iter().zip(&after).all(|(before, after)| before.0 <= after.0));
 }
@@ -230,7 +232,7 @@ pub(crate) fn write_file(bytes: &[u8]) {
         WriteAct::Take(count) => (0..count % 32).for_each(|_| take(&mut host, &geometry, true)),
         WriteAct::Peek => take(&mut host, &geometry, false),
         WriteAct::Reopen => {
-            let reopened = HostRegisters::reopen(geometry, read.clone(), write.clone());
+            let reopened = HostRegisters::reopen(geometry, read.clone(), write.clone(), None);
             host = reopened.expect("the host's own file");
         }
     });

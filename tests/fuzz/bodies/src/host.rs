@@ -286,8 +286,9 @@ impl World {
     fn restart(&mut self) {
         let Server { host, read, write, .. } = &mut self.server;
         *host = None;
-        let registers = HostRegisters::reopen(self.shape.geometry(0), read.clone(), write.clone())
-            .expect("a host's own file is whole");
+        let registers =
+            HostRegisters::reopen(self.shape.geometry(0), read.clone(), write.clone(), None)
+                .expect("a host's own file is whole");
         *host = Some(self.shape.process(0, registers, self.now));
     }
 

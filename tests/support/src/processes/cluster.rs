@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use client::StatusError;
+use client::admin::StatusError;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use protocol::messages::Status;
@@ -395,7 +395,7 @@ impl Cluster {
 
     fn query(&self, id: u16) -> Result<Status, StatusError> {
         let (cluster, keys) = (self.folder.description(), self.folder.operator_keys());
-        runtime().block_on(client::query_server(&cluster, &keys, ServerId(id), PATIENCE / 3))
+        runtime().block_on(client::admin::query_server(&cluster, &keys, ServerId(id), PATIENCE / 3))
     }
 
     /// Waits until a server answers with a status that is `wanted`, and returns it.

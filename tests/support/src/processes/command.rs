@@ -21,25 +21,6 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for a benchmark that starts its own clusters while other tests run.
 const BENCH_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Names a build with the feature `faulty-guest`.
-const FAULTY: &str = "DIFATO_FAULTY";
-
-/// The path of a separate build with the faulty guest. Without one, prints that `what` is not
-/// checked. This is for tests outside this repository; those here have the example `faulty-guest`.
-#[doc(hidden)]
-pub fn faulty(what: &str) -> Option<PathBuf> {
-    let usual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/faulty/release/difato");
-    let named = std::env::var_os(FAULTY).map(PathBuf::from);
-    let found = named.or(Some(usual).filter(|usual| usual.exists()));
-    if found.is_none() {
-        crate::not_checked(&format!(
-            "{what} (there is no build with a faulty guest; make one with `cargo build --release \
-             --locked --features faulty-guest --target-dir target/faulty`, or name one with {FAULTY})"
-        ));
-    }
-    found
-}
-
 /// A command's output and exit code.
 pub struct CommandOutput {
     /// Its exit code, if it exited by itself.

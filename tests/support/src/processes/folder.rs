@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use client::StatusError;
+use client::admin::StatusError;
 use protocol::messages::Status;
 use serde::Serialize;
 use shared_registers::cluster::{
@@ -159,7 +159,7 @@ impl Folder {
     /// Queries the status of all servers.
     pub fn query_status(&self) -> Vec<Result<Status, StatusError>> {
         let keys = self.operator_keys();
-        runtime().block_on(client::query_status(&self.description(), &keys, STATUS_TIMEOUT))
+        runtime().block_on(client::admin::query_status(&self.description(), &keys, STATUS_TIMEOUT))
     }
 
     /// The log of a process of this name.

@@ -22,7 +22,7 @@ use anyhow::{Context, Result, bail, ensure};
 use client::{Client, Message};
 use protocol::messages::Status;
 use serde_json::{Value, json};
-use shared_registers::cluster::{Cluster, Isolation};
+use shared_registers::cluster::{Cluster, Wall};
 use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{OrderNumber, ServerId, Term};
 use tokio::signal::unix::{SignalKind, signal};
@@ -94,7 +94,7 @@ async fn demo(args: &DemoArgs, print: Print) -> Result<Value> {
     let break_in = break_in::show(spec.f, args.wall.into(), print).await?;
 
     // If the kernel has no sandbox, one warning is enough.
-    let wall = if break_in.sandbox { args.wall.into() } else { Isolation::None };
+    let wall = if break_in.sandbox { args.wall.into() } else { Wall::None };
     let mut cluster = TempCluster::start_behind(wall, &spec).await?;
     let config = &cluster.operator.cluster;
     let group = Group::connect(cluster.dir(), config, (SENDER, 1), Meter::of_load())?;
@@ -109,7 +109,7 @@ async fn demo(args: &DemoArgs, print: Print) -> Result<Value> {
         rows.push(measure_load(&group, *shape, args.measure.requests, &mut last).await?);
     }
     print(&render(&rows))?;
-    if cluster.supervisor.isolation() == Isolation::Emulator {
+    if cluster.supervisor.wall() == Wall::Emulator {
         print("These are the times of an emulator. They say nothing about KVM.")?;
     }
 

@@ -16,7 +16,7 @@ use coordination::limits::DEFAULT_CAPACITY;
 use guest_replica::named::trial::Trial;
 use guest_replica::sizing::Retention;
 use serde_json::{Value, json};
-use shared_registers::cluster::{Cluster, Durability, Isolation, Paths, names};
+use shared_registers::cluster::{Cluster, Durability, Paths, Wall, names};
 
 use crate::commands::init::args::{ApplicationName, InitArgs};
 use crate::error::bad_input;
@@ -110,10 +110,10 @@ pub fn run(mut args: InitArgs) -> Result<()> {
     }
     let first = ClusterText::load(&Paths::new(&dir))?.first_settings()?;
     if let Some((first, room)) = first.as_ref().zip(new_cluster::trial_room(&dir, &cluster)) {
-        let of = (&cluster, wanted.wall == Isolation::Vm);
+        let of = (&cluster, wanted.wall == Wall::Vm);
         room.warning("each server here", first.capacity, of).inspect(|it| output::eprint(it));
     }
-    let is_vm = wanted.wall == Isolation::Vm;
+    let is_vm = wanted.wall == Wall::Vm;
     retention::warn(&cluster, new_cluster::trial_room(&dir, &cluster), is_vm);
     if args.json {
         return output::print(&output::json_line(&to_json(&dir, &cluster, first.as_ref())));

@@ -29,7 +29,7 @@ use shared_registers::cluster::Paths;
 use shared_registers::ids::ClientId;
 use shared_registers::limits::MAX_CLIENTS;
 
-use crate::commands::members::args::{AnyClientCommand, ChangeArgs, ClientCommand};
+use crate::commands::members::args::{ChangeArgs, ClientCommand};
 use crate::error::{BadInput, bad_input};
 use crate::final_check::{FinalCheck, HostSsh, hosts, revocations};
 use crate::health::operator_folder;
@@ -47,18 +47,11 @@ pub(super) enum Change {
 }
 
 /// Runs `difato client`.
-pub fn run_any(command: AnyClientCommand) -> Result<()> {
-    match command {
-        AnyClientCommand::Setup(args) => setup::run(&args),
-        AnyClientCommand::Update(args) => setup::update(&args),
-        AnyClientCommand::Keys(command) => run(command),
-        AnyClientCommand::Receive(args) => machine::receive(&args),
-    }
-}
-
-/// Runs one of its subcommands that work on keys.
 pub fn run(command: ClientCommand) -> Result<()> {
     match command {
+        ClientCommand::Setup(args) => setup::run(&args),
+        ClientCommand::Update(args) => setup::update(&args),
+        ClientCommand::Receive(args) => machine::receive(&args),
         ClientCommand::Add { count, change } => make(&Change::Add(count), &change),
         ClientCommand::Revoke(chosen) => make(&Change::Revoke(chosen.ids()), &chosen.change),
         ClientCommand::Rotate { chosen, lose_secrets } => {

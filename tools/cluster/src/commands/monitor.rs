@@ -18,12 +18,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use client::StatusError;
+use client::admin::StatusError;
 use cluster_folder::retired;
 use guest_replica::CrashNote;
 use serde_json::json;
 use shared_registers::advice::unset_durability;
-use shared_registers::cluster::{Cluster, Isolation, OperatorKeys, Paths, load_keys};
+use shared_registers::cluster::{Cluster, OperatorKeys, Paths, Wall, load_keys};
 use shared_registers::ids::ServerId;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -42,7 +42,7 @@ struct Settings {
     /// By server id.
     retired: Vec<bool>,
     /// What the guards in the folder enforce, by server id.
-    enforced: Vec<Option<Isolation>>,
+    enforced: Vec<Option<Wall>>,
     /// What the write files in the folder say, by server id.
     crashes: Vec<Option<CrashNote>>,
     durability_unset: bool,
@@ -83,7 +83,8 @@ impl Monitor {
     async fn start(dir: &Path) -> Result<(Monitor, Snapshot)> {
         let settings = Arc::new(Settings::load(dir)?);
         let round_began = Instant::now();
-        let reports = client::query_status(&settings.cluster, &settings.keys, STATUS_TIMEOUT).await;
+        let reports =
+            client::admin::query_status(&settings.cluster, &settings.keys, STATUS_TIMEOUT).await;
         let mut monitor = Monitor {
             dir: dir.to_owned(),
             settings,
@@ -108,7 +109,7 @@ impl Monitor {
         for (id, query) in ServerId::all(self.reports.len()).zip(&mut self.queries) {
             let with = self.settings.clone();
             let ask = async move {
-                client::query_server(&with.cluster, &with.keys, id, STATUS_TIMEOUT).await
+                client::admin::query_server(&with.cluster, &with.keys, id, STATUS_TIMEOUT).await
             };
             query.get_or_insert_with(|| tokio::spawn(ask));
         }
@@ -134,7 +135,7 @@ impl Monitor {
             let identity = |it: &Cluster| (it.id(), it.n());
             // No result of a query with the old files may count against the new generation.
             if self.was_outdated || identity(cluster) != identity(&self.settings.cluster) {
-                self.reports = client::query_status(cluster, keys, STATUS_TIMEOUT).await;
+                self.reports = client::admin::query_status(cluster, keys, STATUS_TIMEOUT).await;
                 self.progress = Progress::default();
                 self.queries = self.reports.iter().map(|_| None).collect();
             }

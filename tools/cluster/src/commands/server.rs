@@ -24,20 +24,9 @@ use anyhow::Result;
 
 use crate::commands::finish_upgrade;
 use crate::commands::generation::{finish, offer, switch};
-use crate::commands::server::args::{AnyServerCommand, ServerCommand};
+use crate::commands::server::args::ServerCommand;
 
 /// Runs `difato server`.
-pub fn run_any(command: &AnyServerCommand) -> Result<()> {
-    match command {
-        AnyServerCommand::Released(command) => run(command),
-        AnyServerCommand::Backup(args) => backup::run(args),
-        AnyServerCommand::ShipBackup => backup::shipping::serve(),
-        AnyServerCommand::Catalog(args) => catalog::run(args),
-        AnyServerCommand::TrustAdminKey(args) => catalog::trust_admin_key(args),
-    }
-}
-
-/// Runs one of its released subcommands.
 pub fn run(command: &ServerCommand) -> Result<()> {
     match command {
         ServerCommand::Run(args) => run::run(args),
@@ -49,5 +38,9 @@ pub fn run(command: &ServerCommand) -> Result<()> {
         ServerCommand::Switch(args) => switch::run(args),
         ServerCommand::Finish(args) => finish::run(args),
         ServerCommand::CompleteSettings(args) => finish_upgrade::files::run(args),
+        ServerCommand::Backup(args) => backup::run(args),
+        ServerCommand::ShipBackup => backup::shipping::serve(),
+        ServerCommand::Catalog(args) => catalog::run(args),
+        ServerCommand::TrustAdminKey(args) => catalog::trust_admin_key(args),
     }
 }

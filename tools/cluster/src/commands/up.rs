@@ -11,7 +11,7 @@ mod start;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use client::StatusError;
+use client::admin::StatusError;
 use cluster_folder::fitting::Held;
 use cluster_folder::retired;
 use guest_replica::log;

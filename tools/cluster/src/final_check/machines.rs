@@ -14,7 +14,7 @@ use cluster_folder::open_items::{Kind, OpenItems};
 use cluster_folder::shell::{quote, quote_path};
 use cluster_folder::state::closed_spaces::name_all;
 
-use coordination_client::Who;
+use coordination_client::admin::Who;
 
 use super::Findings;
 use super::spaces::{self, KnownSpace};

@@ -3,7 +3,8 @@
 
 use anyhow::{Result, bail, ensure};
 use cluster_folder::{Folder, KeyScheme};
-use coordination_client::{Coordination, Error, Who, key_file};
+use coordination_client::admin::Who;
+use coordination_client::{Coordination, Error, key_file};
 
 use crate::health::counters::Counters;
 use crate::health::not_serving;

@@ -153,7 +153,7 @@ pub(crate) fn differences(configured: &str, reports: &[StatusReport]) -> Vec<War
 
 #[cfg(test)]
 mod tests {
-    use client::StatusError;
+    use client::admin::StatusError;
 
     use super::*;
     use crate::health::walls::tests::reporting;

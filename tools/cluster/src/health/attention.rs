@@ -324,7 +324,7 @@ impl Machine {
 
 #[cfg(test)]
 mod tests {
-    use client::StatusError;
+    use client::admin::StatusError;
 
     use super::*;
     use crate::health::walls::tests::reporting;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
-use client::StatusError;
+use client::admin::StatusError;
 use cluster_folder::Folder;
 use cluster_folder::admin::plan_path;
 use cluster_folder::catalog::seen::Seen;

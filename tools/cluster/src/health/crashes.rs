@@ -122,7 +122,7 @@ pub(crate) fn survived(id: ServerId, status: &Status) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use client::StatusError;
+    use client::admin::StatusError;
 
     use super::*;
     use crate::health::walls::tests::reporting;

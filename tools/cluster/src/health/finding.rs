@@ -155,7 +155,7 @@ fn figure(index: usize, findings: &[&Finding]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use client::StatusError;
+    use client::admin::StatusError;
 
     use super::*;
     use crate::health::can_order;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use client::Ignored;
+use client::admin::Ignored;
 use guest_replica::INVALID_PROPOSAL;
 use shared_registers::ids::ServerId;
 

@@ -5,7 +5,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use client::StatusError;
+use client::admin::StatusError;
 use humantime::format_rfc3339_seconds;
 use protocol::messages::Status;
 

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use client::StatusError;
+use client::admin::StatusError;
 use cluster_folder::plan_file::replaces;
 use cluster_folder::state::date;
 use protocol::generation::SignedPlan;
@@ -31,7 +31,7 @@ impl Outdated {
         let refuses =
             |id: ServerId| reports[id.index()].as_ref().is_err_and(StatusError::is_mismatch);
         let refusing = Vec::from_iter(guests.filter(|(id, _)| refuses(*id)));
-        let mut plans = client::query_plans(cluster, refusing, STATUS_TIMEOUT).await;
+        let mut plans = client::admin::query_plans(cluster, refusing, STATUS_TIMEOUT).await;
         let knows_signer = !plans.is_empty();
         plans.retain(|signed| replaces(&signed.plan, cluster));
         plans.sort_by_key(|signed| Reverse(signed.plan.time));
@@ -40,7 +40,7 @@ impl Outdated {
             let (servers, n) = (&signed.plan.servers, signed.plan.servers.len());
             let guests =
                 Vec::from_iter(ServerId::all(n).zip(servers.iter().map(|it| it.payload.clone())));
-            let shown = client::query_plans(cluster, guests, STATUS_TIMEOUT).await;
+            let shown = client::admin::query_plans(cluster, guests, STATUS_TIMEOUT).await;
             if shown.iter().filter(|it| **it == signed).count() > n / 2 {
                 return Some(Outdated::Generation(Box::new(signed)));
             }

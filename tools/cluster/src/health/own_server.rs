@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Result;
-use client::StatusError;
+use client::admin::StatusError;
 use cluster_folder::{Folder, clients, retired};
 use protocol::messages::Status;
 use shared_registers::cluster::OperatorKeys;
@@ -35,7 +35,8 @@ impl OwnServer {
     pub(crate) async fn check(&self) -> Snapshot {
         let (Folder { paths, cluster }, id) = (&self.folder, self.id);
         let (with_tickets, n) = (cluster.clone().with_expiring_keys(), cluster.n());
-        let report = client::query_server(&with_tickets, &self.keys, id, STATUS_TIMEOUT).await;
+        let report =
+            client::admin::query_server(&with_tickets, &self.keys, id, STATUS_TIMEOUT).await;
         // The others are taken to be like this one, so that no advice takes them for dead.
         let mut problems = health::problems(&vec![report.clone(); n], |id| {
             retired::is_retired(paths, cluster, id)

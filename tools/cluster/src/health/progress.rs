@@ -162,7 +162,9 @@ async fn refresh(
     for id in servers.iter().copied() {
         let cluster = operator.cluster.clone();
         let keys = operator.keys().clone();
-        queries.spawn(async move { (id, client::query_server(&cluster, &keys, id, limit).await) });
+        queries.spawn(async move {
+            (id, client::admin::query_server(&cluster, &keys, id, limit).await)
+        });
     }
     for (id, report) in queries.join_all().await {
         if report.as_ref().is_ok_and(is_verified) {
@@ -173,7 +175,7 @@ async fn refresh(
 
 #[cfg(test)]
 mod tests {
-    use client::StatusError;
+    use client::admin::StatusError;
 
     use super::*;
     use crate::health::walls::tests::reporting;

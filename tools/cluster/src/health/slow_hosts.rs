@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use client::StatusError;
+use client::admin::StatusError;
 use protocol::messages::Status;
 use shared_registers::ids::ServerId;
 use shared_registers::limits::SLOW_SYNC_MS;
@@ -51,7 +51,7 @@ pub(super) async fn ask_again(operator: &Operator, reports: &mut [StatusReport])
         let keys = operator.keys().clone();
         queries.spawn(timeout(SLOW_STATUS, async move {
             loop {
-                let report = client::query_server(&cluster, &keys, id, SLOW_STATUS).await;
+                let report = client::admin::query_server(&cluster, &keys, id, SLOW_STATUS).await;
                 if !may_wait_for_sync(&report) {
                     return (id, report);
                 }

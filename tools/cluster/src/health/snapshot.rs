@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use guest_replica::CrashNote;
 use protocol::messages::Status;
-use shared_registers::cluster::{Cluster, Isolation};
+use shared_registers::cluster::{Cluster, Wall};
 use shared_registers::ids::{ServerId, Term};
 
 use crate::health;
@@ -47,7 +47,7 @@ impl Snapshot {
         reports: Vec<StatusReport>,
         orders: Result<(), Trouble>,
         retired: Vec<bool>,
-        enforced: &[Option<Isolation>],
+        enforced: &[Option<Wall>],
         durability_unset: bool,
     ) -> Snapshot {
         let problems = health::problems(&reports, |id| retired[id.index()]);
@@ -235,7 +235,7 @@ impl Snapshot {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use client::StatusError;
+    use client::admin::StatusError;
     use shared_registers::ids::OrderNumber;
 
     use super::*;

@@ -90,7 +90,7 @@ pub(crate) fn reached<T: Ord>(f: usize, values: impl Iterator<Item = T>) -> Opti
 
 #[cfg(test)]
 mod tests {
-    use client::StatusError;
+    use client::admin::StatusError;
     use coordination::limits::REPORTED_SPACES;
 
     use super::*;

@@ -8,7 +8,7 @@ use std::fmt;
 
 use protocol::messages::Status;
 use serde::Serialize;
-use shared_registers::cluster::{Isolation, Paths};
+use shared_registers::cluster::{Paths, Wall};
 use shared_registers::ids::ServerId;
 
 use crate::health::StatusReport;
@@ -71,13 +71,13 @@ pub(crate) struct ServerWall {
 }
 
 impl ServerWall {
-    fn new(enforced: Option<Isolation>, report: &StatusReport) -> ServerWall {
+    fn new(enforced: Option<Wall>, report: &StatusReport) -> ServerWall {
         let claim = report.as_ref().ok().and_then(|status| status.wall());
         let (kind, source) = match (enforced, claim) {
-            (Some(Isolation::Sandbox), _) => (WallKind::Sandbox, Source::Guard),
-            (Some(Isolation::None), _) => (WallKind::None, Source::Guard),
-            (Some(Isolation::Vm), _) => (WallKind::VirtualMachine, Source::Guard),
-            (Some(Isolation::Emulator), _) => (WallKind::Emulator, Source::Guard),
+            (Some(Wall::Sandbox), _) => (WallKind::Sandbox, Source::Guard),
+            (Some(Wall::None), _) => (WallKind::None, Source::Guard),
+            (Some(Wall::Vm), _) => (WallKind::VirtualMachine, Source::Guard),
+            (Some(Wall::Emulator), _) => (WallKind::Emulator, Source::Guard),
             (None, Some(0)) => (WallKind::None, Source::Guest),
             (None, Some(1)) => (WallKind::Sandbox, Source::Guest),
             (None, Some(2)) => (WallKind::VirtualMachine, Source::Guest),
@@ -102,12 +102,12 @@ impl fmt::Display for ServerWall {
 }
 
 /// What the guards that run in this folder enforce, by server id.
-pub(crate) fn enforced(paths: &Paths, n: usize) -> Vec<Option<Isolation>> {
-    ServerId::all(n).map(|id| guard::report::running_isolation(paths, id)).collect()
+pub(crate) fn enforced(paths: &Paths, n: usize) -> Vec<Option<Wall>> {
+    ServerId::all(n).map(|id| guard::report::running_wall(paths, id)).collect()
 }
 
 /// Each server's wall, by server id. A guard's report always beats its guest's.
-pub(crate) fn find(enforced: &[Option<Isolation>], reports: &[StatusReport]) -> Vec<ServerWall> {
+pub(crate) fn find(enforced: &[Option<Wall>], reports: &[StatusReport]) -> Vec<ServerWall> {
     let of = |(id, report)| ServerWall::new(enforced.get(id).copied().flatten(), report);
     reports.iter().enumerate().map(of).collect()
 }
@@ -159,7 +159,7 @@ impl Resource {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use client::StatusError;
+    use client::admin::StatusError;
 
     use super::*;
     use crate::health::counters::tests::completed;
@@ -175,8 +175,8 @@ pub(crate) mod tests {
         let reports = [&claims[..], &[Ok(reporting(&[])), Err(StatusError::TimedOut)]].concat();
         let shown =
             |enforced| Vec::from_iter(find(&[enforced; 6], &reports).iter().map(|w| w.to_string()));
-        assert_eq!(shown(Some(Isolation::None)), ["none"; 6]);
-        assert_eq!(shown(Some(Isolation::Sandbox)), ["sandbox (enforced)"; 6]);
+        assert_eq!(shown(Some(Wall::None)), ["none"; 6]);
+        assert_eq!(shown(Some(Wall::Sandbox)), ["sandbox (enforced)"; 6]);
         let claimed = ["none (claimed)", "sandbox (claimed)", "vm (claimed)"];
         assert_eq!(shown(None), [claimed, ["unknown"; 3]].concat());
     }

@@ -198,7 +198,7 @@ fn full(name: &str, usage: &Usage) -> Option<Warning> {
 
 #[cfg(test)]
 mod tests {
-    use shared_registers::cluster::Isolation;
+    use shared_registers::cluster::Wall;
 
     use super::*;
     use crate::health::walls;
@@ -212,7 +212,7 @@ mod tests {
             &[("disk_bytes", u64::MAX), ("disk_limit_bytes", u64::MAX), ("wall", 2)],
         ];
         let reports = reports.map(|said| Ok(reporting(said)));
-        let walls = walls::find(&[Some(Isolation::Sandbox); 3], &reports);
+        let walls = walls::find(&[Some(Wall::Sandbox); 3], &reports);
         let found = Vec::from_iter(find(&reports, &walls, false).iter().map(Warning::to_string));
         let [memory, disk, _fixed_keys] = &found[..] else { panic!("{found:?}") };
         assert!(memory.contains("server 1 uses 80%") && memory.contains("`memory` in"), "{memory}");

@@ -203,7 +203,7 @@ pub async fn fit_if_due(dir: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use client::StatusError;
+    use client::admin::StatusError;
 
     use super::*;
     use crate::health::walls::tests::reporting;

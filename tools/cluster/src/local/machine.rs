@@ -18,7 +18,7 @@ use guard::settings::Settings;
 use guest_replica::machine::check_image;
 use indicatif::HumanBytes;
 use nix::unistd::{Gid, Group, Uid, User};
-use shared_registers::cluster::{Isolation, Paths, ServerSettings};
+use shared_registers::cluster::{Paths, ServerSettings, Wall};
 
 use crate::error::bad_input;
 use crate::local::progress::Progress;
@@ -44,7 +44,7 @@ pub(crate) fn check_units_host(paths: &Paths) -> Result<()> {
 /// As [`check_host`]. `default_image` counts unless the folder's settings name one.
 pub(crate) fn check(paths: &Paths, default_image: &Path, is_for_unit: bool) -> Result<()> {
     let settings = Settings::default().or_file(paths)?;
-    if settings.isolation != Some(Isolation::Vm) {
+    if settings.wall != Some(Wall::Vm) {
         return Ok(());
     }
     if is_for_unit {

@@ -13,9 +13,7 @@ use coordination::first_settings::{ClusterOrigin, FIRST_SPACES, FirstSettings};
 use coordination::level::ENCRYPTION_LEVEL;
 use coordination::limits::DEFAULT_CAPACITY;
 use coordination_client::key_file::KeyFile;
-use shared_registers::cluster::{
-    ClientAuth, Cluster, Durability, Isolation, ServerAddresses, names,
-};
+use shared_registers::cluster::{ClientAuth, Cluster, Durability, ServerAddresses, Wall, names};
 use shared_registers::crypto::{ClusterId, Secret};
 
 use crate::addresses::is_local;
@@ -46,7 +44,7 @@ pub(crate) struct ClusterSettings {
     /// Whether guests get keys that never expire.
     pub(crate) fixed_keys: bool,
     /// What keeps the guests from their hosts.
-    pub(crate) wall: Isolation,
+    pub(crate) wall: Wall,
     /// How much the coordination service holds.
     pub(crate) capacity: Capacity,
     /// How many messages guests keep for listeners, unless it is the default.
@@ -109,7 +107,7 @@ pub(crate) fn create_smallest(dir: &Path) -> Result<Cluster> {
     cluster.limits.ring_bytes = 2 << 20;
     cluster.limits.write_ring_bytes = 2 << 20;
     let signing = [creation::secret()?];
-    creation::create(dir, &cluster, None, (&signing, &SpaceKeys::default()), Isolation::Vm)?;
+    creation::create(dir, &cluster, None, (&signing, &SpaceKeys::default()), Wall::Vm)?;
     Ok(cluster)
 }
 
@@ -124,7 +122,7 @@ fn first_settings(dir: &Path, wanted: &ClusterSettings, of: &Cluster) -> Option<
         Capacity::Unbounded => None,
         Capacity::Bytes(bytes) => Some(FirstSettings::new(bytes, false)),
         Capacity::Automatic => {
-            let choose = |room: Room| room.choose(of, wanted.wall == Isolation::Vm);
+            let choose = |room: Room| room.choose(of, wanted.wall == Wall::Vm);
             Some(FirstSettings::new(trial_room(dir, of).map_or(DEFAULT_CAPACITY, choose), true))
         }
     }
@@ -176,7 +174,7 @@ fn build_config(
 /// Sets what the coordination service needs. `signing` has the clients' signing keys.
 fn configure_coordination(cluster: &mut Cluster, signing: &[Secret]) {
     cluster.lease_clock = true;
-    cluster.sealing_keys = signing.iter().map(coordination_client::sealing_key).collect();
+    cluster.sealing_keys = signing.iter().map(coordination_client::admin::sealing_key).collect();
     // The shortest lease is proportional to this.
     cluster.timing.change_cap_ms = 600;
     cluster.limits.max_payload_bytes = coordination::limits::LARGE_MESSAGE_BYTES;
@@ -239,7 +237,7 @@ mod tests {
             client_auth,
             spin_us: 0,
             fixed_keys: false,
-            wall: Isolation::Sandbox,
+            wall: Wall::Sandbox,
             capacity: Capacity::Automatic,
             retain_messages: None,
             retain_bytes: None,
@@ -325,7 +323,7 @@ mod tests {
             let last: ClientKeys = load_keys(&paths.client_keys(ClientId(2))).unwrap();
             assert_eq!(
                 cluster.sealing_keys[2..],
-                [coordination_client::sealing_key(&last.signing)]
+                [coordination_client::admin::sealing_key(&last.signing)]
             );
         }
     }

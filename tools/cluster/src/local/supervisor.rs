@@ -35,7 +35,7 @@ use guard::server::{Exit, Server};
 use guard::settings::Settings;
 use log::Log;
 use nix::sys::signal::Signal;
-use shared_registers::cluster::{Cluster, Isolation, Paths, Wall};
+use shared_registers::cluster::{Cluster, Paths, Wall};
 use shared_registers::ids::ServerId;
 
 use crate::local::machine;
@@ -134,7 +134,7 @@ pub struct Supervisor {
     /// This field is first, so that the processes are killed before the lock is released.
     members: Vec<Member>,
     dir: PathBuf,
-    isolation: Isolation,
+    wall: Wall,
     machine: Option<Machine>,
     _lock: Lock,
 }
@@ -154,25 +154,25 @@ impl Supervisor {
         let mut this = Supervisor {
             members: Vec::new(),
             dir: dir.to_owned(),
-            isolation: Isolation::None,
+            wall: Wall::None,
             machine: None,
             _lock: Folder::lock_processes(&paths)?,
         };
         let mut settings = Settings::default();
         settings.wall = wall;
         let mut settings = settings.or_file(&paths)?;
-        let is_vm = settings.isolation == Some(Isolation::Vm);
+        let is_vm = settings.wall == Some(Wall::Vm);
         this.machine = is_vm.then(|| machine::for_trial(&paths)).transpose()?;
         let unwalled = programs.values().filter(|program| program.subcommand.is_none()).count();
-        let can_lock = unwalled < cluster.n() && settings.wall == Some(Wall::Sandbox);
+        let can_lock = unwalled < cluster.n() && settings.has_wall();
         if let Some(Err(why)) = can_lock.then(check_kernel) {
             output::eprint_nonblocking(&format!("warning: {why}; the guests run without a wall"));
             settings.wall = Some(Wall::None);
         }
-        this.isolation = match &this.machine {
-            Some(machine) if machine.is_emulated => Isolation::Emulator,
-            Some(_) => Isolation::Vm,
-            None => settings.wall.unwrap_or_default().into(),
+        this.wall = match &this.machine {
+            Some(machine) if machine.is_emulated => Wall::Emulator,
+            Some(_) => Wall::Vm,
+            None => settings.wall.unwrap_or(Wall::None),
         };
         // If this fails, opening each log fails too, and that is reported.
         let _ = DirBuilder::new().mode(0o700).recursive(true).create(paths.logs());
@@ -194,7 +194,7 @@ impl Supervisor {
                 is_given_up: false,
             });
         }
-        if settings.isolation.is_none() && paths.server_toml().exists() {
+        if settings.wall.is_none() && paths.server_toml().exists() {
             let file = paths.server_toml();
             output::eprint_nonblocking(&format!(
                 "warning: {} names no wall, so the guests have none",
@@ -210,12 +210,7 @@ impl Supervisor {
 
     /// The wall around the guests that can have one.
     pub fn wall(&self) -> Wall {
-        self.isolation.into()
-    }
-
-    /// As [`Self::wall`], but it tells virtual machines from the sandbox.
-    pub fn isolation(&self) -> Isolation {
-        self.isolation
+        self.wall
     }
 
     /// What runs the guests, if they are virtual machines.

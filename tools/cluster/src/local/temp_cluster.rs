@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use client::StatusError;
+use client::admin::StatusError;
 use cluster_folder::Folder;
 use coordination_client::key_file::KeyFile;
 use protocol::messages::Status;
-use shared_registers::cluster::{ClientAuth, Durability, Isolation, Wall};
+use shared_registers::cluster::{ClientAuth, Durability, Wall};
 use shared_registers::ids::{ServerId, Term};
 use tempfile::TempDir;
 use tokio::time::sleep;
@@ -74,16 +74,10 @@ impl TempCluster {
     /// Makes a cluster, starts it, and waits until all its servers serve. To be called on the main
     /// thread (see [`Supervisor::start`]).
     pub async fn start(spec: &Spec) -> Result<TempCluster> {
-        TempCluster::start_behind(spec.wall.into(), spec).await
-    }
-
-    /// As [`TempCluster::start`], with this wall in place of the one in `spec`.
-    pub async fn start_behind(wall: Isolation, spec: &Spec) -> Result<TempCluster> {
-        TempCluster::start_with(wall, new_cluster::Capacity::Automatic, spec).await
+        TempCluster::start_with(new_cluster::Capacity::Automatic, spec).await
     }
 
     pub(crate) async fn start_with(
-        wall: Isolation,
         capacity: new_cluster::Capacity,
         spec: &Spec,
     ) -> Result<TempCluster> {
@@ -102,7 +96,7 @@ impl TempCluster {
             client_auth: spec.client_auth,
             spin_us: spec.spin_us,
             fixed_keys: false,
-            wall,
+            wall: spec.wall,
             capacity,
             retain_messages: None,
             retain_bytes: None,
@@ -119,9 +113,9 @@ impl TempCluster {
 
     /// The name of a measurement here. No emulator's figure may pass for one of KVM.
     pub fn label(&self, scenario: &str) -> String {
-        match self.supervisor.isolation() {
-            Isolation::Vm => format!("{scenario}, under KVM"),
-            Isolation::Emulator => format!("{scenario}, emulated"),
+        match self.supervisor.wall() {
+            Wall::Vm => format!("{scenario}, under KVM"),
+            Wall::Emulator => format!("{scenario}, emulated"),
             _ => scenario.to_owned(),
         }
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use cluster_folder::files::{MAX_FILE_BYTES, open_regular};
 use guard::machine::INSTALLED_IMAGE;
-use shared_registers::cluster::{Isolation, ServerAddresses, ServerSettings, decode};
+use shared_registers::cluster::{ServerAddresses, ServerSettings, Wall, decode};
 
 use crate::error::bad_input;
 use crate::remote::unit::{DIR, UNIT};
@@ -30,7 +30,7 @@ impl<'a> Upgrade<'a> {
     /// Reads the host's settings, and changes nothing.
     pub(crate) fn plan(server: &'a ServerAddresses, package: &'a Path) -> Result<Upgrade<'a>> {
         let settings = settings_of(server).with_context(|| ssh::name(server))?;
-        let is_vm = settings.isolation == Some(Isolation::Vm);
+        let is_vm = settings.wall == Some(Wall::Vm);
         let mut image = None;
         if is_vm && settings.image.is_none_or(|named| named == Path::new(INSTALLED_IMAGE)) {
             image = package::image_beside(package);

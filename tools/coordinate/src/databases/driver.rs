@@ -5,8 +5,10 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use cluster_tools::error::bad_input;
+use coordination_client::calls::{boot_time, persist};
 use coordination_client::escape::escape;
-use coordination_client::{Error, Lease, Loss, Space, Watch, boot_time, key, persist};
+use coordination_client::failure::Loss;
+use coordination_client::{Error, Lease, Space, Watch, key};
 use coordinator::{Coordinator, Database, Input, Obstacle, Output, Reason};
 use tokio::time::sleep;
 

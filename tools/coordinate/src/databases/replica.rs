@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use cluster_tools::error::{Exit, bad_input};
 use cluster_tools::session::Interrupt;
-use coordination_client::boot_time;
+use coordination_client::calls::boot_time;
 use coordinator::{FromReplica, Reason, ToReplica};
 use nix::sys::signal::Signal;
 use tokio::net::unix::pipe;

@@ -2,8 +2,10 @@
 //! and the command that applies those that differ comes out.
 
 use cluster_tools::units::time;
+use coordination_client::Space;
+use coordination_client::admin::Compaction;
+use coordination_client::calls::persist;
 use coordination_client::limits::{LARGE_ENTRY_BYTES, MAX_SPACE_BYTES};
-use coordination_client::{Compaction, Space, persist};
 
 use super::sources::{Given, Sources};
 

@@ -5,8 +5,10 @@ use std::path::Path;
 
 use anyhow::Result;
 use cluster_tools::error::bad_input;
+use coordination_client::admin::{SpaceInfo, Who};
+use coordination_client::failure::Measure;
 use coordination_client::limits::{ENCRYPTION_BYTES, ENTRY_COST_BYTES, INDEX_CHARGE};
-use coordination_client::{Coordination, Error, Measure, Range, Refusal, Space, SpaceInfo, Who};
+use coordination_client::{Coordination, Error, Range, Refusal, Space};
 use indicatif::HumanBytes;
 use tokio::time::timeout;
 

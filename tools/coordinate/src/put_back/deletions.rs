@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, VecDeque};
 use anyhow::Result;
 use cluster_tools::error::bad_input;
 use cluster_tools::output;
-use coordination_client::{Error, Event, Key, Position, Refusal, Revision, Space};
+use coordination_client::calls::Position;
+use coordination_client::{Error, Event, Key, Refusal, Revision, Space};
 use serde_json::json;
 
 use super::args::PutBackArgs;

@@ -1,7 +1,8 @@
 //! Guesses the slip when a run finds nothing. The keys are deleted, so no search of the space can
 //! confirm a guess.
 
-use coordination_client::{ETCD_SPACE, Field, Key};
+use coordination_client::admin::ETCD_SPACE;
+use coordination_client::{Field, Key};
 
 use super::args::PutBackArgs;
 

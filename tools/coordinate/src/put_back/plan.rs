@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use anyhow::Result;
+use coordination_client::admin::SpaceInfo;
+use coordination_client::batch::{Content, Outcome, Test};
 use coordination_client::limits::{ENTRY_COST_BYTES, MAX_OPERATIONS};
-use coordination_client::{
-    Batch, Content, Entry, Error, Key, Outcome, Refusal, Revision, Space, SpaceInfo, Test,
-};
+use coordination_client::{Batch, Entry, Error, Key, Refusal, Revision, Space};
 
 use super::args::PutBackArgs;
 use super::scope::Scope;

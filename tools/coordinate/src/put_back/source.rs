@@ -4,7 +4,9 @@ use std::{fmt, slice, vec};
 
 use anyhow::Result;
 use cluster_tools::error::bad_input;
-use coordination_client::{Entry, Key, ListBuilder, Range, Revision, Space, SpaceInfo};
+use coordination_client::admin::SpaceInfo;
+use coordination_client::calls::ListBuilder;
+use coordination_client::{Entry, Key, Range, Revision, Space};
 
 use super::args::PutBackArgs;
 use super::hints::slips;

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use cluster_tools::error::{Exit, bad_input};
-use coordination_client::{
-    Batch, Compare, Error, Key, Position, Put, Range, Refusal, Space, Subject, Test,
-};
+use coordination_client::batch::{Compare, Subject, Test};
+use coordination_client::calls::Position;
+use coordination_client::{Batch, Error, Key, Put, Range, Refusal, Space};
 use futures_util::future::join_all;
 
 use super::plan::{Plan, Write};

@@ -3,7 +3,7 @@
 use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
 use cluster_tools::units::{capacity, size, time, who};
-use coordination_client::{Compaction, KeyId, Who};
+use coordination_client::admin::{Compaction, KeyId, Who};
 
 use crate::args::Target;
 

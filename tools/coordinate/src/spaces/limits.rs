@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use anyhow::Result;
 use cluster_tools::error::bad_input;
+use coordination_client::admin::{
+    Compaction, LevelInfo, LimitsInfo, SpaceLimits, capacity_for_data, data_limit,
+};
+use coordination_client::failure::Measure;
 use coordination_client::limits::{
     LARGE_ENTRY_BYTES, MAX_ENTRY_BYTES, MAX_SPACE_BYTES, TOTAL_BYTES,
 };
-use coordination_client::{
-    Compaction, Error, LevelInfo, LimitsInfo, Measure, Refusal, Space, SpaceLimits,
-    capacity_for_data, data_limit,
-};
+use coordination_client::{Error, Refusal, Space};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
 

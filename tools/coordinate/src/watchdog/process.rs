@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use cluster_tools::error::Exit;
-use coordination_client::boot_time;
+use coordination_client::calls::boot_time;
 use guard::process::{ParentError, exit_with_parent};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};

@@ -15,7 +15,7 @@ use std::{fs, io};
 use anyhow::{Context, Result};
 use client::directory;
 use client::generation::{HostSecret, SignedPlan, request_keys};
-use coordination_client::sealing_key;
+use coordination_client::admin::sealing_key;
 use protocol::roster::{Conflict, Roster};
 use protocol::signing::SigningKey;
 use shared_registers::cluster::{ClientKeys, HostKeys, OperatorKeys, load_keys, parse_keys};

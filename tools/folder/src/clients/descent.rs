@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use client::directory::{self, Directory};
-use coordination_client::sealing_key;
+use coordination_client::admin::sealing_key;
 use protocol::signing::SigningKey;
 use shared_registers::cluster::{ClientKeys, load_keys};
 use shared_registers::crypto::{PublicKey, Secret};

@@ -140,7 +140,7 @@ impl ClientList {
             attachment.seeds.remove(id);
             if let Some(keys) = keys {
                 attachment.seeds.insert(*id, keys.seed.clone());
-                let sealing = coordination_client::sealing_key(&keys.signing);
+                let sealing = coordination_client::admin::sealing_key(&keys.signing);
                 attachment.sealing.entry(*id).or_default().push(sealing);
             }
         }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use client::directory;
-use coordination_client::sealing_key;
+use coordination_client::admin::sealing_key;
 use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{ClientKeys, Cluster, Paths, load_keys};
 use shared_registers::crypto::PublicKey;

@@ -3,7 +3,7 @@
 
 use anyhow::Result;
 use client::directory;
-use coordination_client::sealing_key;
+use coordination_client::admin::sealing_key;
 use protocol::roster::FormerKeys;
 use protocol::signing::SigningKey;
 use shared_registers::cluster::{ClientKeys, load_keys};

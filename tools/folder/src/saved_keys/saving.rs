@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use coordination_client::admin::sealing_key;
 use coordination_client::key_file::FOLDER;
-use coordination_client::sealing_key;
 use protocol::generation::SignedPlan;
 use shared_registers::cluster::ClientKeys;
 use zeroize::Zeroizing;

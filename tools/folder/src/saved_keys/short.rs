@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use anyhow::Result;
 use coordination::first_settings::PREFIX;
-use coordination_client::sealing_key;
+use coordination_client::admin::sealing_key;
 use protocol::signing::SigningKey;
 use shared_registers::cluster::{ClientKeys, Cluster, decode};
 use zeroize::Zeroizing;

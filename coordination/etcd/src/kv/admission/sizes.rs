@@ -4,8 +4,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use coordination_client::batch::{BatchOutcome, Found, Operation, Outcome};
 use coordination_client::limits::EXAMINED_PER_READ;
-use coordination_client::{Batch, BatchOutcome, Entry, Found, Key, Operation, Outcome, Range};
+use coordination_client::{Batch, Entry, Key, Range};
 use tokio::time::Instant;
 
 use crate::limits::{
@@ -183,7 +184,9 @@ impl ReadSizes {
 
 #[cfg(test)]
 mod tests {
-    use coordination_client::{Filter, Get, key};
+    use coordination_client::batch::Get;
+    use coordination_client::key;
+    use coordination_client::raw::Filter;
 
     use super::*;
 

@@ -6,11 +6,11 @@ use std::io;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use client::{Ignored, name_liars};
+use client::admin::{Ignored, name_liars};
 use coordination_client::{Coordination, DEFAULT_SPACE, lock_key};
 use protocol::application::GAUGE_PREFIX;
 use serde::Serialize;
-use shared_registers::cluster::{Isolation, Wall};
+use shared_registers::cluster::Wall;
 use shared_registers::ids::ServerId;
 use tokio::time::{sleep, timeout};
 
@@ -47,10 +47,10 @@ pub(super) struct BreakIn {
     passwords: Passwords,
 }
 
-pub(super) async fn show(f: usize, wall: Isolation, print: Print) -> Result<BreakIn> {
-    let spec = Spec { application: coordination::NAME, ..Spec::new(f, RIVAL + 1) };
-    let mut cluster = TempCluster::start_with(wall, Capacity::Bytes(liar::CAPACITY), &spec).await?;
-    let sandbox = cluster.supervisor.wall() == Wall::Sandbox;
+pub(super) async fn show(f: usize, wall: Wall, print: Print) -> Result<BreakIn> {
+    let spec = Spec { application: coordination::NAME, wall, ..Spec::new(f, RIVAL + 1) };
+    let mut cluster = TempCluster::start_with(Capacity::Bytes(liar::CAPACITY), &spec).await?;
+    let sandbox = cluster.supervisor.wall() != Wall::None;
     print(&introduction(&cluster))?;
 
     let holder = Coordination::connect(cluster.dir(), Some(HOLDER))?;
@@ -122,10 +122,10 @@ fn introduction(cluster: &TempCluster) -> String {
          has a guest, which does the work{}, and a small host, which keeps the keys.\n",
         cluster.operator.cluster.n(),
         cluster.operator.cluster.f,
-        match cluster.supervisor.isolation() {
-            Isolation::Sandbox => " in a sandbox",
-            Isolation::Vm => " in a KVM machine",
-            Isolation::Emulator => " in an emulated machine",
+        match cluster.supervisor.wall() {
+            Wall::Sandbox => " in a sandbox",
+            Wall::Vm => " in a KVM machine",
+            Wall::Emulator => " in an emulated machine",
             _ => "",
         }
     )

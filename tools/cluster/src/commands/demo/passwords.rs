@@ -2,7 +2,8 @@
 //! in, and the demo's verdict comes out.
 
 use anyhow::{Result, anyhow, ensure};
-use coordination_client::{Coordination, SpaceOptions, Who, key};
+use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::{Coordination, key};
 use serde::Serialize;
 
 use super::search;

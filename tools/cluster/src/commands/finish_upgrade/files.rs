@@ -46,7 +46,7 @@ pub(super) fn lacking(folder: &Folder) -> Result<Vec<&'static str>> {
     let all = [
         ("max_payload_bytes", has_low_payload(cluster)),
         ("record_tags", wants_tags && folder.servers().any(lacks_tags)),
-        ("wall", settings.isolation.is_none() && can_get_sandbox(folder)),
+        ("wall", settings.wall.is_none() && can_get_sandbox(folder)),
     ];
     Ok(all.into_iter().filter_map(|(name, lacks)| lacks.then_some(name)).collect())
 }

@@ -56,10 +56,10 @@ fn check_serving(paths: &Paths) -> Result<()> {
     let (cluster, me) =
         host::present(paths)?.ok_or_else(|| bad_input(format!("no server runs in {at}")))?;
     let keys = clients::operator_keys_of_host(paths, me)?;
-    let query = client::query_server(&cluster, &keys, me, STATUS_TIMEOUT);
+    let query = client::admin::query_server(&cluster, &keys, me, STATUS_TIMEOUT);
     let report = session::runtime()?.block_on(query);
     let is_active =
-        |it: &client::Status| it.host_up && it.catching_up.is_none() && !it.host_recovers();
+        |it: &client::admin::Status| it.host_up && it.catching_up.is_none() && !it.host_recovers();
     if !report.is_ok_and(|status| health::is_verified(&status) && is_active(&status)) {
         bail!("nothing was erased, because server {me} does not serve yet; see `difato status`");
     }

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
 use client::admin::SHARE_KEYS;
-use client::{Client, ClientConfig, Fallback, query_server};
+use client::admin::query_server;
+use client::{Client, ClientConfig, Fallback};
 use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::plan_file::PlanFile;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use shared_registers::cluster::{ClientAuth, Durability, Isolation, MAX_SPIN_US, names};
+use shared_registers::cluster::{ClientAuth, Durability, MAX_SPIN_US, Wall, names};
 use shared_registers::limits::{MAX_CLIENTS, MAX_SERVERS};
 
 use crate::environment;
@@ -99,11 +99,11 @@ pub enum WallName {
     Vm,
 }
 
-impl From<WallName> for Isolation {
-    fn from(name: WallName) -> Isolation {
+impl From<WallName> for Wall {
+    fn from(name: WallName) -> Wall {
         match name {
-            WallName::Sandbox => Isolation::Sandbox,
-            WallName::Vm => Isolation::Vm,
+            WallName::Sandbox => Wall::Sandbox,
+            WallName::Vm => Wall::Vm,
         }
     }
 }

@@ -15,6 +15,11 @@ use crate::units::who;
 #[derive(Subcommand)]
 #[command(after_help = WHERE)]
 pub enum ClientCommand {
+    /// Give a machine the package and a client id over ssh, and keep it up to date from then on.
+    #[command(after_help = SETUP)]
+    Setup(SetupArgs),
+    /// Update the client machines that missed a change, and restart their front ends in turn.
+    Update(UpdateArgs),
     /// Create clients with the next free ids, and print each id with its key file.
     #[command(after_help = WHERE)]
     Add {
@@ -65,21 +70,6 @@ pub enum ClientCommand {
     Export(ExportArgs),
     /// Unpack a client's files for this user. Commands such as `difato lock` then find them.
     Install(InstallArgs),
-}
-
-/// All of `difato client`.
-#[derive(Subcommand)]
-#[command(after_help = WHERE)]
-#[non_exhaustive]
-pub enum AnyClientCommand {
-    /// Give a machine the package and a client id over ssh, and keep it up to date from then on.
-    #[command(after_help = SETUP)]
-    Setup(SetupArgs),
-    /// Update the client machines that missed a change, and restart their front ends in turn.
-    Update(UpdateArgs),
-    /// The subcommands that work on keys.
-    #[command(flatten)]
-    Keys(ClientCommand),
     /// What `setup` and `update` run on a machine. It reads a bundle on stdin, and prints JSON.
     #[command(hide = true, name = RECEIVE)]
     Receive(ReceiveArgs),

@@ -75,7 +75,7 @@ pub(super) fn check_ready(folder: &Folder, old: &Roster, new: &Roster) -> Result
     let (0, Ok(keys)) = (old.version, load_keys(&folder.paths.operator_keys())) else {
         return Ok(());
     };
-    let query = client::query_status(&folder.cluster, &keys, STATUS_WITHIN);
+    let query = client::admin::query_status(&folder.cluster, &keys, STATUS_WITHIN);
     for (server, status) in session::runtime()?.block_on(query).into_iter().enumerate() {
         if status.is_ok_and(|it| is_verified(&it) && it.client_list().is_none()) {
             return Err(bad_input(format!(

@@ -11,7 +11,7 @@ use cluster_folder::clients::install::check_keys;
 use cluster_folder::machines::{FrontEnd, Machine, Machines, parse_name};
 use cluster_folder::shell::{quote, quote_path};
 use cluster_folder::space_keys::SpaceKeys;
-use coordination_client::ETCD_SPACE;
+use coordination_client::admin::ETCD_SPACE;
 
 use super::args::{SetupArgs, UpdateArgs};
 use super::machine::space_names;

@@ -265,7 +265,7 @@ impl View {
 
 #[cfg(test)]
 mod tests {
-    use client::StatusError;
+    use client::admin::StatusError;
 
     use super::*;
     use crate::health::snapshot::tests::{beside, lie, of};

@@ -37,15 +37,6 @@ pub enum ServerCommand {
     /// One host's part of `difato cluster finish-upgrade`.
     #[command(hide = true)]
     CompleteSettings(CompleteSettingsArgs),
-}
-
-/// All subcommands of `difato server`. [`ServerCommand`] is released, and gets no further ones.
-#[derive(Subcommand)]
-#[non_exhaustive]
-pub enum AnyServerCommand {
-    /// One of release 0.4.
-    #[command(flatten)]
-    Released(ServerCommand),
     /// Make this host's daily backup if it is due, and ship it (copy it off the machine).
     Backup(DailyBackupArgs),
     /// Run the command that ships one backup.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::Result;
-use client::StatusError;
+use client::admin::StatusError;
 use protocol::messages::{CatchingUp, Held, StableAt, Stage, Status};
 use serde::Serialize;
 use shared_registers::cluster::Cluster;

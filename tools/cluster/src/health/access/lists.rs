@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use client::{StatusError, directory};
+use client::admin::StatusError;
+use client::directory;
 use cluster_folder::Folder;
 use cluster_folder::catalog::seen::Seen;
 use cluster_folder::open_items::{Item, Kind};

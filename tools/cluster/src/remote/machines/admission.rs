@@ -5,7 +5,8 @@ use std::path::Path;
 use anyhow::{Result, bail};
 use cluster_folder::machines::{FrontEnd, Machine};
 use cluster_folder::shell::quote_path;
-use coordination_client::{Coordination, Error, Refusal, Space, SpaceOptions, Who};
+use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::{Coordination, Error, Refusal, Space};
 
 use crate::error::bad_input;
 use crate::{output, session};

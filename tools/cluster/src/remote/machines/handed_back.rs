@@ -6,7 +6,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use cluster_folder::machines::Machines;
-use coordination_client::{Coordination, Error, Refusal, Space, SpaceOptions, Who};
+use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::{Coordination, Error, Refusal, Space};
 use serde_json::Value;
 use shared_registers::cluster::Paths;
 

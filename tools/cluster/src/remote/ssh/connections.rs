@@ -61,7 +61,6 @@ pub(crate) fn never_prompt() {
 }
 
 /// Does the same until it is dropped, for steps that must not wait for a person.
-#[doc(hidden)]
 pub struct NoPrompts {
     were_refused: bool,
 }
@@ -114,7 +113,6 @@ pub(super) fn note_loss(machine: &str, failure: &Failed) {
 }
 
 /// Whether a login may be asking the person at the terminal right now.
-#[doc(hidden)]
 pub fn is_prompting() -> bool {
     TERMINAL.try_lock().is_err()
 }

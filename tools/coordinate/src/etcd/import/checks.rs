@@ -6,14 +6,14 @@ use std::thread;
 use anyhow::Result;
 use cluster_tools::error::bad_input;
 use cluster_tools::output;
+use coordination_client::admin::{LevelInfo, SpaceInfo, SpaceOptions, Who};
+use coordination_client::failure::{Action, Capacity, Taken};
 use coordination_client::limits::{
     CAPACITY_PER_LEASE, ENCRYPTION_BYTES, ENTRY_COST_BYTES, INDEX_CHARGE, LARGE_ENTRY_BYTES,
     LEASES_PER_CLIENT, MANY_LEASES_LEVEL, MAX_IMPORTED_NUMBER, MAX_KEY_BYTES, MAX_SPACE_BYTES,
     TABLE_CHARGE, lease_limit,
 };
-use coordination_client::{
-    Action, Capacity, Error, LevelInfo, Refusal, Space, SpaceInfo, SpaceOptions, Taken, Who, key,
-};
+use coordination_client::{Error, Refusal, Space, key};
 use etcd_snapshot::{Change, Lease, Sizes, Summary};
 use indicatif::HumanBytes;
 

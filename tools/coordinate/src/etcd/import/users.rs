@@ -2,8 +2,9 @@
 
 use anyhow::Result;
 use cluster_tools::output;
+use coordination_client::Space;
 use coordination_client::limits::MAX_POLICY_BYTES;
-use coordination_client::{Guard, Space};
+use coordination_client::raw::Guard;
 use coordination_etcd::{UsersError, imported_policy};
 use etcd_snapshot::Summary;
 

@@ -16,7 +16,7 @@ use cluster_tools::error::bad_input;
 use cluster_tools::members::setup;
 use cluster_tools::output::{self, HeldWarnings};
 use cluster_tools::side_by_side::side_by_side;
-use coordination_client::MoveDirection;
+use coordination_client::raw::MoveDirection;
 use serde::de::DeserializeOwned;
 
 use self::pause::Pause;

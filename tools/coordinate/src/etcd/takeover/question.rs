@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use cluster_tools::{output, session};
-use coordination_client::{Coordination, Error, MOVE_NOTES_LEVEL, MoveInfo, MoveStep, Refusal};
+use coordination_client::raw::{MOVE_NOTES_LEVEL, MoveInfo, MoveStep};
+use coordination_client::{Coordination, Error, Refusal};
 use etcd_snapshot::Fingerprint;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 use cluster_tools::error::bad_input;
-use coordination_client::{MoveOutcome, SpaceOptions, Who};
+use coordination_client::admin::{SpaceOptions, Who};
+use coordination_client::raw::MoveOutcome;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

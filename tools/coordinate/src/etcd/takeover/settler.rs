@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 use cluster_tools::error::{BadInput, bad_input};
 use cluster_tools::output;
-use coordination_client::MoveStep;
+use coordination_client::raw::MoveStep;
 use nix::unistd::geteuid;
 
 use super::lock::{self, Lock};

@@ -6,7 +6,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use coordination_client::{Coordination, Error, KeyId};
+use coordination_client::admin::KeyId;
+use coordination_client::{Coordination, Error};
 
 use super::say;
 use crate::remote::machines::Visit;

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use anyhow::Result;
-use client::StatusError;
+use client::admin::StatusError;
 use client::generation::request_keys;
 use cluster_folder::clients::{operator_keys, operator_keys_of_host};
 use cluster_folder::shell::quote_path;
@@ -164,7 +164,7 @@ fn check_servers(folder: &Folder, new: Option<&OperatorKeys>) -> Result<Vec<Stat
     let (Folder { paths, cluster }, runtime) = (folder, session::runtime()?);
     let with_tickets = cluster.clone().with_expiring_keys();
     let query = |cluster: &Cluster, keys: &OperatorKeys, id| {
-        runtime.block_on(client::query_server(cluster, keys, id, STATUS_TIMEOUT))
+        runtime.block_on(client::admin::query_server(cluster, keys, id, STATUS_TIMEOUT))
     };
     let old = new.map(|_| load_keys::<OperatorKeys>(&paths.operator_keys())).transpose()?;
     let mut reports = Vec::new();

@@ -10,10 +10,10 @@ use std::time::Instant;
 
 use anyhow::{Result, bail};
 use cluster_tools::error::bad_input;
+use coordination_client::admin::Who;
+use coordination_client::calls::{LeaseId, Position};
 use coordination_client::limits::ETCD_SPACE_BYTES;
-use coordination_client::{
-    Entry, Error, Event, LeaseId, Position, Range, Refusal, Revision, Space, Who,
-};
+use coordination_client::{Entry, Error, Event, Range, Refusal, Revision, Space};
 use coordination_etcd::moving::{change_of, users_of};
 use etcd_snapshot::{Change, Writer};
 use indicatif::HumanBytes;

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use cluster_tools::capacity;
+use coordination_client::admin::SpaceOptions;
 use coordination_client::limits::{
     ETCD_SPACE_BYTES, LARGE_ENTRY_BYTES, LEASES_PER_BUNDLE, MAX_SPACE_BYTES,
 };
-use coordination_client::{Error, Space, SpaceOptions};
+use coordination_client::{Error, Space};
 use coordination_etcd::moving::leases_of;
 use futures_util::future::join_all;
 use tokio::task::JoinHandle;

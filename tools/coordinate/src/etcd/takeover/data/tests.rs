@@ -8,7 +8,9 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Instant;
 
-use coordination_client::{Compaction, Key, MoveDirection, Refusal, SpaceOptions, Who, key};
+use coordination_client::admin::{Compaction, SpaceOptions, Who};
+use coordination_client::raw::MoveDirection;
+use coordination_client::{Key, Refusal, key};
 use etcd_snapshot::{Change, Version, Writer};
 use testing::processes::{Builder, until};
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::Result;
 use cluster_folder::served_space;
 use cluster_tools::error::bad_input;
-use coordination_client::ETCD_SPACE;
+use coordination_client::admin::ETCD_SPACE;
 use shared_registers::cluster::Paths;
 
 use super::front_end::is_held;

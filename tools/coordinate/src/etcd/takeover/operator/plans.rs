@@ -7,7 +7,7 @@ use anyhow::{Result, bail, ensure};
 use cluster_folder::machines::Machine;
 use cluster_folder::shell::{quote, quote_path};
 use cluster_tools::error::bad_input;
-use coordination_client::MoveDirection;
+use coordination_client::raw::MoveDirection;
 
 use super::{Member, RealWorld, on_all, start_etcd};
 use crate::etcd::limits::FROM_FILES_BYTES_PER_S;

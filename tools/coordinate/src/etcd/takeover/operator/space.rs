@@ -6,7 +6,8 @@ use anyhow::{Context, Result, ensure};
 use cluster_folder::machines::Machines;
 use cluster_tools::members::setup;
 use cluster_tools::side_by_side::side_by_side;
-use coordination_client::{MoveDirection, MoveInfo, SpaceInfo};
+use coordination_client::admin::SpaceInfo;
+use coordination_client::raw::{MoveDirection, MoveInfo};
 use shared_registers::cluster::Paths;
 
 use super::{Member, RealWorld, reached};

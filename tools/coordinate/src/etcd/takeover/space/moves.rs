@@ -7,10 +7,11 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use coordination_client::{
-    Import, MOVE_LEVEL, MOVE_NOTES_LEVEL, MoveDirection, MoveInfo, MoveOutcome, MoveStep, Revision,
-    Space, SpaceLimits, SpaceOptions, Who,
+use coordination_client::admin::{Import, SpaceLimits, SpaceOptions, Who};
+use coordination_client::raw::{
+    MOVE_LEVEL, MOVE_NOTES_LEVEL, MoveDirection, MoveInfo, MoveOutcome, MoveStep,
 };
+use coordination_client::{Revision, Space};
 use tokio::time::timeout;
 
 use super::{Destination, is_closed};

@@ -8,7 +8,8 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use anyhow::Result;
-use coordination_client::{Coordination, ETCD_SPACE, Space};
+use coordination_client::admin::ETCD_SPACE;
+use coordination_client::{Coordination, Space};
 use etcd_snapshot::Fingerprint;
 use nix::sys::signal::Signal;
 use nix::unistd::{getgid, getuid};
