@@ -29,7 +29,7 @@ pub(crate) fn run_host_agent(args: RoleArgs) -> Result<()> {
     };
     let mut debug = |line: &str| tracing::debug!("{line}");
     let debug = tracing::enabled!(tracing::Level::DEBUG).then_some(&mut debug as _);
-    Ok(host_agent::agent::run_with_details(&options, &mut log, debug)?)
+    Ok(host_agent::run(&options, &mut log, debug)?)
 }
 
 /// Runs `difato guest-replica`, which is the program `guest-replica`.

@@ -55,7 +55,7 @@ pub(crate) async fn measure(
     shapes: &[Shape],
     load: Load,
 ) -> Result<Vec<Row>> {
-    let mut spec = Spec::new(1, 1);
+    let mut spec = Spec { wall, ..Spec::new(1, 1) };
     let n = 2 * spec.f + 1;
     let (faulty, shapes_per_cluster, load) = match servers {
         FaultyServers::One => (1, 1, Load { warmup: WARMUP, ..load }),
@@ -67,7 +67,7 @@ pub(crate) async fn measure(
     let scenario = format!("faulty sequencer, {faulty} of {n} servers");
     let mut rows = Vec::new();
     for shapes in shapes.chunks(shapes_per_cluster) {
-        let cluster = TempCluster::start(&Spec { wall, ..spec }).await?;
+        let cluster = TempCluster::start(&spec).await?;
         rows.extend(measure_on(&cluster, &scenario, shapes, load).await?);
         cluster.close()?;
     }

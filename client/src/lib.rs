@@ -424,13 +424,13 @@ impl Client {
         result.await.map_err(|_| ClientError::Closed)
     }
 
-    /// Counts of the messages that this client ignored, by server and reason. [`name_liars`]
-    /// formats them.
+    /// Counts of the messages that this client ignored, by server and reason.
+    /// [`admin::name_liars`] formats them.
     ///
     /// # Errors
     ///
     /// [`ClientError::Closed`].
-    pub async fn ignored(&self) -> Result<Vec<Ignored>, ClientError> {
+    pub async fn ignored(&self) -> Result<Vec<admin::Ignored>, ClientError> {
         self.run_in_driver(|driver, _| driver.ignored()).await
     }
 

@@ -25,15 +25,20 @@ pub fn size(text: &str) -> Result<u64, &'static str> {
     (0.0..u64::MAX as f64).contains(&bytes).then_some(bytes.round() as u64).ok_or(wrong)
 }
 
+/// Reads a time with its units, such as `90s` or `1h 30m`. Every parser of a time calls this one.
+pub fn duration(text: &str) -> Option<Duration> {
+    // humantime panics on a sum of exactly 2^64 seconds. No real time needs so many digits.
+    if text.bytes().filter(u8::is_ascii_digit).count() > 15 {
+        return None;
+    }
+    humantime::parse_duration(&text.trim().to_ascii_lowercase()).ok()
+}
+
 /// The period that `off` stands for.
 pub const NEVER: Duration = Duration::MAX;
 
 /// Reads a period with its unit, or `off`.
 pub fn period(text: &str) -> Result<Duration, &'static str> {
-    let text = text.trim().to_ascii_lowercase();
-    // humantime panics on a sum of exactly 2^64 seconds. No valid period needs so many digits.
-    let short = text.bytes().filter(u8::is_ascii_digit).count() <= 15;
-    let period = short.then(|| humantime::parse_duration(&text).ok());
-    let period = period.flatten().or((text == "off").then_some(NEVER));
+    let period = if text.trim().eq_ignore_ascii_case("off") { Some(NEVER) } else { duration(text) };
     period.ok_or("expected a period such as 90s, 30m, 12h or 1d, or `off`")
 }

@@ -53,16 +53,16 @@ pub(crate) struct Outcome {
     number: Option<i64>,
 }
 
-impl From<service::Outcome> for Outcome {
-    fn from(outcome: service::Outcome) -> Outcome {
+impl From<service::batch::Outcome> for Outcome {
+    fn from(outcome: service::batch::Outcome) -> Outcome {
         let empty = Outcome::default();
         match outcome {
-            service::Outcome::Get(service::Found { entries, count, next, .. }) => {
-                Outcome { count, entries: convert_all(entries), more: next.is_some(), ..empty }
-            }
-            service::Outcome::Put { number, .. } => Outcome { count: 1, number, ..empty },
-            service::Outcome::Delete { deleted, .. } => Outcome { count: deleted, ..empty },
-            service::Outcome::Batch(_) => empty,
+            service::batch::Outcome::Get(service::batch::Found {
+                entries, count, next, ..
+            }) => Outcome { count, entries: convert_all(entries), more: next.is_some(), ..empty },
+            service::batch::Outcome::Put { number, .. } => Outcome { count: 1, number, ..empty },
+            service::batch::Outcome::Delete { deleted, .. } => Outcome { count: deleted, ..empty },
+            service::batch::Outcome::Batch(_) => empty,
         }
     }
 }
@@ -76,8 +76,8 @@ pub(crate) struct LeaseInfo {
     keys: Vec<String>,
 }
 
-impl From<service::LeaseInfo> for LeaseInfo {
-    fn from(info: service::LeaseInfo) -> LeaseInfo {
+impl From<service::calls::LeaseInfo> for LeaseInfo {
+    fn from(info: service::calls::LeaseInfo) -> LeaseInfo {
         let (ttl, remaining) = (info.ttl_ms as f64 / 1e3, info.left_ms as f64 / 1e3);
         let keys = info.keys.iter().map(to_text).collect();
         LeaseInfo { id: info.number, owner: info.owner, ttl, remaining, keys }
@@ -97,7 +97,7 @@ pub(crate) struct SpaceOptions {
     drop_oldest: bool,
 }
 
-impl From<SpaceOptions> for service::SpaceOptions {
+impl From<SpaceOptions> for service::admin::SpaceOptions {
     fn from(options: SpaceOptions) -> Self {
         let SpaceOptions { owner_only, max_bytes: bytes, per_client, drop_oldest, .. } = options;
         let rights = [options.read, options.add, options.take, options.administer];
@@ -106,9 +106,10 @@ impl From<SpaceOptions> for service::SpaceOptions {
     }
 }
 
-impl From<service::SpaceOptions> for SpaceOptions {
-    fn from(options: service::SpaceOptions) -> Self {
-        let service::SpaceOptions { owner_only, bytes, per_client, drop_oldest, .. } = options;
+impl From<service::admin::SpaceOptions> for SpaceOptions {
+    fn from(options: service::admin::SpaceOptions) -> Self {
+        let service::admin::SpaceOptions { owner_only, bytes, per_client, drop_oldest, .. } =
+            options;
         let rights = [options.read, options.add, options.take, options.administer];
         let [read, add, take, administer] = rights.map(|who| match who {
             Who::All => None,
@@ -128,9 +129,11 @@ pub(crate) struct SpaceInfo {
     used_bytes: u64,
 }
 
-impl From<service::SpaceInfo> for SpaceInfo {
-    fn from(info: service::SpaceInfo) -> SpaceInfo {
-        let service::SpaceInfo { name, options, revision, oldest, entries, used_bytes, .. } = info;
+impl From<service::admin::SpaceInfo> for SpaceInfo {
+    fn from(info: service::admin::SpaceInfo) -> SpaceInfo {
+        let service::admin::SpaceInfo {
+            name, options, revision, oldest, entries, used_bytes, ..
+        } = info;
         SpaceInfo { name, options: options.into(), revision, oldest, entries, used_bytes }
     }
 }

@@ -92,7 +92,7 @@ impl Range {
 /// A condition of a batch. `difato.compare`, `exists` and `absent` make one.
 #[pyclass(frozen, from_py_object, module = "difato._native")]
 #[derive(Clone)]
-pub(crate) struct Condition(pub(crate) service::Test);
+pub(crate) struct Condition(pub(crate) service::batch::Test);
 
 #[pymethods]
 impl Condition {
@@ -120,14 +120,14 @@ impl Condition {
             "count" => Subject::Count(operand.extract()?),
             other => Err(unknown(other, "value, created, changed, version, lease and count"))?,
         };
-        Ok(Condition(service::Test::new(keys.0.clone(), compare, tested)))
+        Ok(Condition(service::batch::Test::new(keys.0.clone(), compare, tested)))
     }
 }
 
 /// One step of a batch. A put comes from its space, which may have to encrypt it.
 #[pyclass(frozen, from_py_object, module = "difato._native")]
 #[derive(Clone)]
-pub(crate) struct Step(pub(crate) service::Operation);
+pub(crate) struct Step(pub(crate) service::batch::Operation);
 
 #[pymethods]
 impl Step {

@@ -65,8 +65,8 @@ impl Space {
         reverse: bool,
     ) -> Result<Call> {
         self.call(|space| {
-            let list = set(space.list(keys.0.clone()), limit, service::ListBuilder::limit);
-            let list = set(list, revision, service::ListBuilder::at);
+            let list = set(space.list(keys.0.clone()), limit, service::calls::ListBuilder::limit);
+            let list = set(list, revision, service::calls::ListBuilder::at);
             let list = if reverse { list.backwards() } else { list };
             async move { Ok(convert_all::<_, Entry>(list.await?.entries)) }
         })
@@ -102,8 +102,8 @@ impl Space {
         let value: Value =
             if options.secret { service::secret(value).into() } else { value.into() };
         let put = self.0.get()?.put(request::key(&key)?, value);
-        let put = set(put, lease, service::PutBuilder::lease);
-        let put = set(put, options.readers.as_deref(), service::PutBuilder::readers);
+        let put = set(put, lease, service::calls::PutBuilder::lease);
+        let put = set(put, options.readers.as_deref(), service::calls::PutBuilder::readers);
         let put = if options.keep_lease { put.keep_lease() } else { put };
         let put = if options.numbered { put.numbered() } else { put };
         Ok(Step(put.operation()?.into()))
@@ -114,7 +114,7 @@ impl Space {
         let tests = when.into_iter().map(|condition| condition.0).collect();
         let batch = Batch { tests, then: steps(then), otherwise: steps(otherwise) };
         self.call(|space| async move {
-            let service::Executed { revision, outcome } = space.batch(batch).await?;
+            let service::batch::Executed { revision, outcome } = space.batch(batch).await?;
             Ok((outcome.passed, revision, convert_all::<_, Outcome>(outcome.outcomes)))
         })
     }
@@ -122,7 +122,8 @@ impl Space {
     fn wait(&self, when: Vec<Condition>, timeout: Option<f64>) -> Result<Call> {
         let batch = when.into_iter().map(|one| one.0).fold(Batch::default(), Batch::when);
         self.call(|space| {
-            let wait = set(space.wait(batch), timeout.map(duration), service::WaitBuilder::timeout);
+            let wait =
+                set(space.wait(batch), timeout.map(duration), service::calls::WaitBuilder::timeout);
             async move { Ok(wait.await?.revision) }
         })
     }
@@ -131,7 +132,7 @@ impl Space {
         self.call(|space| {
             let watch = space.watch(keys.0.clone());
             let watch = if initial { watch } else { watch.changes_only() };
-            let watch = set(watch, after, service::WatchBuilder::after);
+            let watch = set(watch, after, service::calls::WatchBuilder::after);
             let watch = if old { watch.old() } else { watch };
             async move {
                 Ok(Source::new(watch.await?, |watch| {
@@ -150,9 +151,10 @@ impl Space {
         timeout: Option<f64>,
     ) -> Result<Call> {
         self.call(|space| {
-            let lock = set(space.lock(&name).value(value), shared, service::LockBuilder::shared);
-            let lock = set(lock, ttl.map(duration), service::LockBuilder::ttl);
-            let lock = set(lock, timeout.map(duration), service::LockBuilder::timeout);
+            let lock =
+                set(space.lock(&name).value(value), shared, service::calls::LockBuilder::shared);
+            let lock = set(lock, ttl.map(duration), service::calls::LockBuilder::ttl);
+            let lock = set(lock, timeout.map(duration), service::calls::LockBuilder::timeout);
             async move { lock.await.map(Holding::from) }
         })
     }

@@ -52,6 +52,7 @@ use crate::limits::{MAX_CLIENTS, MAX_PAYLOAD_BYTES, MAX_SERVERS, RegisterLimits}
 pub use key_file::{load_keys, parse_keys};
 pub use program::ProgramDigest;
 pub use server::{ServerSettings, Wall};
+use text::OR_MIGRATE;
 pub use text::decode;
 
 /// A client waits at most 16 times `resend_ms` before it resends a request. A server treats a
@@ -491,6 +492,15 @@ fn describe(text: &str, error: &toml::de::Error) -> String {
     };
     let number = before.matches('\n').count() + 1;
     let line = text.lines().nth(number - 1).unwrap_or_default();
+    // An editor does not show these characters, so the parser's own message would be a riddle.
+    let has_invisible = line.contains(['\u{a0}', '\u{feff}', '\r']);
+    let what = if has_invisible {
+        &format!(
+            "{what}; the line has a no-break space or another invisible character ({OR_MIGRATE})"
+        )
+    } else {
+        what
+    };
     match line.split_once('=') {
         // The parser places a missing top-level key at the start of the file. Naming line 1 would
         // mislead.

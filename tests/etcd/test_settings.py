@@ -200,7 +200,7 @@ class Settings(Single):
             ("expected YAML", "ETCD_NAME=a\n"),
             ("it is empty", "\n"),
             ("line 2 has a no-break space", "name: a\n\u00a0 cert-file: b"),
-            ("UTF-16", "n\0a\0"),
+            ("save it as UTF-8", "n\0a\0"),
             ("no known security setting", "client-transport-security: {trusted-ca: a}"),
             ("unknown section", "client-transport-securty: {cert-file: a}"),
             ("different values", "cert-file: a\nclient-transport-security: {cert-file: b}"),

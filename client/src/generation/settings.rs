@@ -8,11 +8,11 @@
 //!
 //! `docs/internals/protocol` has the rules that labels such as G8 name, and a glossary.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::Path;
 
+use atomic_write_file::AtomicWriteFile;
 use protocol::generation::{Origin, SignedPlan};
 use shared_registers::cluster::{Cluster, Paths, decode};
 use shared_registers::crypto::ClusterId;
@@ -74,13 +74,8 @@ pub(crate) fn save(dir: &Path, from: &ClusterId, signed: &SignedPlan) -> io::Res
         return Err(io::Error::other("it is a link"));
     }
     let text = advance(&text, signed).map_err(io::Error::other)?;
-    let new = dir.join(format!(".cluster-{:x}", getrandom::u64().unwrap_or_default()));
-    let mut file = File::create_new(&new)?;
-    // Keep the owner if possible. Only root can give a file away, so a failure is no error.
-    let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
-    (file.set_permissions(old.permissions()))
-        .and_then(|()| file.write_all(text.as_bytes()))
-        .and_then(|()| file.sync_all())
-        .and_then(|()| fs::rename(&new, &path))
-        .inspect_err(|_| _ = fs::remove_file(&new))
+    // The new file keeps the mode of the old one, and its owner if this process may give it away.
+    let mut file = AtomicWriteFile::open(&path)?;
+    file.write_all(text.as_bytes())?;
+    file.commit()
 }

@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use atomic_write_file::AtomicWriteFile;
+use atomic_write_file::unix::OpenOptionsExt as _;
 use coordination_client::{Entry, Space, key, secret};
 use serde::{Deserialize, Serialize};
 
@@ -54,12 +56,10 @@ pub(crate) struct Outbox {
 
 /// Replaces a private file in one step.
 pub(crate) fn replace(path: &Path, content: &[u8]) -> io::Result<File> {
-    let new = path.with_extension("new");
-    let mut file =
-        File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(content)?;
-    file.sync_data()?;
-    fs::rename(new, path)?;
+    let mut new = AtomicWriteFile::options().preserve_mode(false).mode(0o600).open(path)?;
+    new.write_all(content)?;
+    let file = new.as_file().try_clone()?;
+    new.commit()?;
     Ok(file)
 }
 

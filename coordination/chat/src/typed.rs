@@ -3,6 +3,7 @@
 use std::io::{self, BufRead, Read};
 
 use anyhow::{Context, Result, bail, ensure};
+use shared_registers::cluster::decode;
 use tokio::sync::mpsc;
 
 use crate::limits::{CONTEXT, LINE_BYTES, QUEUED};
@@ -92,11 +93,9 @@ fn read_line(input: &mut impl BufRead) -> io::Result<Option<Result<String>>> {
         input.skip_until(b'\n')?;
         return Ok(Some(Err(too_long())));
     }
-    // UTF-16 without a BOM can be valid UTF-8, but it has zeros.
-    let line = str::from_utf8(&bytes).ok().filter(|line| !line.contains('\0'));
-    let line = line.map(|line| line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']));
+    let line = decode(&bytes).ok().map(|line| line.trim_end_matches(['\r', '\n']).to_owned());
     let line = line.context("a line is not UTF-8 and was not sent; convert the input with iconv");
-    Ok((length > 0).then(|| line.map(str::to_owned)))
+    Ok((length > 0).then_some(line))
 }
 
 #[cfg(test)]

@@ -127,7 +127,7 @@ impl Replica {
 
     /// Answers only when every copier has all that the statements wrote or could see.
     fn execute(&self, mut state: MutexGuard<'_, State>, sql: &[u8]) -> Result<(u8, String)> {
-        let Some(db) = &state.db else { return Ok((NOT_WRITER, String::new())) };
+        let Some(db) = &mut state.db else { return Ok((NOT_WRITER, String::new())) };
         let rows = store::execute(db, sql);
         let log = Arc::new(fs::read(format!("{}-wal", self.file))?);
         if !log.is_empty() {

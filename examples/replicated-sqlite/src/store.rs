@@ -1,12 +1,13 @@
 //! The SQLite file. Commits travel as its write-ahead log, which holds whole pages. So replicas
 //! are equal also after `random()`, and applying a log again does no harm.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::Write;
 use std::path::absolute;
 use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
+use atomic_write_file::AtomicWriteFile;
 use rusqlite::fallible_iterator::FallibleIterator;
 use rusqlite::hooks::{AuthAction, AuthContext, Authorization};
 use rusqlite::types::ValueRef;
@@ -38,10 +39,9 @@ pub(crate) fn open(file: &str) -> Result<Connection> {
 
 /// Replaces a file durably, and whole or not at all.
 pub(crate) fn replace(file: &str, bytes: &[u8]) -> Result<()> {
-    let mut new = File::create(format!("{file}.new"))?;
-    new.write_all(bytes).and_then(|()| new.sync_all())?;
-    fs::rename(format!("{file}.new"), file)?;
-    Ok(File::open(absolute(file)?.with_file_name(""))?.sync_all()?)
+    let mut new = AtomicWriteFile::open(file)?;
+    new.write_all(bytes)?;
+    Ok(new.commit()?)
 }
 
 /// Moves the log into the file, and empties it.
@@ -58,7 +58,7 @@ pub(crate) fn apply(file: &str, log: &[u8]) -> Result<()> {
 }
 
 /// Runs a client's statements, and returns their rows. No transaction stays open.
-pub(crate) fn execute(db: &Connection, sql: &[u8]) -> Result<String> {
+pub(crate) fn execute(db: &mut Connection, sql: &[u8]) -> Result<String> {
     let began = Instant::now();
     db.progress_handler(1000, Some(move || began.elapsed() > MAX_SQL_TIME))?;
     db.authorizer(Some(authorize))?;
@@ -127,13 +127,13 @@ mod tests {
 
     #[test]
     fn sqlite_may_use_its_own_pragmas_but_a_client_changes_no_setting() {
-        let db = Connection::open_in_memory().unwrap();
+        let mut db = Connection::open_in_memory().unwrap();
         let sql = b"create table t (x); alter table t add column y default 1 check (y > 0);
             create virtual table r using rtree(a, b, c); create virtual table f using fts5(a);
             insert into f values ('one two'); select a from f('two'); pragma foreign_keys";
-        assert_eq!(execute(&db, sql).unwrap(), "one two\n1\n");
+        assert_eq!(execute(&mut db, sql).unwrap(), "one two\n1\n");
         for sql in ["pragma page_size = 512", "pragma foreign_keys = 0", "pragma wal_checkpoint"] {
-            let error = execute(&db, sql.as_bytes()).unwrap_err();
+            let error = execute(&mut db, sql.as_bytes()).unwrap_err();
             assert!(error.to_string().contains("cannot be replicated"), "{error}");
         }
     }

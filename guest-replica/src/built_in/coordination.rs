@@ -1,10 +1,11 @@
 //! The coordination service as a built-in application.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use atomic_write_file::AtomicWriteFile;
 use coordination::first_settings::{COPY, ClusterOrigin, PREFIX};
 use coordination::limits::{LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES};
 use guard::opener::Request;
@@ -37,14 +38,10 @@ pub(super) fn copy_first_settings(setup: &Setup) -> io::Result<()> {
     let text = decode(&fs::read(setup.paths.cluster_toml())?).map_err(io::Error::other)?;
     let copy = ClusterOrigin::of(setup.cluster.id()).copy_from(&text);
     let Some(copy) = copy.filter(|it| *it != setup.first_settings) else { return Ok(()) };
-    // Several guests may share the folder.
-    let new = setup.paths.dir().join(format!(".{COPY}-{}", setup.me));
-    let _ = fs::remove_file(&new);
-    let mut file = File::create_new(&new)?;
+    let mut file = AtomicWriteFile::open(setup.paths.dir().join(COPY))?;
     file.set_permissions(Permissions::from_mode(0o644))?;
     file.write_all(copy.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(new, setup.paths.dir().join(COPY))
+    file.commit()
 }
 
 /// The service's constructor, if the settings in the file `path` suit it.

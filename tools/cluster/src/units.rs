@@ -14,12 +14,9 @@ use shared_registers::limits::MAX_CLIENTS;
 
 /// Reads seconds, as `flock` does, or a time with units.
 pub fn time(text: &str) -> Result<Duration, &'static str> {
-    let text = text.trim().to_ascii_lowercase();
-    let time = match text.parse() {
+    let time = match text.trim().parse() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
-        // humantime panics on a sum of exactly 2^64 seconds. No valid time needs so many digits.
-        Err(_) if text.bytes().filter(u8::is_ascii_digit).count() > 15 => None,
-        Err(_) => humantime::parse_duration(&text).ok(),
+        Err(_) => guard::units::duration(text),
     };
     match time.ok_or("expected a time such as 5, 0.5, 500ms, 30s or 2m")? {
         time if time > Duration::from_millis(MAX_TTL_MS) => Err("the longest time is 285 years"),

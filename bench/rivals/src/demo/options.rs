@@ -98,7 +98,7 @@ pub(super) struct Fault {
 
 fn parse_delta(text: &str) -> Result<Micros, &'static str> {
     let allowed = Duration::from_millis(1)..=Duration::from_secs(10);
-    let time = humantime::parse_duration(text).ok().filter(|time| allowed.contains(time));
+    let time = guard::units::duration(text).filter(|time| allowed.contains(time));
     let delta = time.map(|time| Micros(time.as_micros() as u64));
     delta.ok_or("give a time from 1ms to 10s with its unit, such as 50ms")
 }

@@ -95,7 +95,7 @@ async fn demo(args: &DemoArgs, print: Print) -> Result<Value> {
 
     // If the kernel has no sandbox, one warning is enough.
     let wall = if break_in.sandbox { args.wall.into() } else { Wall::None };
-    let mut cluster = TempCluster::start_behind(wall, &spec).await?;
+    let mut cluster = TempCluster::start(&Spec { wall, ..spec }).await?;
     let config = &cluster.operator.cluster;
     let group = Group::connect(cluster.dir(), config, (SENDER, 1), Meter::of_load())?;
 

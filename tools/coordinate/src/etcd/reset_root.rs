@@ -8,6 +8,7 @@ use cluster_tools::output;
 use console::Term;
 use coordination_etcd::{UsersError, reset_root};
 use serde_json::json;
+use shared_registers::cluster::decode;
 use zeroize::Zeroizing;
 
 use super::limits::MAX_PASSWORD_LINE_BYTES;
@@ -18,7 +19,7 @@ pub(super) async fn run(target: &Target, space: &str) -> Result<()> {
     let line = Zeroizing::new(line?);
     let password = password(&line)?;
     let reset = target.connected(async |service| {
-        reset_root(&service.space_unchecked(space), password).await.map_err(explain)
+        reset_root(&service.space_unchecked(space), &password).await.map_err(explain)
     });
     let is_enabled = reset.await?;
     output::print(&if target.json {
@@ -53,11 +54,11 @@ fn first_line() -> Result<Vec<u8>> {
 }
 
 /// Takes off what editors add to a line.
-pub(super) fn password(line: &[u8]) -> Result<&str> {
-    let text = str::from_utf8(line).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or_else(|| bad_input("the password is not in UTF-8; save it as such"))?;
-    match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+pub(super) fn password(line: &[u8]) -> Result<String> {
+    let text =
+        decode(line).map_err(|_| bad_input("the password is not in UTF-8; save it as such"))?;
+    match text.trim_end_matches(['\r', '\n']) {
         "" => Err(bad_input("no password was given; type it, or give it on standard input")),
-        password => Ok(password),
+        password => Ok(password.to_owned()),
     }
 }

@@ -6,6 +6,7 @@ use std::io::Read;
 use std::path::Path;
 
 use saphyr_parser::{Event, Parser, ScalarStyle, StrInput};
+use shared_registers::cluster::decode;
 
 use super::limits::{MAX_CONFIG_BYTES, MAX_CONFIG_DEPTH, MAX_CONFIG_KEY_BYTES};
 
@@ -46,14 +47,12 @@ pub(super) fn read(path: &Path) -> Result<Vec<Entry>, String> {
     } else if bytes.trim_ascii().is_empty() {
         // It may have held the settings for TLS.
         Err("it is empty; restore it, or do not name it")?;
-    } else if bytes.contains(&0) {
-        Err("it is binary or UTF-16; save it as UTF-8")?;
     }
-    let text = String::from_utf8_lossy(&bytes);
+    let text = decode(&bytes)?;
     if let Some(index) = text.lines().position(has_no_break_space) {
         Err(format!("line {} has a no-break space; type a plain one", index + 1))?;
     }
-    let parser = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
+    let parser = Parser::new_from_str(&text);
     let (mut reader, mut entries) = (Reader { parser, anchors: HashMap::new(), copied: 0 }, vec![]);
     while let Some(document) = reader.node(0)? {
         match document {

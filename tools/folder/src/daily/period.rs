@@ -93,9 +93,7 @@ impl FromStr for Period {
         let time = match text.as_str() {
             "hour" | "hourly" => Some(Duration::from_secs(3600)),
             "day" | "daily" => Some(Period::DAILY.time()),
-            // humantime panics on a sum of exactly 2^64 seconds.
-            _ if text.bytes().filter(u8::is_ascii_digit).count() > 15 => None,
-            _ => humantime::parse_duration(&text).ok(),
+            _ => guard::units::duration(&text),
         };
         Period::new(time.ok_or("expected a time with its unit, such as 10m, 1h or 1d")?)
     }

@@ -150,11 +150,7 @@ impl Content {
     }
 
     fn lacks(&self, what: &str) -> SetupError {
-        let is_utf16 = self.bytes.starts_with(b"\xff\xfe") || self.bytes.starts_with(b"\xfe\xff");
-        match is_utf16 {
-            true => self.unusable("it is saved as UTF-16; save it as UTF-8"),
-            false => self.unusable(format!("it has no {what} in PEM format")),
-        }
+        self.unusable(format!("it has no {what} in PEM format, or is not saved as UTF-8"))
     }
 
     pub(super) fn unusable(&self, why: impl Display) -> SetupError {

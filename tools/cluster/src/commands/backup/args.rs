@@ -39,8 +39,7 @@ pub struct BackupArgs {
     #[arg(long)]
     pub(crate) allow_stale: bool,
     /// How long to wait for the other hosts, and for the guest to store its snapshot.
-    #[arg(long, value_name = "TIME", default_value = "15s",
-          value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = crate::units::time)]
     pub(crate) timeout: Duration,
     /// Print the result as JSON.
     #[arg(long)]

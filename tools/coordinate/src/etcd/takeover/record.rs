@@ -5,6 +5,7 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use atomic_write_file::AtomicWriteFile;
 use clap::ValueEnum;
 use cluster_tools::error::bad_input;
 use coordination_client::admin::{SpaceOptions, Who};
@@ -360,14 +361,12 @@ impl Stored {
         let mut value = serde_json::to_value(self)?;
         value["format"] = json!(FORMAT);
         let path = Stored::path(dir);
-        let next = path.with_extension("next");
         let replace = || {
-            let mut file = File::create(&next)?;
+            let mut file = AtomicWriteFile::open(&path)?;
             file.write_all(format!("{value:#}\n").as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&next, &path)?;
+            file.commit()?;
             // The folder itself may be new.
-            dir.ancestors().take(2).try_for_each(|folder| File::open(folder)?.sync_all())
+            dir.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
         };
         replace().with_context(|| format!("cannot write {}", path.display()))
     }

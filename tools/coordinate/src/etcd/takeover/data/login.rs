@@ -82,7 +82,7 @@ impl Login {
     }
 
     fn new(name: &str, line: &[u8]) -> Result<Login> {
-        Ok(Login { name: name.trim().into(), password: password(line)?.into() })
+        Ok(Login { name: name.trim().into(), password: password(line)? })
     }
 
     fn ask_for(name: &str) -> Result<Login> {

@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context, Result, bail};
+use atomic_write_file::AtomicWriteFile;
+use atomic_write_file::unix::OpenOptionsExt as _;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use tempfile::NamedTempFile;
 
 /// Where programs are looked for, whatever `sudo` has made of the variable.
 pub(crate) const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -147,12 +148,14 @@ pub(crate) fn write(path: &Path, mut content: impl Read, mode: u32) -> Result<()
             DirBuilder::new().mode(0o755).create(folder)?;
             sync(parent(folder))?;
         }
-        let mut file = NamedTempFile::new_in(folder)?;
+        let mut file = AtomicWriteFile::options()
+            .preserve_mode(false)
+            .preserve_owner(false)
+            .mode(0o600)
+            .open(path)?;
         io::copy(&mut content, &mut file)?;
         file.as_file().set_permissions(Permissions::from_mode(mode))?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        sync(folder)
+        Ok(file.commit()?)
     };
     replace().with_context(|| format!("cannot write {}", path.display()))
 }
