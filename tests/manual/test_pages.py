@@ -76,7 +76,7 @@ class Pages(unittest.TestCase):
                 self.assertEqual([row for row in rows if len(row) > 140], [])
 
     def test_only_one_page_names_old_releases(self):
-        for page in {README, *MANUAL} - {ROOT / "docs/tasks/upgrading-older.md"}:
+        for page in {README, *MANUAL} - {ROOT / "docs/tasks/migrating.md"}:
             with self.subTest(page=page.name):
                 self.assertEqual(OLD_RELEASE.findall(page.read_text(encoding="utf-8")), [])
 
