@@ -2,7 +2,6 @@
 //! scripts stand in for `ssh`, `sudo`, `systemctl` and `dpkg`.
 
 mod bundles;
-mod finish_upgrade;
 mod generations;
 mod operating;
 
@@ -27,7 +26,7 @@ const SSH: &str = r#"
     export MACHINE=$1 HOME=$SITE/$1.home; shift
     [ ! -e "$SITE/$MACHINE.down" ] || { echo "ssh: no route to $MACHINE" >&2; exit 255; }
     folder="s|/var/lib/difato-server|$MACHINE|; s|server install -$|& --dir $MACHINE|"
-    command=$(printf %s "$*" | sed "$folder; s|/usr/lib/difato/new|new|")
+    command=$(printf %s "$*" | sed "$folder; s|/usr/lib/difato[/-]new|new|g")
     [ ! -e "$SITE/ssh-hook" ] || . "$SITE/ssh-hook"
     exec sh -c "$command"
 "#;

@@ -25,7 +25,7 @@ fn init_takes_machines_as_people_type_them() {
         assert_eq!(of("payload"), ["alpha.example:7001", "[fd00::2]:7001", "10.0.0.3:7001"]);
         assert_eq!(made["application"], "coordination");
     }
-    let said = init("c --machines a,b,c,d,fd00::5 --application kv --fixed-keys").done();
+    let said = init("c --machines a,b,c,d,fd00::5 --application kv").done();
     for words in [
         "of which 2 may fail",
         "application kv",

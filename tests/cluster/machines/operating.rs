@@ -52,34 +52,6 @@ fn the_clients_of_exported_servers_change_over_ssh() {
 }
 
 #[test]
-fn a_cluster_with_fixed_keys_changes_over_by_ssh() {
-    let (_permit, site) = (Permit::wait(), Site::new());
-    site.run("difato cluster init c --machines $M0,$M1,$M2 --clients 4 --fixed-keys").done();
-    site.install("c").done();
-    let _servers = site.start_all("c");
-    site.run("difato client export --dir c --id 1 | ssh app difato client install -").done();
-    site.run("cp -a c copy; difato cluster save-keys --dir copy saved; rm saved").done();
-    assert_refused(&site.run("difato cluster save-keys --dir copy saved"), 2, "keys are neither");
-    site.run("ssh app difato put greeting hello; difato keys prepare --dir c").done();
-    let expire = "difato keys expire --dir c --ssh";
-    assert_refused(&site.run(expire), 2, "client 1 last connected with fixed keys");
-    assert_refused(&site.run("difato keys expire --dir c --force"), 2, "no server runs in c");
-    assert_refused(&site.run("difato keys expire --dir $M1"), 2, "client 1 last connected");
-    site.run("ssh app difato keys prepare; ssh app difato get greeting").done();
-    until("no server names it", || !site.run("difato status --dir c").stdout.contains("client 1"));
-
-    let partly = site.run(&format!("touch $M0.down; {expire}"));
-    assert!(partly.code == Some(1) && partly.stderr.contains("no route"), "{partly}");
-    let said = site.run("difato status --dir c").done();
-    assert!(said.contains("fixed keys are accepted by server 0"), "{said}");
-    site.run("ssh app difato put greeting again").done();
-    site.run(&format!("rm $M0.down; {expire}")).done();
-    assert!(!site.run("difato status --dir c").done().contains("fixed keys are"));
-    site.run("! grep -l replies $M0/keys/guest-0.key $M2/keys/guest-2.key c/keys/guest-*").done();
-    assert_eq!(site.run("ssh app difato get greeting").done(), "again\n");
-}
-
-#[test]
 fn failed_exports_a_backup_over_ssh_and_its_restore_lose_nothing() {
     let (_permit, site) = (Permit::wait(), Site::new());
     site.init();
@@ -119,17 +91,7 @@ fn upgrade(site: &Site, servers: &mut [Option<Running>], broken: Option<usize>) 
     let timeout = if broken.is_some() { "1s" } else { "1m" };
     let command =
         format!("exec difato server upgrade --dir c 'new $(one).deb' --timeout {timeout}");
-    with_restarts(site, &command, servers, broken)
-}
-
-/// The same for any command that restarts each server at most once.
-pub(super) fn with_restarts(
-    site: &Site,
-    command: &str,
-    servers: &mut [Option<Running>],
-    broken: Option<usize>,
-) -> CommandOutput {
-    let mut upgrade = site.script(command).spawn();
+    let mut upgrade = site.script(&command).spawn();
     for (id, server) in servers.iter_mut().enumerate() {
         let request = site.file(&format!("{}.restart", site.machines[id]));
         until("a restart or the end", || request.exists() || upgrade.has_ended());
@@ -183,7 +145,7 @@ fn an_upgrade_restarts_one_server_at_a_time_and_stops_at_the_first_problem() {
 fn a_server_of_plain_processes_moves_to_a_new_folder_with_its_records() {
     let (_permit, site) = (Permit::wait(), Site::new());
     site.init();
-    // Release 937869b had no such files.
+    // Processes that are started by hand need no such files.
     site.run("rm c/server.toml c/.had-*").done();
     let start = |role, id| site.script(&format!("exec difato {role} --dir c --id {id}")).spawn();
     let old =

@@ -7,10 +7,9 @@ use std::path::Path;
 /// From the top. All other modules are below these.
 const LAYERS: [&str; 6] = ["commands", "local", "final_check", "catch_up", "health", "remote"];
 /// These may use other commands.
-const DISPATCHERS: [&str; 6] = [
+const DISPATCHERS: [&str; 5] = [
     "commands/demo",
     "commands/replace_keys",
-    "commands/finish_upgrade.rs",
     "commands/server.rs",
     "commands/server/args.rs",
     "commands/backup/restore.rs",

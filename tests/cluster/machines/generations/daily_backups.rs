@@ -161,7 +161,7 @@ fn a_period_reaches_the_hosts_and_the_status_and_stays_until_it_is_named() {
     };
     let periods = || fleet.run("cat {c,$M0,$M1,$M2}/backups.toml | sed -n 's/^every = //p' | uniq");
     assert_refused(&set("--every 15m"), 2, "multiple of 10m");
-    // Release 0.5 can still read the file.
+    // The default needs no line.
     set("--every 24h").done();
     assert_eq!(periods(), "");
 
@@ -202,16 +202,6 @@ fn a_period_reaches_the_hosts_and_the_status_and_stays_until_it_is_named() {
         "difato cluster restore-keys --dir d cluster.keys; difato cluster backups --dir d --off",
     );
     assert_eq!(fleet.run("grep ^every d/backups.toml"), "every = \"1d\"\n");
-}
-
-#[test]
-fn a_period_waits_until_no_server_can_go_back_to_0_5() {
-    let fleet = Fleet::new();
-    fleet.init("--machines $M0,$M1,$M2 --older-servers");
-    fleet.install(3);
-    let refused = fleet.try_run("difato cluster backups --dir c --every 1h");
-    assert_refused(&refused, 2, "difato cluster finish-upgrade --dir c");
-    assert_eq!(fleet.run("cat {c,$M0}/backups.toml | sed -n /^every/p"), "");
 }
 
 #[test]

@@ -316,20 +316,3 @@ fn f10_a_stopped_cluster_leaves_only_the_keys_to_compare() {
     fleet.site.hook(A_DROPS_BUNDLES);
     fleet.ends_with(rotate, 1, "still open: the login on a lacks the present key of client 4");
 }
-
-#[test]
-fn f10_the_end_of_fixed_keys_names_a_machine_that_it_has_locked_out() {
-    let fleet = Fleet::new();
-    fleet.run("difato cluster init c --machines $M0,$M1,$M2 --clients 4 --fixed-keys");
-    fleet.install(3);
-    fleet.run("difato client setup --dir c a; difato keys prepare --dir c");
-    let expire = "difato keys expire --dir c --ssh";
-    fleet.site.log_ssh();
-    let said = fleet.ends_with(expire, 1, "still open: the login on a cannot read");
-    let calls = fleet.site.read("ssh.log");
-    assert!(calls.contains("a batch") && !calls.contains("a prompts"), "{calls}");
-    assert_has(&said, "difato keys prepare");
-    fleet.run("ssh a difato keys prepare");
-    fleet.ends_with(expire, 0, "checked: the login on a can read");
-    fleet.ends_with(&format!("touch a.down; {expire}"), 0, "not checked: a cannot be asked");
-}

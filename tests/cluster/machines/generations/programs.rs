@@ -27,7 +27,7 @@ impl Fleet {
     }
 
     /// Writes a variant of the ledger, and returns the file's name.
-    fn ledger(&self, name: &str) -> String {
+    pub(super) fn ledger(&self, name: &str) -> String {
         let file = variant(self.site.temp.path(), name);
         file.file_name().unwrap().to_str().unwrap().to_owned()
     }
@@ -222,9 +222,8 @@ fn the_steps_without_ssh_take_the_file_and_check_its_digest() {
     // A bundle carries the program too.
     fleet.install(1);
     assert_eq!(fleet.send("deposit ann 100"), "v1 entry 1: deposited 100");
-    fleet.run("difato server prepare --dir $M0 >0.pub; grep -v 'named programs' 0.pub >old.pub");
+    fleet.run("difato server prepare --dir $M0 >0.pub");
     let plan = "difato cluster plan --dir c";
-    fleet.assert_refuses(&format!("{plan} old.pub --guest {failing}"), "upgrade all hosts first");
     fleet.run(&format!("{plan} 0.pub --guest {failing}; grep -q '^program = ' c/plan.toml"));
     let switch = "difato server switch --dir $M0 c/plan.toml";
     fleet.assert_refuses(switch, "it lacks the program");

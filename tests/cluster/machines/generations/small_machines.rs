@@ -159,20 +159,12 @@ fn the_same_overwrites_crash_guests_under_a_chosen_capacity_that_is_too_large() 
 }
 
 #[test]
-fn the_set_up_keeps_a_given_capacity_and_chooses_none_if_a_host_knows_none() {
+fn the_set_up_keeps_a_given_capacity_and_warns_of_a_small_host() {
     let fleet = Fleet::new();
     fleet.init("--machines $M0,$M1,$M2 --capacity 1GiB");
     edit_offer(&fleet, 1, "s/:.*/: 1900 2048/");
     let said = fleet.try_run("difato cluster change --dir c");
     assert!(said.stdout.contains("is 1024MiB.") && said.stderr.contains("has 1900MiB"), "{said}");
-    edit_offer(&fleet, 1, "d");
-    let said = fleet.try_run("difato cluster change --dir c --yes");
-    assert!(said.code == Some(2) && said.stderr.contains("knows no capacity"), "{said}");
-    fleet.run("rm -r c");
-    fleet.init("--machines $M0,$M1,$M2");
-    let said = fleet.try_run("difato cluster change --dir c --yes");
-    assert!(said.code == Some(0) && said.stderr.contains("without a capacity"), "{said}");
-    assert_eq!(settings(&fleet)["level"], 0);
 }
 
 #[test]
@@ -191,6 +183,18 @@ fn a_trial_fits_a_small_disk_and_an_install_prints_the_line_to_type() {
     fleet.install(3);
     fleet.run(&format!("{} --dir c", warning.split('`').nth(1).unwrap()));
     assert!(settings(&fleet)["capacity_bytes"].as_u64().unwrap() < 512 << 20);
+}
+
+#[test]
+fn the_set_up_warns_of_a_host_that_is_too_small_for_the_retained_messages() {
+    let fleet = Fleet::new();
+    fleet.init("--machines $M0,$M1,$M2 --application log --retain-bytes 1GiB");
+    edit_offer(&fleet, 1, "s/:.*/: 1000 9000 5/");
+    fleet.ends_with(
+        "difato cluster change --dir c",
+        2,
+        "in each guest, but the guest of server 1 (",
+    );
 }
 
 #[test]

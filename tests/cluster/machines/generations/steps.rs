@@ -5,7 +5,6 @@ use testing::processes::{path, until};
 use super::Fleet;
 use crate::backup::assert_refused;
 use crate::released::stored_cluster;
-use crate::test_program;
 
 const PREPARE: &str = "
     difato server prepare --dir $M0 >0.pub
@@ -114,12 +113,15 @@ fn g7_servers_that_all_lack_the_state_do_not_start_empty() {
 #[ignore = "takes 15 s or more: .ci/run stored-data"]
 fn a_cluster_of_937869b_gets_new_keys_by_the_documented_steps() {
     let (fleet, stored) = (Fleet::new(), stored_cluster("data-937869b.tar.zst"));
-    fleet.run(&format!("cp -a {} c", path(&stored.dir)));
+    fleet.run(&format!("difato migrate --dir {} --into c", path(&stored.dir)));
     for id in 0..3 {
         let addresses = format!("--trusted $M{id}:7000 --payload $M{id}:7001");
         fleet.run(&format!("difato server move --dir c --id {id} {addresses}"));
     }
     fleet.install(3);
+    let change = "difato cluster change --dir c --yes";
+    assert_refused(&fleet.try_run(change), 2, "run `difato cluster finish-upgrade --dir c`");
+    fleet.run("difato cluster finish-upgrade --dir c --yes");
     fleet.run("difato client export --dir c --id 2,4,8 | difato client install - --dir app");
     let read = "
         difato get --dir app --client 2 --all --json
@@ -127,26 +129,25 @@ fn a_cluster_of_937869b_gets_new_keys_by_the_documented_steps() {
         difato get --dir app --client 4 --space billing db-password";
     let before = fleet.run(read);
     assert!(before.contains("greeting") && before.ends_with("correct horse\n"), "{before}");
-    let change = "difato cluster change --dir c --yes";
-    assert_refused(&fleet.try_run(change), 2, "run `difato keys prepare");
-    let said = fleet.run("difato keys prepare --dir c");
-    assert!(fleet.run("difato keys prepare --dir app").contains("They cannot follow"));
-    fleet
-        .run(&format!("{} --dir app", said.lines().find(|it| it.contains("--admin-key")).unwrap()));
-    assert_refused(&fleet.try_run(change), 2, "still accepts fixed keys");
-    fleet.run("difato keys expire --dir c --ssh --force");
-    assert_refused(&fleet.try_run(change), 1, "restart the servers one at a time");
-    for machine in ["$M0", "$M1", "$M2"] {
-        fleet.stop(machine);
-        fleet.run(&format!("touch {machine}.enabled"));
-        fleet.await_all();
-    }
-    // J5: this cluster has no lanes yet, so its seal goes without a fresh checkpoint.
-    let named = format!("{change} --guest {}", path(&test_program("test-ledger")));
-    assert_refused(&fleet.try_run(&named), 2, "run `difato keys share`");
     fleet.change("--machines $M0,$M1,$M3");
     assert_eq!(fleet.run(read), before);
     assert_refused(&fleet.try_run("difato get --dir c --client 6 greeting"), 2, "revoked");
+}
+
+#[test]
+fn an_offer_from_before_0_7_0_is_refused_and_ours_has_all_that_0_7_0_looks_for() {
+    let fleet = Fleet::new();
+    fleet.init("--f 0 --machines $M0");
+    fleet.run("difato server prepare --dir $M0 --trusted $M0:7000 --payload $M0:7001 >0.pub");
+    let offer = fleet.site.read("0.pub");
+    assert!(offer.contains("\n# Has the file one-sync: true\n"), "{offer}");
+    assert!(offer.ends_with(&format!(" {}\n", coordination::level::LEVEL)), "{offer}");
+    // Release 0.6 wrote only the comment on the memory, and release 0.3 wrote none.
+    for lacking in ["^# [RH]", "^#", "^# Memory"] {
+        let plan = format!("grep -v '{lacking}' 0.pub >old; difato cluster plan --dir c old");
+        assert_refused(&fleet.try_run(&plan), 2, "old comes from a release before 0.7.0");
+    }
+    fleet.run("test ! -e c/plan.toml; difato cluster plan --dir c 0.pub");
 }
 
 #[test]

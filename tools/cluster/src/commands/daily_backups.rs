@@ -3,7 +3,7 @@
 
 pub mod stored;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -13,7 +13,6 @@ use cluster_folder::daily::period::Period;
 use cluster_folder::daily::settings::{self, BackupPolicy};
 
 use crate::error::bad_input;
-use crate::health::level::{self, Level};
 use crate::remote::{daily_backups, next_steps, ssh};
 use crate::units::mebibytes;
 use crate::{catch_up, output};
@@ -48,9 +47,6 @@ host has made and shipped a backup. The command of --ship runs there as the user
 finds a name for its copy in $DIFATO_BACKUP_NAME. Keep passwords out of it. See
 docs/tasks/backups.md.";
 
-/// From this level on, no server can go back to release 0.5, which refuses the key `every`.
-const LEVEL_OF_PERIODS: u64 = 4;
-
 /// Runs `difato cluster backups`.
 pub fn run(args: &BackupsArgs) -> Result<()> {
     if args.list {
@@ -68,9 +64,6 @@ pub fn run(args: &BackupsArgs) -> Result<()> {
     if is_set_up {
         ssh::check_sudo(&folder.cluster.servers)?;
         catch_up::compare_with_hosts(&args.dir)?;
-        if args.every.is_some_and(|period| period != Period::DAILY) {
-            check_upgrade_is_finished(&args.dir)?;
-        }
     }
     let folder = Folder::open(&args.dir)?;
     let settings = store(args)?;
@@ -120,18 +113,6 @@ fn describe_day(sizes: &[u64], period: Period) -> String {
     };
     let noun = if backups == 1 { "backup" } else { "backups" };
     format!("The hosts ship {backups} {noun} a day in all: {amount} at the present size.")
-}
-
-/// If the guests cannot tell, a host of release 0.5 still refuses the settings, and keeps its own.
-fn check_upgrade_is_finished(dir: &Path) -> Result<()> {
-    if Level::of(&catch_up::ask_guests(dir)?).is_some_and(|it| it.level < LEVEL_OF_PERIODS) {
-        return Err(bad_input(format!(
-            "nothing was changed, because the upgrade is unfinished, and servers of release 0.5 \
-             know only daily backups; upgrade all servers, and run `{}`",
-            level::finish_command(dir)
-        )));
-    }
-    Ok(())
 }
 
 fn store(args: &BackupsArgs) -> Result<BackupPolicy> {

@@ -30,7 +30,6 @@ pub(crate) mod lost_folder;
 mod new_settings;
 mod newer_keys;
 pub(crate) mod offer;
-mod one_sync;
 pub mod planning;
 mod program;
 mod readiness;

@@ -22,7 +22,6 @@ mod upgrade;
 
 use anyhow::Result;
 
-use crate::commands::finish_upgrade;
 use crate::commands::generation::{finish, offer, switch};
 use crate::commands::server::args::ServerCommand;
 
@@ -37,7 +36,6 @@ pub fn run(command: &ServerCommand) -> Result<()> {
         ServerCommand::Prepare(args) => offer::run(args),
         ServerCommand::Switch(args) => switch::run(args),
         ServerCommand::Finish(args) => finish::run(args),
-        ServerCommand::CompleteSettings(args) => finish_upgrade::files::run(args),
         ServerCommand::Backup(args) => backup::run(args),
         ServerCommand::ShipBackup => backup::shipping::serve(),
         ServerCommand::Catalog(args) => catalog::run(args),

@@ -14,7 +14,6 @@ use shared_registers::ids::ServerId;
 
 use super::offer::Offer;
 use super::sealing;
-use crate::error::bad_input;
 use crate::health::finding::inflect;
 use crate::health::fit;
 use crate::health::level::Level;
@@ -25,46 +24,19 @@ use crate::session::Operator;
 use crate::units::mebibytes;
 use crate::{output, session};
 
-/// An offer without its room is of release 0.3, or a tool has dropped that comment from its file.
-/// Only the operator can tell which.
-const OR_REWRITTEN: &str = "if the output of `difato server prepare` has only lost its last \
-    line, a comment, plan again with an unchanged copy";
-
 /// Fits the `settings` of a cluster that has never run to its machines.
 pub(super) fn choose(settings: &mut ClusterText, offers: &[Offer], is_vm: bool) -> Result<()> {
     let Some(mut first) = settings.first_settings()? else { return Ok(()) };
     let mut cluster = settings.cluster()?;
     cluster.f = offers.len() / 2;
-    let each = offers.iter().map(|offer| Some(offer.room?.choose(&cluster, is_vm)));
-    let Some(smallest) = each.min().flatten() else {
-        if !first.automatic || first.keys.is_some() {
-            let lacking = if first.automatic { "encryption" } else { "capacity" };
-            return Err(bad_input(format!(
-                "a host runs an earlier release, which knows no {lacking}; install this release \
-                 there; {OR_REWRITTEN}"
-            )));
-        }
-        output::eprint(&format!(
-            "a host runs an earlier release, so the cluster begins without a capacity; run \
-             `difato server upgrade` after the set-up; {OR_REWRITTEN}"
-        ));
-        return settings.replace_first_settings(None);
-    };
-    if first.automatic {
+    let each = offers.iter().map(|offer| offer.room.choose(&cluster, is_vm));
+    if let Some(smallest) = each.min().filter(|_| first.automatic) {
         first.capacity = smallest;
-    }
-    let known = offers.iter().filter_map(|offer| Some(offer.room?.level)).min();
-    if let Some(known) = known.filter(|known| *known < first.level) {
-        output::eprint(&format!(
-            "a host runs an earlier release, so the cluster begins at level {known}; run `difato \
-             server upgrade` after the set-up"
-        ));
-        first.level = known;
     }
     settings.replace_first_settings(Some(&first))
 }
 
-/// Warns of the new machines that are too small for the cluster, and refuses one that is too old.
+/// Warns of the new machines that are too small for the cluster.
 pub(super) fn warn(
     admin: &Admin,
     file: &PlanFile,
@@ -73,13 +45,11 @@ pub(super) fn warn(
 ) -> Result<()> {
     warn_of_retention(file, offers);
     let new = Vec::from_iter(file.new.servers.iter().zip(offers).filter(|it| !file.stays(it.0)));
-    let mut level = file.first_settings().map_or(0, |first| u64::from(first.level));
     let capacity = match backup {
         _ if new.is_empty() => None,
         Some(backup) => backup.capacity,
         None if file.needs_seal() => {
             let reports = sealing::query(&Operator::of_client_0(&file.old, &admin.client_0)?)?;
-            level = Level::of(&reports).map_or(level, |now| now.level);
             Level::of(&reports).and_then(Level::capacity)
         }
         None => file.first_settings().map(|first| first.capacity),
@@ -87,13 +57,7 @@ pub(super) fn warn(
     let Some(capacity) = capacity else { return Ok(()) };
     let mut small = Vec::new();
     for (server, offer) in new {
-        let (name, is_vm) = (ssh::name(server), file.attachment.server_settings.is_some());
-        let Some(room) = offer.room.filter(|room| u64::from(room.level) >= level) else {
-            return Err(bad_input(format!(
-                "{name} has an earlier release, which cannot load this cluster's state; install \
-                 this release there first; {OR_REWRITTEN}"
-            )));
-        };
+        let (room, is_vm) = (offer.room, file.attachment.server_settings.is_some());
         if room.held(&file.new, is_vm).by_memory_and_disk < capacity {
             small.push((server, room));
         }
@@ -104,12 +68,12 @@ pub(super) fn warn(
 
 /// Warns if the messages for listeners cannot fit into the smallest guest, or into a snapshot.
 fn warn_of_retention(file: &PlanFile, offers: &[Offer]) {
-    let guests = file.new.servers.iter().zip(offers).filter_map(|(server, offer)| {
+    let guests = file.new.servers.iter().zip(offers).map(|(server, offer)| {
         let is_vm = match offer.server.as_ref().filter(|_| file.stays(server)) {
             Some(present) => present.server_settings.is_some(),
             None => file.attachment.server_settings.is_some(),
         };
-        Some((offer.room?.guest_memory(is_vm), format!("the guest of {}", ssh::name(server))))
+        (offer.room.guest_memory(is_vm), format!("the guest of {}", ssh::name(server)))
     });
     let (memory, smallest) = guests.min().unwrap_or_default();
     for warning in Retention::of(&file.new.limits).warnings(&smallest, memory) {
@@ -152,7 +116,7 @@ fn describe_small(
 pub(super) fn note_room(admin: &Admin, file: &PlanFile, offers: &[Offer]) -> Result<()> {
     let is_vm = file.attachment.server_settings.is_some();
     let new = file.new.servers.iter().zip(offers).filter(|(server, _)| !file.stays(server));
-    let each = new.filter_map(|(_, offer)| Some(offer.room?.held(&file.new, is_vm)));
+    let each = new.map(|(_, offer)| offer.room.held(&file.new, is_vm));
     each.reduce(Held::min).map_or(Ok(()), |held| admin.lock()?.write_plan_room(file, held))
 }
 

@@ -239,7 +239,7 @@ fn plan(
     let mut leaving = Vec::new();
     if file.needs_seal() {
         sealing::check_sealable(admin, &file).map_err(unchanged)?;
-        sealing::checkpoint_before_plan(admin, &file, wish, args.timeout)?;
+        sealing::checkpoint_before_plan(admin, &file, args.timeout)?;
     } else if backup.is_some() {
         leaving = replaced::to_disable(admin, &file);
         ssh::check_sudo(&leaving)?;
@@ -328,9 +328,9 @@ fn carry_out(
             say(&format!("Revoking {} again.", name_clients(&revoked)));
         }
     }
-    capacity::fit(admin, file)?;
     share_catalog(&args.dir, backup.is_some())?;
     everywhere::apply_if_changed(&admin.paths, &file.attachment.clients)?;
+    sealing::finish_and_fit(admin, file, args.timeout)?;
     sealing::await_servers(&new, file.new.n(), args.timeout)?;
     for server in &file.new.servers {
         remote::server::finish(server).with_context(|| ssh::name(server))?;

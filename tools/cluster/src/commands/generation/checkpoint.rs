@@ -9,14 +9,17 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, bail};
 use client::{Client, ClientConfig, Fallback};
 use cluster_folder::admin::Admin;
+use protocol::client_session::NoLane;
 use protocol::generation::seal;
 use protocol::messages::Status;
 use shared_registers::cluster::Cluster;
 use shared_registers::ids::{ClientId, OrderId};
 use tokio::time::{sleep, timeout};
 
+use crate::error::bad_input;
 use crate::health::differing::{REMEDY, SNAPSHOTS_DIFFER, snapshots_differ};
-use crate::health::{STATUS_TIMEOUT, StatusReport};
+use crate::health::{STATUS_TIMEOUT, StatusReport, level};
+use crate::local::finishing;
 use crate::session::{self, Operator};
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
@@ -27,28 +30,30 @@ const LEAST_PATIENCE: Duration = Duration::from_secs(60);
 /// (J9). So that report counts only after this time.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// Whether a checkpoint could be asked for.
-#[derive(PartialEq)]
-pub(super) enum Checkpoint {
-    Stable,
-    /// Without lanes (M1), the request for it would reach the application.
-    NoLanes,
-}
-
 /// Returns when a checkpoint of the generation `cluster` has become stable after the call.
-pub(super) fn make(admin: &Admin, cluster: &Cluster, patience: Duration) -> Result<Checkpoint> {
+pub(super) fn make(admin: &Admin, cluster: &Cluster, patience: Duration) -> Result<()> {
     let patience = patience.max(LEAST_PATIENCE);
     let operator = Operator::of_client_0(cluster, &admin.client_0)?;
     let config = ClientConfig::new(cluster, ClientId(0), &admin.client_0)?.without_following();
+    let unfinished = || {
+        bad_input(format!(
+            "nothing was sealed, because the cluster's last upgrade is unfinished; run `{}`",
+            level::finish_command(admin.paths.dir())
+        ))
+    };
     let made = async {
-        let Some(lane) = unused_lane(config.clone()).await else { return Ok(Checkpoint::NoLanes) };
+        // Without lanes (M1), the request for the checkpoint would reach the application.
+        if finishing::is_due(&operator.query_status(STATUS_TIMEOUT).await) {
+            return Err(unfinished());
+        }
+        let lane = unused_lane(config.clone()).await.ok_or_else(unfinished)?;
         let before = committed(&operator.query_status(STATUS_TIMEOUT).await)?;
         // A lane's first request only opens or closes it, and gets no order number (M3). This one
         // is no valid `OPEN`, so it ends the lane at once, and its answer is always an error.
         let first = OrderId { client: ClientId(0), session: lane, count: 1 };
         let client = Client::connect(config.resume(first)?);
         let _answer = client.submit(seal::checkpoint_payload()).await?;
-        await_stable(&operator, before).await.map(|()| Checkpoint::Stable)
+        await_stable(&operator, before).await
     };
     session::runtime()?.block_on(async { timeout(patience, made).await }).map_err(|_| {
         anyhow!(
@@ -77,9 +82,10 @@ async fn await_stable(operator: &Operator, before: u64) -> Result<()> {
 async fn unused_lane(config: ClientConfig) -> Option<u64> {
     let client = Client::connect(config.in_lane(Fallback::Refuse));
     loop {
-        match client.open_lane().await.ok()? {
-            Some(opened) => return Some(opened + 1),
-            None => sleep(LOOK_EVERY).await,
+        match client.open_lane().await {
+            Ok(Some(opened)) => return Some(opened + 1),
+            Err(NoLane::NotShared) => return None,
+            Ok(None) | Err(_) => sleep(LOOK_EVERY).await,
         }
     }
 }

@@ -59,8 +59,8 @@ impl HostProgram {
         let is_guarded = ServerId::all(MAX_SERVERS).any(|id| runs_named_programs(paths, id));
         if Folder::any_server_runs(paths) && !is_guarded {
             return refuse(format!(
-                "its guard would not run the program {short}: it is of an earlier release, or not \
-                 that of `difato server run`; run `systemctl restart {UNIT}` first"
+                "its guard would not run the program {short}: it is not that of this \
+                 release's `difato server run`; run `systemctl restart {UNIT}` first"
             ));
         }
         program.check_processor(std::env::consts::ARCH, "this host")?;

@@ -29,7 +29,7 @@ use crate::remote::ssh::{self, Prompts};
 use crate::side_by_side::side_by_side;
 use crate::units::name_clients;
 
-/// A comment in an offer begins with this. Earlier releases would refuse a further key.
+/// A comment in an offer begins with this. Release 0.7.0 would refuse a further key.
 const COMMENT: &str = "# For a restore, it knows:";
 
 /// What a host's offer says beyond the version of its client list.

@@ -9,7 +9,7 @@ use client::directory;
 use client::generation::HostSecret;
 use cluster_folder::cluster_text::first_id;
 use cluster_folder::state::planned::StableSnapshots;
-use cluster_folder::{Folder, KeyScheme, clients, daily, host, server_settings};
+use cluster_folder::{Folder, clients, daily, host, server_settings};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use shared_registers::cluster::{
@@ -19,44 +19,45 @@ use shared_registers::crypto::{Digest, PublicKey};
 
 use super::args::PrepareArgs;
 use super::newer_keys::KnownToHost;
-use super::one_sync;
 use crate::catch_up::settings::{self, Settings};
 use crate::error::bad_input;
 use crate::local::room::Room;
 use crate::remote::unit;
 use crate::{addresses, output};
 
-/// A comment in an offer begins with this. Earlier releases would refuse a further key, although
-/// they can still change a cluster that names no program.
+/// A comment in an offer begins with this. Release 0.7.0 would refuse a further key.
 const PROCESSOR: &str = "# Runs named programs for the processor:";
 /// The same for the comment with the host's settings, as one line of JSON.
 const SETTINGS: &str = "# Has the settings:";
+/// Without this comment, an operator's command of 0.7.0 would take the host for an older one, and
+/// make a plan with which the writes of `log` and `kv` wait for more syncs.
+const ALLOWS_MARKS: &str = "# Has the file one-sync: true";
 
 /// What a host tells the operator.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(super) struct Offer {
-    #[serde(with = "hex::serde")]
     pub(super) key: [u8; 32],
     pub(super) trusted: String,
     pub(super) payload: String,
     /// Missing on a new machine.
     pub(super) server: Option<PresentServer>,
-    /// Missing on a host of an earlier release.
-    #[serde(skip)]
-    pub(super) room: Option<Room>,
-    /// The host's processor, such as `x86_64`. Missing on a host whose release knows no named programs (J2).
-    #[serde(skip)]
-    pub(super) processor: Option<String>,
-    /// Whether the host has the file `one-sync`. Missing if its release does not know that file.
-    #[serde(skip)]
-    pub(super) one_sync: Option<bool>,
-    /// Empty unless the host has a stopped server, and a release after 0.6.
-    #[serde(skip)]
+    pub(super) room: Room,
+    /// The host's processor, such as `x86_64`.
+    pub(super) processor: String,
+    /// Empty unless the host has a stopped server.
     pub(super) known: KnownToHost,
-    /// Serves only to name a difference. Missing on a new machine, and on an earlier release.
-    #[serde(skip)]
+    /// Serves only to name a difference. Missing on a new machine.
     pub(super) settings: Option<Settings>,
+}
+
+/// The part of an [`Offer`] that is TOML. The rest is in comments.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Text {
+    #[serde(with = "hex::serde")]
+    key: [u8; 32],
+    trusted: String,
+    payload: String,
+    server: Option<PresentServer>,
 }
 
 /// The server that a host has now.
@@ -67,6 +68,7 @@ pub(super) struct PresentServer {
     #[serde(with = "hex::serde")]
     pub(super) cluster_id: [u8; 32],
     pub(super) first_cluster_id: String,
+    /// False only on a host of 0.7.0 whose folder needs `difato migrate`.
     pub(super) keys_expire: bool,
     /// See [`settings_digest`].
     settings: String,
@@ -77,7 +79,7 @@ pub(super) struct PresentServer {
     pub(super) publics: Vec<PublicKey>,
     /// Its `server.toml`, if its wall is `vm`.
     pub(super) server_settings: Option<String>,
-    /// Its `application`, if that names a program (J4). Commands of release 0.6 refuse this key.
+    /// Its `application`, if that names a program (J4).
     application: Option<String>,
 }
 
@@ -100,20 +102,29 @@ impl PresentServer {
 impl Offer {
     /// `from` names the file or the machine.
     pub(super) fn parse(text: &str, from: &str) -> Result<Offer> {
+        let parsed = parse_keys::<Text>(text).ok();
+        let Some(Text { key, trusted, payload, server }) =
+            parsed.filter(|parsed| HostSecret::is_public_half(&parsed.key))
+        else {
+            return Err(bad_input(format!(
+                "{from} is damaged, or is not the output of `difato server prepare`"
+            )));
+        };
         let processor = text.split_once(PROCESSOR).and_then(|(_, rest)| {
             let word = rest.split_whitespace().next()?;
             word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_').then(|| word.to_owned())
         });
-        let (room, one_sync) = (Room::find_in(text), one_sync::find_in(text));
+        // Only the operator can tell an old host from a tool that drops comments.
+        let Some((processor, room)) = processor.zip(Room::find_in(text)) else {
+            return Err(bad_input(format!(
+                "{from} comes from a release before 0.7.0, or has lost its comment lines; install \
+                 this release on that host, and use the unchanged output of `difato server prepare`"
+            )));
+        };
         let known = KnownToHost::find_in(text);
         let settings = text.lines().find_map(|line| line.strip_prefix(SETTINGS));
         let settings = settings.and_then(|json| serde_json::from_str(json).ok());
-        let offer = parse_keys::<Offer>(text).ok();
-        let offer =
-            offer.map(|offer| Offer { room, processor, one_sync, known, settings, ..offer });
-        offer.filter(|it| HostSecret::is_public_half(&it.key)).ok_or_else(|| {
-            bad_input(format!("{from} is damaged, or is not the output of `difato server prepare`"))
-        })
+        Ok(Offer { key, trusted, payload, server, room, processor, known, settings })
     }
 
     pub(super) fn addresses(&self, id: u16) -> Result<ServerAddresses> {
@@ -157,7 +168,7 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
             id: id.0,
             cluster_id: cluster.id().0,
             first_cluster_id: first_id(&cluster),
-            keys_expire: KeyScheme::of(&cluster) == KeyScheme::Expiring,
+            keys_expire: cluster.keys_expire(),
             settings: settings_digest(&cluster),
             client_list: directory::load(&paths)?.version,
             state_bytes: StableSnapshots::new(&paths, &cluster, id).bytes().unwrap_or(0),
@@ -173,20 +184,9 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
     let settings = settings.map(|line| format!("{SETTINGS} {line}"));
     let server = present.map(describe).transpose()?;
     let key = folder.make_next_key()?.public();
-    let offer = Offer {
-        key,
-        trusted,
-        payload,
-        server,
-        room: None,
-        processor: None,
-        one_sync: None,
-        known: KnownToHost::default(),
-        settings: None,
-    };
-    let offer = toml::to_string_pretty(&offer)?;
+    let offer = toml::to_string_pretty(&Text { key, trusted, payload, server })?;
     let processor = format!("{PROCESSOR} {}", std::env::consts::ARCH);
-    let comments = [processor, one_sync::to_comment(&paths), room.to_comment()];
+    let comments = [processor, ALLOWS_MARKS.to_owned(), room.to_comment()];
     let comments: Vec<String> = settings.into_iter().chain(known).chain(comments).collect();
     output::print(&(offer + &comments.join("\n")))
 }

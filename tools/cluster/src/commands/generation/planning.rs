@@ -58,7 +58,7 @@ pub fn run(args: &PlanArgs) -> Result<()> {
     let file = make(&admin, &offers, backup.as_ref(), &wish)?;
     let newer_keys = NewerKeys::check(&admin, backup.as_ref(), (&offers, &[]), args.older_clients)?;
     if file.needs_seal() && wish.program.is_some() {
-        sealing::checkpoint_before_plan(&admin, &file, &wish, PATIENCE)?;
+        sealing::checkpoint_before_plan(&admin, &file, PATIENCE)?;
     }
     let program = program::keep_file(&admin, &file, &wish)?;
     let description =
@@ -172,7 +172,8 @@ pub(super) fn make(
         key: *key,
     };
     let (base, servers) = (settings.cluster()?.id().0, offers.iter().map(server).collect());
-    let digest = if super::one_sync::choose(admin, &settings.cluster()?, offers) {
+    // Y9: with the other digest, a new host of 0.7.0 would not allow marked records for these two.
+    let digest = if matches!(settings.cluster()?.application.as_str(), "log" | "kv") {
         attachment.digest_with_one_sync()
     } else {
         attachment.digest()
@@ -265,7 +266,7 @@ fn check_staying(folder: &Folder, staying: &[Staying<'_>]) -> Result<()> {
             "has other addresses than in this folder; name it as before, or stop it first \
              to move it"
         } else if !server.keys_expire {
-            "still accepts fixed keys; run `difato keys expire` first"
+            "has the keys of an earlier release; stop it, and run `difato migrate` on its folder"
         } else if !server.has_settings_of(cluster) {
             named.as_deref().unwrap_or(
                 "has other settings than this folder; make the copies of cluster.toml agree",

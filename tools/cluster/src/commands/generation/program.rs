@@ -70,26 +70,16 @@ pub(super) fn keep_file(
     Ok(Some(file))
 }
 
-/// Fails unless each host has a release and a processor for the plan's program.
+/// Fails unless each host has the processor for the plan's program.
 pub(super) fn check_hosts(
     admin: &Admin,
     plan: &PlanFile,
     wish: &ProgramWish,
     offers: &[Offer],
 ) -> Result<()> {
-    if plan.new.program().is_none() {
-        return Ok(());
-    }
-    let file = file_of(admin, plan, wish)?;
+    let Some(file) = file_of(admin, plan, wish)? else { return Ok(()) };
     for (server, offer) in plan.new.servers.iter().zip(offers) {
-        let name = ssh::name(server);
-        let Some(processor) = &offer.processor else {
-            return Err(bad_input(format!(
-                "{name} has a release that cannot run a named program; upgrade all hosts first, \
-                 with `difato server upgrade`"
-            )));
-        };
-        file.iter().try_for_each(|file| file.check_processor(processor, &name))?;
+        file.check_processor(&offer.processor, &ssh::name(server))?;
     }
     Ok(())
 }
@@ -126,11 +116,7 @@ pub(super) fn describe(present: Option<ProgramDigest>, plan: &PlanFile) -> Optio
         Some(present) => {
             format!("The program changes from {} to {}.", present.short(), next.short())
         }
-        None => format!(
-            "The cluster names its program from now on: {}. Its hosts cannot return to release \
-             0.6 afterwards.",
-            next.short()
-        ),
+        None => format!("The cluster names its program from now on: {}.", next.short()),
     })
 }
 

@@ -4,25 +4,25 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, bail};
-use client::admin::SHARE_KEYS;
+use anyhow::{Context, Result, anyhow, bail};
 use client::admin::query_server;
 use client::{Client, ClientConfig, Fallback};
 use cluster_folder::Folder;
 use cluster_folder::admin::{Admin, plan_path};
 use cluster_folder::plan_file::PlanFile;
+use coordination::level::LEVEL;
 use protocol::generation::{Origin, fingerprint, seal, serves};
 use shared_registers::cluster::names;
 use shared_registers::ids::{ClientId, ServerId};
 use tokio::time::sleep;
 
 use super::args::SealArgs;
-use super::checkpoint::{self, Checkpoint};
-use super::{capacity, lost_folder};
+use super::{capacity, checkpoint, lost_folder};
 use crate::error::bad_input;
 use crate::health::counters::Counters;
+use crate::health::level;
 use crate::health::{STATUS_TIMEOUT, StatusReport, is_verified, operator_folder, revived_keys};
-use crate::local::program_wish::ProgramWish;
+use crate::local::finishing;
 use crate::remote::{machines, next_steps, ssh};
 use crate::session::Operator;
 use crate::{health, output, session};
@@ -55,7 +55,7 @@ pub fn run(args: &SealArgs) -> Result<()> {
     })?;
     Folder::lock(admin.paths.dir())?.adopt(&file)?;
     lost_folder::update_saved_keys(&Folder::lock(&args.dir)?, saved.as_ref());
-    capacity::fit(&admin, &file)?;
+    finish_and_fit(&admin, &file, args.timeout)?;
     operator_folder::remind(&args.dir);
     revived_keys::remind(&args.dir);
     output::print(&format!(
@@ -66,6 +66,43 @@ pub fn run(args: &SealArgs) -> Result<()> {
     let restores = matches!(file.plan().origin, Origin::Backup(_));
     let advice = machines::after_restore(&args.dir).filter(|_| restores);
     advice.map_or(Ok(()), |text| output::print(&text))
+}
+
+/// Makes the generation that the folder has just adopted ready for its clients. `admin` is the
+/// folder as the command found it.
+pub(super) fn finish_and_fit(admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
+    if !file.needs_seal() {
+        finish_upgrade(admin, file, patience).with_context(|| {
+            let finish = level::finish_command(admin.paths.dir());
+            format!("the servers have started, but clients need `{finish}`, which has failed")
+        })?;
+    }
+    capacity::fit(admin, file)
+}
+
+/// A backup, or a folder that has never run, may have the rules of an earlier release. No front end
+/// starts with those. All hosts of a plan are new enough, so there is nothing to ask the operator.
+fn finish_upgrade(admin: &Admin, file: &PlanFile, patience: Duration) -> Result<()> {
+    let (dir, new) = (admin.paths.dir(), Operator::of_client_0(&file.new, &admin.client_0)?);
+    let reports = query(&new)?;
+    // No report shows whether an earlier run has ended between the raise and its checkpoint (U19).
+    let began_lower = file.first_settings().is_none_or(|first| first.level < LEVEL);
+    let may_be_halfway =
+        admin.cluster.id() == file.new.id() && began_lower && level::Level::of(&reports).is_some();
+    // Unless `f + 1` servers report no switch as lacking, the rest must be heard too.
+    if !may_be_halfway && finishing::is_done(&reports) {
+        return Ok(());
+    }
+    await_servers(&new, file.new.n(), patience)?;
+    if !may_be_halfway && finishing::is_done(&query(&new)?) {
+        return Ok(());
+    }
+    let _ = output::print("Finishing the upgrade, because the state is from an earlier release.");
+    session::runtime()?.block_on(async {
+        let plan = finishing::Plan::new(&new, dir, None).await?;
+        plan.warnings.iter().for_each(|warning| output::eprint(warning));
+        finishing::carry_out(&plan, &new, dir, patience).await
+    })
 }
 
 pub(super) fn next_steps(dir: &Path, file: &PlanFile) -> String {
@@ -157,16 +194,14 @@ pub(super) fn check_sealable(admin: &Admin, file: &PlanFile) -> Result<()> {
     for (server, report) in file.old.servers.iter().zip(&reports) {
         // A guest that catches up does not report its key yet.
         let known = report.as_ref().ok().filter(|it| is_verified(it) && it.catching_up.is_none());
-        let why = match known.map(|status| status.admin_key()) {
-            Some(None) => "runs a release that cannot be sealed; upgrade it",
-            Some(Some(found)) if found != key => {
-                "does not have this admin key; finish `difato cluster replace-keys`, or after an \
-                 upgrade run `difato keys expire --ssh`, and then restart the servers one at a time"
-            }
-            // It is dead or unplugged, and counts as faulty. Its replacement may have its address.
-            None | Some(Some(_)) => continue,
-        };
-        bail!("{} {why}", ssh::name(server));
+        // A server that is dead or unplugged counts as faulty. Its replacement may have its address.
+        if known.is_some_and(|status| status.admin_key() != Some(key)) {
+            bail!(
+                "{} does not have this admin key; finish `difato cluster replace-keys`, or give \
+                 that server's folder the key with `difato migrate --admin-key`",
+                ssh::name(server)
+            );
+        }
     }
     Ok(())
 }
@@ -177,15 +212,9 @@ pub(super) fn check_sealable(admin: &Admin, file: &PlanFile) -> Result<()> {
 pub(super) fn checkpoint_before_plan(
     admin: &Admin,
     file: &PlanFile,
-    wish: &ProgramWish,
     patience: Duration,
 ) -> Result<()> {
-    if checkpoint::make(admin, &file.old, patience)? == Checkpoint::NoLanes
-        && wish.program.is_some()
-    {
-        return Err(bad_input(format!("--guest needs a cluster that shares keys; {SHARE_KEYS}")));
-    }
-    Ok(())
+    checkpoint::make(admin, &file.old, patience)
 }
 
 /// Waits until each server that is new proves its key. The next generation cannot start without it.

@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result, anyhow, bail};
+use cluster_folder::Folder;
 use cluster_folder::admin::{plan_path, replacing_path};
 use cluster_folder::machines::{FrontEnd, Machine, Machines};
-use cluster_folder::shell::{quote, quote_path};
+use cluster_folder::shell::quote_path;
 use cluster_folder::space_keys::SpaceKeys;
-use cluster_folder::{Folder, KeyScheme};
 use coordination_client::Coordination;
 use shared_registers::cluster::ServerAddresses;
 
@@ -19,7 +19,7 @@ use crate::commands::members::{Change, chosen_ids};
 use crate::error::bad_input;
 use crate::health::comparison::own_list;
 use crate::health::differing::{REMEDY, SNAPSHOTS_DIFFER, snapshots_differ};
-use crate::health::{STATUS_TIMEOUT, capacity, level, revived_keys};
+use crate::health::{STATUS_TIMEOUT, capacity, revived_keys};
 use crate::remote::ssh::Prompts;
 use crate::remote::{catalog, client, machines, ssh};
 use crate::session::{self, Operator};
@@ -60,9 +60,6 @@ pub(super) fn check_folder(args: &ReplaceKeysArgs) -> Result<()> {
         "the servers are not set up yet".to_owned()
     } else if folder.servers().next().is_some() {
         format!("a server runs in {}, but each needs a folder of its own", dir.display())
-    } else if KeyScheme::of(&folder.cluster) != KeyScheme::Expiring {
-        let finish = level::finish_command(dir);
-        format!("this cluster has fixed keys; first run `{finish} --expire-keys`")
     } else if plan_path(&folder.paths).exists() && !replacing_path(&folder.paths).exists() {
         "a change of the servers is unfinished; first repeat its command".to_owned()
     } else {
@@ -216,15 +213,12 @@ fn staying_servers(folder: &Folder, args: &ReplaceKeysArgs) -> Result<Vec<Server
     let answers = side_by_side(&servers, |server| catalog::read(server, None, Prompts::Allowed));
     for (server, answer) in servers.iter().zip(answers) {
         let name = ssh::name(server);
-        let host = answer.map_err(|why| {
+        answer.map_err(|why| {
             anyhow!(
                 "nothing was changed, because {name} does not answer ({why:#}); correct that, or \
                  if it is dead, replace it with --machines"
             )
         })?;
-        if !host.keeps_catalog {
-            bail!("nothing was changed, because {name} needs `difato server upgrade` first");
-        }
     }
     let operator = Operator::load(&args.dir)?;
     let reports = session::runtime()?.block_on(operator.query_status(STATUS_TIMEOUT));
@@ -268,20 +262,13 @@ fn check_client_keys(folder: &Folder, ids: &BTreeSet<u32>) -> Result<()> {
 fn check_machine(args: &ReplaceKeysArgs, machine: &Machine) -> Result<()> {
     let (name, dir) = (&machine.name, quote_path(&args.dir));
     for (account, _) in machines::accounts(machine) {
-        let installed = client::installed(name, account).map_err(|why| {
+        client::installed(name, account).map_err(|why| {
             anyhow!(
                 "nothing was changed, because {name} does not answer ({why:#}); correct that, or \
                  if {name} is gone or unknown, run `difato client revoke --dir {dir} --ssh {}`",
                 machine.client
             )
         })?;
-        if installed.is_some_and(|it| !it.takes_admin_key) {
-            bail!(
-                "nothing was changed, because {name} has an earlier release; run `difato client \
-                 update --dir {dir} {} --package difato.deb`",
-                quote(name)
-            );
-        }
     }
     Ok(())
 }
@@ -314,11 +301,9 @@ async fn check_spaces(service: &Coordination, folder: &Folder) -> Result<Spaces>
             continue;
         }
         let checked = service.space_unchecked(&name).check_conversion(file.key.clone()).await;
-        let Some(with_copy) = checked.context("nothing was changed")? else {
-            let finish = level::finish_command(dir);
-            bail!("nothing was changed, because programs would stop; first run `{finish}`");
-        };
-        capacity::check_copy(dir, &name, with_copy)?;
+        if let Some(with_copy) = checked.context("nothing was changed")? {
+            capacity::check_copy(dir, &name, with_copy)?;
+        }
         spaces.open.push(name);
     }
     Ok(spaces)

@@ -10,7 +10,6 @@ use shared_registers::cluster::names;
 use super::backup::DailyBackupArgs;
 use super::catalog::{CatalogArgs, TrustAdminKeyArgs};
 use super::run::RunArgs;
-use crate::commands::finish_upgrade::args::CompleteSettingsArgs;
 use crate::commands::generation::args::{FinishArgs, PrepareArgs, SwitchArgs};
 
 /// The subcommands of `difato server`.
@@ -34,9 +33,6 @@ pub enum ServerCommand {
     ///
     /// After a change of the program, ended/sealed.backup stays until the next change.
     Finish(FinishArgs),
-    /// One host's part of `difato cluster finish-upgrade`.
-    #[command(hide = true)]
-    CompleteSettings(CompleteSettingsArgs),
     /// Make this host's daily backup if it is due, and ship it (copy it off the machine).
     Backup(DailyBackupArgs),
     /// Run the command that ships one backup.

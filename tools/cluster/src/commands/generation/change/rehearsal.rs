@@ -20,6 +20,6 @@ pub(crate) fn rehearse(args: &ChangeArgs) -> Result<()> {
     let offers = collect_offers(&servers)?;
     let wish = args.program.read()?;
     let file = planning::make(&admin, &offers, None, &wish)?;
-    sealing::checkpoint_before_plan(&admin, &file, &wish, args.timeout)?;
+    sealing::checkpoint_before_plan(&admin, &file, args.timeout)?;
     provide_wall(&file, args)
 }

@@ -14,7 +14,7 @@ use protocol::messages::Status;
 use shared_registers::ids::OrderNumber;
 use tokio::time::{sleep, timeout};
 
-use super::{LOOK_EVERY, say};
+use super::say;
 use crate::health::counters::Counters;
 use crate::health::level::Level;
 use crate::health::{STATUS_TIMEOUT, StatusReport, readiness};
@@ -25,6 +25,7 @@ use crate::units::mebibytes;
 const PADDING_BYTES: usize = 256 << 10;
 /// How often the servers are asked while one ring fills.
 const LOOKS_PER_RING: usize = 8;
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 const UNANSWERED: &str = "the upgrade is unfinished; run this again";
 
 pub(super) async fn shut_out_earlier_releases(
@@ -99,9 +100,8 @@ async fn displace_first_records(operator: &Operator, dir: &Path, client: &Client
     })
 }
 
-/// Release 0.4 lacks the first counter.
 fn starts_from_snapshot(status: &Status) -> bool {
-    status.host_has_reclaimed().or(status.snapshots_restored()) > Some(0)
+    status.host_has_reclaimed() > Some(0)
 }
 
 #[cfg(test)]
