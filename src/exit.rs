@@ -46,7 +46,7 @@ fn code(error: &anyhow::Error) -> u8 {
 }
 
 fn is_bad_agent_input(error: &AgentError) -> bool {
-    !matches!(error, AgentError::Rollback { .. } | AgentError::System { .. })
+    !matches!(error, AgentError::System { .. })
 }
 
 /// Joins an error and its causes. Skips a cause that the text already includes.

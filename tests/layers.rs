@@ -1,6 +1,5 @@
 //! Tests rules about where things may stand in the sources.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -44,52 +43,10 @@ fn only_the_origin_handles_the_marks_of_a_clusters_id() {
     }
 }
 
-/// The files that choose between the current way and an old one, or that keep an old public path.
-const DISPATCHERS: [&str; 10] = [
-    "guest-replica/src/keys.rs",
-    "guest-replica/src/program.rs",
-    "guest-replica/src/setup.rs",
-    "guest-replica/src/vm.rs",
-    "tools/cluster/src/commands/finish_upgrade.rs",
-    "tools/cluster/src/commands/finish_upgrade/plan.rs",
-    "tools/cluster/src/commands/members/keys.rs",
-    "tools/cluster/src/health/warnings.rs",
-    "tools/folder/src/creation.rs",
-    "tools/folder/src/key_scheme.rs",
-];
-
-/// The files below `folders` that name `module` other than to declare it, and are not part of it.
-fn users_of(module: &str, folders: &[&str]) -> BTreeSet<PathBuf> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut users = BTreeSet::new();
-    for (path, code) in folders.iter().flat_map(|folder| sources(&root.join(folder))) {
-        let path = path.strip_prefix(root).unwrap();
-        let is_inside = path.with_extension("").iter().any(|part| part == module);
-        let code = code.replace(&format!("mod {module};"), "");
-        let mut words = code.split(|c: char| !c.is_alphanumeric() && c != '_');
-        if !is_inside && words.any(|word| word == module) {
-            users.insert(path.to_owned());
-        }
-    }
-    users
-}
-
 #[test]
-fn only_dispatchers_import_legacy() {
-    let users = users_of("legacy", &["guest-replica/src", "tools"]);
-    assert_eq!(users, DISPATCHERS.map(PathBuf::from).into());
-}
-
-#[test]
-fn the_guest_does_not_reach_legacy_through_its_public_path() {
+fn the_guest_does_not_use_the_names_that_it_has_for_users_machines() {
     let files = files_with("guest-replica/src", &["::vm", " vm::", "(vm::", "&vm::", " vm}"]);
     assert!(files.is_empty(), "use `machine::boot` in {files:?}");
-}
-
-#[test]
-fn only_one_type_tells_the_tools_which_key_files_a_cluster_has() {
-    let files = files_with("tools", &[".keys_expire()", ".dials_with_tickets()"]);
-    assert_eq!(files.len(), 1, "use `KeyScheme`: {files:#?}");
 }
 
 /// The folders with the code of programs and libraries.

@@ -15,7 +15,7 @@ use anyhow::Result;
 use protocol::limits::DIRECT_ORDERS;
 use protocol::messages::{self, OrderMessage, ToClient, ToServer, max_frame_bytes};
 use protocol::signing::SigningKey;
-use protocol::tickets::{Endpoint, KeyKind, Opening};
+use protocol::tickets::{Endpoint, Opening};
 use shared_registers::channel::{Event, NONCE_BYTES, Party};
 use shared_registers::cluster::{ClientAuth, ClientKeys, Cluster, Paths, load_keys};
 use shared_registers::crypto::MacKey;
@@ -113,8 +113,6 @@ struct Liar {
     order_keys: Vec<MacKey>,
     /// What it signs with, where clients do.
     signing: Option<SigningKey>,
-    /// By server, the lasting key for connections.
-    connection_keys: Vec<MacKey>,
     misbehavior: Misbehavior,
     links: Vec<Option<Link<TcpStream>>>,
     session: u64,
@@ -148,11 +146,6 @@ impl Liar {
                 Misbehavior::Forge => Some(SigningKey::new(&keys.orders[0])),
                 _ => signs.then(|| SigningKey::new(&keys.signing)),
             },
-            connection_keys: KeyKind::of(cluster)
-                .lasting_keys(keys)
-                .iter()
-                .map(|key| key.mac_key())
-                .collect(),
             misbehavior,
             links: (0..cluster.n()).map(|_| None).collect(),
             session: clock.as_micros() as u64,
@@ -285,9 +278,9 @@ impl Liar {
         getrandom::fill(&mut nonce).ok()?;
         let max_frame = max_frame_bytes(self.cluster.limits.max_payload_bytes);
         let me = Endpoint { me: Party::Client(self.client), cluster: self.cluster.id(), max_frame };
-        let (guest, began) = ((Party::Guest(server), KeyKind::of(&self.cluster)), Instant::now());
+        let (guest, began) = (Party::Guest(server), Instant::now());
         let opening = Opening::dial(socket, me, guest, (nonce, boot_time()));
-        let key = &self.connection_keys[server.index()];
+        let key = &self.order_keys[server.index()];
         let link = opening.complete(key, || began.elapsed() < CONNECT).ok()?;
         link.socket().set_nonblocking(true).ok().map(|()| link)
     }

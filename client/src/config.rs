@@ -19,7 +19,6 @@ use protocol::client_session::{Fallback, MAX_IN_FLIGHT};
 use protocol::generation::Plan;
 use protocol::limits::{bytes_in_flight, note_every};
 use protocol::messages::ToClient;
-use protocol::tickets::KeyKind;
 use shared_registers::cluster::{ClientAuth, ClientKeys, Cluster, ConfigError, Paths, load_keys};
 use shared_registers::crypto::{ClusterId, MacKey, PublicKey, Secret};
 use shared_registers::ids::{ClientId, Micros, OrderId, ServerId};
@@ -59,15 +58,12 @@ pub struct ClientConfig {
     pub(crate) f: usize,
     /// `HOST:PORT` of each server. The name is resolved for every connection attempt.
     pub(crate) servers: Vec<String>,
-    /// By server, the request keys. The server's host checks the MAC of a request with that key.
+    /// By server, the request keys. The server's host checks the MAC of a request with that key,
+    /// and derives the ticket of each connection from it (E1).
     pub(crate) order_keys: Vec<MacKey>,
     pub(crate) signing: Secret,
     /// Whether requests are always signed. Otherwise signing starts when a server asks for it.
     pub(crate) signs: bool,
-    /// By server, the keys that authenticate connections. These are the fixed reply keys, or the
-    /// request keys if each connection gets its own expiring key, a ticket (E6).
-    pub(crate) connection_keys: Vec<MacKey>,
-    pub(crate) key_kind: KeyKind,
     pub(crate) max_payload_bytes: usize,
     pub(crate) key_file: String,
     /// The first request to resend, if this client resumes a session.
@@ -128,13 +124,12 @@ impl ClientConfig {
         let key_file = format!("keys/client-{client}.key");
         // After a change of servers or keys, the request keys derive from the plan in
         // `cluster.toml`, and those in the key file are out of date (G1).
-        let keys = &ClientKeys { orders: request_keys(cluster, client, keys)?, ..keys.clone() };
-        let (orders, replies, n) = (keys.orders.len(), keys.replies.len(), cluster.n());
-        let connection_keys = KeyKind::of(cluster).lasting_keys(keys);
-        if orders != n || connection_keys.len() != n {
+        let order_keys = request_keys(cluster, client, keys)?;
+        let (orders, n) = (order_keys.len(), cluster.n());
+        if orders != n {
             return Err(ConfigError(format!(
-                "{key_file} holds {orders} request keys (`orders`) and {replies} reply keys, and \
-                 cluster.toml has {n} servers: use the key file that was made with this cluster"
+                "{key_file} holds {orders} request keys (`orders`), and cluster.toml has {n} \
+                 servers: use the key file that was made with this cluster"
             )));
         }
         Ok(ClientConfig {
@@ -150,11 +145,9 @@ impl ClientConfig {
             cluster: cluster.id(),
             f: cluster.f,
             servers: cluster.payload_addresses(),
-            order_keys: keys.orders.iter().map(|key| key.mac_key()).collect(),
+            order_keys: order_keys.iter().map(|key| key.mac_key()).collect(),
             signing: keys.signing.clone(),
             signs: cluster.client_auth == ClientAuth::Signature,
-            connection_keys: connection_keys.iter().map(|key| key.mac_key()).collect(),
-            key_kind: KeyKind::of(cluster),
             max_payload_bytes: cluster.limits.max_payload_bytes,
             key_file,
             resume: None,
@@ -189,14 +182,11 @@ impl ClientConfig {
     /// The same client with the servers and the keys of a plan.
     pub(crate) fn in_generation(&self, plan: &Plan) -> ClientConfig {
         let keys = request_keys_in(plan, self.client, &self.signing);
-        let keys: Vec<_> = keys.iter().map(Secret::mac_key).collect();
         ClientConfig {
             cluster: plan.id(),
             f: plan.servers.len() / 2,
             servers: plan.servers.iter().map(|server| server.payload.clone()).collect(),
-            order_keys: keys.clone(),
-            // A generation with a plan always uses tickets, which derive from the request keys.
-            connection_keys: keys,
+            order_keys: keys.iter().map(Secret::mac_key).collect(),
             ..self.clone()
         }
     }

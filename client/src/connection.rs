@@ -24,10 +24,10 @@ use std::time::Duration;
 use protocol::brief_status;
 use protocol::client_session::Silence;
 use protocol::ignored::Ignored;
-use protocol::messages::{Status, ToClient, ToServer};
+use protocol::messages::{ToClient, ToServer};
 use protocol::news::News;
 use protocol::queries::{NamedAnswer, QueryFrame};
-use protocol::tickets::{Endpoint, Expiry, KeyKind, NoHost};
+use protocol::tickets::{Endpoint, Expiry, NoHost};
 use shared_registers::channel::ChannelError;
 use shared_registers::crypto::MacKey;
 use shared_registers::ids::{Micros, ServerId};
@@ -55,10 +55,8 @@ pub(crate) struct Peer {
     pub(crate) server: ServerId,
     /// The local end.
     pub(crate) endpoint: Endpoint,
-    /// The lasting key. With fixed keys, the client shares it with the server's guest, the
-    /// untrusted process that answers. With tickets, it shares it with the guest's trusted host.
+    /// The lasting key, from which tickets derive. The server's host has it, and its guest does not.
     pub(crate) key: MacKey,
-    pub(crate) kind: KeyKind,
 }
 
 /// An event on a connection.
@@ -240,21 +238,10 @@ impl Connection {
         self.ask_for_brief_status();
     }
 
-    /// Asks for a status with only the counters that clients read. A guest of an earlier release
-    /// does not know that question, so this asks for the whole status until one has shown that the
-    /// guest knows it (Z10).
+    /// Asks for a status with only the counters that clients read (Z10).
     pub(crate) fn ask_for_brief_status(&mut self) {
-        match &mut self.wire {
-            Some(wire) if wire.offers_brief_status => {
-                wire.queue(|out| out.extend_from_slice(brief_status::QUESTION));
-            }
-            _ => self.send(&ToServer::Status),
-        }
-    }
-
-    pub(crate) fn on_status(&mut self, status: &Status) {
         if let Some(wire) = &mut self.wire {
-            wire.offers_brief_status = brief_status::is_offered(status);
+            wire.queue(|out| out.extend_from_slice(brief_status::QUESTION));
         }
     }
 

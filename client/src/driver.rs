@@ -51,6 +51,7 @@ use protocol::tickets::{Endpoint, Renewals};
 use shared_registers::channel::Party;
 use shared_registers::details::Tag;
 use shared_registers::ids::{Micros, OrderId, ServerId};
+use shared_registers::ticket::boot_time;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::Level;
@@ -72,8 +73,6 @@ use roll_call::Presence;
 
 /// Bytes that one read takes from a socket.
 const READ_BYTES: usize = 64 << 10;
-/// The timer is set at least this often, so that it always is in the future.
-const IDLE: Duration = Duration::from_secs(3600);
 
 /// A command for the task. The senders keep the channel short. A call waits while `max_in_flight`
 /// requests have no answer, each other command has a caller that awaits its result, and a
@@ -96,8 +95,8 @@ pub(crate) struct Driver {
     connections: Vec<Connection>,
     /// For each server, whether a connection has ever failed. Only the first failure is logged.
     missed: Vec<bool>,
-    /// When each connection is replaced. Present if the connections use tickets, which expire (E4).
-    renewals: Option<Renewals>,
+    /// When each connection is replaced, because its ticket expires (E4).
+    renewals: Renewals,
     /// Connections to the servers that may succeed the present ones. Each present server can cause
     /// at most one probe, by offering a plan for a new generation of the cluster (G8).
     probes: Vec<Probe>,
@@ -189,7 +188,7 @@ impl Driver {
             change_ends: None,
             news: NewsFeed::new(config.servers.len()),
             queue: RequestQueue::new(&config),
-            timer: Box::pin(sleep_until(now + IDLE)),
+            timer: Box::pin(sleep_until(now)),
             scratch: vec![0; READ_BYTES],
             session_outputs: Vec::new(),
             listener_outputs: Vec::new(),
@@ -304,7 +303,7 @@ impl Driver {
         // An expired key may be in an intruder's hands. Check the clock after the frame is read,
         // and before the frame can count towards a quorum, because this process may have been
         // suspended in between (E3).
-        if self.ticket_time().is_some_and(|time| self.close_expired(now, time).contains(&server)) {
+        if self.close_expired(now, boot_time()).contains(&server) {
             return Some(0);
         }
         let (connection, mut count) = (&mut self.connections[server.index()], 0);
@@ -406,9 +405,6 @@ impl Driver {
     fn on_message(&mut self, server: ServerId, message: ToClient, now: Instant) {
         if let Some(witness) = &self.config.witness {
             witness(server, &message);
-        }
-        if let ToClient::Status(status) = &message {
-            self.connections[server.index()].on_status(status);
         }
         // A status does not say which question it answers. The asker, the roll call, a ping and the
         // listener all ask for one, so it goes to the first of them that waits.
@@ -574,7 +570,7 @@ impl Driver {
 
     /// Sets the timer and returns whether it is already due. The timer may fire early, which is
     /// cheaper than resetting it for every request.
-    fn arm_timer(&mut self, cx: &mut Context<'_>, now: Instant, renewal: Option<Instant>) -> bool {
+    fn arm_timer(&mut self, cx: &mut Context<'_>, renewal: Instant) -> bool {
         let reads = self.reading.asker.next_deadline();
         let silence = self.silence_deadline();
         let poll = self.polling.poller.next_deadline();
@@ -584,7 +580,7 @@ impl Driver {
         let sockets = self.connections.iter().filter_map(Connection::next_deadline);
         let sockets = sockets.chain(self.probes.iter().map(Probe::next_deadline));
         let first = self.queue.next_deadline();
-        let next = cores.chain(sockets).chain(first).chain(renewal).min().unwrap_or(now + IDLE);
+        let next = cores.chain(sockets).chain(first).fold(renewal, Ord::min);
         if next < self.timer.deadline() || self.timer.is_elapsed() {
             self.timer.as_mut().reset(next);
         }
@@ -636,7 +632,7 @@ impl Future for Driver {
             for connection in &mut this.connections {
                 connection.flush(cx);
             }
-            if !this.arm_timer(cx, now, renewal) {
+            if !this.arm_timer(cx, renewal) {
                 if more {
                     // Input is left over. Yield to the other tasks, and come back at once.
                     cx.waker().wake_by_ref();
@@ -650,12 +646,11 @@ impl Future for Driver {
 fn connections(config: &ClientConfig) -> Vec<Connection> {
     let (me, max_frame) = (Party::Client(config.client), max_frame_bytes(config.max_payload_bytes));
     let servers = ServerId::all(config.servers.len()).zip(&config.servers);
-    let peers = servers.zip(&config.connection_keys).map(|((server, address), key)| Peer {
+    let peers = servers.zip(&config.order_keys).map(|((server, address), key)| Peer {
         address: address.clone(),
         server,
         endpoint: Endpoint { me, cluster: config.cluster, max_frame },
         key: key.clone(),
-        kind: config.key_kind,
     });
     peers.map(Connection::new).collect()
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use protocol::generation::SignedPlan;
 use protocol::messages::{Status, ToClient, ToServer, max_frame_bytes};
-use protocol::tickets::{Endpoint, KeyKind, NoHost};
+use protocol::tickets::{Endpoint, NoHost};
 use protocol::trace::Points;
 use shared_registers::channel::Party;
 use shared_registers::cluster::{Cluster, OperatorKeys};
@@ -39,10 +39,7 @@ pub enum StatusError {
     #[error("unreachable ({0})")]
     Unreachable(String),
     /// The server does not hold the operator's key.
-    #[error(
-        "its MAC does not verify (keys/operator.key does not match the server's key file, or \
-         `guest_keys` in cluster.toml is out of date)"
-    )]
+    #[error("its MAC does not verify (keys/operator.key does not match the server's key file)")]
     WrongKey,
     /// The connection ended before an answer.
     #[error("the connection ended without an answer")]
@@ -66,8 +63,8 @@ impl StatusError {
 /// Queries the status of all servers in parallel, and waits at most `wait`. Returns one result per
 /// server, by id. A compromised server can report anything.
 ///
-/// If keys expire, a guest cannot authenticate while its host agent is down or stalled. Its status
-/// then says only that, and has the counter `unverified`. Anybody on the network can forge it.
+/// A guest cannot authenticate while its host agent is down or stalled. Its status then says
+/// only that, and has the counter `unverified`. Anybody on the network can forge it.
 pub async fn query_status(
     cluster: &Cluster,
     keys: &OperatorKeys,
@@ -129,8 +126,8 @@ pub async fn query_plans(
     let ask = |(server, address)| {
         let endpoint = Endpoint { me: Party::Operator, cluster: cluster.id(), max_frame };
         // The plan comes in place of the handshake, so no key is needed.
-        let (key, kind) = (Secret::new([0; 32]).mac_key(), KeyKind::Ticket);
-        let mut connection = Connection::new(Peer { address, server, endpoint, key, kind });
+        let key = Secret::new([0; 32]).mac_key();
+        let mut connection = Connection::new(Peer { address, server, endpoint, key });
         tokio::spawn(async move {
             let _ =
                 timeout(wait, run_query(&mut connection, server, ToServer::Status, status)).await;
@@ -179,7 +176,6 @@ fn spawn_query<T: Send + 'static>(
         server,
         endpoint: Endpoint { me: Party::Operator, cluster: cluster.id(), max_frame },
         key: keys.replies.get(server.index())?.mac_key(),
-        kind: KeyKind::of(cluster),
     });
     Some(tokio::spawn(async move {
         let answer = run_query(&mut connection, server, question, is_answer);

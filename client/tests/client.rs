@@ -226,7 +226,7 @@ fn more_bytes_than_servers_hold_wait() {
 }
 
 #[test]
-fn wrong_reply_keys_fail_at_once_with_the_reason() {
+fn wrong_keys_fail_at_once_with_the_reason() {
     run(async {
         let (_fake, client) = start(&[WrongKey, Honest, WrongKey]).await;
         let begun = Instant::now();
@@ -241,7 +241,7 @@ fn wrong_reply_keys_fail_at_once_with_the_reason() {
 }
 
 #[test]
-fn wrong_reply_keys_end_a_subscription_with_the_reason() {
+fn wrong_keys_end_a_subscription_with_the_reason() {
     run(async {
         let (_fake, client) = start(&[WrongKey, Honest, WrongKey]).await;
         let begun = Instant::now();
@@ -462,10 +462,10 @@ fn a_configuration_is_loaded_and_its_keys_are_counted() {
         assert_eq!(client.invoke(vec![1, 2]).await.unwrap().bytes, [2, 1]);
         assert!(ClientConfig::load(&folder.dir, 9).is_err());
         let mut keys = fake.keys();
-        keys.replies.pop();
+        keys.orders.pop();
         write_keys(&folder.paths().client_keys(ClientId(0)), &keys);
         let error = ClientConfig::load(&folder.dir, 0).err().unwrap().to_string();
-        assert!(error.contains("2 reply keys") && error.contains("3 servers"), "{error}");
+        assert!(error.contains("2 request keys") && error.contains("3 servers"), "{error}");
     });
 }
 

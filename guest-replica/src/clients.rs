@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use protocol::roster::Roster;
 use protocol::roster::slots::{self, Notice, Standing, Table};
-use shared_registers::crypto::{PublicKey, Secret};
+use shared_registers::crypto::PublicKey;
 use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::layout::{Geometry, read};
 use shared_registers::words::Words;
@@ -21,8 +21,8 @@ pub(crate) struct Clients<'a> {
     geometry: Geometry,
     /// [`read::CLIENT_SLOTS`] at the last look.
     seen: u64,
-    table: Table,
-    /// That of the table's list.
+    roster: Roster,
+    /// That of the list.
     fingerprint: u64,
     others: BTreeMap<ServerId, Notice>,
     /// By client, the public key with which it may connect.
@@ -39,7 +39,7 @@ impl<'a> Clients<'a> {
             geometry: setup.cluster.geometry(setup.me),
             seen: 0,
             fingerprint: roster.fingerprint(),
-            table: Table { roster, replies: BTreeMap::new() },
+            roster,
             others: others.map(|server| (server, Notice::default())).collect(),
             admitted: setup.publics.iter().copied().map(Some).collect(),
         }
@@ -47,7 +47,7 @@ impl<'a> Clients<'a> {
 
     /// The version of the list in use.
     pub(crate) fn version(&self) -> u32 {
-        self.table.roster.version
+        self.roster.version
     }
 
     /// Tells that list from another with the same version.
@@ -71,28 +71,28 @@ impl<'a> Clients<'a> {
                 *known = notice;
             }
         }
-        if let Some(table) = slots::load(file, &self.geometry, self.geometry.n) {
-            self.take(table);
+        if let Some(Table { roster, .. }) = slots::load(file, &self.geometry, self.geometry.n) {
+            self.take(roster);
         }
-        let all = slots::standings(&self.setup.publics, &self.table.roster, &self.others);
+        let all = slots::standings(&self.setup.publics, &self.roster, &self.others);
         let before = std::mem::take(&mut self.admitted);
         for index in 0..all.len().max(before.len()) {
             let (client, key) =
                 (ClientId(index as u32), all.get(index).and_then(Standing::admitted_key));
             if before.get(index) != Some(&key) {
-                connections.set_client(client, key.is_some(), self.reply_key(client).as_ref());
+                connections.set_client(client, key.is_some());
             }
             self.admitted.push(key);
         }
         Some(all.into())
     }
 
-    fn take(&mut self, table: Table) {
-        let (new, old) = (&table.roster, &self.table.roster);
+    fn take(&mut self, roster: Roster) {
+        let (new, old) = (&roster, &self.roster);
         if new.version > old.version && new.is_signed_by(&old.first_signer) {
             tracing::info!("using version {} of the client list", new.version);
             self.fingerprint = new.fingerprint();
-            self.table = table;
+            self.roster = roster;
         } else if new != old {
             tracing::error!(
                 "version {} of the client list is outdated or not signed by client 0; run `difato \
@@ -100,20 +100,5 @@ impl<'a> Clients<'a> {
                 new.version
             );
         }
-    }
-
-    /// The client's fixed key, if this guest has one.
-    fn reply_key(&self, client: ClientId) -> Option<Secret> {
-        let initial = self.setup.fixed_keys.borrow();
-        let initial = initial.as_ref()?.replies.get(client.index());
-        match self.table.roster.members.contains_key(&client.0) {
-            true => self.table.replies.get(&client.0).cloned(),
-            false => initial.cloned(),
-        }
-    }
-
-    /// E6: wipes the fixed keys of the client list.
-    pub(crate) fn drop_fixed_keys(&mut self) {
-        self.table.replies.clear();
     }
 }

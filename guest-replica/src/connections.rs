@@ -22,7 +22,7 @@ use protocol::counters::ProcessCounters;
 use protocol::messages::{self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer};
 use protocol::queries::{NamedAnswer, QueryFrame};
 use protocol::routes::Routes;
-use protocol::tickets::{Endpoint, Expiry, KeyKind, Opening, Succession};
+use protocol::tickets::{Endpoint, Expiry, Opening, Succession};
 use shared_registers::channel::Event;
 use shared_registers::ids::{ClientId, Micros, ServerId};
 use shared_registers::limits::{LINK_SEND_BYTES, MAX_CLIENTS};
@@ -158,8 +158,6 @@ pub(crate) struct Connections {
     unproven: BTreeMap<Token, Unproven>,
     /// The addresses that the connections of the table come from, each with their number.
     addresses: BTreeMap<IpAddr, usize>,
-    /// While fixed keys are accepted: who has connected with which kind, until that is noted.
-    kinds_used: Vec<(ClientId, KeyKind)>,
     /// When each connection of the table must end (E3).
     expiries: BTreeSet<(Expiry, Token)>,
     /// Connections with a non-empty inbox.
@@ -208,7 +206,6 @@ impl Connections {
             next: FIRST_CONNECTION,
             unproven: BTreeMap::new(),
             addresses: BTreeMap::new(),
-            kinds_used: Vec::new(),
             expiries: BTreeSet::new(),
             ready: VecDeque::new(),
             passed_over: Vec::new(),
@@ -323,10 +320,9 @@ impl Connections {
         (party, from, expiry): (Party, IpAddr, Expiry),
         counters: &mut ProcessCounters,
     ) {
-        let is_fixed = expiry == Expiry::NEVER;
         let first_valid = self.account_mut(party).map_or(0, |it| it.first_valid);
         // The key may have been withdrawn during the handshake.
-        if token < first_valid || is_fixed && !self.keys.has_fixed() {
+        if token < first_valid {
             return counters.connections_dropped += 1;
         }
         let connection = Connection {
@@ -350,10 +346,6 @@ impl Connections {
             self.of_operator.push(token);
         }
         if let Party::Client(client) = party {
-            if self.keys.has_fixed() {
-                self.kinds_used
-                    .push((client, if is_fixed { KeyKind::Fixed } else { KeyKind::Ticket }));
-            }
             self.routes.open(token, client);
         }
         let client = matches!(party, Party::Client(_));

@@ -48,7 +48,6 @@ use crate::limits::{
 use crate::net::{
     BELL, FIRST_CONNECTION, LISTENER, Listener, Poll, STOP, STORE, Token, token_peer,
 };
-use crate::one_sync::Permission;
 use crate::peers::Peers;
 use crate::rate::Rate;
 use crate::registers::Registers;
@@ -233,7 +232,7 @@ fn run_once(
         last_timed: OrderNumber(0),
         name,
         setup,
-        one_sync: setup.one_sync(),
+        allows_marks: setup.allows_marks(),
         registers,
         connections,
         route: Vec::new(),
@@ -278,8 +277,8 @@ struct Guest<'a> {
     /// The application's name.
     name: &'a str,
     setup: &'a Setup,
-    /// See [`Setup::one_sync`].
-    one_sync: Permission,
+    /// See [`Setup::allows_marks`].
+    allows_marks: bool,
     registers: Registers,
     connections: Connections,
     /// Empty between two answers. It saves an allocation for each.
@@ -415,7 +414,6 @@ impl Guest<'_> {
         self.now = now;
         self.status = None;
         self.trace.begin_turn(now);
-        self.drop_fixed_keys_if_told();
         let mut rung = false;
         self.core.set_store_fails(self.store.fails());
         for (token, flags) in ready {
@@ -431,7 +429,7 @@ impl Guest<'_> {
                 }
                 other => {
                     if let Some(peer) = token_peer(other) {
-                        self.peers.advance(peer, None, self.connections.keys(), now);
+                        self.peers.advance(peer, None, now);
                     }
                 }
             }
@@ -442,7 +440,6 @@ impl Guest<'_> {
             self.core.step(now, core::Event::Clients(all), &mut self.out);
         }
         self.exchange_tickets();
-        self.note_kinds_of_keys();
         self.serve();
         let more = !self.observed.has_panicked && self.run_core(rung)?;
         self.trace.end_turn();
@@ -524,7 +521,7 @@ impl Guest<'_> {
             return Err(owner::records_lost(self.setup));
         }
         // The turn has acknowledged the present host agent, for which the permission then counts.
-        if self.one_sync == Permission::Given && !self.registers.files.marks_votes() {
+        if self.allows_marks && !self.registers.files.marks_votes() {
             self.registers.files.allow_marks();
         }
         self.retry_polls();

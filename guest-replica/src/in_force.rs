@@ -6,13 +6,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use shared_registers::cluster::{ClientAuth, Cluster, Durability};
 use shared_registers::layout::write;
-use shared_registers::limits::MAX_CLIENTS;
 use shared_registers::words::Words;
 
 /// The first word of the write file's header in which a host lists its open items.
-pub const FIRST_ITEM_WORD: usize = write::FIXED_CLIENTS + MAX_CLIENTS / 64;
+pub const FIRST_ITEM_WORD: usize = write::OPEN_ITEMS;
 /// The number of those words. An unused word is 0.
-pub const ITEM_WORDS: usize = 128;
+pub const ITEM_WORDS: usize = write::OPEN_ITEM_WORDS;
 /// Begins the name of a counter that ends with such a word, in hexadecimal. The counter is 1.
 pub const OPEN_ITEM: &str = "open_item:";
 /// Begins the name of a counter that ends with the name of one of the [`settings`].

@@ -28,7 +28,6 @@
 //! | `setup` | cluster, keys, address |
 //! | `built_in` | the applications that `cluster.toml` can name |
 //! | `named` | a user's program that `cluster.toml` names: its digest, and its trial |
-//! | `one_sync` | whether the guest allows marked records |
 //! | `store` | local snapshots, and which application owns them |
 //! | `registers` | the mapped files and the doorbell, across restarts of the host agent |
 //! | `bell` | the connection to the host agent's doorbell |
@@ -47,7 +46,7 @@
 //! | `decoder` | a locked process that decodes what a guest has written |
 //! | `machine` | the guest behind the wall `vm`, and its relay |
 //! | `vm` | the public names for booting a virtual machine |
-//! | `legacy` | what only fixed keys or the scripts in `vm/` need |
+//! | `networked_vm` | boots a machine of the scripts in `vm/`, which has a network device |
 //! | `sizing` | the machine that a capacity or a retention needs |
 //! | `limits` | every bound |
 
@@ -74,12 +73,12 @@ mod faulty;
 mod guest;
 pub mod in_force;
 mod keys;
-mod legacy;
 mod limits;
 pub mod log;
 pub mod machine;
 pub mod named;
 mod net;
+mod networked_vm;
 pub mod one_sync;
 mod peers;
 pub mod program;

@@ -31,20 +31,3 @@ pub enum Permission {
     /// The guest allows them.
     Given = 2,
 }
-
-impl Permission {
-    /// For a user's program. If the cluster names it, no other program belongs to this generation
-    /// (J8). Otherwise the user may start an older one tomorrow.
-    pub(crate) fn of_own_program(cluster: &Cluster) -> Permission {
-        if cluster.program().is_some() { Permission::Given } else { Permission::UpToApplication }
-    }
-
-    /// For the built-in guest. It changes by rolling upgrades, which must keep their way back.
-    pub(crate) fn of_built_in(cluster: &Cluster, has_file: bool) -> Permission {
-        match (needs_file(cluster), has_file) {
-            (false, _) => Permission::UpToApplication,
-            (true, false) => Permission::LacksFile,
-            (true, true) => Permission::Given,
-        }
-    }
-}

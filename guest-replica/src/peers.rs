@@ -18,14 +18,12 @@ use std::rc::Rc;
 use protocol::counters::ProcessCounters;
 use protocol::guest::Event;
 use protocol::messages::{self, OrderMessage, ToGuest};
-use protocol::tickets::{Endpoint, Expiry, KeyKind, Question};
-use shared_registers::channel::{self, ChannelError};
+use protocol::tickets::{Endpoint, Question};
+use shared_registers::channel;
 use shared_registers::crypto::MacKey;
 use shared_registers::ids::{Micros, ServerId};
-use shared_registers::link::LinkError;
 use shared_registers::ticket::boot_time;
 
-use crate::keys::Keys;
 use crate::limits::{
     FORWARD_BYTES_QUEUED, FORWARDS_QUEUED, HANDSHAKE, QUESTIONS_QUEUED, READ_BYTES_PER_TURN,
     REDIAL_MAX, REDIAL_MIN, SLOW_HANDSHAKE, SOURCE_SILENCE,
@@ -37,8 +35,6 @@ use link::{PeerLink, Stage};
 
 struct Peer {
     id: ServerId,
-    /// The kind of key for the next link. It changes once the peer refuses the fixed key (E6).
-    kind: KeyKind,
     link: Option<PeerLink>,
     /// Encoded requests.
     orders: VecDeque<Vec<u8>>,
@@ -68,11 +64,9 @@ pub(crate) struct Peers {
 impl Peers {
     /// None of the links is dialed yet.
     pub(crate) fn new(setup: &Setup) -> Peers {
-        let has_fixed_keys = setup.fixed_keys.borrow().is_some();
         let peer = |id| {
             (id != setup.me).then(|| Peer {
                 id,
-                kind: if has_fixed_keys { KeyKind::Fixed } else { KeyKind::Ticket },
                 link: None,
                 orders: VecDeque::new(),
                 order_bytes: 0,
@@ -137,49 +131,21 @@ impl Peers {
     }
 
     /// Handles an epoll event for the link to `peer`, or the `ticket` that its handshake waits for.
-    pub(crate) fn advance(
-        &mut self,
-        peer: ServerId,
-        ticket: Option<&MacKey>,
-        keys: &Keys,
-        now: Micros,
-    ) {
+    pub(crate) fn advance(&mut self, peer: ServerId, ticket: Option<&MacKey>, now: Micros) {
         let Peers { peers, events, scratch, .. } = self;
+        let n = peers.len();
         let Some(peer) = peers.get_mut(peer.index()).and_then(Option::as_mut) else { return };
         let Some(link) = peer.link.take_if(|link| !link.is_open()) else {
-            return peer.read(now, keys.servers(), scratch, events);
+            return peer.read(now, n, scratch, events);
         };
-        match link.advance(ticket, keys) {
+        match link.advance(ticket) {
             Ok(link) => {
                 if link.is_open() {
                     peer.backoff = REDIAL_MIN;
                 }
                 peer.link = Some(link);
             }
-            // A guest of an earlier release takes a ticket for an attack, so the fixed key is first.
-            Err(LinkError::Channel(ChannelError::BadMac)) if peer.kind == KeyKind::Fixed => {
-                (peer.kind, peer.due) = (KeyKind::Ticket, now);
-            }
-            Err(_) => {
-                if keys.has_fixed() {
-                    peer.kind = KeyKind::Fixed;
-                }
-                peer.fail(now, events);
-            }
-        }
-    }
-
-    /// E6: uses only tickets from now on.
-    pub(crate) fn drop_fixed_keys(&mut self, now: Micros) {
-        for peer in self.peers.iter_mut().flatten() {
-            peer.kind = KeyKind::Ticket;
-            if peer
-                .link
-                .as_ref()
-                .is_some_and(|link| link.expiry().is_none_or(|it| it == Expiry::NEVER))
-            {
-                peer.fail(now, &mut self.events);
-            }
+            Err(_) => peer.fail(now, events),
         }
     }
 
@@ -195,7 +161,7 @@ impl Peers {
             if peer.link.is_none() && peer.has_queued() && now >= peer.due {
                 let limit =
                     if peer.is_patient { HANDSHAKE.plus(SLOW_HANDSHAKE) } else { HANDSHAKE };
-                match PeerLink::dial(self.endpoint, (peer.id, peer.kind), &self.supply, poll) {
+                match PeerLink::dial(self.endpoint, peer.id, &self.supply, poll) {
                     Ok(link) => (peer.link, peer.due) = (Some(link), now.plus(limit)),
                     Err(_) => peer.fail(now, &mut self.events),
                 }

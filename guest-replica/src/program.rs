@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use lexopt::{Arg, Parser, ValueExt};
 use protocol::application::Application;
 
-use crate::legacy::networked_vm;
 use crate::machine::boot::{VmError, power_off};
+use crate::networked_vm;
 use crate::sandbox::{self, Step};
 use crate::{GuestError, Options, VERSION, boxed, log, named};
 

@@ -94,13 +94,11 @@ fn run_step(options: &Options, step: Step, own: Option<Factory>) -> Result<(), G
     allow_connections();
     let geometry = Cluster::load(&Paths::new(&options.dir))?.geometry(ServerId(options.id));
     let first_settings = built_in::first_settings::read_copy(&options.dir);
-    let has_one_sync_file = crate::one_sync::has_file(&options.dir);
     drop_rights().map_err(GuestError::system("give up this process's rights"))?;
     let resources = Resources::new()?;
     lock(Some(geometry.write_file_bytes()))
         .map_err(GuestError::system("lock this process into the sandbox"))?;
-    let setup =
-        Setup::from_supply(options, Supply::Guard(control), first_settings, has_one_sync_file)?;
+    let setup = Setup::from_supply(options, Supply::Guard(control), first_settings)?;
     if guest::run_locked(&setup, application(&setup)?, stop, resources)? {
         std::process::exit(REPLACE_ME.into());
     }

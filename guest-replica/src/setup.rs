@@ -1,7 +1,7 @@
 //! Loads `cluster.toml` and the guest's keys. Builds the listener, the store and the core's
 //! configuration from them.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -22,20 +22,19 @@ use protocol::tickets::{Endpoint, Succession};
 use shared_registers::advice::{unset_durability, unset_durability_in};
 use shared_registers::channel::Party;
 use shared_registers::cluster::{
-    ClientAuth, Cluster, ConfigError, GuestKeys, Paths, decode, load_keys, parse_keys,
+    ClientAuth, Cluster, ConfigError, Paths, decode, load_keys, parse_keys,
 };
 use shared_registers::crypto::PublicKey;
 use shared_registers::ids::{Micros, ServerId};
 
+use crate::Options;
 use crate::built_in::first_settings::read_copy;
 use crate::error::GuestError;
 use crate::keys::Keys;
 use crate::limits::{MAX_CONNECTIONS, RECORDS_PER_TURN, SOURCE_SILENCE};
 use crate::net::Listener;
-use crate::one_sync::{self, Permission};
 use crate::store::{self, Store, Writer};
 use crate::supply::{Control, Supply};
-use crate::{Options, legacy};
 
 /// A guest's id, configuration and keys.
 pub(crate) struct Setup {
@@ -46,14 +45,10 @@ pub(crate) struct Setup {
     pub(crate) cluster: Cluster,
     /// The copy of the first settings, or nothing (U11).
     pub(crate) first_settings: String,
-    /// Whether the folder had the file `one-sync` at the start (Y9).
-    pub(crate) has_one_sync_file: bool,
     /// Set once the built-in application is chosen, and not a user's own.
     pub(crate) is_built_in: Cell<bool>,
     /// The public keys of the initial clients.
     pub(crate) publics: Vec<PublicKey>,
-    /// The guest's fixed keys, until it accepts only tickets (E6).
-    pub(crate) fixed_keys: RefCell<Option<GuestKeys>>,
     pub(crate) supply: Rc<Supply>,
     /// The folder or the disk with the snapshots.
     pub(crate) store_path: PathBuf,
@@ -70,21 +65,12 @@ impl Setup {
         let cluster = Cluster::load(&paths)?;
         let (me, _) = cluster.server(id)?;
         let tick_ms = std::env::var(TICK_VARIABLE).ok().and_then(|ms| ms.parse().ok());
-        let path = paths.guest_keys(me);
-        let (publics, fixed_keys) = match cluster.keys_expire() {
-            true => only_publics(load_keys(&path)?, &path),
-            false if load_keys(&path).is_ok_and(lacks_secrets) => {
-                return Err(ConfigError(format!("{}: {NO_FIXED_KEYS}", path.display())).into());
-            }
-            false => with_fixed_keys(load_keys(&path)?),
-        };
+        let publics = public_keys(load_keys(&paths.guest_keys(me))?, &paths, me);
         let setup = Setup {
             started: Instant::now(),
             me,
             publics,
-            fixed_keys,
             first_settings: read_copy(dir),
-            has_one_sync_file: one_sync::has_file(dir),
             is_built_in: Cell::new(false),
             supply: Rc::new(Supply::own(&paths, &cluster, me)),
             store_path: store::find(&paths, me),
@@ -104,10 +90,8 @@ impl Setup {
             started: Instant::now(),
             me: cluster.server(options.id)?.0,
             first_settings: String::new(),
-            has_one_sync_file: false,
             is_built_in: Cell::new(false),
             publics: Vec::new(),
-            fixed_keys: RefCell::new(None),
             supply: Rc::new(Supply::Guard(control)),
             store_path: PathBuf::new(),
             unset_durability: None,
@@ -122,30 +106,22 @@ impl Setup {
         options: &Options,
         supply: Supply,
         first_settings: String,
-        has_one_sync_file: bool,
     ) -> Result<Setup, GuestError> {
         let paths = Paths::new(&options.dir);
         let wrong = |path: PathBuf| move |why| ConfigError(format!("{}: {why}", path.display()));
         let text = read(&supply, Request::Configuration).map_err(wrong(paths.cluster_toml()))?;
         let cluster = Cluster::parse(&text).map_err(wrong(paths.cluster_toml()))?;
         let (me, _) = cluster.server(options.id)?;
-        let path = paths.guest_keys(me);
-        let keys = read(&supply, Request::Keys).and_then(|text| match cluster.keys_expire() {
-            true => parse_keys(&text).map(|keys| only_publics(keys, &path)),
-            false if parse_keys(&text).is_ok_and(lacks_secrets) => Err(NO_FIXED_KEYS.to_owned()),
-            false => parse_keys(&text).map(with_fixed_keys),
-        });
-        let (publics, fixed_keys) = keys.map_err(wrong(path))?;
+        let keys = read(&supply, Request::Keys).and_then(|text| parse_keys(&text));
+        let publics = public_keys(keys.map_err(wrong(paths.guest_keys(me)))?, &paths, me);
         let setup = Setup {
             started: Instant::now(),
             me,
             publics,
-            fixed_keys,
             tick: tick(
                 supply.open(Request::Tick).map_err(GuestError::system("ask the guard"))?.size,
             ),
             first_settings,
-            has_one_sync_file,
             is_built_in: Cell::new(false),
             supply: Rc::new(supply),
             store_path: paths.snapshot_disk(me),
@@ -157,8 +133,11 @@ impl Setup {
     }
 
     fn checked(self) -> Result<Setup, GuestError> {
-        let path = self.paths.guest_keys(self.me);
-        check_keys(&self).map_err(|why| GuestError::Keys { path, why })?;
+        let (publics, clients) = (self.publics.len(), self.cluster.clients);
+        if publics != clients as usize {
+            let why = format!("it holds {publics} public keys for {clients} clients");
+            return Err(GuestError::Keys { path: self.paths.guest_keys(self.me), why });
+        }
         SignedPlan::of(&self.cluster)?;
         Ok(self)
     }
@@ -172,12 +151,15 @@ impl Setup {
         self.plan().map(|signed| Arc::new(Succession::new(&signed)))
     }
 
-    /// Whether this guest allows marked records, whatever its application says (Y9, J8).
-    pub(crate) fn one_sync(&self) -> Permission {
+    /// Whether this guest allows marked records, whatever its application says (Y9).
+    pub(crate) fn allows_marks(&self) -> bool {
         if self.is_built_in.get() {
-            Permission::of_built_in(&self.cluster, self.has_one_sync_file)
+            // The coordination service decides by its level.
+            matches!(self.cluster.application.as_str(), "log" | "kv")
         } else {
-            Permission::of_own_program(&self.cluster)
+            // If the cluster does not name the user's program, the user may start another one
+            // tomorrow, which may not know marked records (J8).
+            self.cluster.program().is_some()
         }
     }
 
@@ -237,32 +219,23 @@ impl Setup {
         Endpoint { me: Party::Guest(self.me), cluster: self.cluster.id(), max_frame }
     }
 
-    /// Who may connect at the start, and with which keys.
+    /// Who may connect at the start.
     pub(crate) fn keys(&self) -> Keys {
-        let fixed = self.fixed_keys.borrow();
-        Keys::new(self.me, self.cluster.n(), self.publics.len(), fixed.as_ref())
+        Keys::new(self.me, self.cluster.n(), self.publics.len())
     }
 }
 
-type KeyFile = (Vec<PublicKey>, RefCell<Option<GuestKeys>>);
-
-const NO_FIXED_KEYS: &str = "it has no fixed keys, because this server's keys expire; set \
-    `guest_keys = \"expiring\"` in cluster.toml";
-
-fn lacks_secrets(keys: GuestPublics) -> bool {
-    !keys.has_secrets()
-}
-
-fn with_fixed_keys(keys: GuestKeys) -> KeyFile {
-    (keys.publics.clone(), RefCell::new(Some(keys)))
-}
-
-fn only_publics(keys: GuestPublics, path: &Path) -> KeyFile {
+/// The clients' public keys. Warns if an interrupted migration has left secrets in the key file.
+fn public_keys(keys: GuestPublics, paths: &Paths, me: ServerId) -> Vec<PublicKey> {
     if keys.has_secrets() {
-        let path = path.display();
-        tracing::warn!("{path} still has fixed keys; remove them with `difato keys expire`");
+        tracing::warn!(
+            "{} still has secrets, which no guest needs; stop this server, and run `difato migrate \
+             --dir {}`",
+            paths.guest_keys(me).display(),
+            paths.dir().display()
+        );
     }
-    (keys.publics, RefCell::new(None))
+    keys.publics
 }
 
 fn tick(ms: u64) -> Option<Micros> {
@@ -299,16 +272,6 @@ pub fn replica_config(cluster: &Cluster, me: ServerId) -> replica::Config {
         retain_messages: limits.retain_messages,
         retain_bytes: limits.retain_bytes,
     }
-}
-
-/// Checks that the key file has a key for each client and each other server.
-fn check_keys(Setup { me, cluster, publics, fixed_keys, .. }: &Setup) -> Result<(), String> {
-    if let Some(keys) = &*fixed_keys.borrow() {
-        return legacy::fixed_keys::check(keys, cluster, *me);
-    }
-    let publics = publics.len();
-    let wrong = || format!("it holds {publics} public keys for {} clients", cluster.clients);
-    (publics == cluster.clients as usize).then_some(()).ok_or_else(wrong)
 }
 
 /// Makes room for all connections. The rest is for register files, bell, links to other guests, and

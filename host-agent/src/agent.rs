@@ -46,7 +46,7 @@ use self::startup::Setup;
 use crate::clients::{self, ClientFile, Stamp};
 use crate::details::Details;
 use crate::files;
-use crate::host::{Input, Now, PeerFault};
+use crate::host::{Input, Now};
 use crate::limits::{CLIENTS_POLL_MS, EVENTS_PER_TURN, GATHER_MAX_MS, GATHER_PART, GATHER_STEPS};
 use crate::net::{FIRST_TOKEN, Level, Log, MappedHost, Net};
 use crate::probes::Probes;
@@ -352,21 +352,13 @@ impl Agent {
 
     fn read_peer(&mut self, token: u64, now: Now, log: &mut Log<'_>) -> Result<(), AgentError> {
         let result = self.net.read(token, now, &mut self.host, log);
-        if result.is_err() {
+        let Ok(turn) = result else {
             // The host must stop, because its file is outdated or it was retired. The file gets a
             // mark, because the next start might meet only peers that do not know this (R13).
             self.host.registers().set_header(read::RECOVERING, OUTDATED);
-        }
-        match result {
-            Ok(turn) => self.log_full(turn, log),
-            Err((peer, PeerFault::Rollback { theirs, ours })) => {
-                let path = self.paths.read_file(self.me);
-                return Err(AgentError::Rollback { peer, id: self.me, theirs, ours, path });
-            }
-            Err((_, PeerFault::Over { .. })) => return Err(self.retired_error()),
-            // `Net::read` closes the link for this fault, and does not return it.
-            Err((_, PeerFault::Malformed(_))) => {}
-        }
+            return Err(self.retired_error());
+        };
+        self.log_full(turn, log);
         Ok(())
     }
 

@@ -4,8 +4,6 @@
 //! same positions. So, as in Raft's log matching, hosts add a fingerprint of each log's last record
 //! (R12). Two flags let them agree to use *marked* votes, which hold their whole batch (Y9).
 //!
-//! Hosts up to release 0.5 would take these bytes for a malformed frame, and must never get them.
-//!
 //! ```text
 //! has_compared u8 | found u8 | remembers u8 | allows_marks u8 | marks_votes u8 |
 //! n x fingerprint of the last counted record u64

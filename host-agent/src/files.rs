@@ -77,11 +77,6 @@ pub(crate) fn lock(paths: &Paths, server: ServerId, log: &mut Log<'_>) -> Result
 /// Syncs the read file and marks it clean. After this, the file survives a power failure.
 pub(crate) fn close(registers: &MappedRegisters, read: &File) -> io::Result<()> {
     read.sync_all().inspect_err(|error| registers.fail(error))?;
-    // Withdraw the features that were announced to the guest, because the next agent may be of an
-    // older release that neither has them nor clears these words.
-    registers.set_header(read::TAKES_PATHS, 0);
-    registers.set_header(read::TAKES_TICKS, 0);
-    registers.set_header(read::MAX_PAYLOAD, 0);
     registers.set_header(read::CLEAN, SET);
     read.sync_all()
 }

@@ -110,17 +110,8 @@ pub struct Turn {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerFault {
     /// The peer sent a malformed frame. Close the link.
-    #[error("sent a malformed frame")]
+    #[error("sent a malformed frame; check that it runs release 0.7.0 or later")]
     Malformed(#[from] Malformed),
-    /// This host has lost records of its own stream, and cannot compare the rest with a peer of an
-    /// older release. It must stop (R13).
-    #[error("holds {theirs} records of this server's stream, but this host has only {ours}")]
-    Rollback {
-        /// The peer's record count.
-        theirs: Seq,
-        /// This host's record count.
-        ours: Seq,
-    },
     /// The other hosts no longer accept this incarnation (R6). This host must stop.
     #[error("incarnations of this server below {floor} are no longer accepted")]
     Over {
@@ -287,9 +278,6 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     pub fn next_frame(&mut self, peer: ServerId, out: &mut Vec<u8>) -> bool {
         self.commit_if_due();
         out.clear();
-        if self.shuts_out(peer) {
-            return false;
-        }
         // An unexposed record may depend on lost ones, so it is neither counted nor forwarded (R6).
         let held = |writer| {
             let exposed = if broken(Canary::R6Unexposed) {
@@ -426,7 +414,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
                 self.registers.count(Counter::EarlierIncarnation, 1);
                 return Ok(Turn::default());
             }
-            Ok(PeerFrame::Jump(jump)) => return self.on_jump(now, peer, &jump),
+            Ok(PeerFrame::Jump(jump)) => return Ok(self.on_jump(now, peer, &jump)),
             Ok(PeerFrame::Record(bytes)) => self.on_record(now, peer, bytes),
             Ok(PeerFrame::Ahead(bytes)) => self.on_ahead(peer, bytes),
             Err(error) => Err(error),
@@ -476,7 +464,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
 
     /// Skips to a peer's stable checkpoint, because the peer has reclaimed records that this host
     /// lacks (section 6).
-    fn on_jump(&mut self, now: Now, peer: ServerId, jump: &Jump) -> Result<Turn, PeerFault> {
+    fn on_jump(&mut self, now: Now, peer: ServerId, jump: &Jump) -> Turn {
         self.peers.note_activity(peer, now.mono);
         // `registers.jump` syncs pending records without exposing them, so commit them first.
         self.commit();
@@ -484,8 +472,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let theirs = Seq(cut[self.me.index()]);
         // A cut beyond the end of the own stream shows that this host's file is outdated (R13).
         if theirs > self.registers.copied(self.me) && self.recovery.is_none() {
-            self.on_missing_records(now, peer, theirs)?;
-            return Ok(Turn::default());
+            self.on_missing_records(now, peer);
+            return Turn::default();
         }
         let jumped = self.registers.jump(cut, &jump.changes);
         if jumped {
@@ -500,7 +488,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             self.reclaim();
         }
         self.advance_recovery();
-        Ok(self.take_resumed())
+        self.take_resumed()
     }
 
     /// Shows the guest each record whose causal past is complete (R4), and acts on the checkpoints

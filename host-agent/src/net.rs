@@ -52,8 +52,8 @@ pub(crate) type Log<'a> = dyn FnMut(Level, &str) + 'a;
 /// Connections' tokens in the event loop begin here.
 pub(crate) const FIRST_TOKEN: u64 = 16;
 
-/// A host that compares histories begins its nonces with this, as TLS 1.3 marks its version (R12).
-/// Older hosts take it for random bytes, whereas they would refuse any new frame.
+/// Each nonce begins with this. Without it, a host of release 0.7.0 would take this host for one
+/// that cannot compare histories, and send it no marked records (R12, Y9).
 const COMPARES: [u8; 4] = *b"R12\0";
 
 /// The configuration of a [`Net`].
@@ -270,7 +270,7 @@ impl Net {
         now: Now,
         host: &mut MappedHost,
         log: &mut Log<'_>,
-    ) -> Result<Turn, (ServerId, PeerFault)> {
+    ) -> Result<Turn, PeerFault> {
         // An earlier event of the same wait may have closed this connection.
         let Some(conn) = self.conns.get_mut(&token) else { return Ok(Turn::default()) };
         // Only hosts with a higher id dial this one.
@@ -305,9 +305,6 @@ impl Net {
             && let Some(id) = peer
         {
             conn.peer = Some(id);
-            if !conn.link.peer_nonce().starts_with(&COMPARES) {
-                host.note_older_peer(id);
-            }
             let remote = &mut self.remotes[id.index()];
             remote.backoff = Micros::from_ms(REDIAL_MIN_MS);
             // A peer dials again only if it has lost the older connection. That one is dropped
@@ -316,15 +313,10 @@ impl Net {
                 self.conns.remove(&older);
             }
             log(Level::Info, &format!("link to host {id} up"));
-            if host.shuts_out(id) {
-                log(Level::Error, &format!("host {id} is too old for these records; upgrade it"));
-            }
         }
         match (fault, read, peer) {
-            // These faults are about this host's own files, so closing the link cures nothing.
-            (Some(fault @ (PeerFault::Rollback { .. } | PeerFault::Over { .. })), _, Some(id)) => {
-                return Err((id, fault));
-            }
+            // This fault is about this host's own files, so closing the link cures nothing.
+            (Some(fault @ PeerFault::Over { .. }), ..) => return Err(fault),
             (Some(fault), ..) => {
                 self.log_refusal(token, &fault.to_string(), now, log);
                 self.close(token, &fault.to_string(), now, host, log);

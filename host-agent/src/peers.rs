@@ -80,8 +80,8 @@ pub(crate) struct Lengths {
     pub(crate) recovering: bool,
     /// The peer is recovering, and has not chosen its incarnation yet (R6).
     pub(crate) unnamed: bool,
-    /// What the peer says about its history (R12). A host up to release 0.5 sends none.
-    pub(crate) comparison: Option<Comparison>,
+    /// What the peer says about its history (R12).
+    pub(crate) comparison: Comparison,
     /// One bit per host that the peer is connected to, and the peer's own bit if its guest has
     /// left.
     linked: u32,
@@ -161,8 +161,7 @@ impl<'a> PeerFrame<'a> {
                 let each = (0..n).map(|_| Ok((from.u64()?, from.u32()?)));
                 let (counts, floors): (Vec<u64>, Vec<u32>) =
                     each.collect::<Result<Vec<_>, Malformed>>()?.into_iter().unzip();
-                let comparison = (from.left() > 0).then(|| Comparison::decode(&mut from, n));
-                let comparison = comparison.transpose()?;
+                let comparison = Comparison::decode(&mut from, n)?;
                 from.end()?;
                 let names_unknown_server = (linked | full) >> n != 0;
                 if names_unknown_server || recovering > 2 || !floors.iter().all(in_range) {
@@ -552,6 +551,11 @@ impl Peers {
 mod tests {
     use super::*;
 
+    /// The comparison of a peer that knows nothing about any history.
+    fn nothing() -> Comparison {
+        Comparison::decode(&mut Reader::new(&[0; 29]), 3).unwrap()
+    }
+
     #[test]
     fn a_jump_comes_back_as_it_went_and_no_other_bytes_are_one() {
         let term = Term(3);
@@ -587,8 +591,15 @@ mod tests {
             let recovering = false;
             let unnamed = false;
             let linked = 0b101;
-            let lengths =
-                Lengths { counts, floors, recovering, unnamed, comparison: None, linked, full };
+            let lengths = Lengths {
+                counts,
+                floors,
+                recovering,
+                unnamed,
+                comparison: nothing(),
+                linked,
+                full,
+            };
             peers.lengths(peer, &lengths, [9, 0, 0].into(), Micros(0));
             let mut sent = Vec::new();
             while let Some(owed) = peers.owed(peer, |w| (Seq(0), Seq([9, 0, 0][w.index()])), None) {
@@ -620,8 +631,15 @@ mod tests {
                 let recovering = false;
                 let unnamed = false;
                 let linked = 0b101;
-                let lengths =
-                    Lengths { counts, floors, recovering, unnamed, comparison: None, linked, full };
+                let lengths = Lengths {
+                    counts,
+                    floors,
+                    recovering,
+                    unnamed,
+                    comparison: nothing(),
+                    linked,
+                    full,
+                };
                 peers.lengths(peer, &lengths, [9, 0, 0].into(), Micros(i * exchange.0));
                 let held = |w: ServerId| (Seq(0), Seq([9, 0, 0][w.index()]));
                 while let Some(owed) = peers.owed(peer, held, Some(&[2, 0, 0])) {
@@ -649,6 +667,7 @@ mod tests {
                 let unnamed = false;
                 let own = OwnLengths { held: &[0; 3], floors: &[0; 3], recovering, unnamed };
                 peers.encode_lengths(ServerId(1), &own, full, &mut out);
+                nothing().encode(3, &mut out);
                 match PeerFrame::decode(&out, 3) {
                     Ok(PeerFrame::Lengths(lengths)) => bits.push(lengths.full),
                     _ => panic!("not LENGTHS"),

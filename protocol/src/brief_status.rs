@@ -13,8 +13,7 @@ use crate::queries::{QUERIES_ANSWERED, QUERIES_VOUCHED};
 /// four bytes, or with another tag.
 pub const QUESTION: &[u8] = b"BRIF";
 
-/// The counter by which a guest shows that it knows [`QUESTION`]. A guest of an earlier release
-/// lacks it, and would close the connection on that frame.
+/// A client of release 0.7.0 sends [`QUESTION`] only while the last status has had this counter.
 const BRIEF_STATUSES: &str = "brief_statuses";
 
 /// The counters that a client reads. It cannot tell which of its questions a status answers, so
@@ -29,11 +28,6 @@ const KEPT: [&str; 8] = [
     "host_sync_ms",
     "lag_ms",
 ];
-
-/// Whether the server that has sent this status answers [`QUESTION`].
-pub fn is_offered(status: &Status) -> bool {
-    status.counters.iter().any(|(name, _)| name == BRIEF_STATUSES)
-}
 
 /// The brief form of a status. It has no chain value, so every client may see it (N3).
 pub fn of(status: &Status) -> Status {

@@ -227,8 +227,6 @@ canaries! {
     R10CountsFirst,
     /// R10: hosts retire a peer that does not answer. The simulator implements this one.
     R10TimeOut,
-    /// E1: guests have fixed keys. The simulator implements this one.
-    E1FixedKeys,
     /// E1: a ticket does not depend on the dialer's nonce.
     E1NoDialerNonce,
     /// E1: a ticket does not depend on the acceptor's nonce.
@@ -256,8 +254,6 @@ canaries! {
     E4NoRenewal,
     /// E5: a client keeps what came on a connection that has ended.
     E5KeepsAnswers,
-    /// E6: a client tries its fixed key after a ticket. The simulator implements this one.
-    E6Fallback,
     /// K1: an older client list replaces a newer one.
     K1Older,
     /// K2: a host sends no notice of its list. The simulator implements this one.

@@ -85,7 +85,7 @@ use shared_registers::limits::RegisterLimits;
 use shared_registers::words::News;
 
 use crate::application::Application;
-use crate::replica::{self, Replica, TickSettings};
+use crate::replica::{self, Replica};
 use crate::signing::Verifier;
 use crate::transfer::Progress;
 use catch_up::CatchUp;
@@ -181,7 +181,8 @@ pub struct Guest<'a> {
     pulse: Pulse,
     /// The port reads the hints into this, which saves an allocation in each turn.
     hints: Vec<registers::HostHint>,
-    ticks: TickSettings,
+    /// L3: how often the guard wants to see a record of every guest.
+    ticks_for_guard: Option<Micros>,
     /// U5: when the guest last decided whether to raise its wait word.
     wait_checked: Option<Micros>,
     replays_cautiously: bool,
@@ -225,7 +226,7 @@ impl<'a> Guest<'a> {
             connected: BTreeSet::new(),
             pulse: Pulse::default(),
             hints: Vec::new(),
-            ticks: TickSettings::default(),
+            ticks_for_guard: None,
             wait_checked: None,
             replays_cautiously: false,
             counters: Counters::default(),
@@ -236,7 +237,7 @@ impl<'a> Guest<'a> {
 
     /// L3: lets an idle cluster write records this often, so that guards see which guests work.
     pub fn tick_every(&mut self, period: Option<Micros>) {
-        self.ticks.for_guard = period;
+        self.ticks_for_guard = period;
     }
 
     /// U14: lets no snapshot pin memory while old records are replayed. Call this if earlier guests

@@ -22,7 +22,7 @@ pub const BIND: u64 = 0;
 /// Asks whether keys can be shared. A server that does not know this question takes it for the
 /// query for the key's last request.
 pub const PROBE: ToServer = ToServer::FetchReply { session: 0, count: 2 };
-/// The counter of a status that is 1 if keys can be shared. Earlier releases lack it.
+/// The counter of a status that is 1 if keys can be shared.
 pub const SHARES_KEYS: &str = "shares_keys";
 
 /// The id of a cluster that shares keys from its start ends with these bytes.

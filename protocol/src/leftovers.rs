@@ -25,7 +25,7 @@ pub enum Leftovers {
     OpenClaim,
     /// Its guest has yet to vote, or to store a snapshot that was claimed.
     Pending,
-    /// Too few guests tell: they are down, catch up, or are of an earlier release.
+    /// Too few guests tell: they are down, or catch up.
     Unknown,
 }
 

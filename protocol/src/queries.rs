@@ -18,10 +18,9 @@ use crate::limits::SHORT_RESULT_BYTES;
 pub use asker::{Asker, Freshness, InFlight, Input, Output};
 pub use vouchers::{Nonce, Voucher, VoucherKeys};
 
-/// The counter of a status by which a guest shows that it knows queries. Earlier releases lack it,
-/// and would close the connection on a [`QueryFrame`].
+/// The counter of a status by which a guest shows that it answers queries.
 pub const QUERIES_ANSWERED: &str = "queries_answered";
-/// The counter by which a guest shows that it knows vouchers (Q10).
+/// A client of release 0.7.0 asks for vouchers only if the status has this counter (Q10).
 pub const QUERIES_VOUCHED: &str = "queries_vouched";
 
 // Other frames begin with the index of a variant, in four bytes. These tags are no such index.
@@ -30,8 +29,7 @@ const ANSWER: [u8; 4] = *b"ANSW";
 const STATE: [u8; 4] = *b"STAT";
 const VOUCHED: [u8; 4] = *b"VCHD";
 
-/// U20: the bit of a query's number that asks for the state's name. A guest of an earlier release
-/// takes it for a part of the number, so a client need not know which release it asks.
+/// U20: the bit of a query's number that asks for the state's name.
 const WANTS_STATE: u64 = 1 << 63;
 /// Q10: the bits of a query's number that say that its payload begins with a [`Nonce`].
 const WANTS_VOUCHER: u64 = WANTS_STATE | 1 << 62;
@@ -194,7 +192,7 @@ pub struct NamedAnswer {
     /// The answer.
     pub answer: AnswerFrame,
     /// The chain value after the last executed batch. `None` if the query has not asked for it, or
-    /// if the guest declines or is of an earlier release.
+    /// if the guest declines.
     pub state: Option<Digest>,
     /// `None` if the query has no nonce, or if the guest declines (Q11).
     pub voucher: Option<Box<Voucher>>,

@@ -110,7 +110,6 @@ use repair::Repair;
 use room::Room;
 use sequencing::Sequencing;
 use suspicion::Suspicion;
-pub(crate) use ticks::TickSettings;
 
 /// The settings of the replica.
 #[derive(Clone, Debug)]

@@ -189,7 +189,7 @@ pub struct SealingKey {
     pub key: PublicKey,
 }
 
-/// `keys/guest-I.key` in a cluster with expiring keys (E6). It holds no secrets.
+/// `keys/guest-I.key`. It holds no secrets (E6).
 #[derive(Serialize, Deserialize)]
 pub struct GuestPublics {
     /// The public keys of the clients with which the cluster was created.
@@ -204,7 +204,7 @@ impl GuestPublics {
         GuestPublics { publics, replies: None }
     }
 
-    /// Whether the file that was read still has a guest's fixed keys.
+    /// Whether the file that was read still has secrets, which `difato migrate` removes.
     pub fn has_secrets(&self) -> bool {
         self.replies.is_some()
     }

@@ -5,7 +5,7 @@
 //!
 //! | type | purpose | rules |
 //! |---|---|---|
-//! | [`Handshake`] | opens a channel with a ticket or with a fixed key | E1, E6 |
+//! | [`Handshake`] | opens a channel with a ticket | E1 |
 //! | [`Opening`] | runs a handshake over a socket | |
 //! | [`Questions`] | gets a guest its tickets from its host | E2 |
 //! | [`Expiry`] | says when a connection must end | E3 |
@@ -21,7 +21,7 @@ mod renewals;
 use shared_registers::ids::Micros;
 
 use crate::limits::TICKET_LIFETIME;
-pub use handshake::{Endpoint, Handshake, KeyKind, NoHost, Opened, Progress, Succession};
+pub use handshake::{Endpoint, Handshake, NoHost, Opened, Progress, Succession};
 pub use opening::Opening;
 pub use questions::{Question, Questions};
 pub use renewals::Renewals;
@@ -31,10 +31,10 @@ pub use renewals::Renewals;
 pub struct Expiry(Micros);
 
 impl Expiry {
-    /// That of a connection with a fixed key.
+    /// Later than that of any connection.
     pub const NEVER: Expiry = Expiry(Micros(u64::MAX));
 
-    /// That of a connection with a ticket, for which this end drew its nonce at `drawn`.
+    /// That of a connection for which this end drew its nonce at `drawn`.
     pub fn after(drawn: Micros) -> Expiry {
         Expiry(drawn.plus(TICKET_LIFETIME))
     }

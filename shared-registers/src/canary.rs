@@ -172,8 +172,6 @@ pub enum HostCanary {
     Y9Forgets,
     /// Y9: a host does not sync the raised format.
     Y9Unsynced,
-    /// Y9: a host of an earlier release is sent marked records.
-    Y9SendsToOlder,
     /// R13: a host that starts without a reboot admits records at once.
     R13OnlyAfterReboot,
     /// R13: a host waits for no peer beyond the `f`-th.

@@ -2,8 +2,8 @@
 //! host, a guest or a client. A [`Channel`] does no I/O itself. It hands out no frame before the
 //! handshake is complete, and none after a failure.
 //!
-//! Hosts use channels with their link keys. Guests use tickets (keys for one connection) or fixed
-//! keys. A three-way handshake (HMAC-SHA256) proves that both ends hold the key, and derives a
+//! Hosts use channels with their link keys. Guests use tickets (keys for one connection).
+//! A three-way handshake (HMAC-SHA256) proves that both ends hold the key, and derives a
 //! fresh key per direction. Each frame is then sealed under its number with AES-256-GCM. A frame
 //! cannot be altered, replayed, reordered or copied from another connection.
 //!
@@ -117,8 +117,6 @@ pub struct Channel {
     peer: Option<Party>,
     cluster: ClusterId,
     nonce: [u8; NONCE_BYTES],
-    /// The other end's nonce. It is all zeros until the handshake has authenticated that end.
-    pub(crate) peer_nonce: [u8; NONCE_BYTES],
     max_frame: usize,
     state: State,
     /// The key and the number of the next frame to send. The number is GCM's nonce, so it must
@@ -170,7 +168,6 @@ impl Channel {
             peer: None,
             cluster,
             nonce,
-            peer_nonce: [0; NONCE_BYTES],
             max_frame,
             state,
             sending: None,
@@ -315,8 +312,6 @@ impl Channel {
         let forth = key.derive(&[b"difato forth\0", &self.cluster.0, hello, nonce]);
         let back = key.derive(&[b"difato back\0", &self.cluster.0, hello, nonce]);
         let (send, receive) = if dialer { (forth, back) } else { (back, forth) };
-        let peer_nonce = if dialer { nonce } else { &hello[HELLO_BYTES - NONCE_BYTES..] };
-        self.peer_nonce.copy_from_slice(peer_nonce);
         self.sending = Some((send, 0));
         self.receiving = Some((receive, 0));
         self.state = State::Open;

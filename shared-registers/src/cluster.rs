@@ -11,7 +11,7 @@
 //! DIR/server.toml             the settings of this machine's server, if there are any
 //! DIR/.had-KEY                marks a setting that a missing line must not weaken
 //! DIR/keys/host-0.key ...     link keys and request keys of a host, clients' public keys
-//! DIR/keys/guest-0.key ...    clients' public keys, and the guest's fixed keys if it has any
+//! DIR/keys/guest-0.key ...    clients' public keys
 //! DIR/keys/client-0.key ...   request keys, reply keys and signing key of a client
 //! DIR/keys/host-0.clients ... the clients' keys after `difato client` has changed them
 //! DIR/keys/operator.key       for `difato status`

@@ -96,9 +96,9 @@ pub mod read {
     /// One bit for each [slot](super::Geometry::client_slot) that is written (K2). The upper half
     /// counts the writes.
     pub const CLIENT_SLOTS: usize = 19;
-    /// 1 if the host admits requests that share a signature (section 7).
+    /// Always 1. Otherwise a guest of release 0.7.0 drops requests that share a signature.
     pub const TAKES_PATHS: usize = 20;
-    /// 1 if the host admits ticks (L3).
+    /// Always 1. Otherwise a guest of release 0.7.0 proposes no ticks (L3).
     pub const TAKES_TICKS: usize = 21;
     /// The CRCs of the previous and the present value of [`CONSUMED`], in one sector with it (T4).
     pub const CONSUMED_CRCS: usize = 22;
@@ -121,13 +121,13 @@ pub mod read {
     /// How many microseconds a sync of records usually takes (Y1).
     pub const USUAL_SYNC: usize = 45;
     /// Two words: for syncs that the host waits for, and for those in the background. Each is odd
-    /// while a sync runs, and new for each sync. An older release leaves them as they are.
+    /// while a sync runs, and new for each sync.
     pub const SYNCING: [usize; 2] = [48, 49];
     /// How many microseconds the last [slow](crate::limits::SLOW_SYNC_MS) sync took.
     pub const SLOW_SYNC: usize = 50;
-    /// 1 once the host's `cluster.toml` has `guest_keys = "expiring"` (E6).
+    /// Always 1. It tells a guest of release 0.7.0 to accept only tickets (E6).
     pub const ONLY_TICKETS: usize = 51;
-    /// The `max_payload_bytes` with which the host was started. Older releases leave it 0.
+    /// The `max_payload_bytes` with which the host was started.
     pub const MAX_PAYLOAD: usize = 52;
     /// How often a start has found this file damaged. An ordinary power failure does not count.
     pub const MENDED: usize = 56;
@@ -184,7 +184,6 @@ pub mod read {
 pub mod write {
     use std::ops::Range;
 
-    use crate::limits::MAX_CLIENTS;
     use crate::ticket;
 
     /// [`super::WRITE_MAGIC`].
@@ -235,8 +234,11 @@ pub mod write {
     pub const EXECUTED: usize = 40;
     /// The slots for the guest's [questions](super::question_word) (E2).
     pub const QUESTIONS: usize = 64;
-    /// A bit for each client that last used a fixed key (E6). The host does not read them.
-    pub const FIXED_CLIENTS: usize = 256;
+    /// Where a host lists its open items for the guest's status (F9). In a stored file, the 64
+    /// words before may hold bits that no longer mean anything.
+    pub const OPEN_ITEMS: usize = 320;
+    /// The words of [`OPEN_ITEMS`]. An unused word is 0.
+    pub const OPEN_ITEM_WORDS: usize = 128;
 
     /// Every range that is in use, in ascending order.
     pub const RANGES: &[Range<usize>] = &[
@@ -260,7 +262,7 @@ pub mod write {
         words(BACKUP_PERIOD, 1),
         words(EXECUTED, 1),
         words(QUESTIONS, ticket::SLOTS * ticket::QUESTION_BYTES / 8),
-        words(FIXED_CLIENTS, MAX_CLIENTS / 64),
+        words(OPEN_ITEMS, OPEN_ITEM_WORDS),
     ];
 
     const fn words(first: usize, count: usize) -> Range<usize> {

@@ -53,11 +53,6 @@ impl<S: Read + Write> Link<S> {
         self.channel.peer()
     }
 
-    /// The nonce that the other end has chosen, once it has proved who it is.
-    pub fn peer_nonce(&self) -> &[u8] {
-        &self.channel.peer_nonce
-    }
-
     /// Reads what the socket has, up to [`LINK_READ_BYTES`], and hands each event to `each`.
     /// Returns how many bytes came. An error means that the link is to be dropped; events before it
     /// were handed over.

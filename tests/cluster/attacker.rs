@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use protocol::guest::registers::Next;
 use protocol::messages::OrderMessage;
 use protocol::signing::SigningKey;
-use protocol::tickets::KeyKind;
 use shared_registers::cluster::{ClientKeys, load_keys};
 use shared_registers::crypto::{Digest, MAC_BYTES, MacKey, Secret};
 use shared_registers::ids::{Batch, ClientId, OrderId, Seq, ServerId, Term};
@@ -239,7 +238,7 @@ impl RawClient {
 
     /// Connects to one server's guest.
     pub(crate) fn dial(&self, cluster: &Cluster, server: u16) -> Peer {
-        let key = &KeyKind::of(&cluster.description).lasting_keys(&self.keys)[usize::from(server)];
+        let key = &self.keys.orders[usize::from(server)];
         let peer = Peer::dial(&cluster.description, Party::Client(self.id), server, key);
         assert!(peer.is_established(), "the guest accepts a client");
         peer

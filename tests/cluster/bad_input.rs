@@ -132,15 +132,7 @@ fn key_files_that_are_missing_open_to_others_or_damaged_are_named() {
 
 #[test]
 fn keys_of_another_cluster_are_said_to_be_so() {
-    assert_keys_of_another_cluster_are_named(Builder::new(DIFATO), "MAC");
-    assert_keys_of_another_cluster_are_named(
-        Builder::new(DIFATO).fixed_keys(),
-        "refused the request",
-    );
-}
-
-fn assert_keys_of_another_cluster_are_named(builder: Builder, with_wrong_request_keys: &str) {
-    let cluster = builder.start();
+    let cluster = Builder::new(DIFATO).start();
     let other = Builder::new(DIFATO).init();
     let file = cluster.folder.paths().client_keys(ClientId(1));
     let own = fs::read_to_string(&file).unwrap();
@@ -150,8 +142,7 @@ fn assert_keys_of_another_cluster_are_named(builder: Builder, with_wrong_request
     let said = cluster.folder.command("send", &["--client", "1", "hello"]);
     verdict.expect(&said, &["MAC", "verify", "client-1.key"]);
 
-    // Only the request keys are wrong. With fixed keys, guests authenticate the client, but hosts
-    // refuse its requests.
+    // Only the request keys are wrong. The tickets derive from them.
     let tables: [toml::Table; 2] = [&theirs, &own].map(|text| text.parse().unwrap());
     let mut mixed = toml::Table::new();
     mixed.insert("signing".into(), tables[1]["signing"].clone());
@@ -159,7 +150,7 @@ fn assert_keys_of_another_cluster_are_named(builder: Builder, with_wrong_request
     mixed.insert("replies".into(), tables[1]["replies"].clone());
     fs::write(&file, mixed.to_string()).unwrap();
     let said = cluster.folder.command("send", &["--client", "1", "hello"]);
-    verdict.expect(&said, &[with_wrong_request_keys, "verify", "client-1.key"]);
+    verdict.expect(&said, &["MAC", "verify", "client-1.key"]);
 
     fs::write(&file, own).unwrap();
     assert_eq!(cluster.folder.command("send", &["--client", "1", "hello"]).done(), "1\n");
@@ -228,7 +219,7 @@ fn a_port_in_use_is_named() {
 /// Key files from a release in which clients had no signing keys.
 #[test]
 fn a_key_file_of_an_earlier_version_says_what_to_do() {
-    let folder = Builder::new(DIFATO).fixed_keys().init();
+    let folder = Builder::new(DIFATO).init();
     let paths = folder.paths();
     let cases: [(PathBuf, &dyn Fn() -> CommandOutput); 3] = [
         (paths.client_keys(ClientId(1)), &|| folder.command("send", &["--client", "1", "hello"])),
@@ -255,7 +246,7 @@ fn a_key_file_of_an_earlier_version_says_what_to_do() {
 }
 
 /// Every file and folder below, with its mode and contents.
-fn contents(dir: &Path) -> BTreeMap<PathBuf, (u32, Vec<u8>)> {
+pub(crate) fn contents(dir: &Path) -> BTreeMap<PathBuf, (u32, Vec<u8>)> {
     let mut all = BTreeMap::new();
     let mut open = vec![dir.to_owned()];
     while let Some(path) = open.pop() {

@@ -206,9 +206,9 @@ fn missing(mut answers: Vec<Answer>, heard: &[(u64, Vec<u8>)]) -> Vec<Answer> {
 /// What the servers run.
 #[derive(Clone, Copy, PartialEq)]
 enum Guests {
-    /// The built-in `log`, without marked records.
+    /// The built-in `echo-sized`, which never allows marked records.
     Unmarked,
-    /// The built-in `log` with the file `one-sync`, on slow disks (Y9).
+    /// The built-in `log`, on slow disks (Y9).
     MarkedLog,
     /// A named program, on slow disks (J8).
     Ledger,
@@ -259,8 +259,12 @@ fn blackouts(
     let dir = |disk: &Disk| -> PathBuf { disk.cluster() };
     init(&dir(&disk), durability, port);
     small_rings(&dir(&disk));
-    if guests != Guests::MarkedLog {
-        fs::remove_file(dir(&disk).join("one-sync")).unwrap();
+    if guests == Guests::Unmarked {
+        let file = Paths::new(dir(&disk)).cluster_toml();
+        let text = fs::read_to_string(&file).unwrap();
+        let changed = text.replace("application = \"log\"", "application = \"echo-sized\"");
+        assert_ne!(changed, text);
+        fs::write(file, changed).unwrap();
     }
     if guests == Guests::Ledger {
         name_program(&Paths::new(dir(&disk)), &test_program("test-ledger"));

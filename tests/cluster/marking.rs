@@ -1,6 +1,5 @@
 //! The built-in `log` and `kv`, and named programs, answer after one sync (Y9, J8).
 //!
-//! `machines/generations/one_sync.rs` follows the file `one-sync` to other machines, and
 //! `blackouts.rs` has the power failures.
 
 use std::fs::{self, File};
@@ -15,10 +14,8 @@ use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, counter, path, wall};
 
 use crate::recovery::word;
-use crate::server_run::{await_status, start_all, stop};
+use crate::server_run::{await_status, start_all};
 use crate::{DIFATO, difato, test_program};
-
-const FILE: &str = "one-sync";
 
 fn on_disk(application: &'static str) -> Builder {
     Builder::new(DIFATO).application(application).set("durability", "\"disk\"")
@@ -61,20 +58,19 @@ fn assert_no_guest_allows_marks(folder: &Folder) {
 }
 
 #[test]
-fn a_cluster_on_machines_has_durability_disk_and_only_older_servers_go_without_the_file() {
+fn a_cluster_on_machines_has_durability_disk() {
     let made = |flags: &str| {
         let temp = tempfile::tempdir().unwrap();
         let dir = temp.path().join("c");
         let flags = flags.replace("MACHINES", "--machines 10.0.0.1,10.0.0.2,10.0.0.3");
         difato(["cluster", "init", path(&dir)]).args(flags.split_whitespace()).run().done();
-        (Cluster::load(&Paths::new(&dir)).unwrap().limits.durability, dir.join(FILE).exists())
+        Cluster::load(&Paths::new(&dir)).unwrap().limits.durability
     };
-    assert_eq!(made("MACHINES --application log"), (Durability::Disk, true));
-    assert_eq!(made("MACHINES --application kv"), (Durability::Disk, true));
-    assert_eq!(made("MACHINES --application echo-sized"), (Durability::Disk, false));
-    assert_eq!(made("MACHINES --application log --older-servers"), (Durability::Disk, false));
-    assert_eq!(made("MACHINES --application kv --durability process"), (Durability::Process, true));
-    assert_eq!(made("--application log"), (Durability::Process, true));
+    assert_eq!(made("MACHINES --application log"), Durability::Disk);
+    assert_eq!(made("MACHINES --application kv"), Durability::Disk);
+    assert_eq!(made("MACHINES --application echo-sized"), Durability::Disk);
+    assert_eq!(made("MACHINES --application kv --durability process"), Durability::Process);
+    assert_eq!(made("--application log"), Durability::Process);
 }
 
 #[test]
@@ -85,32 +81,6 @@ fn y9_a_new_log_and_a_new_kv_begin_to_mark() {
         let _servers = start_all(&folder, &[]);
         await_marks(&folder);
     }
-}
-
-/// An earlier release leaves a folder without the file, as `--older-servers` does.
-#[test]
-fn y9_an_upgrade_alone_does_not_begin_marking_but_finishing_it_does() {
-    let _permit = Permit::wait();
-    let folder = on_disk("log").level_0().init();
-    let finish = || difato(["cluster", "finish-upgrade", "--dir", path(&folder.dir)]);
-    let servers = start_all(&folder, &[]);
-    assert_no_guest_allows_marks(&folder);
-
-    let asked = finish().run();
-    assert!(
-        asked.stdout.contains("ends the way back") && asked.stderr.contains("--yes"),
-        "{asked}"
-    );
-    assert!(!folder.dir.join(FILE).exists());
-    let said = finish().args(["--yes"]).run().done();
-    assert!(said.contains("Restart this folder's servers") && !said.contains("switched"), "{said}");
-    assert_no_guest_allows_marks(&folder);
-
-    drop(servers.map(stop));
-    let _servers = start_all(&folder, &[]);
-    await_marks(&folder);
-    let said = finish().run().done();
-    assert!(said.contains("have switched") && said.contains("The upgrade is finished."), "{said}");
 }
 
 #[test]
@@ -126,9 +96,6 @@ fn j8_a_named_program_allows_marked_records_by_itself() {
 fn j8_a_program_that_the_cluster_does_not_name_never_allows_them() {
     let _permit = Permit::wait();
     let folder = on_disk("log").init();
-    assert!(folder.dir.join(FILE).exists());
     let _servers = start_all(&folder, &["--guest", path(&test_program("ledger"))]);
     assert_no_guest_allows_marks(&folder);
-    let said = difato(["cluster", "finish-upgrade", "--dir", path(&folder.dir)]).run().done();
-    assert!(said.contains("does not name") && !said.contains("switched"), "{said}");
 }

@@ -35,14 +35,9 @@ fn fill(folder: &Folder) {
 
 #[test]
 fn a_host_that_nobody_believes_is_named_though_the_others_go_on() {
-    let unlinked = "the host agent of server 1 is connected with no other";
-    assert_foreign_host_is_named(Builder::new(DIFATO).fixed_keys(), unlinked);
-    assert_foreign_host_is_named(Builder::new(DIFATO), "does not match the server's key file");
-}
-
-fn assert_foreign_host_is_named(builder: Builder, words: &str) {
+    let words = "does not match the server's key file";
     let _permit = Permit::wait();
-    let (folder, other) = (builder.init(), Builder::new(DIFATO).init());
+    let (folder, other) = (Builder::new(DIFATO).init(), Builder::new(DIFATO).init());
     let key = |folder: &Folder| folder.paths().host_keys(ServerId(1));
     fs::copy(key(&other), key(&folder)).unwrap();
     let running = difato(["cluster", "up", path(&folder.dir)]).spawn();

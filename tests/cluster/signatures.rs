@@ -1,23 +1,19 @@
 //! Tests signatures (section 7): a client whose MACs are valid for only one host, an honest client
 //! that a compromised guest asks to sign, and clusters whose clients always sign.
 
-use std::fs::File;
 use std::net::{TcpListener, TcpStream};
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use protocol::messages::{self, Refusal, ToClient, max_frame_bytes};
-use shared_registers::channel::Channel;
-use shared_registers::cluster::{GuestKeys, load_keys};
+use protocol::messages::{self, Refusal, ToClient};
 use shared_registers::ids::ServerId;
-use shared_registers::layout::read;
 use shared_registers::link::{Link, Party};
 
 use crate::DIFATO;
 use crate::attacker::RawClient;
+use testing::acceptor::Acceptor;
 use testing::processes::background::Background;
 use testing::processes::clients::{Caller, Traffic, one_order};
 use testing::processes::{Builder, Cluster, Role, until};
@@ -90,22 +86,16 @@ impl SignatureDemander {
             listener.is_some()
         });
         let listener = listener.expect("it was bound just now");
-        listener.set_nonblocking(true).unwrap();
-        let keys: GuestKeys = load_keys(&cluster.folder.paths().guest_keys(ServerId(id))).unwrap();
-        let max = max_frame_bytes(cluster.description.limits.max_payload_bytes);
-        let of = cluster.description.id();
+        let mut acceptor = Acceptor::new(listener, &cluster.folder.paths(), ServerId(id));
         let asks = Arc::<AtomicBool>::default();
         let asking = asks.clone();
         let guest = Background::start(move |stop| {
             let mut links: Vec<Link<TcpStream>> = Vec::new();
             while !stop.is_requested() {
-                if let Ok((stream, _)) = listener.accept() {
-                    stream.set_nonblocking(true).unwrap();
-                    let channel = Channel::accept(Party::Guest(ServerId(id)), of, [9; 16], max);
-                    links.push(Link::new(stream, channel, Vec::new()));
-                }
-                links.retain_mut(|link| demand_signature(link, &keys));
-                asking.store(links.iter().any(|link| link.peer().is_some()), Ordering::Relaxed);
+                links.extend(acceptor.accept());
+                links.retain_mut(demand_signature);
+                let is_client = |link: &Link<_>| matches!(link.peer(), Some(Party::Client(_)));
+                asking.store(links.iter().any(is_client), Ordering::Relaxed);
                 thread::sleep(Duration::from_millis(1));
             }
         });
@@ -121,20 +111,16 @@ impl Drop for SignatureDemander {
 }
 
 /// Asks the peer to sign. Returns whether it is still connected.
-fn demand_signature(link: &mut Link<TcpStream>, keys: &GuestKeys) -> bool {
-    let key = |party| match party {
-        Party::Client(client) => keys.replies.get(client.index()).map(|key| key.mac_key()),
-        _ => None,
-    };
-    let read = link.read(&mut [0; 65536], &key, |_| {});
-    let asks = link.peer().is_some() && link.has_room();
+fn demand_signature(link: &mut Link<TcpStream>) -> bool {
+    let read = link.read(&mut [0; 65536], &|_| None, |_| {});
+    let asks = matches!(link.peer(), Some(Party::Client(_))) && link.has_room();
     let asked = !asks || link.send(|out| messages::encode_into(&ToClient::Sign, out));
     read.is_ok() && asked && link.flush().is_ok()
 }
 
 #[test]
 fn an_honest_client_that_a_broken_in_guest_asks_to_sign_is_served() {
-    let mut cluster = Builder::new(DIFATO).fixed_keys().start();
+    let mut cluster = Builder::new(DIFATO).start();
     let mut traffic = Traffic::start(&cluster, 0, 8);
     traffic.await_more(100);
     let signed = |cluster: &Cluster| -> u64 {
@@ -164,21 +150,6 @@ fn requests_that_share_a_signature_cost_one_check() {
     client.signed_together(&cluster, 64).iter().for_each(|order| connection.order(order));
     cluster.await_delivered(0, 64);
     assert_eq!(cluster.counter(0, "signatures_checked"), 1);
-}
-
-#[test]
-fn a_guest_offers_an_older_host_no_shared_signature() {
-    let cluster = Builder::new(DIFATO).start();
-    let path = cluster.folder.paths().read_file(ServerId(0));
-    let file = File::options().write(true).open(path).unwrap();
-    file.write_all_at(&[0; 8], 8 * read::TAKES_PATHS as u64).unwrap();
-    let client = RawClient::new(&cluster, 1);
-    let mut connection = client.dial(&cluster, 0);
-    let group = client.signed_together(&cluster, 2);
-    group.iter().for_each(|order| connection.order(order));
-    connection.order(&client.signed(&group[0]));
-    cluster.await_delivered(0, 1);
-    assert_eq!(cluster.counter(0, "orders_received"), 1);
 }
 
 #[test]

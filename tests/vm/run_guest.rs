@@ -1,7 +1,6 @@
 //! Tests `vm/run-guest` with stubs for QEMU.
 
 use std::fs;
-use std::os::unix::fs::symlink;
 
 use testing::processes::machines::{clean_image, until};
 
@@ -39,27 +38,13 @@ fn kvm_is_tried_once_a_boot_and_its_absence_is_said_each_time() {
     assert_eq!(said.matches("WARNING: no KVM here").count(), 2, "{said}");
 }
 
-/// `image.txt` says which program an image has for its guests.
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
-fn an_image_of_the_release_before_is_started_as_it_was() {
+fn the_init_of_a_machine_is_the_guest_program() {
     let host = Host::new();
     host.program("qemu-system-x86_64", "for word; do echo \"$word\"; done | grep rdinit");
-    let old = host.programs().join("old");
-    fs::create_dir(&old).unwrap();
-    for file in ["vmlinuz", "initramfs"] {
-        symlink(clean_image().join(file), old.join(file)).unwrap();
-    }
-    let list = "0123  vmlinuz\n4567  initramfs\n89ab  difato\ncdef  modules/10-virtio_ring.ko\n";
-    fs::write(old.join("image.txt"), list).unwrap();
-    let started = |options: &str| host.run(&format!("start --accel tcg --console - {options}"));
-    let said = started("");
+    let said = host.run("start --accel tcg --console -");
     assert!(said.contains(" rdinit=/guest-replica -- guest-replica --vm"), "{said}");
-    let said = started("--image $bin/old");
-    assert!(said.contains(" rdinit=/difato -- guest-replica --vm"), "{said}");
-    fs::write(old.join("image.txt"), list.replace("virtio_ring", "qemu_fw_cfg")).unwrap();
-    let said = started("--image $bin/old");
-    assert!(said.contains("is from an older release; rebuild it with vm/build-image"), "{said}");
 }
 
 /// A guest's console goes to its own file. It cannot forge other logs or fill the disk.

@@ -135,7 +135,7 @@ impl Dialer {
         let Some((Stage::Handshaking(stream, _), _)) = attempt else {
             unreachable!("only a handshake opens a connection");
         };
-        Poll::Ready(Ok(Wire { stream, channel, since: now, expiry, offers_brief_status: false }))
+        Poll::Ready(Ok(Wire { stream, channel, since: now, expiry }))
     }
 
     fn advance(
@@ -190,7 +190,7 @@ fn start_handshake(peer: &Peer, socket: TcpStream) -> io::Result<Stage> {
     // by delaying the handshake (E3).
     let (mut nonce, drawn) = ([0; NONCE_BYTES], boot_time());
     getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
-    let (mut out, guest) = (Vec::new(), (Party::Guest(peer.server), peer.kind));
+    let (mut out, guest) = (Vec::new(), Party::Guest(peer.server));
     let handshake = Handshake::dial(peer.endpoint, guest, (nonce, drawn), &mut out);
     Ok(Stage::Handshaking(Stream::new(socket, out), Box::new(handshake)))
 }
@@ -209,7 +209,7 @@ fn poll_handshake(
         let mut bytes = vec![0; handshake.wanted()];
         let count = ready!(stream.poll_read(cx, &mut bytes))?;
         let mut progress = handshake.receive(&bytes[..count]);
-        if let Ok(Progress::NeedsKey(..)) = progress {
+        if let Ok(Progress::NeedsKey(_)) = progress {
             progress = handshake.use_lasting_key(&peer.key, &mut stream.out);
         }
         match progress {

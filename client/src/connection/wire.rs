@@ -46,9 +46,6 @@ pub(super) struct Wire {
     pub(super) since: Instant,
     /// When the connection's key expires (E3).
     pub(super) expiry: Expiry,
-    /// Whether the server's guest process has shown that it knows brief statuses. This is kept per
-    /// connection, because the guest of the next one may be of an earlier release.
-    pub(super) offers_brief_status: bool,
 }
 
 impl Wire {

@@ -48,7 +48,7 @@ impl Client {
 
     /// Sends a query that [waits at the servers](crate::Application::poll), for at most `patience`.
     /// It needs `f + 1` servers, and is never ordered. A client has one poll at a time, so an
-    /// earlier one fails. No server may be older than 0.3.
+    /// earlier one fails.
     pub fn poll(
         &self,
         payload: Vec<u8>,

@@ -6,8 +6,7 @@
 //! servers. So no connection is used for more than 90 s, and the client opens the next one well
 //! before that.
 //!
-//! Expiry goes by the boot clock, which keeps running while the machine is suspended. A cluster
-//! with fixed keys has no tickets, and its connections never expire.
+//! Expiry goes by the boot clock, which keeps running while the machine is suspended.
 //!
 //! `docs/internals/protocol` has the rules that labels such as E5 name, and a glossary.
 
@@ -15,7 +14,7 @@ use std::time::Duration;
 
 use protocol::polls;
 use protocol::queries;
-use protocol::tickets::{KeyKind, Renewals};
+use protocol::tickets::Renewals;
 use shared_registers::ids::{Micros, ServerId};
 use shared_registers::ticket::boot_time;
 use tokio::time::Instant;
@@ -23,20 +22,13 @@ use tokio::time::Instant;
 use super::Driver;
 use crate::config::ClientConfig;
 
-/// The schedule of a client that connects now, if it uses tickets.
-pub(super) fn schedule(config: &ClientConfig) -> Option<Renewals> {
+/// The schedule of a client that connects now.
+pub(super) fn schedule(config: &ClientConfig) -> Renewals {
     // Without randomness, all clients have the shortest period.
-    let random = || getrandom::u32().unwrap_or_default();
-    let has_tickets = config.key_kind == KeyKind::Ticket;
-    has_tickets.then(|| Renewals::new(boot_time(), config.servers.len(), random()))
+    Renewals::new(boot_time(), config.servers.len(), getrandom::u32().unwrap_or_default())
 }
 
 impl Driver {
-    /// Reads the boot clock, unless this client uses fixed keys, which never expire.
-    pub(super) fn ticket_time(&self) -> Option<Micros> {
-        self.renewals.is_some().then(boot_time)
-    }
-
     /// Closes the connections that have expired at `time`, and returns their servers.
     pub(super) fn close_expired(&mut self, now: Instant, time: Micros) -> Vec<ServerId> {
         let all = ServerId::all(self.connections.len());
@@ -48,17 +40,16 @@ impl Driver {
     }
 
     /// Begins the renewal that is due, if one is. Returns when there is something to do next.
-    pub(super) fn renew_connections(&mut self, now: Instant) -> Option<Instant> {
-        let time = self.ticket_time()?;
+    pub(super) fn renew_connections(&mut self, now: Instant) -> Instant {
+        let time = boot_time();
         self.close_expired(now, time);
-        let renewals = self.renewals.as_mut()?;
-        if let Some(server) = renewals.take_due(time) {
+        if let Some(server) = self.renewals.take_due(time) {
             self.connections[server.index()].renew(now);
         }
         let expiries =
             self.connections.iter().filter_map(|connection| connection.expiry().left(time));
-        let left = expiries.fold(renewals.due().since(time), Ord::min);
-        Some(now + Duration::from_micros(left.0))
+        let left = expiries.fold(self.renewals.due().since(time), Ord::min);
+        now + Duration::from_micros(left.0)
     }
 
     /// Handles a new connection that has replaced an open one. What the server said on the old

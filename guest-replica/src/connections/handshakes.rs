@@ -100,10 +100,10 @@ impl Connections {
         };
         opening.socket().reset_budget();
         let mut progress = step(&mut opening);
-        if let Ok(Progress::NeedsKey(party, kind)) = progress {
+        if let Ok(Progress::NeedsKey(party)) = progress {
             deadline = deadline.plus(SLOW_HANDSHAKE);
-            progress = match self.keys.choose(party, kind) {
-                Choice::Fixed(key) | Choice::Wrong(key) => opening.use_key(&key),
+            progress = match self.keys.choose(party) {
+                Choice::Wrong(key) => opening.use_key(&key),
                 Choice::Ticket => Ok(Progress::Incomplete),
                 Choice::Unknown => Err(ChannelError::Unknown.into()),
             };

@@ -1,8 +1,7 @@
 use std::net::{TcpListener, TcpStream};
 
 use protocol::queries::{AnswerFrame, QueryResult};
-use shared_registers::channel::Channel;
-use shared_registers::cluster::GuestKeys;
+use protocol::tickets::Progress;
 use shared_registers::crypto::{ClusterId, Secret};
 use shared_registers::ids::OrderNumber;
 
@@ -17,15 +16,9 @@ struct Bench {
     counters: ProcessCounters,
 }
 
-fn secret(client: u32) -> Secret {
-    Secret::new([client as u8; 32])
-}
-
 impl Bench {
     fn new(bounds: Bounds) -> Bench {
-        let (replies, publics, forwards) = ((0..4).map(secret).collect(), Vec::new(), Vec::new());
-        let fixed = GuestKeys { replies, publics, operator: secret(100), forwards };
-        let keys = Keys::new(ServerId(0), 3, 4, Some(&fixed));
+        let keys = Keys::new(ServerId(0), 3, 4);
         let endpoint =
             Endpoint { me: Party::Guest(ServerId(0)), cluster: CLUSTER, max_frame: 1000 };
         Bench {
@@ -46,26 +39,39 @@ impl Bench {
 
     /// A connection of `client`, as far as the guest lets it come.
     fn connect(&mut self, client: u32) -> Link<Socket> {
-        self.connect_as(Party::Client(ClientId(client)), &secret(client))
+        self.connect_as(Party::Client(ClientId(client)))
     }
 
-    fn connect_as(&mut self, me: Party, key: &Secret) -> Link<Socket> {
+    fn connect_as(&mut self, me: Party) -> Link<Socket> {
         let socket = Socket::new(self.open(Micros(0))).unwrap();
-        let mut hello = Vec::new();
-        let ends = (me, Party::Guest(ServerId(0)));
-        let channel = Channel::dial(ends, &key.mac_key(), CLUSTER, [7; 16], 1000, &mut hello);
-        let mut link = Link::new(socket, channel, hello);
+        let endpoint = Endpoint { me, cluster: CLUSTER, max_frame: 1000 };
+        let guest = Party::Guest(ServerId(0));
+        let mut opening = Opening::dial(socket, endpoint, guest, ([7; 16], Micros(0)));
+        // There is no host, so both ends are simply given the same ticket.
+        let ticket = Secret::new([5; 32]).mac_key();
         let before = self.connections.of(me).count();
         let dropped = self.counters.connections_dropped;
+        let channel = loop {
+            opening.socket().reset_budget();
+            let mut progress = opening.advance().unwrap();
+            if let Progress::NeedsKey(_) = progress {
+                progress = opening.use_key(&ticket).unwrap();
+            }
+            if let Progress::Open(opened) = progress {
+                break opened.channel;
+            }
+            self.turn();
+            let waiting: Vec<_> = self.connections.wanted_tickets().collect();
+            for (token, _) in waiting {
+                self.connections.use_ticket(token, &ticket, &mut self.counters);
+            }
+        };
         while self.connections.of(me).count() == before
             && self.counters.connections_dropped == dropped
         {
-            let _ = link.flush();
             self.turn();
-            link.socket().reset_budget();
-            let _ = link.read(&mut [0; 1000], &|_| None, |_| {});
         }
-        link
+        opening.into_link(channel)
     }
 
     fn turn(&mut self) {
@@ -255,7 +261,7 @@ fn the_buffers_of_a_client_that_does_not_read_are_bounded_together() {
 #[test]
 fn the_operator_has_the_connections_and_buffers_of_one_client() {
     let mut bench = Bench::new(Bounds { per_client: 100, ..Bounds::default() });
-    let _links = Vec::from_iter((0..101).map(|_| bench.connect_as(Party::Operator, &secret(100))));
+    let _links = Vec::from_iter((0..101).map(|_| bench.connect_as(Party::Operator)));
     let tokens = Vec::from_iter(bench.connections.of(Party::Operator));
     assert_eq!(tokens.len(), 100);
     for token in tokens {

@@ -85,13 +85,6 @@ impl Guest<'_> {
             return Receipt::Other;
         }
         match message {
-            // The host is of an older release. The client will resend it with its own signature.
-            Message::Client(_, ToServer::Order(order))
-            | Message::Guest(_, ToGuest::Forward(order))
-                if !order.path().is_empty() && !self.registers.files.takes_paths() =>
-            {
-                tracing::debug!("dropped {}: the host knows no shared signatures", Tag(order.id));
-            }
             Message::Query(client, query) => self.handle_query(token, client, &query),
             Message::Status => self.answer_status(token, false),
             Message::BriefStatus => self.answer_status(token, true),

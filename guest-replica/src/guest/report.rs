@@ -11,7 +11,6 @@ use protocol::counters::{RUNS_APPLICATION, RUNS_PROGRAM};
 use protocol::guest::{Note, port};
 use protocol::messages::Status;
 use protocol::replica::Replica;
-use protocol::tickets::fixed_clients;
 use protocol::transfer::Progress;
 use shared_registers::ids::{Micros, ServerId, Term};
 use shared_registers::layout::{read, write};
@@ -164,10 +163,12 @@ impl Guest<'_> {
             ("has_panicked", self.observed.has_panicked.into()),
             ("not_voting", voters.not_voting()),
             ("term_left", left.into()),
-            ("accepts_fixed_keys", self.connections.keys().has_fixed().into()),
+            // The commands of release 0.7.0 take a missing counter for 1.
+            ("accepts_fixed_keys", 0),
             ("disk_offer_bytes", self.registers.files.disk_offer()),
             ("uptime_ms", self.setup.started.elapsed().as_millis() as u64),
-            ("one_sync", self.one_sync as u64),
+            // To the commands of release 0.7.0, a 1 would mean that a file is missing.
+            ("one_sync", if self.allows_marks { 2 } else { 0 }),
             ("version", crate::release::number()),
         ];
         let observed =
@@ -193,16 +194,13 @@ impl Guest<'_> {
     }
 
     /// The counters that only the operator gets, as many as fit into a frame beside the status: the
-    /// clients with fixed keys, the settings and open items, and the application's gauges.
+    /// settings and open items, and the application's gauges.
     pub(super) fn private_counters(&self) -> impl Iterator<Item = (String, u64)> + use<> {
         let mut room = self.setup.cluster.limits.max_payload_bytes + GAUGE_BYTES;
         let all = self.core.replica().map(Replica::gauges).unwrap_or_default();
         let gauges = all.into_iter().map(|(name, value)| (format!("{GAUGE_PREFIX}{name}"), value));
-        let used_one_last = |client| self.registers.files.used_fixed_key_last(client);
-        let clients =
-            fixed_clients::to_counters(self.connections.clients_with_fixed_keys(used_one_last));
         let in_force = crate::in_force::counters(&self.setup.cluster, &self.registers.write_header);
-        clients.into_iter().chain(in_force).chain(gauges).map_while(move |(name, value)| {
+        in_force.into_iter().chain(gauges).map_while(move |(name, value)| {
             // The name's length and the value take a word each.
             room = room.checked_sub(name.len() + 2 * size_of::<u64>())?;
             Some((name, value))

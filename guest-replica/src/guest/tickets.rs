@@ -1,5 +1,4 @@
-//! Gets the tickets that handshakes wait for from the host (E2), and gives up the fixed keys when
-//! the host says so (E6).
+//! Gets the tickets that handshakes wait for from the host (E2).
 
 use protocol::tickets::NoHost;
 use shared_registers::channel::Party;
@@ -38,18 +37,11 @@ impl Guest<'_> {
             self.peers.wanted_tickets().chain(self.connections.wanted_tickets()).collect();
         for (token, ticket) in self.questions.exchange(waiting, &mut self.registers.files) {
             self.counters.tickets_used += 1;
-            let (ticket, keys) = (ticket.mac_key(), self.connections.keys());
+            let ticket = ticket.mac_key();
             match token_peer(token) {
-                Some(peer) => self.peers.advance(peer, Some(&ticket), keys, self.now),
+                Some(peer) => self.peers.advance(peer, Some(&ticket), self.now),
                 None => self.connections.use_ticket(token, &ticket, &mut self.counters),
             }
-        }
-    }
-
-    /// Keeps the clients' kinds of keys in the write file, where this guest's successor finds them.
-    pub(super) fn note_kinds_of_keys(&mut self) {
-        for (client, kind) in self.connections.take_kinds_used() {
-            self.registers.files.note_key(client, kind);
         }
     }
 
@@ -60,15 +52,5 @@ impl Guest<'_> {
         let (still, disk) = (self.core.host_stalled_for()?, &self.observed.host_disk);
         let (sync_ms, sync_hangs) = (disk.longest_ms(), disk.hangs());
         Some(NoHost { still_ms: still.0 / 1_000, sync_ms, sync_hangs })
-    }
-
-    /// Follows `difato keys expire` without a restart.
-    pub(super) fn drop_fixed_keys_if_told(&mut self) {
-        if self.registers.files.only_tickets() && self.setup.fixed_keys.take().is_some() {
-            self.connections.drop_fixed_keys();
-            self.peers.drop_fixed_keys(self.now);
-            self.clients.drop_fixed_keys();
-            tracing::info!("this guest no longer accepts fixed keys");
-        }
     }
 }

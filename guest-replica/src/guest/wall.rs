@@ -79,7 +79,7 @@ impl Wall {
             used: 0,
             look_at: Micros(0),
             turn: Turn::new(setup.me.0.into(), setup.cluster.n() as u64),
-            // A guard of an earlier release has none.
+            // Only a guard sets a ceiling.
             ceiling: setup.supply.open(Request::Ceiling).map_or(u64::MAX, |it| it.size),
             cluster: setup.cluster.clone(),
             needs: None,

@@ -65,9 +65,6 @@ fn pack(setup: &Setup, mut to: Cpio<'_>) -> io::Result<()> {
     to.add_file(&format!("given/{}", given::KEYS), setup.paths.guest_keys(setup.me))?;
     let copy = setup.first_settings.as_bytes();
     to.add(&format!("given/{}", given::FIRST_SETTINGS), S_IFREG, copy.len() as u64, copy)?;
-    if setup.has_one_sync_file {
-        to.add(&format!("given/{}", crate::one_sync::FILE), S_IFREG, 0, io::empty())?;
-    }
     // A library that is loaded first is found under the name that it gives itself.
     let mut preload = String::new();
     let maps = String::from_utf8_lossy(&fs::read("/proc/self/maps")?).into_owned();

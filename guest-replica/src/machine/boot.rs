@@ -42,8 +42,6 @@ use nix::unistd::{Pid, getpid, sync};
 use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
 
-use crate::one_sync;
-
 /// Where a machine's cluster folder is laid out.
 pub const FOLDER: &str = guard::machine::FOLDER;
 
@@ -161,10 +159,8 @@ pub(crate) fn lay_out(paths: &Paths, me: ServerId) -> Result<(), VmError> {
     }
     given::move_to(given::CLUSTER, &paths.cluster_toml())?;
     given::move_to(given::KEYS, &paths.guest_keys(me))?;
-    // A host of an earlier release gives none.
+    // `vm/run-guest` gives none if the server's folder has none.
     let _ = given::move_to(given::FIRST_SETTINGS, &paths.dir().join(given::FIRST_SETTINGS));
-    // Only a server that has this file gives it.
-    let _ = given::move_to(one_sync::FILE, &paths.dir().join(one_sync::FILE));
     given::remove()?;
     let links = [
         (registers.write, paths.write_file(me)),

@@ -121,9 +121,8 @@ fn serve(
 ) -> Result<u8, GuestError> {
     crate::log::never_wait();
     let first_settings = read_copy(FOLDER.as_ref());
-    let has_one_sync_file = crate::one_sync::has_file(FOLDER.as_ref());
     let supply = Supply::Machine(devices.clone());
-    let setup = Setup::from_supply(options, supply, first_settings, has_one_sync_file)?;
+    let setup = Setup::from_supply(options, supply, first_settings)?;
     let again = guest::run_locked(&setup, application(&setup)?, signals()?, Resources::new()?)?;
     Ok(if again { REPLACE_ME } else { 0 })
 }

@@ -1,17 +1,15 @@
 //! The connection that this guest dials to another. Socket events and tickets go in. An open link
-//! comes out, until it fails or is due for renewal (E3, E4, E6).
+//! comes out, until it fails or is due for renewal (E3, E4).
 
 use std::io;
 
 use nix::sys::epoll::EpollFlags;
 use protocol::limits::{RENEW_AFTER, TICKET_LIFETIME};
-use protocol::tickets::{Endpoint, Expiry, KeyKind, Opening, Progress, Question};
-use shared_registers::channel::ChannelError;
+use protocol::tickets::{Endpoint, Expiry, Opening, Progress, Question};
 use shared_registers::crypto::MacKey;
 use shared_registers::ids::{Micros, ServerId};
 use shared_registers::link::{Link, LinkError, Party};
 
-use crate::keys::{Choice, Keys};
 use crate::net::{Poll, Socket, dial, nonce, peer_token};
 use crate::supply::Supply;
 
@@ -29,13 +27,13 @@ pub(super) struct PeerLink {
 impl PeerLink {
     pub(super) fn dial(
         endpoint: Endpoint,
-        (peer, kind): (ServerId, KeyKind),
+        peer: ServerId,
         supply: &Supply,
         poll: &Poll,
     ) -> io::Result<PeerLink> {
         let (socket, watched) = (dial(supply, peer)?, EpollFlags::EPOLLIN | EpollFlags::EPOLLOUT);
         poll.watch(&socket, peer_token(peer), watched)?;
-        let opening = Opening::dial(socket, endpoint, (Party::Guest(peer), kind), nonce()?);
+        let opening = Opening::dial(socket, endpoint, Party::Guest(peer), nonce()?);
         Ok(PeerLink { peer, stage: Stage::Opening(opening), watched })
     }
 
@@ -49,20 +47,13 @@ impl PeerLink {
     }
 
     /// Does one step of the handshake: with the `ticket` that it waits for, or else on the socket.
-    pub(super) fn advance(self, ticket: Option<&MacKey>, keys: &Keys) -> Result<Self, LinkError> {
+    pub(super) fn advance(self, ticket: Option<&MacKey>) -> Result<Self, LinkError> {
         let Stage::Opening(mut opening) = self.stage else { return Ok(self) };
         opening.socket().reset_budget();
-        let mut progress = match ticket {
+        let progress = match ticket {
             Some(ticket) => opening.use_key(ticket)?,
             None => opening.advance()?,
         };
-        if let Progress::NeedsKey(party, kind) = progress {
-            progress = match keys.choose(party, kind) {
-                Choice::Fixed(key) => opening.use_key(&key)?,
-                Choice::Ticket => Progress::Incomplete,
-                Choice::Wrong(_) | Choice::Unknown => return Err(ChannelError::Unknown.into()),
-            };
-        }
         let stage = match progress {
             Progress::Open(opened) => {
                 Stage::Open(Box::new(opening.into_link(opened.channel)), opened.expiry)
@@ -73,16 +64,10 @@ impl PeerLink {
         Ok(PeerLink { stage, ..self })
     }
 
-    /// The expiry of an open link.
-    pub(super) fn expiry(&self) -> Option<Expiry> {
-        let Stage::Open(_, expiry) = self.stage else { return None };
-        Some(expiry)
-    }
-
     /// Whether the link takes no more messages, because its next one is due.
     pub(super) fn is_old(&self, boot_time: Micros) -> bool {
-        let left = self.expiry().and_then(|expiry| expiry.left(boot_time));
-        left.is_some_and(|left| left <= TICKET_LIFETIME.since(RENEW_AFTER))
+        let Stage::Open(_, expiry) = self.stage else { return false };
+        expiry.left(boot_time).is_some_and(|left| left <= TICKET_LIFETIME.since(RENEW_AFTER))
     }
 
     pub(super) fn wants_write(&self) -> bool {

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use protocol::messages::{self, ToGuest, max_frame_bytes};
-use shared_registers::channel::{Channel, Event};
+use protocol::messages::{self, ToGuest};
+use shared_registers::channel::Event;
 use shared_registers::ids::ServerId;
-use shared_registers::link::{Link, Party};
-use testing::keys::forward_key;
+use shared_registers::link::Link;
+use testing::acceptor::Acceptor;
 use testing::processes::Cluster;
 use testing::processes::background::Background;
 
@@ -36,20 +36,14 @@ pub(crate) struct Liar {
 impl Liar {
     pub(crate) fn start(cluster: &Cluster, me: u16, lie: Lie) -> Liar {
         let listener = TcpListener::bind(cluster.payload(me)).unwrap();
-        listener.set_nonblocking(true).unwrap();
+        let mut acceptor = Acceptor::new(listener, &cluster.folder.paths(), ServerId(me));
         let asked = Arc::new(AtomicU64::new(0));
-        let (id, max) = (cluster.description.id(), cluster.description.limits.max_payload_bytes);
         let count = asked.clone();
         let thread = Background::start(move |stop| {
             let mut links: Vec<Link<TcpStream>> = Vec::new();
             while !stop.is_requested() {
-                if let Ok((stream, _)) = listener.accept() {
-                    stream.set_nonblocking(true).unwrap();
-                    let me = Party::Guest(ServerId(me));
-                    let channel = Channel::accept(me, id, [9; 16], max_frame_bytes(max));
-                    links.push(Link::new(stream, channel, Vec::new()));
-                }
-                links.retain_mut(|link| answer(link, me, lie, &count));
+                links.extend(acceptor.accept());
+                links.retain_mut(|link| answer(link, lie, &count));
                 thread::sleep(Duration::from_micros(200));
             }
         });
@@ -67,13 +61,9 @@ impl Liar {
 }
 
 /// Returns whether the connection stays.
-fn answer(link: &mut Link<TcpStream>, me: u16, lie: Lie, asked: &AtomicU64) -> bool {
+fn answer(link: &mut Link<TcpStream>, lie: Lie, asked: &AtomicU64) -> bool {
     let mut questions = Vec::new();
-    let key = |party| match party {
-        Party::Guest(peer) => Some(forward_key(ServerId(me), peer).mac_key()),
-        _ => None,
-    };
-    let read = link.read(&mut [0; 65536], &key, |event| {
+    let read = link.read(&mut [0; 65536], &|_| None, |event| {
         if let Event::Frame(bytes) = event
             && let Ok(ToGuest::Fetch { digest, from }) = messages::decode_to_guest(bytes, N)
         {

@@ -22,12 +22,12 @@ use shared_registers::cluster::{Cluster as Description, Paths};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, OrderNumber, ServerId};
 use shared_registers::link::Party;
-use testing::keys::{forward_key, reply_key};
+use testing::keys::{client_file, link_key};
 use testing::mailboxes::Mailboxes;
 use testing::processes::command::CommandLine;
 use testing::processes::peer::{Peer, await_raw_closed, connect};
 use testing::processes::test_process::TestProcess;
-use testing::processes::{Cluster, Folder, Role, path};
+use testing::processes::{Cluster, Folder, Role, path, until};
 
 const N: usize = 3;
 /// The program that a guest's machine starts.
@@ -207,7 +207,7 @@ fn who_sends_the_same_again_and_again_is_read_at_leisure() {
 #[test]
 fn a_guest_that_forwards_forged_signatures_is_soon_not_heard() {
     let cluster = start();
-    let key = forward_key(ServerId(0), ServerId(1));
+    let key = link_key(ServerId(0), ServerId(1));
     let mut liar = Peer::dial(&cluster.description, Party::Guest(ServerId(1)), 0, &key);
     let key = SigningKey::new(&Secret::new([99; 32]));
     for count in 1..=500 {
@@ -244,7 +244,7 @@ fn noise_is_counted_and_hurts_nobody() {
 #[test]
 fn a_forged_party_is_refused() {
     let cluster = start();
-    let key = reply_key(ClientId(1), ServerId(0));
+    let key = client_file(ClientId(1), N).orders.remove(0);
     let parties = [
         Party::Client(ClientId(0)),
         Party::Client(ClientId(4000)),
@@ -391,10 +391,14 @@ fn restart_hosts(cluster: &mut Cluster) {
 fn a_guest_outlives_its_host_agent() {
     let mut cluster = start();
     broadcast(&cluster, 0, 1..=3, b"x");
-    cluster.stop_all(Role::Host);
-    // What is known is still served.
-    cluster.await_counter(0, "bells_lost", 1);
     let mut listener = cluster.client(1, 0);
+    cluster.stop_all(Role::Host);
+    until("the guest has lost its host", || {
+        listener.send(&ToServer::Status);
+        matches!(listener.receive(), Some(ToClient::Status(status)) if !status.host_up)
+    });
+    // It gets no more tickets, but what is known is still served on an open connection.
+    assert!(!cluster.client(2, 0).is_established());
     subscribe(&mut listener, 2);
     assert_eq!(delivery(&mut listener).order, OrderNumber(2));
     restart_hosts(&mut cluster);
@@ -409,20 +413,20 @@ fn a_guest_that_loses_its_host_hangs_up_on_those_who_ordered_and_on_nobody_else(
     assert_eq!(reply(&mut client).order, OrderNumber(1));
     subscribe(&mut listener, 1);
     assert_eq!(delivery(&mut listener).order, OrderNumber(1));
+    let mut idle = cluster.client(2, 0);
     cluster.stop_all(Role::Host);
     client.await_closed();
     assert_no_message(&mut listener);
-    // A client that reconnects meanwhile does not wait forever either.
-    let mut client = cluster.client(0, 0);
-    client.order(&request(0, 2, b"y"));
-    client.await_closed();
+    // A client that sends its first request meanwhile does not wait forever either.
+    idle.order(&request(2, 1, b"y"));
+    idle.await_closed();
     restart_hosts(&mut cluster);
-    // The guest may have kept request 2. Then it answers that one, and its repetition too.
-    let mut clients = [cluster.client(0, 0)];
-    clients[0].order(&request(0, 2, b"y"));
-    let answer = reply(&mut clients[0]);
-    assert_eq!((answer.count, answer.order), (2, OrderNumber(2)));
-    send_to_all(&mut clients, 3);
+    // The guest may have kept that request. Then it answers that one, and its repetition too.
+    let mut idle = cluster.client(2, 0);
+    idle.order(&request(2, 1, b"y"));
+    let answer = reply(&mut idle);
+    assert_eq!((answer.count, answer.order), (1, OrderNumber(2)));
+    broadcast(&cluster, 0, 2..=2, b"z");
     assert_eq!(delivery(&mut listener).order, OrderNumber(2));
 }
 
@@ -430,13 +434,14 @@ fn a_guest_that_loses_its_host_hangs_up_on_those_who_ordered_and_on_nobody_else(
 fn a_guest_whose_register_files_were_replaced_starts_over() {
     let mut cluster = start();
     broadcast(&cluster, 0, 1..=1, b"x");
+    let mut before = cluster.operator(0);
     cluster.stop_all(Role::Host);
     let path = cluster.folder.paths().read_file(ServerId(0));
     fs::copy(&path, path.with_extension("new")).unwrap();
     fs::rename(path.with_extension("new"), &path).unwrap();
-    let mut before = cluster.operator(0);
     cluster.start_all(Role::Host);
     before.await_closed();
+    cluster.await_status(0, "finds its host", |status| status.host_up);
     // R6: it reads everything again, and goes on as sequencer.
     broadcast(&cluster, 0, 2..=4, b"y");
     assert_eq!(cluster.status(0).delivered, OrderNumber(4));
@@ -448,7 +453,7 @@ fn a_guest_may_come_before_its_host_agent() {
     cluster.start_all(Role::Guest);
     // Bound already, and waiting.
     drop(connect(cluster.payload(2)));
-    cluster.start_all(Role::Host);
+    restart_hosts(&mut cluster);
     broadcast(&cluster, 0, 1..=1, b"x");
 }
 
@@ -473,7 +478,7 @@ fn what_is_wrong_is_said_in_one_sentence() {
     assert!(text.contains("application = \"lag\""), "{text}");
     fs::write(&toml, good.replace("clients = 4", "clients = 5")).unwrap();
     let text = error(&options);
-    assert!(text.contains("guest-1.key") && text.contains("4 reply keys"), "{text}");
+    assert!(text.contains("guest-1.key") && text.contains("4 public keys"), "{text}");
     let text = error(&Options { id: 9, ..options });
     assert!(text.contains("unknown server 9"), "{text}");
 }

@@ -12,12 +12,7 @@ use std::path::{Path, PathBuf};
 
 use shared_registers::cluster::ConfigError;
 use shared_registers::host_side::ReopenError;
-use shared_registers::ids::{Seq, ServerId};
-
-/// The advice for files that cannot be continued. It never says to delete them: several servers may
-/// print it at once, and their folders may hold the only copies of answered requests.
-const MOVE_ASIDE: &str = "move that folder aside and start the server again; it recovers as soon \
-    as all other hosts run; keep the folder, which may hold answered requests that they lack";
+use shared_registers::ids::ServerId;
 
 /// Why a host agent cannot run. Each message says what happened, where, and what to do.
 #[derive(Debug, thiserror::Error)]
@@ -69,10 +64,12 @@ pub enum AgentError {
         why: ReopenError,
     },
     /// The server was retired, or now runs with other files (R6), or an earlier start has found its
-    /// files outdated (R13).
+    /// files outdated (R13). The advice never says to delete them: several servers may print it at
+    /// once, and their folders may hold the only copies of answered requests.
     #[error(
         "server {id} was retired or now runs with other files, or {} is an outdated copy; to bring \
-         the server back, {MOVE_ASIDE}",
+         the server back, move that folder aside and start the server again; it recovers as soon \
+         as all other hosts run; keep the folder, which may hold answered requests that they lack",
         folder.display()
     )]
     Over {
@@ -96,25 +93,6 @@ pub enum AgentError {
         path: PathBuf,
         /// The operating system's error.
         error: io::Error,
-    },
-    /// A peer holds more of this server's stream than this host. The read file was lost or
-    /// replaced.
-    #[error(
-        "host {peer} holds {theirs} records of server {id}, but {} holds only {ours}, so it is an \
-         outdated copy; {MOVE_ASIDE}",
-        path.parent().unwrap_or(path).display()
-    )]
-    Rollback {
-        /// The peer that holds more records.
-        peer: ServerId,
-        /// The server that owns the stream.
-        id: ServerId,
-        /// The peer's record count.
-        theirs: Seq,
-        /// This host's record count.
-        ours: Seq,
-        /// The read file.
-        path: PathBuf,
     },
     /// A system call failed.
     #[error("host agent cannot continue: {what} failed: {error}")]

@@ -1,5 +1,5 @@
 //! Follows the operator's changes without a restart, by polling `cluster.toml` and `retired.toml`:
-//! the other servers' addresses, retirements, and the switch to expiring keys.
+//! the other servers' addresses, and retirements.
 //!
 //! A host that has lost records waits for the answers of all other hosts, so one dead machine would
 //! block it for ever. The operator then *retires* that server. This raises the server's *floor*,
@@ -12,7 +12,6 @@
 
 use shared_registers::cluster::{Cluster, Retired, RetiredServer, names};
 use shared_registers::ids::{Micros, ServerId};
-use shared_registers::layout::read;
 
 use super::{Agent, AgentError};
 use crate::clients::has_changed;
@@ -54,7 +53,6 @@ impl Agent {
         if has_changed(&self.paths.cluster_toml(), &mut self.cluster_stamp)
             && let Ok(cluster) = Cluster::load(&self.paths)
         {
-            self.host.registers().set_header(read::ONLY_TICKETS, cluster.keys_expire().into());
             // This host's own address stays, because its listener is bound to it.
             let hosts = self.net.config.hosts.iter_mut().zip(cluster.servers);
             hosts.filter(|(_, to)| to.id != self.me.0).for_each(|(host, to)| host.0 = to.trusted);

@@ -133,10 +133,10 @@ impl Setup {
             lease_clock: cluster.lease_clock,
         };
         let mut host = Host::new(config, opened.registers, now(start));
-        // Tell the guest what this release of the host admits.
+        // A user's guest may have been compiled against release 0.7.0, which reads all these words.
         host.registers().set_header(read::TAKES_PATHS, 1);
         host.registers().set_header(read::MAX_PAYLOAD, cluster.limits.max_payload_bytes as u64);
-        host.registers().set_header(read::ONLY_TICKETS, cluster.keys_expire().into());
+        host.registers().set_header(read::ONLY_TICKETS, 1);
         clients.refresh(&mut host, net).map_err(AgentError::file(&clients.path))?;
         clients::publish(net, &host, &opened.read).map_err(system("writing the client list"))?;
         self.log_start(&host, opened.had_tags, log);

@@ -59,11 +59,9 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     }
 
     /// Whether `peer` may get the frame of [`Self::take_ahead`]: it was sent all records before the
-    /// proposal, can read marked records, and has shown no other history.
+    /// proposal, and has shown no other history.
     pub fn takes_ahead(&self, peer: ServerId) -> bool {
-        self.peers.was_sent(peer, self.registers.copied(self.me))
-            && !self.shuts_out(peer)
-            && !self.contradicts_peer(peer)
+        self.peers.was_sent(peer, self.registers.copied(self.me)) && !self.contradicts_peer(peer)
     }
 
     /// Keeps a proposal that `peer` has sent ahead, as an offer to the guest (Y3).

@@ -25,8 +25,6 @@ use crate::peers::Lengths;
 /// What the present connection has shown of a peer's history.
 #[derive(Clone, Default)]
 pub(super) struct PeerHistory {
-    /// The peer's release does not compare.
-    pub(super) is_older: bool,
     /// The peer is ready for marked records (Y9).
     pub(super) allows_marks: bool,
     /// The peer's LENGTHS have come on this connection.
@@ -38,12 +36,6 @@ pub(super) struct PeerHistory {
 }
 
 impl<R: WordsMut, W: Words> Host<R, W> {
-    /// Call this after [`Input::PeerUp`](super::Input::PeerUp) for a host up to release 0.5, which
-    /// would take fingerprints for a malformed frame.
-    pub fn note_older_peer(&mut self, peer: ServerId) {
-        self.histories[peer.index()] = PeerHistory { is_older: true, ..PeerHistory::default() };
-    }
-
     /// Whether this host and `peer` have different histories.
     pub fn differs_from(&self, peer: ServerId) -> bool {
         (self.registers.differing() >> peer.0) & 1 == 1
@@ -52,9 +44,6 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// Completes a LENGTHS frame that has these `counts`.
     pub(super) fn encode_comparison(&self, peer: ServerId, counts: &[u64], out: &mut Vec<u8>) {
         let known = &self.histories[peer.index()];
-        if known.is_older {
-            return;
-        }
         let mut last = [Fingerprint::UNKNOWN; MAX_SERVERS];
         for (writer, count) in ServerId::all(self.n).zip(counts) {
             last[writer.index()] = self.registers.fingerprint(writer, Seq(*count));
@@ -76,16 +65,15 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let floor = |host: ServerId| self.registers.floor(host).max(said.floors[host.index()]);
         let one_is_retired = is_retired(floor(self.me)) || is_retired(floor(peer));
         let known = &mut self.histories[peer.index()];
-        known.is_older = said.comparison.is_none();
         let is_first = !std::mem::replace(&mut known.has_compared, true);
         if is_first && *said.floors != *self.registers.floors() {
             // The peer may wait for this comparison, and ignores records until it has the result.
             self.peers.announce();
         }
-        let Some(theirs) = &said.comparison else { return self.end_comparison(peer) };
         if one_is_retired && !HostCanary::R12ComparesRetired.is_broken() {
             return self.end_comparison(peer);
         }
+        let theirs = &said.comparison;
         known.last.clear();
         known.last.extend(said.counts.iter().copied().map(Seq).zip(theirs.last));
         if self.contradicts_peer(peer) {
@@ -99,7 +87,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         self.set_differs(peer, found || keeps_note);
     }
 
-    /// Forgets what is known of the history of a peer that is retired or does not compare.
+    /// Forgets what is known of the history of a peer that is retired.
     pub(super) fn end_comparison(&mut self, peer: ServerId) {
         let known = &mut self.histories[peer.index()];
         known.found = false;
@@ -117,7 +105,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// Notes evidence that the peer has another history, and tells the peer with the next LENGTHS.
     pub(super) fn note_difference(&mut self, peer: ServerId) {
         let known = &mut self.histories[peer.index()];
-        if known.found || known.is_older {
+        if known.found {
             return;
         }
         known.found = true;

@@ -30,7 +30,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     ) -> Result<Turn, PeerFault> {
         let (state_before, _) = self.peers.hint(peer, now.mono);
         self.compare_histories(peer, said);
-        self.check_outdated(now, peer, said)?;
+        self.check_outdated(now, peer, said);
         self.agree_on_marks(peer, said);
         if !self.differs_from(peer) && !self.must_await_comparison(peer, said) {
             self.adopt_lengths(now, peer, said)?;
@@ -51,7 +51,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// this one. The peer may be the only one who can see the difference, and its next LENGTHS will
     /// tell.
     fn must_await_comparison(&self, peer: ServerId, said: &Lengths) -> bool {
-        let is_early = said.comparison.as_ref().is_some_and(|theirs| !theirs.has_compared);
+        let is_early = !said.comparison.has_compared;
         let is_never_compared =
             is_retired(self.registers.floor(peer).max(said.floors[peer.index()]));
         let has_records =

@@ -4,8 +4,8 @@
 //! an ECHO, which a follower writes in place of the paper's ACCEPT. With one such vote on its disk,
 //! a guest can answer clients without a further sync for the other votes (Y7).
 //!
-//! Older releases would take a marked record for damage. So the hosts negotiate the feature:
-//! marking begins only once all servers that are not retired allow it, and never ends.
+//! A guest that does not know marked records would take one for damage. So the hosts negotiate the
+//! feature: marking begins only once all servers that are not retired allow it, and never ends.
 //!
 //! `docs/internals/protocol` has the rules that labels such as Y1 name, and a glossary.
 
@@ -31,7 +31,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
 
     /// Begins to mark if all servers allow it, or if this peer has begun.
     pub(super) fn agree_on_marks(&mut self, peer: ServerId, said: &Lengths) {
-        let Some(theirs) = &said.comparison else { return };
+        let theirs = &said.comparison;
         if self.registers.marks_votes() {
             return;
         }
@@ -52,13 +52,6 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             self.peers.announce();
             self.news |= News::ELSE;
         }
-    }
-
-    /// Whether the peer's release would take a marked record for damage. It then gets nothing.
-    pub(crate) fn shuts_out(&self, peer: ServerId) -> bool {
-        self.registers.marks_votes()
-            && self.histories[peer.index()].is_older
-            && !HostCanary::Y9SendsToOlder.is_broken()
     }
 
     /// Sets or clears the mark in the copy of the guest's frame. The guest has no say in that,

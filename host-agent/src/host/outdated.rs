@@ -5,7 +5,7 @@
 //!
 //! A recovery continues the stream from the peers' copies. So it may begin only if this host cannot
 //! have put new records at the lost positions unnoticed. Otherwise the stream has two histories,
-//! and the host keeps apart from that peer (R12) or stops.
+//! and the host keeps apart from that peer (R12).
 //!
 //! `docs/internals/protocol` has the rules that labels such as R13 name, and a glossary.
 
@@ -15,7 +15,7 @@ use shared_registers::ids::{Seq, ServerId};
 use shared_registers::layout::{SET, is_retired, read};
 use shared_registers::words::{News, Words, WordsMut};
 
-use super::{Host, Now, PeerFault};
+use super::{Host, Now};
 use crate::peers::Lengths;
 use crate::recovery::Recovery;
 
@@ -40,61 +40,42 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     }
 
     /// Acts if a peer knows of later records or of a later incarnation of this host.
-    pub(super) fn check_outdated(
-        &mut self,
-        now: Now,
-        peer: ServerId,
-        said: &Lengths,
-    ) -> Result<(), PeerFault> {
+    pub(super) fn check_outdated(&mut self, now: Now, peer: ServerId, said: &Lengths) {
         let incarnation = self.registers.floor(self.me);
         let floor = said.floors[self.me.index()].max(incarnation);
         if self.recovery.is_some() || self.differs_from(peer) || is_retired(floor) {
-            return Ok(());
+            return;
         }
         let theirs = Seq(said.counts[self.me.index()]);
         let ours = self.registers.copied(self.me);
         // A retired host that comes back with its old files may hold what this one lost since.
         if theirs > ours && said.floors[peer.index()] >= self.registers.floor(peer) {
-            return self.on_missing_records(now, peer, theirs);
+            return self.on_missing_records(now, peer);
         }
         // A later incarnation means that this file is an old copy, or that a second machine runs
         // with the same keys. A process that has recovered already must not do so again, or the two
         // machines would displace each other for ever. It stops when it adopts the floor.
         let is_old_copy = incarnation == self.start.incarnation
             && (theirs >= ours || self.has_only_waited_since_reboot());
-        if floor > incarnation && is_old_copy && self.may_recover(peer) {
+        if floor > incarnation && is_old_copy && self.may_recover() {
             self.recover_after_all(now, peer);
         }
-        Ok(())
     }
 
-    /// Recovers, separates or stops, because `peer` holds `theirs` records of this host's stream,
-    /// which is more than this host has.
-    pub(super) fn on_missing_records(
-        &mut self,
-        now: Now,
-        peer: ServerId,
-        theirs: Seq,
-    ) -> Result<(), PeerFault> {
-        if self.may_recover(peer) {
+    /// Recovers or separates, because `peer` holds more records of this host's stream than it does.
+    pub(super) fn on_missing_records(&mut self, now: Now, peer: ServerId) {
+        if self.may_recover() {
             self.recover_after_all(now, peer);
-        } else if self.histories[peer.index()].is_older {
-            return Err(PeerFault::Rollback { theirs, ours: self.registers.copied(self.me) });
         } else {
             // This process has used positions at which the peer holds earlier records.
             self.note_difference(peer);
         }
-        Ok(())
     }
 
     /// Whether a recovery cannot join two histories unnoticed. This process must have admitted
-    /// nothing. An earlier process of this boot may have admitted records too, so the peer must
-    /// also be of a release that compares histories, unless the host has only waited since a
-    /// reboot.
-    fn may_recover(&self, peer: ServerId) -> bool {
-        let has_admitted = self.start.has_admitted && !HostCanary::R13AfterAdmitting.is_broken();
-        let is_older_peer = self.histories[peer.index()].is_older;
-        self.has_only_waited_since_reboot() || (!has_admitted && !is_older_peer)
+    /// nothing. The comparison of histories reveals what an earlier process has admitted (R12).
+    fn may_recover(&self) -> bool {
+        !self.start.has_admitted || HostCanary::R13AfterAdmitting.is_broken()
     }
 
     /// Whether no process has admitted a record since the machine booted. The wait after a start

@@ -58,8 +58,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let peers = ServerId::all(self.n).filter(counts);
         let peers = peers.map(|peer| self.peers.presence(peer, now.mono, patience));
         if !self.sync_first.is_needed(now.mono, peers) && self.recovery.is_none() {
-            // A guest of an old release answers as soon as it reads the votes. So the host leaves
-            // the mode only once its guest has promised to wait for the syncs itself.
+            // Outside that mode, a guest sees votes that are on no disk. So the host leaves the
+            // mode only once its guest has promised to wait for the syncs itself.
             if self.registers.poll_opt_in() {
                 self.expose();
             }

@@ -1,6 +1,6 @@
 //! R7 and section 6: full rings, stable checkpoints, reclaiming and jumping.
 
-use host_agent::{Input, PeerFault};
+use host_agent::Input;
 use protocol::guest::registers::Next;
 use shared_registers::host_side::{Counter, StreamFull};
 use shared_registers::ids::{Seq, ServerId, Term};
@@ -202,7 +202,7 @@ fn a_host_that_was_away_jumps_and_then_gets_the_rest() {
 }
 
 #[test]
-fn a_jump_that_brings_nothing_new_changes_nothing_and_one_past_the_own_stream_stops_the_host() {
+fn a_jump_that_brings_nothing_new_changes_nothing_and_one_past_the_own_stream_begins_a_recovery() {
     let mut world = Hosts::new(5);
     (0..4).for_each(|i| world.cut(i, 4));
     laps(&mut world, 4);
@@ -221,14 +221,16 @@ fn a_jump_that_brings_nothing_new_changes_nothing_and_one_past_the_own_stream_st
     world.connect(0, 1);
     // LENGTHS that say nothing: whatever comes before them is not listened to (R6).
     let mut lengths = vec![1];
-    lengths.extend([0; 9 + 12 * 5]);
+    lengths.extend([0; 9 + 12 * 5 + 5 + 8 * 5]);
     world.host(0).step(now, Input::PeerFrame(ServerId(1), &lengths)).unwrap();
     frame.extend([0; 48]);
     for word in [9_u64, 0, 0, 0, 0, 0, 0, 0, 0, 0] {
         frame.extend(word.to_le_bytes());
     }
-    let fault = world.host(0).step(now, Input::PeerFrame(ServerId(1), &frame)).unwrap_err();
-    assert_eq!(fault, PeerFault::Rollback { theirs: Seq(9), ours: Seq(0) });
+    assert!(!world.host(0).registers().recovering());
+    world.host(0).step(now, Input::PeerFrame(ServerId(1), &frame)).unwrap();
+    assert!(world.host(0).registers().recovering());
+    assert_eq!(world.copied(0, 0), 0);
 }
 
 #[test]

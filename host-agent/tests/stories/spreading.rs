@@ -2,7 +2,7 @@
 
 use host_agent::{Input, PeerFault};
 use shared_registers::host_side::{Counter, StreamFull};
-use shared_registers::ids::{Micros, Seq, ServerId};
+use shared_registers::ids::{Micros, ServerId};
 use shared_registers::layout::LinkState;
 use shared_registers::words::News;
 use testing::bodies::{accept, change};
@@ -288,19 +288,19 @@ fn r8_a_host_whose_guest_has_left_is_shown_as_lost_until_one_is_there_again() {
 }
 
 #[test]
-fn a_host_that_lost_its_own_records_stops_if_an_older_peer_cannot_compare_the_rest() {
+fn r12_lengths_without_a_comparison_close_the_link_and_earn_no_record() {
     let mut world = Hosts::new(3);
+    world.cut(0, 1);
     world.write(0, &change(0));
-    world.settle();
-    world.crash(0);
-    world.servers[0] = world.server(0);
     world.connect(0, 1);
-    world.host(1).note_older_peer(ServerId(0));
-    let now = world.now;
-    let mut frame = Vec::new();
+    let (now, mut frame) = (world.now, Vec::new());
     assert!(world.host(1).next_frame(ServerId(0), &mut frame));
+    // A host up to release 0.5 ends the frame before the five flags and the three fingerprints.
+    frame.truncate(frame.len() - 5 - 3 * 8);
     let fault = world.host(0).step(now, Input::PeerFrame(ServerId(1), &frame)).unwrap_err();
-    assert_eq!(fault, PeerFault::Rollback { theirs: Seq(1), ours: Seq(0) });
+    assert!(matches!(fault, PeerFault::Malformed(_)), "{fault}");
+    world.send_all(0, 1);
+    assert_eq!(world.copied(1, 0), 0);
 }
 
 #[test]

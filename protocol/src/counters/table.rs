@@ -329,7 +329,7 @@ counters! {
         connections: Gauge, Clients, "0.1",
             "Open incoming connections";
         accepts_fixed_keys: Gauge, Clients, "0.3",
-            "1 while the guest accepts keys that never expire";
+            "Always 0: the guest accepts only keys that expire";
         forwards_known: Event, Forwarding, "0.1",
             "Forwarded signed requests that were already known";
         times_behind: Event, Snapshots, "0.1",
@@ -393,7 +393,7 @@ counters! {
         host_marks_votes: StatusGauge, Host, "0.6",
             "1 once the hosts use marked records, which save syncs";
         one_sync: StatusGauge, Host, "0.7",
-            "2 if the guest allows marked records, 1 if it lacks the file one-sync, else 0";
+            "2 if the guest allows marked records whatever its application says, else 0";
         host_has_reclaimed: StatusGauge, Host, "0.5",
             "1 if a stream has lost its first record, so a new guest needs a snapshot";
         host_stream_full: Flag, Host, "0.1",

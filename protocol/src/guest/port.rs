@@ -206,7 +206,6 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
                 replica.measure_lag(self.now, |peer| self.registers.held_by(peer));
             }
         }
-        self.guest.ticks.admitted = self.registers.takes_ticks();
         self.exchange_marks();
         self.step(Event::Idle);
         self.step(Event::MaySync);

@@ -14,7 +14,7 @@ use super::comparisons::{Comparisons, Statement};
 use super::pauses::Pauses;
 use super::verdict::{self, Said, Verdict};
 use super::vouchers::{VoucherKeys, Vouching};
-use super::{AnswerFrame, NamedAnswer, QUERIES_ANSWERED, QUERIES_VOUCHED, QueryFrame, QueryResult};
+use super::{AnswerFrame, NamedAnswer, QUERIES_ANSWERED, QueryFrame, QueryResult};
 use crate::canary::{Canary, broken};
 use crate::client_session::slow_link::{LONG_BYTES, LinkCanary, is_broken, transfer_time};
 use crate::ignored::Ignored;
@@ -115,13 +115,10 @@ enum Server {
     Connecting,
     /// Nobody has wanted to read yet.
     Connected,
-    /// Its status will show whether it knows queries.
+    /// Its status will show whether it answers queries.
     Asked,
-    Ready {
-        /// Whether it knows Q11.
-        vouches: bool,
-    },
-    /// It is not connected, or of an earlier release.
+    Ready,
+    /// It is not connected, or its status does not show that it answers queries.
     Unusable,
 }
 
@@ -247,16 +244,15 @@ impl Asker {
                 self.on_answer(now, server, NamedAnswer { answer, ..named }, out);
             }
             Input::Status(server, status) => {
-                let knows = |counter| status.counters.iter().any(|(name, _)| name == counter);
-                let ready = Server::Ready { vouches: knows(QUERIES_VOUCHED) };
-                let state = if knows(QUERIES_ANSWERED) { ready } else { Server::Unusable };
+                let answers = status.counters.iter().any(|(name, _)| name == QUERIES_ANSWERED);
+                let state = if answers { Server::Ready } else { Server::Unusable };
                 self.set(now, server, state, out);
             }
             Input::Connected(server) => {
                 // U20: after a power failure, the same name may stand for another state.
                 self.comparisons.clear();
                 let state = match self.servers[server.index()] {
-                    ready @ Server::Ready { .. } => ready,
+                    Server::Ready => Server::Ready,
                     _ if self.last.is_some() => Server::Asked,
                     _ => Server::Connected,
                 };
@@ -363,7 +359,7 @@ impl Asker {
             payload: payload.into(),
             freshness,
             said: vec![Said::Nothing; self.servers.len()],
-            sender: self.choose_sender(now, number, vouching.is_some()),
+            sender: self.choose_sender(now, number),
             vouching,
             raced: None,
             rivals: Vec::new(),
@@ -611,7 +607,7 @@ impl Asker {
         let read = self.reads.remove(&number)?;
         self.expected_bytes -= read.due.map_or(0, |(_, shortest)| shortest);
         let sender = read.sender.index();
-        let was_asked = read.sent.is_some() && matches!(self.servers[sender], Server::Ready { .. });
+        let was_asked = read.sent.is_some() && matches!(self.servers[sender], Server::Ready);
         if was_asked && matches!(read.said[sender], Said::Nothing) {
             self.long_owed[sender] += 1;
         }
@@ -624,7 +620,7 @@ impl Read {
     /// Sends the query to a server, if that can answer. Returns the number of queries sent.
     fn ask(&mut self, number: u64, (to, state): (ServerId, Server), out: &mut Vec<Output>) -> u64 {
         match state {
-            Server::Ready { .. } if state.may_answer(self.vouching.is_some()) => {
+            Server::Ready => {
                 let (wants_bytes, payload) = (to == self.sender, self.payload.clone());
                 let mut query = QueryFrame { number, wants_bytes, payload };
                 if let Some(vouching) = &self.vouching {
@@ -633,7 +629,7 @@ impl Read {
                 out.push(Output::Send(to, query));
                 return 1;
             }
-            Server::Ready { .. } | Server::Unusable => self.said[to.index()] = Said::No,
+            Server::Unusable => self.said[to.index()] = Said::No,
             Server::Connecting | Server::Connected | Server::Asked => {}
         }
         0

@@ -3,10 +3,10 @@
 //! Replicas must agree on when a lease ends, so the *lease clock* advances only with committed
 //! batches. Without ticks, no lease would end in an idle cluster. Ticks also drive the
 //! application's upkeep. And a guard, the process that replaces a guest, does so only while it sees
-//! records of the other guests: older releases write no heartbeats, but they do vote for ticks.
+//! records of the other guests, and their votes for a tick are such records.
 //!
-//! A tick must be an ordinary batch to every release, and must deliver nothing. An empty proposal
-//! would be invalid (V2), so a tick has one request that belongs to no client and is skipped (C2).
+//! A tick must be an ordinary batch, and must deliver nothing. An empty proposal would be invalid
+//! (V2), so a tick has one request that belongs to no client and is skipped (C2).
 //!
 //! `docs/internals/protocol` has the rules that labels such as L3 name, and a glossary.
 
@@ -21,19 +21,11 @@ use super::{Action, Replica};
 use crate::canary::{Canary, broken};
 use crate::limits::{LEASE_TICK, UPKEEP_TICK};
 
-/// What the host and the guard say about ticks.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct TickSettings {
-    /// Whether the host admits ticks. Earlier releases do not.
-    pub(crate) admitted: bool,
-    /// How often the guard wants to see a record of every guest.
-    pub(crate) for_guard: Option<Micros>,
-}
-
 /// The timer for the next tick.
 #[derive(Default)]
 pub(super) struct Ticks {
-    settings: TickSettings,
+    /// How often the guard wants to see a record of every guest.
+    for_guard: Option<Micros>,
     /// When the last proposal was read, the term began, or this replica last tried to tick.
     last: Option<Micros>,
 }
@@ -45,19 +37,18 @@ impl Ticks {
     }
 
     pub(super) fn for_guard(&self) -> Option<Micros> {
-        self.settings.for_guard
+        self.for_guard
     }
 }
 
 impl Replica {
-    pub(crate) fn set_ticks(&mut self, settings: TickSettings) {
-        self.ticks.settings = settings;
+    pub(crate) fn set_ticks_for_guard(&mut self, period: Option<Micros>) {
+        self.ticks.for_guard = period;
     }
 
     /// When the sequencer must propose a tick, or a follower must leave a term that its sequencer
     /// has left. `None` if neither applies.
     pub(super) fn tick_deadline(&self) -> Option<Micros> {
-        let TickSettings { admitted, for_guard } = self.ticks.settings;
         let last = self.ticks.last?;
         let is_abandoned = !self.is_sequencer() && self.sequencer_has_left();
         let for_leases =
@@ -65,9 +56,8 @@ impl Replica {
         let for_upkeep =
             (self.is_sequencer() && self.application.has_upkeep() && self.successor().is_none())
                 .then_some(UPKEEP_TICK);
-        let every = [for_leases, for_upkeep, for_guard].into_iter().flatten().min()?;
-        let may_tick = self.is_sequencer() && admitted;
-        (is_abandoned || may_tick).then(|| last.plus(every))
+        let every = [for_leases, for_upkeep, self.ticks.for_guard].into_iter().flatten().min()?;
+        (is_abandoned || self.is_sequencer()).then(|| last.plus(every))
     }
 
     pub(super) fn sequencer_has_left(&self) -> bool {

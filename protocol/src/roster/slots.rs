@@ -25,7 +25,7 @@ const HEAD_BYTES: usize = 8 + DIGEST_BYTES;
 pub struct Table {
     /// The signed list.
     pub roster: Roster,
-    /// This guest's reply keys for the clients that have a key in the list. Empty if keys expire.
+    /// Always empty. The field stays, because a guest of release 0.7.0 decodes it.
     pub replies: BTreeMap<u32, Secret>,
 }
 

@@ -5,7 +5,7 @@
 //! channel's own handshake runs once it is, on the bytes that were kept until then.
 //!
 //! ```text
-//! dialer   -> acceptor  "DifATo/4", cluster id, the channel's hello (fixed key: only the hello)
+//! dialer   -> acceptor  "DifATo/4", cluster id, the channel's hello
 //! acceptor -> dialer    the channel's answer, or a notice: it has no host, or a later generation
 //! dialer   -> acceptor  the channel's confirmation
 //! ```
@@ -14,7 +14,6 @@ use std::cell::Cell;
 use std::sync::Arc;
 
 use shared_registers::channel::{Channel, ChannelError, HELLO_BYTES, NONCE_BYTES, Party};
-use shared_registers::cluster::{ClientKeys, Cluster};
 use shared_registers::crypto::{ClusterId, Digest, MAC_BYTES, MacKey, Secret};
 use shared_registers::ids::Micros;
 use shared_registers::ticket;
@@ -32,30 +31,6 @@ const NO_HOST: &[u8; NONCE_BYTES] = b"DifATo: no host\0";
 /// The same for the notice of a later generation. The plan's length follows as a u16, and the plan
 /// follows the answer's bytes (G8).
 const MOVED: &[u8; NONCE_BYTES] = b"DifATo: new plan";
-
-/// Which kind of key a connection has (E6).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyKind {
-    /// A key from the guest's key file or from the client list.
-    Fixed,
-    /// A ticket.
-    Ticket,
-}
-
-impl KeyKind {
-    /// The kind that a client or the operator uses with this `cluster.toml`.
-    pub fn of(cluster: &Cluster) -> KeyKind {
-        if cluster.dials_with_tickets() { KeyKind::Ticket } else { KeyKind::Fixed }
-    }
-
-    /// By server, the keys of a client from which its connections get this kind.
-    pub fn lasting_keys(self, client: &ClientKeys) -> &[Secret] {
-        match self {
-            KeyKind::Fixed => &client.replies,
-            KeyKind::Ticket => &client.orders,
-        }
-    }
-}
 
 /// The local end of a connection.
 #[derive(Clone, Copy, Debug)]
@@ -110,8 +85,8 @@ pub struct Opened {
 pub enum Progress {
     /// It needs more bytes.
     Incomplete,
-    /// It needs the key for this party, the other end.
-    NeedsKey(Party, KeyKind),
+    /// It needs the ticket for this party, the other end.
+    NeedsKey(Party),
     /// The guest has sent a notice in place of its answer.
     NoHost(NoHost),
     /// The dialer is of an earlier generation. Send it this notice, and close the connection.
@@ -137,7 +112,6 @@ pub struct Handshake {
     endpoint: Endpoint,
     /// Whom this end dials; `None` if it accepts.
     dialed: Option<Party>,
-    kind: KeyKind,
     nonce: [u8; NONCE_BYTES],
     drawn: Micros,
     /// The channel's hello, once it is known.
@@ -151,17 +125,14 @@ pub struct Handshake {
 impl Handshake {
     /// The end that is connected to. `nonce` must be random bytes that were drawn at `now`.
     pub fn accept(endpoint: Endpoint, (nonce, now): ([u8; NONCE_BYTES], Micros)) -> Handshake {
-        let (hello, heard, stage) = (Vec::new(), Vec::new(), Stage::Listening);
-        let (dialed, kind) = (None, KeyKind::Fixed);
         Handshake {
             endpoint,
-            dialed,
-            kind,
+            dialed: None,
             nonce,
             drawn: now,
-            hello,
-            heard,
-            stage,
+            hello: Vec::new(),
+            heard: Vec::new(),
+            stage: Stage::Listening,
             succession: None,
         }
     }
@@ -174,18 +145,16 @@ impl Handshake {
     /// The end that connects to `peer`. Appends its first message to `out`.
     pub fn dial(
         endpoint: Endpoint,
-        (peer, kind): (Party, KeyKind),
+        peer: Party,
         nonce: ([u8; NONCE_BYTES], Micros),
         out: &mut Vec<u8>,
     ) -> Handshake {
-        let mut this = Handshake { dialed: Some(peer), kind, ..Handshake::accept(endpoint, nonce) };
+        let mut this = Handshake { dialed: Some(peer), ..Handshake::accept(endpoint, nonce) };
         // The hello does not depend on the key.
         let mut hello = Vec::new();
         this.channel(&Secret::new([0; 32]).mac_key(), &mut hello);
-        if kind == KeyKind::Ticket {
-            out.extend_from_slice(MAGIC);
-            out.extend_from_slice(&endpoint.cluster.0);
-        }
+        out.extend_from_slice(MAGIC);
+        out.extend_from_slice(&endpoint.cluster.0);
         out.extend_from_slice(&hello);
         this.hello = hello;
         this
@@ -236,7 +205,7 @@ impl Handshake {
 
     /// The length of the acceptor's first message, as far as it is known.
     fn answer_bytes(&self) -> usize {
-        let is_notice = self.dialed.is_some() && self.kind == KeyKind::Ticket;
+        let is_notice = self.dialed.is_some();
         let length = self.heard.strip_prefix(MOVED).and_then(<[u8]>::first_chunk);
         let length = length.filter(|_| is_notice).map_or(0, |bytes| u16::from_le_bytes(*bytes));
         ANSWER_BYTES + MAX_PLAN_BYTES.min(length.into())
@@ -249,7 +218,7 @@ impl Handshake {
         if self.answer_bytes() > ANSWER_BYTES {
             return Progress::Moved(self.heard.split_off(ANSWER_BYTES));
         }
-        if let (KeyKind::Ticket, Some(notice)) = (self.kind, self.heard.strip_prefix(NO_HOST)) {
+        if let Some(notice) = self.heard.strip_prefix(NO_HOST) {
             let word = |i: usize| u64::from_le_bytes(notice.as_chunks().0[i]);
             let notice = NoHost { still_ms: word(0), sync_ms: word(1), sync_hangs: word(2) == 1 };
             return Progress::NoHost(notice);
@@ -258,14 +227,15 @@ impl Handshake {
     }
 
     fn on_hello(&mut self) -> Result<Progress, ChannelError> {
-        self.kind = if self.heard.starts_with(MAGIC) { KeyKind::Ticket } else { KeyKind::Fixed };
-        let start = if self.kind == KeyKind::Ticket { PREFIX_BYTES } else { 0 };
-        let hello = self.heard.get(start..).unwrap_or_default();
-        let names = |id: &ClusterId| self.heard.get(MAGIC.len()..start) == Some(&id.0);
+        if self.heard.iter().zip(MAGIC).any(|(heard, expected)| heard != expected) {
+            return Err(ChannelError::NotOurs);
+        }
+        let hello = self.heard.get(PREFIX_BYTES..).unwrap_or_default();
+        let names = |id: &ClusterId| self.heard.get(MAGIC.len()..PREFIX_BYTES) == Some(&id.0);
         // The operator also learns of a restore, which no client follows (G9).
         let is_operator =
             hello.get(MAGIC.len()..).is_some_and(|it| it.starts_with(&Party::Operator.bytes()));
-        let is_lost = self.kind == KeyKind::Ticket && is_operator && !names(&self.endpoint.cluster);
+        let is_lost = is_operator && !names(&self.endpoint.cluster);
         if let Some(later) =
             self.succession.as_ref().filter(|it| is_lost || it.earlier.iter().any(names))
         {
@@ -298,12 +268,12 @@ impl Handshake {
 
     fn await_key(&mut self, peer: Party) -> Progress {
         self.stage = Stage::Keyless(peer);
-        Progress::NeedsKey(peer, self.kind)
+        Progress::NeedsKey(peer)
     }
 
     /// What a guest must ask its host, while the handshake waits for a ticket.
     pub fn question(&self) -> Option<Question> {
-        let (&Stage::Keyless(party), KeyKind::Ticket) = (&self.stage, self.kind) else {
+        let Stage::Keyless(party) = self.stage else {
             return None;
         };
         let nonce = if self.dialed.is_some() { &self.heard[..NONCE_BYTES] } else { &self.nonce };
@@ -315,8 +285,8 @@ impl Handshake {
         })
     }
 
-    /// Continues with the ticket or the fixed key that [`Progress::NeedsKey`] has asked for.
-    /// Appends this end's proof to `out`.
+    /// Continues with the ticket that [`Progress::NeedsKey`] has asked for. Appends this end's
+    /// proof to `out`.
     ///
     /// # Errors
     ///
@@ -340,9 +310,9 @@ impl Handshake {
         key: &MacKey,
         out: &mut Vec<u8>,
     ) -> Result<Progress, ChannelError> {
-        let derive = |it: Question| ticket::derive(key, &self.endpoint.cluster, &it.digest);
-        let ticket = self.question().map(|question| derive(question).mac_key());
-        self.use_key(ticket.as_ref().unwrap_or(key), out)
+        let question = self.question().ok_or(ChannelError::NotOurs)?;
+        let ticket = ticket::derive(key, &self.endpoint.cluster, &question.digest);
+        self.use_key(&ticket.mac_key(), out)
     }
 
     fn advance(
@@ -361,8 +331,7 @@ impl Handshake {
         } else {
             Canary::E3AcceptorNoExpiry
         };
-        let expires = self.kind == KeyKind::Ticket && !broken(keeps);
-        let expiry = if expires { Expiry::after(self.drawn) } else { Expiry::NEVER };
+        let expiry = if broken(keeps) { Expiry::NEVER } else { Expiry::after(self.drawn) };
         Ok(Progress::Open(Box::new(Opened { peer, channel, expiry })))
     }
 }

@@ -8,7 +8,7 @@ use shared_registers::crypto::MacKey;
 use shared_registers::ids::Micros;
 use shared_registers::link::{Link, LinkError};
 
-use super::{Endpoint, Handshake, KeyKind, Progress, Question, Succession};
+use super::{Endpoint, Handshake, Progress, Question, Succession};
 
 /// A socket whose handshake is under way.
 pub struct Opening<S> {
@@ -27,7 +27,7 @@ impl<S: Read + Write> Opening<S> {
     pub fn dial(
         socket: S,
         endpoint: Endpoint,
-        peer: (Party, KeyKind),
+        peer: Party,
         nonce: ([u8; NONCE_BYTES], Micros),
     ) -> Self {
         let mut out = Vec::new();
@@ -91,7 +91,7 @@ impl<S: Read + Write> Opening<S> {
     ) -> Result<Link<S>, LinkError> {
         while wait() {
             let mut progress = self.advance()?;
-            if let Progress::NeedsKey(..) = progress {
+            if let Progress::NeedsKey(_) = progress {
                 progress = self.handshake.use_lasting_key(lasting_key, &mut self.out)?;
                 self.flush()?;
             }

@@ -1,4 +1,4 @@
-use shared_registers::channel::{ChannelError, NONCE_BYTES, Party};
+use shared_registers::channel::{Channel, ChannelError, NONCE_BYTES, Party};
 use shared_registers::crypto::{ClusterId, MacKey, Secret};
 use shared_registers::ids::{ClientId, ServerId};
 
@@ -17,12 +17,12 @@ fn key() -> MacKey {
 }
 
 /// A dialer and an acceptor that has its hello. Each has drawn its nonce at as many microseconds.
-fn greeted(kind: KeyKind, nonces: [u8; 2]) -> [Handshake; 2] {
+fn greeted(nonces: [u8; 2]) -> [Handshake; 2] {
     let [first, second] = nonces.map(|it| ([it; NONCE_BYTES], Micros(it.into())));
     let mut hello = Vec::new();
-    let dialer = Handshake::dial(endpoint(CLIENT), (GUEST, kind), first, &mut hello);
+    let dialer = Handshake::dial(endpoint(CLIENT), GUEST, first, &mut hello);
     let mut acceptor = Handshake::accept(endpoint(GUEST), second);
-    assert!(matches!(acceptor.receive(&hello), Ok(Progress::NeedsKey(CLIENT, it)) if it == kind));
+    assert!(matches!(acceptor.receive(&hello), Ok(Progress::NeedsKey(CLIENT))));
     [dialer, acceptor]
 }
 
@@ -44,7 +44,7 @@ fn complete(
 }
 
 fn ticket(nonces: [u8; 2]) -> MacKey {
-    let question = greeted(KeyKind::Ticket, nonces)[1].question().unwrap();
+    let question = greeted(nonces)[1].question().unwrap();
     shared_registers::ticket::derive(&key(), &endpoint(GUEST).cluster, &question.digest).mac_key()
 }
 
@@ -53,26 +53,31 @@ fn e1_a_ticket_opens_only_the_connection_with_both_its_nonces() {
     for (key, fits) in
         [(ticket([1, 2]), true), (ticket([1, 3]), false), (ticket([3, 2]), false), (key(), false)]
     {
-        assert_eq!(complete(greeted(KeyKind::Ticket, [1, 2]), &key).is_ok(), fits);
+        assert_eq!(complete(greeted([1, 2]), &key).is_ok(), fits);
     }
 }
 
 #[test]
 fn e3_each_end_counts_90_seconds_from_its_own_nonce() {
-    let [dialer, acceptor] = complete(greeted(KeyKind::Ticket, [1, 2]), &ticket([1, 2])).unwrap();
+    let [dialer, acceptor] = complete(greeted([1, 2]), &ticket([1, 2])).unwrap();
     assert!(!dialer.has_passed(Micros(90_000_000)) && dialer.has_passed(Micros(90_000_001)));
     assert_eq!(acceptor.left(Micros(0)), Some(Micros(90_000_002)));
-    assert_eq!(complete(greeted(KeyKind::Fixed, [1, 2]), &key()), Ok([Expiry::NEVER; 2]));
 }
 
 #[test]
 fn a_notice_takes_the_place_of_the_answer() {
     let notice = NoHost { still_ms: 1_500, sync_ms: 7, sync_hangs: true };
-    let [mut dialer, _] = greeted(KeyKind::Ticket, [1, 2]);
+    let [mut dialer, _] = greeted([1, 2]);
     assert!(matches!(dialer.receive(&notice.encode()), Ok(Progress::NoHost(it)) if it == notice));
     assert!(dialer.use_lasting_key(&key(), &mut Vec::new()).is_err());
-    let [mut with_fixed_key, _] = greeted(KeyKind::Fixed, [1, 2]);
-    assert!(matches!(with_fixed_key.receive(&notice.encode()), Ok(Progress::NeedsKey(..))));
+}
+
+#[test]
+fn e6_a_hello_for_a_fixed_key_is_refused() {
+    let (nonce, mut hello) = ([1; NONCE_BYTES], Vec::new());
+    Channel::dial((CLIENT, GUEST), &key(), endpoint(CLIENT).cluster, nonce, 100, &mut hello);
+    let mut acceptor = Handshake::accept(endpoint(GUEST), (nonce, Micros(0)));
+    assert!(matches!(acceptor.receive(&hello), Err(ChannelError::NotOurs)));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use protocol::application::{Application, Bytes, Delivered, Malformed};
 use protocol::limits::LEASE_TICK;
 use shared_registers::ids::{Micros, OrderNumber, Seq, Term};
-use shared_registers::layout::{DropReason, read};
+use shared_registers::layout::DropReason;
 use shared_registers::order::TICK;
 use testing::bodies::{change, propose};
 use testing::guests::{Guests, config, roomy};
@@ -78,13 +78,10 @@ fn l3_ticks_begin_and_end_with_the_lease() {
 }
 
 #[test]
-fn l3_no_tick_goes_to_a_host_that_would_drop_it_or_into_a_cluster_that_cannot_commit_it() {
+fn l3_no_tick_goes_into_a_cluster_that_cannot_commit_it() {
     let mut cluster = cluster();
     request(&mut cluster, 1);
-    cluster.hosts.poke(0, read::TAKES_TICKS, |_| 0);
-    cluster.pass(TICK_MS + 100);
     (1..3).for_each(|i| cluster.kill_host(i));
-    cluster.hosts.poke(0, read::TAKES_TICKS, |_| 1);
     cluster.pass(TICK_MS + 100);
     assert_eq!(cluster.hosts.copied(0, 0), 1);
 }

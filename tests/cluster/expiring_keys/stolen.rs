@@ -11,7 +11,7 @@ use protocol::limits::TICKET_LIFETIME;
 use protocol::messages::{self, Body, Reply, ServerFrame, ToClient, ToServer};
 use protocol::tickets::{Endpoint, Opening, Progress, Question, Questions};
 use shared_registers::channel::Event;
-use shared_registers::cluster::{GuestKeys, load_keys};
+use shared_registers::cluster::load_keys;
 use shared_registers::crypto::{Digest, Secret};
 use shared_registers::ids::{ClientId, Micros, OrderNumber, ServerId, Term};
 use shared_registers::link::{Link, Party};
@@ -35,8 +35,7 @@ struct Impostor {
     listener: TcpListener,
     /// While it is in the guest.
     seat: Option<FakeGuest>,
-    /// What it has copied: the secrets in the key file, if there are any, and the tickets.
-    fixed: Option<GuestKeys>,
+    /// What it has copied.
     tickets: Vec<Secret>,
     openings: Vec<(Opening<TcpStream>, Option<Party>)>,
     links: Vec<Link<TcpStream>>,
@@ -54,7 +53,6 @@ impl Impostor {
             endpoint: Endpoint { me, cluster, max_frame: 1 << 16 },
             listener,
             seat: None,
-            fixed: None,
             tickets: Vec::new(),
             openings: Vec::new(),
             links: Vec::new(),
@@ -74,28 +72,22 @@ impl Impostor {
         cluster.restart(Role::Guest, id);
     }
 
-    fn best_key(&mut self, party: Party, question: Option<Question>) -> Secret {
-        match (&mut self.seat, question, &self.fixed, party) {
-            (Some(seat), Some(question), ..) => {
-                let (mut slots, mut ticket) = (Questions::default(), None);
-                until("the host gives a ticket", || {
-                    ticket = slots.exchange(vec![((), question)], &mut seat.registers).pop();
-                    seat.ring();
-                    ticket.is_some()
-                });
-                ticket.unwrap().1
-            }
-            (_, _, Some(keys), Party::Client(client)) => keys.replies[client.index()].clone(),
-            _ => {
-                let first = self.tickets.pop().unwrap();
-                self.tickets.insert(0, first.clone());
-                first
-            }
-        }
+    fn best_key(&mut self, question: Question) -> Secret {
+        let Some(seat) = &mut self.seat else {
+            self.tickets.rotate_right(1);
+            return self.tickets[0].clone();
+        };
+        let (mut slots, mut ticket) = (Questions::default(), None);
+        until("the host gives a ticket", || {
+            ticket = slots.exchange(vec![((), question)], &mut seat.registers).pop();
+            seat.ring();
+            ticket.is_some()
+        });
+        ticket.unwrap().1
     }
 
     fn play(&mut self) {
-        let has_keys = self.seat.is_some() || self.fixed.is_some() || !self.tickets.is_empty();
+        let has_keys = self.seat.is_some() || !self.tickets.is_empty();
         while has_keys && let Ok((socket, _)) = self.listener.accept() {
             socket.set_nonblocking(true).unwrap();
             self.openings
@@ -103,9 +95,9 @@ impl Impostor {
         }
         for (mut opening, mut peer) in std::mem::take(&mut self.openings) {
             let mut progress = opening.advance();
-            if let Ok(Progress::NeedsKey(party, _)) = progress {
-                peer = Some(party);
-                progress = opening.use_key(&self.best_key(party, opening.question()).mac_key());
+            if let Some(question) = opening.question() {
+                peer = Some(question.party);
+                progress = opening.use_key(&self.best_key(question).mac_key());
             }
             match progress {
                 Ok(Progress::Open(opened)) => self.links.push(opening.into_link(opened.channel)),
@@ -154,8 +146,8 @@ struct Attack {
 }
 
 impl Attack {
-    fn new(builder: Builder) -> Attack {
-        let cluster = builder.application("log").start();
+    fn new() -> Attack {
+        let cluster = Builder::new(DIFATO).application("log").start();
         Attack { impostors: cluster.ids().map(|id| Impostor::new(&cluster, id)).collect(), cluster }
     }
 
@@ -167,11 +159,13 @@ impl Attack {
         });
     }
 
-    fn break_into(&mut self, id: u16) {
+    fn take_seat(&mut self, id: u16) {
         self.cluster.kill(Role::Guest, id);
-        let impostor = &mut self.impostors[usize::from(id)];
-        impostor.fixed = load_keys(&self.cluster.folder.paths().guest_keys(ServerId(id))).ok();
-        impostor.seat = Some(FakeGuest::take(&self.cluster.folder, id));
+        self.impostors[usize::from(id)].seat = Some(FakeGuest::take(&self.cluster.folder, id));
+    }
+
+    fn break_into(&mut self, id: u16) {
+        self.take_seat(id);
         self.play_until("it has lied", |all| {
             all[usize::from(id)].lied_to.contains(&Party::Client(EARLY))
         });
@@ -205,9 +199,10 @@ impl Attack {
     }
 }
 
-/// Whether the early and the late client believe the lie.
-fn are_deceived(builder: Builder) -> [bool; 2] {
-    let mut attack = Attack::new(builder);
+#[test]
+#[ignore = "takes 15 s or more: .ci/run slow"]
+fn what_was_copied_out_of_replaced_guests_deceives_nobody() {
+    let mut attack = Attack::new();
     let early = attack.victim(EARLY);
     attack.break_into(0);
     // The fault model counts server 0 as faulty for this long. The attacker keeps its connection.
@@ -225,33 +220,35 @@ fn are_deceived(builder: Builder) -> [bool; 2] {
     attack.give_way_until("both have the real servers' answer, or have given up", || {
         early.is_finished() && late.is_finished()
     });
-    [early, late].map(|victim| match victim.join().unwrap() {
-        Ok(reply) => reply == LIE,
-        Err(ClientError::WrongKey { .. }) => false,
-        Err(error) => panic!("{error}"),
-    })
+    for victim in [early, late] {
+        match victim.join().unwrap() {
+            Ok(reply) => assert_ne!(reply, LIE),
+            Err(ClientError::WrongKey { .. }) => {}
+            Err(error) => panic!("{error}"),
+        }
+    }
 }
 
+/// The attack itself works: the fault model ends at `f` guests within one ticket's lifetime.
 #[test]
-#[ignore = "takes 15 s or more: .ci/run slow"]
-fn what_was_copied_out_of_replaced_guests_deceives_only_with_fixed_keys() {
-    let name = thread::current().name().unwrap_or_default().to_owned();
-    let fixed =
-        thread::Builder::new().name(name).spawn(|| are_deceived(Builder::new(DIFATO).fixed_keys()));
-    assert_eq!(are_deceived(Builder::new(DIFATO)), [false; 2]);
-    assert_eq!(fixed.unwrap().join().unwrap(), [true; 2]);
+fn two_break_ins_within_the_lifetime_of_a_ticket_deceive_a_client() {
+    let mut attack = Attack::new();
+    let victim = attack.victim(EARLY);
+    attack.break_into(0);
+    attack.break_into(1);
+    attack.play_until("the client has decided", |_| victim.is_finished());
+    assert_eq!(victim.join().unwrap().unwrap(), LIE);
 }
 
 #[test]
 fn a_false_refusal_of_a_subscription_does_not_outlive_its_connection() {
-    let mut attack = Attack::new(Builder::new(DIFATO).fixed_keys());
+    let mut attack = Attack::new();
     Caller::new(&attack.cluster.folder, 1).invoke("the truth");
     let config = attack.misled(EARLY);
     let listen = async move || Client::connect(config).subscribe(OrderNumber(1)).next().await;
     let listener = thread::spawn(move || runtime().block_on(listen()));
     for id in 0..2 {
-        let file = attack.cluster.folder.paths().guest_keys(ServerId(id as u16));
-        attack.impostors[id].fixed = load_keys(&file).ok();
+        attack.take_seat(id as u16);
         attack.play_until("it has connected", |all| !all[id].links.is_empty());
         let impostor = &mut attack.impostors[id];
         let link = &mut impostor.links[0];
@@ -259,7 +256,9 @@ fn a_false_refusal_of_a_subscription_does_not_outlive_its_connection() {
         link.flush().unwrap();
         link.socket().shutdown(Shutdown::Write).unwrap();
         until("it has read that, and has hung up", || !lie(link, &mut impostor.lied_to));
-        (impostor.fixed, impostor.links) = Default::default();
+        impostor.leave(&mut attack.cluster, id as u16);
+        // Without tickets, it leaves the next connections waiting for the real guest.
+        (impostor.tickets, impostor.links) = Default::default();
     }
     attack.give_way_until("it has heard the real servers", || listener.is_finished());
     assert_eq!(listener.join().unwrap().unwrap().payload, b"the truth");

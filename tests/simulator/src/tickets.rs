@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use protocol::messages::max_frame_bytes;
-use protocol::tickets::{Endpoint, Expiry, KeyKind, Opening, Progress, Renewals};
+use protocol::tickets::{Endpoint, Expiry, Opening, Progress, Renewals};
 use rand::RngExt;
 use shared_registers::channel::Party;
 use shared_registers::crypto::{MacKey, Secret};
@@ -170,7 +170,7 @@ impl Sim {
             cluster,
             max_frame,
         });
-        let ([near, far], peer) = (Pipe::pair(), (acceptor.me, KeyKind::Ticket));
+        let ([near, far], peer) = (Pipe::pair(), acceptor.me);
         let mut client = Opening::dial(near, dialer, peer, (self.rng.random(), time));
         let mut guest = Opening::accept(far, acceptor, (self.rng.random(), time));
         client.advance().expect("the pipe is open");

@@ -2,11 +2,13 @@
 //! return keys, key files and authenticated requests.
 
 use protocol::messages::OrderMessage;
+use protocol::roster::GuestPublics;
 use protocol::signing::{SigningKey, Verifier};
-use shared_registers::cluster::{ClientKeys, GuestKeys, HostKeys, OperatorKeys, PeerKey};
+use shared_registers::cluster::{ClientKeys, HostKeys, OperatorKeys, PeerKey};
 use shared_registers::crypto::{ClusterId, MacKey, PublicKey, Secret};
 use shared_registers::ids::{ClientId, OrderId, ServerId};
 use shared_registers::order::OrderKey;
+use shared_registers::ticket;
 
 /// The id of every test cluster.
 pub const CLUSTER: ClusterId = ClusterId([7; 32]);
@@ -74,21 +76,6 @@ pub fn signed(n: usize, client: u32, session: u64, count: u64, payload: &[u8]) -
     order(n, client, session, count, payload).signed(&signing_key(ClientId(client)))
 }
 
-/// The reply key that a client shares with a guest.
-pub fn reply_key(client: ClientId, server: ServerId) -> Secret {
-    shared(1, client.0, server.0)
-}
-
-/// The operator's key with a guest.
-pub fn operator_key(server: ServerId) -> Secret {
-    shared(2, 0, server.0)
-}
-
-/// The forwarding key that two guests share.
-pub fn forward_key(a: ServerId, b: ServerId) -> Secret {
-    shared(3, a.min(b).0.into(), a.max(b).0)
-}
-
 /// The link key that two hosts share.
 pub fn link_key(a: ServerId, b: ServerId) -> Secret {
     shared(4, a.min(b).0.into(), a.max(b).0)
@@ -112,13 +99,8 @@ pub fn host_file(me: ServerId, n: usize, clients: u32) -> HostKeys {
 }
 
 /// The contents of a guest's key file.
-pub fn guest_file(me: ServerId, n: usize, clients: u32) -> GuestKeys {
-    GuestKeys {
-        replies: (0..clients).map(|client| reply_key(ClientId(client), me)).collect(),
-        publics: publics(clients),
-        operator: operator_key(me),
-        forwards: with_peers(me, n, |peer| forward_key(me, peer)),
-    }
+pub fn guest_file(clients: u32) -> GuestPublics {
+    GuestPublics::new(publics(clients))
 }
 
 /// The contents of a client's key file.
@@ -126,11 +108,11 @@ pub fn client_file(client: ClientId, n: usize) -> ClientKeys {
     ClientKeys {
         signing: signing_seed(client),
         orders: ServerId::all(n).map(|server| shared(0, client.0, server.0)).collect(),
-        replies: ServerId::all(n).map(|server| reply_key(client, server)).collect(),
+        replies: ServerId::all(n).map(|server| shared(1, client.0, server.0)).collect(),
     }
 }
 
 /// The contents of the operator's key file.
 pub fn operator_file(n: usize) -> OperatorKeys {
-    OperatorKeys { replies: ServerId::all(n).map(operator_key).collect() }
+    OperatorKeys { replies: order_keys(ClientId(0), n).iter().map(ticket::operator_key).collect() }
 }

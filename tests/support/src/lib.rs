@@ -11,10 +11,12 @@
 //! | [`invariants`] | when hosts and guests are checked |
 //! | [`streams`] | random streams of guests that sometimes break the rules |
 //! | [`mailboxes`] | an application with a lease clock and news |
+//! | [`acceptor`] | accepts connections in the place of a guest |
 //! | `processes` | clusters of real processes (optional feature) |
 
 #![forbid(unsafe_code)]
 
+pub mod acceptor;
 pub mod bodies;
 pub mod first_records;
 pub mod guests;

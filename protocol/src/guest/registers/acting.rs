@@ -3,18 +3,16 @@
 
 use std::sync::atomic::Ordering;
 
-use shared_registers::ids::{ClientId, Micros, Seq, ServerId};
+use shared_registers::ids::{Micros, Seq, ServerId};
 use shared_registers::layout::{
     DropReason, FRAME_HEADER_BYTES, FRAME_MAGIC, Geometry, floor_from_word, hint_word,
     question_word, read, write,
 };
-use shared_registers::limits::MAX_CLIENTS;
 use shared_registers::limits::MAX_ORDERS_PER_BATCH;
 use shared_registers::ticket::QUESTION_BYTES;
 use shared_registers::words::{News, Words, WordsMut, padded};
 
 use super::{Cursor, GuestRegisters};
-use crate::tickets::KeyKind;
 
 /// The host's report of a dropped frame (R1).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,11 +36,6 @@ pub struct WriteFull;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the host has reclaimed the next record; restore a snapshot to continue")]
 pub struct Reclaimed;
-
-/// The word of the write file, and the bit in it, that say whether a client used a fixed key.
-fn fixed_key_bit(client: ClientId) -> (usize, u64) {
-    (write::FIXED_CLIENTS + client.index() % MAX_CLIENTS / 64, 1 << (client.0 % 64))
-}
 
 impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
     /// The owner and layout of the files.
@@ -212,35 +205,6 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
     /// Whether the host takes no frame because the own stream's ring is full.
     pub fn stream_full(&self) -> bool {
         self.read.load(read::STREAM_FULL, Ordering::Relaxed) != 0
-    }
-
-    /// Whether the host admits requests that share a signature. Older releases do not.
-    pub fn takes_paths(&self) -> bool {
-        self.read.load(read::TAKES_PATHS, Ordering::Relaxed) != 0
-    }
-
-    /// Whether the host admits ticks (L3). Older releases do not.
-    pub fn takes_ticks(&self) -> bool {
-        self.read.load(read::TAKES_TICKS, Ordering::Relaxed) != 0
-    }
-
-    /// E6: whether the host's `cluster.toml` allows only tickets.
-    pub fn only_tickets(&self) -> bool {
-        self.read.load(read::ONLY_TICKETS, Ordering::Relaxed) == 1
-    }
-
-    /// E6: notes the kind of key with which a client has connected.
-    pub fn note_key(&mut self, client: ClientId, kind: KeyKind) {
-        let (word, bit) = fixed_key_bit(client);
-        let others = self.write.load(word, Ordering::Relaxed) & !bit;
-        let bits = if kind == KeyKind::Fixed { others | bit } else { others };
-        self.write.store(word, bits, Ordering::Relaxed);
-    }
-
-    /// E6: whether a client's last connection had a fixed key, also one to an earlier guest.
-    pub fn used_fixed_key_last(&self, client: ClientId) -> bool {
-        let (word, bit) = fixed_key_bit(client);
-        self.write.load(word, Ordering::Relaxed) & bit != 0
     }
 
     /// E2: writes a question into a slot.

@@ -60,11 +60,11 @@ impl Asker {
     }
 
     /// The backups take turns, so that long results travel in parallel.
-    pub(super) fn choose_sender(&self, now: Micros, number: u64, is_vouched: bool) -> ServerId {
+    pub(super) fn choose_sender(&self, now: Micros, number: u64) -> ServerId {
         let sequencer = self.sequencer;
         let is_fit = |it: &ServerId| {
             *it != sequencer
-                && self.servers[it.index()].may_answer(is_vouched)
+                && self.servers[it.index()].may_answer()
                 && !self.slow.contains(now, *it)
         };
         let fit = || ServerId::all(self.servers.len()).filter(is_fit);

@@ -15,13 +15,9 @@ impl Read {
 }
 
 impl Server {
-    /// Whether nothing is known that keeps it from answering a query of this kind.
-    pub(super) fn may_answer(self, is_vouched: bool) -> bool {
-        match self {
-            Server::Ready { vouches } => vouches || !is_vouched,
-            Server::Unusable => false,
-            Server::Connecting | Server::Connected | Server::Asked => true,
-        }
+    /// Whether nothing is known that keeps it from answering a query.
+    pub(super) fn may_answer(self) -> bool {
+        !matches!(self, Server::Unusable)
     }
 }
 
@@ -47,7 +43,7 @@ impl Asker {
             Freshness::InOrder => self.in_order.back().is_none_or(|it| !self.reads[it].needs_all()),
             Freshness::Any => false,
         };
-        let usable = self.servers.iter().filter(|server| server.may_answer(true)).count();
+        let usable = self.servers.iter().filter(|server| server.may_answer()).count();
         let may_ask = usable > self.servers.len() / 2
             && !self.has_backlog(now)
             && !self.vouched_pauses.is_paused(now);

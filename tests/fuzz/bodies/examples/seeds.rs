@@ -15,11 +15,12 @@ use protocol::messages::{
 };
 use protocol::news::News;
 use protocol::reader::{Base, Mark, Start, WriterStart};
+use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;
 use protocol::trace::{Moment, Point, Points};
 use serde::Serialize;
 use shared_registers::cluster::{
-    ClientKeys, Cluster, GuestKeys, HostKeys, OperatorKeys, PeerKey, ServerAddresses,
+    ClientKeys, Cluster, HostKeys, OperatorKeys, PeerKey, ServerAddresses,
 };
 use shared_registers::crypto::{ClusterId, Digest, MacKey, Secret};
 use shared_registers::ids::{
@@ -452,12 +453,7 @@ fn key_files() -> Vec<Vec<u8>> {
     let peers = || vec![PeerKey { server: 1, key: key(8) }, PeerKey { server: 2, key: key(9) }];
     vec![
         print(&HostKeys { orders: keys(2), publics: publics(), links: peers() }),
-        print(&GuestKeys {
-            replies: keys(2),
-            publics: publics(),
-            operator: key(7),
-            forwards: peers(),
-        }),
+        print(&GuestPublics::new(publics())),
         print(&ClientKeys { signing: key(6), orders: keys(3), replies: keys(3) }),
         print(&OperatorKeys { replies: keys(3) }),
     ]

@@ -10,11 +10,10 @@ use protocol::messages::{
     ServerFrame, ToClient, ToGuest, ToServer, decode_to_guest, decode_to_server, encode,
 };
 use protocol::queries::{NamedAnswer, QueryFrame};
+use protocol::roster::GuestPublics;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use shared_registers::cluster::{
-    ClientKeys, Cluster, GuestKeys, HostKeys, OperatorKeys, parse_keys,
-};
+use shared_registers::cluster::{ClientKeys, Cluster, HostKeys, OperatorKeys, parse_keys};
 use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::limits::{MAX_PATH, MAX_RING_BYTES};
 use shared_registers::record::{Body, Record, Stamp};
@@ -129,7 +128,7 @@ pub(crate) fn cluster_toml(bytes: &[u8]) {
 pub(crate) fn key_file(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     keys::<HostKeys>(text);
-    keys::<GuestKeys>(text);
+    keys::<GuestPublics>(text);
     keys::<ClientKeys>(text);
     keys::<OperatorKeys>(text);
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 use protocol::generation::{Candidate, Origin, Plan, PlannedServer, SignedPlan};
 use protocol::limits::MAX_PLAN_BYTES;
-use protocol::tickets::{Endpoint, Expiry, Handshake, KeyKind, Progress, Succession};
+use protocol::tickets::{Endpoint, Expiry, Handshake, Progress, Succession};
 use shared_registers::channel::{NONCE_BYTES, Party};
 use shared_registers::crypto::Secret;
 use shared_registers::ids::{ClientId, Micros, ServerId};
@@ -31,12 +31,11 @@ static PLAN: LazyLock<SignedPlan> = LazyLock::new(|| {
 
 pub(crate) fn run(bytes: &[u8]) {
     let Some((&choice, noise)) = bytes.split_first() else { return };
-    let kind = if choice & 1 == 0 { KeyKind::Ticket } else { KeyKind::Fixed };
     let (same_key, chunk) = (choice & 2 == 0, usize::from(choice >> 2) + 1);
     let [guest, client] = PARTIES.map(|me| Endpoint { me, cluster: CLUSTER, max_frame: 100 });
     let nonce = |byte| ([byte; NONCE_BYTES], Micros(0));
     let mut sent = Vec::new();
-    let dialer = Handshake::dial(client, (guest.me, kind), nonce(1), &mut sent);
+    let dialer = Handshake::dial(client, guest.me, nonce(1), &mut sent);
     let mut ends = [Some(Handshake::accept(guest, nonce(2))), Some(dialer)];
     let (mut masks, mut opened) = (noise.iter(), 0);
     // Hello, answer and confirmation. Then each end gets the rest of the noise.
@@ -55,7 +54,7 @@ pub(crate) fn run(bytes: &[u8]) {
             match progress {
                 Ok(Progress::Open(it)) => {
                     assert!(same_key && it.peer == PARTIES[1 - to], "a stranger was accepted");
-                    assert_eq!(it.expiry == Expiry::NEVER, kind == KeyKind::Fixed);
+                    assert_eq!(it.expiry, Expiry::after(Micros(0)));
                     opened += 1;
                 }
                 Ok(Progress::Incomplete) => ends[to] = Some(end),
@@ -73,7 +72,7 @@ pub(crate) fn run(bytes: &[u8]) {
 fn offer_plan(noise: &[u8], chunk: usize) {
     let [guest, client] = PARTIES.map(|me| Endpoint { me, cluster: CLUSTER, max_frame: 100 });
     let (nonce, mut hello) = (([1; NONCE_BYTES], Micros(0)), Vec::new());
-    let mut dialer = Handshake::dial(client, (guest.me, KeyKind::Ticket), nonce, &mut hello);
+    let mut dialer = Handshake::dial(client, guest.me, nonce, &mut hello);
     let mut acceptor = Handshake::accept(Endpoint { cluster: PLAN.plan.id(), ..guest }, nonce);
     acceptor.set_succession(Some(Arc::new(Succession::new(&PLAN))));
     let Ok(Progress::Outdated(notice)) = acceptor.receive(&hello) else { panic!("no notice") };

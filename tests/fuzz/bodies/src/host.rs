@@ -218,6 +218,7 @@ impl World {
             frame.extend(u64::from(count).to_le_bytes());
             frame.extend([0; 4]);
         }
+        frame.extend([0; 5 + 8 * N]); // it knows no fingerprint
         self.peer_frame(peer, &frame);
     }
 
@@ -253,9 +254,6 @@ impl World {
         let result = self.host().step(now, Input::PeerFrame(ServerId(peer), bytes));
         let malformed = matches!(result, Err(PeerFault::Malformed(_)));
         assert_eq!(refused(self) - before, u64::from(malformed), "refused and not counted");
-        if let Err(PeerFault::Rollback { theirs, ours }) = result {
-            assert!(theirs > ours && ours == own);
-        }
         assert_eq!(self.host().registers().copied(ME), own, "a peer wrote the own stream");
         if bytes.first() == Some(&JUMP) {
             let has = copied(self);
@@ -270,7 +268,7 @@ impl World {
                 return;
             }
             match frame.first() {
-                Some(&LENGTHS) => assert!([10 + 12 * N, 15 + 20 * N].contains(&frame.len())),
+                Some(&LENGTHS) => assert_eq!(frame.len(), 15 + 20 * N),
                 Some(&JUMP) => assert_eq!(frame.len(), 49 + 16 * N),
                 Some(&RECORD) => {
                     let record = Record::decode(&frame[1..], N).expect("a host sends records");

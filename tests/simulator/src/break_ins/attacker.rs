@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::limits::TICKET_LIFETIME;
 use protocol::messages::{self, ToServer};
-use protocol::tickets::{KeyKind, Opening, Progress, Question};
+use protocol::tickets::{Opening, Progress, Question};
 use rand::RngExt;
 use rand::seq::IteratorRandom;
 use shared_registers::channel::{NONCE_BYTES, Party};
@@ -15,7 +15,7 @@ use shared_registers::crypto::{ClusterId, Digest, Secret};
 use shared_registers::ids::{ClientId, Micros, ServerId};
 use shared_registers::link::Link;
 use shared_registers::order::Proof;
-use testing::keys::{host_key, reply_key};
+use testing::keys::host_key;
 
 use super::guest::{Guest, delivery, endpoint, frames, reply_to, send};
 use super::server::Server;
@@ -29,7 +29,7 @@ const NONCE: ([u8; NONCE_BYTES], Micros) = ([0xaa; NONCE_BYTES], Micros(0));
 pub(super) struct Attacker {
     /// The guests that it is in, each with the time of its replacement.
     inside: BTreeMap<ServerId, Micros>,
-    /// The guests that it was ever in. It has their fixed keys, as during a change-over.
+    /// The guests that it was ever in.
     looted: BTreeSet<ServerId>,
     /// Every ticket that a host has given it, by the digest.
     tickets: BTreeMap<Digest, Secret>,
@@ -111,7 +111,7 @@ impl Attacker {
                 Some(other) => (Party::Guest(other), other),
                 None => (Party::Client(ClientId(scene.rng.random_range(0..=CLIENTS))), to),
             };
-            let ([near, far], peer) = (Pipe::pair(), (Party::Guest(to), KeyKind::Ticket));
+            let ([near, far], peer) = (Pipe::pair(), Party::Guest(to));
             self.openings.push((key_at, Opening::dial(near.seized(), endpoint(me), peer, NONCE)));
             guest.accept(far, scene);
         }
@@ -131,8 +131,8 @@ impl Attacker {
         }
         for (server, mut opening) in std::mem::take(&mut self.openings) {
             let mut progress = opening.advance();
-            if let Ok(Progress::NeedsKey(party, _)) = progress {
-                let key = self.best_key(server, (party, opening.question()), servers, scene);
+            if let (Ok(Progress::NeedsKey(_)), Some(question)) = (&progress, opening.question()) {
+                let key = self.best_key(server, question, servers, scene);
                 progress = opening.use_key(&key.mac_key());
             }
             match progress {
@@ -151,15 +151,11 @@ impl Attacker {
     fn best_key(
         &mut self,
         server: ServerId,
-        (party, question): (Party, Option<Question>),
+        question: Question,
         servers: &mut [Server],
         scene: &mut Scene,
     ) -> Secret {
         let guess = Secret::new([0; 32]);
-        let Some(question) = question else {
-            let Party::Client(client) = party else { return guess };
-            return if self.looted.contains(&server) { reply_key(client, server) } else { guess };
-        };
         if self.inside.contains_key(&server) {
             let ticket = servers[server.index()].ask(question).unwrap_or(guess);
             return self.tickets.entry(question.digest).or_insert(ticket).clone();

@@ -5,13 +5,13 @@ use protocol::canary::{Canary, broken};
 use protocol::client_session::{self as session, ClientSession, SessionConfig, Ticket};
 use protocol::listener::{self, Listener, ListenerConfig};
 use protocol::messages::{self, ToClient, ToServer};
-use protocol::tickets::{Expiry, KeyKind, Opening, Progress, Renewals};
+use protocol::tickets::{Expiry, Opening, Progress, Renewals};
 use rand::RngExt;
 use shared_registers::channel::Party;
 use shared_registers::ids::{ClientId, Micros, OrderNumber, ServerId};
 use shared_registers::link::{Link, LinkError};
 use shared_registers::ticket;
-use testing::keys::{order_keys, reply_key, signing_key};
+use testing::keys::{order_keys, signing_key};
 
 use super::guest::{HANDSHAKE, TRUTH, endpoint, frames, last_delivery, send};
 use super::server::lasting_key;
@@ -29,7 +29,6 @@ struct Route {
     is_due_for_renewal: bool,
     /// When the next attempt may begin, by the monotonic clock.
     dial_at: Micros,
-    has_failed: bool,
 }
 
 pub(super) struct Client {
@@ -147,12 +146,8 @@ impl Client {
         let route = &mut self.routes[server.index()];
         let is_wanted = route.open.is_none() || route.is_due_for_renewal;
         if is_wanted && route.opening.is_none() && now >= route.dial_at {
-            let is_fixed =
-                broken(Canary::E1FixedKeys) || route.has_failed && broken(Canary::E6Fallback);
-            let guest =
-                (Party::Guest(server), if is_fixed { KeyKind::Fixed } else { KeyKind::Ticket });
             let ([near, far], me) = (Pipe::pair(), endpoint(Party::Client(self.id)));
-            let opening = Opening::dial(near, me, guest, scene.nonce(boot_time));
+            let opening = Opening::dial(near, me, Party::Guest(server), scene.nonce(boot_time));
             route.opening = Some((opening, now.plus(HANDSHAKE)));
             scene.dialed.push((server, far));
         }
@@ -166,8 +161,7 @@ impl Client {
             }
             Some(_) => route.opening = Some((opening, deadline)),
             None => {
-                (route.dial_at, route.has_failed) =
-                    (now.plus(Micros::from_ms(1_000)), !route.has_failed);
+                route.dial_at = now.plus(Micros::from_ms(1_000));
                 if route.open.is_none() {
                     self.lose(server, scene);
                 }
@@ -258,10 +252,7 @@ fn advance(
     server: ServerId,
 ) -> Result<Progress, LinkError> {
     let progress = opening.advance()?;
-    let Progress::NeedsKey(..) = progress else { return Ok(progress) };
-    let key = match opening.question().zip(lasting_key(Party::Client(me), server)) {
-        Some((question, key)) => ticket::derive(&key, &CLUSTER, &question.digest),
-        None => reply_key(me, server),
-    };
-    opening.use_key(&key.mac_key())
+    let Some(question) = opening.question() else { return Ok(progress) };
+    let key = lasting_key(Party::Client(me), server).expect("each client has a key");
+    opening.use_key(&ticket::derive(&key, &CLUSTER, &question.digest).mac_key())
 }

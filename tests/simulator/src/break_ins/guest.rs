@@ -1,15 +1,13 @@
 //! A correct guest. Connections go in. It proves itself with its host's tickets, and answers with
 //! the [`truth`].
 
-use protocol::canary::{Canary, broken};
 use protocol::messages::{self, Body, Delivery, Reply, ToClient, ToServer};
-use protocol::tickets::{Endpoint, Expiry, KeyKind, Opening, Progress, Questions};
+use protocol::tickets::{Endpoint, Expiry, Opening, Progress, Questions};
 use shared_registers::channel::{Event, Party};
 use shared_registers::crypto::Digest;
 use shared_registers::ids::{ClientId, Micros, OrderId, OrderNumber, ServerId, Term};
 use shared_registers::link::{Link, LinkError};
 use shared_registers::{order, ticket};
-use testing::keys::reply_key;
 
 use super::Scene;
 use super::server::{Registers, lasting_key};
@@ -118,16 +116,7 @@ impl Guest {
         step: impl FnOnce(&mut Opening<Pipe>) -> Result<Progress, LinkError>,
     ) {
         let Some((mut opening, deadline)) = self.openings[at].take() else { return };
-        let progress = match step(&mut opening) {
-            Ok(Progress::NeedsKey(Party::Client(client), KeyKind::Fixed))
-                if broken(Canary::E1FixedKeys) =>
-            {
-                opening.use_key(&reply_key(client, self.id).mac_key())
-            }
-            Ok(Progress::NeedsKey(_, KeyKind::Fixed)) => return,
-            progress => progress,
-        };
-        match progress {
+        match step(&mut opening) {
             Ok(Progress::Open(opened)) => {
                 let (link, expiry) = (opening.into_link(opened.channel), opened.expiry);
                 self.connections.push(Connection { link, expiry, next: None });

@@ -8,7 +8,7 @@ use coordination::{Reply, Revision};
 use protocol::generation::SignedPlan;
 use protocol::guest::Connection;
 use protocol::messages::{Body, ToClient, ToServer};
-use protocol::tickets::{Endpoint, Handshake, KeyKind, Progress, Succession};
+use protocol::tickets::{Endpoint, Handshake, Progress, Succession};
 use rand::RngExt;
 use shared_registers::channel::{NONCE_BYTES, Party};
 use shared_registers::crypto::ClusterId;
@@ -172,8 +172,7 @@ fn handshake(present: ClusterId, signed: &SignedPlan) -> Option<Vec<u8>> {
     let (client, guest) = (Party::Client(ClientId(0)), Party::Guest(ServerId(0)));
     let endpoint = |me, cluster| Endpoint { me, cluster, max_frame: 100 };
     let (nonce, mut hello) = (([0; NONCE_BYTES], Micros(0)), Vec::new());
-    let dialer =
-        Handshake::dial(endpoint(client, present), (guest, KeyKind::Ticket), nonce, &mut hello);
+    let dialer = Handshake::dial(endpoint(client, present), guest, nonce, &mut hello);
     let mut acceptor = Handshake::accept(endpoint(guest, signed.plan.id()), nonce);
     acceptor.set_succession(Some(Arc::new(Succession::new(signed))));
     let Progress::Outdated(notice) = feed(acceptor, &hello)? else { return None };

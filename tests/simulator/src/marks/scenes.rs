@@ -12,7 +12,7 @@ use shared_registers::canary::HostCanary;
 pub use self::answers::syncs_in_a_row;
 
 /// The scenes for the hosts' rules, each with the broken rule that it must notice.
-pub const OF_HOSTS: [(fn(), HostCanary); 11] = [
+pub const OF_HOSTS: [(fn(), HostCanary); 10] = [
     (hosts::only_the_first_unsynced_record_goes_ahead, HostCanary::Y1BehindUnsynced),
     (hosts::a_lost_proposal_has_no_rival_after_a_power_failure, HostCanary::Y2AfterStart),
     (hosts::a_lost_proposal_has_no_rival_after_a_lost_disk, HostCanary::Y2AfterRecovery),
@@ -23,7 +23,6 @@ pub const OF_HOSTS: [(fn(), HostCanary); 11] = [
     (hosts::marking_waits_for_all_guests, HostCanary::Y9Alone),
     (hosts::marking_survives_any_loss, HostCanary::Y9Forgets),
     (hosts::marking_survives_any_loss, HostCanary::Y9Unsynced),
-    (hosts::an_older_host_gets_nothing, HostCanary::Y9SendsToOlder),
 ];
 
 /// The same for the guests' rules. The exhaustive search has more.

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::ClientConfig;
+use protocol::brief_status;
 use protocol::messages::{
     Body, Credit, Delivery, Refusal, Reply, Status, ToClient, ToServer, decode, encode,
     max_frame_bytes,
@@ -238,7 +239,9 @@ impl Server {
             while let Some(event) = channel.next(&|_| None, &mut out).ok()? {
                 if let Event::Frame(frame) = event {
                     frames += 1;
-                    answers.extend(self.on_message(decode(frame).unwrap()));
+                    let is_brief = frame == brief_status::QUESTION;
+                    let message = if is_brief { ToServer::Status } else { decode(frame).unwrap() };
+                    answers.extend(self.on_message(message));
                 }
             }
             for answer in answers {

@@ -80,7 +80,7 @@ impl Folder {
         }
         for me in ServerId::all(n) {
             write_keys(&paths.host_keys(me), &keys::host_file(me, n, clients));
-            write_keys(&paths.guest_keys(me), &keys::guest_file(me, n, clients));
+            write_keys(&paths.guest_keys(me), &keys::guest_file(clients));
             fs::create_dir_all(paths.registers(me)).expect("a new folder");
             fs::write(paths.fresh(me), "").expect("room for it");
         }

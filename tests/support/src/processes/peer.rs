@@ -10,7 +10,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use protocol::messages::{
     self, OrderMessage, ServerFrame, ToClient, ToGuest, ToServer, max_frame_bytes,
 };
-use protocol::tickets::{Endpoint, KeyKind, Opening};
+use protocol::tickets::{Endpoint, Opening};
 use shared_registers::channel::{Channel, Event};
 use shared_registers::cluster::{ClientKeys, Cluster as Description, load_keys};
 use shared_registers::crypto::Secret;
@@ -26,8 +26,7 @@ impl Cluster {
     pub fn client(&self, client: u32, server: u16) -> Peer {
         let id = ClientId(client);
         let keys: ClientKeys = load_keys(&self.folder.paths().client_keys(id)).unwrap();
-        let keys = KeyKind::of(&self.description).lasting_keys(&keys);
-        Peer::dial(&self.description, Party::Client(id), server, &keys[usize::from(server)])
+        Peer::dial(&self.description, Party::Client(id), server, &keys.orders[usize::from(server)])
     }
 
     /// Connects to a guest as the operator.
@@ -47,13 +46,12 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Connects to a guest as `me`, with the lasting key that it shares with the guest or its host.
+    /// Connects to a guest as `me`, with the lasting key that it shares with the guest's host.
     pub fn dial(cluster: &Description, me: Party, server: u16, key: &Secret) -> Peer {
         let socket = connect(cluster.servers[usize::from(server)].payload);
         let max_frame = max_frame_bytes(cluster.limits.max_payload_bytes);
         let endpoint = Endpoint { me, cluster: cluster.id(), max_frame };
-        let (guest, start) =
-            ((Party::Guest(ServerId(server)), KeyKind::of(cluster)), Instant::now());
+        let (guest, start) = (Party::Guest(ServerId(server)), Instant::now());
         let mut raw = socket.try_clone().expect("a free descriptor");
         let opening = Opening::dial(socket, endpoint, guest, ([7; 16], boot_time()));
         let opened = opening.complete(&key.mac_key(), || {

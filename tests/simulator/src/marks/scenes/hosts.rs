@@ -118,12 +118,3 @@ pub(super) fn marking_survives_any_loss() {
     cluster.hosts.settle();
     assert!(cluster.hosts.registers(2).marks_votes());
 }
-
-pub(super) fn an_older_host_gets_nothing() {
-    let mut cluster = marking(1);
-    cluster.hosts.host(0).note_older_peer(id(2));
-    propose(&mut cluster, 1, &[]);
-    assert!(cluster.hosts.host(0).takes_ahead(id(1)));
-    assert!(!cluster.hosts.host(0).takes_ahead(id(2)));
-    assert_eq!(cluster.hosts.send_all(0, 2), 0);
-}

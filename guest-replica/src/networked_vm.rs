@@ -6,13 +6,14 @@
 //! | [which guest](GuestConfig) | `/given/guest.toml` | the network device's address and routes |
 //! | addresses of the names in `cluster.toml` | `/etc/hosts` | there |
 
+mod network;
+
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::PathBuf;
 
 use serde::Deserialize;
 use shared_registers::cluster::{Cluster, Paths};
 
-use super::network;
 use crate::Options;
 use crate::machine::boot::{FOLDER, VmError, given, lay_out, prepare_kernel};
 
