@@ -9,6 +9,11 @@ use crate::limits::{CAPACITY_PER_LEASE, LEASES_PER_CLIENT};
 
 /// The highest level that this release knows. Level 1 has the large limits, and a capacity.
 pub const LEVEL: u32 = 5;
+/// The lowest level that clients and front ends work with. The levels below it exist only so that
+/// servers can replay old logs and backups, until `difato cluster finish-upgrade` has run.
+///
+/// It stays when [`LEVEL`] rises, because a cluster must serve while it upgrades.
+pub const OLDEST_SERVED_LEVEL: u32 = 5;
 /// From this level on, spaces can be encrypted, and batches can be wide.
 pub const ENCRYPTION_LEVEL: u32 = 2;
 /// From this level on, leases are renewed in bundles, and their number follows the capacity.

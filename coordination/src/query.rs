@@ -98,6 +98,9 @@ pub enum StaleRead {
     /// Whether a lease exists, and the caller may renew it. Answer: `Leases`, with that lease or
     /// with none. Its `left_ms` is 0, because a query does not read the clock.
     Lease(LeaseId),
+    /// Whether the service has reached this [level](crate::level), which never falls. It concerns
+    /// no space. Answer: `Done`. A server below that level declines.
+    Level(u32),
 }
 
 /// The result of a query. It holds no clock and no news, so servers with one state agree on it.

@@ -113,6 +113,7 @@ impl From<Error> for Failure {
             Error::Contended => "Refused",
             Error::InUse { .. } => "ClientInUse",
             Error::Config(_) | Error::SpaceKey { .. } | Error::WrongApplication => "ConfigError",
+            Error::UnfinishedUpgrade => "ConfigError",
             Error::Closed => "Closed",
             _ => "Error",
         };

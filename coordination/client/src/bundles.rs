@@ -4,7 +4,6 @@ pub(crate) mod writes;
 
 use coordination::LargeRequest;
 
-use crate::large::UNKNOWN;
 use crate::limits::LEASES_PER_BUNDLE;
 use crate::space_keys::Pin;
 use crate::transport::{Payload, Place};
@@ -13,8 +12,6 @@ use crate::{Action, Answer, LeaseId, Measure, Refusal, Reply, Result, Space};
 impl Space {
     /// Renews up to [`LEASES_PER_BUNDLE`] leases, ahead of this connection's other requests. Each
     /// gets a reply as for [`SpaceRequest::Keep`](crate::SpaceRequest::Keep).
-    ///
-    /// Below [level 3](crate::limits::MANY_LEASES_LEVEL), it renews nothing and returns `None`.
     pub async fn renew_together(&self, numbers: &[LeaseId]) -> Result<Option<Vec<Reply>>> {
         if numbers.len() > LEASES_PER_BUNDLE {
             Err(Refusal::TooLarge(Measure::Operations, LEASES_PER_BUNDLE as u64))?;
@@ -29,17 +26,13 @@ impl Space {
         if let Some(key) = key {
             payload = payload.within(self.envelope(&key));
         }
-        let has_envelope = payload.has_envelope();
         let copy = self.driver().transport.overtake(payload.bytes.clone());
         let reply = tokio::select! {
             biased;
             replied = self.coordination.exchange(payload) => replied?.reply,
             Some((_, reply)) = copy => reply,
         };
-        if reply.answer == Err(UNKNOWN) {
-            return Ok(None);
-        }
-        self.driver().keys.check(&self.name, has_envelope, &reply)?;
+        self.driver().keys.check(&self.name, &reply)?;
         split(reply, numbers, self.coordination.client_id()).map(Some)
     }
 }

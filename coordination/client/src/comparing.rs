@@ -141,8 +141,11 @@ impl Space {
         if freshness == Freshness::Any {
             let transport = &self.driver().transport;
             let read = StaleRead::Batch(batch());
-            let query =
-                StaleQuery { space: self.name().into(), is_marked: transport.marks(), read };
+            let query = StaleQuery {
+                space: self.name().into(),
+                is_marked: transport.takes_large_replies,
+                read,
+            };
             let payload = [self.envelope(key), query.encode()].concat();
             let bytes = transport.query(payload, freshness).await;
             if let Some(result) = bytes.and_then(|bytes| QueryReply::decode(&bytes)) {

@@ -9,6 +9,7 @@ use coordination::session::shortest_lease;
 use shared_registers::cluster::{ClientKeys, Cluster, ConfigError, Paths, load_keys};
 use shared_registers::crypto::ClusterId;
 
+use crate::first_settings::began_at_served_level;
 use crate::identity::Claim;
 use crate::limits::DEFAULT_LEASE;
 use crate::secrets::Keyring;
@@ -28,6 +29,7 @@ pub struct Config {
     /// Requests per second that servers read from a client. 0 means no limit.
     pub(crate) rate: u64,
     pub(crate) first_lease: Option<LeaseId>,
+    pub(crate) began_at_served_level: bool,
     pub(crate) keyring: Keyring,
     pub(crate) space_keys: SpaceKeys,
     pub(crate) claim: Claim,
@@ -77,6 +79,7 @@ impl Config {
             default_lease: DEFAULT_LEASE,
             rate: cluster.limits.client_rate,
             first_lease: None,
+            began_at_served_level: began_at_served_level(&paths, &cluster),
             space_keys: SpaceKeys::load(&paths, &cluster),
             keyring: Keyring::new(first_id, cluster.sealing_keys, client.0, &keys.signing)
                 .following(&paths)?,

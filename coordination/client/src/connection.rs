@@ -59,11 +59,12 @@ impl Coordination {
             default_lease,
             rate,
             first_lease,
+            began_at_served_level,
             keyring,
             space_keys,
             claim,
         } = config;
-        let (transport, news) = Transport::connect(transport, rate, claim);
+        let (transport, news) = Transport::connect(transport, rate, claim, began_at_served_level);
         let driver = Driver::start(transport, space_keys, news, shortest_lease, first_lease)?;
         Ok(Coordination(Arc::new(Connection {
             driver,

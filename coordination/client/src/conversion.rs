@@ -1,16 +1,12 @@
 //! Gives a space a new key, and keeps its entries (S8, S11, S12). Its values go in under the old
 //! key or under none, and come out under the new one.
 //!
-//! The service hands out what the copy lacks, and holds writes for the last round trip. A cluster
-//! at level 2 cannot do that, so `rounds` converts a space there that nobody writes to.
-
-mod rounds;
+//! The service hands out what the copy lacks, and holds writes for the last round trip.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use coordination::encryption::SpaceKey;
-use coordination::level::LIVE_CONVERSION_LEVEL;
 use coordination::{CopyStage, CopyStep, Guard, ImportStep, LargeRequest, Stamp};
 
 use crate::encrypting::nonces;
@@ -28,7 +24,6 @@ pub struct Conversion {
     space: Space,
     import: Import,
     key: Arc<SpaceKey>,
-    is_live: bool,
 }
 
 /// The result of a conversion.
@@ -43,7 +38,7 @@ pub struct Converted {
 
 impl Space {
     /// Begins a conversion to the key `to`, and ends any other import into this space. Client 0
-    /// needs no right from level 3 on. Another client needs `administer` and `read`, and must own
+    /// needs no right. Another client needs `administer` and `read`, and must own
     /// all entries.
     ///
     /// `from` says how to read the values, whatever this client's files say. **Never take it from
@@ -54,25 +49,17 @@ impl Space {
         to: Arc<SpaceKey>,
     ) -> Result<Conversion> {
         let space = Space { given: Some(from), guard: None, ..self.clone() };
-        let is_live = self.converts_live().await?;
         let import = Import::begin(&space, ImportStep::BeginConversion(to.id())).await?;
-        Ok(Conversion { space, import, key: to, is_live })
+        Ok(Conversion { space, import, key: to })
     }
 
-    /// Checks that the space has the key `from`. From level 3 on, it also checks the right
-    /// `administer`, and estimates the cluster's data at the end of a conversion.
+    /// Checks that the space has the key `from`. It also checks the right `administer`, and
+    /// estimates the cluster's data at the end of a conversion.
     pub async fn check_conversion(&self, from: Option<Arc<SpaceKey>>) -> Result<Option<LevelInfo>> {
         let space = Space { given: Some(from), guard: None, ..self.clone() };
-        if !self.converts_live().await? {
-            return space.info().await.map(|_| None);
-        }
         let replied = space.send_large(LargeRequest::LevelWithCopy(self.name().into())).await?;
         replied.reply.answer?;
         Ok(replied.level)
-    }
-
-    async fn converts_live(&self) -> Result<bool> {
-        Ok(self.coordination.level().await?.is_some_and(|now| now.level >= LIVE_CONVERSION_LEVEL))
     }
 }
 
@@ -109,22 +96,6 @@ impl Conversion {
     pub async fn run(
         &mut self,
         mut progress: impl FnMut(usize, usize),
-        check: impl Fn() -> Result<()>,
-    ) -> Result<Converted> {
-        match self.is_live {
-            true => self.copy_live(&mut progress, check).await,
-            false => self.copy_in_rounds(&mut progress, check).await,
-        }
-    }
-
-    /// Frees the copy, unless the space has switched to it. Otherwise that takes a minute.
-    pub async fn abort(self) {
-        self.import.abort().await;
-    }
-
-    async fn copy_live(
-        &mut self,
-        progress: &mut impl FnMut(usize, usize),
         check: impl Fn() -> Result<()>,
     ) -> Result<Converted> {
         let old = self.space.pin()?;
@@ -178,6 +149,11 @@ impl Conversion {
             }
         }
         Err(TOO_BUSY)
+    }
+
+    /// Frees the copy, unless the space has switched to it. Otherwise that takes a minute.
+    pub async fn abort(self) {
+        self.import.abort().await;
     }
 
     /// Returns the guard that refuses a step once the space has another policy.

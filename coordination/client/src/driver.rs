@@ -190,10 +190,9 @@ impl Driver {
         mut key: Option<KeyId>,
     ) -> Result<(OrderNumber, Reply)> {
         loop {
-            let had_envelope = payload.has_envelope();
             let Replied { order, reply, .. } = self.transport.request(payload).await?;
             let Request::Space(space, inner) = &request else { return Ok((order, reply)) };
-            let Err(error) = self.keys.check(space, had_envelope, &reply) else {
+            let Err(error) = self.keys.check(space, &reply) else {
                 return Ok((order, reply));
             };
             if opens_ticket(inner) || !is_about_key(&error) || !self.follow_key(space, key).await? {

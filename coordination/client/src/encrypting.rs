@@ -6,11 +6,9 @@
 use std::sync::Arc;
 
 use coordination::encryption::{Forgery, Nonces, SpaceKey, tests_of_values};
-use coordination::level::LONG_BATCH_LEVEL;
 use coordination::{Envelope, Guard};
 use zeroize::Zeroizing;
 
-use crate::large::UNKNOWN;
 use crate::space_keys::Pin;
 use crate::switching::Kind;
 use crate::transport::{Payload, Place, Replied};
@@ -87,28 +85,7 @@ impl Space {
             matches!(inner(&mut request), SpaceRequest::Delete).then(|| self.with_key(None));
         let space = keyless.as_ref().unwrap_or(self);
         let kind = self.kind_in_line(inner(&mut request), place);
-        let result = space.with_present_key(kind, |key| self.send_with(key, &request, place)).await;
-        let was_not_understood = match &result {
-            Ok(replied) => replied.reply.answer == Err(UNKNOWN),
-            Err(error) => matches!(error, Error::SpaceKey { .. }),
-        };
-        if was_not_understood {
-            Box::pin(self.check_earlier_limits(&request)).await?;
-        }
-        result
-    }
-
-    /// Fails with the limit that a request breaks, if only level 5 allows it and the cluster is
-    /// below that. Such servers cannot decode a deep batch, and refuse it as they would refuse an
-    /// envelope that they do not know. That must not pass for a space that has lost its encryption.
-    async fn check_earlier_limits(&self, request: &Request) -> Result<()> {
-        let Err(limit) = request.validate_wide() else { return Ok(()) };
-        let level = self.coordination.level().await?;
-        if level.is_some_and(|now| now.level >= LONG_BATCH_LEVEL) {
-            Ok(())
-        } else {
-            Err(limit.into())
-        }
+        space.with_present_key(kind, |key| self.send_with(key, &request, place)).await
     }
 
     fn kind_in_line(&self, request: &mut SpaceRequest, place: Place) -> Option<Kind> {
@@ -131,7 +108,6 @@ impl Space {
 
     /// Sends a payload as it is. Only [`Self::send`] knows whether a plain value may leave.
     pub(crate) async fn send_unchecked(&self, payload: Payload) -> Result<Replied> {
-        let had_envelope = payload.has_envelope();
         let replied = if payload.may_be_bundled()
             && let Some(replied) = self.coordination.try_bundled(&payload.bytes).await
         {
@@ -139,7 +115,7 @@ impl Space {
         } else {
             self.coordination.exchange(payload).await?
         };
-        self.driver().keys.check(&self.name, had_envelope, &replied.reply).map(|()| replied)
+        self.driver().keys.check(&self.name, &replied.reply).map(|()| replied)
     }
 
     async fn send_encrypted(

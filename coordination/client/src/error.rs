@@ -135,6 +135,12 @@ pub enum Error {
     /// A batch has only read, and the entries that it returns are lost. Nothing has changed.
     #[error("the entries of the answer were compacted before they could be fetched; try again")]
     Overtaken,
+    /// The cluster still runs by the rules of an earlier release. Nothing has changed.
+    #[error(
+        "the cluster's last upgrade is unfinished, so its coordination service cannot be used; \
+         have its operator run `difato cluster finish-upgrade`"
+    )]
+    UnfinishedUpgrade,
 }
 
 impl From<Refusal> for Error {

@@ -13,13 +13,12 @@ use crate::{Coordination, Event, Position, Range, Request, Revision, Revisions, 
 
 impl Space {
     /// Follows the ranges after a revision, with the previous entries if `old` is set. `id` is the
-    /// [id](crate::SpaceInfo::id) of this space. The cluster must have reached
-    /// [`FEED_LEVEL`](crate::limits::FEED_LEVEL), and a connection can read one feed at a time.
+    /// [id](crate::SpaceInfo::id) of this space. A connection can read one feed at a time.
     pub fn feed(&self, id: u64, ranges: Vec<Range>, old: bool, after: Revision) -> Feed {
         let poll = FeedPoll {
             space: self.name().into(),
             space_id: id,
-            is_marked: false,
+            is_marked: self.driver().transport.takes_large_replies,
             ranges,
             old,
             from: Position::after(after),
@@ -83,7 +82,7 @@ impl Feed {
     pub async fn next(&mut self) -> Option<Revisions> {
         let key = self.space.pin().ok()?;
         let transport = &self.space.driver().transport;
-        self.cursor.poll.is_marked = transport.marks();
+        transport.check_level().await.ok()?;
         let mut payload = key.as_ref().map(|key| self.space.envelope(key)).unwrap_or_default();
         payload.extend(self.cursor.poll.encode());
         let client = transport.client().ok()?;

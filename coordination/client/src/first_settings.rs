@@ -1,9 +1,10 @@
-//! Finds out from a client's folder whether its cluster began encrypted (S2).
+//! Finds out from a client's folder whether its cluster began encrypted (S2), and at which level.
 
 use std::fs;
 use std::path::Path;
 
 use coordination::first_settings::{COPY, ClusterOrigin, FirstSettingsError};
+use coordination::level::OLDEST_SERVED_LEVEL;
 use shared_registers::cluster::{Cluster, Paths, decode};
 
 use crate::Error;
@@ -29,6 +30,13 @@ impl Beginning {
         }
         if origin.began_encrypted(&text) { Beginning::Encrypted } else { Beginning::Plain }
     }
+}
+
+/// Whether the cluster had a level that this library serves from its start. The cluster's id binds
+/// the first settings, so no server need be asked.
+pub(crate) fn began_at_served_level(paths: &Paths, cluster: &Cluster) -> bool {
+    let first = ClusterOrigin::of(cluster.id()).first_settings(&read(&paths.cluster_toml()));
+    first.is_ok_and(|first| first.is_some_and(|first| first.level >= OLDEST_SERVED_LEVEL))
 }
 
 fn read(path: &Path) -> String {

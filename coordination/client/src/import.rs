@@ -1,21 +1,14 @@
 //! Imports changes into an empty space. They go in one by one, and leave as steps of the import.
 
-use std::time::Instant;
-
 use coordination::encryption::Nonces;
 use coordination::limits::{LEASES_PER_CLIENT, MAX_STEPS};
 use coordination::{CopyPage, Guard, ImportStep, LargeRequest, MoveStep};
 use futures_util::stream::{FuturesOrdered, StreamExt};
 
 use crate::encrypting::nonces;
-use crate::large::{NO_LARGE_LIMITS, UNKNOWN};
-use crate::limits::{
-    IMPORT_BYTES_PER_CHANGE, IMPORT_HEARTBEAT, IMPORT_STEP_BYTES, IMPORT_STEPS_IN_FLIGHT,
-};
+use crate::limits::{IMPORT_BYTES_PER_CHANGE, IMPORT_STEP_BYTES, IMPORT_STEPS_IN_FLIGHT};
 use crate::policy::NOT_ENCRYPTED;
-use crate::{
-    BoxFuture, Entry, Error, ImportedChange, Key, LeaseId, Refusal, Result, Revision, Space,
-};
+use crate::{BoxFuture, Error, ImportedChange, Key, LeaseId, Refusal, Result, Revision, Space};
 
 /// A running import. Nothing of it is visible before [`Import::finish`]. After an error, or a
 /// minute without a step, it has ended without effect.
@@ -25,16 +18,14 @@ pub struct Import {
     nonces: Nonces,
     run: u64,
     next_index: u64,
-    /// The changes of an import, or the entries and deletions of a conversion.
-    unsent: (Vec<ImportedChange>, Vec<Entry>, Vec<Key>),
+    unsent: Vec<ImportedChange>,
     unsent_bytes: usize,
     sent: FuturesOrdered<BoxFuture<Result<Option<CopyPage>>>>,
-    last_step: Instant,
 }
 
 impl Space {
-    /// Begins an import, and ends any other into this space. It needs the right `administer`, and a
-    /// cluster with large limits. The changes before `oldest` do not enter the history.
+    /// Begins an import, and ends any other into this space. It needs the right `administer`.
+    /// The changes before `oldest` do not enter the history.
     ///
     /// # Errors
     ///
@@ -59,10 +50,9 @@ impl Import {
             nonces: nonces()?,
             run: getrandom::u64().map_err(|error| Error::system("random numbers", error))?,
             next_index: 0,
-            unsent: Default::default(),
+            unsent: Vec::new(),
             unsent_bytes: 0,
             sent: FuturesOrdered::new(),
-            last_step: Instant::now(),
         })
     }
 
@@ -78,7 +68,7 @@ impl Import {
             new.value = key.seal_value(&change.key, false, &new.value, &mut self.nonces);
         }
         self.make_room(&change.key, change.new.as_ref().map_or(0, |new| new.value.len())).await?;
-        self.unsent.0.push(change);
+        self.unsent.push(change);
         Ok(())
     }
 
@@ -95,7 +85,7 @@ impl Import {
         revision: Revision,
         mut leases: Vec<(LeaseId, u64)>,
     ) -> Result<()> {
-        if leases.len() > LEASES_PER_CLIENT && self.space.coordination.has_many_leases().await? {
+        if leases.len() > LEASES_PER_CLIENT {
             for some in std::mem::take(&mut leases).chunks(LEASES_PER_CLIENT) {
                 self.step(ImportStep::Leases(some.to_vec())).await?;
             }
@@ -111,29 +101,7 @@ impl Import {
         let _ = self.send(ImportStep::Abort, 0).await;
     }
 
-    /// Adds an entry to a conversion. Its value is encrypted already.
-    pub(crate) async fn add_entry(&mut self, entry: Entry) -> Result<()> {
-        let readers = entry.readers.as_deref().map_or(0, size_of_val);
-        self.make_room(&entry.key, entry.value.len() + readers).await?;
-        self.unsent.1.push(entry);
-        Ok(())
-    }
-
-    pub(crate) async fn add_deletion(&mut self, key: Key) -> Result<()> {
-        self.make_room(&key, 0).await?;
-        self.unsent.2.push(key);
-        Ok(())
-    }
-
-    /// Sends an empty step if a conversion is in danger of pausing for too long.
-    pub(crate) async fn keep_alive(&mut self) -> Result<()> {
-        if self.last_step.elapsed() < IMPORT_HEARTBEAT {
-            return Ok(());
-        }
-        self.step(ImportStep::Entries { written: Vec::new(), deleted: Vec::new() }).await
-    }
-
-    /// After [`Error::Contended`] and [`Error::OldPolicy`], the conversion is still open.
+    /// After [`Error::OldPolicy`], the conversion is still open.
     pub(crate) async fn guarded_step(
         &mut self,
         step: ImportStep,
@@ -165,9 +133,7 @@ impl Import {
 
     async fn make_room(&mut self, key: &Key, content_bytes: usize) -> Result<()> {
         let bytes = IMPORT_BYTES_PER_CHANGE + key.as_bytes().len() + content_bytes;
-        let (changes, written, deleted) = &self.unsent;
-        let is_full = changes.len() + written.len() + deleted.len() == MAX_STEPS;
-        if is_full || self.unsent_bytes + bytes > IMPORT_STEP_BYTES {
+        if self.unsent.len() == MAX_STEPS || self.unsent_bytes + bytes > IMPORT_STEP_BYTES {
             self.send_unsent().await?;
         }
         self.unsent_bytes += bytes;
@@ -175,11 +141,11 @@ impl Import {
     }
 
     async fn send_unsent(&mut self) -> Result<()> {
-        let step = match std::mem::take(&mut self.unsent) {
-            _ if std::mem::take(&mut self.unsent_bytes) == 0 => return Ok(()),
-            (changes, ..) if !changes.is_empty() => ImportStep::Changes(changes),
-            (_, written, deleted) => ImportStep::Entries { written, deleted },
-        };
+        if self.unsent.is_empty() {
+            return Ok(());
+        }
+        self.unsent_bytes = 0;
+        let step = ImportStep::Changes(std::mem::take(&mut self.unsent));
         self.send(step, IMPORT_STEPS_IN_FLIGHT).await
     }
 
@@ -194,7 +160,6 @@ impl Import {
         step.validate()?;
         let index = self.next_index;
         self.next_index += 1;
-        self.last_step = Instant::now();
         Ok(LargeRequest::Import { space: self.space.name().into(), run: self.run, index, step })
     }
 
@@ -210,7 +175,6 @@ async fn ask(space: Space, request: LargeRequest) -> Result<Option<CopyPage>> {
     let replied = space.send_large(request).await?;
     match replied.reply.answer {
         Ok(_) => Ok(replied.copy.map(|page| *page)),
-        Err(UNKNOWN) => Err(NO_LARGE_LIMITS),
         Err(Refusal::Expired(_)) => Err(Error::Usage(
             "the import has ended without effect, because it paused for a minute or another one \
              began",

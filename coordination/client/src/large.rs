@@ -1,4 +1,4 @@
-//! The requests that come with the large limits.
+//! The limits of a space, the keys of a lease, and the way of each [`LargeRequest`] to a space.
 
 use coordination::LargeRequest;
 
@@ -10,28 +10,17 @@ use crate::{
     SpaceLimits, SpaceRequest,
 };
 
-/// How a cluster without large limits answers these requests.
-pub(crate) const UNKNOWN: Refusal = Refusal::Malformed(Mistake::Encoding);
-
-pub(crate) const NO_LARGE_LIMITS: Error =
-    Error::Usage("this cluster does not have the large limits; see `difato settings --help`");
-
 impl Coordination {
     /// Switches the cluster to the large limits, for good. Only client 0 may. All servers must be
     /// ready for it, which only the command `difato settings` checks.
     pub async fn raise_limits(&self) -> Result<()> {
-        match self.call(Payload::large(&LargeRequest::Raise, Place::InTurn)).await?.reply.answer {
-            Err(UNKNOWN) if self.client_id() != 0 => {
-                Err(Refusal::Denied { client: self.client_id(), action: crate::Action::Configure })?
-            }
-            answer => Ok(answer.map(drop)?),
-        }
+        self.call(Payload::large(&LargeRequest::Raise, Place::InTurn)).await?.reply.answer?;
+        Ok(())
     }
 
-    /// Whether this connection takes large replies. It begins to once it has learnt that the
-    /// cluster has large limits, if its `cluster.toml` allows such replies.
+    /// Whether this connection takes large replies. Its `cluster.toml` must allow them.
     pub fn has_large_replies(&self) -> bool {
-        self.0.driver.transport.marks()
+        self.0.driver.transport.takes_large_replies
     }
 }
 
@@ -64,22 +53,22 @@ impl Space {
         self.send(key.iter().map(|key| self.envelope(key)).fold(payload, Payload::within)).await
     }
 
-    /// Its limits, or `None` in a cluster without large limits.
+    /// Its limits.
     pub async fn limits(&self) -> Result<Option<LimitsInfo>> {
-        match self.ask_large(LargeRequest::Limits(self.name().into(), None)).await {
-            Err(Error::Refused(UNKNOWN)) => Ok(None),
-            answer => expect!(answer?, (_, Some(limits)) => Some(limits)),
-        }
+        self.limits_info().await.map(Some)
     }
 
-    /// Replaces its limits. The cluster must have large limits.
+    /// Its limits.
+    pub async fn limits_info(&self) -> Result<LimitsInfo> {
+        let request = LargeRequest::Limits(self.name().into(), None);
+        expect!(self.ask_large(request).await?, (_, Some(limits)) => limits)
+    }
+
+    /// Replaces its limits.
     pub async fn set_limits(&self, limits: SpaceLimits) -> Result<LimitsInfo> {
         limits.validate()?;
         let request = LargeRequest::Limits(self.name().into(), Some(limits));
-        match self.ask_large(request).await {
-            Err(Error::Refused(UNKNOWN)) => Err(NO_LARGE_LIMITS),
-            answer => expect!(answer?, (_, Some(limits)) => limits),
-        }
+        expect!(self.ask_large(request).await?, (_, Some(limits)) => limits)
     }
 
     /// The keys that are bound to a lease, as far as this client may read them. A long list comes
@@ -89,13 +78,8 @@ impl Space {
         loop {
             let (space, after) = (self.name().into(), all.last().cloned());
             let request = LargeRequest::LeaseKeys { space, number, after };
-            let page = match self.ask_large(request).await {
-                Err(Error::Refused(UNKNOWN)) => {
-                    let whole = self.ask(SpaceRequest::ShowLease { number, keys: true }).await?;
-                    return expect!(whole, (_, Answer::Lease(lease)) => lease.keys);
-                }
-                answer => expect!(answer?, (Answer::Lease(lease), _) => lease.keys)?,
-            };
+            let page =
+                expect!(self.ask_large(request).await?, (Answer::Lease(lease), _) => lease.keys)?;
             if page.is_empty() {
                 return Ok(all);
             }

@@ -33,8 +33,6 @@ pub(crate) const BUNDLE_BYTES: usize = 48 << 10;
 pub const COMPACTION_DELAY: Duration = Duration::from_millis(500);
 /// Writes that wait for a bundle. Further ones are sent alone.
 pub(crate) const WAITING_WRITES: usize = 2048;
-/// How often a busy connection asks a cluster without such bundles whether it has them now.
-pub(crate) const BUNDLE_PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause before the library tries again what is safe to repeat.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The pause before a write is sent again that the hold before a new key has refused.
@@ -47,8 +45,6 @@ pub(crate) const SHARED_LEASE_GROWTH: u32 = 4;
 pub(crate) const LOCK_WATCH_DELAY: Duration = Duration::from_millis(100);
 /// How often a lock's key is tested if it is not watched.
 pub(crate) const LOCK_TEST_INTERVAL: Duration = Duration::from_secs(1);
-/// A read is kept for a second try with a large reply if it has at most this many bytes.
-pub(crate) const REPEATED_BYTES: usize = 64 << 10;
 /// Dropped replies that a connection fetches again at a time.
 pub(crate) const RECALLS_IN_FLIGHT: usize = 2;
 /// Bytes at which a step of an import ends. One larger change is a step of its own.
@@ -97,8 +93,6 @@ pub(crate) const LONGEST_FREEZE: Duration = Duration::from_secs(30);
 pub(crate) const FREEZE_POLL_PAUSE: Duration = Duration::from_millis(20);
 /// Tested keys and ranges whose queue a connection remembers.
 pub(crate) const KNOWN_QUEUES: usize = 1024;
-/// Entries that a conversion reads with one request, at most.
-pub(crate) const CONVERSION_READS: usize = 1024;
 /// How long a conversion tries to catch up with a space that changes.
 pub(crate) const CONVERSION_PATIENCE: Duration = Duration::from_secs(30);
 /// That time begins with the first hold, or once it has copied so many times the space's entries.
@@ -107,5 +101,3 @@ pub(crate) const CONVERSION_PASSES: u64 = 16;
 pub(crate) const PAUSE_AFTER_HOLD: Duration = Duration::from_secs(2);
 /// How many entries that do not open a conversion names.
 pub(crate) const REPORTED_UNOPENED: usize = 10;
-/// A conversion takes a step at least this often, so that the service does not end it.
-pub(crate) const IMPORT_HEARTBEAT: Duration = Duration::from_secs(10);

@@ -7,7 +7,7 @@ use crate::{Result, Space};
 
 impl Space {
     /// Sends a step of the move `id`. Returns the latest move afterwards, which shows whether the
-    /// step has had effect. The cluster must have level 4.
+    /// step has had effect.
     pub async fn move_step(&self, id: u64, step: MoveStep) -> Result<Option<MoveInfo>> {
         let request = LargeRequest::Move { space: self.name().into(), id, step };
         let replied = self.coordination.call(Payload::large(&request, Place::InTurn)).await?;

@@ -10,7 +10,6 @@ use shared_registers::crypto::Secret;
 
 pub use self::freeze::PolicyFreeze;
 use crate::encrypting::nonces;
-use crate::large::UNKNOWN;
 use crate::space_keys::Pin;
 use crate::switching::Kind;
 use crate::transport::{Payload, Place};
@@ -86,9 +85,7 @@ impl Space {
     async fn protection(&self, with_policy: bool) -> Result<Option<Protection>> {
         let request = LargeRequest::Protection { space: self.name().into(), with_policy };
         let replied = self.coordination.exchange(Payload::large(&request, Place::Any)).await?;
-        match replied.reply.answer {
-            Ok(_) | Err(UNKNOWN) => Ok(replied.protection),
-            Err(refusal) => Err(refusal.into()),
-        }
+        replied.reply.answer?;
+        Ok(replied.protection)
     }
 }

@@ -5,17 +5,16 @@
 
 use client::Freshness;
 use coordination::encryption::tests_of_values;
-use coordination::{QueryReply, StaleQuery, StaleRead};
+use coordination::{Objection, QueryReply, StaleQuery, StaleRead};
 
 use crate::plain_spaces::has_value;
-use crate::space_keys::objection;
 use crate::transport::Place;
 use crate::{Batch, Get, LeaseId, Reply, Request, Result, Space, SpaceRequest};
 
 impl Space {
     /// Orders a request, also a read. It keeps no order with this connection's other requests, and
-    /// a batch may have [`WIDE_OPERATIONS`](crate::limits::WIDE_OPERATIONS) from level 2 on.
-    /// From level 5 on, it may also have [`LONG_BATCH_STEPS`](crate::limits::LONG_BATCH_STEPS).
+    /// a batch may have [`WIDE_OPERATIONS`](crate::limits::WIDE_OPERATIONS)
+    /// and [`LONG_BATCH_STEPS`](crate::limits::LONG_BATCH_STEPS).
     /// Otherwise it is like [`Coordination::request`](crate::Coordination::request).
     pub async fn request(&self, request: SpaceRequest) -> Result<Reply> {
         Ok(self.exchange(self.prepare(request, Place::Any)?).await?.reply)
@@ -30,14 +29,12 @@ impl Space {
         let transport = &self.driver().transport;
         let encode = |request| {
             let mut payload = Request::Space(self.name().into(), request).encode();
-            if transport.marks() {
+            if transport.takes_large_replies {
                 Request::mark(&mut payload);
             }
             payload
         };
-        let result = self.ask_query(request.clone(), encode, Freshness::Current).await?;
-        // Ordering tries again with more room.
-        (!transport.might_fit_marked(&result.reply)).then_some(result)
+        self.ask_query(request.clone(), encode, Freshness::Current).await
     }
 
     /// Like [`Self::query`], but the result may be of any age. It needs only `f + 1` servers.
@@ -61,7 +58,7 @@ impl Space {
     }
 
     fn stale_query(&self, read: StaleRead) -> Vec<u8> {
-        let is_marked = self.driver().transport.marks();
+        let is_marked = self.driver().transport.takes_large_replies;
         StaleQuery { space: self.name().into(), is_marked, read }.encode()
     }
 
@@ -93,7 +90,7 @@ impl Space {
                 None => QueryReply::decode_shared(bytes)?,
             };
             match &result.reply.answer {
-                Err(refusal) if objection(refusal, opening.is_some()).is_some() => None,
+                Err(refusal) if Objection::of(refusal).is_some() => None,
                 _ => Some(result),
             }
         })

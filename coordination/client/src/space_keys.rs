@@ -21,10 +21,9 @@ use shared_registers::cluster::{Cluster, Paths};
 
 use crate::first_settings::{Beginning, may_be_encrypted};
 use crate::key_file::{self, GET_IT, KeyFile};
-use crate::large::UNKNOWN;
 use crate::limits::{KEY_FILE_INTERVAL, KNOWN_PLAIN_SPACES};
 use crate::plain_spaces::PlainSpaces;
-use crate::{Error, Refusal, Reply, Result, locked};
+use crate::{Error, Reply, Result, locked};
 
 /// `None` for a plain space.
 pub(crate) type Pin = Option<Arc<SpaceKey>>;
@@ -197,13 +196,9 @@ impl SpaceKeys {
         }
     }
 
-    /// Fails if the service has an objection to a request, which had an envelope or not.
-    pub(crate) fn check(&self, space: &str, had_envelope: bool, reply: &Reply) -> Result<()> {
-        let objection = match &reply.answer {
-            Err(refusal) => objection(refusal, had_envelope),
-            Ok(_) => None,
-        };
-        match objection {
+    /// Fails if the service has an objection to a request.
+    pub(crate) fn check(&self, space: &str, reply: &Reply) -> Result<()> {
+        match reply.answer.as_ref().err().and_then(Objection::of) {
             None => Ok(()),
             Some(Objection::Stale) => Err(Error::Contended),
             Some(Objection::OldPolicy) => Err(Error::OldPolicy),
@@ -237,10 +232,4 @@ impl SpaceKeys {
         };
         Error::SpaceKey { space: space.to_owned(), why }
     }
-}
-
-/// A cluster below level 2 does not know envelopes.
-pub(crate) fn objection(refusal: &Refusal, had_envelope: bool) -> Option<Objection> {
-    Objection::of(refusal)
-        .or((had_envelope && *refusal == UNKNOWN).then_some(Objection::NotEncrypted))
 }

@@ -1,8 +1,9 @@
 //! Requests go in, and decoded replies come out. The caller's own task talks to the client.
 
+mod level_gate;
 mod recovery;
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -13,14 +14,14 @@ use shared_registers::ids::OrderNumber;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
+use self::level_gate::LevelGate;
 use self::recovery::Recovery;
 use crate::bundles::writes::Writes;
 use crate::comparing::queues::Queues;
 use crate::identity::Claim;
-use crate::large::UNKNOWN;
 use crate::limits::{
     BUNDLED_WRITE_BYTES, BYTES_PER_PLACE, LARGE_MESSAGE_BYTES, MAX_MESSAGE_BYTES,
-    PLACES_PER_RESERVED, RECALLS_IN_FLIGHT, RENEWAL_LANE_REQUESTS, REPEATED_BYTES,
+    PLACES_PER_RESERVED, RECALLS_IN_FLIGHT, RENEWAL_LANE_REQUESTS,
 };
 use crate::plain_spaces::has_value;
 use crate::renewal_lane::RenewalLane;
@@ -71,6 +72,8 @@ pub(crate) struct Payload {
     pub(crate) renews: bool,
     /// See [`Batch::fits_bundle`](crate::Batch::fits_bundle).
     fits_bundle: bool,
+    /// It reads or raises the level, so it does not wait for the [`LevelGate`].
+    pub(crate) at_any_level: bool,
     recovery: Recovery,
 }
 
@@ -87,7 +90,17 @@ impl Payload {
             matches!(request, Request::Space(_, SpaceRequest::Batch(it)) if it.fits_bundle());
         let has_value = matches!(request, Request::Space(_, it) if has_value(it));
         let recovery = Recovery::of(request, place);
-        Ok(Payload { bytes, start: 0, place, has_value, only_reads, renews, fits_bundle, recovery })
+        Ok(Payload {
+            bytes,
+            start: 0,
+            place,
+            has_value,
+            only_reads,
+            renews,
+            fits_bundle,
+            at_any_level: false,
+            recovery,
+        })
     }
 
     pub(crate) fn large(request: &LargeRequest, place: Place) -> Payload {
@@ -100,6 +113,7 @@ impl Payload {
             only_reads,
             renews: false,
             fits_bundle: false,
+            at_any_level: false,
             recovery: Recovery::of_large(request),
         }
     }
@@ -114,6 +128,7 @@ impl Payload {
             only_reads: false,
             renews: false,
             fits_bundle: false,
+            at_any_level: false,
             recovery: Recovery::Recall,
         }
     }
@@ -134,11 +149,6 @@ impl Payload {
 
     fn mark(&mut self) {
         Request::mark(&mut self.bytes[self.start..]);
-    }
-
-    fn can_repeat(&self) -> bool {
-        Request::decode(&self.bytes[self.start..])
-            .is_ok_and(|it| it.only_reads() || matches!(it, Request::Collect { .. }))
     }
 }
 
@@ -181,10 +191,9 @@ pub(crate) struct Transport {
     all_places: usize,
     /// The session of the last reply, and 0 before the first.
     session: AtomicU64,
-    /// Whether this client's `cluster.toml` allows large replies.
-    takes_large: bool,
-    /// Whether requests are marked for them. Set once the cluster has shown that it knows marks.
-    marks: AtomicBool,
+    /// Whether requests are marked for large replies, which this client's `cluster.toml` must allow.
+    pub(crate) takes_large_replies: bool,
+    gate: LevelGate,
     renewals: Arc<RenewalLane>,
     recalls: Semaphore,
     pub(crate) turns: Turns,
@@ -198,14 +207,14 @@ impl Transport {
         config: ClientConfig,
         rate: u64,
         claim: Claim,
+        is_level_known: bool,
     ) -> (Transport, watch::Receiver<News>) {
         // At a limited rate, a renewal waits half a second at most.
         let by_rate = if rate == 0 { usize::MAX } else { (rate / 2) as usize };
         let window = config.max_in_flight.min(MAX_IN_FLIGHT);
         let all_places = (window - window / PLACES_PER_RESERVED).min(by_rate).max(1);
         let deadline = config.deadline;
-        let (takes_large, marks) =
-            (config.max_payload_bytes() >= LARGE_MESSAGE_BYTES, false.into());
+        let takes_large_replies = config.max_payload_bytes() >= LARGE_MESSAGE_BYTES;
         let client = Client::connect(config);
         let news = client.news();
         let open = Mutex::new(Some((Arc::new(client), claim)));
@@ -217,8 +226,8 @@ impl Transport {
                 places: Arc::new(places),
                 all_places,
                 session,
-                takes_large,
-                marks,
+                takes_large_replies,
+                gate: LevelGate::new(is_level_known),
                 renewals,
                 recalls: Semaphore::new(RECALLS_IN_FLIGHT),
                 turns,
@@ -265,7 +274,8 @@ impl Transport {
     pub(crate) async fn overtake(&self, renewal: Vec<u8>) -> Option<(OrderNumber, Reply)> {
         let in_flight = self.all_places - self.places.available_permits();
         self.renewals.due(in_flight > RENEWAL_LANE_REQUESTS).await;
-        self.renewals.renew(self.client().ok()?, renewal).await
+        let client = self.client().ok().filter(|_| self.is_level_checked())?;
+        self.renewals.renew(client, renewal).await
     }
 
     async fn queue(&self, payload: Payload) -> Result<Replied> {
@@ -298,13 +308,15 @@ impl Transport {
         }
     }
 
-    /// Sends a query now, ahead of all requests. There is no result if it must be ordered.
+    /// Sends a query now, ahead of all requests. There is no result if it must be ordered, or if
+    /// the level is not checked yet. The request that follows then checks it.
     pub(crate) fn query(
         &self,
         payload: Vec<u8>,
         freshness: Freshness,
     ) -> impl Future<Output = Option<Vec<u8>>> + Send + Sync + use<> {
-        let result = self.client().ok().map(|client| client.query(payload, freshness));
+        let client = self.client().ok().filter(|_| self.is_level_checked());
+        let result = client.map(|client| client.query(payload, freshness));
         let renewals = self.renewals.clone();
         async move {
             let bytes = result?.await?;
@@ -313,47 +325,17 @@ impl Transport {
         }
     }
 
-    /// Whether the request may succeed with a mark, which this connection does not set yet.
-    pub(crate) fn might_fit_marked(&self, reply: &Reply) -> bool {
-        self.takes_large && !self.marks() && lacks_room(reply)
-    }
-
-    pub(crate) fn marks(&self) -> bool {
-        self.marks.load(Ordering::Relaxed)
-    }
-
-    /// A read whose reply does not fit is tried again with a mark. A write is not, because it would
-    /// then pass later ones.
     async fn invoke(&self, mut payload: Payload) -> Result<Replied> {
-        let is_marked = self.marks();
-        if is_marked {
+        if self.takes_large_replies {
             payload.mark();
         }
-        let may_repeat = self.takes_large && !is_marked && payload.bytes.len() <= REPEATED_BYTES;
-        let copy = may_repeat.then(|| payload.clone());
-        let first = self.invoke_once(payload).await?;
-        if first.limits.is_some() {
-            self.marks.store(self.takes_large, Ordering::Relaxed);
-        }
-        let Some(mut again) = copy.filter(|it| lacks_room(&first.reply) && it.can_repeat()) else {
-            return Ok(first);
-        };
-        again.mark();
-        let second = Box::pin(self.invoke_once(again)).await?;
-        if second.reply.answer == Err(UNKNOWN) {
-            return Ok(first);
-        }
-        self.marks.store(true, Ordering::Relaxed);
-        Ok(second)
-    }
-
-    async fn invoke_once(&self, payload: Payload) -> Result<Replied> {
-        let Payload { bytes, only_reads, recovery, .. } = payload;
+        let Payload { bytes, only_reads, at_any_level, recovery, .. } = payload;
         self.renewals.note_message(bytes.len());
         let copy = (recovery == Recovery::Repeat).then(|| bytes.clone());
-        let read = match only_reads {
-            true => self.client()?.read(bytes).await,
-            false => self.client()?.invoke(bytes).await.map(Read::from),
+        let read = if at_any_level || self.is_level_checked() {
+            submit(&*self.client()?, bytes, only_reads).await
+        } else {
+            Box::pin(self.pass_gate(bytes, only_reads)).await?.await
         };
         let Read { order, id, bytes, .. } = match (read, copy) {
             (Err(ClientError::Gone(write)), _) if recovery == Recovery::Recall => {
@@ -419,14 +401,6 @@ impl Transport {
     }
 }
 
-fn lacks_room(reply: &Reply) -> bool {
-    let is_cause = |refusal: &Refusal| matches!(refusal, Refusal::TooLarge(Measure::Reply, _));
-    match &reply.answer {
-        Ok(Answer::Collected(collected)) => {
-            collected.updates.iter().any(|update| update.changes.as_ref().is_err_and(is_cause))
-        }
-        // Only a marked read counts a long history in pages.
-        Err(Refusal::TooLarge(Measure::Examined, _)) => true,
-        answer => answer.as_ref().is_err_and(is_cause),
-    }
+async fn submit(client: &Client, bytes: Vec<u8>, only_reads: bool) -> Result<Read, ClientError> {
+    if only_reads { client.read(bytes).await } else { client.invoke(bytes).await.map(Read::from) }
 }

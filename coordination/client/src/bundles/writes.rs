@@ -4,8 +4,6 @@
 //! that stalls or gives up delays no other.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
 
 use coordination::LargeRequest;
 use futures_util::future::join_all;
@@ -13,8 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::yield_now;
 
-use crate::large::UNKNOWN;
-use crate::limits::{BUNDLE_BYTES, BUNDLE_PROBE_INTERVAL, WAITING_WRITES, WRITES_PER_BUNDLE};
+use crate::limits::{BUNDLE_BYTES, WAITING_WRITES, WRITES_PER_BUNDLE};
 use crate::transport::{Payload, Place, Replied};
 use crate::{Batch, Bytes, Coordination, Error, Result, Space, Trail, locked};
 
@@ -37,19 +34,11 @@ pub(crate) struct Writes {
     runtime: Handle,
     /// To the task that sends bundles. That ends when no write waits.
     waiting: Mutex<Option<mpsc::Sender<(Bytes, Caller)>>>,
-    /// Whether the cluster has shown that it knows bundles.
-    is_known: AtomicBool,
-    last_probe: Mutex<Option<Instant>>,
 }
 
 impl Writes {
     pub(crate) fn new() -> Writes {
-        Writes {
-            runtime: Handle::current(),
-            waiting: Mutex::default(),
-            is_known: AtomicBool::new(false),
-            last_probe: Mutex::default(),
-        }
+        Writes { runtime: Handle::current(), waiting: Mutex::default() }
     }
 }
 
@@ -70,13 +59,6 @@ fn take_bundles(waiting: &mut mpsc::Receiver<(Bytes, Caller)>) -> Vec<Bundle> {
     bundles
 }
 
-impl Space {
-    /// Whether [`Self::request`] may now put this batch into a bundle, if it is short enough.
-    pub fn bundles(&self, batch: &Batch) -> bool {
-        self.coordination.writes().is_known.load(Ordering::Relaxed) && batch.fits_bundle()
-    }
-}
-
 impl Coordination {
     fn writes(&self) -> &Writes {
         &self.0.driver.transport.writes
@@ -94,10 +76,6 @@ impl Coordination {
         if waiting.is_none() && !self.0.driver.transport.is_crowded() {
             return None;
         }
-        if !writes.is_known.load(Ordering::Relaxed) {
-            self.probe_bundles();
-            return None;
-        }
         let waiting = waiting.get_or_insert_with(|| {
             let (sender, receiver) = mpsc::channel(WAITING_WRITES);
             writes.runtime.spawn(self.clone().send_waiting(receiver));
@@ -107,16 +85,6 @@ impl Coordination {
         let caller = Caller { reply: sender, trail: Trail::current() };
         waiting.try_send((Bytes::copy_from_slice(write), caller)).ok()?;
         Some(reply)
-    }
-
-    /// Asks with an empty bundle, so that an earlier level delays no write.
-    fn probe_bundles(&self) {
-        let mut last = locked(&self.writes().last_probe);
-        if last.is_none_or(|at| at.elapsed() >= BUNDLE_PROBE_INTERVAL) {
-            *last = Some(Instant::now());
-            let service = self.clone();
-            self.writes().runtime.spawn(async move { service.order_bundle(Vec::new()).await });
-        }
     }
 
     /// While bundles wait for places in flight, the next ones fill.
@@ -171,12 +139,9 @@ impl Coordination {
         }
         let count = writes.len();
         let payload = Payload::large(&LargeRequest::Bundle(writes), Place::Ahead);
-        let Replied { order, reply, mut bundled, .. } = self.exchange(payload).await?;
-        self.writes().is_known.store(reply.answer.is_ok(), Ordering::Relaxed);
-        match reply.answer {
-            Ok(_) if bundled.len() == count => {}
-            Err(UNKNOWN) => bundled = vec![None; count],
-            _ => return Err(Error::WrongApplication),
+        let Replied { order, reply, bundled, .. } = self.exchange(payload).await?;
+        if reply.answer.is_err() || bundled.len() != count {
+            return Err(Error::WrongApplication);
         }
         Ok(bundled.into_iter().map(|it| it.map(|reply| Replied::new(order, reply))).collect())
     }

@@ -8,7 +8,6 @@ use coordination::LargeRequest;
 use tokio::time::timeout;
 
 use super::{Place, Replied, Transport};
-use crate::large::UNKNOWN;
 use crate::limits::RECEIPT_US;
 use crate::{Answer, Error, QueryReply, Refusal, Reply, Request, Result};
 
@@ -58,7 +57,7 @@ impl Transport {
         timeout(self.deadline, attempts).await.unwrap_or(Err(Error::Unknown))
     }
 
-    /// Fails with [`ClientError::Gone`] if there is no receipt, as below level 4, or no answer.
+    /// Fails with [`ClientError::Gone`] if there is no receipt, or no answer.
     pub(super) async fn recall(&self, write: Delivered) -> Result<Replied> {
         self.session.store(write.id.session, Ordering::Relaxed);
         let gone = || Error::from(ClientError::Gone(write));
@@ -68,7 +67,7 @@ impl Transport {
         let reply = reply.ok().flatten().ok_or_else(gone)?;
         // None of these answers is long, so none is that of the write.
         match reply.answer {
-            Err(UNKNOWN | Refusal::Expired(_)) => Err(gone()),
+            Err(Refusal::Expired(_)) => Err(gone()),
             Err(Refusal::TooOld { .. }) => Err(Error::Overtaken),
             Ok(Answer::Done) => Err(Error::EntriesLost { revision: reply.revision }),
             _ => Ok(Replied::new(write.order, reply)),

@@ -219,7 +219,7 @@ impl Context {
             SpaceRequest::Batch(batch) if written_bytes(batch) >= BULK_BYTES => {
                 Some(self.slots(Slot::LargeWrite, written_bytes(batch)).await?)
             }
-            SpaceRequest::Batch(batch) if self.front.space.bundles(batch) && is_small(batch) => {
+            SpaceRequest::Batch(batch) if batch.fits_bundle() && is_small(batch) => {
                 return Ok([None, Some(self.slot(Slot::BundledWrite).await?)]);
             }
             SpaceRequest::Batch(_)
