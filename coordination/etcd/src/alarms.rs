@@ -40,10 +40,10 @@ pub(crate) fn service_room(level: &LevelInfo) -> u64 {
 }
 
 /// The limit of the space or of the service, if one is reached.
-pub(crate) fn reached_limit(info: &SpaceInfo, level: Option<LevelInfo>) -> Option<Limit> {
-    let full = level.filter(|it| i128::from(service_room(it)) < margin(it.capacity));
+pub(crate) fn reached_limit(info: &SpaceInfo, level: LevelInfo) -> Option<Limit> {
+    let is_service_full = i128::from(service_room(&level)) < margin(level.capacity);
     let of_space = is_space_full(info).then_some(Limit::Full(Capacity::Space, info.options.bytes));
-    of_space.or(full.map(|level| Limit::Full(Capacity::Service, level.capacity)))
+    of_space.or(is_service_full.then_some(Limit::Full(Capacity::Service, level.capacity)))
 }
 
 fn is_space_full(info: &SpaceInfo) -> bool {
@@ -52,7 +52,7 @@ fn is_space_full(info: &SpaceInfo) -> bool {
 
 impl Alarms {
     /// Whether the alarm is on.
-    pub(crate) fn no_space(&self, info: &SpaceInfo, level: Option<LevelInfo>) -> bool {
+    pub(crate) fn no_space(&self, info: &SpaceInfo, level: LevelInfo) -> bool {
         let share = &mut *locked(&self.share);
         share.take_if(|enough| room(info, info.options.share()) >= *enough);
         share.is_some() || reached_limit(info, level).is_some()

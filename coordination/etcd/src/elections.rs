@@ -115,12 +115,12 @@ async fn enter(
         success: vec![put.clone(), range(newest(read))],
         failure: [vec![put], own_and_oldest.clone()].concat(),
     };
-    let done = match kv::txn_with_entries(&context, request).await {
+    let done = match kv::txn(&context, request).await {
         Err(error) if LEASE_NOT_FOUND.is(&error) => Err(Status::unknown(error.message()))?,
         // The key is written, and only the answer is lost.
         Err(error) if error.code() == Code::Unknown => {
             let again = TxnRequest { success: own_and_oldest, ..TxnRequest::default() };
-            persist(|| kv::txn_with_entries(&context, again.clone())).await?
+            persist(|| kv::txn(&context, again.clone())).await?
         }
         done => done?,
     };

@@ -1,7 +1,6 @@
 //! What all calls share: the connection to the cluster, and whether it answers.
 
 mod client_key;
-mod level;
 mod quorum;
 mod requests;
 mod space_key;
@@ -19,7 +18,6 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 
-use self::level::KnownLevel;
 use self::quorum::Quorum;
 use crate::access_log::AccessLog;
 use crate::admission::{Admission, ConnectionQueues};
@@ -46,20 +44,20 @@ pub(crate) const RAFT_TERM: u64 = 1;
 #[derive(Clone)]
 pub(crate) struct Usage {
     pub(crate) info: SpaceInfo,
-    pub(crate) limits: Option<LimitsInfo>,
-    pub(crate) level: Option<LevelInfo>,
+    pub(crate) limits: LimitsInfo,
+    pub(crate) level: LevelInfo,
 }
 
 impl Usage {
     /// What the entries can take, until the space or the service is full.
     pub(crate) fn quota(&self) -> u64 {
-        let in_service = self.level.map_or(u64::MAX, |it| self.info.used_bytes + service_room(&it));
+        let in_service = self.info.used_bytes + service_room(&self.level);
         self.info.options.bytes.min(in_service).max(1)
     }
 
     /// The entries with their history.
     pub(crate) fn db_size(&self) -> u64 {
-        (self.info.used_bytes + self.limits.map_or(0, |it| it.history_used_bytes)).max(1)
+        (self.info.used_bytes + self.limits.history_used_bytes).max(1)
     }
 }
 
@@ -88,9 +86,8 @@ pub(crate) struct Front {
     space: Space,
     cluster_id: u64,
     bundles: Bundles,
-    /// Whether the cluster is known to have the large limits. It keeps them for good.
-    large_limits: AtomicBool,
-    level: KnownLevel,
+    /// Whether the log says that the cluster's upgrade is unfinished.
+    has_logged_upgrade: AtomicBool,
     quorum: Quorum,
     /// Whether the servers refuse the client key of this front end.
     key_refused: watch::Sender<bool>,
@@ -132,8 +129,7 @@ impl Front {
             last_usage: Mutex::default(),
             usage_turn: Semaphore::new(1),
             stopping: watch::Sender::new(false),
-            large_limits: AtomicBool::new(false),
-            level: KnownLevel::default(),
+            has_logged_upgrade: AtomicBool::new(false),
             quorum: Quorum::new(Instant::now()),
             key_refused: watch::Sender::new(false),
             key_problem: Mutex::default(),
@@ -209,7 +205,7 @@ impl Front {
         method: &str,
         key: impl FnOnce() -> Option<Vec<u8>>,
     ) {
-        self.refusals.note(error, method, key, self.has_large_limits());
+        self.refusals.note(error, method, key);
     }
 
     /// Like [`Context::usage`], but waits only briefly. `None` while there is no quorum.
@@ -228,8 +224,15 @@ impl Front {
         locked(&self.last_usage).clone().filter(|_| self.has_quorum())
     }
 
-    fn has_large_limits(&self) -> bool {
-        self.large_limits.load(Ordering::Relaxed)
+    /// Logs an error that makes all calls fail, when it first occurs. A front end meets an
+    /// unfinished upgrade here only if the cluster was down at its start.
+    fn note_failure(&self, error: &Error) {
+        self.note_key_problem(error);
+        if matches!(error, Error::UnfinishedUpgrade)
+            && !self.has_logged_upgrade.swap(true, Ordering::Relaxed)
+        {
+            (self.options.warn)(&format!("all calls fail, because {error}"));
+        }
     }
 
     /// Takes note of the reply to an ordered request, which shows that there is a quorum.

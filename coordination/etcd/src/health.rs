@@ -36,7 +36,7 @@ pub(crate) async fn health(context: &Context, query: &str) -> Verdict {
     let info = match has(query, "serializable", "true") {
         true if excluded => Ok(None),
         true => Ok(context.front.recent_usage().await.map(|usage| (usage.info, usage.level))),
-        false => tokio::try_join!(context.check_quorum(), context.level()).map(Some),
+        false => tokio::try_join!(context.check_quorum(), context.capacity()).map(Some),
     };
     let reason = match info {
         Ok(Some((info, level))) if !excluded && context.front.alarms.no_space(&info, level) => {

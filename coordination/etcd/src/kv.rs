@@ -21,8 +21,8 @@ pub(crate) use self::hash::{hash, hash_kv};
 use self::pages::Reader;
 use self::stream::Chunks;
 pub(crate) use self::stream::range_stream;
+pub(crate) use self::txn::txn;
 use self::txn::write_and_read;
-pub(crate) use self::txn::{txn, txn_with_entries};
 use crate::context::Context;
 use crate::errors::{COMPACTED, OVERTAKEN, Result, UNEXPECTED, require};
 use crate::front::{batch_outcome, is_too_long, single_outcome};
@@ -47,8 +47,7 @@ async fn read_range(
     let began = Instant::now();
     for attempt in 0..READ_ATTEMPTS {
         let mut admission = ReadAdmission::new(context, chunks.is_some());
-        let first =
-            || Ok(Batch::default().then(check::first_page(request, context.has_filters())?));
+        let first = || Ok(Batch::default().then(check::first_page(request)?));
         let read = |batch| async move {
             // Further pages need the history, which may have ended the attempt before.
             match check::short_page(request)?.filter(|_| attempt == 0) {
@@ -75,11 +74,6 @@ async fn read_range(
 
 pub(crate) async fn put(context: &Context, request: PutRequest) -> Result<PutResponse> {
     let put = Batch::default().then(check::put(&request)?);
-    if request.prev_kv && context.defers_entries().await? {
-        let put = RequestOp { request_put: Some(request.into()), ..RequestOp::default() };
-        let (header, done) = Box::pin(write_and_read(context, put)).await?;
-        return Ok(PutResponse { header, ..done.response_put.ok_or(UNEXPECTED)? });
-    }
     let (revision, Outcome::Put { old, .. }) = context.single(put).await? else { Err(UNEXPECTED)? };
     context.front.metrics.puts.inc();
     Ok(PutResponse { header: context.front.header(revision), prev_kv: old.and_then(key_value) })
@@ -90,9 +84,6 @@ pub(crate) async fn delete(
     request: DeleteRangeRequest,
 ) -> Result<DeleteRangeResponse> {
     let delete = Batch::default().then(check::delete(&request)?);
-    if request.prev_kv && context.defers_entries().await? {
-        return Box::pin(delete_and_read(context, request)).await;
-    }
     let reply = context.request(SpaceRequest::Batch(delete)).await?;
     if is_too_long(&reply) {
         if context.keeps_old_values().await? {
@@ -173,7 +164,7 @@ pub(crate) async fn compact(
 
 #[cfg(feature = "fuzzing")]
 pub(crate) fn check_for_fuzzing(request: &crate::messages::TxnRequest) {
-    let _ = check::txn(request, (check::Deferred::Nothing, true), usize::MAX);
+    let _ = check::txn(request, check::Deferred::Nothing, usize::MAX);
     crate::auth::needs::txn(request);
 }
 

@@ -41,11 +41,6 @@ pub(crate) struct Renewals {
 }
 
 impl Renewals {
-    /// Takes note of whether the cluster's level has bundles of renewals.
-    pub(crate) fn set_bundling(&self, is_supported: bool) {
-        self.bundling.set_supported(is_supported);
-    }
-
     /// Takes note of the reply to an ordered request.
     pub(crate) fn note_expiry(&self, reply: &Reply) {
         if reply.next_expiry_us == Some(0) {

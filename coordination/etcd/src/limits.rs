@@ -121,14 +121,6 @@ pub(crate) const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// How often the front end looks whether the servers refuse its key. It must notice that
 /// long before it considers the quorum lost, which takes [`REQUEST_TIMEOUT`].
 pub(crate) const KEY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// How often a cluster without the large limits is asked whether it has them now.
-pub(crate) const LIMITS_INTERVAL: Duration = Duration::from_secs(10);
-/// How often a cluster below level 4 is asked for its level. That request also ends leases (L8).
-pub(crate) const LEVEL_INTERVAL: Duration = Duration::from_secs(2);
-/// L7: an automatic compaction that keeps fewer revisions may overtake the read after a write.
-pub(crate) const SAFE_HISTORY_REVISIONS: u64 = 1000;
-/// The same for one that keeps fewer milliseconds.
-pub(crate) const SAFE_HISTORY_MS: u64 = 60_000;
 /// How old a revision is before it is compacted, so that other front ends have received it.
 pub(crate) const COMPACTION_DELAY: Duration = coordination_client::limits::COMPACTION_DELAY;
 /// How exactly that age is known.

@@ -34,7 +34,7 @@ pub(crate) async fn status(context: &Context, _: Empty) -> Result<StatusResponse
     let usage = context.usage().await?;
     let info = &usage.info;
     let db_size = usage.db_size();
-    let budget = usage.limits.map_or(0, |limits| limits.history_bytes);
+    let budget = usage.limits.history_bytes;
     let alarm = || format!("memberID:{} alarm:NOSPACE ", front.member_id);
     Ok(StatusResponse {
         header: front.header(info.revision),
@@ -61,7 +61,7 @@ pub(crate) async fn alarm(context: &Context, request: AlarmRequest) -> Result<Al
         _ => Err(Status::invalid_argument("the alarm request has an unknown action"))?,
     }
     let front = &context.front;
-    let (info, level) = tokio::try_join!(context.info(), context.level())?;
+    let (info, level) = tokio::try_join!(context.info(), context.capacity())?;
     let mut listed = matches!(request.alarm, NONE | NOSPACE) && front.alarms.no_space(&info, level);
     if listed && request.action == DEACTIVATE {
         front.alarms.disarm();

@@ -9,9 +9,8 @@ use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::sync::{Arc, Mutex};
 
-use coordination_client::Refusal;
-use coordination_client::failure::{Capacity, Measure};
-use coordination_client::limits::{LARGE_ENTRY_BYTES, MAX_ENTRY_BYTES, MAX_SPACE_BYTES};
+use coordination_client::limits::{LARGE_ENTRY_BYTES, MAX_SPACE_BYTES};
+use coordination_client::{Capacity, Measure, Refusal};
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -75,19 +74,13 @@ impl Limit {
     }
 
     /// What was exceeded, and how to raise it.
-    pub(crate) fn explain(&self, space: &str, has_large_limits: bool) -> String {
+    pub(crate) fn explain(&self, space: &str) -> String {
         let change =
             |flag| format!("raise it with `difato space change {space} --client 0 {flag} SIZE`");
         let fixed = |what: String| format!("{what}; this limit is fixed");
         match *self {
             Limit::Size(Measure::Entry, most) if most < LARGE_ENTRY_BYTES => {
-                let how = if has_large_limits {
-                    change("--max-entry-bytes")
-                } else if most < MAX_ENTRY_BYTES {
-                    "raise it with `difato settings --client 0 --max-entry-bytes SIZE`".into()
-                } else {
-                    "to raise it, switch to the large limits (docs/tasks/upgrading.md)".into()
-                };
+                let how = change("--max-entry-bytes");
                 format!("the value and its key exceed the limit of {most} bytes; {how}")
             }
             Limit::Full(Capacity::Space, most) if most >= MAX_SPACE_BYTES => {
@@ -149,13 +142,7 @@ impl Refusals {
     }
 
     /// Logs an error if a limit has caused it.
-    pub(crate) fn note(
-        &self,
-        error: &Status,
-        method: &str,
-        key: impl FnOnce() -> Option<Vec<u8>>,
-        has_large_limits: bool,
-    ) {
+    pub(crate) fn note(&self, error: &Status, method: &str, key: impl FnOnce() -> Option<Vec<u8>>) {
         let Some(limit) = error.source().and_then(|it| it.downcast_ref::<Limit>()) else { return };
         let now = Instant::now();
         self.end_intervals(now);
@@ -168,7 +155,7 @@ impl Refusals {
         count.recent += 1;
         if count.recent <= LOGGED_REFUSALS {
             let key = key().map_or_else(String::new, |key| format!(" of key {}", quoted(&key)));
-            let why = limit.explain(&self.space, has_large_limits);
+            let why = limit.explain(&self.space);
             (self.warn)(&format!("refused {method}{key}: {why}"));
         }
     }

@@ -96,17 +96,9 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// If the cluster refuses the client, or its use of the space.
-    pub async fn start(config: Config, ports: Ports, options: Options) -> Result<Server, Error> {
-        Server::start_with(config, ports, options, Settings::default()).await
-    }
-
-    /// Like [`Self::start`], with further settings.
-    ///
-    /// # Errors
-    ///
-    /// The same.
-    pub async fn start_with(
+    /// If the cluster refuses the client or its use of the space, or if the cluster's last upgrade
+    /// is unfinished.
+    pub async fn start(
         config: Config,
         ports: Ports,
         options: Options,
@@ -136,8 +128,6 @@ impl Server {
         tasks.spawn(front.clone().call_the_roll());
         tasks.spawn(front.clone().follow_client_key());
         tasks.spawn(metrics::servers::follow(front.clone()));
-        tasks.spawn(context.clone().await_large_limits());
-        tasks.spawn(context.clone().follow_level());
         tasks.spawn(leases::end_overdue(context.clone()));
         for listener in ports.listeners {
             tasks.spawn(shared.clone().accept(listener));
@@ -156,6 +146,12 @@ impl Server {
             // This loads the policy, so that even an idle front end refuses an older one (A11).
             Ok(_) if front.is_encrypted()? => drop(context.info().await),
             Ok(_) => {}
+        }
+        if !front.coordination().has_large_replies() {
+            (front.options.warn)(
+                "max_payload_bytes in this client's cluster.toml is too low for replies of over \
+                 2 MiB; copy the servers' value and restart",
+            );
         }
         Ok(Server { front, tasks, _helpers })
     }

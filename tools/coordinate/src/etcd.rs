@@ -108,7 +108,7 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     let mut interrupt = Interrupt::new()?;
     let start = async {
         takeover::await_release(&dir, args.target.client, space).await?;
-        anyhow::Ok(Server::start_with(config, ports, options, settings.front.clone()).await?)
+        anyhow::Ok(Server::start(config, ports, options, settings.front.clone()).await?)
     };
     let server = tokio::select! {
         server = start => server?,

@@ -39,7 +39,7 @@ fn only_the_listed_places_skip_the_check_of_a_caller() {
         "auth/loaded.rs",    // The confirmation that calls share.
         "elections.rs",      // The deletion of a candidate that has given up.
         "front.rs",          // The usage, for monitoring.
-        "server.rs",         // The start, the probe, and the wait for the large limits.
+        "server.rs",         // The start, and the probe.
         "server.rs",         // Whether it has users, for the note in its folder.
         "server/routing.rs", // The health checks.
         "watch/hub.rs",      // The follower.
@@ -60,13 +60,13 @@ fn only_the_listed_places_skip_the_check_of_a_caller() {
     let whole_connection = [
         "front/requests.rs",  // Which servers are reached.
         "front/requests.rs",  // The time that ordering takes.
-        "front/requests.rs",  // The level.
-        "front/requests.rs",  // The size of replies.
+        "front/requests.rs",  // The capacity.
         "leases.rs",          // The request that ends expired leases.
         "maintenance.rs",     // The client's id.
         "metrics.rs",         // The counts of wrong answers.
         "metrics/servers.rs", // Which servers are absent.
         "server.rs",          // The first request.
+        "server.rs",          // The size of replies.
         "server.rs",          // The program that runs the front end.
         "watch/polling.rs",   // The requests that end leases on time.
     ];

@@ -1,28 +1,25 @@
 //! Requests to the space go in, each under a context. Replies or etcd's errors come out.
 
 use std::pin::{Pin, pin};
-use std::sync::atomic::Ordering;
 
-use coordination_client::admin::{Compaction, LevelInfo, LimitsInfo, SpaceInfo};
-use coordination_client::batch::{BatchOutcome, Found, Get, Operation, Outcome, Subject};
-use coordination_client::failure::{Capacity, ClientError};
-use coordination_client::limits::QUERY_IDLE_US;
-use coordination_client::raw::{Answer, Pages, QueryReply, Reply, SpaceIdentity, SpaceRequest};
-use coordination_client::{Batch, Entry, Error, Range, Refusal, Revision, Space};
+use coordination_client::limits::{CHANGE_COST_BYTES, QUERY_IDLE_US};
+use coordination_client::{
+    Answer, Batch, BatchOutcome, Capacity, ClientError, Entry, Error, Found, Get, LevelInfo,
+    LimitsInfo, Operation, Outcome, Pages, QueryReply, Range, Refusal, Reply, Revision, Space,
+    SpaceIdentity, SpaceInfo, SpaceRequest, Subject,
+};
 use futures_util::future::try_join;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::level::history_holds_all;
-use super::{Usage, batch_outcome, persist, single_outcome};
+use super::{Usage, batch_outcome, single_outcome};
 use crate::admission::{Slot, SlotPermit};
 use crate::auth::Freeze;
 use crate::auth::needs::Need;
 use crate::context::Context;
 use crate::errors::{OVERTAKEN, Result, TIMED_OUT, UNEXPECTED, failed, refused, require};
 use crate::limits::{
-    BULK_BYTES, LIMITS_INTERVAL, PAGE_PATIENCE, PAGE_PAUSE, PROBE_INTERVAL, QUERY_TIMEOUT,
-    REQUEST_TIMEOUT, RETRY_PAUSE, SLOW_ORDER_TIME, SMALL_WRITE_BYTES, UNSEEN_BYTES_PER_WRITE,
-    WAKE_PAUSES,
+    BULK_BYTES, PAGE_PATIENCE, PAGE_PAUSE, PROBE_INTERVAL, QUERY_TIMEOUT, REQUEST_TIMEOUT,
+    RETRY_PAUSE, SLOW_ORDER_TIME, SMALL_WRITE_BYTES, WAKE_PAUSES, WRITE_COST_BYTES,
 };
 use crate::stages::Stage;
 
@@ -162,16 +159,6 @@ impl Context {
         let asked = Instant::now();
         let mut permits = self.permits_to_order(&request).await?;
         let mut sent = if self.front.has_quorum() { sent + asked.elapsed() } else { sent };
-        let writes = match &request {
-            SpaceRequest::Batch(batch)
-                if !self.front.has_large_limits() && self.front.hub.follows() =>
-            {
-                written_bytes(batch)
-            }
-            _ => 0,
-        };
-        let credit =
-            if writes > 0 { self.wait_in_queue(self.front.hub.pace(writes)).await } else { None };
         let (ordered, mut freeze) = (Instant::now(), Freeze::none());
         let comparing_end = self.deadline().end_of_comparing(asked).into_std();
         let pending = self.front.metrics.proposals.begin();
@@ -195,7 +182,6 @@ impl Context {
             }
         };
         drop(pending);
-        self.front.hub.await_write(reply.revision, credit);
         self.front.quorum.on_reply(sent, Instant::now());
         drop(permits);
         self.front.admission.note_order_time(ordered.elapsed());
@@ -269,7 +255,7 @@ impl Context {
         let _wait = self.enter(Stage::Ordering);
         let mut answer = pin!(self.trail().follow(answer));
         if let Some(answer) = self.front.before(sent + REQUEST_TIMEOUT, answer.as_mut()).await {
-            return answer.inspect_err(|error| self.front.note_key_problem(error));
+            return answer.inspect_err(|error| self.front.note_failure(error));
         }
         self.front.quorum.on_overdue(sent, Instant::now());
         // Boxed, so that this does not enlarge the future of every request.
@@ -310,14 +296,14 @@ impl Context {
     }
 
     pub(crate) async fn usage(&self) -> Result<Usage> {
-        let (info, limits, level) = tokio::try_join!(self.info(), self.limits(), self.level())?;
+        let (info, limits, level) = tokio::try_join!(self.info(), self.limits(), self.capacity())?;
         Ok(Usage { info, limits, level })
     }
 
-    /// How full the whole service is, if it has a capacity.
-    pub(crate) async fn level(&self) -> Result<Option<LevelInfo>> {
-        let level = pin!(self.front.coordination().level());
-        self.await_answer(Instant::now(), level).await.map_err(failed)
+    /// How full the whole service is.
+    pub(crate) async fn capacity(&self) -> Result<LevelInfo> {
+        let capacity = pin!(self.front.coordination().capacity());
+        self.await_answer(Instant::now(), capacity).await.map_err(failed)
     }
 
     pub(crate) async fn ask(&self, request: SpaceRequest) -> Result<(Revision, Answer)> {
@@ -343,40 +329,18 @@ impl Context {
         space_info(self.order(SpaceRequest::Show, Instant::now()).await?)
     }
 
-    /// The limits of the space, if the cluster has the large ones. Once this has returned them, the
-    /// connection gets large replies.
-    pub(crate) async fn limits(&self) -> Result<Option<LimitsInfo>> {
-        let limits = self.await_answer(Instant::now(), pin!(self.front.space.limits())).await;
-        let limits = limits.map_err(failed)?;
-        if limits.is_some()
-            && !self.front.large_limits.swap(true, Ordering::Relaxed)
-            && !self.front.coordination().has_large_replies()
-        {
-            (self.front.options.warn)(
-                "the cluster has the large limits, but max_payload_bytes in this client's \
-                 cluster.toml is too low for them; copy the servers' value and restart",
-            );
-        }
-        Ok(limits)
-    }
-
-    /// Returns once the cluster has the large limits. It can get them at any time.
-    pub(crate) async fn await_large_limits(self) {
-        while !matches!(persist(|| self.limits()).await, Ok(Some(_))) {
-            sleep(LIMITS_INTERVAL).await;
-        }
+    async fn limits(&self) -> Result<LimitsInfo> {
+        self.await_answer(Instant::now(), pin!(self.front.space.limits_info()))
+            .await
+            .map_err(failed)
     }
 
     /// Whether the history has room for all entries, so that a write's old values can be read
     /// after it.
     pub(crate) async fn keeps_old_values(&self) -> Result<bool> {
         let (info, limits) = tokio::try_join!(self.info(), self.limits())?;
-        let keeps = |it: LimitsInfo| {
-            let is_dropped_at_once =
-                it.limits.compaction == Compaction::Revisions(0) && !self.front.level.is_current();
-            !is_dropped_at_once && history_holds_all(&info, &it)
-        };
-        Ok(limits.is_some_and(keeps))
+        // A change holds its key twice, and costs more than its entry.
+        Ok(limits.history_bytes >= 2 * info.used_bytes + CHANGE_COST_BYTES * info.entries)
     }
 
     /// Orders a request whenever the quorum or the key is in doubt. Never returns.
@@ -417,10 +381,10 @@ fn is_small(batch: &Batch) -> bool {
 fn written_bytes(batch: &Batch) -> usize {
     let bytes = |operation: &Operation| match operation {
         Operation::Get(_) => 0,
-        Operation::Delete(_) => UNSEEN_BYTES_PER_WRITE,
+        Operation::Delete(_) => WRITE_COST_BYTES,
         Operation::Put(put) => {
             let value = put.content.as_ref().map_or(0, |content| content.value.len());
-            UNSEEN_BYTES_PER_WRITE + put.key.as_bytes().len() + value
+            WRITE_COST_BYTES + put.key.as_bytes().len() + value
         }
         Operation::Batch(inner) => written_bytes(inner),
     };

@@ -43,9 +43,9 @@ pub(super) fn range(request: &RangeRequest) -> Result<Get> {
     })
 }
 
-/// The read of a range's first page. `has_filters` says whether the servers know filters.
-pub(super) fn first_page(request: &RangeRequest, has_filters: bool) -> Result<Get> {
-    range(request).map(|get| if has_filters { filters::add(request, get, &[]) } else { get })
+/// The read of a range's first page.
+pub(super) fn first_page(request: &RangeRequest) -> Result<Get> {
+    range(request).map(|get| filters::add(request, get, &[]))
 }
 
 /// A first page that is light work for the servers (Q15). `None` if the whole read is.
@@ -108,19 +108,6 @@ pub(super) enum Op<'a> {
 }
 
 impl Op<'_> {
-    pub(super) fn writes(&self) -> bool {
-        matches!(self, Op::Put(_) | Op::Delete(_))
-    }
-
-    pub(super) fn returns_entries(&self) -> bool {
-        match self {
-            Op::Range(request) => !request.count_only,
-            Op::Put(request) => request.prev_kv,
-            Op::Delete(request) => request.prev_kv,
-            Op::Txn(_) => false,
-        }
-    }
-
     pub(super) fn of(op: &RequestOp) -> Result<Op<'_>> {
         match (&op.request_range, &op.request_put, &op.request_delete_range, &op.request_txn) {
             (Some(range), None, None, None) => Ok(Op::Range(range)),
@@ -145,15 +132,14 @@ pub(super) enum Deferred {
     All,
 }
 
-/// `reads` is what to defer, and whether the servers know filters.
-pub(super) fn txn(request: &TxnRequest, reads: (Deferred, bool), max_ops: usize) -> Result<Batch> {
-    let batch = batch(request, reads, max_ops, &mut 0)?;
+pub(super) fn txn(request: &TxnRequest, deferred: Deferred, max_ops: usize) -> Result<Batch> {
+    let batch = batch(request, deferred, max_ops, &mut 0)?;
     Writes::of_txn(request).map(|_| batch)
 }
 
 fn batch(
     request: &TxnRequest,
-    (deferred, has_filters): (Deferred, bool),
+    deferred: Deferred,
     max_ops: usize,
     steps: &mut usize,
 ) -> Result<Batch> {
@@ -164,9 +150,7 @@ fn batch(
     }
     let mut operation = |op| -> Result<Operation> {
         Ok(match Op::of(op)? {
-            Op::Range(request) if deferred == Deferred::Nothing => {
-                first_page(request, has_filters)?.into()
-            }
+            Op::Range(request) if deferred == Deferred::Nothing => first_page(request)?.into(),
             Op::Range(request) => Get { limit: Some(0), ..range(request)? }.into(),
             Op::Put(request) if deferred == Deferred::All => {
                 Put { old: false, ..put(request)? }.into()
@@ -176,7 +160,7 @@ fn batch(
             }
             Op::Put(request) => put(request)?.into(),
             Op::Delete(request) => delete(request)?.into(),
-            Op::Txn(request) => batch(request, (deferred, has_filters), max_ops, steps)?.into(),
+            Op::Txn(request) => batch(request, deferred, max_ops, steps)?.into(),
         })
     };
     Ok(Batch {

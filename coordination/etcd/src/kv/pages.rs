@@ -147,7 +147,7 @@ impl<'a> Reader<'a> {
                 continue;
             }
             let mut get = rest.clone();
-            if context.has_filters() && filters::would_shorten(request, &rest) {
+            if filters::would_shorten(request, &rest) {
                 self.append(request, std::mem::take(&mut entries), &mut answer, wanted)?;
                 if self.is_satisfied(request, &answer) {
                     return Ok(answer.into_inner());

@@ -24,24 +24,7 @@ use crate::messages::{
 use crate::metrics::Metrics;
 
 pub(crate) async fn txn(context: &Context, request: TxnRequest) -> Result<TxnResponse> {
-    let defers = is_worth_deferring(&request) && context.defers_entries().await?;
-    run_counted(context, request, if defers { Deferred::All } else { Deferred::Nothing }).await
-}
-
-/// Asks for the entries with the write at every level. The caller must cope with a lost answer.
-pub(crate) async fn txn_with_entries(
-    context: &Context,
-    request: TxnRequest,
-) -> Result<TxnResponse> {
-    run_counted(context, request, Deferred::Nothing).await
-}
-
-async fn run_counted(
-    context: &Context,
-    request: TxnRequest,
-    first_try: Deferred,
-) -> Result<TxnResponse> {
-    let answer = run(context, request, first_try).await?;
+    let answer = run(context, request, Deferred::Nothing).await?;
     context.front.metrics.txns.inc();
     Ok(answer)
 }
@@ -56,29 +39,12 @@ pub(super) async fn write_and_read(
     Ok((done.header, done.responses.pop().ok_or(UNEXPECTED)?))
 }
 
-/// Whether it both writes and returns entries. A range between two writes would have to be read
-/// whole, so one with a limit stays in the reply.
-fn is_worth_deferring(request: &TxnRequest) -> bool {
-    let writes = count_where(request, &Op::writes);
-    let has_limit = count_where(request, &|op| matches!(op, Op::Range(it) if it.limit > 0)) > 0;
-    writes > 0 && count_where(request, &Op::returns_entries) > 0 && !(writes > 1 && has_limit)
-}
-
-fn count_where<'a>(request: &'a TxnRequest, wanted: &impl Fn(&Op<'a>) -> bool) -> usize {
-    let count = |op| match op {
-        Op::Txn(inner) => count_where(inner, wanted),
-        op => usize::from(wanted(&op)),
-    };
-    request.success.iter().chain(&request.failure).flat_map(Op::of).map(count).sum()
-}
-
 async fn run(context: &Context, request: TxnRequest, first_try: Deferred) -> Result<TxnResponse> {
     for _ in 0..READ_ATTEMPTS {
         let mut deferred = first_try;
         let mut admission = ReadAdmission::new(context, false);
         let reply = loop {
-            let reads = (deferred, context.has_filters());
-            let batch = || check::txn(&request, reads, context.front.settings.max_txn_ops);
+            let batch = || check::txn(&request, deferred, context.front.settings.max_txn_ops);
             let send = |batch| context.request(SpaceRequest::Batch(batch)).map_ok(|it| (it, ()));
             let (reply, ()) = admission.run(batch, send).await?;
             deferred = match deferred {

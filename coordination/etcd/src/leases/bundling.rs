@@ -4,15 +4,12 @@
 //! task of its own, so a stream that stalls or ends delays no other.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coordination_client::calls::LeaseId;
 use coordination_client::limits::LEASES_PER_BUNDLE;
-use coordination_client::raw::{Reply, SpaceRequest};
-use coordination_client::{Error, Space, Trail};
-use futures_util::{StreamExt, TryStreamExt, stream};
+use coordination_client::{Error, LeaseId, Reply, Space, SpaceRequest, Trail};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
@@ -21,9 +18,7 @@ use crate::auth::Loaded;
 use crate::context::Context;
 use crate::errors::Result;
 use crate::front::Front;
-use crate::limits::{
-    BUNDLE_DELAY_STEP, BUNDLES_IN_FLIGHT, BUSY_BUNDLE_DELAY, MAX_BUNDLE_DELAY, RENEWALS_IN_FLIGHT,
-};
+use crate::limits::{BUNDLE_DELAY_STEP, BUNDLES_IN_FLIGHT, BUSY_BUNDLE_DELAY, MAX_BUNDLE_DELAY};
 use crate::locked;
 
 /// Stands for a policy and the rights that it gives to a user.
@@ -46,9 +41,6 @@ pub(super) struct Bundling {
     /// The bundles that take further renewals.
     open: Mutex<HashMap<Identity, Arc<Bundle>>>,
     in_flight: Semaphore,
-    /// Set while the cluster is known to be below level 3.
-    renews_singly: AtomicBool,
-    singles_in_flight: Semaphore,
 }
 
 /// Some leases in a bundle.
@@ -69,12 +61,7 @@ impl Joined {
 
 impl Default for Bundling {
     fn default() -> Bundling {
-        Bundling {
-            open: Mutex::default(),
-            in_flight: Semaphore::new(BUNDLES_IN_FLIGHT),
-            renews_singly: AtomicBool::new(false),
-            singles_in_flight: Semaphore::new(RENEWALS_IN_FLIGHT),
-        }
+        Bundling { open: Mutex::default(), in_flight: Semaphore::new(BUNDLES_IN_FLIGHT) }
     }
 }
 
@@ -128,29 +115,6 @@ impl Bundling {
         }
         std::mem::take(&mut *locked(&bundle.ids))
     }
-
-    async fn order(&self, front: &Front, space: &Space, ids: Vec<LeaseId>) -> Replies {
-        if !self.renews_singly.load(Ordering::Relaxed) {
-            let sent = Instant::now();
-            if let Some(replies) = space.renew_together(&ids).await? {
-                replies.first().inspect(|reply| front.note_renewal(sent, reply));
-                return Ok(replies);
-            }
-        }
-        let keep = |id| async move {
-            let _turn = self.singles_in_flight.acquire().await;
-            let sent = Instant::now();
-            space
-                .request(SpaceRequest::Keep(id))
-                .await
-                .inspect(|reply| front.note_renewal(sent, reply))
-        };
-        stream::iter(ids).map(keep).buffered(RENEWALS_IN_FLIGHT).try_collect().await
-    }
-
-    pub(super) fn set_supported(&self, is_supported: bool) {
-        self.renews_singly.store(!is_supported, Ordering::Relaxed);
-    }
 }
 
 async fn send(front: Arc<Front>, bundle: Arc<Bundle>, delay: Duration) {
@@ -165,6 +129,11 @@ async fn send(front: Arc<Front>, bundle: Arc<Bundle>, delay: Duration) {
         () = bundle.replies.closed() => return,
     };
     let trail = Trail::joined(std::mem::take(&mut *locked(&bundle.trails)));
-    let replies = trail.follow(bundling.order(&front, &bundle.space, ids)).await;
+    let sent = Instant::now();
+    let replies =
+        trail.follow(bundle.space.renew_together(&ids)).await.map(Option::unwrap_or_default);
+    if let Ok([reply, ..]) = replies.as_deref() {
+        front.note_renewal(sent, reply);
+    }
     bundle.replies.send_replace(Some(replies));
 }

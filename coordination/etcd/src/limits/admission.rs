@@ -83,6 +83,8 @@ pub(crate) const BUNDLED_WRITES: usize = 1024;
 /// What such a write adds to the history at most. All of them together fit into the requests in
 /// flight.
 pub(crate) const SMALL_WRITE_BYTES: usize = 3 << 10;
+/// What each put or delete adds to the bytes of a write, besides its key and its value.
+pub(crate) const WRITE_COST_BYTES: usize = 1 << 10;
 /// Reads at a time that are ordered again, because the servers had no room for their replies.
 pub(crate) const REPEATED_READS: usize = 4;
 /// Bytes of the reads of one kind that have their turn together.

@@ -16,8 +16,6 @@ pub(crate) const BUNDLE_DELAY_STEP: Duration = Duration::from_micros(500);
 pub(crate) const BUSY_BUNDLE_DELAY: Duration = Duration::from_millis(10);
 /// The longest time for which it stays open.
 pub(crate) const MAX_BUNDLE_DELAY: Duration = Duration::from_millis(200);
-/// Below level 3, the renewals that are ordered side by side.
-pub(crate) const RENEWALS_IN_FLIGHT: usize = 128;
 /// How long a renewal of an open stream waits although the quorum seems lost.
 pub(crate) const RENEWAL_PATIENCE: Duration = Duration::from_secs(10);
 /// How often a waiting renewal checks whether its stream is still open.

@@ -54,11 +54,6 @@ pub(crate) const SEARCHED_EVENTS: usize = 2048;
 pub(crate) const BUNDLED_WATCH_REQUESTS: usize = 128;
 /// Bytes at which such a bundle ends.
 pub(crate) const BUNDLED_WATCH_BYTES: usize = 16 << 10;
-/// Bytes by which a front end's writes may be ahead of its watches, in a cluster without the large
-/// limits. It is a quarter of that history.
-pub(crate) const UNSEEN_BYTES: usize = 2 << 20;
-/// What each operation adds to that, because the history also limits the number of changes.
-pub(crate) const UNSEEN_BYTES_PER_WRITE: usize = 1 << 10;
 /// Bytes of events at which an answer ends, between revisions. A stalled stream holds on to one.
 pub(crate) const WATCH_ANSWER_BYTES: usize = 96 << 10;
 /// Bytes of events after which a stream lets other calls run.
@@ -78,8 +73,6 @@ pub(crate) const FOLLOW_LINGER: Duration = Duration::from_millis(500);
 pub(crate) const FEED_RETRY: Duration = Duration::from_secs(5);
 /// How long a large revision or a busy range may hold up the watches of other keys.
 pub(crate) const LAG_TIME: Duration = Duration::from_millis(200);
-/// How long a write waits for the watches, at most.
-pub(crate) const PACING_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the next wave waits for the scans of the last, and how long it then rests, at most.
 pub(crate) const WAVE_TIME: Duration = Duration::from_millis(500);
 /// How long an unused page is kept.

@@ -21,12 +21,12 @@ fn refusals() -> Refusals {
 fn a_flood_of_one_refusal_is_counted_and_hides_no_other() {
     let log = refusals();
     let busy = Limit::Calls(16384).causes(TOO_MANY_REQUESTS);
-    (0..LOGGED_REFUSALS + 7).for_each(|_| log.note(&busy, "Range", || None, true));
-    log.note(&Status::not_found("no limit"), "Put", || None, true);
+    (0..LOGGED_REFUSALS + 7).for_each(|_| log.note(&busy, "Range", || None));
+    log.note(&Status::not_found("no limit"), "Put", || None);
     let full = refused(Refusal::Full(Capacity::Space, 9));
-    log.note(&full, "Put", || Some(b"a\n\"\xff".into()), true);
+    log.note(&full, "Put", || Some(b"a\n\"\xff".into()));
     log.end_intervals(Instant::now() + WARNING_INTERVAL);
-    log.note(&busy, "Txn", || None, true);
+    log.note(&busy, "Txn", || None);
     assert_eq!(
         LINES.take()[LOGGED_REFUSALS as usize..],
         [
@@ -40,14 +40,12 @@ fn a_flood_of_one_refusal_is_counted_and_hides_no_other() {
 }
 
 #[test]
-fn the_advice_for_an_entry_fits_the_cluster() {
-    for (most, large, advice) in [
-        (1 << 16, true, "space change pg --client 0 --max-entry-bytes"),
-        (1 << 16, false, "settings --client 0 --max-entry-bytes"),
-        (MAX_ENTRY_BYTES, false, "switch to the large limits"),
-        (LARGE_ENTRY_BYTES, true, "this limit is fixed"),
+fn the_advice_for_an_entry_fits_its_limit() {
+    for (most, advice) in [
+        (1 << 16, "space change pg --client 0 --max-entry-bytes"),
+        (LARGE_ENTRY_BYTES, "this limit is fixed"),
     ] {
-        let line = Limit::Size(Measure::Entry, most).explain("pg", large);
+        let line = Limit::Size(Measure::Entry, most).explain("pg");
         assert!(line.contains(advice), "{line}");
     }
 }

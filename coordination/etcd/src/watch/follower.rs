@@ -1,9 +1,9 @@
 //! Fetches the events for the hub.
 //!
-//! While it keeps up, it follows the watched ranges with a feed. Where the servers offer none, it
-//! follows the whole space with one watch of the service. When it falls behind, it reads the
-//! watched ranges from the history, each at its own pace. So no watch falls behind because of other
-//! keys.
+//! While it keeps up, it follows the watched ranges with a feed. While the servers decline its
+//! polls, it follows the whole space with one watch of the service. When it falls behind, it reads
+//! the watched ranges from the history, each at its own pace. So no watch falls behind because of
+//! other keys.
 
 use std::sync::Arc;
 
@@ -21,8 +21,8 @@ use super::span::Span;
 use crate::context::Context;
 use crate::front::persist;
 use crate::limits::{
-    FEED_RETRY, GROUP_BYTES, GROUPS_IN_FLIGHT, LAG_BYTES, LAG_TIME, LIMITS_INTERVAL,
-    PAGE_COST_BYTES, RETRY_PAUSE, WATCH_GROUPS,
+    FEED_RETRY, GROUP_BYTES, GROUPS_IN_FLIGHT, LAG_BYTES, LAG_TIME, PAGE_COST_BYTES, RETRY_PAUSE,
+    WATCH_GROUPS,
 };
 
 /// Feeds the hub until no watch needs it or it fails.
@@ -42,10 +42,9 @@ pub(super) async fn run(context: Context) {
 async fn feed(context: &Context) -> Option<Error> {
     let hub = &context.front.hub;
     let info = || persist(|| context.info());
-    let (first, mut has_feeds) = tokio::join!(info(), polling::has_feeds(context));
-    let id = first.ok()?.id;
+    let id = info().await.ok()?.id;
     loop {
-        let mut just_read = match follow(context, id, &mut has_feeds).await {
+        let mut just_read = match follow(context, id).await {
             Ok(info) => info,
             Err(error) => return Some(error),
         };
@@ -69,36 +68,20 @@ async fn feed(context: &Context) -> Option<Error> {
 
 /// Follows in the best way that the servers offer. Returns when the history has to be read, with
 /// the space if it has just read that.
-async fn follow(
-    context: &Context,
-    id: u64,
-    has_feeds: &mut bool,
-) -> Result<Option<SpaceInfo>, Error> {
-    if *has_feeds {
-        let policy = context.front.auth.current();
-        if polling::follow(context, id).await == End::Interrupted {
-            return Ok(None);
-        }
-        // A watch of the service would not notice that the space has been replaced before it. And
-        // a poll with an old stamp does not show that the servers decline polls.
-        let now = context.info().await.ok();
-        if now.as_ref().is_none_or(|now| now.id != id)
-            || !Arc::ptr_eq(&policy, &context.front.auth.current())
-        {
-            return Ok(now);
-        }
-        return timeout(FEED_RETRY, follow_space(context)).await.unwrap_or(Ok(())).map(|()| None);
+async fn follow(context: &Context, id: u64) -> Result<Option<SpaceInfo>, Error> {
+    let policy = context.front.auth.current();
+    if polling::follow(context, id).await == End::Interrupted {
+        return Ok(None);
     }
-    let upgrade = async {
-        while !*has_feeds {
-            sleep(LIMITS_INTERVAL).await;
-            *has_feeds = polling::has_feeds(context).await;
-        }
-    };
-    tokio::select! {
-        end = follow_space(context) => end.map(|()| None),
-        () = upgrade => Ok(None),
+    // A watch of the service would not notice that the space has been replaced before it. And a
+    // poll with an old stamp does not show that the servers decline polls.
+    let now = context.info().await.ok();
+    if now.as_ref().is_none_or(|now| now.id != id)
+        || !Arc::ptr_eq(&policy, &context.front.auth.current())
+    {
+        return Ok(now);
     }
+    timeout(FEED_RETRY, follow_space(context)).await.unwrap_or(Ok(())).map(|()| None)
 }
 
 /// Follows the whole space. Returns when that has fallen behind, or when the policy has changed.

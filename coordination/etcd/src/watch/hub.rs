@@ -12,8 +12,8 @@ use coordination_client::Revision;
 use coordination_client::admin::SpaceInfo;
 use coordination_client::calls::Revisions;
 use prometheus_client::metrics::counter::Counter;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
-use tokio::time::{sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::sleep;
 
 use super::filter::Filter;
 use super::follower;
@@ -27,7 +27,7 @@ use crate::budget::Share;
 use crate::context::Context;
 use crate::front::Front;
 use crate::keys::{self, Keys};
-use crate::limits::{FOLLOW_LINGER, MAILBOX_BYTES, PACING_TIMEOUT, RECENT_BYTES, UNSEEN_BYTES};
+use crate::limits::{FOLLOW_LINGER, MAILBOX_BYTES, RECENT_BYTES};
 use crate::locked;
 use crate::messages::Event;
 
@@ -102,8 +102,6 @@ struct State {
     forgotten: Revision,
     /// `recent` may lack events outside the filter.
     is_filtered: bool,
-    /// The writes of this front end whose events have not arrived.
-    unseen: Vec<(Revision, OwnedSemaphorePermit)>,
 }
 
 impl State {
@@ -176,8 +174,6 @@ pub(crate) struct Hub {
     pub(super) filter: watch::Sender<Filter>,
     /// The highest revision that a call has waited for.
     pub(super) awaited: watch::Sender<Revision>,
-    /// What is left of [`UNSEEN_BYTES`].
-    credit: Arc<Semaphore>,
     pub(super) live: LiveRanges,
     /// The memory of the watches themselves.
     pub(super) watches: Arc<Meter>,
@@ -206,7 +202,6 @@ impl Hub {
             complete: watch::Sender::new(None),
             filter: watch::Sender::default(),
             awaited: watch::Sender::new(0),
-            credit: Arc::new(Semaphore::new(UNSEEN_BYTES)),
             live: LiveRanges::default(),
             watches: Meter::new(share, share.limit() / 8 * 3),
             mailboxes: Mailboxes::new(events.clone()),
@@ -227,25 +222,6 @@ impl Hub {
         self.mailboxes.count_events() as u64
     }
 
-    /// Delays a write that would push events out of the history before they have arrived here.
-    pub(crate) async fn pace(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let credit = self.credit.clone().acquire_many_owned(bytes.min(UNSEEN_BYTES) as u32);
-        timeout(PACING_TIMEOUT, credit).await.ok()?.ok()
-    }
-
-    /// Keeps a write's credit until its revision has arrived.
-    pub(crate) fn await_write(&self, revision: Revision, credit: Option<OwnedSemaphorePermit>) {
-        let Some(credit) = credit else { return };
-        let state = &mut *locked(&self.state);
-        if self.complete.borrow().is_some_and(|complete| complete < revision) {
-            state.unseen.push((revision, credit));
-        }
-    }
-
-    pub(crate) fn follows(&self) -> bool {
-        self.complete.borrow().is_some()
-    }
-
     /// The revision up to which all is delivered.
     pub(super) fn complete(&self) -> Revision {
         self.complete.borrow().unwrap_or(0)
@@ -264,7 +240,7 @@ impl Hub {
     /// A watch that has this revision can attach. `None` while the space is not followed.
     pub(super) fn forgotten(&self) -> Option<Revision> {
         let state = locked(&self.state);
-        self.follows().then_some(state.forgotten)
+        self.complete.borrow().is_some().then_some(state.forgotten)
     }
 
     pub(super) fn detach(&self, serial: u64) {
@@ -345,7 +321,6 @@ impl Hub {
 
     fn advance(&self, state: &mut State, Revisions { events, complete, .. }: Revisions) -> usize {
         let before = self.complete.send_replace(Some(complete)).unwrap_or(0);
-        state.unseen.retain(|(revision, _)| *revision > complete);
         let bytes = events.iter().map(change_bytes).sum();
         let events = events.into_iter().filter_map(keys::event);
         let events = Vec::from_iter(events.map(|event| self.events.share(event)));
@@ -402,7 +377,6 @@ impl Hub {
         let each = state.attached.values().map(|watch| watch.complete(before));
         let complete = each.fold(current, Revision::min).max(before);
         state.forget_recent(complete);
-        state.unseen.retain(|(revision, _)| *revision > complete);
         self.complete.send_replace(Some(complete));
         complete
     }

@@ -1,6 +1,5 @@
 //! Follows the watched ranges with a feed, and orders only ticks (N6). Its pages go into the hub.
 
-use coordination_client::limits::FEED_LEVEL;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
@@ -14,10 +13,6 @@ pub(super) enum End {
     Interrupted,
     /// The servers have not answered its first poll.
     Unanswered,
-}
-
-pub(super) async fn has_feeds(context: &Context) -> bool {
-    matches!(context.level().await, Ok(Some(now)) if now.level >= FEED_LEVEL)
 }
 
 /// Feeds the hub from where it is. `id` is that of the space.
