@@ -58,7 +58,7 @@ impl Default for Filter {
 impl Get {
     /// Adds a filter to a read that has none. Set `resume` before, because this replaces it.
     ///
-    /// Only [`Request::validate_wide`](crate::Request::validate_wide) accepts such a read.
+    /// Only [`Request::validate_long`](crate::Request::validate_long) accepts such a read.
     #[must_use]
     pub fn filtered(self, filter: &Filter) -> Get {
         let mut bytes = Vec::new();

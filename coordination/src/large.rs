@@ -1,8 +1,8 @@
-//! The large limits: etcd's sizes and etcd's history. Their options and requests are apart from the
-//! others, so that programs of earlier releases neither see nor change them.
+//! The large limits: etcd's sizes and etcd's history. Their options and requests have an encoding of
+//! their own, which stored logs and snapshots fix.
 //!
-//! A cluster gets them with [`LargeRequest::Raise`], for good. Until then it answers all else here
-//! as earlier releases do: with [`Mistake::Encoding`].
+//! Every level has them. The time before them, and [`LargeRequest::Raise`], are only for replay.
+//! Until that request, the service answers all else here with [`Mistake::Encoding`].
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -87,7 +87,7 @@ pub struct LimitsInfo {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum LargeRequest {
-    /// Switches to the large limits (client 0 only). Answer: `Done`.
+    /// Only for replay: switches to the large limits (client 0 only). Answer: `Done`.
     Raise,
     /// Reads or replaces the limits of a space. Answer: `Done`, with a [`LimitsInfo`].
     Limits(String, Option<SpaceLimits>),

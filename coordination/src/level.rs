@@ -18,8 +18,6 @@ pub const OLDEST_SERVED_LEVEL: u32 = 5;
 pub const ENCRYPTION_LEVEL: u32 = 2;
 /// From this level on, leases are renewed in bundles, and their number follows the capacity.
 pub const MANY_LEASES_LEVEL: u32 = 3;
-/// From this level on, a space can get a new key while programs write to it.
-pub const LIVE_CONVERSION_LEVEL: u32 = 3;
 /// From this level on, a write with a long reply leaves a receipt, and ticks end leases.
 pub const RECEIPT_LEVEL: u32 = 4;
 /// From this level on, the service decides the outcome of a take-over or a hand-back.
@@ -27,8 +25,6 @@ pub const MOVE_LEVEL: u32 = 4;
 /// From this level on, undoing a move keeps the rights that others have set since, and the members
 /// of a move can report that they serve the other side.
 pub const MOVE_NOTES_LEVEL: u32 = 5;
-/// From this level on, an ordered batch may be as deep and as long as a transaction of etcd.
-pub const LONG_BATCH_LEVEL: u32 = 5;
 
 /// The level of the service, and how much of its capacity is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -77,8 +77,6 @@ pub const EXAMINED_PER_REQUEST: usize = 500_000;
 pub const EXAMINED_IN_VAIN: usize = 100_000;
 /// Changes that a preview examines. If there are more, the client has to collect.
 pub const EXAMINED_PER_PREVIEW: usize = 2048;
-/// The level from which servers answer the polls of feeds (N6).
-pub const FEED_LEVEL: u32 = 3;
 /// After this time without an event, a feed moves on to the present revision. A front end delays a
 /// compaction for longer than that.
 pub const FEED_IDLE_US: u64 = 200_000;

@@ -3,6 +3,11 @@
 //!
 //! Servers of all releases must get the same results, so a released row never changes. A new rule
 //! is a new field, which has the old behaviour in [`SMALL`] and the new one in a new row.
+//!
+//! The rows below [`OLDEST_SERVED_LEVEL`](crate::level::OLDEST_SERVED_LEVEL) are only for replay.
+//! No client of this release uses them, but logs and backups hold requests that ran under them,
+//! including refused ones. Without a row, such a write would succeed in a replay, and leases would
+//! end at other times. All servers would agree on that, so nothing would warn of the damage.
 
 use crate::level::LEVEL;
 use crate::limits::{
@@ -86,7 +91,7 @@ pub(crate) struct Rules {
     pub(crate) spares_recent_history: bool,
 }
 
-/// Level 0 without large limits.
+/// Only for replay: level 0 without large limits.
 pub(crate) const SMALL: Rules = Rules {
     is_large: false,
     level: 0,
@@ -123,7 +128,7 @@ pub(crate) const SMALL: Rules = Rules {
     spares_recent_history: false,
 };
 
-/// Level 0 with large limits.
+/// Only for replay: level 0 with large limits.
 pub(crate) const LARGE: Rules = Rules {
     is_large: true,
     knows_large_requests: true,
@@ -142,7 +147,7 @@ pub(crate) const LARGE: Rules = Rules {
     ..SMALL
 };
 
-/// From here on, the state also has a capacity.
+/// Only for replay. From here on, the state also has a capacity.
 const LEVEL_1: Rules = Rules {
     level: 1,
     knows_capacity: true,
@@ -152,9 +157,11 @@ const LEVEL_1: Rules = Rules {
     ..LARGE
 };
 
+/// Only for replay.
 const LEVEL_2: Rules =
     Rules { level: 2, knows_encryption: true, allows_wide_batches: true, ..LEVEL_1 };
 
+/// Only for replay.
 const LEVEL_3: Rules = Rules {
     level: 3,
     has_feeds: true,
@@ -164,6 +171,7 @@ const LEVEL_3: Rules = Rules {
     ..LEVEL_2
 };
 
+/// Only for replay.
 const LEVEL_4: Rules = Rules {
     level: 4,
     keeps_receipts: true,

@@ -36,16 +36,8 @@ impl Request {
         self.validate_within(MAX_SPACE_BYTES, Allowed { wide: false, filters: false, long: false })
     }
 
-    /// Like [`Self::validate`], but a batch may have [`WIDE_OPERATIONS`], and filters.
-    ///
-    /// # Errors
-    ///
-    /// The same.
-    pub fn validate_wide(&self) -> Checked {
-        self.validate_within(MAX_SPACE_BYTES, Allowed { wide: true, filters: true, long: false })
-    }
-
-    /// Like [`Self::validate_wide`], with the limits that an ordered batch has from level 5 on.
+    /// Like [`Self::validate`], for a request that is ordered. Its batch may have filters,
+    /// [`WIDE_OPERATIONS`], [`LONG_BATCH_DEPTH`] and [`LONG_BATCH_STEPS`].
     pub fn validate_long(&self) -> Checked {
         self.validate_within(MAX_SPACE_BYTES, Allowed { wide: true, filters: true, long: true })
     }

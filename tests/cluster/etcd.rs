@@ -8,10 +8,10 @@ mod full_service;
 pub(crate) mod http;
 mod keys;
 mod liars;
-mod old_limits;
 mod ports;
 mod proxy;
 mod slow_link;
+mod unfinished_upgrade;
 mod waiting;
 
 use std::path::PathBuf;

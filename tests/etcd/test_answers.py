@@ -3,10 +3,8 @@
 These tests pause servers, or need them quiet, so they have clusters of their own.
 """
 
-import json
 import os
 import queue
-import shutil
 import signal
 import subprocess
 import tempfile
@@ -15,7 +13,6 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing, contextmanager
-from pathlib import Path
 from unittest import mock
 
 from callers import prefix
@@ -72,32 +69,17 @@ def answers_of(calls):
     return [call.result() for call in calls]
 
 
-def raise_to_level_3(folder):
-    """`finish-upgrade` goes to the newest level, so this sends the encoded request itself."""
-    copy = Path(f"{folder}-raw")
-    shutil.copytree(f"{folder}/keys", copy / "keys")
-    # `send` is for other applications than the coordination service.
-    settings = Path(folder, "cluster.toml").read_text().replace('"coordination"', '"log"')
-    (copy / "cluster.toml").write_text(settings)
-    send = os.environ["DIFATO"], "send", "--dir", copy, "--client=0", "--share", "--lines"
-    subprocess.run(send, input=b"\xf5\x04\x03\x00\n", stdout=subprocess.DEVNULL, check=True)
-
-
 def count(store, start, **options):
     return store.ask("Range", **prefix(start), count_only=True, **options).get("count", 0)
 
 
 @unittest.skipIf(REAL_ETCD, "it starts servers of DifATo")
-class AtLevel3(unittest.TestCase):
-    """What a front end gets right alone."""
-
-    init_flags = ("--older-servers",)
-
+class Answers(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         folder = cls.enterClassContext(tempfile.TemporaryDirectory()) + "/c"
         cls.enterClassContext(mock.patch.dict(os.environ, DIFATO_DIR=folder))
-        difato("cluster", "init", folder, "--encrypted", "--durability=process", *cls.init_flags)
+        difato("cluster", "init", folder, "--encrypted", "--durability=process")
 
         def start(role, server):
             command = os.environ["DIFATO"], role, "--dir", folder, "--id", server
@@ -108,8 +90,6 @@ class AtLevel3(unittest.TestCase):
             start("guest-replica", server)
         ready = os.environ["DIFATO"], "space", "list"
         until(lambda: subprocess.run(ready, capture_output=True).returncode == 0)
-        raise_to_level_3(folder)
-        assert json.loads(difato("settings", "--json"))["level"] >= 3
 
     def serve(self, space=None):
         """Returns two front ends of one space."""
@@ -230,10 +210,6 @@ class AtLevel3(unittest.TestCase):
             return is_early and 0 < answer.result()["TTL"] < 600
 
         until(is_answered_early)
-
-
-class AtTheNewestLevel(AtLevel3):
-    init_flags = ()
 
     def test_a_range_stream_has_no_empty_chunk_after_many_deletions(self):
         store, other = self.serve()

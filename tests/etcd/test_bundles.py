@@ -61,11 +61,11 @@ def side_by_side(calls, keys):
 
 @only_difato
 class OwnCluster(Accounts):
-    def start_cluster(self, *flags, lies=False):
+    def start_cluster(self, lies=False):
         """Starts three servers and a front end. A guest can lie only in a faulty build."""
         folder = Path(self.enterContext(tempfile.TemporaryDirectory())) / "c"
         self.enterContext(mock.patch.dict(os.environ, DIFATO_DIR=str(folder)))
-        difato("cluster", "init", folder, "--encrypted", "--durability=process", *flags)
+        difato("cluster", "init", folder, "--encrypted", "--durability=process")
         correct = [os.environ["DIFATO"]]
         guests = [correct] * 3
         if lies and (faulty := os.environ.get("DIFATO_FAULTY")):
@@ -107,15 +107,12 @@ class Writes(OwnCluster):
     def until_bundled(self):
         until(lambda: self.cost(self.put_all)["ordered"] < len(KEYS) / 5)
 
-    def test_writes_share_requests_from_level_3_on(self):
+    def test_writes_share_requests_only_if_they_arrive_together(self):
         def put_singly():
             for key in KEYS[:20]:
                 self.root.Put(key=key)
 
-        self.start_cluster("--older-servers")
-        for _ in range(2):
-            self.assertGreaterEqual(self.cost(self.put_all)["ordered"], len(KEYS))
-        self.assertIn("The level is 5", difato("cluster", "finish-upgrade", "--yes"))
+        self.start_cluster()
         self.until_bundled()
         until(lambda: self.cost(put_singly)["ordered"] == 20)
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from unittest import mock
 
 import grpc
-from accounts import Accounts, difato, only_difato, outcome
+from accounts import Accounts, difato, only_difato
 from callers import Caller, prefix
 from etcd3 import etcdrpc as rpc
 from harness import PATIENCE_S, run, until
@@ -228,17 +228,6 @@ class Feeds(Accounts):
         self.assertGreater(count("proposals_failed_total"), failed)
         self.assertEqual(count("is_leader"), 0)
 
-    def test_u22_an_earlier_level_refuses_deep_transactions_with_etcds_error(self):
-        self.start("--older-servers")
-        deep = {}
-        for _ in range(20):
-            deep = {"success": [{"request_txn": deep}]}
-        caller = Caller(self.fronts[0], protocol="JSON")
-        too_many = 3, "etcdserver: too many operations in txn request"
-        self.assertEqual(outcome(caller.Txn, **deep), too_many)
-        difato("cluster", "finish-upgrade", "--yes")
-        self.assertIsNone(outcome(caller.Txn, **deep))
-
     def test_a_native_forget_does_not_end_quiet_watches(self):
         def survives():
             watchers = self.watch(key=b"key")
@@ -264,11 +253,3 @@ class Feeds(Accounts):
         while len(watcher.events[0]) < 2:
             watcher.take()
         self.assertEqual(watcher.events[0][1], (revision + 1, b"key", 0))
-
-    def test_open_watches_stop_ordering_at_level_3(self):
-        self.start("--older-servers")
-        watchers = self.watch(key=b"key")
-        self.assertGreater(self.surplus(watchers), 0)
-        difato("cluster", "finish-upgrade", "--yes")
-        until(self.polls)
-        until(lambda: self.surplus(watchers) <= 0)

@@ -115,13 +115,13 @@ class Leases(Accounts):
 
 @only_difato
 class OwnCluster(Accounts):
-    """A lone server that begins at level 2."""
+    """A lone server, whose requests a test can count."""
 
     def setUp(self):
         super().setUp()
         folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.enterContext(mock.patch.dict(os.environ, DIFATO_DIR=str(folder / "c")))
-        difato("cluster", "init", folder / "c", "--f=0", "--encrypted", "--older-servers")
+        difato("cluster", "init", folder / "c", "--f=0", "--encrypted")
         for role in "host-agent", "guest-replica":
             self.guest = self.launch(os.environ["DIFATO"], role, "--dir", folder / "c", "--id=0")
         self.a = self.serve("etcd")
@@ -147,11 +147,9 @@ class OwnCluster(Accounts):
 
         until(lambda: data_bytes() < 10_000)
 
-    def test_a_front_end_notices_level_3_and_its_streams_outlast_slow_writes(self):
+    def test_renewals_share_requests_and_their_streams_outlast_slow_writes(self):
         ids = range(1, 1501)
         grant_all(self.a, ids)
-        self.assertGreaterEqual(self.requests_to_renew(ids), len(ids))
-        self.assertIn("The level is 5", difato("cluster", "finish-upgrade", "--yes"))
         until(lambda: self.requests_to_renew(ids) < len(ids) / 10)
 
         def renewals():

@@ -1,10 +1,7 @@
 """What each call needs (A7), and leases that have the keys of others (A8)."""
 
-import os
 import re
-import tempfile
 import urllib.request
-from unittest import mock
 
 from accounts import (
     BAD_TOKEN,
@@ -19,7 +16,7 @@ from accounts import (
     password,
 )
 from callers import PATHS, PROTOCOLS, Caller, prefix
-from harness import PATIENCE_S, REAL_ETCD, until
+from harness import PATIENCE_S, REAL_ETCD
 
 # What a row needs: nothing, any user, the right to its keys, or the role root.
 NOTHING, USER, KEYS, ROOT = "nothing", "user", "keys", "root"
@@ -308,22 +305,15 @@ class Ranges(Accounts):
 
     @only_difato
     def test_nobody_may_name_a_lease_of_the_front_ends(self):
-        # Below level 3, a front end with a watch always has a lease.
-        folder = f"{self.enterContext(tempfile.TemporaryDirectory())}/c"
-        self.enterContext(mock.patch.dict(os.environ, DIFATO_DIR=folder))
-        difato("cluster", "init", folder, "--f=0", "--encrypted", "--older-servers")
-        for role in "host-agent", "guest-replica":
-            self.launch(os.environ["DIFATO"], role, "--dir", folder, "--id=0")
         self.start()
         user = self.user("user", READWRITE=b"mine/")
         watch = self.open(user, "Watch", create_request=prefix(b"mine/"))
         watch.next()
+        # A front end has such a lease only while the servers decline its polls.
+        existing = OWN_LEASES[7]
+        difato("lease", "grant", "10m", f"--number={existing}", "--space", self.space, "--client=0")
 
-        def listed():
-            leases = difato("lease", "list", "--space", self.space, "--client=0")
-            return [it for it in map(int, re.findall(r"-\d+", leases)) if it in OWN_LEASES]
-
-        for lease in until(listed)[0], OWN_LEASES[0], OWN_LEASES[-1]:
+        for lease in existing, OWN_LEASES[0], OWN_LEASES[-1]:
             put = {"key": b"mine/a", "lease": lease}
             for method, request in [
                 ("LeaseGrant", {"ID": lease, "TTL": 60}),

@@ -12,7 +12,7 @@ from statistics import median
 from accounts import Accounts, difato, keys, only_difato
 from callers import Caller, message_type, prefix, to_protobuf
 from harness import PATIENCE_S, run, until
-from test_bundles import OwnCluster, together
+from test_bundles import together
 
 ASCEND, DESCEND = 1, 2
 KEY, VERSION, CREATE, MOD, VALUE = range(5)
@@ -240,18 +240,3 @@ class Queues(Accounts):
             for key in *ahead, name + b"/oldest":
                 freed = self.other.DeleteRange(key=key)["header"]["revision"]
             self.assertGreaterEqual(int(waiting.next()["header"]["revision"]), int(freed))
-
-
-class Upgrade(OwnCluster):
-    def test_the_front_end_sorts_until_the_upgrade_is_finished(self):
-        self.start_cluster("--older-servers")
-        put_all(self.root, [b"jobs/%03d" % number for number in range(300)], b"v" * 1000)
-
-        def newest():
-            answer = self.root.Range(**prefix(b"jobs/"), **LAST_CREATED)
-            self.assertEqual((keys(answer), answer["more"]), ([b"jobs/200"], True))
-
-        self.assertGreater(cost(self.root.endpoint, newest), 300_000)
-        self.root.Lock(name=b"lock")
-        self.assertIn("The level is 5", difato("cluster", "finish-upgrade", "--yes"))
-        until(lambda: cost(self.root.endpoint, newest) < 30_000)

@@ -137,13 +137,6 @@ impl Coordination {
         space.ask(SpaceRequest::Create(options)).await.map(|_| space)
     }
 
-    /// Creates an encrypted space whose key only the returned handle has, for a trial.
-    pub async fn create_trial_space(&self, name: &str, options: SpaceOptions) -> Result<Space> {
-        let key = crate::key_file::KeyFile::generate(name, 1)?.key;
-        let space = self.space_unchecked(name).with_key(key);
-        space.ask(SpaceRequest::Create(options)).await.map(|_| space)
-    }
-
     /// Deletes a space with its entries and leases.
     pub async fn delete_space(&self, name: &str) -> Result<()> {
         self.space_unchecked(name).ask(SpaceRequest::Delete).await.map(drop)

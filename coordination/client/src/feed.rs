@@ -31,8 +31,8 @@ impl Space {
 }
 
 impl Coordination {
-    /// Orders a request whenever a lease may have run out, because only requests end leases. A
-    /// watch does that itself, but a [`Feed`] does not. Never returns.
+    /// Orders a request whenever a lease may have run out, because an idle service ends it
+    /// up to 2 s late (L8). A watch does that itself, but a [`Feed`] does not. Never returns.
     pub async fn end_leases_on_time(&self) {
         loop {
             let pause = match self.request(Request::Tick).await {

@@ -169,3 +169,16 @@ pub(crate) async fn list(context: &Context, _: Empty) -> Result<LeaseLeasesRespo
     });
     Ok(LeaseLeasesResponse { leases: leases.await?, header: context.front.header(revision) })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a8_no_caller_may_name_the_leases_that_a_front_end_creates_for_itself() {
+        let first = first_own_id().unwrap();
+        for id in [first, first + (1 << 40)] {
+            assert!(DENIED.is(&not_own(id).unwrap_err()), "{id}");
+        }
+    }
+}

@@ -60,7 +60,7 @@ impl Service {
             Command::Large(LargeRequest::Limits(name, None)) => {
                 Some(self.read_limits(caller, &name).into())
             }
-            // This tells a client without ordering that the cluster has no large limits.
+            // A client of release 0.7.0 learns from this that the cluster has no large limits.
             Command::TooEarly(LargeRequest::Limits(_, None)) => {
                 Some(self.query_reply(None, Err(Mistake::Encoding.into())).into())
             }

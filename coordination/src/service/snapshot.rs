@@ -58,11 +58,6 @@ fn level_tag(rules: &Rules) -> &'static [u8] {
 }
 
 impl Service {
-    /// The capacity in a snapshot, from the start of its first chunk.
-    pub fn capacity_in(first_chunk: &[u8]) -> Option<u64> {
-        split_level(first_chunk).map(|(_, capacity, _)| capacity)
-    }
-
     pub(super) fn to_chunks(&self) -> Vec<Bytes> {
         let (layout, open_segment, sealed) = self.store.snapshot();
         let head = self.head.clone();

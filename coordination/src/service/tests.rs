@@ -288,6 +288,21 @@ fn l5_a_query_finds_a_lease_until_it_is_revoked_even_at_an_idle_server() {
 }
 
 #[test]
+fn u11_a_server_confirms_only_the_levels_that_it_has_reached() {
+    let confirmed = |server: &Server| -> Vec<u32> {
+        let is_confirmed = |level: &u32| {
+            let read = StaleRead::Level(*level);
+            let query = StaleQuery { space: String::new(), is_marked: false, read };
+            server.query(7, &query.encode()).is_some()
+        };
+        [4, 5, 6, u32::MAX].into_iter().filter(is_confirmed).collect()
+    };
+    assert_eq!(confirmed(&Server { service: Service::default(), order: 0 }), [0; 0]);
+    assert_eq!(confirmed(&Server::at_level(4)), [4]);
+    assert_eq!(confirmed(&Server::at_level(5)), [4, 5]);
+}
+
+#[test]
 fn u21_a_compaction_by_revisions_spares_five_minutes_and_then_catches_up() {
     catches(&[CompactsAtOnce], || {
         let mut s = Server::at_level(4);

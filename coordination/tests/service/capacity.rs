@@ -53,7 +53,7 @@ fn u11_level_0_answers_the_new_requests_as_earlier_releases_do() {
         large(&mut s, 0, raise(0)).unwrap();
         let denied = Error::Denied { client: 1, action: Action::Configure };
         assert_eq!(large(&mut s, 1, LargeRequest::Capacity(Some(1 << 30))), Err(denied));
-        assert_eq!(Service::capacity_in(&s.service.snapshot()[0]), Some(CAPACITY));
+        assert_eq!(s.service.capacity(), Some(CAPACITY));
     }
 }
 

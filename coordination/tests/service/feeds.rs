@@ -5,6 +5,9 @@ use protocol::application::Polled;
 use crate::encryption::{SAFE, at_level, enveloped};
 use crate::support::*;
 
+/// The first level that has feeds.
+const FEED_LEVEL: u32 = 3;
+
 /// Waits for the next change of the keys `a` and `c`.
 fn next_poll(server: &mut Server) -> FeedPoll {
     poll_of(inner!(Answer::Space, server.ok(0, SpaceRequest::Show)))

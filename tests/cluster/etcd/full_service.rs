@@ -41,7 +41,6 @@ fn a_full_service_refuses_only_what_needs_room() {
     let place = Place { dir: cluster.folder.dir.clone(), space: "etcd".into() };
     let space = runtime.block_on(async {
         let service = Coordination::connect(&place.dir, Some(0)).unwrap();
-        service.raise_level(1, MIN_CAPACITY).await.unwrap();
         service.set_capacity(MIN_CAPACITY).await.unwrap();
         service.space("etcd").await.unwrap()
     });

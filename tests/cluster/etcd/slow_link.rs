@@ -4,10 +4,9 @@
 use std::thread;
 use std::time::Duration;
 
-use coordination_client::batch::Get;
-use coordination_client::limits::QUERY_IDLE_US;
-use coordination_client::raw::{Request, SpaceRequest};
-use coordination_client::{Batch, Coordination, Range, key};
+use coordination::level::LEVEL;
+use coordination_client::limits::{DEFAULT_CAPACITY, QUERY_IDLE_US};
+use coordination_client::{Batch, Coordination, Get, Range, Request, SpaceRequest, key};
 use futures_util::future::try_join_all;
 use testing::processes::clients::runtime;
 use testing::processes::{Builder, until};
@@ -127,10 +126,12 @@ fn through_the_library() -> anyhow::Result<[usize; 3]> {
 #[test]
 fn without_shared_keys_a_late_renewal_ends_no_session() -> anyhow::Result<()> {
     let unmarked_id = format!("\"{:064x}\"", std::process::id());
-    let builder = Builder::new(DIFATO).application("coordination").old_limits().fixed_keys();
+    let builder = Builder::new(DIFATO).application("coordination").level_0();
     let cluster = builder.set("cluster_id", unmarked_id).start();
     let link = Proxy::to(&cluster);
     runtime().block_on(async {
+        let operator = Coordination::connect(&cluster.folder.dir, Some(0))?;
+        operator.raise_level(LEVEL, DEFAULT_CAPACITY).await?;
         let space = Coordination::connect(&link.dir, None)?.space("etcd").await?;
         let lease = space.grant_lease(None, Duration::from_secs(600)).await?;
         assert!(!space.coordination().shares_key());
