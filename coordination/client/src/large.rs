@@ -5,10 +5,7 @@ use coordination::LargeRequest;
 use crate::space_keys::Pin;
 use crate::switching::Kind;
 use crate::transport::{Payload, Place, Replied};
-use crate::{
-    Answer, Coordination, Error, Key, LeaseId, LimitsInfo, Mistake, Refusal, Result, Space,
-    SpaceLimits, SpaceRequest,
-};
+use crate::{Answer, Coordination, Key, LeaseId, LimitsInfo, Result, Space, SpaceLimits};
 
 impl Coordination {
     /// Switches the cluster to the large limits, for good. Only client 0 may. All servers must be

@@ -90,7 +90,8 @@
 // | `connection`, `space` | the two main handles |
 // | `reading`, `writing`, `tuples`, `secrets` | entries |
 // | `querying`, `pages` | reads that pass other calls, and long reads |
-// | `large`, `import` | the large limits, and entries from elsewhere |
+// | `large`, `import` | the limits of a space, and entries from elsewhere |
+// | `level` | the service's level and capacity |
 // | `key_file`, `space_keys` | the keys of encrypted spaces |
 // | `encrypting`, `comparing`, `turns` | the values and comparisons of such a space |
 // | `plain_spaces` | which spaces may get a plain value |
@@ -101,7 +102,7 @@
 // | `bundles` | many renewals in one request |
 // | `feed` | changes without ordered requests |
 // | `key_text`, `escape` | keys and bytes as the command `difato` reads and prints them |
-// | `transport` | sending one request |
+// | `transport` | sending one request, once the cluster's level is known to be served |
 // | `driver`, `inbox`, `clock` | I/O around `coordination::session` |
 
 #![forbid(unsafe_code)]
@@ -174,8 +175,6 @@ mod writing;
 use std::pin::Pin;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-pub use client::{Delays, ServerAccount, Survey, Trail};
-pub use coordination::kept_buffer::KeptBuffer;
 #[doc(inline)]
 pub use coordination::{
     Batch, Bytes, DEFAULT_SPACE, Delete, Entry, Error as Refusal, Event, Field, Key, Put, Range,
@@ -223,7 +222,7 @@ pub mod failure {
     #[doc(inline)]
     pub use client::admin::Ignored;
     #[doc(no_inline)]
-    pub use client::{ClientError, Reach};
+    pub use client::{ClientError, Reach, ServerAccount, Survey};
     #[doc(inline)]
     pub use coordination::{
         Action, Capacity, Measure, Mistake, Taken, encryption::Forgery, session::Loss,
@@ -250,14 +249,15 @@ pub mod admin {
 /// A front end such as the etcd API needs them. Most programs do not.
 pub mod raw {
     #[doc(no_inline)]
-    pub use client::ClientConfig;
+    pub use client::{ClientConfig, Delays, Trail};
+    #[doc(inline)]
+    pub use coordination::kept_buffer::KeptBuffer;
     pub use coordination::level::{MOVE_LEVEL, MOVE_NOTES_LEVEL};
     #[doc(inline)]
     pub use coordination::{
-        Answer, Filter, Guard, QueryReply, Reply, Request, SortBy, SpaceIdentity, SpaceRequest,
-        Stamp,
+        Answer, Filter, Guard, MoveDirection, MoveInfo, MoveOutcome, MoveStep, QueryReply, Reply,
+        Request, SortBy, SpaceIdentity, SpaceRequest, Stamp,
     };
-    pub use coordination::{MoveDirection, MoveInfo, MoveOutcome, MoveStep};
 
     pub use crate::feed::Feed;
     pub use crate::pages::Pages;

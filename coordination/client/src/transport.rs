@@ -27,7 +27,7 @@ use crate::plain_spaces::has_value;
 use crate::renewal_lane::RenewalLane;
 use crate::turns::Turns;
 use crate::{
-    Answer, Error, LevelInfo, LimitsInfo, Measure, QueryReply, Refusal, Reply, Request, Result,
+    Error, LevelInfo, LimitsInfo, Measure, QueryReply, Refusal, Reply, Request, Result,
     SpaceIdentity, SpaceRequest, locked,
 };
 

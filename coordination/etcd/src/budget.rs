@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
-use coordination_client::KeptBuffer;
+use coordination_client::raw::KeptBuffer;
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 
 use crate::limits::{

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use coordination_client::Trail;
+use coordination_client::raw::Trail;
 
 use crate::admission::ConnectionQueues;
 use crate::auth::needs::Need;

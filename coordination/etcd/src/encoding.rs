@@ -7,7 +7,7 @@
 use std::iter::{Once, once};
 
 use bytes::Bytes;
-use coordination_client::KeptBuffer;
+use coordination_client::raw::KeptBuffer;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
 use prost::Message;

@@ -72,19 +72,17 @@ pub use server::fuzzing;
 pub use server::{Address, PortSettings, Ports, Server, Tls, TlsPolicy, TlsVersion};
 pub use version::EtcdVersion;
 
-/// The settings of a front end.
+/// What a front end serves, and where it reports. None of this has a default.
 pub struct Options {
     /// The space that holds the keys.
     pub space: String,
     /// The cluster's id, from which the ids in etcd's headers are derived.
     pub cluster_id: Vec<u8>,
-    /// How often an idle watch with `progress_notify` is told the revision.
-    pub progress_interval: Duration,
     /// Reports a problem to the operator. It must not block.
     pub warn: fn(&str),
 }
 
-/// Further settings. The defaults are etcd's.
+/// The settings of a front end. The defaults are etcd's.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Settings {
@@ -104,6 +102,8 @@ pub struct Settings {
     pub etcd_version: EtcdVersion,
     /// A call with one answer that takes longer, without its deliberate waits, gets a warning.
     pub slow_call: Duration,
+    /// How often an idle watch with `progress_notify` is told the revision.
+    pub progress_interval: Duration,
 }
 
 impl Default for Settings {
@@ -117,6 +117,7 @@ impl Default for Settings {
             memory_budget: 2 << 30,
             etcd_version: EtcdVersion::default(),
             slow_call: Duration::from_millis(300),
+            progress_interval: Duration::from_secs(5),
         }
     }
 }

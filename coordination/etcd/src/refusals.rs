@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::sync::{Arc, Mutex};
 
+use coordination_client::Refusal;
+use coordination_client::failure::{Capacity, Measure};
 use coordination_client::limits::{LARGE_ENTRY_BYTES, MAX_SPACE_BYTES};
-use coordination_client::{Capacity, Measure, Refusal};
 use tokio::time::Instant;
 use tonic::Status;
 

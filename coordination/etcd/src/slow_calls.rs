@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use coordination_client::Delays;
+use coordination_client::raw::Delays;
 use tokio::time::Instant;
 
 use crate::limits::WARNING_INTERVAL;

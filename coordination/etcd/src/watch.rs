@@ -57,7 +57,7 @@ use crate::messages::{Event, WatchCreateRequest, WatchRequest, WatchResponse};
 const NO_WATCH: i64 = -1;
 
 pub(crate) fn watch(context: Context, requests: Messages<WatchRequest>) -> Messages<WatchResponse> {
-    let period = context.front.options.progress_interval;
+    let period = context.front.settings.progress_interval;
     let mut idle = interval_at(Instant::now() + period, period);
     idle.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let requests = requests.fuse();

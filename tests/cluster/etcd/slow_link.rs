@@ -5,8 +5,10 @@ use std::thread;
 use std::time::Duration;
 
 use coordination::level::LEVEL;
+use coordination_client::batch::Get;
 use coordination_client::limits::{DEFAULT_CAPACITY, QUERY_IDLE_US};
-use coordination_client::{Batch, Coordination, Get, Range, Request, SpaceRequest, key};
+use coordination_client::raw::{Request, SpaceRequest};
+use coordination_client::{Batch, Coordination, Range, key};
 use futures_util::future::try_join_all;
 use testing::processes::clients::runtime;
 use testing::processes::{Builder, until};

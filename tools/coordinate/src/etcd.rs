@@ -101,7 +101,6 @@ pub(super) async fn run(args: &EtcdArgs) -> Result<()> {
     let options = Options {
         space: space.clone(),
         cluster_id: history_id(&Cluster::load(&Paths::new(&dir))?)?,
-        progress_interval: settings.progress_interval,
         warn: output::eprint_nonblocking,
     };
     config.transport = config.transport.with_full_window();
@@ -212,7 +211,7 @@ async fn reload_certificates(tls: Option<Arc<Tls>>, hangup: &mut Signal) {
 
 /// Adds its warnings to the notes of the settings.
 fn open_ports(settings: &mut Settings) -> Result<Ports> {
-    let ports = Ports::with_settings(&settings.ports, settings.tls.as_ref());
+    let ports = Ports::open(&settings.ports, settings.tls.as_ref());
     let ports = ports.map_err(|why| bad_input(why.to_string()))?;
     settings.notes.extend_from_slice(ports.warnings());
     if ports.has_public_plain_port() {

@@ -13,7 +13,7 @@ use tokio::task::yield_now;
 
 use crate::limits::{BUNDLE_BYTES, WAITING_WRITES, WRITES_PER_BUNDLE};
 use crate::transport::{Payload, Place, Replied};
-use crate::{Batch, Bytes, Coordination, Error, Result, Space, Trail, locked};
+use crate::{Bytes, Coordination, Error, Result, Trail, locked};
 
 struct Caller {
     /// It gets `None` if its write has not run, and must be sent alone.

@@ -77,12 +77,7 @@ fn only_the_listed_places_skip_the_check_of_a_caller() {
 async fn another_need_keeps_the_deadline_and_gains_no_right() {
     let folder = Folder::made(1, 2, |cluster| cluster.application = "coordination".into());
     let service = Coordination::connect(&folder.dir, Some(1)).unwrap();
-    let options = Options {
-        space: "etcd".into(),
-        cluster_id: Vec::new(),
-        progress_interval: Duration::from_secs(5),
-        warn: |_| (),
-    };
+    let options = Options { space: "etcd".into(), cluster_id: Vec::new(), warn: |_| () };
     let settings = Settings { requires_auth: true, ..Settings::default() };
     let front = Arc::new(Front::new(&service, options, settings));
 

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use coordination_client::ServerAccount;
+use coordination_client::failure::ServerAccount;
 use tokio::time::sleep;
 
 use super::Front;

@@ -2,12 +2,12 @@
 
 use std::pin::{Pin, pin};
 
+use coordination_client::admin::{LevelInfo, LimitsInfo, SpaceInfo};
+use coordination_client::batch::{BatchOutcome, Found, Get, Operation, Outcome, Subject};
+use coordination_client::failure::{Capacity, ClientError};
 use coordination_client::limits::{CHANGE_COST_BYTES, QUERY_IDLE_US};
-use coordination_client::{
-    Answer, Batch, BatchOutcome, Capacity, ClientError, Entry, Error, Found, Get, LevelInfo,
-    LimitsInfo, Operation, Outcome, Pages, QueryReply, Range, Refusal, Reply, Revision, Space,
-    SpaceIdentity, SpaceInfo, SpaceRequest, Subject,
-};
+use coordination_client::raw::{Answer, Pages, QueryReply, Reply, SpaceIdentity, SpaceRequest};
+use coordination_client::{Batch, Entry, Error, Range, Refusal, Revision, Space};
 use futures_util::future::try_join;
 use tokio::time::{Instant, sleep, sleep_until};
 

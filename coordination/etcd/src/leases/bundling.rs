@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use coordination_client::calls::LeaseId;
 use coordination_client::limits::LEASES_PER_BUNDLE;
-use coordination_client::{Error, LeaseId, Reply, Space, SpaceRequest, Trail};
+use coordination_client::raw::{Reply, SpaceRequest, Trail};
+use coordination_client::{Error, Space};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use coordination_client::Trail;
+use coordination_client::raw::Trail;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tonic::{Code, Status};
 use tracing::Level;

@@ -68,30 +68,13 @@ pub(super) struct Names {
 }
 
 impl Ports {
-    /// Listens on these addresses. One without a scheme uses TLS if there are files for it. The
-    /// member list names `advertise`, or else the addresses themselves.
+    /// Listens on the addresses of the settings. One without a scheme uses TLS if there are files
+    /// for it.
     ///
     /// # Panics
     ///
     /// Outside of a tokio runtime.
-    pub fn open(
-        listen: &[Address],
-        advertise: &[Address],
-        files: Option<&TlsFiles>,
-    ) -> Result<Ports, SetupError> {
-        let (listen, advertise) = (listen.to_vec(), advertise.to_vec());
-        Ports::with_settings(&PortSettings { listen, advertise, ..PortSettings::default() }, files)
-    }
-
-    /// Like [`Ports::open`], with all settings.
-    ///
-    /// # Panics
-    ///
-    /// Outside of a tokio runtime.
-    pub fn with_settings(
-        settings: &PortSettings,
-        files: Option<&TlsFiles>,
-    ) -> Result<Ports, SetupError> {
+    pub fn open(settings: &PortSettings, files: Option<&TlsFiles>) -> Result<Ports, SetupError> {
         let mut ports = Ports {
             member_name: settings.name.clone(),
             allows_plain_http: settings.allows_plain_http,

@@ -13,13 +13,11 @@ use super::sources::{Given, Sources};
 use super::wanted_space::WantedSpace;
 
 const DEFAULT_ADDRESS: &str = "127.0.0.1:2379";
-const DEFAULT_PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// What etcd's settings ask of a front end.
 pub(super) struct Settings {
     pub(super) ports: PortSettings,
     pub(super) tls: Option<TlsFiles>,
-    pub(super) progress_interval: Duration,
     pub(super) front: coordination_etcd::Settings,
     pub(super) space: WantedSpace,
     /// Lines for the log about what is not applied.
@@ -31,11 +29,9 @@ impl Settings {
         refuse_what_is_missing(sources)?;
         let mut notes = sources.unused();
         notes.extend(fixed_limits(sources));
-        let interval = sources.get("watch-progress-notify-interval");
         Ok(Settings {
             tls: tls_files(sources)?,
             ports: ports(sources)?,
-            progress_interval: interval.map_or(Ok(DEFAULT_PROGRESS_INTERVAL), progress_interval)?,
             front: front(sources)?,
             space: WantedSpace::new(sources),
             notes,
@@ -89,6 +85,9 @@ fn front(sources: &Sources) -> Result<coordination_etcd::Settings> {
     // As in etcd, a cost that bcrypt does not have is the default.
     if let Some(cost) = number("bcrypt-cost")?.filter(|it| *it >= (*BCRYPT_COSTS.start()).into()) {
         front.bcrypt_cost = cost.try_into().unwrap_or(u32::MAX);
+    }
+    if let Some(interval) = sources.get("watch-progress-notify-interval") {
+        front.progress_interval = progress_interval(interval)?;
     }
     front.certificates_name_users =
         sources.get("client-cert-auth").map_or(Ok(false), Given::boolean)?;
@@ -170,7 +169,7 @@ fn addresses(sources: &Sources, name: &str) -> Result<Vec<Address>> {
 
 fn progress_interval(given: &Given) -> Result<Duration> {
     match given.time() {
-        Some(Duration::ZERO) => Ok(DEFAULT_PROGRESS_INTERVAL),
+        Some(Duration::ZERO) => Ok(coordination_etcd::Settings::default().progress_interval),
         Some(interval) if PROGRESS_INTERVALS.contains(&interval) => Ok(interval),
         _ => Err(given.invalid("expected a time from 100ms to 24h")),
     }

@@ -1,5 +1,3 @@
-use std::time::Duration;
-
 use coordination_client::Coordination;
 use futures_util::FutureExt;
 use testing::processes::Folder;
@@ -16,8 +14,7 @@ fn without_servers() -> (Folder, Context) {
     let folder = Folder::made(1, 2, |cluster| cluster.application = "coordination".into());
     let service = Coordination::connect(&folder.dir, Some(1)).unwrap();
     let space = "etcd".into();
-    let progress_interval = Duration::from_secs(5);
-    let options = Options { space, cluster_id: Vec::new(), progress_interval, warn: |_| () };
+    let options = Options { space, cluster_id: Vec::new(), warn: |_| () };
     (folder, Context::own_work(Arc::new(Front::new(&service, options, Default::default()))))
 }
 

@@ -150,7 +150,7 @@ fn try_out(settings: &Effective, allows_plain_http: bool) -> Result<Vec<String>>
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let _entered = runtime.enter();
-    notes.extend_from_slice(Ports::with_settings(&ports, tls.as_ref())?.warnings());
+    notes.extend_from_slice(Ports::open(&ports, tls.as_ref())?.warnings());
     Ok(notes)
 }
 
