@@ -27,6 +27,7 @@ pub(crate) mod full_disk;
 pub(crate) mod histories;
 pub mod large_limits;
 pub(crate) mod legacy;
+pub(crate) mod last_upgrade;
 pub(crate) mod level;
 pub(crate) mod liars;
 pub(crate) mod lost;

@@ -10,6 +10,7 @@ pub mod machines;
 pub(crate) mod next_steps;
 pub(crate) mod open_items;
 pub(crate) mod package;
+mod precheck;
 mod scripts;
 pub(crate) mod server;
 pub(crate) mod ssh;

@@ -1,6 +1,5 @@
 //! The questions of the final check (F10): which client list a host enforces, and what an account
-//! of a client machine can read. They change nothing, and machines of earlier releases answer them
-//! too.
+//! of a client machine can read. They change nothing.
 
 use std::io::{Read, Write};
 use std::process::Stdio;

@@ -19,12 +19,8 @@ const FRONT_END_LOG_LINE: &str = include_str!("scripts/front-end-log-line.sh");
 const RESTART_FRONT_END: &str = include_str!("scripts/restart-front-end.sh");
 
 pub(super) const FRONT_END_DIR: &str = "/var/lib/difato-etcd";
-/// The subcommand of `difato client` that takes a bundle. A release without it quotes this name in
-/// its error.
+/// The subcommand of `difato client` that takes a bundle.
 pub(crate) const RECEIVE: &str = "receive";
-/// The same holds for these flags of it.
-const SERVE: &str = "--serve";
-const OLDER_KEYS: &str = "--older-keys";
 /// A machine that hangs must not hold up the others for longer.
 const STEP_SECONDS: &str = "60";
 /// The exit code of `timeout`.
@@ -93,8 +89,8 @@ pub(super) fn send(
     let input = ssh::feed(move |mut pipe| pipe.write_all(&bundle))?;
     let mut flags = Vec::from_iter(guarded.iter().map(|space| format!("--guarded={space}")));
     flags.extend(restore_is_confirmed.then(|| "--confirm-restore".to_owned()));
-    flags.extend(takes_older_keys.then(|| OLDER_KEYS.to_owned()));
-    flags.extend(serve.map(|space| format!("{SERVE}={space}")));
+    flags.extend(takes_older_keys.then(|| "--older-keys".to_owned()));
+    flags.extend(serve.map(|space| format!("--serve={space}")));
     receive(machine, account, &flags, input)
 }
 
@@ -150,15 +146,8 @@ fn receive<T: DeserializeOwned>(
     answer.map_err(|error| match ssh::exit_code(&error) {
         Some(TIMED_OUT) => anyhow!("{} is still busy after {STEP_SECONDS} s", account.folder()),
         Some(127) => anyhow!("it lacks difato, so add --package with the file difato.deb"),
-        Some(2) if [RECEIVE, SERVE, OLDER_KEYS].iter().any(|word| is_unknown(&error, word)) => {
-            anyhow!("its release is too old, so add --package with the file difato.deb")
-        }
         _ => error,
     })
-}
-
-fn is_unknown(error: &anyhow::Error, word: &str) -> bool {
-    error.to_string().contains(&format!("'{word}'"))
 }
 
 fn read_answer<T: DeserializeOwned>(output: &mut dyn Read) -> Result<T> {

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use cluster_folder::catalog::seen::Seen;
 use cluster_folder::daily::settings::{self, BackupPolicy};
 use cluster_folder::files::open_regular;
@@ -16,8 +16,6 @@ use crate::remote::{scripts, ssh};
 use crate::side_by_side::side_by_side;
 
 const APPLY_BACKUP_SETTINGS: &str = include_str!("scripts/apply-backup-settings.sh");
-/// Its exit code on a release without daily backups.
-const TOO_OLD: i32 = 9;
 /// It prints one number.
 const MAX_ANSWER_BYTES: u64 = 64;
 
@@ -51,7 +49,7 @@ pub(crate) fn begin(servers: &[ServerAddresses], paths: &Paths) {
 
 fn store_and_start(server: &ServerAddresses, paths: &Paths, wait: bool) -> Result<Option<u64>> {
     let catalog = Seen::load(paths).catalog.version;
-    let words = scripts::command(APPLY_BACKUP_SETTINGS, &[&DIR, &wait, &TOO_OLD, &catalog]);
+    let words = scripts::command(APPLY_BACKUP_SETTINGS, &[&DIR, &wait, &catalog]);
     let file = open_regular(&settings::path(paths))?;
     let read_size = |output: &mut dyn Read| {
         let mut said = Vec::new();
@@ -59,10 +57,5 @@ fn store_and_start(server: &ServerAddresses, paths: &Paths, wait: bool) -> Resul
         ssh::drain(output)?;
         Ok(String::from_utf8_lossy(&said).trim().parse().ok())
     };
-    match ssh::exchange(server, &words, file.into(), read_size) {
-        Err(error) if ssh::exit_code(&error) == Some(TOO_OLD) => {
-            bail!("its release is too old for daily backups")
-        }
-        result => result,
-    }
+    ssh::exchange(server, &words, file.into(), read_size)
 }

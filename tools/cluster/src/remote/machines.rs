@@ -29,7 +29,8 @@ use crate::output;
 use crate::remote::access::{self, UnitState};
 use crate::remote::client::{self, Account, Start};
 use crate::remote::open_items::Receipts;
-use crate::remote::{next_steps, package, ssh};
+use crate::remote::package::Replacement;
+use crate::remote::{next_steps, ssh};
 use crate::side_by_side::side_by_side;
 
 /// What the operator confirms before a restore reaches a machine (G9, A11).
@@ -42,8 +43,8 @@ const SSH_FAILED: i32 = 255;
 /// What each machine gets. By default that is its files, and a restart only if they need one.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Visit<'a> {
-    pub(crate) package: Option<&'a Path>,
-    /// The package may be of an earlier release, which cannot receive files.
+    pub(crate) package: Option<&'a Replacement<'a>>,
+    /// The machine gets only the package, and keeps its files as they are.
     pub(crate) skips_files: bool,
     pub(crate) restart: Option<Start>,
     pub(crate) restore_is_confirmed: bool,
@@ -164,7 +165,7 @@ impl Visit<'_> {
         receipts.end();
         Ok(Missed {
             dir: dir.to_owned(),
-            package: self.package.map(Path::to_owned),
+            package: self.package.map(|replacement| replacement.package.to_owned()),
             restore_is_confirmed: self.restore_is_confirmed,
             machines: missed,
         })
@@ -186,8 +187,8 @@ impl Visit<'_> {
 
     /// Returns the rest of the machine's line.
     fn visit(&self, dir: &Path, machine: &Machine, guarded: &[String]) -> Result<String, Miss> {
-        if let Some(package) = self.package {
-            package::replace_on_client(&machine.name, package)?;
+        if let Some(replacement) = self.package {
+            replacement.install(&machine.name)?;
         }
         // Trouble with one account's folder must not keep the other from working.
         let updated = accounts(machine).map(|(account, spaces)| {
@@ -234,8 +235,8 @@ impl Visit<'_> {
             client::send(&machine.name, account, bundle, restore, guarded, serve)
         };
         // After `--older-clients`, a machine that kept its later keys could not be reached by the
-        // `replace-keys` that must follow. Release 0.6 lacks the flag, so it is sent only if
-        // needed.
+        // `replace-keys` that must follow. The flag also makes a machine forget its switches of
+        // keys, so only a machine that needs it gets it.
         let has_revived_keys =
             || Folder::open(dir).is_ok_and(|folder| RevivedKeys::of(&folder).is_some());
         let received = match offer(false) {

@@ -45,7 +45,7 @@ pub(crate) fn share(dir: &Path, obsolete: &BTreeSet<Item>) {
     let items = OpenItems::load(paths);
     let opened = items.to_share(obsolete);
     let has_hosts = folder.servers().next().is_none() && !is_trial(&folder);
-    if !has_hosts || items.hosts_are_older || (opened.is_empty() && items.closed.is_empty()) {
+    if !has_hosts || (opened.is_empty() && items.closed.is_empty()) {
         return;
     }
     let difference = Difference { opened, closed: items.closed.union(obsolete).copied().collect() };

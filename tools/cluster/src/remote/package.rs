@@ -1,10 +1,11 @@
-//! Brings the Debian packages to a machine that lacks them.
+//! Brings the Debian packages to machines. A command checks all of its machines before the first
+//! one gets a package.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use cluster_folder::files::open_regular;
 use cluster_folder::server_settings::image_in;
 use guard::machine::INSTALLED_IMAGE;
@@ -12,11 +13,11 @@ use shared_registers::cluster::ServerAddresses;
 
 use crate::addresses;
 use crate::error::bad_input;
+use crate::remote::precheck::{self, Role};
 use crate::remote::{scripts, ssh};
+use crate::side_by_side::side_by_side;
 
 const INSTALL_PACKAGE: &str = include_str!("scripts/install-package.sh");
-const PROBE_CLIENT: &str = include_str!("scripts/probe-client.sh");
-const PROBE_SERVER: &str = include_str!("scripts/probe-server.sh");
 const PROBE_VM: &str = include_str!("scripts/probe-vm.sh");
 const REPLACE_PACKAGE: &str = include_str!("scripts/replace-package.sh");
 
@@ -24,12 +25,8 @@ const REPLACE_PACKAGE: &str = include_str!("scripts/replace-package.sh");
 const MAGIC: &[u8; 21] = b"!<arch>\ndebian-binary";
 /// The package with the kernel of the wall `vm`.
 const IMAGE: &str = "difato-guest-image";
-/// The exit code of a probe if a package is missing.
+/// The exit code of the probe for the wall `vm` if a package is missing.
 const LACKS: i32 = 3;
-/// The exit code of a probe if the release is too old for a listed client machine.
-const TOO_OLD: i32 = 4;
-/// The exit code of a probe if a server runs such a release.
-const OLD_SERVER: i32 = 5;
 
 /// Fails unless the file is a Debian package.
 pub(crate) fn check(path: &Path) -> Result<()> {
@@ -45,58 +42,100 @@ pub(crate) fn check(path: &Path) -> Result<()> {
 
 /// Installs the package unless the machine has difato. Returns whether it did.
 pub(crate) fn provide(server: &ServerAddresses, package: Option<&Path>) -> Result<bool> {
-    let machine = addresses::machine(&server.trusted);
-    match (ssh::run_plain(server, &scripts::command(PROBE_SERVER, &[&LACKS])), package) {
-        (Ok(()), _) => Ok(false),
-        (Err(error), _) if ssh::exit_code(&error) != Some(LACKS) => {
-            Err(error.context(format!("the cluster was not changed: cannot prepare {machine}")))
+    let mut is_installed = false;
+    provide_on_servers(&[*server], package, |_| is_installed = true)?;
+    Ok(is_installed)
+}
+
+/// Installs the package on the servers' machines that lack difato, and reports each of them.
+pub(crate) fn provide_on_servers(
+    servers: &[ServerAddresses],
+    package: Option<&Path>,
+    report: impl FnMut(&str),
+) -> Result<()> {
+    let machine = |server: &ServerAddresses| addresses::machine(&server.trusted);
+    let machines: Vec<_> = servers.iter().map(machine).collect();
+    provide_on(&machines, Role::Server, package, report)
+}
+
+/// Installs the package on the client machines that lack difato, and reports each of them.
+pub(crate) fn provide_on_clients(
+    machines: &[String],
+    package: Option<&Path>,
+    report: impl FnMut(&str),
+) -> Result<()> {
+    provide_on(machines, Role::Client, package, report)
+}
+
+fn provide_on(
+    machines: &[String],
+    role: Role,
+    package: Option<&Path>,
+    mut report: impl FnMut(&str),
+) -> Result<()> {
+    let mut lacking = Vec::new();
+    let answers = side_by_side(machines, |machine| precheck::has_difato(machine, role));
+    for (machine, has_difato) in machines.iter().zip(answers) {
+        if !has_difato.map_err(|error| precheck::stop_at(machine, error))? {
+            lacking.push(machine);
         }
-        (Err(_), None) => Err(bad_input(format!(
-            "the cluster was not changed, because {machine} lacks difato; give --package with the \
+    }
+    let Some(first) = lacking.first() else { return Ok(()) };
+    let Some(package) = package else {
+        return Err(bad_input(format!(
+            "the cluster was not changed, because {first} lacks difato; give --package with the \
              file difato.deb"
-        ))),
-        (Err(_), Some(package)) => install(&machine, package, "difato", "")
-            .map(|()| true)
-            .with_context(|| format!("cannot install the package on {machine}")),
-    }
-}
-
-/// The same for a client machine, which also gets it in place of a release that is too old.
-pub(crate) fn provide_on_client(machine: &str, package: Option<&Path>) -> Result<bool> {
-    let words = scripts::command(PROBE_CLIENT, &[&LACKS, &TOO_OLD, &OLD_SERVER]);
-    let probe = || ssh::converse_as_user(machine, &words, Stdio::null(), ssh::drain);
-    let Err(error) = probe() else { return Ok(false) };
-    let refuse =
-        |why: &str| Err(bad_input(format!("the cluster was not changed, because {machine} {why}")));
-    let installed = match (ssh::exit_code(&error), package) {
-        (Some(LACKS), Some(file)) => install(machine, file, "difato", ""),
-        (Some(TOO_OLD), Some(file)) => replace_on_client(machine, file),
-        (Some(LACKS | TOO_OLD), None) => {
-            return refuse("lacks difato of this release; give --package with the file difato.deb");
-        }
-        (Some(OLD_SERVER), _) => {
-            return refuse("runs a server of an earlier release; upgrade the servers first");
-        }
-        _ => {
-            return Err(
-                error.context(format!("the cluster was not changed: cannot prepare {machine}"))
-            );
-        }
+        )));
     };
-    installed.with_context(|| format!("cannot install the package on {machine}"))?;
-    match probe() {
-        Err(error) if ssh::exit_code(&error) == Some(TOO_OLD) => Err(bad_input(format!(
-            "{machine} still runs an earlier release; name the package of this one, and remove any \
-             other difato from the PATH there"
-        ))),
-        probed => probed.map(|()| true).with_context(|| format!("cannot prepare {machine}")),
+    // The folders stay when a package is removed, so such a machine may have old ones.
+    let verdicts = side_by_side(&lacking, |machine| precheck::check_files(machine, role, package));
+    for (machine, verdict) in lacking.iter().zip(verdicts) {
+        verdict.map_err(|error| precheck::stop_at(machine, error))?;
     }
+    for machine in lacking {
+        install(machine, package, "difato", "")
+            .with_context(|| format!("cannot install the package on {machine}"))?;
+        precheck::has_difato(machine, role)
+            .with_context(|| format!("{machine} has got the package, but cannot be used"))?;
+        report(machine);
+    }
+    Ok(())
 }
 
-/// Upgrades the package of a client machine. It restarts nothing.
-pub(super) fn replace_on_client(machine: &str, package: &Path) -> Result<()> {
-    let words = scripts::command(REPLACE_PACKAGE, &[]);
-    ssh::converse_as_root(machine, &words, open_regular(package)?.into(), ssh::drain)
+/// A package that client machines get in place of theirs, with the result of each one's check.
+pub(crate) struct Replacement<'a> {
+    pub(super) package: &'a Path,
+    /// By the machine's name. An error says why the check could not be made.
+    checks: BTreeMap<String, Result<(), String>>,
+}
+
+impl<'a> Replacement<'a> {
+    /// Fails if the check refuses a machine. A machine that cannot be checked, because it is down
+    /// or has another processor, holds up no other. It keeps its package, and is reported later.
+    pub(crate) fn check(package: &'a Path, machines: &[&str]) -> Result<Replacement<'a>> {
+        let check = |machine: &&str| precheck::check_replacement(machine, Role::Client, package);
+        let mut checks = BTreeMap::new();
+        for (machine, verdict) in machines.iter().zip(side_by_side(machines, check)) {
+            match verdict {
+                Err(error) if precheck::is_refusal(&error) => {
+                    return Err(precheck::stop_at(machine, error));
+                }
+                _ => checks.insert(machine.to_string(), verdict.map_err(|why| format!("{why:#}"))),
+            };
+        }
+        Ok(Replacement { package, checks })
+    }
+
+    /// Replaces the package of a machine that has passed its check. It restarts nothing.
+    pub(super) fn install(&self, machine: &str) -> Result<()> {
+        match self.checks.get(machine) {
+            Some(Ok(())) => {}
+            Some(Err(why)) => bail!("{why}"),
+            None => bail!("it was listed only after the other machines were checked"),
+        }
+        let words = scripts::command(REPLACE_PACKAGE, &[]);
+        ssh::converse_as_root(machine, &words, open_regular(self.package)?.into(), ssh::drain)
+    }
 }
 
 /// The package of the image in the folder of the `package`: with its name, or else the newest.

@@ -1,5 +1,5 @@
 //! Turns a file of `scripts/` into a command for ssh. The scripts are POSIX shell, because a
-//! machine may lack `difato`, or have an earlier release.
+//! machine may lack `difato`, or have the previous release.
 //!
 //! A script travels as an argument, since stdin carries its data. That argument passes the user's
 //! login shell, and no way to quote a line break works in all of sh, csh and fish. So the script is

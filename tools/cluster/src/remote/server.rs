@@ -1,5 +1,4 @@
-//! The command lines that change a server over ssh. Hosts of earlier releases understand all but
-//! the last.
+//! The command lines that change a server over ssh. Hosts of release 0.7.0 understand them too.
 
 use std::fmt::Display;
 use std::io::Read;
@@ -32,7 +31,7 @@ pub(crate) fn prepare(server: &ServerAddresses) -> Result<String> {
     Ok(decode(&bytes).unwrap_or_default())
 }
 
-/// The variable that stands for `difato restore --older-clients`.
+/// The variable that stands for `difato restore --older-clients`. Release 0.7.0 sends it too.
 pub(crate) const OLDER_CLIENTS: &str = "DIFATO_RESTORE_OLDER_CLIENTS";
 
 /// How a host gets to its next generation.
@@ -54,7 +53,6 @@ pub(crate) fn switch(
 ) -> Result<()> {
     let words = match how {
         Switch::Restore { before, older_clients } => {
-            // Release 0.6 would refuse a flag, even on a new machine that has no keys to give up.
             let mut words = Vec::new();
             if older_clients {
                 words.extend(["env".to_owned(), format!("{OLDER_CLIENTS}=true")]);

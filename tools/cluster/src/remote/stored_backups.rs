@@ -1,5 +1,5 @@
 //! Lists and fetches the daily backups that a host keeps. It needs only shell tools there, so it
-//! also works with earlier releases, and while the server is down.
+//! also works while the server is down.
 
 use std::io::Read;
 use std::path::PathBuf;

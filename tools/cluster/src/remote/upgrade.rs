@@ -8,7 +8,9 @@ use cluster_folder::files::{MAX_FILE_BYTES, open_regular};
 use guard::machine::INSTALLED_IMAGE;
 use shared_registers::cluster::{ServerAddresses, ServerSettings, Wall, decode};
 
+use crate::addresses;
 use crate::error::bad_input;
+use crate::remote::precheck::{self, Role};
 use crate::remote::unit::{DIR, UNIT};
 use crate::remote::{package, scripts, ssh};
 
@@ -27,8 +29,14 @@ pub(crate) struct Upgrade<'a> {
 }
 
 impl<'a> Upgrade<'a> {
-    /// Reads the host's settings, and changes nothing.
+    /// Checks the host, and reads its settings. It changes nothing.
     pub(crate) fn plan(server: &'a ServerAddresses, package: &'a Path) -> Result<Upgrade<'a>> {
+        precheck::check_replacement(&addresses::machine(&server.trusted), Role::Server, package)
+            .map_err(|error| precheck::stop_at(&ssh::name(server), error))?;
+        Upgrade::of_settings(server, package).context("nothing was upgraded")
+    }
+
+    fn of_settings(server: &'a ServerAddresses, package: &'a Path) -> Result<Upgrade<'a>> {
         let settings = settings_of(server).with_context(|| ssh::name(server))?;
         let is_vm = settings.wall == Some(Wall::Vm);
         let mut image = None;

@@ -4,6 +4,7 @@
 //! Each step skips what is done, so a second run finishes an interrupted one.
 
 use std::path::Path;
+use std::slice;
 
 use anyhow::{Context, Result, bail};
 use cluster_folder::Folder;
@@ -19,10 +20,11 @@ use super::{Change, both, servers, store};
 use crate::catch_up::{self, Comparison};
 use crate::error::bad_input;
 use crate::final_check::{FinalCheck, HostSsh};
-use crate::health::operator_folder;
+use crate::health::{last_upgrade, operator_folder};
 use crate::local::fitting::fit_if_due;
 use crate::remote::client::{self, Account, Start};
 use crate::remote::machines::{Visit, accounts, admission};
+use crate::remote::package::Replacement;
 use crate::remote::{everywhere, next_steps, package};
 use crate::{output, session};
 
@@ -30,6 +32,7 @@ use crate::{output, session};
 const NO_ID: u32 = 0;
 
 pub(super) fn run(args: &SetupArgs) -> Result<()> {
+    check_package(&args.dir, args.package.as_deref())?;
     let (folder, comparison) = open(&args.dir)?;
     let wanted = wanted_machine(&folder, args, &comparison)?;
     if args.serve.is_some() {
@@ -92,7 +95,7 @@ fn served_space(machine: &Machine) -> &str {
 }
 
 pub(super) fn update(args: &UpdateArgs) -> Result<()> {
-    args.package.as_deref().map_or(Ok(()), package::check)?;
+    check_package(&args.dir, args.package.as_deref())?;
     let comparison = catch_up::compare(&args.dir)?;
     let machines = Machines::load(&Folder::open(&args.dir)?.paths)?;
     let id = |name: &String| {
@@ -104,27 +107,43 @@ pub(super) fn update(args: &UpdateArgs) -> Result<()> {
     }
     let is_chosen = |machine: &Machine| ids.is_empty() || ids.contains(&machine.client);
     comparison.check_machines(is_chosen)?;
-    comparison.check_spaces_of(&Vec::from_iter(machines.active().filter(|it| is_chosen(it))))?;
+    let chosen: Vec<_> = machines.active().filter(|machine| is_chosen(machine)).collect();
+    comparison.check_spaces_of(&chosen)?;
+    let check_replacement = |package| {
+        last_upgrade::confirm(&args.dir)?;
+        let names: Vec<_> = chosen.iter().map(|machine| machine.name.as_str()).collect();
+        Replacement::check(package, &names)
+    };
+    let replacement = args.package.as_deref().map(check_replacement).transpose()?;
     let visit = Visit {
-        package: args.package.as_deref(),
+        package: replacement.as_ref(),
         // An interrupted command may have brought the files, and not the restart.
         restart: Some(Start::IfEnabled),
         restore_is_confirmed: args.confirm_restore,
         ..Visit::default()
     };
     let updated = visit.make(&args.dir, is_chosen)?.check("the update");
-    let chosen = machines.active().filter(|machine| is_chosen(machine));
     let check = FinalCheck::new(&args.dir, HostSsh::Tried);
-    check.only_machines_of(chosen.map(|machine| machine.client).collect()).finish(|_| true, updated)
+    let clients = chosen.iter().map(|machine| machine.client).collect();
+    check.only_machines_of(clients).finish(|_| true, updated)
 }
 
-/// Installs the package on a machine that lacks difato, or whose release is too old to be listed.
-pub fn provide_package(machine: &str, package: Option<&Path>) -> Result<()> {
-    package.map_or(Ok(()), package::check)?;
-    if package::provide_on_client(machine, package)? {
-        output::eprint(&format!("installed the package on {machine}"));
-    }
-    Ok(())
+/// Checks the cluster and all these machines, and then installs the package where difato is missing.
+pub fn provide_packages(dir: &Path, machines: &[String], package: Option<&Path>) -> Result<()> {
+    check_package(dir, package)?;
+    install_where_lacking(machines, package)
+}
+
+/// Fails if the file is no package, or if the cluster is not ready for this release's package.
+fn check_package(dir: &Path, package: Option<&Path>) -> Result<()> {
+    let Some(package) = package else { return Ok(()) };
+    package::check(package)?;
+    last_upgrade::check(dir)
+}
+
+fn install_where_lacking(machines: &[String], package: Option<&Path>) -> Result<()> {
+    let report = |machine: &str| output::eprint(&format!("installed the package on {machine}"));
+    package::provide_on_clients(machines, package, report)
 }
 
 /// Gives a machine the package, an id, and the keys for a front end of `space`. It starts nothing,
@@ -135,6 +154,7 @@ pub fn prepare_front_end(
     package: Option<&Path>,
     space: &str,
 ) -> Result<u32> {
+    check_package(dir, package)?;
     let (folder, comparison) = open(dir)?;
     let mut wanted = listed_or_new(&folder, &parse_name(machine).map_err(bad_input)?)?;
     if wanted.front_end != Some(FrontEnd::Serving) {
@@ -257,7 +277,7 @@ fn enrol(folder: &Folder, mut machine: Machine, package: Option<&Path>) -> Resul
     if machine.client == NO_ID && !servers::are_here(folder) {
         everywhere::check_sudo(folder.paths.dir())?;
     }
-    provide_package(&machine.name, package)?;
+    install_where_lacking(slice::from_ref(&machine.name), package)?;
     check_installed(folder, &machine)?;
     let folder = Folder::lock(folder.paths.dir())?;
     // Another command may have listed it meanwhile.
@@ -351,7 +371,7 @@ fn start(dir: &Path, machine: &Machine, args: &SetupArgs) -> Result<()> {
         let admitted = admission::admit(dir, machine);
         admitted.context("the set-up is unfinished, so run it again")?;
     }
-    // Machines of release 0.5 refuse this, so it goes only to one that needs it.
+    // A front end serves the usual space by default. After a take-over, its unit names the space.
     let space = served_space(machine);
     let is_unusual = args.etcd && space != ETCD_SPACE && !client::was_taken_over(&machine.name)?;
     let serve = (args.serve.is_some() || is_unusual).then_some(space);

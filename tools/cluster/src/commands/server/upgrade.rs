@@ -1,36 +1,58 @@
 //! `difato server upgrade`: a package goes in, and every server runs it, one after the other. The
-//! listed client machines follow.
+//! listed client machines follow. The cluster and all machines are checked before the first changes.
 //!
 //! The command keeps no record of its progress. A second run upgrades all servers again.
 
-use anyhow::{Context, Result, anyhow};
-use cluster_folder::{Folder, one_sync};
-use protocol::messages::Status;
+use std::path::PathBuf;
+
+use anyhow::{Result, anyhow};
+use clap::Args;
+use cluster_folder::machines::Machines;
+use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
 
 use crate::commands::server::args::UpgradeArgs;
-use crate::health::counters::Counters;
-use crate::health::level;
+use crate::health::{last_upgrade, level};
 use crate::health::restarts::{self, await_serving};
 use crate::remote::client::Start;
 use crate::remote::machines::Visit;
+use crate::remote::package::Replacement;
 use crate::remote::upgrade::Upgrade;
 use crate::remote::{package, ssh};
 use crate::session::Operator;
 use crate::side_by_side::side_by_side;
 use crate::{catch_up, health, output, session};
 
+/// `difato server check-upgrade`.
+#[derive(Args)]
+pub struct CheckUpgradeArgs {
+    /// The cluster's folder, with keys/operator.key.
+    #[arg(long)]
+    dir: PathBuf,
+}
+
+/// Ansible asks this before it replaces a package.
+pub(super) fn check(args: &CheckUpgradeArgs) -> Result<()> {
+    last_upgrade::confirm(&args.dir)
+}
+
 pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
     package::check(&args.package)?;
+    last_upgrade::check(&args.dir)?;
     catch_up::try_compare(&args.dir);
     let (operator, runtime) = (Operator::load(&args.dir)?, session::runtime()?);
     let cluster = &operator.cluster;
     let mut reports = runtime
         .block_on(restarts::check(&operator))
         .map_err(|why| anyhow!("nothing was upgraded, because not all servers serve: {why}"))?;
+    last_upgrade::confirm_by(&args.dir, cluster, &reports)?;
     ssh::check_sudo(&cluster.servers)?;
     let plans = side_by_side(&cluster.servers, |server| Upgrade::plan(server, &args.package));
-    for upgrade in plans.into_iter().collect::<Result<Vec<_>>>().context("nothing was upgraded")? {
+    let plans = plans.into_iter().collect::<Result<Vec<_>>>()?;
+    let machines = Machines::load(&Paths::new(&args.dir))?;
+    let names: Vec<_> = machines.active().map(|machine| machine.name.as_str()).collect();
+    let replacement = Replacement::check(&args.package, &names)?;
+    for upgrade in plans {
         let name = ssh::name(upgrade.server);
         let stopped = |why: String| {
             anyhow!("the upgrade stopped at {name}: {why}; correct that, and run it again")
@@ -46,7 +68,7 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
         }
     }
     let visit = Visit {
-        package: Some(&args.package),
+        package: Some(&replacement),
         skips_files: true,
         restart: Some(Start::IfRunning),
         ..Visit::default()
@@ -55,14 +77,7 @@ pub(super) fn run(args: &UpgradeArgs) -> Result<()> {
     if let Some(hint) = health::backups::not_applied(&args.dir, &reports) {
         output::eprint(&hint.to_string());
     }
-    let is_older = |it: &Status| it.shares_keys() == Some(0);
-    let lacks_one_sync = Folder::open(&args.dir).is_ok_and(|folder| {
-        one_sync::saves_syncs(&folder.cluster) && !one_sync::is_allowed(&folder.paths)
-    });
-    if level::unfinished(&args.dir, &reports).is_some()
-        || reports.iter().flatten().any(is_older)
-        || lacks_one_sync
-    {
+    if level::unfinished(&args.dir, &reports).is_some() {
         let finish = level::finish_command(&args.dir);
         let _ = output::print(&format!(
             "Once you are sure that you will not downgrade, run:\n  {finish}"

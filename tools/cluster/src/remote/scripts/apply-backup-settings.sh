@@ -2,10 +2,8 @@
 # Stores the settings on stdin, and starts a backup. If `wait` is true, it waits for the result,
 # and prints the bytes of the newest backup.
 set -eu
-dir=$1 wait=$2 exit_too_old=$3 catalog_version=$4
+dir=$1 wait=$2 catalog_version=$3
 
-difato server backup --help >/dev/null 2>&1 || exit "$exit_too_old"
-# Earlier releases would refuse a flag, and ignore the variable.
 DIFATO_CATALOG_VERSION=$catalog_version difato server backup --dir "$dir" --settings -
 
 # A run that is under way has the old settings, so the unit is restarted in both cases.

@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # Prints whether the server's host agent runs, then one line of JSON that has the version of the
-# client list in its read file, and then the list on its disk. Earlier releases understand this too.
+# client list in its read file, and then the list on its disk.
 set -eu
 dir=$1 id=$2
 

@@ -11,13 +11,6 @@ check_package "$work/difato.deb" difato
 dpkg-deb --extract "$work/difato.deb" "$work/new"
 "$work/new/usr/bin/difato" --version
 
-# A release without `client receive` would start these front ends without their TLS or their users.
-if [ -e /etc/difato/etcd-taken-over.conf ] ||
-    grep -qs "^require_auth *= *true" /var/lib/difato-etcd/etcd-users.toml; then
-    "$work/new/usr/bin/difato" client receive --help >/dev/null 2>&1 ||
-        fail "it keeps its package, since that release ignores settings of its front end"
-fi
-
 # Unlike apt, dpkg cannot wait for another update by itself.
 attempts=0
 until LC_ALL=C dpkg --force-confold --install "$work/difato.deb" >"$work/log" 2>&1; do

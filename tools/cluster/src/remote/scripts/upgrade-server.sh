@@ -26,8 +26,7 @@ for package in "$work"/*.deb; do
 done
 "$new/usr/bin/difato" --version || exit "$exit_trial_failed"
 
-# Packages up to release 0.4 have no `trial-boot`.
-if [ "$is_vm" = true ] && "$new/usr/bin/difato" trial-boot --help >/dev/null 2>&1; then
+if [ "$is_vm" = true ]; then
     image=$new$installed_image
     [ -d "$image" ] || image=$installed_image
     "$new/usr/bin/difato" trial-boot "$image" --server "$dir" || exit "$exit_trial_failed"

@@ -1,0 +1,47 @@
+# shellcheck shell=sh
+# Succeeds if the program in a package will read this machine's folders, which are the remaining
+# arguments. That program gives the verdict itself, from a temporary copy, so no key has to leave
+# the machine. `package` is a file, or - for stdin. Ansible runs this script too, with a file.
+set -eu
+exit_refused=$1 package=$2
+shift 2
+
+refuse() {
+    echo "$*" >&2
+    exit "$exit_refused"
+}
+
+# Only the folders that hold a cluster's files stay in the arguments.
+for dir; do
+    shift
+    [ ! -e "$dir/cluster.toml" ] || set -- "$@" "$dir"
+done
+[ $# -gt 0 ] || exit 0
+
+# The new program is unpacked where programs may run, which /tmp may forbid.
+work=$(mktemp -d /usr/lib/difato-new.XXXXXX)
+trap 'rm -rf "$work"' EXIT
+if [ "$package" = - ]; then
+    . ./package-functions.sh
+    package=$work/difato.deb
+    cat >"$package"
+    check_package "$package" difato
+fi
+dpkg-deb --extract "$package" "$work"
+program=$work/usr/bin/difato
+if ! version=$("$program" --version); then
+    echo "it keeps its packages, because the program in the new one does not run there" >&2
+    exit 1
+fi
+
+if ! "$program" migrate --help >/dev/null 2>&1; then
+    # This is the way back from an upgrade, and 0.7.0 reads all that this release writes.
+    [ "$version" != 'difato 0.7.0' ] || exit 0
+    refuse "it keeps its packages, because the new one has $version; name one of 0.7.0 or later"
+fi
+for dir; do
+    said=$("$program" migrate --dir "$dir" --check 2>&1) ||
+        refuse "the new release would not read $dir as it is ($(printf %s "$said" | tail -c 400));" \
+            "to convert that folder, stop its programs, install the package there by hand, and" \
+            "run \`difato migrate --dir $dir\` as the folder's owner"
+done
