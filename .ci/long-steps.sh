@@ -8,7 +8,7 @@
 # covers: protocol/src/ host-agent/src/ shared-registers/src/ guest-replica/src/ guard/src/
 # covers: client/src/ coordination/src/ coordination/client/src/ coordination/etcd/src/ src/
 # covers: tools/cluster/ tools/coordinate/ tools/folder/ tests/cluster/ tests/storm/
-# covers: tests/simulator/ tests/support/src/ tests/faulty-guest/ .ci/ignored-tests
+# covers: tests/simulator/ tests/support/src/ tests/faulty-guest/ tools/migrate/ .ci/ignored-tests
 step_slow() {
     echo "the storm has the seed $seed"
     step_build
@@ -17,7 +17,7 @@ step_slow() {
 
 # the packages: installing and deploying
 # covers: packaging/ src/ tools/cluster/ tools/coordinate/ tools/folder/ guard/src/ vm/ Cargo.lock
-# covers: docs/tasks/deploy.md tests/deploy/ .ci/install .ci/programs
+# covers: tools/migrate/ docs/tasks/deploy.md tests/deploy/ .ci/install .ci/programs
 step_install() { install_parts packages cluster; }
 
 # guests in virtual machines
@@ -38,7 +38,7 @@ step_lints_long() {
 }
 
 # the linter of Ansible
-# covers: packaging/ansible/ .ci/ansible-lint
+# covers: packaging/ansible/ tools/cluster/src/remote/scripts/check- .ci/ansible-lint
 step_ansible() { .ci/ansible-lint; }
 
 # the front pages of the crates, as users get them
@@ -145,8 +145,7 @@ step_guide() { install_parts guide; }
 # covers: .ci/install
 step_take_over() {
     take_over_data /usr/bin
-    install_parts patroni etcd-units interruptions abandoned stalled failed-etcd last-resort \
-        from-0.5 from-0.6
+    install_parts patroni etcd-units interruptions abandoned stalled failed-etcd last-resort from-previous
 }
 
 # the take-over from kubeadm
@@ -158,10 +157,10 @@ step_kubeadm() {
     CI_LONG=1 install_parts kubeadm
 }
 
-# on machines: listed clients, new keys, backups, fixed keys, Ansible, and other servers under load
+# on machines: listed clients, new keys, backups, Ansible, and other servers under load
 # covers: tools/cluster/src/commands/ tools/cluster/src/remote tools/folder/ packaging/ansible/
 # covers: tools/cluster/src/catch_up packaging/difato/ docs/tasks/ tests/deploy/ .ci/install
-step_deploy() { install_parts machines team backups fixed ansible generations; }
+step_deploy() { install_parts machines team backups ansible generations; }
 
 # the page on your own application, from `cargo new` to a restore
 # covers: docs/tasks/clients.md client/Cargo.toml client/src/lib.rs protocol/src/application
@@ -175,11 +174,12 @@ step_application() { install_parts application; }
 # covers: tests/programs/ tests/deploy/ .ci/install
 step_ledger() { install_parts ledger ledger-kills ledger-ansible ledger-vm; }
 
-# on machines: the data of 0.3, and the upgrades from 0.2, 0.4.0, 0.5.0 and 0.6.0
+# on machines: the migration of the data of 0.3, and the upgrade from 0.7.0
 # covers: tools/cluster/src/commands/finish_upgrade tools/cluster/src/commands/server
 # covers: tools/cluster/src/remote tools/folder/ packaging/difato/ packaging/maintainer-script
-# covers: docs/tasks/upgrading.md docs/tasks/upgrading-older.md tests/deploy/ .ci/install
-step_upgrades() { install_parts released older from-0.4 previous upgrade-0.6 program-0.6; }
+# covers: tools/cluster/src/commands/migrate tools/cluster/src/health/last_upgrade.rs tools/migrate/
+# covers: docs/tasks/upgrading packaging/ansible/ tests/deploy/ .ci/install .ci/previous-release
+step_upgrades() { install_parts released previous previous-program previous-ansible; }
 
 # on machines, with virtual ones: upgrades, all units under KVM, a new machine, and Ansible
 # covers: vm/ relay/src/ guard/src/ tools/cluster/src/local/machine
@@ -218,12 +218,6 @@ step_vm_failures() { use_dist; vm_part failures; }
 # covers: vm/ guard/src/machine guest-replica/src/machine tools/cluster/src/local/machine .ci/vm
 step_kvm() { use_dist; vm_part kvm; }
 
-# programs, examples and Python tests of releases 0.1 to 0.6; `tests` opens their data
-# covers: client/src/ coordination/src/ coordination/client/src/ protocol/src/ python/
-# covers: tests/released/ tests/cluster/mixed_releases .ci/released .ci/previous-release
-# covers: host-agent/src/ tests/cluster/put_back
-step_released() { step_build; .ci/released; }
-
 # the manual's sender and listener in Python, each killed a hundred times
 # covers: client/src/ protocol/src/ python/ docs/tasks/messages.md
 step_exactly_once() { build; CI_LONG=1 .ci/python tests/test_exactly_once.py; }
@@ -260,7 +254,7 @@ step_soak() { ignored_tests soak; }
 # covers: tests/cluster/capacity/peaks.rs
 step_capacity() { RUST_TEST_THREADS=1 ignored_tests capacity; }
 
-# the files of a release, on Debian 12, 13 and testing, and the upgrade from 0.3
+# the files of a release, on Debian 12, 13 and testing, and the upgrade from 0.7.0
 # covers: packaging/ vm/programs.sh python/pyproject.toml Cargo.toml Cargo.lock
 # covers: tests/deploy/named.sh .ci/install
 step_release() { packaging/build-release; .ci/install debians; }

@@ -1,4 +1,17 @@
 ---
+# Each role checks its own machines. Here the front ends are checked before any server changes.
+- name: Check all machines
+  hosts: difato:difato_etcd
+  become: true
+  gather_facts: false
+  vars:
+    ansible_pipelining: true
+  tasks:
+    - name: Copy and check the package
+      ansible.builtin.import_role:
+        name: difato
+        tasks_from: precheck
+
 - name: Install, configure and upgrade the servers of a DifATo cluster
   hosts: difato
   become: true

@@ -313,6 +313,10 @@ tests:
   - name: an old or missing backup and a lasting failure fire, and a new cluster and a retry do not
     interval: 1m
     input_series:
+      - {series: 'difato_cluster_backup_age_limit_seconds{instance="daily"}', values: 93600x40}
+      - {series: 'difato_cluster_backup_age_limit_seconds{instance="new"}', values: 93600x40}
+      - {series: 'difato_cluster_backup_age_limit_seconds{instance="none"}', values: 93600x40}
+      - {series: 'difato_cluster_backup_age_limit_seconds{instance="old"}', values: 93600x40}
       - {series: 'difato_cluster_backup_age_seconds{instance="daily"}', values: 86400+60x40}
       - {series: 'difato_cluster_backup_age_seconds{instance="new"}', values: _x20 Inf+0x20}
       - {series: 'difato_cluster_backup_age_seconds{instance="none"}', values: Inf+0x40}

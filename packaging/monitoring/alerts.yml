@@ -226,9 +226,8 @@ groups:
         annotations:
           summary: The guard could not force the turn of guest {{ $labels.server }}.
           description: >-
-            No other guest wrote records, or the guard is of release 0.4. Confirm that in the
-            server's log. This guest may then hold the last copy of the state, so bring back the
-            other servers before you restart it.
+            No other guest wrote records. Confirm that in the server's log. This guest may then hold
+            the last copy of the state, so bring back the other servers before you restart it.
 
       - alert: DifatoGuestReplacedForFault
         expr: >-
@@ -314,11 +313,8 @@ groups:
           summary: A certificate of {{ $labels.instance }} ends within a day, or has ended.
           description: Renew it in --{{ $labels.file }}, or remove it if nothing uses it.
 
-      # An exporter of release 0.5 has no limit. No period has a higher one than 26 hours.
       - alert: DifatoBackupIsOld
-        expr: >-
-          difato_cluster_backup_age_seconds > difato_cluster_backup_age_limit_seconds
-          or difato_cluster_backup_age_seconds > 26 * 3600
+        expr: difato_cluster_backup_age_seconds > difato_cluster_backup_age_limit_seconds
         for: 30m
         labels: {severity: warning}
         annotations:

@@ -130,12 +130,13 @@ a_restore_reaches_machines() {
 }
 
 an_earlier_release_is_refused() {
-    say "no package takes --require-auth away"
+    say "no machine gets a package of a release before 0.7.0"
     mkdir -p "$work/earlier/usr/bin"
     dpkg-deb --control "$package" "$work/earlier/DEBIAN"
     rm "$work/earlier/DEBIAN/conffiles"
     # shellcheck disable=SC2016 # this program knows only --version
-    printf '#!/bin/sh\n[ "$1" = --version ]\n' | install /dev/stdin "$work/earlier/usr/bin/difato"
+    printf '#!/bin/sh\n[ "$1" = --version ] && echo difato 0.6.0\n' |
+        install /dev/stdin "$work/earlier/usr/bin/difato"
     dpkg-deb --root-owner-group --build "$work/earlier" "$work/earlier.deb" >/dev/null
     give_operator "$work/earlier.deb" earlier.deb
     expect_failure 'it keeps its package' operator \

@@ -85,7 +85,7 @@ lose_everything() {
     restore_on_new_machines
 }
 
-# Puts the servers of b4d88ef's data on the machines. They ran on loopback.
+# Migrates the folders of b4d88ef, and puts its servers on the machines. They ran on loopback.
 install_released_data() {
     local data=$work/released id move='set -e'
     mkdir "$data"
@@ -94,10 +94,11 @@ install_released_data() {
         move+="; difato server move --id $id --trusted 10.0.0.$((id + 1)):7000 --payload 10.0.0.$((id + 1)):7001"
     done
     tar -cC "$data" c monday.backup | operator 'tar -x'
-    expect '' operator "export DIFATO_DIR=c; $move"
+    expect '' operator "export DIFATO_DIR=c; difato migrate --dir c; $move"
     for id in 0 1 2; do
         tar -cSC "$data/s$id" . | as_root "server$id" sh -c "mkdir -p $server_dir; tar -xC $server_dir"
-        expect '' as_root "server$id" sh -c "export DIFATO_DIR=$server_dir; $move
+        expect '' as_root "server$id" sh -c "export DIFATO_DIR=$server_dir; chown -R root: $server_dir
+            difato migrate --dir $server_dir; $move
             chown -R difato-server: $server_dir; systemctl enable --now difato-server"
     done
     rm -r "$data"
@@ -121,6 +122,7 @@ released() {
     expect '' operator 'difato client export --dir c --id 1 --to app'
 
     say "its upgrade is finished"
+    expect_failure 'has not finished its last upgrade' page Upgrade
     expect 'difato cluster finish-upgrade' operator 'difato status --dir c'
     expect 'The level is 5' page 'Finish the upgrade'
     expect 'The upgrade is finished' operator 'difato cluster finish-upgrade --dir c'
@@ -135,34 +137,6 @@ released() {
     say "all is lost but the saved keys and the backup of b4d88ef"
     restore_on_new_machines server3 server4
     has_released_data
-}
-
-fixed() {
-    local name
-    begin app "${servers[@]}"
-    say "a cluster with fixed keys"
-    install_package app 10.0.0.{1..3}
-    expect '' operator "$(commands_under 'Three machines' | grep 'cluster init') --fixed-keys"
-    run_printed 'server export\|save-keys\|client setup'
-    run_printed save-keys
-    needs_nothing 3
-    operator 'difato put --dir c greeting hello' >/dev/null
-
-    say "a dead machine"
-    addresses[server1]=10.0.0.7
-    new_machines server1
-    addresses[server1]=10.0.0.2
-    install_package 10.0.0.7
-    expect '' page 'Replace a machine'
-    needs_nothing 3
-
-    say "a restore"
-    expect '' page 'Back up'
-    for name in "${servers[@]}"; do as_root "$name" sh -ec "systemctl stop difato-server; rm -r $server_dir"; done
-    expect '' page 'Restore with the old keys' 'rm -r c'
-    run_printed 'server export\|save-keys\|client update'
-    needs_nothing 3
-    expect hello operator 'ssh app difato get greeting'
 }
 
 # Server 0 goes back to before a write that server 2 has missed, and both start without server 1.

@@ -149,7 +149,7 @@ show_logs() {
         [[ -n ${power[$name]:-} ]] || continue
         echo "--- $name"
         tail -n 5 "$work/$name.log"
-        as_root "$name" journalctl --no-pager --lines 40 --unit 'difato-*' --unit 'old-*' \
+        as_root "$name" journalctl --no-pager --lines 40 --unit 'difato-*' \
             --unit etcd --unit patroni --unit writers --unit play
     done >&2 || true
 }

@@ -1,7 +1,6 @@
 # shellcheck shell=bash
 # The part `named` of three-machines: servers that know each other only through systemd's resolver.
-# One cluster is set up by the manual. Another is of b4d88ef, and is upgraded under load.
-# previous.sh also uses the steps of that upgrade.
+# One cluster is set up by the manual. Another is of 0.7.0, and is upgraded under load.
 # shellcheck disable=SC2154 # lib.sh, machines.sh and three-machines set the variables
 
 # Boots machines that ask the operator's resolver, which serves the names in its /etc/hosts.
@@ -33,9 +32,9 @@ set_up_with_names() {
     expect 'I hold the lock' page "A client's machine"
 }
 
-set_up_b4d88ef() {
-    say "a cluster of b4d88ef, set up by its manual"
-    give_operator "${DIFATO_B4D88EF_DEB:?names the package of that release}" difato.deb
+set_up_previous_with_names() {
+    say "a cluster of 0.7.0, set up by its manual"
+    give_operator "${DIFATO_PREVIOUS_DEB:?names the package of that release}" difato.deb
     install_package app "${servers[@]}"
     # shellcheck disable=SC2016 # the operator's shell expands it
     expect '' operator 'sudo apt install -y --allow-downgrades ./difato.deb
@@ -46,40 +45,13 @@ set_up_b4d88ef() {
     as_root app systemctl start difato-etcd
 }
 
-lock_holder() { as_root app systemctl is-active holder && operator 'difato get --dir c --all --json'; }
-lock_is_held_as() { [[ $1 == *leader* && $(lock_holder) == "$1" ]]; }
-
-# usage: upgrade_operator VERSION   The servers have that version.
-upgrade_operator() {
-    give_operator "$package" difato.deb
-    expect '' operator 'sudo apt install -y ./difato.deb'
-    expect "version $1 on servers 0, 1, 2" operator 'difato status --dir c'
-}
-
-upgrade_servers() {
-    local version
-    say "the upgrade, under load"
-    expect finish-upgrade page Upgrade
-    print_pause "server upgrade"
-    version=$(operator 'difato --version')
-    status_says "version ${version#difato } on servers 0, 1, 2"
-}
-
-finish_upgrade() {
-    expect 'The level is 5' page 'Finish the upgrade'
-    [[ $said == *'The upgrade is finished.'* ]]
-    print_pause "finish-upgrade"
-    all_active 3
-}
-
-# The front ends and the lock's holder stay those of b4d88ef.
+# The front ends and the lock's holder stay those of 0.7.0.
 upgrade_under_load() {
     local before
     start_load
-    upgrade_operator 0.3
+    upgrade_operator
     before=$(lock_holder)
     upgrade_servers
-    finish_upgrade
     lock_is_held_as "$before"
     stop_load
 }
@@ -88,6 +60,6 @@ named() {
     begin_with_names
     set_up_with_names
     begin_with_names
-    set_up_b4d88ef
+    set_up_previous_with_names
     upgrade_under_load
 }

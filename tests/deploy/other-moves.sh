@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The parts `pause`, `from-0.5` and `from-0.6` of from-patroni. They use abandoned-moves.sh.
+# The parts `pause` and `from-previous` of from-patroni. They use abandoned-moves.sh.
 # shellcheck disable=SC2154 # from-patroni sets the variables
 
 # 100 MiB move over an operator's link of 20 Mbit/s. It prints the pause.
@@ -18,28 +18,8 @@ pause() {
     no_write_is_lost
 }
 
-# Release 0.5.0 takes over, and this release hands back. That works before the machines are
-# upgraded, and afterwards.
-from_0_5() {
-    local old_take_over="$login ./old-difato ${take_over#difato } $machines --yes"
-    start_writers 0 "ETCDCTL_ENDPOINTS=$endpoints" ETCDCTL_CACERT=/etc/etcd/ca.crt "$login"
-    operator 'cp /usr/bin/difato old-difato'
-    while_writing expect 'writes paused for' operator "$old_take_over"
-    give_operator "$new_package" new.deb
-    expect 'Setting up difato' operator 'sudo apt install -y ./new.deb'
-    while_writing expect 'writes stay paused until you run it again' operator "$hand_back"
-    served_by etcd difato-etcd
-    while_writing expect 'writes paused for' operator "$old_take_over"
-    operator 'mv new.deb difato.deb'
-    expect '' page Upgrade
-    expect '' operator 'difato client update --dir c --package difato.deb'
-    expect '' operator 'difato cluster finish-upgrade --dir c --yes'
-    served_by difato-etcd etcd
-    while_writing killed_at 'starting etcd' "$hand_back" etcd difato-etcd
-}
-
-# The commands and the machines of 0.6.0 and of this release work with each other, at level 4.
-from_0_6() {
+# The commands and the machines of 0.7.0 and of this release work with each other.
+from_previous() {
     local old_take_over="$login ./old-difato ${take_over#difato } $machines --yes"
     start_writers 0 "ETCDCTL_ENDPOINTS=$endpoints" ETCDCTL_CACERT=/etc/etcd/ca.crt "$login"
     operator 'cp /usr/bin/difato old-difato'
@@ -47,7 +27,7 @@ from_0_6() {
     give_operator "$new_package" new.deb
     expect 'Setting up difato' operator 'sudo apt install -y ./new.deb'
     stays_shut_out_after 'rehearsing with a snapshot'
-    while_writing expect "etcd's machines have release 0.6.0" operator "$hand_back"
+    while_writing expect 'writes paused for' operator "$hand_back"
     served_by etcd difato-etcd
     while_writing expect 'writes paused for' operator "$login $take_over $machines"
     operator 'mv new.deb difato.deb'

@@ -3,7 +3,6 @@
 set -eu
 image_package=$1 server_dir=$2
 
-difato trial-boot --help >/dev/null 2>&1 || exit 0
 new=$(mktemp -d /usr/lib/difato/new.XXXXXX)
 trap 'rm -rf "$new"' EXIT
 dpkg-deb --extract "$image_package" "$new"

@@ -16,7 +16,7 @@
             <<: *qemu
             update_cache: true
 
-    # A new server's installation makes its own trial. Packages up to release 0.4 cannot make one.
+    # A new server's installation makes its own trial.
     - name: Boot a guest from the new image on trial
       ansible.builtin.shell:
         cmd: |

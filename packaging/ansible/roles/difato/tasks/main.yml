@@ -9,11 +9,8 @@
   ansible.builtin.import_tasks: check.yml
   when: difato_installed.stat.exists
 
-- name: Copy the package
-  ansible.builtin.copy:
-    src: "{{ difato_deb }}"
-    dest: "{{ difato_server_deb }}"
-    mode: "0644"
+- name: Copy and check the package
+  ansible.builtin.import_tasks: precheck.yml
 
 - name: Copy the image
   ansible.builtin.import_tasks: copy_image.yml

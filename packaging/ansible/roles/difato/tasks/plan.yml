@@ -1,16 +1,13 @@
 ---
-- name: Install the package on a new machine
-  when: not difato_installed.stat.exists
-  block:
-    - name: Copy the package
-      ansible.builtin.copy:
-        src: "{{ difato_deb }}"
-        dest: "{{ difato_server_deb }}"
-        mode: "0644"
+- name: Check the machines, and copy the package to the new ones
+  ansible.builtin.import_tasks: precheck.yml
+  vars:
+    difato_gets_package: "{{ not difato_installed.stat.exists }}"
 
-    - name: Install the package
-      ansible.builtin.apt:
-        deb: "{{ difato_server_deb }}"
+- name: Install the package on a new machine
+  ansible.builtin.apt:
+    deb: "{{ difato_server_deb }}"
+  when: not difato_installed.stat.exists
 
 - name: Make the host's next key
   vars:

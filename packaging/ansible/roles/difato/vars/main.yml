@@ -1,5 +1,6 @@
 ---
 difato_server_dir: /var/lib/difato-server
+difato_unit_dirs: ["{{ difato_server_dir }}", /var/lib/difato-etcd, /var/lib/difato-exporter]
 difato_server_deb: /var/cache/difato.deb
 difato_server_image_deb: /var/cache/difato-guest-image.deb
 difato_wall_is_vm: >-

@@ -4,6 +4,7 @@ argument_specs:
     short_description: Install, configure and upgrade a front end for the etcd API
     description:
       - The control node needs the command difato, the client's key, and those of its spaces.
+      - For an upgrade it also needs the operator's key, to ask whether the last one was finished.
       - Set `serial` to 1 in the play, so that programs can go on at another front end.
     options:
       difato_etcd_client:

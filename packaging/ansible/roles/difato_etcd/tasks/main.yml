@@ -1,14 +1,13 @@
 ---
-# On a server's machine, the role difato has upgraded the package before, in that server's turn.
-- name: Copy the package
-  ansible.builtin.copy:
-    src: "{{ difato_deb }}"
-    dest: "{{ difato_etcd_deb }}"
-    mode: "0644"
+- name: Copy and check the package
+  ansible.builtin.import_role:
+    name: difato
+    tasks_from: precheck
 
+# On a server's machine, the role difato has upgraded the package before, in that server's turn.
 - name: Install the package
   ansible.builtin.apt:
-    deb: "{{ difato_etcd_deb }}"
+    deb: "{{ difato_server_deb }}"
 
 - name: Find out whether the front end runs a replaced program
   ansible.builtin.shell:

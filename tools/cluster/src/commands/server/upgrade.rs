@@ -29,11 +29,14 @@ pub struct CheckUpgradeArgs {
     /// The cluster's folder, with keys/operator.key.
     #[arg(long)]
     dir: PathBuf,
+    /// The machine runs nothing yet, so the cluster need not answer.
+    #[arg(long)]
+    new_machine: bool,
 }
 
-/// Ansible asks this before it replaces a package.
+/// Ansible asks this before it installs a package.
 pub(super) fn check(args: &CheckUpgradeArgs) -> Result<()> {
-    last_upgrade::confirm(&args.dir)
+    if args.new_machine { last_upgrade::check(&args.dir) } else { last_upgrade::confirm(&args.dir) }
 }
 
 pub(super) fn run(args: &UpgradeArgs) -> Result<()> {

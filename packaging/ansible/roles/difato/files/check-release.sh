@@ -1,0 +1,1 @@
+../../../../../tools/cluster/src/remote/scripts/check-release.sh
