@@ -1,126 +1,94 @@
-//! Tests clusters in which some processes are of release 937869b. `.ci/released` builds those
-//! programs and runs these tests, and those of [`guarded`] with release b4d88ef.
-//! `.ci/previous-release` runs those of [`previous`].
+//! Tests encrypted clusters in which some servers are of release 0.7.0, with clients of both
+//! releases. `.ci/previous-release` runs them, and names that release's command in
+//! `DIFATO_PREVIOUS`. `machines/generations/packages/previous.rs` tests the upgrade itself.
 
-mod guarded;
-mod previous;
+mod own_program;
 mod servers;
 
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use testing::processes::permit::Permit;
+use testing::processes::{Folder, counter};
 
-use testing::processes::clients::{Caller, one_order};
-use testing::processes::{Builder, Cluster, Role, until};
+use self::servers::{
+    GUEST, assert_they_take_turns, await_healthy, command, eventually, init, start, write_and_read,
+};
+use crate::DIFATO;
+use crate::server_run::{await_status, child, stop};
 
-use crate::members::{fails, machine, run};
-use crate::recovery::log;
-use crate::ticks::{assert_the_entry_is_gone, let_a_lease_run_out, patient};
-use crate::{DIFATO, example};
-
-/// This file says that the process is of the old release.
-fn marker(dir: &Path, program: &str, id: u16) -> PathBuf {
-    dir.join(format!("old-{program}-{id}"))
+fn old() -> String {
+    std::env::var("DIFATO_PREVIOUS").expect("DIFATO_PREVIOUS names the command of that release")
 }
 
-fn command(program: &str, dir: &Path, id: u16) -> Command {
-    let mut command = Command::new(DIFATO);
-    command.args(["guarded", "--guard", &std::process::id().to_string(), "--"]);
-    match marker(dir, program, id).exists() {
-        true => command.arg(example(&format!("released-{program}"))),
-        false => command.args([DIFATO, program]),
-    };
-    command.arg("--dir").arg(dir).args(["--id", &id.to_string()]);
-    command
+/// A read that falls back on an ordered request would hide a query that a server cannot decode.
+fn assert_all_answer_queries(folder: &Folder, client: &str) {
+    let counters = |name| [0, 1, 2].map(|id| counter(&await_status(folder, id, |_| true), name));
+    let before = counters("queries_answered");
+    eventually(&format!("each server answers a query of {client}"), || {
+        assert_eq!(command(client, folder, "get first").run().done(), "old\n");
+        counters("queries_answered").iter().zip(&before).all(|(now, before)| now > before)
+    });
+    assert_eq!(counters("bad_frames"), [0; 3]);
 }
 
-fn start(builder: Builder, old: &[(&str, u16)]) -> Cluster {
-    let folder = builder.init();
-    old.iter().for_each(|(name, id)| fs::write(marker(&folder.dir, name, *id), "").unwrap());
-    let host = |dir: &Path, id| command("host-agent", dir, id);
-    Cluster::idle(folder, host, |dir, id| command("guest-replica", dir, id)).serving()
+fn assert_a_lock_excludes(folder: &Folder, holder: &str, other: &str) {
+    let lock = || command(holder, folder, "lock job --ttl 5m --").args([other]);
+    lock().args(["put", "fenced", "value", "--fenced"]).run().done();
+    let said = lock().args("lock job --no-wait -E 42 -- true".split(' ')).run();
+    assert_eq!(said.code, Some(42), "{said}");
 }
 
-#[test]
-#[ignore = "needs the programs of 937869b: see .ci/released"]
-fn old_guests_vote_for_ticks_and_count_their_time() {
-    let old = [("guest-replica", 1), ("guest-replica", 2), ("host-agent", 2)];
-    let mut cluster = start(patient().old_limits().set("max_payload_bytes", 4 << 20), &old);
-    let_a_lease_run_out(&cluster);
-    assert_eq!(cluster.term(), 0, "they took no tick for an invalid proposal");
-    run(&cluster.folder.dir, "space show default").done();
-    assert_eq!(cluster.total("bad_frames"), 0, "no old guest has got a query");
-    let switch = run(&cluster.folder.dir, "settings --client 0 --large-limits");
-    fails(switch, "server 1 runs a release without large limits");
-    cluster.kill(Role::Guest, 0);
-    assert_the_entry_is_gone(&cluster);
-}
-
-#[test]
-#[ignore = "needs the programs of 937869b: see .ci/released"]
-fn servers_that_go_back_one_at_a_time_and_return_together_lose_nothing() {
-    let mut cluster = start(Builder::new(DIFATO), &[]);
-    let (caller, dir) = (Caller::new(&cluster.folder, 0), cluster.folder.dir.clone());
-    caller.invoke_all("with tags", 20);
-    let markers = |id| ["host-agent", "guest-replica"].map(|name| marker(&dir, name, id));
-    for id in cluster.ids() {
-        [Role::Guest, Role::Host].into_iter().for_each(|role| cluster.stop(role, id));
-        markers(id).iter().for_each(|marker| fs::write(marker, "").unwrap());
-        cluster.start(Role::Host, id);
-        until("it has its records again", || log(&cluster, id).contains("has recovered"));
-        cluster.restart(Role::Guest, id);
-        caller.invoke_all(&format!("after {id} went back"), 20);
+fn assert_they_work_together(maker: &str, programs: [&str; 3]) {
+    let _permit = Permit::wait();
+    let old = &old();
+    let folder = &init(maker);
+    let servers = start(folder, programs, "");
+    write_and_read(old, folder, "first");
+    await_healthy(old, folder);
+    for (client, other) in [(DIFATO, old.as_str()), (old, DIFATO)] {
+        assert_a_lock_excludes(folder, client, other);
+        assert_all_answer_queries(folder, client);
     }
-    let before = one_order(&cluster.folder, 80);
-    cluster.kill_all();
-    cluster.ids().flat_map(markers).for_each(|marker| fs::remove_file(marker).unwrap());
-    let cluster = cluster.serving();
-    assert_eq!(caller.invoke("all have returned").order.0, 81);
-    assert_eq!(one_order(&cluster.folder, 81)[..80], before);
-    assert!(cluster.ids().all(|id| log(&cluster, id).matches("has recovered").count() == 1));
+    for server in &servers {
+        let guest = child(server, GUEST);
+        kill(Pid::from_raw(guest), Signal::SIGKILL).unwrap();
+        write_and_read(old, folder, "killed");
+        eventually("the guest is replaced", || child(server, GUEST) != guest);
+        await_healthy(old, folder);
+    }
+    drop(servers.map(stop));
+
+    // By default, a guest's turn comes only after hours.
+    let servers = start(folder, programs, "--rejuvenate 1m");
+    await_healthy(old, folder);
+    assert_they_take_turns(old, folder, servers);
 }
 
 #[test]
-#[ignore = "needs the programs of 937869b: see .ci/released"]
-fn old_programs_work_until_the_last_step_of_a_change_over_to_expiring_keys() {
-    let old = [("guest-replica", 1), ("host-agent", 1), ("host-agent", 2)];
-    let mut cluster = start(Builder::new(DIFATO).fixed_keys(), &old);
-    let (dir, program) = (cluster.folder.dir.clone(), example("released-client-program"));
-    let run_old_program = || Command::new(&program).arg(&dir).arg("2").output().unwrap();
-    let admin = machine(&cluster.folder, "admin", &["keys/client-0.key", "keys/operator.key"]);
-    let mut upgrade = |role, name, id| {
-        assert!(run_old_program().status.success());
-        cluster.stop(role, id);
-        fs::remove_file(marker(&dir, name, id)).unwrap();
-        cluster.restart(role, id);
-        cluster.await_status(id, "takes part", |it| it.host_up && it.catching_up.is_none());
-    };
-    fails(run(&admin, "keys share"), "server 1 runs a release that cannot share keys");
-    fails(run(&admin, "keys prepare"), "guest 1 runs a release without expiring keys");
-    upgrade(Role::Host, "host-agent", 1);
-    let operator = dir.join("keys/operator.key");
-    fs::remove_file(&operator).unwrap();
-    fails(run(&dir, "keys expire"), "server 1 does not accept a key that expires");
-    fs::copy(admin.join("keys/operator.key"), operator).unwrap();
-    upgrade(Role::Guest, "guest-replica", 1);
-    fails(run(&admin, "keys prepare"), "upgrade and restart its host agent");
-    upgrade(Role::Host, "host-agent", 2);
-    run(&admin, "keys prepare").done();
-    run(&admin, "keys share").done();
-    assert!(run_old_program().status.success());
-    assert!(run(&admin, "status").done().contains("still used by client 2"));
+#[ignore = "needs the programs of the previous release: see .ci/previous-release"]
+fn one_new_server_works_in_a_cluster_of_the_previous_release() {
+    assert_they_work_together(&old(), [&old(), DIFATO, &old()]);
+}
 
-    let before = fs::read(cluster.folder.paths().cluster_toml()).unwrap();
-    run(&dir, "keys expire --force").done();
-    Caller::new(&cluster.folder, 2).invoke("rebuilt");
-    let refused = |why: &str| {
-        let said = run_old_program();
-        assert!(
-            !said.status.success() && String::from_utf8_lossy(&said.stderr).contains(why),
-            "{said:?}"
-        );
-    };
-    refused("unknown field `admin_key`");
-    fs::write(cluster.folder.paths().cluster_toml(), before).unwrap();
-    refused("WrongKey");
+#[test]
+#[ignore = "needs the programs of the previous release: see .ci/previous-release"]
+fn one_server_of_the_previous_release_works_in_a_new_cluster() {
+    assert_they_work_together(DIFATO, [DIFATO, &old(), DIFATO]);
+}
+
+#[test]
+#[ignore = "needs the programs of the previous release: see .ci/previous-release"]
+fn clients_of_the_previous_release_work_on_new_servers_and_know_that_they_must_encrypt() {
+    let _permit = Permit::wait();
+    let old = &old();
+    let folder = &init(DIFATO);
+    let servers = start(folder, [DIFATO; 3], "");
+    write_and_read(old, folder, "first");
+    assert_a_lock_excludes(folder, old, DIFATO);
+    drop(servers.map(stop));
+
+    // S2: no server is there to object.
+    std::fs::remove_dir_all(folder.dir.join("keys/spaces")).unwrap();
+    let said = command(old, folder, "put password secret").run();
+    assert!(said.stderr.contains("it is encrypted, and its key file"), "{said}");
 }

@@ -12,6 +12,7 @@ mod final_check;
 mod finish_upgrade;
 mod lagging;
 mod marks;
+mod packages;
 mod previous_release;
 mod programs;
 mod real_ssh;

@@ -12,11 +12,11 @@ use crate::server_run::{await_line, await_status, child, stop};
 
 pub(super) const GUEST: &str = "--sandbox serve";
 
-/// A coordination cluster with the defaults of this program.
-pub(super) fn init(program: &str, flags: Option<&str>) -> Folder {
+/// An encrypted coordination cluster with the defaults of this program.
+pub(super) fn init(program: &str) -> Folder {
     let folder = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
     let init = ["cluster", "init", path(&folder.dir), "--application", "coordination"];
-    CommandLine::new(program, init).args(flags.unwrap_or_default().split_whitespace()).run().done();
+    CommandLine::new(program, init).args(["--encrypted"]).run().done();
     folder.move_to_own_addresses();
     folder
 }

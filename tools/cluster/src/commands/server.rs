@@ -32,6 +32,7 @@ pub fn run(command: &ServerCommand) -> Result<()> {
         ServerCommand::Export(args) => export::run(args),
         ServerCommand::Install(args) => install::run(args),
         ServerCommand::Upgrade(args) => upgrade::run(args),
+        ServerCommand::CheckUpgrade(args) => upgrade::check(args),
         ServerCommand::Move(args) => new_address::run(args),
         ServerCommand::Prepare(args) => offer::run(args),
         ServerCommand::Switch(args) => switch::run(args),

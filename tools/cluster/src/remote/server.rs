@@ -5,7 +5,7 @@ use std::io::Read;
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, anyhow};
 use cluster_folder::files::MAX_FILE_BYTES;
 use shared_registers::cluster::{ServerAddresses, decode, names};
 use shared_registers::crypto::PublicKey;
@@ -28,7 +28,7 @@ pub(crate) fn prepare(server: &ServerAddresses) -> Result<String> {
     let words = [&words[..], &["--trusted", &trusted, "--payload", &payload]].concat();
     let mut bytes = Vec::new();
     ssh::read(server, &words, |said| Ok(said.take(MAX_FILE_BYTES).read_to_end(&mut bytes)?))?;
-    Ok(decode(&bytes).unwrap_or_default())
+    decode(&bytes).map_err(|_| anyhow!("its answer is not text in UTF-8"))
 }
 
 /// The variable that stands for `difato restore --older-clients`. Release 0.7.0 sends it too.

@@ -10,6 +10,7 @@ use shared_registers::cluster::names;
 use super::backup::DailyBackupArgs;
 use super::catalog::{CatalogArgs, TrustAdminKeyArgs};
 use super::run::RunArgs;
+use super::upgrade::CheckUpgradeArgs;
 use crate::commands::generation::args::{FinishArgs, PrepareArgs, SwitchArgs};
 
 /// The subcommands of `difato server`.
@@ -23,6 +24,9 @@ pub enum ServerCommand {
     Install(InstallArgs),
     /// Install a package on every server's machine over ssh, and restart one server at a time.
     Upgrade(UpgradeArgs),
+    /// Fail unless the cluster has finished its last upgrade.
+    #[command(hide = true)]
+    CheckUpgrade(CheckUpgradeArgs),
     /// Give a server a new address, while the others keep ordering.
     Move(MoveArgs),
     /// Make this host's new key for a change without ssh, and print the input of `cluster plan`.

@@ -12,8 +12,8 @@ use shared_registers::cluster::Paths;
 use shared_registers::ids::ServerId;
 
 use crate::commands::server::args::UpgradeArgs;
-use crate::health::{last_upgrade, level};
 use crate::health::restarts::{self, await_serving};
+use crate::health::{last_upgrade, level};
 use crate::remote::client::Start;
 use crate::remote::machines::Visit;
 use crate::remote::package::Replacement;

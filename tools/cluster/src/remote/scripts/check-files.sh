@@ -45,3 +45,14 @@ for dir; do
             "to convert that folder, stop its programs, install the package there by hand, and" \
             "run \`difato migrate --dir $dir\` as the folder's owner"
 done
+
+# A front end may also read a file of etcd's settings. Release 0.7.0 skipped its bytes that are not
+# UTF-8. The running process shows which file that is, whichever setting has named it.
+pid=$(systemctl show --value --property MainPID difato-etcd 2>/dev/null) || exit 0
+[ -e "/proc/$pid/cmdline" ] || exit 0
+settings=$(cat "/proc/$pid/environ" "/proc/$pid/cmdline" | tr '\0' '\n' |
+    sed -En '/^--?config-file$/{n;p}; s/^(--?config-file|ETCD_CONFIG_FILE)=//p' | tail -n 1)
+if [ -f "$settings" ] && ! iconv -f UTF-8 -t UTF-8 "$settings" >/dev/null 2>&1; then
+    refuse "the new release would not read $settings, the settings of its front end; save that" \
+        "file as UTF-8"
+fi

@@ -381,7 +381,8 @@ impl<'a> RealWorld<'a> {
             |why| cluster_tools::exit_code(why).is_some_and(|it| LACKS_COMMAND.contains(&it));
         let locked = lock(machine);
         if self.options.direction == Direction::TakeOver && locked.as_ref().is_err_and(lacks) {
-            setup::provide_package(machine, self.options.package.as_deref())?;
+            let (machines, package) = (&self.options.machines, self.options.package.as_deref());
+            setup::provide_packages(&self.cluster.dir, machines, package)?;
             return lock(machine);
         }
         locked

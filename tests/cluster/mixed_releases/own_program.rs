@@ -1,5 +1,5 @@
-//! Runs a program that was compiled against the previous release on today's hosts. Its clusters name
-//! no program, so each server gets the file with `--guest`.
+//! Runs a program that was compiled against the previous release on today's hosts: as the named
+//! program of a cluster, and in clusters that name none, where each server gets it with `--guest`.
 
 use std::fs;
 use std::path::Path;
@@ -11,20 +11,21 @@ use testing::processes::permit::Permit;
 use testing::processes::{Folder, path, until};
 
 use super::{GUEST, await_healthy, command, eventually, old, start};
-use crate::backup::assert_refused;
+use crate::DIFATO;
 use crate::server_run::{await_line, child, stop};
 use crate::up::interrupt;
-use crate::{DIFATO, test_program};
+
+const UNNAMED: &str = "--application log --durability disk";
 
 /// `.ci/previous-release` leaves that release's example `counter` beside its command.
 fn guest_flag() -> String {
     format!("--guest {}", path(&Path::new(&old()).with_file_name("counter")))
 }
 
-fn init(program: &str) -> Folder {
+fn init(program: &str, flags: &str) -> Folder {
     let folder = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
-    let init = ["cluster", "init", path(&folder.dir), "--application", "log"];
-    CommandLine::new(program, init).args(["--durability", "disk"]).run().done();
+    let init = ["cluster", "init", path(&folder.dir)];
+    CommandLine::new(program, init).args(flags.split(' ')).run().done();
     folder.move_to_own_addresses();
     folder
 }
@@ -38,6 +39,12 @@ fn assert_it_counts(folder: &Folder, sum: &mut u64) {
     }
 }
 
+fn assert_runs_the_named_program(folder: &Folder, server: &Running) {
+    let named = folder.paths().program(folder.description().program().unwrap());
+    let running = fs::read_link(format!("/proc/{}/exe", child(server, GUEST))).unwrap();
+    assert_eq!(running, named.canonicalize().unwrap());
+}
+
 fn kill_guest(server: &Running) {
     let guest = child(server, GUEST);
     kill(Pid::from_raw(guest), Signal::SIGKILL).unwrap();
@@ -49,7 +56,7 @@ fn kill_guest(server: &Running) {
 fn a_program_of_the_previous_release_keeps_running_while_its_hosts_are_upgraded() {
     let _permit = Permit::wait();
     let (old, guest) = (&old(), &guest_flag());
-    let (folder, sum) = (&init(old), &mut 0);
+    let (folder, sum) = (&init(old, UNNAMED), &mut 0);
     let mut servers = Vec::from(start(folder, [old.as_str(); 3], guest));
     assert_it_counts(folder, sum);
     for id in 0..3 {
@@ -80,7 +87,7 @@ fn a_program_of_the_previous_release_keeps_running_while_its_hosts_are_upgraded(
 fn a_program_of_the_previous_release_runs_in_a_new_cluster_that_names_no_program() {
     let _permit = Permit::wait();
     let guest = &guest_flag();
-    let (folder, sum) = (&init(DIFATO), &mut 0);
+    let (folder, sum) = (&init(DIFATO, UNNAMED), &mut 0);
     let mut up =
         command(DIFATO, folder, &format!("cluster up {guest}")).args([path(&folder.dir)]).spawn();
     until("`cluster up` says that all serve", || {
@@ -98,12 +105,27 @@ fn a_program_of_the_previous_release_runs_in_a_new_cluster_that_names_no_program
 
 #[test]
 #[ignore = "needs the programs of the previous release: see .ci/previous-release"]
-fn a_cluster_of_the_previous_release_names_its_program_only_when_all_of_its_host_is_upgraded() {
+fn a_named_program_of_the_previous_release_runs_on_hosts_of_both_releases() {
     let (_permit, old) = (Permit::wait(), &old());
-    let folder = &Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
-    let init = ["cluster", "init", path(&folder.dir), "--f", "0", "--application", "log"];
-    CommandLine::new(old, init).run().done();
-    folder.move_to_own_addresses();
+    for (maker, programs) in [(DIFATO, [DIFATO, old, DIFATO]), (old, [old, DIFATO, old])] {
+        let (folder, sum) = (&init(maker, &guest_flag()), &mut 0);
+        let servers = start(folder, programs, "");
+        for server in &servers {
+            assert_it_counts(folder, sum);
+            await_healthy(old, folder);
+            assert_runs_the_named_program(folder, server);
+            kill_guest(server);
+        }
+        assert_it_counts(folder, sum);
+        drop(servers.map(stop));
+    }
+}
+
+#[test]
+#[ignore = "needs the programs of the previous release: see .ci/previous-release"]
+fn a_cluster_of_the_previous_release_names_its_program_once_it_is_upgraded() {
+    let (_permit, old) = (Permit::wait(), &old());
+    let folder = &init(old, "--f 0 --application log");
     let serve = |program: &str| {
         let line = format!("server run --supervised-by {} {}", std::process::id(), guest_flag());
         let mut server = command(program, folder, &line).spawn();
@@ -113,32 +135,19 @@ fn a_cluster_of_the_previous_release_names_its_program_only_when_all_of_its_host
     let (server, sum) = (serve(old), &mut 0);
     assert_it_counts(folder, sum);
 
-    let offer = folder.beside().join("offer");
-    let plan = |host: &str, operator: &str, flags: &str| {
-        let prepare = format!("server prepare --dir {}", path(&folder.dir));
-        fs::write(&offer, command(host, folder, &prepare).run().done()).unwrap();
-        command(operator, folder, format!("cluster plan {} {flags}", path(&offer)).trim()).run()
-    };
-    let rebuilt = &format!("--guest {}", path(&test_program("counter")));
-    assert_refused(&plan(DIFATO, DIFATO, &guest_flag()), 2, "library of release 0.6 or earlier");
-    assert_refused(&plan(old, DIFATO, rebuilt), 2, "upgrade all hosts first");
-    plan(DIFATO, DIFATO, rebuilt).done();
-    let switch = &format!("server switch {0}/plan.toml --dir {0}", path(&folder.dir));
-    assert_refused(&command(old, folder, switch).run(), 2, "cannot use the plan");
-    assert_refused(&command(DIFATO, folder, switch).run(), 2, "its guard would not run");
-    assert_it_counts(folder, sum);
-
     stop(server);
     let server = serve(DIFATO);
+    let (dir, offer) = (path(&folder.dir), folder.beside().join("offer"));
+    let prepared = command(DIFATO, folder, &format!("server prepare --dir {dir}")).run();
+    fs::write(&offer, prepared.done()).unwrap();
+    let plan = format!("cluster plan {} {}", path(&offer), guest_flag());
+    command(DIFATO, folder, &plan).run().done();
+    let switch = &format!("server switch {dir}/plan.toml --dir {dir}");
     let waiting = command(DIFATO, folder, switch).spawn();
     until("the host is ready", || waiting.stdout().starts_with("Ready"));
     command(DIFATO, folder, "cluster seal").run().done();
     waiting.wait().done();
     assert_it_counts(folder, sum);
-    let named = folder.paths().program(folder.description().program().unwrap());
-    let running = fs::read_link(format!("/proc/{}/exe", child(&server, GUEST))).unwrap();
-    assert_eq!(running, named.canonicalize().unwrap());
-    // An older command would plan without knowing of the program.
-    assert_refused(&plan(DIFATO, old, ""), 2, "not the output of `difato server prepare`");
+    assert_runs_the_named_program(folder, &server);
     stop(server);
 }
