@@ -175,10 +175,12 @@ step_application() { install_parts application; }
 step_ledger() { install_parts ledger ledger-kills ledger-ansible ledger-vm; }
 
 # on machines: the migration of the data of 0.3, and the upgrade from 0.7.0
-# covers: tools/cluster/src/commands/finish_upgrade tools/cluster/src/commands/server
+# covers: tools/cluster/src/commands/finish_upgrade tools/cluster/src/local/finishing
+# covers: tools/cluster/src/commands/server
 # covers: tools/cluster/src/remote tools/folder/ packaging/difato/ packaging/maintainer-script
 # covers: tools/cluster/src/commands/migrate tools/cluster/src/health/last_upgrade.rs tools/migrate/
-# covers: docs/tasks/upgrading packaging/ansible/ tests/deploy/ .ci/install .ci/previous-release
+# covers: docs/tasks/upgrading.md packaging/ansible/ tests/deploy/ .ci/install
+# covers: .ci/previous-release
 step_upgrades() { install_parts released previous previous-program previous-ansible; }
 
 # on machines, with virtual ones: upgrades, all units under KVM, a new machine, and Ansible

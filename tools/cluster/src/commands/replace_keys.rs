@@ -29,6 +29,7 @@ use crate::catch_up::{self, confirming};
 use crate::commands::generation::lost_folder;
 use crate::error::{CheckFailed, OutputClosed, bad_input};
 use crate::final_check::{FinalCheck, HostSsh};
+use crate::health::last_upgrade;
 use crate::health::operator_folder::{lacking_space_key_advice, read_saved_keys};
 use crate::question::confirm;
 use crate::remote::machines::Visit;
@@ -66,7 +67,10 @@ restart in turn. After a failure, run the command again. See docs/tasks/theft.md
 
 /// Runs `difato cluster replace-keys`.
 pub fn run(args: &ReplaceKeysArgs) -> Result<()> {
-    args.package.as_deref().map_or(Ok(()), package::check)?;
+    if let Some(package) = &args.package {
+        package::check(package)?;
+        last_upgrade::check(&args.dir)?;
+    }
     let saved = read_earlier_keys(args)?;
     lost_folder::complete(&args.dir, saved.as_ref(), None, false)?;
     plan::check_folder(args)?;

@@ -40,13 +40,6 @@ pub(crate) fn check(path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Installs the package unless the machine has difato. Returns whether it did.
-pub(crate) fn provide(server: &ServerAddresses, package: Option<&Path>) -> Result<bool> {
-    let mut is_installed = false;
-    provide_on_servers(&[*server], package, |_| is_installed = true)?;
-    Ok(is_installed)
-}
-
 /// Installs the package on the servers' machines that lack difato, and reports each of them.
 pub(crate) fn provide_on_servers(
     servers: &[ServerAddresses],

@@ -14,8 +14,6 @@ use shared_registers::ids::OrderNumber;
 use crate::remote::unit::{DIR, UNIT};
 use crate::remote::{scripts, ssh};
 
-const CHECK_SETTINGS: &str = include_str!("scripts/check-settings.sh");
-const COMPLETE_SETTINGS: &str = include_str!("scripts/complete-settings.sh");
 const ERASE_SERVER: &str = include_str!("scripts/erase-server.sh");
 const RESTORE_SERVER: &str = include_str!("scripts/restore-server.sh");
 const SWITCH_SERVER: &str = include_str!("scripts/switch-server.sh");
@@ -85,23 +83,6 @@ pub(crate) fn erase(server: &ServerAddresses) -> Result<()> {
 /// Stops a server, also for the next boot.
 pub(crate) fn disable(server: &ServerAddresses) -> Result<()> {
     ssh::run_plain(server, &["systemctl", "disable", "--now", UNIT])
-}
-
-/// Whether the server has yet to start with its completed settings. Fails unless the unit runs it.
-pub(crate) fn lacks_settings(server: &ServerAddresses) -> Result<bool> {
-    let words = scripts::command(CHECK_SETTINGS, &[&DIR, &UNIT]);
-    ssh::read(
-        server,
-        &words,
-        |said| Ok(said.take(MAX_FILE_BYTES).read_to_end(&mut Vec::new())? > 0),
-    )
-}
-
-/// Completes a server's settings after an upgrade, and restarts it.
-pub(crate) fn complete_settings(server: &ServerAddresses, one_sync: bool) -> Result<()> {
-    let mut words = scripts::command(COMPLETE_SETTINGS, &[&DIR, &UNIT]);
-    words.extend(one_sync.then(|| "--one-sync".to_owned()));
-    ssh::run_plain(server, &words)
 }
 
 /// Replaces the admin key that a server trusts from its next start on.

@@ -33,7 +33,7 @@ use crate::catch_up::{self, confirming};
 use crate::commands::generation::description::describe;
 use crate::commands::generation::lost_folder;
 use crate::error::bad_input;
-use crate::health::{is_verified, operator_folder, revived_keys};
+use crate::health::{is_verified, last_upgrade, operator_folder, revived_keys};
 use crate::local::program_wish::ProgramWish;
 use crate::question::confirm;
 use crate::remote::unit::{DIR, UNIT};
@@ -272,13 +272,13 @@ fn plan(
 
 /// Installs the package on the machines that lack it.
 fn provide_packages(servers: &[ServerAddresses], args: &ChangeArgs) -> Result<()> {
-    ssh::check_sudo(servers)?;
-    for server in servers {
-        if package::provide(server, args.package.as_deref())? {
-            say(&format!("Installed the package on {}.", addresses::machine(&server.trusted)));
-        }
+    // A restore needs no running cluster, and finishes the upgrade of its backup by itself.
+    if args.package.is_some() && args.backup.is_none() {
+        last_upgrade::check(&args.dir)?;
     }
-    Ok(())
+    ssh::check_sudo(servers)?;
+    let report = |machine: &str| say(&format!("Installed the package on {machine}."));
+    package::provide_on_servers(servers, args.package.as_deref(), report)
 }
 
 /// Asks the hosts side by side. Before a restore, each loads its state, which may take minutes.
