@@ -6,7 +6,8 @@
   block:
     - name: Check that the machine has release 0.7.0, a later one, or none
       ansible.builtin.shell:
-        cmd: sh -c {{ lookup('ansible.builtin.file', 'check-release.sh') | quote }} sh 0 1
+        cmd: |
+          sh -c {{ lookup('ansible.builtin.file', 'check-release.sh') | quote }} sh 0 1
       check_mode: false
       changed_when: false
 
