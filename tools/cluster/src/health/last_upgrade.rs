@@ -69,10 +69,12 @@ pub(crate) fn confirm_by(dir: &Path, cluster: &Cluster, reports: &[StatusReport]
     }
 }
 
-/// Loading such a folder would advise only the way that stops the cluster.
+/// The error for a folder with fixed keys names only the remedy that stops the cluster.
 fn check_folder(dir: &Path) -> Result<()> {
-    match Cluster::load_any(&Paths::new(dir)) {
-        Ok(cluster) if !cluster.keys_expire() => Err(refusal(dir, Undone::FixedKeys)),
+    match Cluster::load(&Paths::new(dir)) {
+        Err(error) if error.to_string().contains("lacks `guest_keys") => {
+            Err(refusal(dir, Undone::FixedKeys))
+        }
         _ => Ok(()),
     }
 }
