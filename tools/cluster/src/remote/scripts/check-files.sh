@@ -41,9 +41,8 @@ if ! "$program" migrate --help >/dev/null 2>&1; then
 fi
 for dir; do
     said=$("$program" migrate --dir "$dir" --check 2>&1) ||
-        refuse "the new release would not read $dir as it is ($(printf %s "$said" | tail -c 400));" \
-            "to convert that folder, stop its programs, install the package there by hand, and" \
-            "run \`difato migrate --dir $dir\` as the folder's owner"
+        refuse "the new release would not read $dir as it is; install the package there by hand," \
+            "and follow what its check says: $(printf %s "$said" | tail -c 600)"
 done
 
 # A front end may also read a file of etcd's settings. Release 0.7.0 skipped its bytes that are not
