@@ -17,6 +17,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 use client::Client;
+use cluster_folder::registers;
 use cluster_tools::load::cpu::Meter;
 use cluster_tools::load::payload::Shape;
 use cluster_tools::load::rows::{Latencies, Row};
@@ -24,7 +25,7 @@ use cluster_tools::load::tally::Tally;
 use cluster_tools::supervisor::Role;
 use cluster_tools::table::columns;
 use cluster_tools::temp_cluster::{Spec, Statuses, TempCluster};
-use cluster_tools::{output, registers, session};
+use cluster_tools::{output, session};
 use nix::sys::signal::Signal;
 use protocol::guest::registers::Next;
 use shared_registers::cluster::Paths;

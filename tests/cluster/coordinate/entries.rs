@@ -24,6 +24,21 @@ fn encrypted_entries_are_written_read_and_watched() {
 }
 
 #[test]
+fn a_lease_shows_keys_that_are_wider_than_any_format_width() {
+    let cluster = builder().start();
+    let shell = Shell::new(&cluster);
+    let lease = shell.ok("lease grant 1h");
+    let keys: Vec<String> = (0..80).map(|number| format!("k{number:0899}")).collect();
+    for key in &keys {
+        shell.ok(&format!("put {key} v --lease {lease}"));
+    }
+    assert!(shell.json(&format!("lease show {lease}"))["keys"] == json!(keys));
+    let shown = shell.ok(&format!("lease show {lease}"));
+    assert!(shown.starts_with(&format!("lease    {lease}\nowner    ")));
+    assert!(shown.ends_with(&format!("\nkeys     {}", keys.join(" "))));
+}
+
+#[test]
 fn a_key_of_etcd_that_is_typed_as_it_is_gets_a_hint() {
     let cluster = builder().start();
     let (default, other) = (Shell::new(&cluster), Shell::new(&cluster).create("pg", ""));

@@ -23,8 +23,12 @@ pub(super) fn result(as_json: bool, json: &Value, text: &str) -> Result<()> {
 
 /// Prints an object as JSON, or these of its members, one on each line.
 pub(super) fn members(as_json: bool, object: &Value, names: &[&str]) -> Result<()> {
-    let rows = names.iter().map(|name| vec![(*name).to_owned(), cell(&object[name])]);
-    result(as_json, object, &left_aligned(&Vec::from_iter(rows)))
+    if as_json {
+        return output::print(&json_line(object));
+    }
+    let rows: Vec<_> =
+        names.iter().map(|name| vec![(*name).to_owned(), cell(&object[name])]).collect();
+    output::print(&left_aligned(&rows))
 }
 
 /// Prints objects as JSON, or these of their members as a table.
