@@ -48,20 +48,13 @@ LOADS = [
 class Running(NamedTuple):
     """A cluster, and the program that sends its load."""
 
-    client: str
+    program: str
     folder: Path
     supervisor: int
 
 
-def measures_running_service(program: str) -> bool:
-    """Whether this build has `bench coordination --dir`."""
-    asked = [program, "bench", "coordination", "--help"]
-    done = subprocess.run(asked, capture_output=True, text=True, timeout=START_TIMEOUT_S)
-    return done.returncode == 0 and "--dir" in done.stdout
-
-
 @contextmanager
-def start(program: str, client: str, application: str, parent: Path) -> Iterator[Running]:
+def start(program: str, application: str, parent: Path) -> Iterator[Running]:
     """Runs a new cluster."""
     parent.mkdir()
     folder = parent / "cluster"
@@ -79,7 +72,7 @@ def start(program: str, client: str, application: str, parent: Path) -> Iterator
         # It stops its servers before the group kills it.
         stack.callback(stop, up)
         group.wait_until(is_up)
-        yield Running(client, folder, up.pid)
+        yield Running(program, folder, up.pid)
 
 
 def send(
@@ -103,7 +96,7 @@ def send(
             "--warmup",
             int(requests * WARM_UP),
         ]
-    command = [cluster.client, "bench", *flags, "--dir", cluster.folder, "--json", out]
+    command = [cluster.program, "bench", *flags, "--dir", cluster.folder, "--json", out]
     # A cluster is up with a majority, while the last guest may still be starting.
     servers = costs.find_servers(cluster.supervisor)
     if count_calls:
@@ -138,12 +131,8 @@ def measure(
         with ExitStack() as stack:
             clusters = {}
             for number, (title, program) in enumerate(programs.items()):
-                client = program
-                if application == "coordination" and not measures_running_service(program):
-                    client = list(programs.values())[-1]
-                    print(f"{title}: its write and read have the client of {client}.\n")
                 place = folder / f"{application}-{number}"
-                clusters[title] = stack.enter_context(start(program, client, application, place))
+                clusters[title] = stack.enter_context(start(program, application, place))
             # All builds get the same number of requests, which takes the first about `time_ms`.
             first, requests = next(iter(clusters.values())), {}
             for load in loads:

@@ -107,7 +107,6 @@ def test_a_client_and_an_idle_server_get_their_own_costs() -> None:
         ("--systems corosync-encrypted", "needs --plain"),
         ("--builds true true --systems etcd", "--builds does not work with --systems"),
         ("--builds true /none", "cannot find the program /none"),
-        ("--builds true true", "name the newest one last"),
         ("--rows lists", "lists needs --crowds"),
         ("--scale 10", "--scale needs --crowds"),
         ("--crowds --scale nan", "--scale must be above 0"),

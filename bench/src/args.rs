@@ -1,6 +1,5 @@
 //! The arguments of `difato bench`. The doc comments are the `--help` text.
 
-mod flags;
 mod json_help;
 
 use std::path::PathBuf;
@@ -15,7 +14,6 @@ use cluster_tools::{environment, output};
 use shared_registers::cluster::{ClientAuth, Durability, MAX_SPIN_US};
 use shared_registers::limits::MAX_CLIENTS;
 
-use self::flags::Flags;
 use crate::coordination::workloads;
 
 /// The largest `--outstanding`, which is a client's limit.
@@ -38,16 +36,24 @@ pub struct BenchArgs {
     #[command(subcommand)]
     benchmark: Option<Benchmark>,
     #[command(flatten)]
-    flags: Flags,
+    default: DefaultLoad,
     /// Also write the results to this file, as JSON. Without FILE, the JSON goes to stdout, and the
     /// tables go to stderr.
     #[arg(long, value_name = "FILE", global = true, display_order = 100)]
     pub(crate) json: Option<Option<PathBuf>>,
 }
 
+/// The options of `load`, for a line without a command. Only the help of `load` lists them.
+#[derive(Args)]
+#[command(mut_args = |arg| arg.hide(true))]
+struct DefaultLoad {
+    #[command(flatten)]
+    load: LoadArgs,
+}
+
 impl BenchArgs {
-    /// What to run, in this order.
-    pub(crate) fn into_benchmarks(self) -> Result<Vec<Benchmark>> {
+    /// What to run.
+    pub(crate) fn into_benchmark(self) -> Result<Benchmark> {
         if let (None, Some(Some(file))) = (&self.benchmark, &self.json)
             && let Some(name) = file.to_str().filter(|name| Benchmark::has_subcommand(name))
         {
@@ -56,12 +62,11 @@ impl BenchArgs {
                  {name} --json`"
             ));
         }
-        let mut all =
-            self.benchmark.map_or_else(|| self.flags.into_benchmarks(), |one| Ok(vec![one]))?;
-        if let [Benchmark::Load(load)] = &mut all[..] {
+        let mut benchmark = self.benchmark.unwrap_or(Benchmark::Load(self.default.load));
+        if let Benchmark::Load(load) = &mut benchmark {
             complete_from_environment(load)?;
         }
-        Ok(all)
+        Ok(benchmark)
     }
 }
 

@@ -83,14 +83,12 @@ use self::walls::Part;
 /// Runs `difato bench`.
 pub fn run(args: BenchArgs) -> Result<()> {
     let json = args.json.clone();
-    let benchmarks = args.into_benchmarks()?;
+    let benchmark = args.into_benchmark()?;
     // Open the file first, so that a bad path fails before the measurement.
     let file = json.as_ref().and_then(Option::as_deref).map(result_file::open).transpose()?;
     let stdout = (json == Some(None)).then(output::divert_to_stderr).transpose()?;
-    let (mut elements, mut missed) = (Vec::new(), 0);
-    for benchmark in benchmarks {
-        elements.extend(measure(benchmark, &mut missed)?);
-    }
+    let mut missed = 0;
+    let elements = measure(benchmark, &mut missed)?;
     if let Some(stdout) = stdout {
         output::restore(stdout)?;
         output::print(&serde_json::to_string_pretty(&elements)?)?;

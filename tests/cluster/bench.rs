@@ -193,9 +193,9 @@ fn the_coordination_service_is_measured() {
     let temp = tempfile::tempdir().unwrap();
     let (tmp, file) = (temp.path().join("tmp"), temp.path().join("bench.json"));
     fs::create_dir(&tmp).unwrap();
-    let measure = |more: &[&str], workloads: &str| {
-        let args = ["bench", "--coordination", "--time-ms", "20", "--json", path(&file)];
-        let command = difato(args).args(["--durability", "process"]).args(more.iter().copied());
+    let measure = |benchmark: &[&str], workloads: &str| {
+        let args = ["--time-ms", "20", "--json", path(&file), "--durability", "process"];
+        let command = difato(["bench"]).args(benchmark.iter().copied()).args(args);
         let table = command.env("TMPDIR", &tmp).measure().done();
         let rows = rows(&file);
         let names: Vec<&str> = rows.iter().map(|row| row["workload"].as_str().unwrap()).collect();
@@ -210,7 +210,7 @@ fn the_coordination_service_is_measured() {
     };
     let all =
         "write write-64 get get-64 transaction transaction-64 watch watch-64 lock lock-64 idle";
-    let mut flags = vec!["--waiters", "127"];
+    let mut flags = vec!["coordination", "--waiters", "127"];
     if is_root_without(CAP_SYS_NICE) {
         let said = difato(["bench", "coordination", "--pin"]).env("TMPDIR", &tmp).measure();
         assert!(said.code == Some(1) && said.stderr.contains("needs CAP_SYS_NICE"), "{said}");
@@ -220,7 +220,7 @@ fn the_coordination_service_is_measured() {
     }
     let idle = measure(&flags, all).pop().unwrap();
     assert!(idle["clients"] == 2.0 && idle["all_cpu_ms_per_s"].is_number(), "{idle}");
-    let rows = measure(&["--entries", "250"], "random-write prefix random-write-64 memory restart");
+    let rows = measure(&["entries", "250"], "random-write prefix random-write-64 memory restart");
     assert!(rows.iter().all(|row| row["entries"] == 250.0), "{rows:?}");
     assert!(rows[3]["guest_mib"].as_f64().unwrap() > 0.0, "{}", rows[3]);
 }
@@ -267,30 +267,16 @@ fn what_does_not_fit_together_is_named() {
     let folder = Builder::new(DIFATO).init();
     let dir = path(&folder.dir);
     let nowhere = folder.beside().join("nowhere/bench.json");
-    let cases: [(&[&str], &[&str]); 27] = [
+    let cases: [(&[&str], &[&str]); 13] = [
         (&["plot", "x.svg", "--faulty-servers", "all"], &["--faulty <PROGRAM>"]),
-        (&["--entries", "100"], &["--coordination"]),
-        (&["--coordination", "--floor"], &["--coordination", "--floor"]),
         (&["--dir", dir], &["--dir", "--client C"]),
         (&["--client", "0"], &["--dir"]),
         (&["--dir", dir, "--client", "0", "--f", "2"], &["--f", "--dir"]),
         (&["--dir", dir, "--client", "0", "--durability", "disk"], &["--durability", "--dir"]),
-        (&["--targets", "--floor"], &["--targets", "--floor"]),
-        (&["--targets", "--dir", dir], &["--targets", "--dir"]),
         (&["--dir", dir, "--client", "0", "--spin-us", "5"], &["--spin-us", "--dir"]),
-        (&["--targets", "--spin-us", "5"], &["--spin-us", "--targets"]),
-        (&["--scale", "--spin-us", "5"], &["--spin-us", "--scale"]),
-        (&["--plot", "x.svg", "--spin-us", "5"], &["--spin-us", "--plot"]),
-        (&["--failover", "1", "--requests", "5"], &["--failover", "--requests"]),
-        (&["--failover", "1", "--plot", "x.svg"], &["--failover", "--plot"]),
-        (&["--failover", "1", "--scale"], &["--failover", "--scale"]),
-        (&["--steady", "1", "--warmup", "5"], &["--steady", "--warmup"]),
-        (&["--steady", "1", "--payloads", "0/0"], &["--steady", "--payloads"]),
-        (&["--steady", "1", "--faulty", "x"], &["--steady", "--faulty"]),
-        (&["--scale", "--payloads", "0/0"], &["--scale", "--payloads"]),
-        (&["--attacks"], &["--faulty"]),
-        (&["--attacks", "--faulty", "x", "--requests", "5"], &["--attacks", "--requests"]),
-        (&["--attacks", "--faulty", "x", "--steady", "5"], &["--faulty", "--steady"]),
+        (&["targets", "--floor"], &["--floor"]),
+        (&["--floor", "targets"], &["targets"]),
+        (&["attacks"], &["<PROGRAM>"]),
         (&["--clients", "0"], &["--clients", "0"]),
         (&["--dir", dir, "--client", "2", "--clients", "3"], &["2 to 4", "0 to 3", "--clients"]),
         (&["--payloads", "9000000/0"], &["--payloads 9000000/0", "max_payload_bytes"]),

@@ -42,7 +42,7 @@ fn texts(file: &Path) -> Vec<String> {
 
 #[test]
 fn the_sequencers_guest_and_host_are_killed_and_service_comes_back() {
-    let (table, rows) = measured(&["--failover", "1"]);
+    let (table, rows) = measured(&["failover", "--kills", "1"]);
     let both = ["sequencer's guest replica", "sequencer's host agent"];
     assert_eq!(rows.len(), both.len());
     for (killed, row) in both.into_iter().zip(rows) {
@@ -68,7 +68,7 @@ fn the_sequencers_guest_and_host_are_killed_and_service_comes_back() {
 fn a_steady_load_is_measured_and_sequencer_changes_are_counted() {
     let temp = tempfile::tempdir().unwrap();
     let json = temp.path().join("steady.json");
-    let said = bench(&["--steady", "1", "--json", path(&json)]);
+    let said = bench(&["steady", "--seconds", "1", "--json", path(&json)]);
     let changes = said.stdout.split("sequencer changes ").nth(1);
     let changes = changes.and_then(|rest| rest.split(',').next()?.parse::<u64>().ok());
     let changes = changes.unwrap_or_else(|| panic!("{said}"));
@@ -95,7 +95,7 @@ fn the_figures_are_drawn() {
     let file = temp.path().join("figures.svg");
     // What was there before is replaced, all of it.
     fs::write(&file, "x".repeat(1 << 20)).unwrap();
-    let (_, rows) = measured(&[&FEW[..], &["--plot", path(&file)]].concat());
+    let (_, rows) = measured(&[&["plot", path(&file)], &FEW[..]].concat());
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     for platform in rows.iter().map(|row| &row["platform"]) {
         assert_eq!(platform["kernel"], format!("Linux {}", kernel.trim()));
@@ -147,13 +147,13 @@ fn a_cluster_that_lacks_a_server_does_not_pass_for_one_without_faults() {
 
 #[test]
 fn bench_says_what_is_wrong_with_figures_before_it_measures() {
-    let said = bench(&["--plot", "/nowhere/figures.svg"]);
+    let said = bench(&["plot", "/nowhere/figures.svg"]);
     assert_eq!(said.code, Some(2), "{said}");
     assert!(said.stderr.contains("cannot write /nowhere/figures.svg"), "{said}");
-    let said = bench(&["--faulty", DIFATO]);
+    let said = bench(&["faulty", DIFATO]);
     assert_eq!(said.code, Some(2), "{said}");
     assert!(said.stderr.contains("--features faulty-guest"), "{said}");
-    let said = bench(&["--faulty", "/nowhere/difato"]);
+    let said = bench(&["faulty", "/nowhere/difato"]);
     assert_eq!(said.code, Some(2), "{said}");
     assert!(said.stderr.contains("/nowhere/difato cannot be run"), "{said}");
 }
@@ -185,7 +185,7 @@ fn a_faulty_sequencer_costs_terms_and_no_requests() {
 #[test]
 #[ignore = "takes 15 s or more: .ci/run benchmarks"]
 fn what_a_flood_costs_a_quiet_client_is_measured_and_judged() {
-    let (table, rows) = measured(&["--fairness", "3"]);
+    let (table, rows) = measured(&["fairness", "--seconds", "3"]);
     let scenarios: Vec<&str> = rows.iter().filter_map(|row| row["scenario"].as_str()).collect();
     assert_eq!(scenarios.len(), 10, "{table}");
     for (row, scenario) in rows.iter().zip(&scenarios) {
@@ -200,7 +200,7 @@ fn what_a_flood_costs_a_quiet_client_is_measured_and_judged() {
 #[ignore = "takes 15 s or more: .ci/run benchmarks"]
 fn what_honest_clients_get_under_each_attack_is_measured() {
     let program = faulty_guest();
-    let (table, attacks) = measured(&["--attacks=2", "--faulty", path(&program)]);
+    let (table, attacks) = measured(&["attacks", path(&program), "--seconds", "2"]);
     assert_eq!(attacks.len(), 12, "{table}");
     for attack in &attacks {
         let number = |key: &str| attack[key].as_f64().unwrap_or_else(|| panic!("{key}: {attack}"));

@@ -1,4 +1,4 @@
-//! Tests `difato rival` and `difato bench --rivals`, which run Streamlet and BFT2F as processes.
+//! Tests `difato rival` and `difato bench rivals`, which run Streamlet and BFT2F as processes.
 
 use std::fs;
 
@@ -78,9 +78,9 @@ fn bad_options_are_refused_with_their_cause() {
         ("rival streamlet demo --faulty 1", "--byzantine"),
         ("rival bft2f --f 2 demo --fork", "f = 1"),
         ("rival streamlet demo --epochs 99999 --payload 65536", "256 MiB"),
-        ("bench --rivals --f 4", "--f"),
-        ("bench --rivals --scale", "--scale"),
-        ("bench --plot /nowhere/x.svg --f 2", "--rivals"),
+        ("bench rivals --f 4", "--f"),
+        ("bench rivals --scale", "--scale"),
+        ("bench plot /nowhere/x.svg --f 2", "--f"),
     ] {
         let output = difato(line.split(' ')).run();
         assert!(
@@ -95,7 +95,7 @@ fn bad_options_are_refused_with_their_cause() {
 fn the_benchmark_counts_messages_and_plots_every_protocol() {
     let (_permit, folder) = (Permit::wait(), tempfile::tempdir().unwrap());
     let (json, svg) = (folder.path().join("rows.json"), folder.path().join("plot.svg"));
-    let command = difato(["bench", "--rivals=100", "--f", "1"]);
+    let command = difato(["bench", "rivals", "--time-ms=100", "--f", "1"]);
     let text = command.args(["--json", path(&json), "--plot", path(&svg)]).measure().done();
     let rows: Vec<Value> = serde_json::from_slice(&fs::read(json).unwrap()).unwrap();
     let svg = fs::read_to_string(svg).unwrap();
