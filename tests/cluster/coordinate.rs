@@ -9,8 +9,9 @@ mod deep_batch;
 mod entries;
 mod errors;
 mod hidden;
-mod large_limits;
+mod limits;
 mod locks;
+mod old_levels;
 mod sharing;
 
 use std::path::PathBuf;

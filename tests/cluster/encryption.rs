@@ -175,13 +175,9 @@ fn commands_that_race_to_create_a_space_leave_it_its_key() {
 }
 
 #[test]
-fn a_cluster_that_cannot_encrypt_says_what_to_do() {
-    let cluster = Builder::new(DIFATO).application("coordination").level_0().start();
-    let user = User::of(&cluster);
-    for line in ["space create new --encrypted --client 0", "space encrypt default --client 0"] {
-        user.fails(line, &["difato cluster finish-upgrade"]);
-    }
-    assert!(!user.dir.join(key_file::FOLDER).exists());
+fn only_the_coordination_service_can_be_encrypted() {
+    let folder = builder().init();
+    let user = User { dir: folder.dir.clone() };
     let other = user.script("difato cluster init other --encrypted --application kv");
     assert_sentence(&other, &["--application coordination"]);
 }

@@ -1,6 +1,5 @@
 //! Machines that are put back from snapshots (R12, R13), and the verdict on a server that is stuck.
 
-mod older;
 mod starts;
 
 use std::fs::{self, File};
@@ -36,15 +35,15 @@ struct Servers {
 
 impl Servers {
     fn new() -> Servers {
-        Servers::of(Builder::new(DIFATO), [DIFATO; 3])
+        Servers::of([DIFATO; 3])
     }
 
-    fn of(builder: Builder, programs: [&str; 3]) -> Servers {
+    fn of(programs: [&str; 3]) -> Servers {
         let mut servers = Servers {
             _permit: Permit::wait(),
             running: Default::default(),
             programs: programs.map(str::to_owned),
-            folder: builder.application("coordination").encrypted().init(),
+            folder: Builder::new(DIFATO).application("coordination").encrypted().init(),
         };
         (0..3).for_each(|id| servers.spawn(id));
         (0..3).for_each(|id| await_line(servers.server(id), "is ready"));
@@ -172,7 +171,8 @@ fn await_verdict(folder: &Folder, code: i32, fits: impl Fn(&str) -> bool) -> Com
 
 /// Only server 1 has the key `lost` when the servers start in this order. The first two take writes
 /// if they can.
-fn one_is_put_back(mut servers: Servers, order: [u16; 3]) -> Servers {
+fn one_is_put_back(order: [u16; 3]) -> Servers {
+    let mut servers = Servers::new();
     servers.copy(0);
     servers.stop(&[2]);
     servers.put("lost");
@@ -206,7 +206,7 @@ fn bring_server_1_back(mut servers: Servers) {
 
 #[test]
 fn two_histories_are_reported_until_the_printed_steps_end_them() {
-    let mut servers = one_is_put_back(Servers::new(), [0, 2, 1]);
+    let mut servers = one_is_put_back([0, 2, 1]);
     await_line(servers.server(1), "the history of host 1 differs from that of hosts 0, 2");
     let exporter = Web::start(&servers.folder, "exporter");
     exporter.await_answer("/metrics", 200, "difato_server_history_differs{server=\"1\"} 1");
@@ -225,7 +225,7 @@ fn two_histories_are_reported_until_the_printed_steps_end_them() {
 #[test]
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn two_histories_are_reported_in_each_order_of_starts() {
-    let mut servers = one_is_put_back(Servers::new(), [2, 0, 1]);
+    let mut servers = one_is_put_back([2, 0, 1]);
     for order in ORDERS {
         servers.stop(&[0, 1, 2]);
         order.into_iter().for_each(|id| servers.start(id));
@@ -239,7 +239,7 @@ fn two_histories_are_reported_in_each_order_of_starts() {
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn one_that_is_put_back_loses_nothing_unless_the_only_other_copy_starts_last() {
     for order in ORDERS.into_iter().filter(|order| order[2] != 1) {
-        let servers = one_is_put_back(Servers::new(), order);
+        let servers = one_is_put_back(order);
         servers.await_healthy();
         assert!(servers.has("lost"), "{order:?}");
     }
@@ -311,7 +311,7 @@ fn a_server_that_stays_behind_is_not_healthy_and_no_part_of_a_majority() {
 #[test]
 #[ignore = "takes 15 s or more: .ci/run slow"]
 fn the_operator_can_keep_the_history_of_the_odd_server_instead() {
-    let mut servers = one_is_put_back(Servers::new(), [0, 2, 1]);
+    let mut servers = one_is_put_back([0, 2, 1]);
     await_verdict(&servers.folder, 0, |verdict| verdict.contains(DIFFERS));
     servers.stop(&[0, 2]);
     for id in [0, 2].map(ServerId) {

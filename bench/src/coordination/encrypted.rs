@@ -183,8 +183,6 @@ async fn create_spaces(cluster: &TempCluster, list_bytes: u64) -> Result<Vec<Spa
         let (per_client, open) = (Some(bytes), SpaceOptions::open_to(Who::All));
         let space = service.create_space(name, SpaceOptions { bytes, per_client, ..open }).await?;
         ensure!(space.key_id().await?.is_some() == (name == SIDES[1]), "a space is not {name}");
-        // The connection then takes large replies.
-        space.limits().await?;
         let puts = (0..OUTSTANDING).map(|lane| Put::new(own_key(lane), VALUE));
         space.batch(puts.fold(Batch::default(), Batch::then)).await?;
         spaces.push(space);

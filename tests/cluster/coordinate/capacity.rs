@@ -3,7 +3,7 @@
 use std::fs;
 
 use testing::processes::permit::Permit;
-use testing::processes::{Cluster, Folder, Role, path, until};
+use testing::processes::{Folder, path, until};
 
 use super::{Shell, assert_ended, assert_sentence, builder};
 use crate::backup::{back_up, restore};
@@ -80,59 +80,4 @@ fn a_restore_keeps_the_first_settings_and_no_guest_starts_with_others() {
     assert_eq!(shell.json("settings")["capacity_bytes"], 100_000_001);
     assert_eq!(shell.ok("get k"), "v");
     interrupt(running);
-}
-
-#[test]
-fn an_upgrade_keeps_the_data_and_says_beforehand_if_history_will_go() {
-    let cluster = builder().level_0().start();
-    let shell = shell(&cluster.folder);
-    put_mebibytes(&shell, (0..26).chain(0..12));
-    shell.fails("settings --client 0 --capacity 1GiB", 2, "finish-upgrade");
-    shell.fails("cluster finish-upgrade --yes --capacity 32MiB", 2, "of data need a capacity");
-    let asked = shell.command("cluster finish-upgrade --capacity 40MiB").run();
-    assert!(asked.code == Some(2) && asked.stdout.contains("history will go"), "{asked}");
-    assert_eq!(shell.json("settings")["level"], 0);
-    assert!(!shell.ok("cluster finish-upgrade --yes").contains("history"));
-    assert_eq!(shell.ok("get k0 --revision 2").len(), 1 << 20);
-    assert_eq!(shell.json("settings")["level"], 5);
-}
-
-/// Replaces a guest. Only one that reads a snapshot can refuse its level.
-fn next_guest_reads_a_snapshot(cluster: &mut Cluster, id: u16) -> bool {
-    cluster.kill(Role::Guest, id);
-    cluster.restart(Role::Guest, id);
-    cluster.await_status(id, "it is active", |it| it.catching_up.is_none());
-    cluster.counter(id, "snapshots_restored") > 0
-}
-
-#[test]
-fn u19_an_upgrade_ends_only_when_guests_start_from_a_snapshot_with_its_level() {
-    let mut cluster = builder().level_0().start();
-    let shell = shell(&cluster.folder);
-    shell.ok("put k v");
-    // One store alone makes no checkpoint stable.
-    let stores = [1, 2].map(|id| cluster.folder.dir.join(format!("snapshots/{id}")));
-    for store in &stores {
-        fs::rename(store, store.with_extension("away")).unwrap();
-        fs::write(store, "").unwrap();
-    }
-    let said = shell.command("cluster finish-upgrade --yes --timeout 1s").run();
-    assert_ended(&said, 1, "no checkpoint has become stable");
-    assert!(said.stdout.contains("The level is 5") && !said.stdout.contains("finished"), "{said}");
-    for store in &stores {
-        fs::remove_file(store).unwrap();
-        fs::rename(store.with_extension("away"), store).unwrap();
-    }
-
-    // A stable checkpoint is not enough.
-    cluster.await_status(2, "the checkpoint is stable", |it| it.stable.is_some());
-    assert!(!next_guest_reads_a_snapshot(&mut cluster, 2));
-    let said = shell.ok("cluster finish-upgrade");
-    assert!(said.contains("Filling") && said.contains("The upgrade is finished"), "{said}");
-    assert!(!shell.ok("cluster finish-upgrade").contains("Filling"));
-    for id in cluster.ids() {
-        assert!(next_guest_reads_a_snapshot(&mut cluster, id));
-    }
-    assert_eq!(shell.json("settings")["level"], 5);
-    assert_eq!(shell.ok("get k"), "v");
 }

@@ -17,11 +17,6 @@ use super::{PASSWORD, User, builder};
 
 const ENCRYPT: &str = "space encrypt s --client 0";
 
-/// An encrypted cluster for older servers begins at level 2.
-fn at_level_2() -> Builder {
-    builder().level_0()
-}
-
 /// A cluster with the plain space `s`, which has so many entries of 20,000 bytes.
 fn filled(builder: Builder, entries: i64) -> (Cluster, User) {
     let cluster = builder.start();
@@ -54,16 +49,7 @@ fn spares(user: &User) -> usize {
 
 #[test]
 fn entries_keep_their_revisions_owners_readers_and_leases() {
-    keeps_the_entries(builder());
-}
-
-#[test]
-fn level_2_keeps_them_too() {
-    keeps_the_entries(at_level_2());
-}
-
-fn keeps_the_entries(builder: Builder) {
-    let (_cluster, user) = filled(builder, 30);
+    let (_cluster, user) = filled(builder(), 30);
     let lease = user.ok("lease grant 1h --space s --client 3");
     for line in [
         format!("put password {PASSWORD} --client 1"),
@@ -93,17 +79,13 @@ fn keeps_the_entries(builder: Builder) {
     assert_eq!(user.ok("get --prefix leased --count --space s"), "0");
 }
 
-/// Converts `s` through the library, and calls `meanwhile` each time that entries were copied.
-fn convert(
-    user: &User,
-    new: &KeyFile,
-    mut meanwhile: impl FnMut(),
-) -> coordination_client::Result<usize> {
+/// Converts `s` through the library.
+fn convert(user: &User, new: &KeyFile) -> coordination_client::Result<usize> {
     let from = KeyFile::load(&user.key_file("s"), "s").unwrap().and_then(|file| file.key);
     runtime().block_on(async {
         let space = user.connect(0).space_unchecked("s");
         let conversion = space.begin_conversion(from, new.key.clone().unwrap()).await?;
-        conversion.finish(|_, _| meanwhile()).await
+        conversion.finish(|_, _| ()).await
     })
 }
 
@@ -112,28 +94,6 @@ fn next_key(user: &User, counter: u32) -> KeyFile {
     let new = KeyFile::generate("s", counter).unwrap();
     Folder::lock_as_owner(&user.dir).unwrap().set_next_key(&new).unwrap();
     new
-}
-
-#[test]
-#[ignore = "takes 15 s or more: .ci/run slow"]
-fn at_level_2_a_conversion_catches_up_with_changes_and_gives_up_if_they_never_end() {
-    let (_cluster, user) = filled(at_level_2(), 3);
-    let (before, new) = (entries(&user).unwrap(), next_key(&user, 1));
-    let error = convert(&user, &new, || drop(user.ok("put busy v --space s"))).unwrap_err();
-    assert!(error.to_string().contains("stop the programs that use it"), "{error}");
-    user.ok("delete busy --space s");
-    assert!(entries(&user).unwrap() == before);
-
-    let mut changes = ["put int:0 changed", "put added new", "delete int:1"].into_iter();
-    let change =
-        || changes.next().into_iter().for_each(|it| drop(user.ok(&format!("{it} --space s"))));
-    assert_eq!(convert(&user, &new, change).unwrap(), 3);
-    user.ok(ENCRYPT);
-    assert_eq!(
-        [user.ok("get int:0 --space s"), user.ok("get added --space s")],
-        ["changed", "new"]
-    );
-    assert_eq!(user.ok("get --all --count --space s"), "3");
 }
 
 #[test]
@@ -162,7 +122,7 @@ fn a_killed_conversion_leaves_the_old_space_or_the_new_one() {
     // No kill is sure to land between the switch and the last change of the files.
     let old = user.key_id("s");
     let new = next_key(&user, old.counter + 1);
-    convert(&user, &new, || ()).unwrap();
+    convert(&user, &new).unwrap();
     assert!(entries(&user).unwrap() == before);
     assert_eq!(user.json(ENCRYPT)["key_id"], new.id.to_string());
     assert!(entries(&user).unwrap() == before);
@@ -201,16 +161,6 @@ fn no_right_and_no_secret_blocks_client_0() {
 }
 
 #[test]
-fn at_level_2_the_refusal_of_client_0_names_the_upgrade() {
-    let (_cluster, user) = filled(at_level_2(), 0);
-    user.ok("put private v --space s --client 4 --readers 5");
-    user.fails(ENCRYPT, &["may not read 1 of the entries", "\"s\"", "finish-upgrade"]);
-    user.ok("space change s --users 5-7 --client 0");
-    user.fails(ENCRYPT, &["finish-upgrade"]);
-    assert_eq!(user.ok("get private --space s --client 5"), "v");
-}
-
-#[test]
 fn a_lack_of_capacity_shows_before_any_change_and_the_advice_helps() {
     let (_cluster, user) = filled(builder().capacity("32MiB"), 0);
     user.ok("settings --capacity 32MiB --client 0");
@@ -242,7 +192,7 @@ fn the_space_gets_the_prepared_key_unless_a_revoked_client_may_have_it() {
     assert_eq!(user.key_id("s").counter, 3);
 
     // The command was killed just after the switch.
-    convert(&user, &next_key(&user, 4), || ()).unwrap();
+    convert(&user, &next_key(&user, 4)).unwrap();
     user.ok("client revoke 7");
     user.ok(ENCRYPT);
     assert_eq!(user.key_id("s").counter, 5);
@@ -326,7 +276,7 @@ fn a_key_that_is_withdrawn_just_after_the_switch_fails_the_command() {
 #[test]
 fn the_run_after_a_kill_waits_until_no_client_takes_the_space_as_plain() {
     let (_cluster, user) = filled(builder(), 1);
-    convert(&user, &next_key(&user, 1), || ()).unwrap();
+    convert(&user, &next_key(&user, 1)).unwrap();
     let switched = Instant::now();
     user.ok(ENCRYPT);
     assert!(switched.elapsed() >= PLAIN_SPACE_TIME);

@@ -4,7 +4,7 @@ use std::fs::File;
 
 use shared_registers::ids::ServerId;
 use shared_registers::layout::{read, write};
-use testing::processes::{Builder, counter, until};
+use testing::processes::{counter, until};
 
 use super::{ORDERS, Servers, await_verdict};
 use crate::DIFATO;
@@ -28,11 +28,7 @@ impl Servers {
         assert!(self.has(key), "{ids:?}");
         for id in 0..3 {
             let status = await_status(&self.folder, id, |_| true);
-            // Hosts before 0.6.0 do not compare histories, so they lack this counter.
-            let compares = status.counters.iter().any(|(name, _)| name == "host_differs_from");
-            if compares || self.programs[usize::from(id)] == DIFATO {
-                assert_eq!(counter(&status, "host_differs_from"), 0, "{ids:?}");
-            }
+            assert_eq!(counter(&status, "host_differs_from"), 0, "{ids:?}");
             assert!(!self.server(id).stderr().contains("may be missing"), "{ids:?}");
         }
     }
@@ -60,12 +56,11 @@ fn two_booting_servers_do_not_outrun_a_running_one_whatever_their_ids() {
     ORDERS.into_iter().for_each(|ids| two_boot_beside_the_keeper(Servers::new(), ids));
 }
 
-/// Such a keeper dials no sooner for being probed.
 #[test]
 #[ignore = "needs the command of an earlier release: see .ci/previous-release"]
 fn two_booting_servers_wait_for_a_running_one_of_the_previous_release() {
     let old = std::env::var("DIFATO_PREVIOUS").unwrap();
-    let servers = Servers::of(Builder::new(DIFATO).level_0(), [DIFATO, DIFATO, &old]);
+    let servers = Servers::of([DIFATO, DIFATO, &old]);
     two_boot_beside_the_keeper(servers, [0, 1, 2]);
 }
 

@@ -193,7 +193,7 @@ pub(super) async fn put(args: &PutArgs) -> Result<()> {
     // Before connecting, so that an earlier command of a pipeline can use the same client id.
     let value = args.value.as_ref().map_or_else(read_stdin, |value| Ok(value.as_bytes().into()))?;
     let work =
-        async |space: &Space| advise_on_entry(space, write(space, value, guards, args).await).await;
+        async |space: &Space| advise_on_entry(space, write(space, value, guards, args).await);
     args.place.connected(work).await
 }
 

@@ -13,9 +13,9 @@ use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::shell::quote_path;
 use cluster_tools::error::bad_input;
-use cluster_tools::{capacity, large_limits, output};
+use cluster_tools::{capacity, output};
 use coordination_client::admin::{LevelInfo, SpaceInfo, SpaceLimits, SpaceOptions, Who};
-use coordination_client::limits::{HISTORY_BYTES, MAX_SPACE_BYTES, PLAIN_SPACE_TIME};
+use coordination_client::limits::{DEFAULT_SPACE_BYTES, PLAIN_SPACE_TIME};
 use coordination_client::{Coordination, Error, Refusal, Space, key_file};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
@@ -30,6 +30,9 @@ const DETAILS: [&str; 8] =
     ["per_client", "oldest", "read", "add", "take", "administer", "owner_only", "drop_oldest"];
 /// Text shows it only where it is true.
 const ENCRYPTED: &str = "encrypted";
+
+/// A new space of up to this size with its history leaves the capacity as it is.
+const SMALL_SPACE_BYTES: u64 = 2 * DEFAULT_SPACE_BYTES;
 
 /// Runs `difato space`.
 pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
@@ -79,7 +82,7 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
         }
         SpaceCommand::Change { name, flags } => {
             let space = service.space_unchecked(name);
-            let (info, level) = change(&space, &dir, flags).await?;
+            let (info, level) = change(&space, flags).await?;
             make_room_and_show(&space, &info, flags, level).await
         }
         SpaceCommand::Show { name } => {
@@ -102,7 +105,7 @@ pub(super) async fn run(args: &SpaceArgs) -> Result<()> {
             print::result(as_json, &json!({ "deleted": name }), &format!("deleted space {name}"))
         }
     };
-    let so_far = limits::advise_on_size(args.target.connected(work).await);
+    let so_far = args.target.connected(work).await;
     checking::finish(check.filter(|_| has_changed.get()), so_far).await
 }
 
@@ -142,6 +145,7 @@ async fn list(as_json: bool, service: &Coordination) -> Result<()> {
     print::table(as_json, &spaces, &names)
 }
 
+/// Also returns the capacity if that may have to grow.
 async fn create(
     service: &Coordination,
     dir: &Path,
@@ -154,11 +158,8 @@ async fn create(
     let options = apply(flags, SpaceOptions::open_to(users));
     let wanted = limits::apply(&flags.limits, SpaceLimits::default());
     wanted.validate().map_err(Error::from)?;
-    let all = options.bytes.saturating_add(wanted.history_bytes.unwrap_or(options.bytes));
-    let level = match all > capacity::ALWAYS_HELD {
-        true => check_growth(service, dir, options.bytes, wanted.history_bytes).await?,
-        false => None,
-    };
+    let all = with_history(&options, wanted);
+    let level = if all > SMALL_SPACE_BYTES { Some(service.capacity().await?) } else { None };
     let space = if encrypted || encryption::has_key_file(dir, name) {
         encryption::create(service, dir, name, options).await?
     } else {
@@ -167,44 +168,32 @@ async fn create(
     if flags.limits == LimitFlags::default() {
         return Ok((space, level));
     }
-    let set = async {
-        space.limits().await?.ok_or_else(limits::not_switched)?;
-        Ok(space.set_limits(wanted).await?)
-    };
-    match set.await {
+    match space.set_limits(wanted).await {
         Ok(_) => Ok((space, level)),
         Err(error) => {
             if service.delete_space(name).await.is_err() {
                 output::eprint(&format!("the space {name} may exist, without these limits"));
             }
-            Err(error)
+            Err(error.into())
         }
     }
 }
 
-async fn change(
-    space: &Space,
-    dir: &Path,
-    flags: &OptionFlags,
-) -> Result<(SpaceInfo, Option<LevelInfo>)> {
-    let (old, old_limits) = (space.info().await?.options, space.limits().await?);
-    let old_limits = old_limits.map(|info| info.limits);
-    if old_limits.is_none() && flags.limits != LimitFlags::default() {
-        return Err(limits::not_switched());
-    }
+/// Also returns the capacity if that may have to grow.
+async fn change(space: &Space, flags: &OptionFlags) -> Result<(SpaceInfo, Option<LevelInfo>)> {
+    let (old, old_limits) = (space.info().await?.options, space.limits_info().await?.limits);
     let new = apply(flags, old.clone());
-    let new_limits = old_limits.map(|old| limits::apply(&flags.limits, old));
-    let history = |options: &SpaceOptions, limits: Option<SpaceLimits>| {
-        limits.map_or(HISTORY_BYTES, |limits| limits.history_bytes.unwrap_or(options.bytes))
-    };
-    let (before, after) = (history(&old, old_limits), history(&new, new_limits));
-    let level = match new.bytes.saturating_add(after) > old.bytes.saturating_add(before) {
-        true => check_growth(space.coordination(), dir, new.bytes, Some(after)).await?,
-        // Even a smaller size may be more than the capacity holds.
-        false if flags.bytes.is_some() => space.coordination().level().await?,
-        false => None,
-    };
-    Ok((set(space, old, new, new_limits.filter(|new| Some(*new) != old_limits)).await?, level))
+    let new_limits = limits::apply(&flags.limits, old_limits);
+    let grows = with_history(&new, new_limits) > with_history(&old, old_limits);
+    // Even a smaller size may be more than the capacity holds.
+    let may_lack_room = grows || flags.bytes.is_some();
+    let level = if may_lack_room { Some(space.coordination().capacity().await?) } else { None };
+    Ok((set(space, old, new, (new_limits != old_limits).then_some(new_limits)).await?, level))
+}
+
+/// The bytes of a full space and its history.
+fn with_history(options: &SpaceOptions, limits: SpaceLimits) -> u64 {
+    options.bytes.saturating_add(limits.history_bytes.unwrap_or(options.bytes))
 }
 
 async fn set(
@@ -234,29 +223,14 @@ async fn set(
     Ok(space.set_options(new).await?)
 }
 
-/// Returns the capacity, which may have to grow too. Without one, the guests must hold the space.
-async fn check_growth(
-    service: &Coordination,
-    dir: &Path,
-    bytes: u64,
-    history: Option<u64>,
-) -> Result<Option<LevelInfo>> {
-    let level = service.level().await?;
-    // The service itself refuses what no cluster allows, and names its limit.
-    if level.is_none() && bytes <= MAX_SPACE_BYTES {
-        capacity::check(dir, bytes, history).await?;
-    }
-    Ok(level)
-}
-
 async fn show(as_json: bool, space: &Space, info: &SpaceInfo) -> Result<()> {
     let encrypted = space.is_encrypted()?;
     let (mut object, mut names) = (to_json(info, encrypted), [&COLUMNS[..], &DETAILS].concat());
     names.extend(encrypted.then_some(ENCRYPTED));
-    let limits = match space.limits().await {
+    let limits = match space.limits_info().await {
         // The client has just given up its last right in the space.
         Err(Error::Refused(Refusal::Denied { .. })) => None,
-        limits => limits?,
+        limits => Some(limits?),
     };
     if let Some(limits) = limits {
         limits::add_to_json(&mut object, &limits);
@@ -304,14 +278,6 @@ fn clients(who: &Who) -> Value {
 /// Runs `difato settings`.
 pub(super) async fn settings(args: &SettingsArgs) -> Result<()> {
     let work = async |service: &Coordination| {
-        if args.large_limits {
-            large_limits::check_servers(&args.target.dir()?).await?;
-            service.raise_limits().await?;
-            output::eprint(
-                "the cluster has the large limits; give each client the new cluster.toml, and \
-                 restart it",
-            );
-        }
         if let Some(bytes) = args.capacity {
             capacity::set(service, &args.target.dir()?, bytes).await?;
         }
@@ -321,24 +287,25 @@ pub(super) async fn settings(args: &SettingsArgs) -> Result<()> {
             settings.max_entry_bytes = args.max_entry_bytes.unwrap_or(settings.max_entry_bytes);
             service.set_settings(settings.clone()).await?;
         }
-        let level = service.level().await?;
-        let mut object = json!({
-            "level": level.map_or(0, |it| it.level),
+        let LevelInfo { level, capacity, footprint, data_bytes, .. } = service.capacity().await?;
+        let object = json!({
+            "level": level,
             "creators": clients(&settings.creators),
             "max_entry_bytes": settings.max_entry_bytes,
             "shortest_lease_ms": service.shortest_lease().as_millis() as u64,
+            "capacity_bytes": capacity,
+            "footprint_bytes": footprint,
+            "data_bytes": data_bytes,
         });
-        let mut names = vec!["creators", "max_entry_bytes", "shortest_lease_ms", "level"];
-        if let Some(LevelInfo { capacity, footprint, data_bytes, .. }) = level {
-            for (name, bytes) in [
-                ("capacity_bytes", capacity),
-                ("footprint_bytes", footprint),
-                ("data_bytes", data_bytes),
-            ] {
-                object[name] = json!(bytes);
-                names.push(name);
-            }
-        }
+        let names = [
+            "creators",
+            "max_entry_bytes",
+            "shortest_lease_ms",
+            "level",
+            "capacity_bytes",
+            "footprint_bytes",
+            "data_bytes",
+        ];
         print::members(args.target.json, &object, &names)
     };
     limits::advise_on_size(args.target.connected(work).await)

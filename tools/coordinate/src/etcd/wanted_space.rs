@@ -48,12 +48,11 @@ impl WantedSpace {
         if *self == WantedSpace::default() {
             return None;
         }
-        let read = || async { tokio::try_join!(space.info(), space.limits()) };
+        let read = || async { tokio::try_join!(space.info(), space.limits_info()) };
         let (info, limits) = persist(read).await.ok()?;
         let bytes = self.bytes.filter(|bytes| *bytes != info.options.bytes);
-        let entry =
-            self.entry_bytes.filter(|it| Some(*it) != limits.map(|now| now.max_entry_bytes));
-        let present = limits.map_or(Compaction::Manual, |now| now.limits.compaction);
+        let entry = self.entry_bytes.filter(|bytes| *bytes != limits.max_entry_bytes);
+        let present = limits.limits.compaction;
         let compaction = self.compaction.as_ref().filter(|(wanted, _)| *wanted != present);
         let options = [
             bytes.map(|bytes| format!(" --bytes {bytes}")),

@@ -32,7 +32,7 @@ pub(super) async fn may_read(space: &Space, dir: &Path) -> Result<()> {
 
 pub(super) async fn check(space: &Space, plan: &Plan) -> Result<()> {
     check_rights(plan)?;
-    advise_on_entry(space, check_largest_entry(space, plan).await).await?;
+    advise_on_entry(space, check_largest_entry(space, plan).await)?;
     let encryption = if space.is_encrypted()? { ENCRYPTION_BYTES as u64 } else { 0 };
     check_space(space, plan, encryption).await?;
     check_capacity(space, plan, encryption).await
@@ -72,10 +72,7 @@ fn check_rights(Plan { space, client, writes, .. }: &Plan) -> Result<()> {
 }
 
 async fn check_largest_entry(space: &Space, plan: &Plan) -> Result<()> {
-    let most = match space.limits().await? {
-        Some(limits) => limits.max_entry_bytes,
-        None => space.coordination().settings().await?.max_entry_bytes,
-    };
+    let most = space.limits_info().await?.max_entry_bytes;
     let size = |write: &Write| (write.key.size() + write.content.value.len()) as u64;
     if plan.writes.iter().any(|write| size(write) > most) {
         return Err(Error::from(Refusal::TooLarge(Measure::Entry, most)).into());
@@ -149,7 +146,7 @@ async fn check_capacity(space: &Space, plan: &Plan, encryption: u64) -> Result<(
     let freed = |write: &Write| {
         write.replaces.as_ref().map_or(0, |it| it.cost + besides_cost(write) - ENTRY_COST_BYTES)
     };
-    let level = space.coordination().level().await?;
+    let level = space.coordination().capacity().await?;
     match lacks_capacity(level, growth(plan, added, freed), "") {
         Some(why) => Err(bad_input(format!("the plan {why}"))),
         None => Ok(()),

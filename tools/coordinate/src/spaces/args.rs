@@ -135,7 +135,7 @@ pub(crate) struct OptionFlags {
     pub(crate) limits: LimitFlags,
 }
 
-/// The limits of a space. They need a cluster with the large limits.
+/// The limits of a space.
 #[derive(Args, Default, PartialEq)]
 pub(crate) struct LimitFlags {
     /// The largest value with its key, from 1KiB to 1.5MiB, or `default` for that of `difato
@@ -192,11 +192,6 @@ pub struct SettingsArgs {
     /// room for data.
     #[arg(long, value_name = "SIZE", value_parser = capacity)]
     pub(crate) capacity: Option<u64>,
-    /// Switch a cluster of an earlier release to the large limits, for good. This needs
-    /// keys/operator.key, and all servers must run with max_payload_bytes = 4194304. `difato
-    /// cluster finish-upgrade` includes it.
-    #[arg(long)]
-    pub(crate) large_limits: bool,
 }
 
 #[cfg(test)]

@@ -15,22 +15,10 @@ use cluster_tools::{operator_folder, output};
 use coordination_client::admin::SpaceOptions;
 use coordination_client::failure::Taken;
 use coordination_client::key_file;
-use coordination_client::limits::ENCRYPTION_LEVEL;
 use coordination_client::{Coordination, Error, Refusal, Space};
 use shared_registers::cluster::Paths;
 use shared_registers::ids::ClientId;
 use tokio::task::spawn_blocking;
-
-pub(super) async fn check_level(service: &Coordination, dir: &Path) -> Result<()> {
-    if service.level().await?.is_some_and(|now| now.level >= ENCRYPTION_LEVEL) {
-        return Ok(());
-    }
-    Err(bad_input(format!(
-        "this cluster cannot encrypt yet; upgrade its servers, and run `difato cluster \
-         finish-upgrade --dir {}`",
-        quote_path(dir)
-    )))
-}
 
 /// Whether a new space of this name is encrypted even without `--encrypted` (S2).
 pub(crate) fn has_key_file(dir: &Path, name: &str) -> bool {
@@ -45,7 +33,7 @@ pub(crate) async fn create(
     name: &str,
     options: SpaceOptions,
 ) -> Result<Space> {
-    check_level(service, dir).await?;
+    service.check_level().await?;
     let is_operators = Paths::new(dir).client_keys(ClientId(0)).exists();
     if !is_operators && has_key_file(dir, name) {
         return create_with_shared_key(service, name, options).await;

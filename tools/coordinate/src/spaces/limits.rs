@@ -1,5 +1,5 @@
-//! The limits of one space, which only a cluster with the large limits has. Flags go in.
-//! [`SpaceLimits`], their JSON and advice for a refusal come out.
+//! The limits of one space. Flags go in. [`SpaceLimits`], their JSON and advice for a refusal come
+//! out.
 
 use std::time::Duration;
 
@@ -9,9 +9,7 @@ use coordination_client::admin::{
     Compaction, LevelInfo, LimitsInfo, SpaceLimits, capacity_for_data, data_limit,
 };
 use coordination_client::failure::Measure;
-use coordination_client::limits::{
-    LARGE_ENTRY_BYTES, MAX_ENTRY_BYTES, MAX_SPACE_BYTES, TOTAL_BYTES,
-};
+use coordination_client::limits::{LARGE_ENTRY_BYTES, MAX_ENTRY_BYTES};
 use coordination_client::{Error, Refusal, Space};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
@@ -24,17 +22,6 @@ pub(super) const NAMES: [&str; 4] =
 
 /// About the bytes of the numbers that the service stores with an entry or a lease.
 pub(crate) const NUMBERS_BYTES: u64 = 32;
-
-const SWITCH: &str =
-    "run `difato cluster finish-upgrade`, which includes `settings --large-limits`";
-
-/// The error for these flags in a cluster that has not switched.
-pub(super) fn not_switched() -> anyhow::Error {
-    bad_input(format!(
-        "--max-entry-bytes, --history and --auto-compaction of a space need the large limits; \
-         {SWITCH}"
-    ))
-}
 
 pub(super) fn apply(flags: &LimitFlags, mut limits: SpaceLimits) -> SpaceLimits {
     let size = |flag: Option<SizeOrDefault>, old| flag.map_or(old, |SizeOrDefault(new)| new);
@@ -59,27 +46,17 @@ pub(super) fn add_to_json(object: &mut Value, info: &LimitsInfo) {
 }
 
 /// If an entry is too large for this space, adds how to allow it.
-pub(crate) async fn advise_on_entry<T>(space: &Space, done: Result<T>) -> Result<T> {
+pub(crate) fn advise_on_entry<T>(space: &Space, done: Result<T>) -> Result<T> {
     let Some(..LARGE_ENTRY_BYTES) = exceeded(&done, Measure::Entry) else { return done };
     let change =
         format!("`difato space change {} --client 0 --max-entry-bytes SIZE`", space.name());
-    match space.limits().await {
-        Ok(Some(_)) => advise(done, &format!("allow up to 1.5 MiB with {change}")),
-        Ok(None) => advise(
-            done,
-            &format!(
-                "allow up to 512 KiB with `difato settings --client 0 --max-entry-bytes SIZE`; for \
-                 1.5 MiB, {SWITCH}"
-            ),
-        ),
-        Err(_) => done,
-    }
+    advise(done, &format!("allow up to 1.5 MiB with {change}"))
 }
 
 /// The end of a sentence, if the service has no room for so many more bytes of data. The advised
 /// command gets `flags` in addition.
-pub(crate) fn lacks_capacity(level: Option<LevelInfo>, bytes: u64, flags: &str) -> Option<String> {
-    let LevelInfo { capacity, data_bytes, .. } = level?;
+pub(crate) fn lacks_capacity(level: LevelInfo, bytes: u64, flags: &str) -> Option<String> {
+    let LevelInfo { capacity, data_bytes, .. } = level;
     let room = data_limit(capacity).saturating_sub(data_bytes);
     (bytes > room).then(|| {
         format!(
@@ -92,19 +69,13 @@ pub(crate) fn lacks_capacity(level: Option<LevelInfo>, bytes: u64, flags: &str) 
     })
 }
 
-/// If a size in the options or settings exceeds one of the old limits, adds how to get more.
+/// If the settings' largest entry exceeds its limit, adds how to get more.
 pub(super) fn advise_on_size<T>(done: Result<T>) -> Result<T> {
-    match exceeded(&done, Measure::Setting) {
-        Some(TOTAL_BYTES) => {
-            advise(done, &format!("{SWITCH}, for up to {} GiB", MAX_SPACE_BYTES >> 30))
-        }
-        Some(MAX_ENTRY_BYTES) => advise(
-            done,
-            "allow up to 1.5 MiB in one space with `difato space change NAME --max-entry-bytes \
-             SIZE`, after `difato settings --large-limits`",
-        ),
-        _ => done,
-    }
+    let Some(MAX_ENTRY_BYTES) = exceeded(&done, Measure::Setting) else { return done };
+    advise(
+        done,
+        "allow up to 1.5 MiB in one space with `difato space change NAME --max-entry-bytes SIZE`",
+    )
 }
 
 /// The limit, if the service has refused because this measure exceeds it.

@@ -17,16 +17,15 @@ use cluster_tools::session::Interrupt;
 use cluster_tools::{capacity, machines, output};
 use coordination_client::admin::Converted;
 use coordination_client::admin::{KeyId, SpaceKey};
-use coordination_client::failure::Action;
 use coordination_client::key_file::{self, KeyFile};
 use coordination_client::limits::PLAIN_SPACE_TIME;
-use coordination_client::{Error, Refusal, Space};
+use coordination_client::{Error, Space};
 use serde_json::json;
 use shared_registers::cluster::Paths;
 use tokio::time::timeout;
 
 use super::args::Source;
-use super::encryption::{check_level, compare, spread_key, tell_of_new_key, visit};
+use super::encryption::{compare, spread_key, tell_of_new_key, visit};
 use crate::progress::Progress;
 use crate::{INTERRUPTED, print};
 
@@ -77,7 +76,6 @@ impl<'a> NewKey<'a> {
         let force = force || from.is_some();
         let name = self.space.name();
         let dir = self.paths.dir();
-        check_level(self.space.coordination(), dir).await?;
         let named = self.space.key_id().await?;
         if let Some(switched) = self.left_by_earlier_run(named)? {
             // That run may have had `--from plain`, whatever the files say.
@@ -100,7 +98,7 @@ impl<'a> NewKey<'a> {
         level.map_or(Ok(()), |level| capacity::check_copy(dir, name, level))?;
         let (new, was_prepared) = self.store_next_key(&old)?;
         if only_prepares {
-            self.report_prepared(new.id, level.is_some())?;
+            self.report_prepared(new.id)?;
             return visit(machines::bring_key, dir, name).await?.check("the next key");
         }
         self.bring_next_key(force).await?;
@@ -245,7 +243,7 @@ impl<'a> NewKey<'a> {
     async fn convert(&self, old: OldKey, new: &KeyFile) -> Result<Converted> {
         let key = new.key.clone().expect("a next key is never only an id");
         let begun = self.space.begin_conversion(old, key).await;
-        let mut conversion = begun.map_err(|it| self.explain(it))?;
+        let mut conversion = begun.map_err(explain)?;
         let mut interrupt = Interrupt::new()?;
         let progress = Progress::new();
         progress.begin("encrypting", 100);
@@ -254,9 +252,7 @@ impl<'a> NewKey<'a> {
         };
         let is_still_next = || self.next()?.filter(|it| it.id == new.id).map(drop).ok_or(WITHDRAWN);
         let converted = tokio::select! {
-            converted = conversion.run(show, is_still_next) => {
-                converted.map_err(|it| self.explain(it))
-            }
+            converted = conversion.run(show, is_still_next) => converted.map_err(explain),
             () = interrupt.wait() => Err(Exit::with(INTERRUPTED, format!("interrupted; {UNSURE}"))),
         };
         progress.end();
@@ -272,28 +268,6 @@ impl<'a> NewKey<'a> {
         converted
     }
 
-    fn explain(&self, error: Error) -> anyhow::Error {
-        let name = self.space.name();
-        match error {
-            Error::Unreadable { .. }
-            | Error::Refused(Refusal::Denied { action: Action::Read, .. })
-                if self.space.coordination().client_id() == 0 =>
-            {
-                anyhow::Error::from(error).context(format!(
-                    "client 0 can encrypt what it may not read in {name:?} only after {}",
-                    self.upgrade()
-                ))
-            }
-            Error::Forged { .. } => error.into(),
-            _ if error.may_have_happened() => anyhow::Error::from(error).context(UNSURE),
-            _ => error.into(),
-        }
-    }
-
-    fn upgrade(&self) -> String {
-        format!("`difato cluster finish-upgrade --dir {}`", quote_path(self.paths.dir()))
-    }
-
     /// A key that an interrupted run has made may never have left this folder.
     fn remind(&self) {
         output::eprint(
@@ -302,15 +276,9 @@ impl<'a> NewKey<'a> {
         );
     }
 
-    fn report_prepared(&self, id: KeyId, is_live: bool) -> Result<()> {
+    fn report_prepared(&self, id: KeyId) -> Result<()> {
         let name = self.space.name();
         tell_of_new_key(self.paths.dir(), &key_file::next_path(&self.paths, name));
-        if !is_live {
-            output::eprint(&format!(
-                "running programs can follow a change of the key only after {}",
-                self.upgrade()
-            ));
-        }
         let text = format!(
             "prepared key {id} for space {name}; once the clients have it, run this again without \
              --prepare"
@@ -324,5 +292,13 @@ impl<'a> NewKey<'a> {
         let noun = if entries == 1 { "entry" } else { "entries" };
         let text = format!("encrypted space {name}, with {entries} {noun}, under key {id}");
         print::result(self.as_json, &json, &text)
+    }
+}
+
+fn explain(error: Error) -> anyhow::Error {
+    match error {
+        Error::Forged { .. } => error.into(),
+        _ if error.may_have_happened() => anyhow::Error::from(error).context(UNSURE),
+        _ => error.into(),
     }
 }

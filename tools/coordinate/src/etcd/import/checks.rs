@@ -10,8 +10,7 @@ use coordination_client::admin::{LevelInfo, SpaceInfo, SpaceOptions, Who};
 use coordination_client::failure::{Action, Capacity, Taken};
 use coordination_client::limits::{
     CAPACITY_PER_LEASE, ENCRYPTION_BYTES, ENTRY_COST_BYTES, INDEX_CHARGE, LARGE_ENTRY_BYTES,
-    LEASES_PER_CLIENT, MANY_LEASES_LEVEL, MAX_IMPORTED_NUMBER, MAX_KEY_BYTES, MAX_SPACE_BYTES,
-    TABLE_CHARGE, lease_limit,
+    MAX_IMPORTED_NUMBER, MAX_KEY_BYTES, MAX_SPACE_BYTES, TABLE_CHARGE, lease_limit,
 };
 use coordination_client::{Error, Refusal, Space, key};
 use etcd_snapshot::{Change, Lease, Sizes, Summary};
@@ -56,13 +55,13 @@ pub(super) struct Room {
     max_entry_bytes: u64,
     /// What each value takes in addition.
     encryption_bytes: u64,
-    level: Option<LevelInfo>,
+    level: LevelInfo,
 }
 
 impl Room {
     /// The service checks the same. But to ask it would end an import that is running.
     pub(super) async fn of_empty(space: &Space) -> Result<Room> {
-        let (info, limits) = tokio::try_join!(space.info(), space.limits())?;
+        let (info, limits) = tokio::try_join!(space.info(), space.limits_info())?;
         let client = space.coordination().client_id();
         if client != 0 && !info.options.administer.includes(client) {
             return Err(Error::from(Refusal::Denied { client, action: Action::Administer }).into());
@@ -70,18 +69,12 @@ impl Room {
         if info.entries > 0 {
             return Err(not_empty(&info));
         }
-        let limits = limits.ok_or_else(|| {
-            bad_input(
-                "an import needs the large limits; switch the cluster with `difato settings \
-                 --client 0 --large-limits`",
-            )
-        })?;
         Ok(Room {
             space: info.name,
             options: info.options,
             max_entry_bytes: limits.max_entry_bytes,
             encryption_bytes: if space.is_encrypted()? { ENCRYPTION_BYTES as u64 } else { 0 },
-            level: space.coordination().level().await?,
+            level: space.coordination().capacity().await?,
         })
     }
 
@@ -140,18 +133,14 @@ impl Room {
     /// Returns the most leases that the importing client may have.
     fn check_leases(&self, input: &Input) -> Result<usize> {
         let leases = input.snapshot.summary().leases;
-        let level = self.level.filter(|now| now.level >= MANY_LEASES_LEVEL);
-        let most = level.map_or(LEASES_PER_CLIENT, |now| lease_limit(now.capacity));
+        let most = lease_limit(self.level.capacity);
         if leases <= most as u64 {
             return Ok(most);
         }
         let mebibytes = leases.saturating_mul(CAPACITY_PER_LEASE).div_ceil(1 << 20);
-        let remedy = match level {
-            Some(_) => format!("difato settings --client 0 --capacity {mebibytes}MiB"),
-            None => "difato cluster finish-upgrade".to_owned(),
-        };
         Err(input.refuse(format!(
-            "has {leases} leases, and an import takes at most {most}; run `{remedy}{}`",
+            "has {leases} leases, and an import takes at most {most}; run `difato settings \
+             --client 0 --capacity {mebibytes}MiB{}`",
             input.flags
         )))
     }

@@ -1,8 +1,8 @@
 //! `difato etcd member-steps`: runs the operator's steps on a machine of etcd, one at a time.
 //!
 //! It holds the machine's lock until it ends (O2). If the operator's command goes away, the step in
-//! progress still ends first, unless a pause reaches its deadline (O14). The commands of releases
-//! 0.5.0 and 0.6.0 may drive it too, so the steps of those releases keep their form.
+//! progress still ends first, unless a pause reaches its deadline (O14). The command of release
+//! 0.7.0 may drive it too, so the steps keep their form.
 
 mod watchdog;
 
@@ -11,7 +11,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Error, Result, bail, ensure};
 use cluster_tools::error::{BadInput, bad_input};
 use cluster_tools::output;
 use serde::{Deserialize, Serialize};
@@ -112,12 +112,33 @@ pub(crate) struct Claim {
 pub(super) struct Loaded {
     #[serde(flatten)]
     pub(super) stored: Stored,
-    /// It is false on a machine with release 0.5.0, which ends at a step that it does not know.
+    /// The command of 0.7.0 uses moves (O8) only on a machine that sends this as true.
     #[serde(default)]
-    pub(super) knows_moves: bool,
-    /// It is false with release 0.6.0 too, which lacks the steps of O14 and O15.
+    knows_moves: bool,
+    /// The same holds for deadlines (O14). Every machine sends this as true from 0.7.0 on.
     #[serde(default)]
-    pub(super) knows_deadlines: bool,
+    knows_deadlines: bool,
+}
+
+impl Loaded {
+    fn new(stored: Stored) -> Loaded {
+        Loaded { stored, knows_moves: true, knows_deadlines: true }
+    }
+
+    /// The machine's copy of the record. Fails if the machine's release lacks steps of a move.
+    pub(super) fn of_supported_release(self, machine: &str) -> Result<Stored> {
+        if !self.knows_deadlines {
+            return Err(too_old(&format!("{machine}: difato on this machine")));
+        }
+        Ok(self.stored)
+    }
+}
+
+fn too_old(program: &str) -> Error {
+    bad_input(format!(
+        "{program} is older than release 0.7.0; upgrade it as docs/tasks/upgrading.md says, and run \
+         this command again"
+    ))
 }
 
 impl From<data::Step> for Step {
@@ -141,8 +162,8 @@ struct Agent {
     /// It comes first, so that it is dropped under the lock.
     trial: Option<Trial>,
     lock: Option<Lock>,
-    /// The command of release 0.5.0 claims no machine.
-    is_claimed: bool,
+    /// Whether the operator's command has named its run, as each supported release does first.
+    has_claim: bool,
 }
 
 impl Agent {
@@ -172,10 +193,7 @@ impl Agent {
     fn serve(&mut self, step: Step, input: &mut dyn Read, output: &mut dyn Write) -> Result<Value> {
         let dir = Path::new(STATE_DIR);
         match step {
-            Step::Load => {
-                let stored = Stored::load(dir)?;
-                return Ok(to_value(Loaded { stored, knows_moves: true, knows_deadlines: true })?);
-            }
+            Step::Load => return Ok(to_value(Loaded::new(Stored::load(dir)?))?),
             Step::ClusterId => return Ok(to_value(cluster_id(Path::new(FRONT_END_DIR))?)?),
             Step::Probe(found) => return Ok(to_value(member::probe(&found)?)?),
             Step::Pulse { token, silence } if lock::was_last_held_by(token) => {
@@ -198,7 +216,9 @@ impl Agent {
                 }
                 self.claim(&claim)?;
             }
-            Step::Store(stored) => self.store(stored)?,
+            // Such a command knows no moves, so it would overwrite the record of an undecided one.
+            _ if !self.has_claim => return Err(too_old("difato on the operator's machine")),
+            Step::Store(stored) => store(stored)?,
             Step::LimitPause(limit) => deadline::begin(limit)?,
             Step::RunsEtcd => return Ok(member::runs_etcd().into()),
             Step::Client => return Ok(question::client()?.into()),
@@ -265,7 +285,7 @@ impl Agent {
     }
 
     fn claim(&mut self, claim: &Claim) -> Result<()> {
-        self.is_claimed = true;
+        self.has_claim = true;
         if let Some(identity) = &claim.identity {
             // That unit deletes the key, even if this process is killed.
             settler::enable()?;
@@ -275,26 +295,21 @@ impl Agent {
         watchdog::enforce_deadline();
         Ok(())
     }
+}
 
-    fn store(&self, new: Stored) -> Result<()> {
-        let dir = Path::new(STATE_DIR);
-        let old = Stored::load(dir)?;
-        if !self.is_claimed && old.record.move_id.is_some() && !old.record.phase.is_settled() {
-            return Err(bad_input(
-                "a later release of difato has begun this move; finish it with that release",
-            ));
-        }
-        let new = old.replaced_by(new);
-        if new.is_due() && (!old.is_due() || old.record.move_id != new.record.move_id) {
-            settler::enable()?;
-        }
-        new.save(dir)?;
-        if new.record.phase.is_settled() {
-            deadline::end()?;
-            data::forget_users(dir)?;
-        }
-        Ok(())
+fn store(new: Stored) -> Result<()> {
+    let dir = Path::new(STATE_DIR);
+    let old = Stored::load(dir)?;
+    let new = old.replaced_by(new);
+    if new.is_due() && (!old.is_due() || old.record.move_id != new.record.move_id) {
+        settler::enable()?;
     }
+    new.save(dir)?;
+    if new.record.phase.is_settled() {
+        deadline::end()?;
+        data::forget_users(dir)?;
+    }
+    Ok(())
 }
 
 /// O10: fails if the cluster has decided the move. A run may have kept this machine's lock, and
@@ -307,4 +322,35 @@ fn is_in_undecided_move() -> Result<bool> {
     let is_undecided = question::own_move(&stored.record)?.is_some_and(|it| it.outcome.is_none());
     ensure!(is_undecided, "another run or another of etcd's machines has undone this move");
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn only_machines_from_0_7_0_on_take_part() {
+        let check = |answer: &Value| {
+            from_value::<Loaded>(answer.clone()).unwrap().of_supported_release("m1").map(drop)
+        };
+        let mut answer = json!(Loaded::new(Stored::default()));
+        assert_eq!([&answer["knows_moves"], &answer["knows_deadlines"]], [true, true]);
+        check(&answer).unwrap();
+        // These are the answers of 0.6.0, and then of 0.5.0.
+        for missing in ["knows_deadlines", "knows_moves"] {
+            answer.as_object_mut().unwrap().remove(missing);
+            let refusal = check(&answer).unwrap_err().to_string();
+            assert!(refusal.starts_with("m1: difato on this machine is older than"), "{refusal}");
+        }
+    }
+
+    #[test]
+    fn a_command_that_claims_no_machine_gets_no_step() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut agent = Agent { lock: Lock::if_free(dir.path()).unwrap(), ..Agent::default() };
+        let refusal = agent.serve(Step::AwaitTrial, &mut io::empty(), &mut io::sink()).unwrap_err();
+        assert!(refusal.to_string().contains("operator's machine is older than"), "{refusal}");
+    }
 }

@@ -40,14 +40,13 @@ const MAX_REPEATS: usize = 3;
 pub(crate) struct Link {
     machine: Arc<str>,
     state: Arc<Mutex<State>>,
-    knows_deadlines: bool,
 }
 
 struct State {
     /// The connection, or why it has ended.
     connection: Result<Connection, String>,
-    /// What a new connection resumes, unless Ctrl-C has ended the last one. A machine with release
-    /// 0.5.0 takes no claim.
+    /// What a new connection resumes, unless Ctrl-C has ended the last one. It is `None` until
+    /// the machine is locked.
     claim: Option<(Claim, watch::Receiver<bool>)>,
 }
 
@@ -76,7 +75,7 @@ impl Link {
         interrupt: watch::Receiver<bool>,
         look: impl Fn(&Stored),
     ) -> Result<(Link, Stored)> {
-        let mut link = Link::open(machine)?;
+        let link = Link::open(machine)?;
         if let Err(why) = link.call::<()>(Step::Lock(Duration::from_secs(1))) {
             if !link.is_open() {
                 return Err(why);
@@ -87,13 +86,10 @@ impl Link {
             look(&link.call::<Loaded>(Step::Load)?.stored);
             link.call::<()>(Step::Lock(LOCK_PATIENCE))?;
         }
-        let Loaded { stored, knows_moves, knows_deadlines } = link.call(Step::Load)?;
+        let stored = link.call::<Loaded>(Step::Load)?.of_supported_release(machine)?;
         look(&stored);
-        link.knows_deadlines = knows_deadlines;
-        if knows_moves {
-            link.call::<()>(Step::Claim(claim.clone()))?;
-            link.state().claim = Some((claim.clone(), interrupt));
-        }
+        link.call::<()>(Step::Claim(claim.clone()))?;
+        link.state().claim = Some((claim.clone(), interrupt));
         Ok((link, stored))
     }
 
@@ -107,7 +103,6 @@ impl Link {
         Link {
             machine: machine.into(),
             state: Arc::new(Mutex::new(State { connection, claim: None })),
-            knows_deadlines: false,
         }
     }
 
@@ -121,16 +116,6 @@ impl Link {
 
     pub(super) fn is_open(&self) -> bool {
         self.state().connection.is_ok()
-    }
-
-    /// Whether the machine was locked, and knows the steps that have come after release 0.5.0.
-    pub(super) fn knows_moves(&self) -> bool {
-        self.state().claim.is_some()
-    }
-
-    /// Whether the machine knows the steps that have come after release 0.6.0.
-    pub(super) fn knows_deadlines(&self) -> bool {
-        self.knows_deadlines
     }
 
     pub(crate) fn call<T: DeserializeOwned>(&self, step: impl Into<Step>) -> Result<T> {

@@ -207,8 +207,9 @@ impl World for RealWorld<'_> {
         let is_same = record.machines().len() == self.links.len()
             && record.space == self.cluster.space.name()
             && self.members(record).len() == self.links.len();
-        let has_all = self.links.iter().all(|link| link.is_open() && link.knows_deadlines());
-        if !(is_same && has_all && self.progress.is_ours && self.cluster.knows_moves().ok()?) {
+        let has_all = self.links.iter().all(Link::is_open);
+        // No take-over can begin while the cluster does not answer.
+        if !(is_same && has_all && self.progress.is_ours && self.cluster.latest_move().is_ok()) {
             return None;
         }
         self.pause.note("probing etcd");
@@ -277,15 +278,11 @@ fn on_pods(members: &[Member], step: fn(kubeadm::Pod) -> Step) -> Result<()> {
     Vec::from_iter(results).into_iter().collect()
 }
 
-fn probe(member: &Member, record: &Record) -> Result<Seen> {
-    let link = match &member.link {
-        link if !link.is_open() => Link::open(link.machine())?,
-        link if link.knows_moves() => link.clone(),
-        // Release 0.5.0 can only read at the member's address.
-        _ => {
-            let side = record.side().context("the side is unknown")?;
-            return data::await_etcd(std::slice::from_ref(member)).map(|()| Seen::Healthy(side));
-        }
+fn probe(member: &Member) -> Result<Seen> {
+    let link = if member.link.is_open() {
+        member.link.clone()
+    } else {
+        Link::open(member.link.machine())?
     };
     link.call(Step::Probe(member.found.clone()))
 }
@@ -333,7 +330,7 @@ impl<'a> RealWorld<'a> {
             if stranded.contains(&machine) {
                 return (machine.to_owned(), Seen::Unhealthy(Side::Etcd));
             }
-            let seen = if pause.is_lost(machine) { None } else { probe(member, record).ok() };
+            let seen = if pause.is_lost(machine) { None } else { probe(member).ok() };
             (machine.to_owned(), seen.unwrap_or(Seen::Unreached))
         });
         let serves = |seen: &Seen| *seen == Seen::Healthy(Side::FrontEnds);
@@ -349,7 +346,7 @@ impl<'a> RealWorld<'a> {
     /// The machines whose etcd runs, if too few others do. A probe would wait in vain for these to
     /// become healthy, while production is down.
     fn members_without_quorum(&self, record: &Record) -> Vec<&str> {
-        let can_ask = |link: &Link| link.knows_deadlines() && !self.pause.is_lost(link.machine());
+        let can_ask = |link: &Link| link.is_open() && !self.pause.is_lost(link.machine());
         if !record.has_restored_etcd() || !self.links.iter().all(can_ask) {
             return Vec::new();
         }
@@ -408,7 +405,7 @@ impl<'a> RealWorld<'a> {
             Action::Begin(route) => self.begin(route, record)?,
             Action::PrepareFrontEnds => self.prepare_front_ends(members, record)?,
             Action::Copy => progress.copying = Some(data::copy(members, cluster)?),
-            Action::LimitPause => self.limit_pause(members, record)?,
+            Action::LimitPause => self.limit_pause(members)?,
             Action::Freeze => {
                 let copying = progress.copying.as_mut().expect("it was begun");
                 data::freeze_and_copy(members, cluster, copying)?;
@@ -492,34 +489,22 @@ impl<'a> RealWorld<'a> {
         all.pop().context("etcd has no member")
     }
 
-    /// Whether the machines end a pause that lasts too long (O14).
-    fn is_deadline_enforced(&self, record: &Record) -> bool {
-        record.move_id.is_some() && self.links.iter().all(Link::knows_deadlines)
-    }
-
     fn begin(&self, route: Route, record: &mut Record) -> Result<()> {
-        if route != Route::ToEtcd {
-            self.begin_take_over(route, record)?;
-        } else if self.links.iter().all(Link::knows_moves) {
+        if route == Route::ToEtcd {
             let rights = || record.rights.clone().context("the record names no clients");
-            (record.move_id, _) =
-                self.cluster.begin(MoveDirection::Outward, || self.clients(), rights)?;
+            let (id, _) = self.cluster.begin(MoveDirection::Outward, || self.clients(), rights)?;
+            record.move_id = Some(id);
         } else {
-            self.cluster.leave_move();
-            record.move_id = None;
+            self.begin_take_over(route, record)?;
         }
-        let token = self.is_deadline_enforced(record).then_some(self.options.claim.token);
-        self.pause.send_pulses(&self.options.machines, token);
+        self.pause.send_pulses(&self.options.machines, self.options.claim.token);
         Ok(())
     }
 
-    fn limit_pause(&mut self, members: &[Member], record: &Record) -> Result<()> {
+    fn limit_pause(&mut self, members: &[Member]) -> Result<()> {
         let deadline = self.progress.deadline;
         self.pause.begin(deadline);
-        if self.is_deadline_enforced(record) {
-            on_all(members, |_| Step::LimitPause(deadline))?;
-        }
-        Ok(())
+        on_all(members, |_| Step::LimitPause(deadline))
     }
 
     fn prepare_front_ends(&self, members: &[Member], record: &Record) -> Result<()> {
@@ -547,13 +532,12 @@ impl<'a> RealWorld<'a> {
     }
 
     fn thaw(&mut self, members: &[Member]) -> Result<()> {
-        let mut reached = reached(members);
+        let reached = reached(members);
         ensure!(!reached.is_empty(), "no machine answers");
         data::thaw(&reached)?;
         self.progress.has_thawed = true;
         self.pause.announce("etcd takes writes again");
         self.pause.leave();
-        reached.retain(|member| member.link.knows_moves());
         if let Some(warning) = data::check_users(&reached)? {
             self.progress.users_have_changed = true;
             output::eprint(&warning);
@@ -567,9 +551,8 @@ impl<'a> RealWorld<'a> {
         self.progress.exported = None;
         self.progress.copied = None;
         let keeper = data::keep_leases(self.cluster);
-        let release = |it: &Member| {
-            it.link.knows_moves()
-                && it.link.call(Step::ReleaseFrontEnd(it.found.clone())).unwrap_or(false)
+        let release = |member: &Member| {
+            member.link.call(Step::ReleaseFrontEnd(member.found.clone())).unwrap_or(false)
         };
         // The next step reports a failure.
         if !side_by_side(members, release).contains(&false) {
@@ -584,9 +567,10 @@ impl<'a> RealWorld<'a> {
 
     fn start_restored(&mut self, members: &[Member], new: &NewEtcd) -> Result<()> {
         self.progress.exported = None;
-        // A take-over goes back to the front ends if etcd does not come up soon (O15).
-        let is_brief = self.options.direction == Direction::TakeOver
-            && self.links.iter().all(Link::knows_deadlines);
+        // A take-over goes back to the front ends if etcd does not come up soon (O15). That needs
+        // all machines.
+        let is_brief =
+            self.options.direction == Direction::TakeOver && self.links.iter().all(Link::is_open);
         let start = if is_brief { Step::StartRestoredBriefly } else { Step::StartRestored };
         let started = start_etcd::<()>(members, |found| start(found, new.clone())).map(drop);
         let reached = reached(members);

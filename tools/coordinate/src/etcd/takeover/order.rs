@@ -344,12 +344,10 @@ impl<'a, W: World> Run<'a, W> {
         self.record.stage = Stage::Open;
         self.write(moving, all)?;
         actions.iter().try_for_each(|action| self.act(*action))?;
-        if self.record.move_id.is_some() {
-            // O9: from here on, no machine undoes the move without asking the cluster.
-            self.record.stage = Stage::Committing;
-            self.write(moving, all)?;
-            self.act(Commit(route.direction()))?;
-        }
+        // O9: from here on, no machine undoes the move without asking the cluster.
+        self.record.stage = Stage::Committing;
+        self.write(moving, all)?;
+        self.act(Commit(route.direction()))?;
         self.write(moved, majority)
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use cluster_tools::{output, session};
-use coordination_client::raw::{MOVE_NOTES_LEVEL, MoveInfo, MoveStep};
+use coordination_client::raw::{MoveInfo, MoveStep};
 use coordination_client::{Coordination, Error, Refusal};
 use etcd_snapshot::Fingerprint;
 use serde::de::DeserializeOwned;
@@ -27,7 +27,6 @@ enum Question {
     Client,
     Fingerprint(String),
     Move(String, u64, Box<MoveStep>),
-    TakesDissent,
 }
 
 pub(super) fn client() -> Result<u32> {
@@ -48,11 +47,6 @@ pub(super) fn step(record: &Record, step: MoveStep) -> Result<Option<MoveInfo>> 
     let Some(id) = record.move_id else { return Ok(None) };
     let latest: Option<MoveInfo> = ask(&Question::Move(record.space.clone(), id, Box::new(step)))?;
     Ok(latest.filter(|latest| latest.id == id))
-}
-
-/// Whether the cluster's level has [`MoveStep::Dissent`].
-pub(super) fn takes_dissent() -> Result<bool> {
-    ask(&Question::TakesDissent)
 }
 
 fn ask<T: DeserializeOwned>(question: &Question) -> Result<T> {
@@ -78,11 +72,6 @@ pub(super) fn answer(question: &str) -> Result<()> {
 async fn answer_with(service: &Coordination, question: Question) -> Result<Value> {
     Ok(match question {
         Question::Client => service.client_id().into(),
-        Question::TakesDissent => {
-            let level = timeout(PATIENCE, service.level()).await;
-            let level = level.ok().context("the cluster does not answer")??;
-            level.is_some_and(|now| now.level >= MOVE_NOTES_LEVEL).into()
-        }
         Question::Fingerprint(space) => {
             json!(data::read_back(&service.space_unchecked(&space)).await?)
         }

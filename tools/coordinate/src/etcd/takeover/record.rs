@@ -188,7 +188,8 @@ pub(super) struct Record {
     /// The id of the space that the latest way back has copied.
     pub(super) returned_space: Option<u64>,
     /// The id of the latest move in the cluster (O8). Without one, the phase alone decides, and
-    /// the machines do not settle by themselves. Records of release 0.5.0 have none.
+    /// the machines do not settle by themselves. A record has none after an operator's choice (O13),
+    /// or if it was written with release 0.5.0 or below level 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) move_id: Option<u64>,
     #[serde(default)]

@@ -270,12 +270,7 @@ impl Machine for ThisMachine {
     }
 
     fn report(&mut self, record: &Record, follows_outcome: bool) -> Result<()> {
-        let step = match follows_outcome {
-            true => MoveStep::Settled,
-            false if question::takes_dissent()? => MoveStep::Dissent,
-            // At level 4, `status` then says that this machine has not followed the outcome.
-            false => return Ok(()),
-        };
+        let step = if follows_outcome { MoveStep::Settled } else { MoveStep::Dissent };
         question::step(record, step).map(drop)
     }
 }

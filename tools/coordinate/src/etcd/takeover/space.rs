@@ -30,7 +30,7 @@ pub(crate) struct Destination {
     pub(crate) dir: PathBuf,
     /// It is true from Ctrl-C until the roll-back begins.
     pub(super) interrupt: watch::Sender<bool>,
-    /// The move within which the space is changed. Below level 4 there is none.
+    /// The move within which the space is changed. It is `None` until this run begins one.
     move_id: Mutex<Option<u64>>,
 }
 

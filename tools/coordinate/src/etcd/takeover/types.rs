@@ -96,7 +96,6 @@ pub(crate) struct FrontEnd {
     pub(crate) client_urls: Vec<String>,
     /// The newest version among the members. The front end reports no lower one.
     pub(crate) etcd_version: Option<String>,
-    #[serde(default)]
     pub(crate) allows_plain_http: bool,
 }
 

@@ -52,12 +52,6 @@ pub(crate) struct Copied {
 pub(crate) fn rehearse(members: &[impl Machine], to: &Destination) -> Result<Rehearsal> {
     let source = first(members)?;
     let dir = quote_path(&to.dir);
-    if to.runtime.block_on(to.space.coordination().level())?.is_none() {
-        return Err(bad_input(format!(
-            "this cluster still has the limits of an earlier release; first run `difato cluster \
-             finish-upgrade --dir {dir}`"
-        )));
-    }
     let leases = spool()?;
     let survey: Survey = call(source, Call::Survey, Some(&leases))?;
     if survey.users + survey.roles > 0 && !to.space.is_encrypted()? {

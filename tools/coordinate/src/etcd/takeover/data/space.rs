@@ -10,7 +10,6 @@ use coordination_client::limits::{
 };
 use coordination_client::{Error, Space};
 use coordination_etcd::moving::leases_of;
-use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
@@ -27,15 +26,14 @@ pub(crate) fn fit_space(rehearsal: &Rehearsal, to: &Destination) -> Result<()> {
         // A short entry costs more here than in etcd's file, but less than twice as much.
         let bytes = old.bytes.max(quota).max(2 * rehearsal.bytes).min(MAX_SPACE_BYTES);
         to.set_options(SpaceOptions { bytes, per_client: Some(bytes), ..old.clone() }).await?;
-        let mut limits = space.limits().await?.map(|it| it.limits).unwrap_or_default();
+        let mut limits = space.limits_info().await?.limits;
         limits.max_entry_bytes = Some(LARGE_ENTRY_BYTES);
         if let Some((compaction, _)) = rehearsal.wanted.compaction {
             limits.compaction = compaction;
         }
         to.set_limits(limits).await?;
-        if bytes > old.bytes
-            && let Some(level) = space.coordination().level().await?
-        {
+        if bytes > old.bytes {
+            let level = space.coordination().capacity().await?;
             capacity::make_room(space.coordination(), &to.dir, level, (bytes, None)).await;
         }
         Ok(())
@@ -74,9 +72,7 @@ async fn renew(space: &Space) -> Result<(), Error> {
     leases.sort_by_key(|lease| lease.left_ms);
     for some in leases.chunks(LEASES_PER_BUNDLE) {
         let numbers = Vec::from_iter(some.iter().map(|lease| lease.number));
-        if space.renew_together(&numbers).await?.is_none() {
-            join_all(numbers.into_iter().map(|number| space.keep_lease(number))).await;
-        }
+        space.renew_together(&numbers).await?;
     }
     Ok(())
 }

@@ -33,7 +33,6 @@ pub(crate) enum Step {
         login: Option<Login>,
         call: Call,
         /// Where a snapshot is kept while it is examined.
-        #[serde(default)]
         data_dir: PathBuf,
     },
     /// Reads a stopped member's files, and its log after this index. The answer is a `LastState`,
@@ -72,12 +71,13 @@ pub(crate) enum Call {
     Freeze,
     Thaw,
     AwaitQuorum,
-    /// The answer is an index up to which the snapshot has the log. If it is the last snapshot,
-    /// as with the command of release 0.5.0, the alarm is raised after that index.
+    /// The answer is an index up to which the snapshot has the log.
     Snapshot {
+        /// It is always false. A machine with release 0.7.0 requires the field.
         is_last: bool,
     },
-    /// The same for the changes after a revision.
+    /// The same for the changes after a revision. For the last ones, the alarm is raised after that
+    /// index.
     Changes {
         after: u64,
         is_last: bool,
@@ -244,8 +244,8 @@ impl Running<'_> {
             Call::Freeze => client.end_writes().await?.into(),
             Call::Thaw => client.resume_writes().await?.into(),
             Call::AwaitQuorum => Value::Null,
-            Call::Snapshot { is_last } => {
-                let index = catch_up(client, is_last).await?;
+            Call::Snapshot { .. } => {
+                let index = catch_up(client, false).await?;
                 client.snapshot(output).await.map(|()| index.into())?
             }
             Call::Changes { after, is_last } => {

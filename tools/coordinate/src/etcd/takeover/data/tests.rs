@@ -57,12 +57,14 @@ fn filled(mebibytes: u64) -> Etcd {
     Etcd::new(Some(&mut &snapshot[..]))
 }
 
+fn begin(to: &Destination, direction: MoveDirection) {
+    to.begin(direction, || Ok([1].into()), || Ok(Rights::closed([]))).unwrap();
+}
+
 /// The steps before the copy.
 fn plan(etcd: &Etcd, to: &Destination) -> Rehearsal {
     let rehearsal = rehearse(&etcd.members, to).unwrap();
-    let members = || Ok([1].into());
-    let (id, _) = to.begin(MoveDirection::Inward, members, || Ok(Rights::closed([]))).unwrap();
-    assert!(id.is_some());
+    begin(to, MoveDirection::Inward);
     to.close().unwrap();
     to.clear().unwrap();
     fit_space(&rehearsal, to).unwrap();
@@ -204,7 +206,7 @@ fn every_answered_write_moves_into_the_space_and_back() {
 
 /// Takes over from the files of the stopped members. Returns whether they had to be imported.
 fn adopt(etcd: &Etcd, to: &Destination) -> Result<bool> {
-    to.begin(MoveDirection::Inward, || Ok([1].into()), || Ok(Rights::closed([])))?;
+    begin(to, MoveDirection::Inward);
     match compare_files(&etcd.members, &etcd.restored(), to)? {
         Files::Unchanged(_) => Ok(false),
         Files::Changed(files) => import_files(&etcd.members, to, files).map(|_| true),
@@ -217,6 +219,7 @@ fn o15_the_files_of_killed_members_have_every_answered_write() {
     let difato = Difato::new(Builder::encrypted);
     let to = &difato.to;
     admit(&difato);
+    begin(to, MoveDirection::Outward);
     let space = difato.as_client(1);
     let lease = difato.done(space.grant_lease(None, Duration::from_secs(600))).number;
     difato.done(space.put(named("before"), "v").lease(lease));
@@ -413,6 +416,7 @@ fn what_does_not_fit_is_refused_before_the_pause() {
     etcd.ask("role add r").done();
     fails(rehearse(&etcd.members, to), "`difato space encrypt etcd --client 0 --dir ");
     etcd.ask("role delete r").done();
+    begin(to, MoveDirection::Inward);
     fails(copy(&etcd.members, to), "MiB --dir ");
     // This holds the data once, so each copy must be gone before the next begins.
     difato.done(to.space.coordination().set_capacity(48 << 20));
@@ -425,7 +429,7 @@ fn what_does_not_fit_is_refused_before_the_pause() {
         copy(&etcd.members, to).unwrap();
         to.clear().unwrap();
     }
-    let limits = difato.done(to.space.limits()).unwrap().limits;
+    let limits = difato.done(to.space.limits_info()).limits;
     assert_eq!(limits.compaction, Compaction::Periodic { ms: 300_000 });
     let small = SpaceOptions { bytes: 1 << 20, ..SpaceOptions::open_to(Who::NOBODY) };
     difato.done(to.space.set_options(small));
@@ -439,6 +443,7 @@ fn the_way_back_keeps_the_leases_of_front_ends_and_notices_a_write_of_client_0()
     let difato = Difato::new(Builder::encrypted);
     let to = &difato.to;
     admit(&difato);
+    begin(to, MoveDirection::Outward);
     let space = difato.as_client(1);
     let prepared = prepare_export(to).unwrap();
     let lease = difato.done(space.grant_lease(None, Duration::from_secs(5))).number;

@@ -73,7 +73,7 @@ fn obstacle(
         _ => return Ok(Some("a move is unfinished here".into())),
     }
     let changed = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
-    // Release 0.5.0 has noted no stop, but has written the record after it.
+    // A take-over with release 0.5.0 has noted no stop, but has written the record after it.
     let stopped = changed(&dir.join(STOPPED)).or_else(|| changed(&Stored::path(dir)));
     Ok(record.members.iter().find_map(|(_, member)| {
         let at = member.data_dir.display();

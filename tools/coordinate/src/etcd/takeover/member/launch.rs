@@ -52,11 +52,6 @@ fn drop_in(unit: &str) -> PathBuf {
     format!("/run/systemd/system.control/{unit}.d/{}", unit::FENCE_FILE).into()
 }
 
-/// What a trial of release 0.6.0 leaves if it is killed.
-fn earlier_drop_in(unit: &str) -> PathBuf {
-    format!("/run/systemd/system/{unit}.d/zz-difato_trial.conf").into()
-}
-
 fn stand_in() -> PathBuf {
     Path::new(STATE_DIR).join("stand-in")
 }
@@ -155,10 +150,9 @@ fn proceed_after(check: &str, changes: &[(String, String)]) -> Result<()> {
 
 /// Undoes [`start`], also for a trial that was killed.
 pub(super) fn stop(unit: &str) -> Result<()> {
-    let drop_ins = [drop_in(unit), earlier_drop_in(unit)];
-    if drop_ins.iter().any(|path| path.exists()) {
+    if drop_in(unit).exists() {
         systemctl(&["stop", "--job-mode=ignore-dependencies", "--", unit])?;
-        drop_ins.iter().try_for_each(|path| system::remove(path))?;
+        system::remove(&drop_in(unit))?;
         // The folder stays if it has the operator's own drop-ins.
         let _ = fs::remove_dir(system::parent(&drop_in(unit)));
         systemctl(&["daemon-reload"])?;

@@ -173,7 +173,7 @@ fn run(found: &Found, new: &NewEtcd, urls: &Urls) -> Result<Option<Runner>> {
             }
             Ok(Some(Runner::Unit(name.clone())))
         }
-        // Release 0.5.0 has not kept the program.
+        // A take-over with release 0.5.0 has not kept the program.
         Starter::StaticPod(_) if !kept_etcd().exists() => Ok(None),
         Starter::StaticPod(pod) => {
             let Some(arguments) = pod.arguments_on_host()? else { return Ok(None) };

@@ -76,7 +76,7 @@ impl Pause {
     }
 
     /// Call this well before the pause, so that the logins do not lengthen it.
-    pub(super) fn send_pulses(&self, machines: &[String], token: Option<u64>) {
+    pub(super) fn send_pulses(&self, machines: &[String], token: u64) {
         locked(&self.state).pulses = Some(Pulses::start(machines, token));
     }
 

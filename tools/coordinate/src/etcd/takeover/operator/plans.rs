@@ -12,7 +12,7 @@ use coordination_client::raw::MoveDirection;
 use super::{Member, RealWorld, on_all, start_etcd};
 use crate::etcd::limits::FROM_FILES_BYTES_PER_S;
 use crate::etcd::takeover::agent::Step;
-use crate::etcd::takeover::link::{Link, on_each};
+use crate::etcd::takeover::link::on_each;
 use crate::etcd::takeover::plan::Plan;
 use crate::etcd::takeover::record::{Phase, Record, Rights};
 use crate::etcd::takeover::space::is_closed;
@@ -28,50 +28,12 @@ impl RealWorld<'_> {
         on_each(&self.links, |link| Ok((link.machine().to_owned(), link.call(step())?)))
     }
 
-    /// A machine that is not reached fails the next step anyway.
-    fn outdated_machine(&self) -> Option<&str> {
-        self.links.iter().find(|it| it.is_open() && !it.knows_moves()).map(|it| it.machine())
-    }
-
-    /// The notes on what an unfinished upgrade leaves unprotected.
-    fn upgrade_notes(&self) -> Result<Vec<String>> {
-        let dir = quote_path(&self.cluster.dir);
-        let update = format!("difato client update --dir {dir} --package difato.deb");
-        let finish = format!("difato cluster finish-upgrade --dir {dir}");
-        if self.outdated_machine().is_some() || !self.cluster.knows_moves()? {
-            let remedy = if self.outdated_machine().is_some() { update } else { finish };
-            return Ok(vec![format!(
-                "If this command is cut off, writes stay paused until you run it again. To let \
-                 etcd's machines settle that by themselves, first run `{remedy}`."
-            )]);
-        }
-        let mut notes = Vec::new();
-        if !self.links.iter().all(Link::knows_deadlines) {
-            notes.push(format!(
-                "etcd's machines have release 0.6.0, so only this command watches the deadline, \
-                 and no trial runs etcd's real unit. To change that, first run `{update}`."
-            ));
-        }
-        if !self.cluster.keeps_later_rights()? {
-            notes.push(format!(
-                "Undoing this move would also revert changes that you make to the space's rights \
-                 meanwhile. To keep those, first run `{finish}`."
-            ));
-        }
-        Ok(notes)
-    }
-
     pub(super) fn plan_take_over(&mut self, record: &mut Record) -> Result<()> {
         let cluster = self.cluster;
         ensure!(
             !self.progress.users_have_changed,
             "the earlier take-over was undone; review etcd's users, and then run this command again"
         );
-        if let Some(machine) = self.outdated_machine() {
-            return Err(bad_input(format!(
-                "difato on {machine} is of an earlier release; install this release there"
-            )));
-        }
         *record = Record {
             cluster: cluster_id(&cluster.dir)?,
             space: cluster.space.name().to_owned(),
@@ -91,7 +53,6 @@ impl RealWorld<'_> {
         self.say(&format!("examining a snapshot of etcd {}", status.version));
         let mut rehearsal = data::rehearse(&members, cluster)?;
         rehearsal.notes.extend(troubles);
-        rehearsal.notes.extend(self.upgrade_notes()?);
         for Machine { name, .. } in self.other_front_ends(record)? {
             rehearsal.notes.push(format!(
                 "The front end on {name} will no longer serve this space. To admit it afterwards, \
@@ -121,7 +82,7 @@ impl RealWorld<'_> {
         let untried = self.try_etcd(members, record)?;
         // The operator's client needs rights to read the space.
         let present = || Ok(Rights::of(cluster.info()?.options));
-        let trial = cluster.begin(MoveDirection::Outward, || self.clients(), present)?;
+        let (trial, _) = cluster.begin(MoveDirection::Outward, || self.clients(), present)?;
         self.pause.announce("rehearsing with a snapshot");
         let measured = data::measure(members, cluster);
         cluster.abandon(trial)?;
@@ -130,7 +91,6 @@ impl RealWorld<'_> {
             data::check_quota(members, &rehearsal)?;
         }
         rehearsal.notes.extend(untried);
-        rehearsal.notes.extend(self.upgrade_notes()?);
         for Machine { name, .. } in self.other_front_ends(record)? {
             rehearsal.notes.push(format!("The front end on {name} will no longer serve."));
         }
@@ -167,7 +127,6 @@ impl RealWorld<'_> {
         let importing = Duration::from_secs_f64(bytes as f64 / FROM_FILES_BYTES_PER_S);
         let mut guess = data::Rehearsal::guessed(importing);
         guess.notes.extend(troubles);
-        guess.notes.extend(self.upgrade_notes()?);
         for Machine { name, .. } in self.other_front_ends(record)? {
             guess.notes.push(format!("If the front end on {name} has stopped, restart it later."));
         }
@@ -179,12 +138,8 @@ impl RealWorld<'_> {
 
     /// O11: fails unless each member starts and joins a quorum. Returns a note if none was tried.
     fn try_etcd(&self, members: &[Member], record: &Record) -> Result<Option<String>> {
-        let untried = "etcd cannot be tried beforehand, as with release 0.5.0 on its machines, or \
-                       with a program that runs only in its pod. Check its settings, and that its \
-                       peers reach each other.";
-        if self.outdated_machine().is_some() {
-            return Ok(Some(untried.into()));
-        }
+        let untried = "etcd cannot be tried beforehand, because its program runs only in its pod. \
+                       Check its settings, and that its peers reach each other.";
         self.pause.announce("trying etcd on throwaway data");
         let new = NewEtcd { token: "trial".into(), ..record.new_etcd() };
         let tried = self.pause.interruptibly(|| {

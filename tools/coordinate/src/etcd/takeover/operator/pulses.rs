@@ -33,9 +33,8 @@ struct Heard {
 }
 
 impl Pulses {
-    /// `token` is that of the run's claim. Without it, the machines know no pulses, and are only
-    /// asked for their record, so that this command notices a silent one.
-    pub(super) fn start(machines: &[String], token: Option<u64>) -> Arc<Pulses> {
+    /// `token` is that of the run's claim.
+    pub(super) fn start(machines: &[String], token: u64) -> Arc<Pulses> {
         let now = Instant::now();
         let heard = |machine: &String| Heard { machine: machine.clone(), last: now, streak: now };
         let heard = machines.iter().map(heard).collect();
@@ -78,11 +77,11 @@ impl Pulses {
     }
 }
 
-fn send(pulses: &Weak<Pulses>, index: usize, machine: &str, token: Option<u64>) {
+fn send(pulses: &Weak<Pulses>, index: usize, machine: &str, token: u64) {
     let mut kept = None;
     while let Some(pulses) = pulses.upgrade() {
         let silence = pulses.longest_silence();
-        let pulse = token.map_or(Step::Load, |token| Step::Pulse { token, silence });
+        let pulse = Step::Pulse { token, silence };
         if let Ok(mut connection) = kept.take().map_or_else(|| Connection::open(machine), Ok)
             && connection.exchange_unlisted::<IgnoredAny>(&pulse, Streams::default()).is_ok()
         {

@@ -28,7 +28,7 @@ impl RealWorld<'_> {
     /// The client ids of the machines that this run still has. Fails if it has none.
     pub(super) fn clients(&self) -> Result<BTreeSet<u32>> {
         self.check_has_machine()?;
-        let links = self.links.iter().filter(|link| link.is_open() && link.knows_moves());
+        let links = self.links.iter().filter(|link| link.is_open());
         Ok(on_each(&Vec::from_iter(links), |link| link.call(Step::Client))?.into_iter().collect())
     }
 
@@ -55,8 +55,9 @@ impl RealWorld<'_> {
             Ok(held)
         };
         let earlier = || cluster.check_free(record).and_then(|_| cluster.rights_or_new());
-        let begun = cluster.begin(MoveDirection::Inward, members, earlier)?;
-        (record.move_id, record.earlier_rights) = (begun.0, Some(begun.1.clone()));
+        let (id, earlier_rights) = cluster.begin(MoveDirection::Inward, members, earlier)?;
+        record.move_id = Some(id);
+        record.earlier_rights = Some(earlier_rights);
         let reserve = || {
             cluster.admit(Rights::closed(clients))?;
             cluster.check_free(record)?;
@@ -69,14 +70,15 @@ impl RealWorld<'_> {
                 cluster,
             )
         };
-        reserve().or_else(|why| cluster.abandon(begun).and(Err(why)))
+        reserve().or_else(|why| cluster.abandon(id).and(Err(why)))
     }
 
     /// Does the work in a move of its own, and then gives the space these rights.
     fn change_space(&self, rights: Rights, work: impl FnOnce() -> Result<()>) -> Result<()> {
-        let begun = self.cluster.begin(MoveDirection::Inward, || self.clients(), || Ok(rights))?;
+        let (id, _) =
+            self.cluster.begin(MoveDirection::Inward, || self.clients(), || Ok(rights))?;
         work()?;
-        self.cluster.abandon(begun)
+        self.cluster.abandon(id)
     }
 
     /// The decision of the record's move has opened it already, unless a restore has come since. If
@@ -112,16 +114,13 @@ impl RealWorld<'_> {
     /// Ends the space's latest move, if it is of these machines and no step is left on them.
     pub(super) fn conclude(&self, record: &Record) -> Result<()> {
         let cluster = self.cluster;
-        if !cluster.knows_moves()? {
-            return Ok(());
-        }
         let is_over = |it: &MoveInfo| it.outcome.is_some() && it.unsettled.is_empty();
         let Some(latest) = cluster.latest_move()?.filter(|it| !is_over(it)) else { return Ok(()) };
         if !self.clients()?.is_superset(&latest.members) {
             return Ok(());
         }
         if latest.outcome.is_none() {
-            cluster.undo_left_over(&latest)?;
+            cluster.undo(latest.id)?;
         }
         cluster.mark_settled(latest.id)?;
         // An operator has chosen etcd by hand, and the cluster has opened the space again.

@@ -45,16 +45,14 @@ impl Model {
 }
 
 /// A take-over, its way back, and a take-over after that, each with the state before it.
-fn moves_in(knows_moves: bool, broken: Option<Broken>) -> [(Model, Direction); 3] {
-    let first = Model::new(knows_moves, broken);
+fn moves(broken: Option<Broken>) -> [(Model, Direction); 3] {
+    moves_after(Model::new(broken))
+}
+
+fn moves_after(first: Model) -> [(Model, Direction); 3] {
     let taken = first.after(TakeOver, None).0;
     let back = taken.after(HandBack, None).0;
     [(first, TakeOver), (taken, HandBack), (back, TakeOver)]
-}
-
-/// The same at level 4, and below it.
-fn moves(broken: Option<Broken>) -> impl Iterator<Item = (Model, Direction)> {
-    [true, false].into_iter().flat_map(move |knows_moves| moves_in(knows_moves, broken))
 }
 
 fn failing_runs(broken: Option<Broken>) {
@@ -84,7 +82,7 @@ fn different_majorities(broken: Option<Broken>) {
 
 fn timers(broken: Option<Broken>) {
     let faults = [&FAULTS[..], &[Fault::ClusterFails]].concat();
-    for (start, direction) in moves_in(true, broken) {
+    for (start, direction) in moves(broken) {
         for ended in start.after_each(direction, &faults) {
             // The cluster fails after so many machines have settled, and returns later.
             for before_outage in 0..=MACHINES {
@@ -105,7 +103,7 @@ fn sleeping_runs(broken: Option<Broken>) {
     let commands = [TakeOver, HandBack];
     let colleagues = commands.map(|first| commands.map(|it| Fault::SleepsPastColleague(first, it)));
     let faults = [colleagues.as_flattened(), &[1, 2, 3].map(Fault::SleepsPastTimers)].concat();
-    for (start, direction) in moves_in(true, broken) {
+    for (start, direction) in moves(broken) {
         for mut model in start.after_each(direction, &faults) {
             model.assert_one_side_serves_everywhere();
             model.assert_both_commands_succeed();
@@ -147,7 +145,7 @@ fn assert_outage_is_bounded(start: &Model, direction: Direction, fault: Fault, b
 fn outages(broken: Option<Broken>) {
     let vanishing = [0, 1, 2].map(|machine| (Fault::Vanishes(machine), SILENCE_S));
     let others = FAULTS.map(|fault| (fault, SILENCE_S));
-    for (start, direction) in moves_in(true, broken) {
+    for (start, direction) in moves(broken) {
         for (fault, bound) in [&vanishing[..], &others, &[(Fault::Stuck, DEADLINE_S)]].concat() {
             assert_outage_is_bounded(&start, direction, fault, bound);
         }
@@ -156,7 +154,7 @@ fn outages(broken: Option<Broken>) {
 
 /// The second run finds the deadline of the first, or none after a reboot.
 fn outages_in_later_runs(broken: Option<Broken>) {
-    for (start, direction) in moves_in(true, broken).into_iter().take(2) {
+    for (start, direction) in moves(broken).into_iter().take(2) {
         for mut killed in start.after_each(direction, &[Fault::Killed]) {
             assert_outage_is_bounded(&killed, direction, Fault::Stuck, DEADLINE_S);
             killed.reboot_all();
@@ -168,7 +166,7 @@ fn outages_in_later_runs(broken: Option<Broken>) {
 /// The states in which the cluster is down, and a machine cannot learn the outcome.
 fn without_outcome(broken: Option<Broken>) -> Vec<Model> {
     let mut all = Vec::new();
-    for (start, direction) in moves_in(true, broken) {
+    for (start, direction) in moves(broken) {
         for ended in start.after_each(direction, &[Fault::Killed, Fault::ClusterFails]) {
             for before_outage in 0..MACHINES {
                 let mut model = ended.clone();
@@ -252,7 +250,7 @@ fn o13_a_run_adopts_a_choice_with_its_data_or_changes_nothing() {
 }
 
 fn changed_rights(broken: Option<Broken>) {
-    let [_, (start, direction), _] = moves_in(true, broken);
+    let [_, (start, direction), _] = moves(broken);
     for killed in start.after_each(direction, &[Fault::Killed]) {
         for settled in [0, MACHINES] {
             let mut model = killed.clone();
@@ -267,7 +265,7 @@ fn changed_rights(broken: Option<Broken>) {
 }
 
 fn etcds_that_fail(broken: Option<Broken>) {
-    let [_, (start, direction), _] = moves_in(true, broken);
+    let [_, (start, direction), _] = moves(broken);
     for failed in start.after_each(direction, &[Fault::EtcdBreaks]) {
         for mut model in failed.after_each(TakeOver, &FAULTS) {
             model.run_timers(MACHINES);
@@ -306,7 +304,7 @@ fn o14_a_later_run_cannot_lengthen_that_time() {
 /// Two members still serve, and going back stops them too.
 #[test]
 fn o14_going_back_from_one_failed_member_has_the_same_bound() {
-    let [_, (start, direction), _] = moves_in(true, None);
+    let [_, (start, direction), _] = moves(None);
     let steps = 0..start.at_end_of(direction, None).0.steps();
     let ended = steps.map(|step| start.at_end_of(direction, Some((step, Fault::MemberBreaks(1)))));
     let unfinished = ended.filter(|(_, result)| {
@@ -343,6 +341,21 @@ fn o5_a_second_run_of_either_command_may_fail_at_any_step_too() {
         let again = |second| killed.iter().flat_map(move |it| it.after_each(second, &FAULTS));
         let outcomes = distinct([TakeOver, HandBack].into_iter().flat_map(again));
         outcomes.iter().for_each(Model::assert_both_commands_succeed);
+    }
+}
+
+/// The machines keep such a record until a run replaces it, also across upgrades.
+#[test]
+fn o5_a_run_settles_any_record_that_names_no_move() {
+    let mut first = Model::new(None);
+    first.skips_moves = true;
+    for (start, direction) in moves_after(first) {
+        for mut killed in start.after_each(direction, &[Fault::Killed]) {
+            killed.skips_moves = false;
+            let again = |second| killed.after_each(second, &FAULTS);
+            let outcomes = distinct([TakeOver, HandBack].into_iter().flat_map(again));
+            outcomes.iter().for_each(Model::assert_both_commands_succeed);
+        }
     }
 }
 

@@ -1,6 +1,4 @@
 //! Changes the space within a move, so that the cluster refuses a run that was overtaken (O8, O10).
-//!
-//! A cluster below level 4 knows no moves, and gets the ordinary requests instead.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
@@ -8,13 +6,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use coordination_client::admin::{Import, SpaceLimits, SpaceOptions, Who};
-use coordination_client::raw::{
-    MOVE_LEVEL, MOVE_NOTES_LEVEL, MoveDirection, MoveInfo, MoveOutcome, MoveStep,
-};
+use coordination_client::raw::{MoveDirection, MoveInfo, MoveOutcome, MoveStep};
 use coordination_client::{Revision, Space};
 use tokio::time::timeout;
 
-use super::{Destination, is_closed};
+use super::Destination;
 use crate::etcd::takeover::record::Rights;
 
 /// How long the cluster may take to say how a move has ended.
@@ -26,31 +22,8 @@ fn as_options(rights: Rights) -> SpaceOptions {
 }
 
 impl Destination {
-    pub(in crate::etcd::takeover) fn knows_moves(&self) -> Result<bool> {
-        self.has_level(MOVE_LEVEL)
-    }
-
-    /// Whether undoing a move leaves the rights that somebody has set since it began.
-    pub(in crate::etcd::takeover) fn keeps_later_rights(&self) -> Result<bool> {
-        self.has_level(MOVE_NOTES_LEVEL)
-    }
-
-    fn has_level(&self, least: u32) -> Result<bool> {
-        let level = self.runtime.block_on(self.space.coordination().level())?;
-        Ok(level.is_some_and(|now| now.level >= least))
-    }
-
-    fn move_id(&self) -> Option<u64> {
-        *self.move_id.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn set_move_id(&self, id: Option<u64>) {
-        *self.move_id.lock().unwrap_or_else(PoisonError::into_inner) = id;
-    }
-
-    /// All further changes are ordinary requests.
-    pub(in crate::etcd::takeover) fn leave_move(&self) {
-        self.set_move_id(None);
+    fn move_id(&self) -> Result<u64> {
+        self.move_id.lock().unwrap_or_else(PoisonError::into_inner).context("no move has begun")
     }
 
     fn ask(&self, id: u64, step: MoveStep) -> Result<Option<MoveInfo>> {
@@ -58,7 +31,6 @@ impl Destination {
         Ok(self.runtime.block_on(answer).ok().context("the cluster does not answer")??)
     }
 
-    /// The cluster must know moves.
     pub(in crate::etcd::takeover) fn latest_move(&self) -> Result<Option<MoveInfo>> {
         self.ask(0, MoveStep::Show)
     }
@@ -66,21 +38,6 @@ impl Destination {
     /// Undoes the move unless it is decided. Returns its outcome, if it is still the latest.
     pub(in crate::etcd::takeover) fn undo(&self, id: u64) -> Result<Option<MoveOutcome>> {
         Ok(self.ask(id, MoveStep::Undo)?.filter(|it| it.id == id).and_then(|it| it.outcome))
-    }
-
-    /// Undoes a move that no record names, such as the rehearsal of a hand-back that was killed.
-    ///
-    /// At level 4, that gives the space the rights that it had then, which may be months ago. A way
-    /// back that has not closed the space has taken no right away, so the present ones are set
-    /// again.
-    pub(in crate::etcd::takeover) fn undo_left_over(&self, left: &MoveInfo) -> Result<()> {
-        let may_revert = left.direction == MoveDirection::Outward && !self.keeps_later_rights()?;
-        let before = if may_revert { self.info_if_any()? } else { None };
-        self.undo(left.id)?;
-        if let Some(before) = before.filter(|info| !is_closed(info)) {
-            self.runtime.block_on(self.space.set_options(before.options))?;
-        }
-        Ok(())
     }
 
     pub(in crate::etcd::takeover) fn mark_settled(&self, id: u64) -> Result<()> {
@@ -96,34 +53,26 @@ impl Destination {
         direction: MoveDirection,
         members: impl FnOnce() -> Result<BTreeSet<u32>>,
         if_undone: impl FnOnce() -> Result<Rights>,
-    ) -> Result<(Option<u64>, Rights)> {
-        self.leave_move();
-        if !self.knows_moves()? {
-            return Ok((None, if_undone()?));
-        }
+    ) -> Result<(u64, Rights)> {
         let latest = self.latest_move()?;
         let members = members()?;
         if let Some(undecided) = latest.as_ref().filter(|it| it.outcome.is_none()) {
-            self.undo_left_over(undecided)?;
+            self.undo(undecided.id)?;
         }
         let rights = if_undone()?;
         let id = getrandom::u64().context("cannot get random numbers")?;
         let (after, if_undone) = (latest.map(|it| it.id), as_options(rights.clone()));
-        self.set_move_id(Some(id));
+        *self.move_id.lock().unwrap_or_else(PoisonError::into_inner) = Some(id);
         self.runtime
             .block_on(self.step(id, MoveStep::Begin { after, direction, members, if_undone }))?;
-        Ok((Some(id), rights))
+        Ok((id, rights))
     }
 
-    /// Ends the move that [`begin`](Self::begin) has returned, and gives the space those rights.
-    pub(in crate::etcd::takeover) fn abandon(
-        &self,
-        (id, rights): (Option<u64>, Rights),
-    ) -> Result<()> {
-        match id {
-            Some(id) => self.undo(id).and_then(|_| self.mark_settled(id)),
-            None => self.admit(rights),
-        }
+    /// Ends a move that [`begin`](Self::begin) has returned. The space gets the rights of
+    /// `if_undone`.
+    pub(in crate::etcd::takeover) fn abandon(&self, id: u64) -> Result<()> {
+        self.undo(id)?;
+        self.mark_settled(id)
     }
 
     /// Decides that the data has moved, and gives the space these rights.
@@ -142,53 +91,27 @@ impl Destination {
     }
 
     pub(in crate::etcd::takeover) async fn set_options(&self, options: SpaceOptions) -> Result<()> {
-        match self.move_id() {
-            Some(id) => self.step(id, MoveStep::Change(options)).await,
-            None => Ok(self.space.set_options(options).await.map(drop)?),
-        }
+        self.step(self.move_id()?, MoveStep::Change(options)).await
     }
 
     pub(in crate::etcd::takeover) async fn set_limits(&self, limits: SpaceLimits) -> Result<()> {
-        match self.move_id() {
-            Some(id) => self.step(id, MoveStep::Limit(limits)).await,
-            None => Ok(self.space.set_limits(limits).await.map(drop)?),
-        }
+        self.step(self.move_id()?, MoveStep::Limit(limits)).await
     }
 
     /// Drops keys, leases, users and an unfinished import, and waits until their room is free.
     pub(in crate::etcd::takeover) fn clear(&self) -> Result<()> {
         self.runtime.block_on(async {
-            match self.move_id() {
-                Some(id) => self.step(id, MoveStep::Clear).await?,
-                None => self.create_again().await?,
-            }
+            self.step(self.move_id()?, MoveStep::Clear).await?;
             // The service frees a part of a deleted space with each request.
             let mut before = u64::MAX;
-            while let Some(now) = self.space.coordination().level().await?
-                && now.footprint < before
-            {
-                before = now.footprint;
+            loop {
+                let footprint = self.space.coordination().capacity().await?.footprint;
+                if footprint >= before {
+                    return Ok(());
+                }
+                before = footprint;
             }
-            Ok(())
         })
-    }
-
-    /// What [`MoveStep::Clear`] does, in several requests.
-    async fn create_again(&self) -> Result<()> {
-        let (space, service) = (&self.space, self.space.coordination());
-        // A new import ends any other. Otherwise the service does so after a minute.
-        if let Ok(import) = space.import(0).await {
-            import.abort().await;
-        }
-        let info = space.info().await?;
-        let has_users = space.policy().await?.is_some_and(|(policy, _)| !policy.is_empty());
-        if info.revision > 1 || has_users || !space.leases().await?.is_empty() {
-            let limits = space.limits().await?;
-            service.delete_space(space.name()).await?;
-            service.create_space(space.name(), info.options).await?;
-            space.set_limits(limits.map(|it| it.limits).unwrap_or_default()).await?;
-        }
-        Ok(())
     }
 
     /// Begins an import through this handle of the space.
@@ -197,9 +120,6 @@ impl Destination {
         space: &Space,
         oldest: Revision,
     ) -> Result<Import> {
-        Ok(match self.move_id() {
-            Some(id) => space.import_in_move(id, oldest).await?,
-            None => space.import(oldest).await?,
-        })
+        Ok(space.import_in_move(self.move_id()?, oldest).await?)
     }
 }

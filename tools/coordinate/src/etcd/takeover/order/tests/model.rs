@@ -164,8 +164,8 @@ pub(super) struct Model {
     reports: [Option<bool>; MACHINES],
     etcd_is_broken: bool,
     clock: Clock,
-    /// Without them, the cluster is below level 4.
-    pub(super) knows_moves: bool,
+    /// Whether runs leave the records of release 0.5.0, which name no move in the cluster.
+    pub(super) skips_moves: bool,
     latest: Option<Move>,
     pub(super) cluster_is_down: bool,
     answered: u64,
@@ -175,8 +175,8 @@ pub(super) struct Model {
 }
 
 impl Model {
-    pub(super) fn new(knows_moves: bool, broken: Option<Broken>) -> Model {
-        Model { etcds: vec![Etcd::default()], knows_moves, broken, ..Model::default() }
+    pub(super) fn new(broken: Option<Broken>) -> Model {
+        Model { etcds: vec![Etcd::default()], broken, ..Model::default() }
     }
 
     fn breaks(&self, rule: Broken) -> bool {
@@ -359,7 +359,7 @@ impl Model {
     }
 
     fn begin(&mut self, direction: Direction, if_undone: Option<&Rights>) -> Result<Option<u64>> {
-        if !self.knows_moves {
+        if self.skips_moves {
             return Ok(None);
         }
         let after = self.latest_while_locked()?;
@@ -497,6 +497,10 @@ impl World for Model {
     }
 
     fn store(&mut self, stored: &Stored) -> Vec<Result<()>> {
+        let mut stored = stored.clone();
+        if self.skips_moves {
+            stored.record.stage = Stage::Open;
+        }
         let Record { phase, stage, .. } = stored.record;
         let is_announcement = stored.version.0 != stored.last_run;
         let is_skipped = match self.broken {
@@ -541,6 +545,6 @@ impl World for Model {
         let has_all = self.each(|_, _| Ok(())).iter().all(Result::is_ok);
         let all_fail = self.etcd_is_broken || (sign == Sign::Unhealthy && self.quorum().is_none());
         let is_down = |machine: &&Machine| machine.etcd_is_disabled || all_fail;
-        (has_all && self.knows_moves).then(|| self.machines.iter().filter(is_down).count())
+        has_all.then(|| self.machines.iter().filter(is_down).count())
     }
 }

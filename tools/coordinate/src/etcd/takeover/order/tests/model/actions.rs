@@ -47,7 +47,7 @@ impl Model {
                     Ok(())
                 })
             }
-            Action::LimitPause if own.move_id.is_none() => Ok(()),
+            Action::LimitPause | Action::Commit(_) if self.skips_moves => Ok(()),
             Action::LimitPause => self.all(|model, at| {
                 model.limit_pause(at);
                 Ok(())
