@@ -49,6 +49,8 @@ pub(crate) enum Command {
     /// Move a cluster with fixed keys to keys that expire.
     #[command(subcommand)]
     Keys(KeysCommand),
+    /// Convert a stopped folder of an earlier release.
+    Migrate(cluster_tools::migrate::args::MigrateArgs),
     #[command(flatten)]
     Coordinate(CoordinateCommand),
     /// Bring deleted or changed entries back, from an earlier revision or a backup.

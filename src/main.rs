@@ -120,6 +120,7 @@ fn run(command: Command) -> Result<()> {
         Command::Server(command) => server::run(&command),
         Command::Client(command) => members::run(command),
         Command::Keys(command) => members::keys::run(&command),
+        Command::Migrate(args) => cluster_tools::migrate::run(&args),
         Command::Retire(args) => retire::run(&args),
         Command::Demo(args) => demo::run(args),
         Command::DemoLiar(args) => demo::liar::run(args),

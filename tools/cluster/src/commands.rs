@@ -12,6 +12,7 @@ pub mod generation;
 pub mod init;
 pub mod listen;
 pub mod members;
+pub mod migrate;
 pub mod monitor;
 pub mod replace_keys;
 pub mod restore_keys;

@@ -43,8 +43,8 @@ pub mod units;
 
 pub use cluster_folder::registers;
 pub use commands::{
-    backup, daily_backups, demo, finish_upgrade, fit, generation, init, listen, members, monitor,
-    replace_keys, restore_keys, retire, save_keys, send, server, status, trial_boot, up,
+    backup, daily_backups, demo, finish_upgrade, fit, generation, init, listen, members, migrate,
+    monitor, replace_keys, restore_keys, retire, save_keys, send, server, status, trial_boot, up,
 };
 pub use health::readiness::check_ready;
 pub use health::{capacity, large_limits, operator_folder, outages};

@@ -75,8 +75,8 @@ impl Admin {
         let (cluster, path) = (Cluster::load(&paths)?, key_path(&paths));
         let Some(public) = cluster.admin_key() else {
             return Err(bad_input(format!(
-                "this cluster has no admin key yet; run `difato keys prepare --dir {at}`, and see \
-                 docs/tasks/upgrading.md"
+                "this folder knows no admin key; run `difato migrate --dir {at}`, with --admin-key \
+                 if another folder has made that key"
             )));
         };
         saved.map_or(Ok(()), |saved| saved.check_cluster(&cluster, dir))?;

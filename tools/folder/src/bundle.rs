@@ -31,6 +31,7 @@ use crate::files::{is_plain_name, open_regular};
 use crate::kinds::{Kind, Rule};
 use crate::programs::Program;
 use crate::space_keys::{self, SpaceKeys};
+use crate::state::read_whole;
 use crate::{kinds, server_settings};
 
 /// The name of the first entry.
@@ -61,9 +62,6 @@ pub enum Party {
 pub(crate) struct Label {
     pub(crate) format: u32,
     pub(crate) party: Party,
-    /// Stands for the file `one-sync` of a server, which earlier releases would take for damage.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) one_sync: bool,
 }
 
 impl Party {
@@ -135,17 +133,26 @@ impl<'a, W: Write> Writer<'a, W> {
         } else {
             SPACES_FORMAT
         };
-        let one_sync = matches!(party, Party::Server(_)) && crate::one_sync::is_allowed(paths);
-        let label = Label { format, party: party.clone(), one_sync };
+        let label = Label { format, party: party.clone() };
         let mut writer = Writer::labelled(to, paths, label)?;
         writer.add_bytes("cluster.toml", ClusterText::load(paths)?.as_bytes(), 0o644)?;
         for path in party.files(paths) {
             let cannot = || format!("cannot read {}", path.display());
+            let name = kinds::name_in(paths, &path);
+            let mode = Kind::of(&name).mode();
             if path == paths.server_toml()
                 && let Some(text) = server_settings::completed(paths)?
             {
-                writer.add_bytes("server.toml", text.as_bytes(), 0o644)?;
-            } else if path.try_exists().with_context(cannot)? {
+                writer.add_bytes(&name, &migration::for_archive(&name, text.as_bytes()), mode)?;
+            } else if !path.try_exists().with_context(cannot)? {
+                continue;
+            } else if name.ends_with(".toml") {
+                writer.add_bytes(
+                    &name,
+                    &migration::for_archive(&name, &read_whole(&path)?),
+                    mode,
+                )?;
+            } else {
                 // Settings and keys may be links, as in a container's volume.
                 let is_stored = Kind::at(paths, &path).is(Rule::State);
                 let file =
@@ -163,7 +170,7 @@ impl<'a, W: Write> Writer<'a, W> {
 
     /// Begins the saved keys. `cluster.toml` must come next.
     pub(crate) fn for_operator(to: W, paths: &'a Paths) -> Result<Writer<'a, W>> {
-        let label = Label { format: OPERATORS_FORMAT, party: Party::Operator, one_sync: false };
+        let label = Label { format: OPERATORS_FORMAT, party: Party::Operator };
         Writer::labelled(to, paths, label)
     }
 

@@ -14,17 +14,15 @@ use client::directory;
 use coordination_client::admin::sealing_key;
 use protocol::roster::{Directory, FormerKeys, GuestPublics, Roster};
 use protocol::signing::SigningKey;
-use shared_registers::cluster::{
-    ClientKeys, Cluster, HostKeys, OperatorKeys, Paths, decode, load_keys, parse_keys,
-};
+use shared_registers::cluster::{ClientKeys, Cluster, HostKeys, OperatorKeys, Paths, load_keys};
 use shared_registers::crypto::{PublicKey, Secret};
 use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::ticket::operator_key;
-use zeroize::Zeroizing;
 
 pub use self::changes::FORKED;
 use crate::clients::list::ClientList;
 use crate::error::bad_input;
+use crate::files::{parse_bytes, read_current};
 use crate::plan_file::PlanFile;
 use crate::shell::quote_path;
 use crate::{Folder, LockedFolder};
@@ -102,7 +100,8 @@ pub fn is_rival(present: &Paths, file: &PlanFile) -> Result<bool> {
 
 fn stored_list(paths: &Paths) -> Result<Option<ClientList>> {
     let path = list_path(paths);
-    path.exists().then(|| ClientList::read(&path)).transpose()
+    let read = || read_current(paths, &path).and_then(|_| ClientList::read(&path));
+    path.exists().then(read).transpose()
 }
 
 /// Gives the folder of a host's next generation the newer of its present list and the plan's. Only
@@ -182,15 +181,13 @@ pub trait KeyFiles {
     fn key_file(&self, name: &str) -> Option<&[u8]>;
 
     fn client_key(&self, id: u32) -> Option<ClientKeys> {
-        parse_keys(&Zeroizing::new(decode(self.key_file(&format!("client-{id}.key"))?).ok()?)).ok()
+        parse_bytes(self.key_file(&format!("client-{id}.key"))?)
     }
 
     /// The signing keys that a client had before its rotations.
     fn former_keys(&self, id: u32) -> Vec<Secret> {
         let bytes = self.key_file(&format!("client-{id}.former.key"));
-        let text = bytes.and_then(|bytes| decode(bytes).ok()).map(Zeroizing::new);
-        let former = text.and_then(|text| parse_keys::<FormerKeys>(&text).ok());
-        former.unwrap_or_default().signing
+        bytes.and_then(parse_bytes::<FormerKeys>).unwrap_or_default().signing
     }
 
     /// The signed client list among its key files.

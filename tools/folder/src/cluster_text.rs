@@ -18,28 +18,38 @@ use shared_registers::crypto::{ClusterId, PublicKey};
 use toml_edit::{DocumentMut, Item, Value};
 
 use crate::error::bad_input;
+use crate::files::read_current;
 use crate::kept;
 use crate::space_keys::SpaceKeys;
-use crate::state::read_whole;
 
 /// The text of a valid `cluster.toml`.
 #[derive(Clone)]
 pub struct ClusterText(String);
 
 impl ClusterText {
-    /// Takes a file's bytes. Other encodings become UTF-8.
+    /// Takes a file's bytes.
     pub fn new(bytes: &[u8]) -> Result<ClusterText> {
-        let text = ClusterText(match str::from_utf8(bytes) {
-            Ok(text) if Cluster::parse(text).is_ok() => text.to_owned(),
-            _ => decode(bytes).map_err(invalid)?,
-        });
+        let text = ClusterText(decode(bytes).map_err(invalid)?);
         text.cluster().map(|_| text)
+    }
+
+    /// Takes the bytes of a file that any release has read, such as one from a backup.
+    pub fn converted(bytes: &[u8]) -> Result<ClusterText> {
+        let conversion = migration::convert("cluster.toml", bytes).map_err(invalid)?;
+        ClusterText::new(conversion.as_ref().map_or(bytes, |conversion| &conversion.bytes))
+    }
+
+    /// Raises the limits of an earlier release, for a cluster that gets new register files.
+    pub(crate) fn raise_old_limits(&mut self) {
+        if let Some(raised) = migration::settings::for_new_registers(&self.0) {
+            self.0 = raised;
+        }
     }
 
     /// Reads a folder's file, with the lines that it has lost and that the folder has [`kept`].
     pub fn load(paths: &Paths) -> Result<ClusterText> {
         let path = paths.cluster_toml();
-        let mut text = ClusterText::new(&read_whole(&path)?)?;
+        let mut text = ClusterText::new(&read_current(paths, &path)?)?;
         if text.origin()?.lacks_first_settings(&text.0) {
             text.mend(&[&kept::read_copy(paths)], &SpaceKeys::read(paths).unwrap_or_default())?;
         }
@@ -74,15 +84,17 @@ impl ClusterText {
         self.0.as_bytes()
     }
 
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
     pub fn cluster(&self) -> Result<Cluster> {
         Cluster::parse(&self.0).map_err(invalid)
     }
 
     /// The text of a later generation.
     pub fn advanced(&self, signed: &SignedPlan) -> Result<ClusterText> {
-        let new =
-            decode(self.as_bytes()).and_then(|old| advance(&old, signed)).map_err(bad_input)?;
-        ClusterText::new(new.as_bytes())
+        ClusterText::new(advance(&self.0, signed).map_err(bad_input)?.as_bytes())
     }
 
     /// Sets the addresses of all servers, which are given by id.
@@ -132,7 +144,7 @@ impl ClusterText {
     pub fn replace_first_settings(&mut self, new: Option<&FirstSettings>) -> Result<()> {
         let id = self.origin()?.with_service(new).id();
         let start = self.0.find(PREFIX).context("cluster.toml has no first settings")?;
-        let end = self.0[start..].find(['\r', '\n']).map_or(self.0.len(), |length| start + length);
+        let end = self.0[start..].find('\n').map_or(self.0.len(), |length| start + length);
         self.0.replace_range(start..end, &new.map(ToString::to_string).unwrap_or_default());
         self.set_line("cluster_id", &hex::encode(id.0), "")
     }
@@ -215,13 +227,10 @@ impl ClusterText {
         })
     }
 
-    /// `toml_edit` drops a byte order mark and carriage returns, so this puts them back.
     fn edit(&mut self, change: impl FnOnce(&mut DocumentMut) -> Result<()>) -> Result<()> {
-        let mut file: DocumentMut = self.0.replace("\r\n", "\n").parse()?;
+        let mut file: DocumentMut = self.0.parse()?;
         change(&mut file)?;
-        let mark = if self.0.starts_with('\u{feff}') { "\u{feff}" } else { "" };
-        let newline = if self.0.contains("\r\n") { "\r\n" } else { "\n" };
-        self.0 = format!("{mark}{file}").replace('\n', newline);
+        self.0 = file.to_string();
         Ok(())
     }
 }
@@ -290,10 +299,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn comments_line_ends_and_a_byte_order_mark_survive_a_change() {
+    fn comments_survive_a_change() {
         let folder = testing::processes::Folder::made(1, 1, |_| {});
         let plain = std::fs::read_to_string(folder.paths().cluster_toml()).unwrap();
-        let old = format!("\u{feff}# ours\r\n{}", plain.replace('\n', "  # why\r\n"));
+        let old = format!("# ours\n{}", plain.replace('\n', "  # why\n"));
         let mut text = ClusterText::new(old.as_bytes()).unwrap();
         let mut servers = text.cluster().unwrap().servers;
         let was = std::mem::replace(&mut servers[1].payload, "10.9.8.7:6".parse().unwrap());

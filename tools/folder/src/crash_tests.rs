@@ -1,5 +1,7 @@
 //! Lets each kind of change fail at every write, sync and rename in turn. `staging` has the switch.
 
+mod migration;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
 use std::io::Cursor;
@@ -78,7 +80,7 @@ struct Site {
     dir: PathBuf,
 }
 
-fn create(dir: &Path, keys_expire: bool) -> Result<()> {
+fn create(dir: &Path) -> Result<()> {
     let address = |id, port| SocketAddr::from(([127, 0, 0, 1], port + id));
     let server = |id| ServerAddresses { id, trusted: address(id, 10), payload: address(id, 20) };
     let mut cluster = Cluster::new(ClusterId([1; 32]), 1, 2, "log", (0..3).map(server).collect());
@@ -86,7 +88,7 @@ fn create(dir: &Path, keys_expire: bool) -> Result<()> {
     cluster.sealing_keys = signing.iter().map(coordination_client::admin::sealing_key).collect();
     creation::create(
         dir,
-        &if keys_expire { cluster.with_expiring_keys() } else { cluster },
+        &cluster,
         None,
         (&signing, &SpaceKeys::of([KeyFile::generate("default", 1)?])),
         Wall::Sandbox,
@@ -94,10 +96,10 @@ fn create(dir: &Path, keys_expire: bool) -> Result<()> {
 }
 
 impl Site {
-    fn new(keys_expire: bool) -> Site {
+    fn new() -> Site {
         let top = tempfile::tempdir().unwrap();
         let dir = top.path().join("c");
-        create(&dir, keys_expire).unwrap();
+        create(&dir).unwrap();
         Site { top, dir }
     }
 
@@ -183,10 +185,10 @@ impl Site {
 
 #[test]
 fn a_new_cluster_appears_whole_or_not_at_all() {
-    let whole = Vec::from_iter(tree(Site::new(true).top.path()).into_keys());
+    let whole = Vec::from_iter(tree(Site::new().top.path()).into_keys());
     for steps in 0.. {
         let top = tempfile::tempdir().unwrap();
-        let has_crashed = crashes(steps, || create(&top.path().join("c"), true));
+        let has_crashed = crashes(steps, || create(&top.path().join("c")));
         let found = Vec::from_iter(tree(top.path()).into_keys());
         assert!(found == whole || has_crashed && found.is_empty(), "{steps}");
         if !has_crashed {
@@ -197,7 +199,7 @@ fn a_new_cluster_appears_whole_or_not_at_all() {
 
 #[test]
 fn a_new_address_behind_a_link_and_a_retirement() {
-    let site = Site::new(true);
+    let site = Site::new();
     let (path, mut servers) = (site.dir.join("cluster.toml"), site.lock().cluster.servers.clone());
     fs::rename(&path, site.top.path().join("shared.toml")).unwrap();
     symlink("../shared.toml", &path).unwrap();
@@ -210,24 +212,15 @@ fn a_new_address_behind_a_link_and_a_retirement() {
 
 #[test]
 fn a_change_of_clients_and_their_installation() {
-    let site = Site::new(true);
+    let site = Site::new();
     site.survives_crashes(site.install_of_client());
     site.survives_crashes(site.change_of_clients());
     site.survives_crashes(site.install_of_client());
 }
 
 #[test]
-fn the_end_of_fixed_keys() {
-    let site = Site::new(false);
-    site.change_of_clients()().unwrap();
-    site.lock().make_admin_key().unwrap();
-    site.lock().prepare_keys(None, None).unwrap();
-    site.survives_crashes(|| site.lock().expire_keys(None, None).map(drop));
-}
-
-#[test]
 fn a_server_is_exported_installed_and_erased() {
-    let (site, id, mut bundle) = (Site::new(true), ServerId(1), Vec::new());
+    let (site, id, mut bundle) = (Site::new(), ServerId(1), Vec::new());
     site.survives_crashes(|| site.lock().export_server(ServerId(0), io::sink()).map(drop));
     site.lock().export_server(id, &mut bundle).unwrap();
     let host = site.dir.with_file_name("host");
@@ -245,7 +238,7 @@ fn a_server_is_exported_installed_and_erased() {
 
 #[test]
 fn both_sides_of_a_change_of_generation() {
-    let site = Site::new(true);
+    let site = Site::new();
     site.change_of_clients()().unwrap();
     let host = Paths::new(site.dir.with_file_name("host"));
     host::create_folder(host.dir(), None).unwrap();
@@ -271,7 +264,7 @@ fn both_sides_of_a_change_of_generation() {
 
 #[test]
 fn folders_that_save_into_one_file_at_once_lose_no_key() {
-    let site = Site::new(true);
+    let site = Site::new();
     let file = site.dir.with_file_name("saved");
     let folders = ["a", "b", "d"].map(|name| site.dir.with_file_name(name));
     for dir in &folders {
@@ -298,7 +291,7 @@ fn folders_that_save_into_one_file_at_once_lose_no_key() {
 
 #[test]
 fn keys_are_saved_updated_and_taken_out_again() {
-    let site = Site::new(true);
+    let site = Site::new();
     let [file, new] = ["saved", "new"].map(|name| site.dir.with_file_name(name));
     site.lock().export_server(ServerId(0), io::sink()).unwrap();
     assert_eq!(
@@ -318,7 +311,7 @@ fn keys_are_saved_updated_and_taken_out_again() {
 
 #[test]
 fn s14_no_crash_loses_a_next_key_or_undoes_a_switch() {
-    let site = Site::new(true);
+    let site = Site::new();
     let paths = Paths::new(&site.dir);
     let file = key_file::next_path(&paths, "default");
     let present = || KeyFile::load(&key_file::path(&paths, "default"), "default").unwrap().unwrap();
@@ -341,7 +334,7 @@ fn s14_no_crash_loses_a_next_key_or_undoes_a_switch() {
 
 #[test]
 fn a_space_gets_a_new_key_and_no_crash_loses_one() {
-    let site = Site::new(true);
+    let site = Site::new();
     let (paths, saved) = (Paths::new(&site.dir), site.dir.with_file_name("saved"));
     site.install_of_client()().unwrap();
     site.lock().save_keys(&saved).unwrap();
@@ -372,7 +365,7 @@ fn a_space_gets_a_new_key_and_no_crash_loses_one() {
 
 #[test]
 fn folders_that_link_to_the_same_keys_take_turns() {
-    let site = Site::new(true);
+    let site = Site::new();
     let (other, keys) = (site.top.path().join("other"), site.dir.join("keys"));
     fs::create_dir(&other).unwrap();
     symlink(&keys, other.join("keys")).unwrap();
@@ -384,7 +377,7 @@ fn folders_that_link_to_the_same_keys_take_turns() {
 
 #[test]
 fn a_key_from_before_a_rotation_is_not_handed_out() {
-    let site = Site::new(true);
+    let site = Site::new();
     let (file, ids) = (site.dir.join("keys/client-1.key"), BTreeSet::from([1]));
     let check = || clients::install::check_keys(&Paths::new(&site.dir), &ids);
     let old = fs::read(&file).unwrap();

@@ -11,9 +11,6 @@
 //! | admin key | operator | nobody; `cluster.toml` has its public key |
 //! | signing key | client | nobody; hosts and guests hold its public key |
 //! | sealing key, derived from it | client | nobody; `cluster.toml` lists its public key |
-//!
-//! With `--fixed-keys`, each guest also shares a key with each client, each other guest and the
-//! operator.
 
 use std::path::Path;
 
@@ -29,11 +26,10 @@ use shared_registers::ids::{ClientId, ServerId};
 use shared_registers::ticket::operator_key;
 use zeroize::Zeroizing;
 
-use crate::legacy::fixed_keys;
 use crate::new_folder::{add_file, add_keys};
 use crate::space_keys::SpaceKeys;
 use crate::steps::sync_all;
-use crate::{Folder, KeyScheme, new_folder, server_settings};
+use crate::{Folder, new_folder, server_settings};
 
 /// The comment at the top of a new `cluster.toml`.
 const EXPLANATION: &str = "\
@@ -55,8 +51,7 @@ const EXPLANATION: &str = "\
 #                     sequencer changes, and must sign its requests after that.
 #                     `signature`: always a signature. This adds about 0.25 ms to each request.
 # guest_keys          `expiring`: guests get a key for each connection from their hosts, which
-#                     lasts 90 seconds. Without this line, they have fixed keys. Change it only
-#                     with `difato keys`.
+#                     lasts 90 seconds. Do not change or remove this line.
 #
 # [timing], in milliseconds, except for spin_us
 # resend_ms           After this time, a client sends an unanswered request to all servers.
@@ -139,6 +134,7 @@ fn write_all(
     let n = cluster.n();
     let clients = cluster.clients as usize;
     let orders = secret_table(n, clients)?;
+    // No server uses these keys, but clients of release 0.7.0 refuse a key file without the line.
     let replies = secret_table(n, clients)?;
     let publics: Vec<_> = signing.iter().map(|seed| SigningKey::new(seed).public()).collect();
     for (server, links) in ServerId::all(n).zip(pairwise_secrets(n)?) {
@@ -156,9 +152,6 @@ fn write_all(
             replies: of_all_servers(&replies),
         };
         add_keys(paths, &paths.client_keys(client), &keys)?;
-    }
-    if KeyScheme::of(cluster).guests_have_secrets() {
-        return fixed_keys::add_to(paths, &publics, &replies);
     }
     for server in ServerId::all(n) {
         add_keys(paths, &paths.guest_keys(server), &GuestPublics::new(publics.clone()))?;
@@ -185,7 +178,7 @@ pub fn secret_table(servers: usize, clients: usize) -> Result<Vec<Vec<Secret>>> 
 }
 
 /// Fresh secrets for every pair of servers, by server: the same one at both.
-pub(crate) fn pairwise_secrets(n: usize) -> Result<Vec<Vec<PeerKey>>> {
+fn pairwise_secrets(n: usize) -> Result<Vec<Vec<PeerKey>>> {
     let mut keys: Vec<Vec<PeerKey>> = (0..n).map(|_| Vec::new()).collect();
     for one in 0..n {
         for other in one + 1..n {

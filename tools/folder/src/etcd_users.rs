@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use shared_registers::cluster::{Paths, parse_keys};
 
 use crate::error::bad_input;
-use crate::files::read_text;
+use crate::files::read_settings;
 use crate::{LockedFolder, folder};
 
 /// The contents of the file.
@@ -36,7 +36,7 @@ impl EtcdUsers {
         if !path.exists() {
             return Ok(None);
         }
-        parse_keys(&read_text(&path)?).map(Some).map_err(|why| {
+        parse_keys(&read_settings(paths, &path)?).map(Some).map_err(|why| {
             bad_input(format!(
                 "cannot read {}: {why}; leave only `require_auth = true` or `false` in it",
                 path.display()

@@ -69,7 +69,7 @@ impl Folder {
         Ok(folder)
     }
 
-    /// Gives a folder of an earlier release the [`kept`] files, if that is possible at once.
+    /// Gives a folder that was copied by hand the [`kept`] files, if that is possible at once.
     pub fn keep_settings(dir: &Path) {
         let lock = File::open(dir).map(|dir| Flock::lock(dir, FlockArg::LockExclusiveNonblock));
         if let Ok(Ok(_held)) = lock {
@@ -199,6 +199,13 @@ pub(crate) fn is_locked(path: &Path) -> bool {
     File::open(path).is_ok_and(|it| Flock::lock(it, FlockArg::LockSharedNonblock).is_err())
 }
 
+impl LockedFolder<Paths> {
+    /// The same folder with settings that its `cluster.toml` does not have yet.
+    pub(crate) fn with_cluster(self, cluster: Cluster) -> LockedFolder {
+        LockedFolder { folder: Folder { paths: self.folder, cluster }, _locks: self._locks }
+    }
+}
+
 impl LockedFolder {
     /// Lets other commands change the folder again, as before ssh or a wait.
     pub fn unlock(self) -> Folder {
@@ -225,5 +232,11 @@ pub(crate) fn write(paths: &Paths, path: &Path, bytes: &[u8]) -> Result<()> {
 
 /// The same for a TOML file.
 pub(crate) fn write_toml(paths: &Paths, path: &Path, contents: &impl Serialize) -> Result<()> {
-    write(paths, path, Zeroizing::new(toml::to_string(contents)?).as_bytes())
+    write(paths, path, to_toml(contents)?.as_bytes())
+}
+
+/// The text of a TOML file. Release 0.7.0 would read a raw no-break space in it as a plain one.
+pub(crate) fn to_toml(contents: &impl Serialize) -> Result<Zeroizing<String>> {
+    let text = Zeroizing::new(toml::to_string(contents)?);
+    Ok(migration::escape_invisible(&text).map_or(text, Zeroizing::new))
 }

@@ -15,7 +15,7 @@ use shared_registers::cluster::{Paths, ServerSettings, Wall, decode, marks};
 use crate::cluster_text::ClusterText;
 use crate::files::{cannot_replace, read_text};
 use crate::state::read_whole;
-use crate::{Folder, folder, one_sync, steps};
+use crate::{Folder, folder, steps};
 
 /// The mark of any wall, which the guard reads (W8), and that of the wall `vm`.
 pub(crate) const WALL: &str = "wall";
@@ -73,7 +73,7 @@ pub(crate) fn is_mark(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".had-"))
 }
 
-/// Removes them all and `one-sync`, from a folder that may serve another cluster next.
+/// Removes them all, from a folder that may serve another cluster next.
 pub(crate) fn erase(paths: &Paths) -> io::Result<()> {
     for entry in fs::read_dir(paths.dir())? {
         let path = entry?.path();
@@ -81,7 +81,6 @@ pub(crate) fn erase(paths: &Paths) -> io::Result<()> {
             steps::remove(&path)?;
         }
     }
-    steps::remove(&one_sync::path(paths))?;
     steps::remove(&copy_path(paths))
 }
 

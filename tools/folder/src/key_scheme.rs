@@ -1,12 +1,9 @@
 //! Says which key files a cluster has, and what they hold (E6). Its `cluster.toml` goes in.
 
 use anyhow::Result;
-use protocol::roster::GuestPublics;
-use shared_registers::cluster::{Cluster, GuestKeys, Paths, load_keys};
-use shared_registers::ids::ServerId;
+use shared_registers::cluster::Cluster;
 
 use crate::LockedFolder;
-use crate::cluster_text::KeyMode;
 use crate::legacy::fixed_keys;
 
 /// The key files of a cluster. Those of hosts and clients are the same in all cases.
@@ -51,26 +48,6 @@ impl KeyScheme {
     /// Whether the operator has got an admin key. It may have been put away since.
     pub fn has_admin_key(self) -> bool {
         self != KeyScheme::Fixed
-    }
-
-    /// The value of `guest_keys`, if `cluster.toml` needs that line.
-    pub(crate) fn mode(self) -> Option<KeyMode> {
-        match self {
-            KeyScheme::Fixed => None,
-            KeyScheme::Prepared => Some(KeyMode::Prepared),
-            KeyScheme::Expiring => Some(KeyMode::Expiring),
-        }
-    }
-
-    /// Fails unless a guest's key file has the form that the guest needs.
-    pub(crate) fn check_guest(self, paths: &Paths, id: ServerId) -> Result<()> {
-        let path = paths.guest_keys(id);
-        if self.guests_have_secrets() {
-            load_keys::<GuestKeys>(&path)?;
-        } else {
-            load_keys::<GuestPublics>(&path)?;
-        }
-        Ok(())
     }
 }
 

@@ -48,7 +48,6 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("server.toml",              &[InServerBundle, RenewedAtSwitch, Saved]),
     ("backups.toml",             &[Secret, InServerBundle, Saved]),
     ("backups/*",                &[Secret]),
-    ("one-sync",                 &[RenewedAtSwitch, Saved]),
     ("cluster.toml",             &[RenewedAtSwitch]),
     ("first-settings",           &[]),
     (".had-*",                   &[]),
@@ -181,18 +180,25 @@ pub(crate) fn find(paths: &Paths, rule: Rule) -> io::Result<Vec<String>> {
     let may_have = |folder: &&str| {
         KINDS.iter().any(|(pattern, rules)| pattern.starts_with(folder) && rules.contains(&rule))
     };
-    let folders = FOLDERS
-        .into_iter()
-        .chain([key_file::FOLDER])
-        .filter(may_have)
-        .map(|folder| paths.dir().join(folder));
+    let mut names =
+        names_in(paths, FOLDERS.into_iter().chain([key_file::FOLDER]).filter(may_have))?;
+    names.retain(|name| Kind::of(name).is(rule));
+    Ok(names)
+}
+
+/// All entries of the folder, of `keys` and of `keys/spaces`, sorted by name.
+pub(crate) fn list(paths: &Paths) -> io::Result<Vec<String>> {
+    names_in(paths, ["keys", key_file::FOLDER].into_iter())
+}
+
+fn names_in<'a>(paths: &Paths, folders: impl Iterator<Item = &'a str>) -> io::Result<Vec<String>> {
+    let folders = folders.map(|folder| paths.dir().join(folder));
     let mut names = Vec::new();
-    for folder in folders.filter(|it| it.exists()).chain([paths.dir().to_owned()]) {
+    for folder in folders.filter(|folder| folder.exists()).chain([paths.dir().to_owned()]) {
         for entry in fs::read_dir(folder)? {
             names.push(name_in(paths, &entry?.path()));
         }
     }
-    names.retain(|name| Kind::of(name).is(rule));
     names.sort();
     Ok(names)
 }

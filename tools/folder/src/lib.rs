@@ -22,7 +22,7 @@
 //! | [`served_space`] | the space of that front end |
 //! | [`catalog`] | what the hosts keep for all operators, and a folder's view of it |
 //! | [`open_items`] | the steps that a change of access has left to do |
-//! | `key_scheme`, `legacy` | which key files a cluster has; fixed keys, and their end |
+//! | [`migrate`] | a folder of an earlier release |
 //! | [`space_keys`] | the keys of encrypted spaces |
 //! | [`programs`] | the user's programs that a cluster names |
 //! | [`key_claim`] | which process of a machine was the first to use a key |
@@ -60,6 +60,7 @@ mod key_scheme;
 mod kinds;
 mod legacy;
 pub mod machines;
+pub mod migrate;
 pub mod new_folder;
 pub mod next;
 pub mod one_sync;

@@ -16,7 +16,7 @@ use shared_registers::limits::MAX_CLIENTS;
 use crate::catalog::inventory::with_lost_lines;
 use crate::catalog::seen::Seen;
 use crate::error::bad_input;
-use crate::state::read_whole;
+use crate::files::read_current;
 use crate::{LockedFolder, folder};
 
 pub(crate) const FILE: &str = "machines.toml";
@@ -96,7 +96,7 @@ impl Machines {
         if !path.exists() {
             return Ok(Machines::default());
         }
-        let machines = Machines::parse(&read_whole(&path)?).map_err(|why| {
+        let machines = Machines::parse(&read_current(paths, &path)?).map_err(|why| {
             bad_input(format!(
                 "{} has a mistake: {why}; correct it, or remove it and give the saved keys to \
                  `difato cluster restore-keys`",

@@ -105,9 +105,6 @@ impl SwitchLock {
             };
             server_settings::write(&paths, chosen, syncs_first)?;
         }
-        if file.gives_one_sync() {
-            crate::one_sync::add_to(&paths)?;
-        }
         if file.plan().origin == Origin::Nothing {
             creation::mark_fresh(&paths, me)?;
         }

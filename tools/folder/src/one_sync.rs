@@ -11,14 +11,12 @@
 //!
 //! A backup does not have the file. A restore takes it from the saved keys, or the operator's folder.
 
-use std::io;
 use std::path::PathBuf;
 
 use anyhow::Result;
 pub use guest_replica::one_sync::{FILE, needs_file};
 use shared_registers::cluster::{Cluster, Durability, Paths};
 
-use crate::new_folder::add_file;
 use crate::{LockedFolder, folder};
 
 const TEXT: &[u8] = b"\
@@ -40,11 +38,6 @@ pub fn is_allowed(paths: &Paths) -> bool {
 /// syncs there is none to save.
 pub fn saves_syncs(cluster: &Cluster) -> bool {
     needs_file(cluster) && cluster.f > 0 && cluster.limits.durability == Durability::Disk
-}
-
-/// Adds the file to a folder that nobody uses yet. Syncs nothing.
-pub(crate) fn add_to(paths: &Paths) -> io::Result<()> {
-    add_file(paths, &path(paths), TEXT)
 }
 
 impl LockedFolder {

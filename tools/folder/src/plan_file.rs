@@ -41,11 +41,11 @@ pub struct Attachment {
     pub clients: String,
     /// The `cluster.toml` that the plan replaces. If it names a program, that is the next one.
     pub settings: String,
-    /// That setting of the operator's `server.toml`, for new servers. Without it, the plan and its
-    /// digest are those of earlier releases.
+    /// That setting of the operator's `server.toml`, for new servers. If it is false, it is left out
+    /// of the digest, so that stored plans keep theirs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub always_sync_first: bool,
-    /// That whole file, if its wall is `vm`. Earlier releases refuse a plan that has it.
+    /// That whole file, if its wall is `vm`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server_settings: Option<String>,
 }
@@ -55,8 +55,8 @@ impl Attachment {
         Digest::of(&[&messages::encode(self)]).0
     }
 
-    /// A plan that has this in place of [`Self::digest`] gives its servers the file `one-sync`. So
-    /// the signature covers that choice, although this public struct can get no further field.
+    /// A plan may have this in place of [`Self::digest`]. Hosts of release 0.7.0 then let `log` and
+    /// `kv` mark their records (Y9), which this release always does.
     pub fn digest_with_one_sync(&self) -> [u8; 32] {
         Digest::of(&[b"difato plan with one-sync\0", &self.digest()]).0
     }
@@ -67,8 +67,7 @@ impl Attachment {
 struct Text {
     #[serde(default, skip_serializing)]
     seal_sent: bool,
-    /// The digest that the attachment's settings name (J4). Hosts of release 0.6 would keep their
-    /// own program, and this key makes them refuse the plan.
+    /// The digest that the attachment's settings name (J4). Nothing reads it, but stored plans have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     program: Option<String>,
     #[serde(with = "hex::serde")]
@@ -91,12 +90,15 @@ pub struct PlanFile {
 impl PlanFile {
     /// An error completes "cannot use the plan: ".
     pub fn new(signed: SignedPlan, attachment: Attachment) -> Result<PlanFile, String> {
-        let old = Cluster::parse(&attachment.settings).ok();
+        let settings = ClusterText::converted(attachment.settings.as_bytes()).ok();
+        let old = settings.as_ref().and_then(|settings| settings.cluster().ok());
         let is_signed = |old: &Cluster| old.admin_key().is_some_and(|it| signed.is_signed_by(&it));
         let digests = [attachment.digest(), attachment.digest_with_one_sync()];
         let old = old.filter(|old| is_signed(old) && digests.contains(&signed.plan.attachment));
-        let old = old.ok_or("it is not signed, or was changed since; use an intact copy")?;
-        let new = Cluster::parse(&advance(&attachment.settings, &signed)?)?;
+        let (old, settings) = old
+            .zip(settings)
+            .ok_or("it is not signed, or was changed since; use an intact copy")?;
+        let new = Cluster::parse(&advance(settings.as_str(), &signed)?)?;
         Ok(PlanFile { signed, attachment, old, new, seal_sent: false })
     }
 
@@ -117,7 +119,7 @@ impl PlanFile {
 
     /// The plan's `cluster.toml`. It continues a folder's `own` text, or else the operator's.
     pub(crate) fn next_settings(&self, own: Option<&ClusterText>) -> Result<ClusterText> {
-        let operators = ClusterText::new(self.attachment.settings.as_bytes())?;
+        let operators = ClusterText::converted(self.attachment.settings.as_bytes())?;
         let mut next = own.unwrap_or(&operators).advanced(&self.signed)?;
         if let Some(program) = self.new.program() {
             next.set_program(program)?;
@@ -128,11 +130,6 @@ impl PlanFile {
     /// The settings with which the cluster began, or begins now.
     pub fn first_settings(&self) -> Option<FirstSettings> {
         ClusterOrigin::of(self.new.id()).first_settings(&self.attachment.settings).ok()?
-    }
-
-    /// Whether its servers get the file `one-sync` (Y9).
-    pub(crate) fn gives_one_sync(&self) -> bool {
-        self.signed.plan.attachment == self.attachment.digest_with_one_sync()
     }
 
     pub(crate) fn hex_id(&self) -> String {

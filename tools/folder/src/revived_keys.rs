@@ -4,9 +4,6 @@
 //! folder keeps this note, and the saved keys carry it to other folders. The note names the admin
 //! key of the restore. `cluster replace-keys` retires that key, and so ends every copy of the note,
 //! also those in old saved keys.
-//!
-//! The file lies beside the space keys, because release 0.6 refuses to update saved keys that have
-//! an unknown file anywhere else.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -16,7 +13,7 @@ use client::directory::{self, Directory};
 use coordination::KeyId;
 use protocol::generation::SignedPlan;
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{Cluster, Paths, decode, parse_keys};
+use shared_registers::cluster::{Cluster, Paths, parse_keys};
 use shared_registers::crypto::PublicKey;
 
 use crate::catalog::acceptor;
@@ -67,7 +64,8 @@ impl RevivedKeys {
     }
 
     fn parse(bytes: &[u8]) -> Option<RevivedKeys> {
-        parse_keys(&decode(bytes).ok()?).ok()
+        // A note in another encoding must not lose its revoked clients.
+        parse_keys(&migration::transcode(bytes)).ok()
     }
 
     /// A folder may have taken a newer admin key from saved keys that were found later. The hosts

@@ -39,7 +39,7 @@ use crate::clients::list::ClientList;
 use crate::cluster_text::{ClusterText, first_id};
 use crate::daily::settings::{self, BackupPolicy};
 use crate::error::bad_input;
-use crate::files::{cannot_replace, read_text};
+use crate::files::{cannot_replace, parse_bytes, read_text};
 use crate::kinds::{Kind, Rule};
 use crate::machines::{self, Machines};
 use crate::new_folder::add_file;
@@ -50,11 +50,12 @@ use crate::space_keys::{SpaceKeys, is_key_file};
 use crate::state::cannot_create;
 use crate::state::loaded::is_damaged;
 use crate::steps::sync_all;
-use crate::{Folder, LockedFolder, folder, kinds, new_folder, one_sync, steps};
+use crate::{Folder, LockedFolder, folder, kinds, migrate, new_folder, steps};
 
 const ADMIN_KEY: &str = "keys/admin.key";
 
-/// A file of `difato cluster save-keys` that is read and verified.
+/// A file of `difato cluster save-keys` that is read and verified. Its settings and keys are in the
+/// present form, whichever release has written it.
 pub struct SavedKeys {
     pub path: PathBuf,
     pub cluster: Cluster,
@@ -77,9 +78,6 @@ struct Note {
     machines: Option<String>,
     /// The digest of the settings of the backups, unless they are the default.
     backups: Option<String>,
-    /// Whether they have the file `one-sync`, which a restore needs from them.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    one_sync: bool,
 }
 
 fn ids(keys: &SpaceKeys) -> BTreeSet<String> {
@@ -99,7 +97,6 @@ impl Note {
         space_keys: BTreeSet<String>,
         machines: &Machines,
         backups: Option<String>,
-        one_sync: bool,
     ) -> Note {
         let file = std::path::absolute(file).unwrap_or_default().to_string_lossy().into_owned();
         let (cluster_id, has_admin_key) =
@@ -112,7 +109,6 @@ impl Note {
             space_keys,
             machines: machines.digest(),
             backups,
-            one_sync,
         }
     }
 
@@ -127,7 +123,7 @@ impl Note {
 
 /// The key in such a file, if it is the admin key of this cluster.
 fn admin_key_in(bytes: &[u8], cluster: &Cluster) -> Option<SigningKey> {
-    let key = SigningKey::new(&forms::parse::<AdminKeys>(bytes)?.admin);
+    let key = SigningKey::new(&parse_bytes::<AdminKeys>(bytes)?.admin);
     Some(key).filter(|key| Some(key.public()) == cluster.admin_key())
 }
 
@@ -140,13 +136,12 @@ fn is_merged(name: &str) -> bool {
 fn is_whole(name: &str, bytes: &[u8]) -> bool {
     let is_clients = name.starts_with("keys/client-") && !name.ends_with(".former.key");
     match name {
-        ADMIN_KEY => forms::parse::<AdminKeys>(bytes).is_some(),
+        ADMIN_KEY => parse_bytes::<AdminKeys>(bytes).is_some(),
         "keys/clients.key" => ClientList::parse(bytes).is_some(),
-        one_sync::FILE => true,
         machines::FILE => Machines::parse(bytes).is_ok(),
-        _ if is_clients => forms::parse::<ClientKeys>(bytes).is_some(),
+        _ if is_clients => parse_bytes::<ClientKeys>(bytes).is_some(),
         _ if is_damaged(name.trim_start_matches("keys/"), bytes) => false,
-        _ => forms::parse::<BTreeMap<String, IgnoredAny>>(bytes)
+        _ => parse_bytes::<BTreeMap<String, IgnoredAny>>(bytes)
             .is_some_and(|lines| !lines.is_empty() || name.ends_with(".toml")),
     }
 }
@@ -161,6 +156,9 @@ impl SavedKeys {
         let damaged =
             |name: &str| refused(path, &format!("has a damaged {name}; use another copy"));
         let lacking = || refused(path, "lacks cluster.toml; pack it with all files that it had");
+        for (name, bytes) in &mut files {
+            *bytes = migration::converted(name, bytes);
+        }
         let config = files.remove(CONFIG).ok_or_else(lacking)?.to_vec();
         let cluster = ClusterText::new(&config).and_then(|text| text.cluster());
         let cluster = cluster.map_err(|why| refused(path, &format!("has an unusable {why}")))?;
@@ -203,7 +201,7 @@ impl SavedKeys {
     }
 
     fn parse<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
-        forms::parse(self.files.get(name)?)
+        parse_bytes(self.files.get(name)?)
     }
 
     /// The admin key, if it is that of the saved `cluster.toml`.
@@ -216,7 +214,7 @@ impl SavedKeys {
         self.parse("keys/guest-0.key").map(|keys: GuestPublics| keys.publics)
     }
 
-    /// Whether it has what a cluster with fixed keys needs in place of an admin key.
+    /// Whether it has what a restore needs in place of an admin key, which fixed keys lacked.
     pub fn has_servers_keys(&self) -> bool {
         let has = |party, id| self.files.contains_key(&format!("keys/{party}-{id}.key"));
         (0..self.cluster.n()).all(|id| has("host", id) && has("guest", id))
@@ -270,7 +268,8 @@ impl SavedKeys {
                     files.try_for_each(|(it, bytes)| add_file(paths, &paths.dir().join(it), bytes))
                 })
                 .and_then(|()| sync_all(paths.dir(), self.files.len()))
-                .map_err(|error| cannot_replace(dir, error))
+                .map_err(|error| cannot_replace(dir, error))?;
+            migrate::unpacked(paths)
         })
     }
 
@@ -301,9 +300,6 @@ impl SavedKeys {
         files.retain(|(path, _)| !client_0.exists() && !path.exists());
         files.sort_by_key(|(path, _)| *path == client_0);
         files.iter().try_for_each(|(path, bytes)| folder::write(paths, path, bytes))?;
-        if self.files.contains_key(one_sync::FILE) && !one_sync::is_allowed(paths) {
-            folder.allow_one_sync()?;
-        }
         self.pass_on_revived_keys(folder)?;
         folder.take_clients_of(self)?;
         self.complete_inventory(folder)
@@ -335,7 +331,11 @@ impl SavedKeys {
     /// Its admin key, if that has replaced the folder's. Client 0 has then got a new key too (F8).
     fn later_admin_key(&self, folder: &Folder) -> Result<Option<PublicKey>> {
         let own = folder.cluster.admin_key();
-        let other = self.cluster.admin_key().filter(|key| own.is_some_and(|own| own != *key));
+        let other = self.cluster.admin_key().filter(|key| own != Some(*key));
+        // The folder may come from a backup that is older than the cluster's first admin key.
+        if own.is_none() {
+            return Ok(other);
+        }
         let Some((other, saved)) = other.zip(self.signed_list()) else { return Ok(None) };
         let is_newest = folder.list()?.is_none_or(|own| {
             saved.follows(&own)
@@ -365,7 +365,6 @@ impl SavedKeys {
             ids(&self.space_keys()),
             &self.machines(),
             self.backup_settings().and_then(|it| it.digest()),
-            self.files.contains_key(one_sync::FILE),
         )
     }
 
@@ -418,6 +417,19 @@ impl Folder {
         Note::load(&self.paths).map(|note| note.file.into())
     }
 
+    /// Whether the keys that this folder has last saved or taken had an admin key.
+    pub(crate) fn has_saved_an_admin_key(&self) -> bool {
+        Note::load(&self.paths).is_some_and(|note| note.has_admin_key)
+    }
+
+    /// The admin key that those saved keys have now, and their path. A team shares that file.
+    pub(crate) fn saved_admin_key(&self) -> Option<(PublicKey, String)> {
+        let path = self.saved_keys_path().filter(|path| path.is_file())?;
+        let saved = SavedKeys::read(&path).ok()?;
+        saved.check_cluster(&self.cluster, self.paths.dir()).ok()?;
+        Some((saved.cluster.admin_key()?, path.display().to_string()))
+    }
+
     /// Whether the clients, their machines, the generation or the keys of spaces have changed since
     /// the keys were saved.
     pub fn saved_keys_are_outdated(&self) -> bool {
@@ -430,8 +442,7 @@ impl Folder {
         let machines = Machines::load(&self.paths).unwrap_or_default();
         let backups = BackupPolicy::load(&self.paths).ok().flatten();
         let backups = backups.map_or(saved.backups.clone(), |it| it.digest());
-        let one_sync = saved.one_sync || one_sync::is_allowed(&self.paths);
         let file = saved.file.as_ref();
-        *saved != Note::new(file, &self.cluster, version, all, &machines, backups, one_sync)
+        *saved != Note::new(file, &self.cluster, version, all, &machines, backups)
     }
 }

@@ -8,7 +8,7 @@ use coordination_client::admin::ETCD_SPACE;
 use shared_registers::cluster::Paths;
 
 use crate::error::bad_input;
-use crate::files::read_text;
+use crate::files::read_settings;
 use crate::{LockedFolder, folder};
 
 pub(crate) fn path(paths: &Paths) -> PathBuf {
@@ -21,7 +21,7 @@ pub fn load(paths: &Paths) -> Result<String> {
     if !path.exists() {
         return Ok(ETCD_SPACE.to_owned());
     }
-    match read_text(&path)?.trim() {
+    match read_settings(paths, &path)?.trim() {
         "" => Err(bad_input(format!("{} is empty; write a space's name into it", path.display()))),
         space => Ok(space.to_owned()),
     }

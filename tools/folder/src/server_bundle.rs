@@ -12,6 +12,7 @@ use std::{fs, io};
 use anyhow::{Context, Result};
 use nix::fcntl::{Flock, FlockArg};
 use nix::unistd::User;
+use protocol::roster::GuestPublics;
 use shared_registers::cluster::{
     Cluster, HostKeys, Paths, Retired, ServerSettings, load_keys, marks,
 };
@@ -23,7 +24,7 @@ use crate::error::bad_input;
 use crate::files::{cannot_replace, is_plain_name};
 use crate::shell::quote_path;
 use crate::steps::{sync, sync_all};
-use crate::{Folder, KeyScheme, LockedFolder, admin, bundle, clients, host, new_folder, steps};
+use crate::{Folder, LockedFolder, admin, bundle, clients, host, new_folder, steps};
 
 impl LockedFolder {
     /// Writes a server's bundle. Returns whether it is the first, with the marker or the records.
@@ -73,9 +74,7 @@ pub fn install(
         bundle.unpack(paths)?;
         check_files(paths, id)?;
         check_host(paths)?;
-        let folder = Folder::lock(paths.dir())?;
-        folder.finish_list()?;
-        folder.remove_fixed_keys()?;
+        Folder::lock(paths.dir())?.finish_list()?;
         (owner.map_or(Ok(()), |user| give(paths.dir(), user)))
             .and_then(|()| sync_all(paths.dir(), 0))
             .with_context(|| format!("cannot store the files of {}", dir.display()))
@@ -104,7 +103,8 @@ fn check_generation(paths: &Paths, cluster: &Cluster, id: ServerId) -> Result<()
 /// Fails unless the folder's settings and keys let the server start.
 fn check_files(paths: &Paths, id: ServerId) -> Result<()> {
     load_keys::<HostKeys>(&paths.host_keys(id))?;
-    KeyScheme::of(&Cluster::load(paths)?).check_guest(paths, id)?;
+    Cluster::load(paths)?;
+    load_keys::<GuestPublics>(&paths.guest_keys(id))?;
     ServerSettings::load(paths)?;
     ClusterText::load(paths)?.first_settings()?;
     marks::check(paths)?;

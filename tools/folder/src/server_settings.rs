@@ -1,4 +1,4 @@
-//! Writes the `server.toml` of a new, restored or upgraded cluster.
+//! Writes the `server.toml` of a new or restored cluster.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use shared_registers::cluster::{Paths, ServerSettings, Wall};
 use shared_registers::ids::ServerId;
 use toml_edit::{DocumentMut, value};
 
-use crate::files::read_text;
+use crate::files::{read_settings, read_text};
 use crate::new_folder::add_file;
 use crate::{LockedFolder, folder, kept};
 
@@ -90,14 +90,19 @@ pub fn completed(paths: &Paths) -> Result<Option<String>> {
 
 fn read_file(paths: &Paths) -> Result<DocumentMut> {
     let path = paths.server_toml();
-    Ok(if path.exists() { read_text(&path)?.parse()? } else { DocumentMut::new() })
+    Ok(if path.exists() { read_settings(paths, &path)?.parse()? } else { DocumentMut::new() })
 }
 
 /// The text of a folder's settings, if the defaults would have a weaker wall.
 pub fn with_wall_vm(paths: &Paths) -> Result<Option<String>> {
     let named = ServerSettings::load(paths)?.wall;
     let is_vm = named.map_or_else(|| paths.had(kept::VM).exists(), |wall| wall == Wall::Vm);
-    is_vm.then(|| completed(paths)?.map_or_else(|| read_text(&paths.server_toml()), Ok)).transpose()
+    if !is_vm {
+        return Ok(None);
+    }
+    let text = completed(paths)?.map_or_else(|| read_settings(paths, &paths.server_toml()), Ok)?;
+    // A restore migrates this text, and must not take a no-break space for a plain one.
+    Ok(Some(migration::escape_invisible(&text).unwrap_or(text)))
 }
 
 /// As [`with_wall_vm`], on a host. If its file names no wall or has a mistake, its last guest counts.

@@ -21,6 +21,7 @@ use zeroize::Zeroizing;
 
 use crate::error::bad_input;
 use crate::files::cannot_replace;
+use crate::files::read_current;
 use crate::kinds::{self, Rule, name_in};
 use crate::new_folder::add_file;
 use crate::state::read_whole;
@@ -53,7 +54,7 @@ impl SpaceKeys {
         let mut keys = SpaceKeys::default();
         for name in kinds::find(paths, Rule::Saved)?.iter().filter(|name| is_key_file(name)) {
             let path = paths.dir().join(name);
-            keys.add(name, &read_whole(&path)?).ok_or_else(|| damaged(&path))?;
+            keys.add(name, &read_current(paths, &path)?).ok_or_else(|| damaged(&path))?;
         }
         Ok(keys)
     }

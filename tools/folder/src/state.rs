@@ -162,6 +162,7 @@ fn archive_of(
         publics: clients::first_publics(paths, cluster),
         always_sync_first: server_settings::always_syncs_first(paths),
         server_settings: server_settings::of_host(paths, cluster.n()),
+        knows_lost_lines: true,
     };
     Ok(Archive {
         format: Format::Two,

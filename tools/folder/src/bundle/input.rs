@@ -23,7 +23,7 @@ use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::kinds::{Kind, Rule};
 use crate::new_folder::add_file;
-use crate::{programs, steps};
+use crate::{migrate, programs, steps};
 
 /// The most that is read into memory at once: an entry's headers, the label or `cluster.toml`.
 const MAX_HELD_BYTES: u64 = 16 << 20;
@@ -44,7 +44,6 @@ pub struct Bundle<'a> {
     pub party: Party,
     pub cluster: Cluster,
     pub(crate) config: Vec<u8>,
-    one_sync: bool,
     entries: tar::Entries<'a, Stream>,
     stream: Stream,
 }
@@ -93,10 +92,9 @@ impl Input {
                 "the bundle's format is unknown to this release; install the release that wrote it",
             ));
         }
-        let Label { party, one_sync, .. } =
-            serde_json::from_value(label).map_err(|_| stream.damaged())?;
+        let Label { party, .. } = serde_json::from_value(label).map_err(|_| stream.damaged())?;
         let config = next("cluster.toml").ok_or_else(|| stream.damaged())?;
-        let cluster = ClusterText::new(&config).and_then(|text| text.cluster());
+        let cluster = ClusterText::converted(&config).and_then(|text| text.cluster());
         let cluster = cluster.map_err(|error| {
             bad_input(format!("the bundle is damaged, or needs a newer release: {error}"))
         })?;
@@ -108,22 +106,23 @@ impl Input {
         if !exists {
             return Err(stream.damaged());
         }
-        Ok(Bundle { party, cluster, config, one_sync, entries, stream })
+        Ok(Bundle { party, cluster, config, entries, stream })
     }
 }
 
 impl Bundle<'_> {
-    /// Writes all files into an empty folder, and checks the digest. Syncs nothing.
+    /// Writes all files into an empty folder, checks the digest, and migrates them. The caller
+    /// syncs the folder.
     pub(crate) fn unpack(self, to: &Paths) -> Result<()> {
         add_file(to, &to.cluster_toml(), &self.config)
-            .and_then(|()| if self.one_sync { crate::one_sync::add_to(to) } else { Ok(()) })
             .map_err(|error| self.stream.cannot_unpack(&error))?;
         self.for_each_file(MAX_BYTES, |name, entry| {
             let path = to.dir().join(&name);
             steps::create_folder(path.parent().unwrap_or(to.dir()))?;
             entry.unpack(&path)?;
             fs::set_permissions(&path, Permissions::from_mode(Kind::of(&name).mode()))
-        })
+        })?;
+        migrate::unpacked(to)
     }
 
     fn for_each_file(

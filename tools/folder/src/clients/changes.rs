@@ -30,7 +30,7 @@ use crate::error::bad_input;
 use crate::files::cannot_replace;
 use crate::replace::{move_into_place, replace};
 use crate::steps::{sync, sync_all};
-use crate::{Folder, KeyScheme, LockedFolder, host, kept, steps};
+use crate::{Folder, LockedFolder, host, kept, steps};
 
 pub const FORKED: &str = "clients were changed in two folders; see docs/tasks/client-keys.md";
 
@@ -289,15 +289,10 @@ impl LockedFolder {
         };
         for host in self.hosts().filter(is_current) {
             let keys = self.paths.host_keys(host);
-            let bytes = list.host_file(
-                &self.cluster,
-                (host, self.planned(host)?.as_ref()),
-                &load_keys(&keys)?,
-            );
+            let bytes = list.host_file((host, self.planned(host)?.as_ref()), &load_keys(&keys)?);
             self.write_keys(&self.host_file(host), &bytes)?;
         }
-        if KeyScheme::of(&self.cluster).operator_key_is_derived()
-            && self.paths.operator_keys().exists()
+        if self.paths.operator_keys().exists()
             && let Some(client_0) = self.rotated_keys_of_client_0(list)?
         {
             self.write_operator_keys(&operator_keys(&client_0))?;

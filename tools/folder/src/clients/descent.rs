@@ -14,7 +14,7 @@ use zeroize::Zeroizing;
 
 use super::list::ClientList;
 use crate::machines::Machines;
-use crate::{Folder, KeyScheme, LockedFolder, steps};
+use crate::{Folder, LockedFolder, steps};
 
 /// Whether `later` has every revocation and every key of `earlier`. These are two `clients.toml`.
 pub fn continues(later: &Directory, earlier: &Directory) -> bool {
@@ -134,9 +134,8 @@ impl LockedFolder {
         let former = directory::former_keys(&self.paths, ClientId(client))?;
         let signing = former.signing.into_iter().find(is_listed);
         let keys = signing.and_then(|signing| {
-            // With a plan and tickets, all other keys derive from the signing key.
-            let is_enough = !self.cluster.plan().is_empty()
-                && KeyScheme::of(&self.cluster) == KeyScheme::Expiring;
+            // With a plan, all other keys derive from the signing key.
+            let is_enough = !self.cluster.plan().is_empty();
             let bare = ClientKeys { signing: signing.clone(), orders: vec![], replies: vec![] };
             list.client_file(client, signing, self.cluster.n()).or(is_enough.then_some(bare))
         });

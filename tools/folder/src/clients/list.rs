@@ -14,15 +14,15 @@ use protocol::roster::slots::{Notice, Table};
 use protocol::roster::{Directory, Roster, SealingKey, slots};
 use protocol::signing::SigningKey;
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{ClientKeys, Cluster, HostKeys, decode, parse_keys};
+use shared_registers::cluster::{ClientKeys, Cluster, HostKeys, decode};
 use shared_registers::codec::Put;
 use shared_registers::crypto::{ClusterId, Digest, MAC_BYTES, PublicKey, Secret};
 use shared_registers::ids::{ClientId, ServerId};
 use zeroize::Zeroizing;
 
-use crate::KeyScheme;
 use crate::creation::secret;
 use crate::error::bad_input;
+use crate::files::parse_bytes;
 
 /// More than the file has with all clients and rotations.
 const MAX_FILE_BYTES: u64 = 64 << 20;
@@ -100,6 +100,9 @@ impl ClientList {
             }
         };
         done.map_err(|error| bad_input(format!("cannot read {at}: {error}")))?;
+        decode(&bytes)
+            .map(Zeroizing::new)
+            .map_err(|why| bad_input(format!("cannot read {at}: {why}")))?;
         ClientList::parse(&bytes).ok_or_else(|| {
             bad_input(format!(
                 "{at} is damaged or is not a client list; run `difato client apply` with an intact \
@@ -109,7 +112,7 @@ impl ClientList {
     }
 
     pub fn parse(bytes: &[u8]) -> Option<ClientList> {
-        let file: ListFile = parse_keys(&Zeroizing::new(decode(bytes).ok()?)).ok()?;
+        let file: ListFile = parse_bytes(bytes)?;
         let bytes = Zeroizing::new(hex::decode(&*Zeroizing::new(file.list)).ok()?);
         messages::decode(&bytes).ok().filter(|ClientList { roster, attachment }| {
             roster.attachment == attachment.digest() && roster.is_signed_by(&roster.first_signer)
@@ -173,16 +176,6 @@ impl ClientList {
         }
     }
 
-    /// The slot that a host writes for its guest (K2).
-    fn table(&self, cluster: &Cluster, server: ServerId) -> Zeroizing<Vec<u8>> {
-        let (roster, seeds) = (self.roster.clone(), &self.attachment.seeds);
-        if !KeyScheme::of(cluster).guests_have_secrets() {
-            return Zeroizing::new(slots::encode_without_replies(roster));
-        }
-        let replies = seeds.iter().map(|(id, seed)| (*id, derive(seed, REPLY, server))).collect();
-        Zeroizing::new(slots::encode(&Table { roster, replies }))
-    }
-
     /// By server, client 0's request keys, if it was ever rotated.
     pub(crate) fn rotated_keys_of_client_0(&self, n: usize) -> Option<Vec<Secret>> {
         let seed = self.attachment.seeds.get(&0)?;
@@ -202,16 +195,13 @@ impl ClientList {
     }
 
     /// The contents of `keys/host-I.clients`. The host agent's module `clients` gives the format.
-    pub(crate) fn host_file(
-        &self,
-        cluster: &Cluster,
-        host: Host<'_>,
-        initial: &HostKeys,
-    ) -> Zeroizing<Vec<u8>> {
-        let (roster, table) = (&self.roster, self.table(cluster, host.0));
+    pub(crate) fn host_file(&self, host: Host<'_>, initial: &HostKeys) -> Zeroizing<Vec<u8>> {
+        let roster = &self.roster;
+        // The slot that the host writes for its guest (K2).
+        let table = slots::encode_without_replies(roster.clone());
         let mut file = Zeroizing::new(vec![0; MAC_BYTES]);
         file.put_u32(roster.version);
-        for part in [&*table, &slots::encode(&Notice::of(roster))] {
+        for part in [&table, &slots::encode(&Notice::of(roster))] {
             file.put_u32(part.len() as u32);
             file.extend_from_slice(part);
         }

@@ -1,17 +1,17 @@
 //! `backups.toml`. The catalog has the settings, and each folder and host a copy. Without the file,
-//! no backup is made. It is no part of `server.toml`, because earlier releases refuse unknown keys.
+//! no backup is made. It is no part of `server.toml`, because release 0.7.0 refuses unknown keys.
 
 use std::path::PathBuf;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{Paths, decode, parse_keys};
+use shared_registers::cluster::{Paths, parse_keys};
 use shared_registers::crypto::Digest;
 
 use super::notice::Mode;
 use super::period::Period;
 use crate::error::bad_input;
-use crate::files::read_text;
+use crate::files::read_settings;
 use crate::{LockedFolder, folder};
 
 pub(crate) const NAME: &str = "backups.toml";
@@ -29,8 +29,8 @@ pub struct BackupPolicy {
     pub daily: bool,
     /// A shell command that reads a backup from its stdin, or empty.
     pub ship: String,
-    /// It is `None` until an operator chooses a period, because release 0.5 refuses the key. Then
-    /// it stays set even for the default, because a line that a file lacks is no edit (F6).
+    /// It is `None` until an operator chooses a period. Then it stays set even for the default,
+    /// because a line that a file lacks is no edit (F6).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub every: Option<Period>,
 }
@@ -60,7 +60,7 @@ impl NamedSettings {
         if matches!(path.try_exists(), Ok(false)) {
             return Ok(NamedSettings::default());
         }
-        let parsed = NamedSettings::parse(&read_text(&path)?);
+        let parsed = NamedSettings::parse(&read_settings(paths, &path)?);
         parsed.map_err(|why| bad_input(format!("{}: {why}", path.display())))
     }
 
@@ -93,9 +93,10 @@ impl BackupPolicy {
         Ok(NamedSettings::load(paths)?.over(None))
     }
 
-    /// The same for the bytes of a file. It is also `None` for a damaged one.
+    /// The same for the bytes of a file, which a host of release 0.7.0 may have in another encoding.
+    /// It is also `None` for a damaged one.
     pub fn from_bytes(bytes: &[u8]) -> Option<BackupPolicy> {
-        NamedSettings::parse(&decode(bytes).ok()?).ok()?.over(None)
+        NamedSettings::parse(&migration::transcode(bytes)).ok()?.over(None)
     }
 
     pub(crate) fn parse(text: &str) -> Result<BackupPolicy, String> {
@@ -103,12 +104,12 @@ impl BackupPolicy {
     }
 
     pub fn to_text(&self) -> Result<String> {
-        Ok(format!("{COMMENT}{}", toml::to_string(self)?))
+        Ok(format!("{COMMENT}{}", *folder::to_toml(self)?))
     }
 
     /// `None` for the default, which a restore gets by itself.
     pub(crate) fn digest(&self) -> Option<String> {
-        // Without a period, it is the digest of release 0.5. No command has a zero byte.
+        // Stored notes have digests without a period. No command has a zero byte.
         let every = self.every.map(|period| format!("\0{period}")).unwrap_or_default();
         let text = format!("{}{every}", self.ship);
         let digest = Digest::of(&[&[u8::from(self.daily)], text.as_bytes()]);

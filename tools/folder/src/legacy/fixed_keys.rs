@@ -3,30 +3,10 @@
 
 use anyhow::Result;
 use protocol::roster::GuestPublics;
-use shared_registers::cluster::{GuestKeys, HostKeys, OperatorKeys, Paths, load_keys};
-use shared_registers::crypto::{PublicKey, Secret};
+use shared_registers::cluster::{HostKeys, load_keys};
 use shared_registers::ids::ServerId;
 
 use crate::LockedFolder;
-use crate::creation::{pairwise_secrets, secret_table};
-use crate::new_folder::add_keys;
-
-/// Writes the key files of a new cluster's guests and operator. `replies` has the keys that guests
-/// share with clients, by server and then by client.
-pub(crate) fn add_to(paths: &Paths, publics: &[PublicKey], replies: &[Vec<Secret>]) -> Result<()> {
-    let n = replies.len();
-    let operator = secret_table(1, n)?.remove(0);
-    for (server, forwards) in ServerId::all(n).zip(pairwise_secrets(n)?) {
-        let keys = GuestKeys {
-            replies: replies[server.index()].clone(),
-            publics: publics.to_vec(),
-            operator: operator[server.index()].clone(),
-            forwards,
-        };
-        add_keys(paths, &paths.guest_keys(server), &keys)?;
-    }
-    add_keys(paths, &paths.operator_keys(), &OperatorKeys { replies: operator })
-}
 
 /// E6: replaces each guest's key file by one without secrets.
 pub(crate) fn remove_guests_secrets(folder: &LockedFolder) -> Result<()> {

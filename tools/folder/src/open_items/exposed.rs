@@ -1,15 +1,15 @@
 //! `keys/spaces/exposed`: the space keys that somebody may have who should not.
 //!
 //! A key stays exposed for ever, and a restore can bring it back into use. So these items are never
-//! closed, and the saved keys have them too. The file lies beside the space keys, because only
-//! there release 0.6 accepts a file in the saved keys that it does not know.
+//! closed, and the saved keys have them too. The file lies beside the space keys, where stored
+//! saved keys have it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use coordination_client::key_file::FOLDER;
 use serde::{Deserialize, Serialize};
-use shared_registers::cluster::{Paths, decode};
+use shared_registers::cluster::Paths;
 use zeroize::Zeroizing;
 
 use super::Item;
@@ -30,7 +30,8 @@ struct Lines {
 }
 
 fn parse(bytes: &[u8]) -> Vec<Item> {
-    let lines = decode(bytes).ok().and_then(|text| toml::from_str::<Lines>(&text).ok());
+    // A file in another encoding must not count as damaged, because the next change would replace it.
+    let lines = toml::from_str::<Lines>(&migration::transcode(bytes));
     lines.map(|lines| lines.items).unwrap_or_default()
 }
 

@@ -16,8 +16,7 @@ use anyhow::Result;
 use flate2::Compression;
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
-use serde::de::DeserializeOwned;
-use shared_registers::cluster::{Cluster, Paths, decode, parse_keys};
+use shared_registers::cluster::{Cluster, Paths};
 use zeroize::Zeroizing;
 
 use super::{armor, short};
@@ -31,18 +30,9 @@ pub(super) const CONFIG: &str = "cluster.toml";
 const MAX_BYTES: u64 = 256 << 20;
 /// Most files fit a buffer of this size. It then never moves, and leaves no copy behind.
 const USUAL_BYTES: usize = 1 << 20;
-const GZIP: &[u8] = b"\x1f\x8b";
-/// The first bytes of what only other tools open.
-const OTHER_PACKERS: [(&[u8], &str); 5] = [
-    (b"PK\x03\x04", "zip"),
-    (b"7z\xbc\xaf", "7z"),
-    (b"\xfd7zXZ", "xz"),
-    (b"\x28\xb5\x2f\xfd", "zstd"),
-    (b"BZh", "bzip2"),
-];
 const DAMAGED: &str = "is damaged or cut off; use another copy";
 const UNKNOWN: &str = "is not a file of `difato cluster save-keys`, or is damaged; check that it \
-     is not the backup, and decrypt it if necessary";
+     is not the backup, decrypt it if necessary, and unpack it unless it is a tar or gzip file";
 
 type Bytes = Zeroizing<Vec<u8>>;
 /// By their paths in a folder.
@@ -82,10 +72,6 @@ impl Form {
             }
         }
     }
-}
-
-pub(super) fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    parse_keys(&Zeroizing::new(decode(bytes).ok()?)).ok()
 }
 
 fn buffer() -> Bytes {
@@ -159,17 +145,14 @@ pub(super) fn open(bytes: &[u8]) -> Result<Opened, String> {
     if bytes.is_empty() {
         return Err("is empty; use another copy of the saved keys".into());
     }
-    if bytes.starts_with(GZIP) {
+    if GzDecoder::new(bytes).header().is_some() {
         return Ok(Opened { form: Form::Gzip, ..open_tar(&decompress(bytes)?)? });
-    }
-    if let Some((_, tool)) = OTHER_PACKERS.iter().find(|(start, _)| bytes.starts_with(start)) {
-        return Err(format!("is packed by {tool}; unpack it, and name the file or the folder"));
     }
     if is_tar(bytes) {
         return open_tar(bytes);
     }
-    let latin_1 = |_| bytes.iter().copied().map(char::from).collect();
-    let text = Zeroizing::new(decode(bytes).unwrap_or_else(latin_1));
+    // The text was pasted into a file, and its editor has chosen the encoding.
+    let text = migration::transcode(bytes);
     let found = armor::decode(&text)?.ok_or(UNKNOWN)?;
     let opened = open_tar(&decompress(&found.bytes)?)?;
     let files = short::expand(&opened.files);
@@ -234,6 +217,7 @@ fn select(mut entries: Files) -> Result<Opened, String> {
         Ok(Label { party: Party::Operator, .. }) => return Err("needs a newer release".into()),
         _ => return Err(UNKNOWN.into()),
     }
+    entries.remove(&format!("{folder}{}", migration::ONE_SYNC));
     let mut opened = Opened::default();
     for (path, bytes) in entries {
         match path.strip_prefix(&folder).filter(|it| *it == CONFIG || Party::Operator.owns(it)) {

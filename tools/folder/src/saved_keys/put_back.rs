@@ -16,11 +16,12 @@ use super::forms::{self, Files};
 use super::{SavedKeys, is_merged, is_whole, short};
 use crate::clients::{KeyFiles, operator_keys};
 use crate::error::bad_input;
+use crate::files::read_current;
 use crate::kinds::{self, Kind, Rule};
 use crate::shell::quote_path;
 use crate::space_keys::{SpaceKeys, is_key_file, present_in};
 use crate::state::read_whole;
-use crate::{Folder, KeyScheme, LockedFolder, folder, machines, steps};
+use crate::{Folder, LockedFolder, folder, machines, steps};
 
 /// What [`put_back`] has changed.
 #[non_exhaustive]
@@ -111,7 +112,7 @@ fn read_source(file: &Path) -> Result<Source> {
     let bytes = forms::read_bytes(file)?;
     match forms::open(&bytes) {
         Ok(opened) => Ok(Source::Saved(SavedKeys::checked(file, opened)?.into())),
-        Err(why) => match KeyFile::parse(&bytes) {
+        Err(why) => match KeyFile::parse(migration::transcode(&bytes).as_bytes()) {
             Some(key) if key.key.is_some() => Ok(Source::Space(key)),
             Some(_) => Err(forms::refused(
                 file,
@@ -152,7 +153,10 @@ fn key_files(paths: &Paths) -> Files {
 fn keep_damaged(paths: &Paths, offered: &SpaceKeys) -> Result<()> {
     for space in offered.present().map(|file| &file.space) {
         let path = key_file::path(paths, space);
-        let Ok(bytes) = read_whole(&path) else { continue };
+        if !path.is_file() {
+            continue;
+        }
+        let bytes = read_current(paths, &path)?;
         if KeyFile::parse(&bytes).is_none_or(|file| file.space != *space) {
             folder::write(paths, &path.with_extension("damaged"), &bytes)?;
         }
@@ -162,9 +166,6 @@ fn keep_damaged(paths: &Paths, offered: &SpaceKeys) -> Result<()> {
 
 /// The saved one may be of another generation, or of a former key of client 0.
 fn derive_operator_key(folder: &LockedFolder) -> Result<()> {
-    if !KeyScheme::of(&folder.cluster).operator_key_is_derived() {
-        return Ok(());
-    }
     let client_0 = load_keys(&folder.paths.client_keys(ClientId(0)))?;
     let keys = request_keys(&folder.cluster, ClientId(0), &client_0)?;
     folder.write_operator_keys(&operator_keys(&keys))
@@ -183,7 +184,7 @@ impl SavedKeys {
                 && !outdated.contains(&name.as_str())
                 && (with_offline || runs_here || !kind.is(Rule::Offline));
             let path = paths.dir().join(name);
-            if is_wanted && !(path.exists() && is_whole(name, &read_whole(&path)?)) {
+            if is_wanted && !(path.exists() && is_whole(name, &read_current(paths, &path)?)) {
                 steps::create_folder(&paths.keys())?;
                 folder::write(paths, &path, bytes)?;
             }

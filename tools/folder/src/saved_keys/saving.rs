@@ -17,7 +17,7 @@ use crate::clients::KeyFiles;
 use crate::clients::list::ClientList;
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
-use crate::files::cannot_replace;
+use crate::files::{cannot_replace, parse_bytes};
 use crate::kinds::{Kind, Rule};
 use crate::machines::{self, Machines};
 use crate::plan_file::replaces;
@@ -25,7 +25,7 @@ use crate::revived_keys::{self, RevivedKeys};
 use crate::shell::quote_path;
 use crate::space_keys::{SpaceKeys, is_key_file};
 use crate::state::{parent_of, read_whole};
-use crate::{Folder, LockedFolder, clients, kinds, server_settings, steps};
+use crate::{Folder, LockedFolder, admin, clients, kinds, server_settings, steps};
 
 impl SavedKeys {
     /// Whether its client list and the folder's are rivals. Only the cluster can tell which counts.
@@ -56,7 +56,7 @@ impl LockedFolder {
         Machines::load(paths).context("nothing was saved")?;
         self.add_own_files(&mut files, path)?;
         self.save_exposed(&mut files)?;
-        let config = config.as_bytes().to_vec();
+        let config = migration::for_archive(CONFIG, config.as_bytes()).to_vec();
         let saved = SavedKeys { path: path.to_owned(), cluster: cluster.clone(), config, files };
         let lacking = match cluster.admin_key() {
             Some(_) => saved.admin_key().is_none().then_some("this cluster's admin key is"),
@@ -102,7 +102,7 @@ impl LockedFolder {
         files.retain(|name, _| !is_key_file(name));
         let names = kinds::find(paths, Rule::Saved)?.into_iter();
         for name in names.filter(|it| !it.starts_with(FOLDER) && paths.dir().join(it).exists()) {
-            let bytes = read_whole(&paths.dir().join(&name))?;
+            let bytes = migration::for_archive(&name, &read_whole(&paths.dir().join(&name))?);
             let was_whole = files.get(&name).is_some_and(|old| is_whole(&name, old));
             if name.starts_with("keys/") && was_whole && !is_whole(&name, &bytes) {
                 return Err(bad_input(format!(
@@ -131,7 +131,10 @@ impl LockedFolder {
                 .insert(revived_keys::FILE.to_owned(), toml::to_string(&note)?.into_bytes().into());
         }
         if let Some(text) = server_settings::completed(paths)? {
-            files.insert("server.toml".to_owned(), text.into_bytes().into());
+            files.insert(
+                "server.toml".to_owned(),
+                migration::for_archive("server.toml", text.as_bytes()),
+            );
         }
         let as_bytes =
             |(name, text): (_, Zeroizing<String>)| (name, text.as_bytes().to_vec().into());
@@ -143,7 +146,7 @@ impl LockedFolder {
     /// client, but that key opens secrets in earlier backups.
     fn place_in_history(&self, list: &ClientList, name: &str, bytes: &[u8]) -> Option<usize> {
         let id = Kind::of(name).id.filter(|id| name == format!("keys/client-{id}.key"))?;
-        let key = sealing_key(&forms::parse::<ClientKeys>(bytes)?.signing);
+        let key = sealing_key(&parse_bytes::<ClientKeys>(bytes)?.signing);
         self.key_history(list, id).iter().position(|it| *it == key)
     }
 
@@ -170,6 +173,7 @@ impl LockedFolder {
         let mut old = SavedKeys::checked(path, opened).context("nothing was saved")?;
         old.check_cluster(&self.cluster, at).context("nothing was saved")?;
         self.check_not_behind(&old, &list, confirmed)?;
+        self.check_one_admin_key(&old)?;
         self.take_lacking(&mut old, &list)?;
         if old.cluster.plan() != self.cluster.plan() {
             old.files.retain(|name, _| !Kind::of(name).is(Rule::EndsAtSwitch));
@@ -198,6 +202,27 @@ impl LockedFolder {
             )));
         }
         Ok(())
+    }
+
+    /// Two copies of a folder that were migrated apart have two admin keys, and an update would drop
+    /// the one in the file. Otherwise only `cluster replace-keys` makes a second one, with a plan.
+    fn check_one_admin_key(&self, old: &SavedKeys) -> Result<()> {
+        let is_replaced = !self.cluster.plan().is_empty()
+            || admin::replacing_path(&self.paths).exists()
+            || self.cluster.id() != old.cluster.id();
+        match old.cluster.admin_key() {
+            Some(saved) if !is_replaced && Some(saved) != self.cluster.admin_key() => {
+                Err(bad_input(format!(
+                    "nothing was saved, because {} has an admin key that {} lacks; if the servers \
+                     have that key, run `difato migrate --dir {} --admin-key {}`",
+                    old.path.display(),
+                    self.paths.dir().display(),
+                    quote_path(self.paths.dir()),
+                    hex::encode(saved.bytes())
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Moves into the folder what only the file has. Keys of a rival list leave the file.

@@ -12,15 +12,15 @@ use protocol::signing::SigningKey;
 use shared_registers::cluster::{ClientKeys, Cluster, decode};
 use zeroize::Zeroizing;
 
-use super::forms::{CONFIG, Files, parse};
-use crate::KeyScheme;
+use super::forms::{CONFIG, Files};
+use crate::files::parse_bytes;
 use crate::kinds::Kind;
 
 /// The clients' key files among these, with their names and ids.
 pub(super) fn clients(files: &Files) -> impl Iterator<Item = (&String, u32, ClientKeys)> {
     files.iter().filter_map(|(name, bytes)| {
         let id = Kind::of(name).id.filter(|id| *name == format!("keys/client-{id}.key"))?;
-        Some((name, id, parse(bytes)?))
+        Some((name, id, parse_bytes(bytes)?))
     })
 }
 
@@ -28,8 +28,7 @@ pub(super) fn clients(files: &Files) -> impl Iterator<Item = (&String, u32, Clie
 /// have replaced for good.
 pub(super) fn essentials(files: &Files, cluster: &Cluster) -> Result<Files> {
     let mut short = files.clone();
-    let keys_expire = KeyScheme::of(cluster) == KeyScheme::Expiring;
-    for (name, _, mut keys) in clients(files).filter(|_| keys_expire) {
+    for (name, _, mut keys) in clients(files) {
         keys.replies.clear();
         if !cluster.plan().is_empty() {
             keys.orders.clear();

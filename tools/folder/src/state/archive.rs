@@ -76,19 +76,13 @@ pub struct Header {
     /// The whole `server.toml`, if its wall is `vm`.
     #[serde(default)]
     pub server_settings: Option<String>,
-}
-
-/// The header as it is stored.
-#[derive(Serialize, Deserialize)]
-struct StoredHeader {
-    #[serde(flatten)]
-    header: Header,
     /// Release 0.4 leaves it out. Its `always_sync_first` is false even if that line was only lost.
     #[serde(default)]
-    knows_lost_lines: bool,
+    pub knows_lost_lines: bool,
 }
 
-/// The contents of a backup.
+/// The contents of a backup. Its settings and keys are in the present form, whichever release has
+/// written the file.
 pub struct Archive {
     pub format: Format,
     pub header: Header,
@@ -134,8 +128,7 @@ impl Archive {
         let mut to = Sections { stream: BufWriter::new(to), digest: self.format.first_digest() };
         to.stream.write_all(NAME)?;
         to.stream.write_all(&self.format.line())?;
-        let stored = StoredHeader { header: self.header.clone(), knows_lost_lines: true };
-        to.write(&serde_json::to_vec(&stored)?)?;
+        to.write(&serde_json::to_vec(&self.header)?)?;
         to.write(self.config.as_bytes())?;
         self.key_contents.iter().try_for_each(|file| to.write(file))?;
         to.write(self.snapshot.manifest())?;
@@ -176,13 +169,17 @@ impl Archive {
             bail!("its format is unknown to this release; use the release that wrote it");
         };
         from.digest = format.first_digest();
-        let StoredHeader { mut header, knows_lost_lines } =
+        let mut header: Header =
             serde_json::from_slice(&from.read(MAX_FILE_BYTES)?).map_err(damaged)?;
-        let config = ClusterText::new(&from.read(MAX_FILE_BYTES)?)?;
+        let config = ClusterText::converted(&from.read(MAX_FILE_BYTES)?)?;
         let cluster = config.cluster()?;
-        header.always_sync_first |= !knows_lost_lines && config.began_syncing_first();
-        let keys = header.keys.iter().map(|_| from.read(MAX_FILE_BYTES).map(Zeroizing::new));
-        let key_contents = keys.collect::<Result<_>>()?;
+        header.always_sync_first |= !header.knows_lost_lines && config.began_syncing_first();
+        header.knows_lost_lines = true;
+        let mut key_contents = Vec::new();
+        for name in &header.keys {
+            let stored = Zeroizing::new(from.read(MAX_FILE_BYTES)?);
+            key_contents.push(migration::converted(&format!("keys/{name}"), &stored));
+        }
         let mut verifier = Verifier::new(&cluster);
         let outline = verifier.outline(from.read(MAX_MANIFEST_BYTES)?.into())?.context(DAMAGED)?;
         // A restore may write a copy for each server.
@@ -278,6 +275,7 @@ mod tests {
                 publics: None,
                 always_sync_first: true,
                 server_settings: None,
+                knows_lost_lines: true,
             },
             config: ClusterText::new(&config).unwrap(),
             key_contents: vec![b"key".to_vec().into()],

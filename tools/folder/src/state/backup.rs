@@ -14,7 +14,7 @@ use guest_replica::offline;
 use protocol::roster::GuestPublics;
 use protocol::signing::SigningKey;
 use protocol::snapshot::{Kind, NotCut};
-use shared_registers::cluster::{Paths, decode, parse_keys};
+use shared_registers::cluster::Paths;
 use shared_registers::crypto::{Digest, PublicKey};
 use shared_registers::ids::{Micros, OrderNumber};
 
@@ -22,6 +22,7 @@ use super::archive::DAMAGED;
 use crate::clients::{KeyFiles, descent};
 use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
+use crate::files::parse_bytes;
 use crate::saved_keys::SavedKeys;
 use crate::space_keys::SpaceKeys;
 use crate::state;
@@ -142,7 +143,7 @@ impl Backup {
 
     /// The first clients' public keys. A backup of release 0.2 has them only in its key files.
     pub fn publics(&self) -> Option<Vec<PublicKey>> {
-        let parse = |file: &[u8]| parse_keys::<GuestPublics>(&decode(file).ok()?).ok();
+        let parse = parse_bytes::<GuestPublics>;
         let in_files =
             || self.archive.key_contents.iter().find_map(|file| Some(parse(file)?.publics));
         self.archive.header.publics.clone().or_else(in_files)
@@ -186,11 +187,12 @@ impl Backup {
     }
 
     /// As [`Self::complete`], from other copies of `cluster.toml` and the keys of the first spaces.
+    /// Both also raise the limits of a backup from release 0.2 to what a restored cluster needs.
     pub fn complete_from(&mut self, texts: &[&ClusterText], keys: &SpaceKeys) -> Result<()> {
         let config = &mut self.archive.config;
         if let Err(why) = config.find_first_settings(texts, keys) {
             let origin = ClusterOrigin::of(config.cluster()?.id());
-            return Err(match origin.first_settings(str::from_utf8(config.as_bytes())?) {
+            return Err(match origin.first_settings(config.as_str()) {
                 Err(FirstSettingsError::Unknown) => why,
                 _ => bad_input(format!(
                     "the cluster.toml in this backup has lost its line `{PREFIX} ...`; give --keys \
@@ -199,6 +201,7 @@ impl Backup {
             });
         }
         texts.iter().try_for_each(|text| config.take_lost_lines(text))?;
+        config.raise_old_limits();
         let config = config.clone();
         self.for_hosts = Arc::new(Archive { config, ..self.for_hosts.without_keys() });
         Ok(())

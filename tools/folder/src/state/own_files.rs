@@ -4,15 +4,14 @@
 use anyhow::{Context, Result, ensure};
 use client::directory;
 use client::directory::Directory;
-use shared_registers::cluster::{Paths, decode};
+use shared_registers::cluster::Paths;
 
 use crate::cluster_text::ClusterText;
-use crate::error::bad_input;
-use crate::files::is_plain_name;
+use crate::files::{is_plain_name, read_settings};
 use crate::kinds::Rule;
 use crate::state::archive::Archive;
 use crate::state::read_whole;
-use crate::{Folder, KeyScheme, LockedFolder, kinds};
+use crate::{Folder, LockedFolder, kinds};
 
 impl Archive {
     /// The public keys and the addresses in `cluster.toml`.
@@ -22,10 +21,6 @@ impl Archive {
         ensure!(is_same, "the cluster has changed its servers meanwhile; run the command again");
         self.config.take_trusted_lines(&ClusterText::load(paths)?)?;
         self.config.set_addresses(&cluster.servers)?;
-        // The keys come from this folder, which may be prepared although the servers are not.
-        if let Some(mode) = KeyScheme::of(cluster).mode() {
-            self.config.set_guest_keys(mode)?;
-        }
         self.config.cluster().map(drop)
     }
 
@@ -33,7 +28,7 @@ impl Archive {
     /// no restore revives a revoked client.
     pub fn take_clients_of(&mut self, folder: &LockedFolder) -> Result<bool> {
         let (path, version) = (directory::path(&folder.paths), self.client_list());
-        let read = || decode(&read_whole(&path)?).map_err(bad_input);
+        let read = || read_settings(&folder.paths, &path);
         self.header.clients = path.exists().then(read).transpose()?;
         let is_newest = self.client_list() >= version;
         if !is_newest {

@@ -88,7 +88,9 @@ pub fn create_with_keys(
             saved.complete(&mut folder)?;
             saved.note_in(&folder)?;
         }
-        folder.remove_fixed_keys()
+        folder.finish_list()?;
+        drop(folder);
+        crate::migrate::restored(paths)
     })
 }
 

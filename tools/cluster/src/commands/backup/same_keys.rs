@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 use anyhow::{Result, anyhow};
 use cluster_folder::clients::KeyFiles;
 use cluster_folder::cluster_text::ClusterText;
-use cluster_folder::one_sync;
 use cluster_folder::revived_keys::has_replaced_a_key;
 use cluster_folder::saved_keys::{SavedKeys, USUAL_NAME};
 use cluster_folder::shell::quote_path;
@@ -21,6 +20,7 @@ use cluster_folder::state::{date, decoding, now};
 use cluster_folder::{Folder, new_folder};
 use coordination::KeyId;
 use coordination::first_settings::ClusterOrigin;
+use coordination::level::LEVEL;
 use serde_json::json;
 use shared_registers::cluster::{Cluster, Paths};
 use shared_registers::crypto::ClusterId;
@@ -28,6 +28,7 @@ use shared_registers::crypto::ClusterId;
 use super::finish_despite_signals;
 use crate::commands::backup::args::RestoreArgs;
 use crate::error::bad_input;
+use crate::health::level::finish_command;
 use crate::health::operator_folder::read_saved_keys;
 use crate::health::revived_keys;
 use crate::local::guest::{runs_here, try_for_others, try_here};
@@ -158,10 +159,6 @@ fn summary(
         text += "The backup was made with --allow-stale, and may lack earlier answered requests.\n";
     }
     text += &closed.describe(&args.dir);
-    if one_sync::saves_syncs(cluster) && !one_sync::is_allowed(&Paths::new(&args.dir)) {
-        text += "No backup has the file one-sync, which saves syncs. If the old folder has it, copy it \
-                 into this one.\n";
-    }
     if !cluster.plan().is_empty() && !missing.is_empty() {
         return text + &with_new_keys(args, &missing);
     }
@@ -180,7 +177,7 @@ fn summary(
         "  If clients were ever changed, run `difato client apply` {place}, with the newest \
          keys/clients.key.\n"
     );
-    if is_vm {
+    let text = if is_vm {
         text + "  Copy cluster.toml, server.toml, registers/I and snapshots/I.disk to each host I, \
                 and start it."
     } else if addresses::span_machines(&cluster.servers) {
@@ -188,7 +185,22 @@ fn summary(
         format!("{text}  On each machine, move the old {} away.\n{steps}", unit::DIR)
     } else {
         format!("{text}  difato cluster up {}", quote_path(&args.dir))
+    };
+    if began_at_present_level(&archive.config, cluster) {
+        return text;
     }
+    format!(
+        "{}\n  Once the servers run, finish the upgrade of the restored state:\n  {}",
+        text.trim_end(),
+        finish_command(&args.dir)
+    )
+}
+
+/// If not, the backup may be from before the end of an upgrade.
+fn began_at_present_level(config: &ClusterText, cluster: &Cluster) -> bool {
+    let first_level = config.first_settings().ok().flatten().map(|first| first.level);
+    ClusterOrigin::of(cluster.id()).shares_keys()
+        && (cluster.application != coordination::NAME || first_level == Some(LEVEL))
 }
 
 /// The way out for a cluster whose servers have made their own keys.

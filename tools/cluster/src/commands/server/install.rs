@@ -103,7 +103,10 @@ fn check_program(paths: &Paths, owner: Option<&User>) -> Result<()> {
 
 fn check_unused(dir: &Path, new: &Cluster, id: ServerId) -> Result<()> {
     let (paths, at) = (Paths::new(dir), dir.display());
-    let Ok(old) = Cluster::load(&paths) else { return new_folder::check_unused(dir) };
+    if !paths.cluster_toml().exists() {
+        return new_folder::check_unused(dir);
+    }
+    let old = Cluster::load(&paths)?;
     Err(bad_input(if old.id() != new.id() {
         format!(
             "{at} belongs to another cluster and was not changed; to replace it, stop its server \
