@@ -11,7 +11,6 @@ use cluster_tools::environment;
 use cluster_tools::init::args::InitArgs;
 use cluster_tools::listen::args::ListenArgs;
 use cluster_tools::members::args::ClientCommand;
-use cluster_tools::members::keys::args::KeysCommand;
 use cluster_tools::monitor::args::{DashboardArgs, ExporterArgs};
 use cluster_tools::retire::args::RetireArgs;
 use cluster_tools::send::args::SendArgs;
@@ -46,9 +45,6 @@ pub(crate) enum Command {
     /// Set up a client's machine, or add, revoke, rotate or list clients.
     #[command(subcommand)]
     Client(ClientCommand),
-    /// Move a cluster with fixed keys to keys that expire.
-    #[command(subcommand)]
-    Keys(KeysCommand),
     /// Convert a stopped folder of an earlier release.
     Migrate(cluster_tools::migrate::args::MigrateArgs),
     #[command(flatten)]

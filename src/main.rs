@@ -119,7 +119,6 @@ fn run(command: Command) -> Result<()> {
         Command::Restore(args) => backup::restore::run(&args),
         Command::Server(command) => server::run(&command),
         Command::Client(command) => members::run(command),
-        Command::Keys(command) => members::keys::run(&command),
         Command::Migrate(args) => cluster_tools::migrate::run(&args),
         Command::Retire(args) => retire::run(&args),
         Command::Demo(args) => demo::run(args),

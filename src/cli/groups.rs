@@ -29,8 +29,8 @@ const GROUPS: [(&str, &[&str]); 5] = [
 ];
 
 /// The help only names these. The last three are the parts of a server.
-const RARELY_NEEDED: [&str; 8] =
-    ["forget", "keys", "migrate", "restore", "rival", "host-agent", "guest-replica", "guard"];
+const RARELY_NEEDED: [&str; 7] =
+    ["forget", "migrate", "restore", "rival", "host-agent", "guest-replica", "guard"];
 
 /// Gives the root command a help text with the groups.
 pub(crate) fn grouped(command: Command) -> Command {

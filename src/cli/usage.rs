@@ -35,7 +35,7 @@ pub(crate) fn parse() -> Result<Cli, ExitCode> {
 /// Describes the mistake in the command line `words`.
 fn sentence(error: Error, words: &[String]) -> String {
     let command = innermost_command(words);
-    // `clap` takes any word that follows the old flags of `bench` for a subcommand.
+    // `clap` takes any word that follows the flags of `bench` for a subcommand.
     if let (ErrorKind::ArgumentConflict, [word]) =
         (error.kind(), context(&error, ContextKind::InvalidSubcommand))
     {

@@ -1,4 +1,5 @@
-//! Tests the warnings about a coordination cluster: full spaces, and a missing `durability` line.
+//! Tests the warnings of `status`: full spaces, a missing `durability` line, and an upgrade that is
+//! unfinished.
 
 use std::fs;
 
@@ -93,5 +94,45 @@ fn a_coordination_cluster_without_its_durability_line_warns() {
     let running = up(&folder);
     let said = running.stderr() + &run(&folder, "status").done();
     assert!(!said.contains("`durability`"), "{said}");
+    interrupt(running);
+}
+
+/// Asserts that `status` succeeds with one line about the upgrade, and that its command ends that.
+fn assert_upgrade_is_named_once(folder: &Folder) {
+    let said = run(folder, "status");
+    let all = said.stderr.clone() + &said.done();
+    let lines: Vec<_> = all.lines().filter(|line| line.contains("upgrade")).collect();
+    let [line] = lines[..] else { panic!("{all}") };
+    let command = named_command(line);
+    assert!(command.starts_with("cluster finish-upgrade --dir "), "{line}");
+    run(folder, &format!("{command} --yes")).done();
+    let said = run(folder, "status").done();
+    assert!(!said.contains("upgrade"), "{said}");
+}
+
+#[test]
+fn a_low_level_gets_one_finding_and_no_fitting() {
+    let _permit = Permit::wait();
+    for level in [0, 4] {
+        let folder = Builder::new(DIFATO).application("coordination").level(level).init();
+        let running = up(&folder);
+        let servers: Value = serde_json::from_str(&run(&folder, "status --json").done()).unwrap();
+        assert_eq!(servers[0]["service"]["level"], level);
+        let fit = run(&folder, "cluster fit");
+        assert!(fit.code != Some(0) && fit.stderr.contains("cluster finish-upgrade"), "{fit}");
+        assert_upgrade_is_named_once(&folder);
+        run(&folder, "cluster fit").done();
+        interrupt(running);
+    }
+}
+
+#[test]
+fn a_cluster_without_shared_keys_gets_one_finding() {
+    let _permit = Permit::wait();
+    let folder = Builder::new(DIFATO).application("log").init();
+    // An id without marks is that of a cluster which began without shared keys.
+    folder.set("cluster_id", &format!("{:?}", "07".repeat(32)));
+    let running = up(&folder);
+    assert_upgrade_is_named_once(&folder);
     interrupt(running);
 }

@@ -142,7 +142,7 @@ fn status_names_a_users_application_without_a_named_program_and_gives_the_remedy
         &format!("0, 1, 2 say that they run the application \"ledger\", {risk}"),
     );
     let said = await_words(&operator, "\nthis cluster orders requests\n").done();
-    assert!(said.contains("upgrade the hosts, and run `difato cluster change --guest"), "{said}");
+    assert!(said.contains("run `difato cluster change --guest"), "{said}");
     let expected = json!({"configured": "echo-sized", "name": "ledger", "program": null});
     assert_eq!(status_json(&operator)[0]["application"], expected);
 }

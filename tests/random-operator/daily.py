@@ -6,6 +6,7 @@ import advice
 import files
 from machines import Machine, record
 from model import Entry, Space, includes, listed
+from servers import Server, await_serving
 from world import PUT_CALLS, WITNESS, Advice, ClientMachine, World
 
 SPACE_NAMES = ["db", "vault", "team/a.b"]
@@ -82,7 +83,7 @@ def create_space(world: World) -> None:
     if not unused:
         return
     name = world.random.choice(unused)
-    flags = ["--encrypted", "--encrypted", "", "" if world.is_release_0_4 else "--plain"]
+    flags = ["--encrypted", "--encrypted", "", "--plain"]
     flag = "--encrypted" if name in world.keyed else world.random.choice(flags)
     line = f"difato space create {name} --client 0 {flag}"
     with world.access.replacing(world.access.keys("space", name)):
@@ -120,8 +121,6 @@ def change_rights(world: World) -> None:
 
 
 def prepare_key(world: World) -> None:
-    if world.is_release_0_4:
-        return
     name = world.any_space()
     advice.encrypt(world, name, f"difato space encrypt {name} --client 0 --prepare", may_stop=True)
     if world.chance(0.6):
@@ -203,9 +202,31 @@ def rewrite_toml(world: World) -> None:
     everywhere: list[Machine] = [world.operator, *world.servers, *world.apps]
     style = world.random.choice(files.TOML_STYLES)
     for machine in everywhere if world.chance(0.5) else world.random.sample(everywhere, 2):
-        for path in sorted(machine.folder.glob("*.toml")):
-            record(world.root, f"# {path} is saved {style}")
-            files.rewrite_toml(path, style)
+        if style == files.UTF_16:
+            save_in_utf_16(world, machine)
+        else:
+            rewrite_settings(world, machine, style)
+
+
+def rewrite_settings(world: World, machine: Machine, style: str) -> None:
+    for path in sorted(machine.folder.glob("*.toml")):
+        record(world.root, f"# {path} is saved {style}")
+        files.rewrite_toml(path, style)
+
+
+def save_in_utf_16(world: World, machine: Machine) -> None:
+    """Commands refuse such files and name `difato migrate`, which needs a stopped folder."""
+    server = machine if isinstance(machine, Server) and machine.process else None
+    if server:
+        server.stop()
+    rewrite_settings(world, machine, files.UTF_16)
+    refused = machine.run(f"difato status --dir {machine.folder}")
+    is_clear = all(word in refused.stderr for word in (".toml", "UTF-16", "difato migrate"))
+    refused.expect(refused.code == 2 and is_clear, "a file in UTF-16 gets no clear refusal")
+    machine.must(f"difato migrate --dir {machine.folder}")
+    if server:
+        server.boot()
+        await_serving(world.operator, world.servers)
 
 
 def shorten_server_toml(world: World) -> None:

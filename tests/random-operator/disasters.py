@@ -17,7 +17,7 @@ from world import World
 
 def save_keys(world: World) -> None:
     """Keeps the keys as they are written, as a note, or packed anew."""
-    form = "file" if world.is_release_0_4 else world.random.choice(["file", "note", "archive"])
+    form = world.random.choice(["file", "note", "archive"])
     operator = world.operator
     advice.save_keys(world, advice.SAVE_KEYS + " --print >note.txt" * (form == "note"))
     kept = world.saved[-1].file
@@ -91,7 +91,7 @@ def restore_servers(world: World, backup: Backup, keys: SavedKeys, loses_folder:
         operator.must("rm -r c")
     operator.must(f"cp {keys.file} cluster.keys")
     if loses_folder and world.chance(0.3):
-        flag = "" if world.is_release_0_4 or world.chance(0.5) else "--keys cluster.keys"
+        flag = "" if world.chance(0.5) else "--keys cluster.keys"
         result = world.maybe_kill(operator, f"difato restore {backup.file} {flag}")
         if not result.killed and not (
             backup.has_newer_clients(keys) and "--older-clients" in result.stderr
@@ -159,9 +159,7 @@ def restore(world: World) -> None:
             check_blocked(world, plan, name)
         newest = world.saved[-1].file
         line = f"difato cluster restore-keys --dir c {newest}"
-        if world.is_release_0_4:
-            line = f"tar -xmf {newest} -C c keys/spaces"
-        elif "restore-keys" in plan.text:
+        if "restore-keys" in plan.text:
             line = advice.named(plan, "difato cluster restore-keys")
             line = line.replace("cluster.keys", str(newest))
         advice.remember(world, world.complete(world.operator, line))
@@ -174,7 +172,7 @@ def lose_key_file(world: World) -> None:
     """The operator's key of a space is lost or cut off. A client or the saved keys have it."""
     name = world.any_space()
     space = world.spaces[name]
-    if world.is_release_0_4 or not space.encrypted or not space.is_settled:
+    if not space.encrypted or not space.is_settled:
         return
     operator = world.operator
     file = f"keys/spaces/{name.replace('/', '+')}.key"

@@ -71,7 +71,8 @@ def read_toml(path: Path) -> dict[str, Any]:
         return {}
 
 
-TOML_STYLES = ["without comments", "sorted, with inline tables", "by Notepad", "in UTF-16"]
+UTF_16 = "in UTF-16"
+TOML_STYLES = ["without comments", "sorted, with inline tables", "by Notepad", UTF_16]
 
 
 def rewrite_toml(path: Path, style: str) -> None:
@@ -82,7 +83,7 @@ def rewrite_toml(path: Path, style: str) -> None:
     elif style == "sorted, with inline tables":
         path.write_text("\n".join(assignments(tomllib.loads(text))))
     else:
-        path.write_text(text, "utf-16" if style == "in UTF-16" else "utf-8-sig", newline="\r\n")
+        path.write_text(text, "utf-16" if style == UTF_16 else "utf-8-sig", newline="\r\n")
     assert tomllib.loads(read_text(path)) == tomllib.loads(text)
 
 

@@ -74,8 +74,6 @@ class World:
         self.backups: list[Backup] = []
         self.saved: list[SavedKeys] = []
         self.reminders: list[Advice] = []
-        # Release 0.4 lacks `--plain`, `--prepare`, `--print` and `cluster restore-keys`.
-        self.is_release_0_4 = "restore-keys" not in self.operator.must("difato help cluster").text
 
     def next_step(self) -> None:
         """Each step has its own numbers, so that an early or late kill shifts no later choice."""

@@ -20,7 +20,7 @@ fn a_typing_error_gets_a_suggestion() {
         ("--dir c status", "put --dir after 'status'"),
         ("put key -x", "put -- before a value that begins with -"),
         ("bench --f 1 cost", "before the command 'cost'; put them after it"),
-        ("bench --rivals 20", "unexpected argument '20' found; add --help to see the usage"),
+        ("bench --floor 20", "unexpected argument '20' found; add --help to see the usage"),
         ("zzzzzz", "add --help to see the usage"),
     ] {
         assert!(complaint(line).ends_with(end), "{line}: {}", complaint(line));
@@ -99,9 +99,6 @@ fn every_command_with_results_has_json() {
         "guard",
         "guest-replica",
         "host-agent",
-        "keys expire",
-        "keys prepare",
-        "keys share",
         "man",
         "server backup",
         "server export",

@@ -28,11 +28,11 @@ use std::sync::Once;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Result;
+use cluster_folder::Folder;
 use cluster_folder::admin::plan_path;
 use cluster_folder::catalog::seen::Seen;
 use cluster_folder::machines::Machines;
 use cluster_folder::shell::quote_path;
-use cluster_folder::{Folder, KeyScheme};
 use shared_registers::ids::ClientId;
 
 use self::hosts::Outcome;
@@ -63,7 +63,7 @@ pub struct Comparison {
     dir: PathBuf,
     /// Whether the cluster is known to have no change of clients that the folder lacks.
     pub is_current: bool,
-    /// Whether a majority of the hosts has answered, and can keep a catalog.
+    /// Whether a majority of the hosts has answered, and keeps the catalog.
     pub(crate) hosts_keep_catalog: bool,
     /// Whether one of them uses an earlier client list than the folder has.
     pub(crate) hosts_lag: bool,
@@ -114,9 +114,7 @@ pub(crate) fn note_enforced(folder: &Folder, versions: BTreeMap<u16, u32>) {
 
 /// A trial cluster starts as it is.
 pub(crate) fn awaits_set_up(folder: &Folder) -> bool {
-    folder.has_never_run()
-        && KeyScheme::of(&folder.cluster) == KeyScheme::Expiring
-        && !is_trial(folder)
+    folder.has_never_run() && !is_trial(folder)
 }
 
 /// Whether this command may rely on the folder to have all revocations. Otherwise a machine that
@@ -178,9 +176,9 @@ fn compare_for(dir: &Path, goal: Goal) -> Result<Comparison> {
         true => hosts::settle(dir, goal)?,
         false => Outcome::NotAsked,
     };
-    if let Outcome::Compared { keep_catalog, lag } = outcome {
+    if let Outcome::Compared { lag } = outcome {
         comparison.is_current = true;
-        comparison.hosts_keep_catalog = keep_catalog;
+        comparison.hosts_keep_catalog = true;
         comparison.hosts_lag = lag;
         // The folder may have got another generation, and with it another operator's key.
         if Folder::open(dir)?.cluster.id() != folder.cluster.id() {

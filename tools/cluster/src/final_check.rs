@@ -140,12 +140,6 @@ impl FinalCheck {
         self
     }
 
-    /// Like [`Self::note_access`], where trying it before would disturb the change.
-    pub(crate) fn assume_access(mut self) -> FinalCheck {
-        self.earlier = EarlierAccess::AsListed;
-        self
-    }
-
     /// Asks the hosts now. Call it when the command has no more changes for them.
     pub(crate) fn hosts(&mut self, folder: &Folder) -> Result<&Hosts> {
         let hosts = match self.hosts.take() {

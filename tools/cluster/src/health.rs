@@ -25,9 +25,7 @@ pub(crate) mod finding;
 pub(crate) mod fit;
 pub(crate) mod full_disk;
 pub(crate) mod histories;
-pub mod large_limits;
 pub(crate) mod last_upgrade;
-pub(crate) mod legacy;
 pub(crate) mod level;
 pub(crate) mod liars;
 pub(crate) mod lost;
@@ -479,7 +477,7 @@ fn recovering(id: ServerId, status: &Status, reports: &[StatusReport]) -> Findin
 
 /// Whether a server reports that its host is connected to the host of `other`.
 pub(crate) fn reaches(status: &Status, other: ServerId) -> bool {
-    status.host_connected_to().is_none_or(|hosts| has(hosts, other))
+    status.host_connected_to().is_some_and(|hosts| has(hosts, other))
 }
 
 fn describe_links(id: ServerId, status: &Status, n: usize) -> Finding {

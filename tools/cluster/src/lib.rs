@@ -3,7 +3,7 @@
 //! This crate is internal to `difato`, so any item may change in any release.
 //!
 //! Imports point only downwards in this table. No command imports another, except for `demo`,
-//! `finish_upgrade`, `replace_keys` and the dispatchers. The crate `cluster-folder` owns a
+//! `replace_keys` and the dispatchers. The crate `cluster-folder` owns a
 //! cluster's files. The tests in `layers` check all that.
 //!
 //! | module | job |
@@ -41,13 +41,12 @@ pub mod side_by_side;
 pub mod table;
 pub mod units;
 
-pub use cluster_folder::registers;
 pub use commands::{
     backup, daily_backups, demo, finish_upgrade, fit, generation, init, listen, members, migrate,
     monitor, replace_keys, restore_keys, retire, save_keys, send, server, status, trial_boot, up,
 };
 pub use health::readiness::check_ready;
-pub use health::{capacity, large_limits, operator_folder, outages};
+pub use health::{capacity, operator_folder, outages};
 pub use local::{load, supervisor, temp_cluster};
 pub use remote::machines;
 pub use remote::ssh::{NoPrompts, converse, exit_code, is_ssh_prompting};

@@ -10,7 +10,6 @@ use anyhow::{Context, Result, bail};
 use client::admin::{Ignored, StatusError, name_liars};
 use client::generation::request_keys;
 use client::{Client, ClientConfig};
-use cluster_folder::KeyScheme;
 use cluster_folder::clients::operator_keys;
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::saved_keys::USUAL_NAME;
@@ -161,19 +160,16 @@ impl Operator {
         Ok(Operator { cluster, keys })
     }
 
-    /// Like [`Operator::load`]. If keys expire, client 0's key serves too.
+    /// Like [`Operator::load`]. Without the operator's key, client 0's key serves too.
     pub(crate) fn load_or_derive(dir: &Path) -> Result<Operator> {
-        Operator::load(dir).or_else(|error| {
+        Operator::load(dir).or_else(|_| {
             let paths = Paths::new(dir);
             let cluster = Cluster::load(&paths)?;
-            if !KeyScheme::of(&cluster).operator_key_is_derived() {
-                return Err(error);
-            }
             Operator::of_client_0(&cluster, &load_keys(&paths.client_keys(ClientId(0)))?)
         })
     }
 
-    /// E1: for a cluster whose keys expire.
+    /// Derives the operator's keys from those of client 0 (E1).
     pub(crate) fn of_client_0(cluster: &Cluster, keys: &ClientKeys) -> Result<Operator> {
         let keys = operator_keys(&request_keys(cluster, ClientId(0), keys)?);
         Ok(Operator { cluster: cluster.clone(), keys })

@@ -53,7 +53,6 @@ pub struct Builder {
     settings: Vec<(&'static str, String)>,
     clients: u32,
     guest: Option<Program>,
-    fixed_keys: bool,
     old_limits: bool,
     /// The level at which the coordination service begins, unless it is the highest.
     level: Option<u32>,
@@ -69,7 +68,7 @@ impl Builder {
     /// its own package know.
     pub fn new(program: &'static str) -> Builder {
         let settings = vec![("ring_bytes", RING_BYTES.to_string())];
-        let (application, fixed_keys) = ("echo-sized", false);
+        let application = "echo-sized";
         let (guest, old_limits, flags) = (None, false, Vec::new());
         Builder {
             program,
@@ -78,17 +77,10 @@ impl Builder {
             settings,
             clients: 4,
             guest,
-            fixed_keys,
             old_limits,
             level: None,
             flags,
         }
-    }
-
-    /// Gives the guests fixed keys.
-    pub fn fixed_keys(mut self) -> Builder {
-        self.fixed_keys = true;
-        self
     }
 
     /// Lets the coordination service begin at level 0, and with the small limits of release 0.2.
@@ -164,7 +156,6 @@ impl Builder {
         let said = CommandLine::new(self.program, init)
             .args(["--application", self.application])
             .args(["--trusted", &trusted, "--payload", &payload])
-            .args(self.fixed_keys.then_some("--fixed-keys"))
             .args(self.flags.iter().map(String::as_str))
             .args(super::wall::flag().split_whitespace())
             .run();

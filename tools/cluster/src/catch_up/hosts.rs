@@ -57,7 +57,6 @@ pub(super) enum Outcome {
     /// No majority has answered, for this reason.
     TooFew(String),
     Compared {
-        keep_catalog: bool,
         lag: bool,
     },
 }
@@ -136,28 +135,24 @@ pub(super) fn settle(dir: &Path, goal: Goal) -> Result<Outcome> {
         let proposal = merging::merge(dir, &round.hosts, goal)?;
         let version = |host: &HostFiles| host.list.as_ref().map_or(0, |it| it.roster.version);
         let lag = round.hosts.iter().any(|host| version(host) < proposal.list_version);
-        round.hosts.retain(|host| host.keeps_catalog);
-        let keep_catalog = round.hosts.len() > cluster.f;
-        let is_due = keep_catalog && proposal.is_due(&round.hosts, goal);
-        let promised = round.hosts.iter().map(|host| host.ballot).collect();
-        let stored = match is_due {
-            true => {
-                let ballot = next_ballot(cluster.f, promised, proposal.ballot);
-                // No rival has overtaken the last ballot, so a host cannot write.
-                if attempt == ATTEMPTS && last_ballot.is_some_and(|last| ballot - 1 <= last) {
-                    return Ok(Outcome::TooFew(format!("too few hosts can store ({trouble})")));
-                }
-                last_ballot = Some(ballot);
-                store(&folder, &round.hosts, ballot, goal)?
+        let stored = if proposal.is_due(&round.hosts, goal) {
+            let promised = round.hosts.iter().map(|host| host.ballot).collect();
+            let ballot = next_ballot(cluster.f, promised, proposal.ballot);
+            // No rival has overtaken the last ballot, so a host cannot write.
+            if attempt == ATTEMPTS && last_ballot.is_some_and(|last| ballot - 1 <= last) {
+                return Ok(Outcome::TooFew(format!("too few hosts can store ({trouble})")));
             }
-            false => Ok(()),
+            last_ballot = Some(ballot);
+            store(&folder, &round.hosts, ballot, goal)?
+        } else {
+            Ok(())
         };
         match stored {
             Ok(()) => {
-                if keep_catalog && goal == Goal::Publish {
+                if goal == Goal::Publish {
                     confirming::remind(dir);
                 }
-                return Ok(Outcome::Compared { keep_catalog, lag });
+                return Ok(Outcome::Compared { lag });
             }
             Err(why) => trouble = why,
         }

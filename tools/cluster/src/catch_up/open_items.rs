@@ -51,9 +51,6 @@ pub(super) fn exchange(dir: &Path, reports: &[StatusReport]) {
         reported.is_majority && (is_replaced || is_revoked)
     };
     change(dir, |items| {
-        if reported.is_majority {
-            items.hosts_are_older = !reported.can_have_items;
-        }
         // While a guest is silent, an item may lack a vote although `f + 1` hosts have it.
         if reported.is_complete {
             items.on_hosts.clear();

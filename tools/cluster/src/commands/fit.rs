@@ -8,6 +8,7 @@ use clap::Args;
 use cluster_folder::Folder;
 use cluster_folder::fitting::Held;
 use cluster_folder::shell::quote_path;
+use coordination_client::Error;
 use tokio::time::sleep;
 
 use crate::health::level::Level;
@@ -44,6 +45,9 @@ pub fn run(args: &FitArgs) -> Result<()> {
         loop {
             let (reports, orders) = health::check(&operator, STATUS_TIMEOUT).await;
             if orders.is_ok() {
+                if Level::of(&reports).is_some_and(|level| !level.is_served()) {
+                    return Err(Error::UnfinishedUpgrade.into());
+                }
                 let fitted = fit_to(&args.dir, &operator.cluster, &reports, hosts).await?;
                 if fitted.is_final {
                     return output::print(

@@ -7,10 +7,10 @@ mod retention;
 use std::path::Path;
 
 use anyhow::Result;
+use cluster_folder::Folder;
 use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::programs::Program;
 use cluster_folder::shell::quote_path;
-use cluster_folder::{Folder, KeyScheme};
 use coordination::first_settings::FirstSettings;
 use coordination::limits::DEFAULT_CAPACITY;
 use guest_replica::named::trial::Trial;
@@ -50,7 +50,7 @@ pub fn run(mut args: InitArgs) -> Result<()> {
     if args.encrypted && !is_service {
         return Err(bad_input("--encrypted needs --application coordination"));
     }
-    // Each machine or person needs a client id, and older programs one for each process.
+    // Each machine or person needs a client id.
     let clients = if is_service { 32 } else { DEFAULT_CLIENTS };
     // Machines often share their power, and only a trial can afford to lose answered requests. A
     // trial of a user's program should behave as its machines will.
@@ -68,7 +68,6 @@ pub fn run(mut args: InitArgs) -> Result<()> {
             return Err(bad_input("--capacity needs --application coordination"));
         }
         Some(bytes) => Capacity::Bytes(bytes),
-        None if args.older_servers && !args.encrypted => Capacity::Unbounded,
         None => Capacity::Automatic,
     };
     let wanted = ClusterSettings {
@@ -80,13 +79,11 @@ pub fn run(mut args: InitArgs) -> Result<()> {
         durability: args.durability.map_or(durability, Durability::from),
         client_auth: args.client_auth.into(),
         spin_us: args.spin_us,
-        fixed_keys: args.fixed_keys,
         wall: args.wall.into(),
         capacity,
         retain_messages: args.retain_messages,
         retain_bytes: args.retain_bytes,
         encrypted: args.encrypted,
-        older_servers: args.older_servers,
     };
     // Other machines try the program at the set-up. This one may be unable to run it.
     if wanted.trusted.iter().flatten().all(addresses::is_local) {
@@ -95,7 +92,7 @@ pub fn run(mut args: InitArgs) -> Result<()> {
     let cluster = new_cluster::create(&dir, &wanted)?;
     program.iter().try_for_each(|program| Folder::lock_host(&dir)?.store_program(program))?;
     let has_machines = args.machines.is_some() || addresses::span_machines(&cluster.servers);
-    if has_machines && !args.older_servers {
+    if has_machines {
         Folder::lock(&dir)?.begin_backups()?;
     }
     if cluster.application == coordination::NAME && wanted.durability == Durability::Process {
@@ -118,16 +115,16 @@ pub fn run(mut args: InitArgs) -> Result<()> {
     if args.json {
         return output::print(&output::json_line(&to_json(&dir, &cluster, first.as_ref())));
     }
-    let next = match has_machines {
-        true if args.fixed_keys => format!("\n{}", next_steps::export_servers(&dir, &cluster)),
-        true => format!("\n{}", next_steps::set_up(&dir, &Folder::open(&dir)?.cluster)),
-        false => format!(
+    let next = if has_machines {
+        format!("\n{}", next_steps::set_up(&dir, &Folder::open(&dir)?.cluster))
+    } else {
+        format!(
             "Next:\n  difato cluster up {}{}\nand, in other terminals,\n{}",
             quote_path(&dir),
             // With this flag, the same command notices a rebuilt program.
             program.map(|it| format!(" --guest {}", quote_path(&it.path))).unwrap_or_default(),
             first_commands(&dir, &cluster)
-        ),
+        )
     };
     let sizes = first.map_or_else(|| retention::describe(&cluster), describe);
     output::print(&(summary(&dir, &cluster) + &sizes + &next))
@@ -170,15 +167,11 @@ fn summary(dir: &Path, cluster: &Cluster) -> String {
         "Made a cluster{application} with {n} server{s}, of which {} may fail:\n\
          \x20 {at}/cluster.toml  addresses, time-outs and limits, explained there\n\
          \x20 {at}/server.toml   what each server may set for itself\n\
-         \x20 {at}/keys/         the keys, with those of {clients} clients; you can add more\n",
+         \x20 {at}/keys/         the keys, with those of {clients} clients; you can add more\n\
+         \x20 {at}/keys/admin.key  signs each change of servers; unless this is a trial, keep it \
+         offline\n",
         cluster.f
     );
-    if KeyScheme::of(cluster).has_admin_key() {
-        text += &format!(
-            "  {at}/keys/admin.key  signs each change of servers; unless this is a trial, keep it \
-             offline\n"
-        );
-    }
     if cluster.program().is_some() {
         text +=
             &format!("  {at}/programs/     your program; keep a copy, because no backup has it\n");

@@ -1,16 +1,14 @@
 //! `difato client`: adds, revokes and rotates the clients of a cluster, running or not (K1).
 //!
 //! A change and client 0's key go in, and a signed list comes out. [`servers`] finds out which list
-//! the servers use, and [`machine`] takes keys to a client's machine. [`keys`] has `difato keys`,
-//! which changes the same files. [`setup`] lists a machine, so that changes reach it.
+//! the servers use, and [`machine`] takes keys to a client's machine. [`setup`] lists a machine, so
+//! that changes reach it.
 
 pub mod args;
-pub mod keys;
 mod machine;
 mod report;
 mod servers;
 pub mod setup;
-pub(super) mod sharing;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -124,7 +124,6 @@ impl Check {
         };
         let mut notes = operator_folder::warnings(dir);
         notes.extend(comparison::warnings(dir, &now.reports, refusal.is_some()));
-        notes.extend(level::ignored_first_settings(dir, &now.reports));
         notes.extend(level::unfinished(dir, &now.reports));
         let not_shipped = || health::backups::not_shipped(dir, &now.reports);
         notes.extend(health::backups::not_applied(dir, &now.reports).or_else(not_shipped));

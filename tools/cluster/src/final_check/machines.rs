@@ -46,8 +46,6 @@ pub(super) struct Scope {
 pub(super) enum EarlierAccess {
     #[default]
     Unknown,
-    /// All that `machines.toml` and the rights allow.
-    AsListed,
     Tried {
         /// The client, the account and the space of each read that has succeeded.
         reads: BTreeSet<(u32, Account, String)>,
@@ -358,8 +356,7 @@ impl Judge<'_> {
             findings.checked.push(format!("{what}; `difato client setup --spaces` changes that"));
         }
         if !lost.is_empty() {
-            let is_assumed = matches!(self.earlier, EarlierAccess::AsListed);
-            let is_failure = self.is_target || is_assumed || lost.iter().any(has_read);
+            let is_failure = self.is_target || lost.iter().any(has_read);
             let what = format!("{who} {}; correct that, or run {}", cannot(&lost), self.update());
             return findings.add_open(what, is_failure);
         }

@@ -71,7 +71,7 @@ fn reported_version(status: &Status, list: &ClientList, seen: &Seen) -> Option<u
     // Once the hosts have had the folder's list, they take only lists that follow it (K1).
     let is_related = |id| id == own || seen.has_had_list(id) || seen.cluster_list == Some(own);
     let version = status.client_list().and_then(|version| u32::try_from(version).ok())?;
-    (version == 0 || status.client_list_id().is_none_or(is_related)).then_some(version)
+    (version == 0 || status.client_list_id().is_some_and(is_related)).then_some(version)
 }
 
 fn pending(

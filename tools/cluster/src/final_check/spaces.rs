@@ -2,12 +2,12 @@
 //! word would not do, because a machine that has lost a space would simply not name it.
 
 use anyhow::{Result, bail, ensure};
-use cluster_folder::{Folder, KeyScheme};
+use cluster_folder::Folder;
 use coordination_client::admin::Who;
 use coordination_client::{Coordination, Error, key_file};
 
 use crate::health::counters::Counters;
-use crate::health::not_serving;
+use crate::health::{level, not_serving};
 use crate::{catch_up, session};
 
 /// A space that the operator's folder can open.
@@ -30,12 +30,15 @@ pub(super) fn ask(folder: &Folder, only: Option<&str>) -> Result<Spaces> {
     if folder.cluster.application != coordination::NAME {
         bail!("this cluster has no spaces");
     }
-    // `keys expire` refuses while any client has last connected with a fixed key.
-    ensure!(KeyScheme::of(&folder.cluster) != KeyScheme::Fixed, "this cluster has fixed keys");
     let reports = catch_up::ask_guests(dir)?;
     ensure!(reports.len() - not_serving(&reports).len() > f, "too few servers serve this folder");
     let sharing = reports.iter().flatten().filter(|status| status.shares_keys() == Some(1));
-    ensure!(sharing.count() > f, "a second user of a key would stop the first in this cluster");
+    // Without shared keys, a second user of a key would stop the first.
+    ensure!(
+        sharing.count() > f,
+        "the upgrade is unfinished until `{}`",
+        level::finish_command(dir)
+    );
     session::runtime()?.block_on(async {
         let service = Coordination::connect(dir, Some(0))?;
         let spaces = list(&service, folder, only).await;

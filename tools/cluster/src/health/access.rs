@@ -32,7 +32,7 @@ use cluster_folder::shell::quote_path;
 
 use self::reported::Reported;
 use crate::health::comparison::own_list;
-use crate::health::warnings::{self, Warning};
+use crate::health::warnings::Warning;
 use crate::health::{StatusReport, moves, operator_folder, revived_keys};
 
 /// An operator's folder, beside what the guests report.
@@ -98,7 +98,6 @@ impl View<'_> {
 /// gives the commands to the warnings about access that were made without a folder.
 pub(crate) fn add_warnings(warnings: &mut Vec<Warning>, dir: &Path, reports: &[StatusReport]) {
     let Some(view) = View::new(dir, reports) else { return };
-    warnings::add_command_for_fixed_keys(warnings, dir, reports);
     moves::add_commands(warnings, dir, &view.machines, reports);
     warnings.extend(revived_keys::revived_clients(&view.folder));
     warnings.extend(view.unfinished_replacement());

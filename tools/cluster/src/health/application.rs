@@ -35,7 +35,7 @@ pub(crate) fn agreed_program(reports: &[StatusReport]) -> Option<ProgramDigest> 
     reported.iter().copied().find(|digest| votes(digest) > reports.len() / 2)
 }
 
-/// The application that a guest says it runs. Guests up to release 0.6 do not tell it.
+/// The application that a guest says it runs, unless it is unverified.
 fn name(status: &Status) -> Option<String> {
     // Backticks would mark words to type.
     let is_shown = |letter: &char| !letter.is_control() && *letter != '`';
@@ -118,7 +118,7 @@ pub(crate) fn unnamed_program(
     let remedy = if is_trial {
         "make a new cluster with `difato cluster init DIR --guest FILE`"
     } else {
-        "upgrade the hosts, and run `difato cluster change --guest FILE` once"
+        "run `difato cluster change --guest FILE` once"
     };
     Some(Warning {
         what: format!("{who} {}, but this cluster names no program", in_words(&name)),
@@ -145,7 +145,7 @@ pub(crate) fn differences(configured: &str, reports: &[StatusReport]) -> Vec<War
         let advice = "<it reports|they report> <figure>; compare `application` in cluster.toml \
                       here and there, and check with which program <it is|they are> started";
         let found = Finding::new(id, format!("<servers> <does|do> not report {what}"));
-        found.advice(advice).figure(claim(status).unwrap_or("none, like an older library".into()))
+        found.advice(advice).figure(claim(status).unwrap_or("nothing".into()))
     };
     let found: Vec<_> = answers(reports).filter(|(_, it)| differs(it)).map(finding).collect();
     finding::warnings(&found)
@@ -190,7 +190,7 @@ mod tests {
         let reports = [right(), running("ledger", Some(similar)), Ok(reporting(&[]))];
         let found = said(differences(&named, &reports));
         assert!(found.starts_with("servers 1, 2 do not report the program"), "{found}");
-        assert!(found.contains("an older library on server 2"), "{found}");
+        assert!(found.contains("nothing on server 2"), "{found}");
     }
 
     #[test]

@@ -346,7 +346,7 @@ mod tests {
 
     #[test]
     fn three_full_disks_make_one_item_with_each_command_once() {
-        let full = || Ok(reporting(&[("snapshots_fail", 1), ("accepts_fixed_keys", 0)]));
+        let full = || Ok(reporting(&[("snapshots_fail", 1)]));
         let all = items("10.0.0", [full(), full(), full()]);
         let [item] = &all[..] else { panic!("{all:?}") };
         assert_eq!(item.what, "servers 0, 1, 2 cannot store snapshots (see their guests' logs)");

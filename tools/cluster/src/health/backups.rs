@@ -51,7 +51,7 @@ fn is_on(status: &Status) -> bool {
     has_mode(status, Mode::Kept) || has_mode(status, Mode::Shipped)
 }
 
-/// A host that names no valid period, such as one of release 0.5, makes daily backups.
+/// A host that names no valid period makes daily backups.
 fn period_of(status: &Status) -> Period {
     let said = Duration::from_millis(status.backup_period_ms().unwrap_or(0));
     Period::new(said).unwrap_or(Period::DAILY)

@@ -12,7 +12,7 @@ use shared_registers::ids::ServerId;
 use crate::health::counters::Counters;
 use crate::health::finding::Finding;
 use crate::health::snapshot::Snapshot;
-use crate::health::{StatusReport, differing, is_verified};
+use crate::health::{StatusReport, differing, is_verified, versions};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Clean {
@@ -27,7 +27,9 @@ impl Clean {
     pub(crate) fn of(id: ServerId, now: &Snapshot) -> Clean {
         // Q9: a server that is cut off may not have executed all that its last guest confirmed.
         let can_be = now.problem(id).is_none()
-            && now.reports[id.index()].as_ref().is_ok_and(|it| it.accepts_fixed_keys() == Some(0));
+            && now.reports[id.index()]
+                .as_ref()
+                .is_ok_and(|status| !versions::has_fixed_keys(status));
         match leftovers(id, &now.reports) {
             Leftovers::Gone if can_be => Clean::Yes,
             Leftovers::Expiring(left) if can_be => Clean::In(left.0.div_ceil(1_000_000)),
@@ -64,7 +66,7 @@ pub(crate) fn findings(reports: &[StatusReport]) -> impl Iterator<Item = Finding
     let (n, all_differ) = (reports.len(), differing::snapshots_differ(reports));
     let witness = |id: ServerId| {
         let status = reports[id.index()].as_ref().ok().filter(|it| is_verified(it));
-        status.filter(|it| !all_differ && !differing::is_reported_by(id, n, it))
+        status.filter(|it| !all_differ && !it.snapshots_differ())
     };
     let witnesses: Vec<_> = ServerId::all(n).map(witness).collect();
     let is_open = move |id: &ServerId| Leftovers::of(*id, &witnesses) == Leftovers::OpenClaim;
@@ -85,7 +87,7 @@ mod tests {
 
     /// The column for server 0, and its warnings, if all report this in place of the usual value.
     fn shown(counter: (&str, u64)) -> (String, usize) {
-        let usual = [("open_claims", 0), ("taken_over", 1), ("accepts_fixed_keys", 0)];
+        let usual = [("open_claims", 0), ("taken_over", 1)];
         let counters = [&[counter, ("active_ms", 90_000)][..], &usual].concat();
         let now = of([&counters; 3].map(Vec::as_slice));
         (Clean::of(ServerId(0), &now).to_string(), findings(&now.reports).count())

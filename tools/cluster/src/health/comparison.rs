@@ -66,12 +66,8 @@ impl Guests<'_> {
             || status.client_list_id().is_some_and(|id| self.seen.has_had_list(id))
     }
 
-    /// A guest of release 0.5 reports only the version.
     fn has_other_list(&self, status: &Status) -> bool {
-        match status.client_list_id() {
-            Some(_) => !self.has_known_list(status),
-            None => status.client_list() > Some(self.list.roster.version.into()),
-        }
+        status.client_list_id().is_some() && !self.has_known_list(status)
     }
 
     fn has_other_catalog(&self, status: &Status) -> bool {
@@ -82,8 +78,7 @@ impl Guests<'_> {
     /// host alone has a change, so all must say so.
     pub(crate) fn all_agree(&self) -> bool {
         let agrees = |status: &Status| {
-            self.has_known_list(status)
-                && status.catalog_id().unwrap_or(0) == self.seen.catalog.id()
+            self.has_known_list(status) && status.catalog_id() == Some(self.seen.catalog.id())
         };
         self.count(agrees) == self.reports.len()
     }
@@ -190,7 +185,8 @@ mod tests {
     fn f4_one_liar_neither_blocks_a_folder_nor_hides_that_it_is_behind() {
         let key = SigningKey::new(&Secret::new([1; 32]));
         let list = ClientList::new(key.public()).changed(&[(1, None)].into(), &key);
-        let says = |id| Ok(reporting(&[("client_list", 1), ("client_list_id", id)]));
+        let says =
+            |id| Ok(reporting(&[("client_list", 1), ("client_list_id", id), ("catalog_id", 0)]));
         let own = list.roster.fingerprint();
         let judge = |ids: [u64; 3]| {
             let guests = Guests { reports: &ids.map(says), list: &list, seen: &Seen::default() };

@@ -19,7 +19,7 @@ use crate::health::warnings::Warning;
 /// How long a guest that has survived its predecessors' crash gets a warning.
 const CRASH_SHOWN_FOR: Duration = Duration::from_secs(60 * 60);
 
-/// Earlier releases report only requests, and have only these two counters.
+/// The request in which the guests before this one ended, even if this one has got past it.
 fn reported_request(status: &Status) -> Option<Crash> {
     let order = OrderNumber(status.crashed_in_order().filter(|order| *order > 0)?);
     Some(Crash { order, client: ClientId(status.crashed_by_client()?.try_into().ok()?) })
@@ -27,8 +27,7 @@ fn reported_request(status: &Status) -> Option<Crash> {
 
 /// The call in which the guests before this one kept ending, unless this one has got past it.
 pub(crate) fn reported(status: &Status) -> Option<CrashNote> {
-    let note = status.crash_note().and_then(CrashNote::decode);
-    let note = note.or_else(|| reported_request(status).map(CrashNote::from))?;
+    let note = status.crash_note().and_then(CrashNote::decode)?;
     (!note.is_ordered() || note.order > status.delivered).then_some(note)
 }
 
@@ -184,8 +183,8 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_of_an_earlier_release_still_names_its_request() {
-        let status = reporting(&[("crashed_in_order", 9), ("crashed_by_client", 2)]);
+    fn a_guest_names_a_request_until_it_has_got_past_it() {
+        let status = reporting(&[("crash_note", (9 << 12) | 2)]);
         assert_eq!(reported(&status).unwrap().to_string(), "request 9 of client 2");
         assert_eq!(reported(&Status { delivered: OrderNumber(9), ..status }), None);
         assert_eq!(reported(&reporting(&[("crash_note", u64::MAX)])), None);

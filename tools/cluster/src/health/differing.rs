@@ -4,7 +4,6 @@
 //! The same signs would otherwise point to a break-in: each guest finds the others' checkpoint
 //! claims false. One report is a guest's word about itself, and only `f + 1` describe the cluster.
 
-use protocol::messages::Status;
 use shared_registers::ids::ServerId;
 
 use crate::health::counters::Counters;
@@ -21,16 +20,8 @@ pub(crate) const REMEDY: &str = "equal states must give equal snapshots, which t
     and restore it with `--guest FIXED --replay`; if instead the servers' `retain_` settings \
     differ, make them equal; see \"The snapshots differ\" in docs/tasks/troubleshooting.md";
 
-/// Whether the guest of server `id`, of `n`, says that most others have another state.
-pub(crate) fn is_reported_by(id: ServerId, n: usize, status: &Status) -> bool {
-    // Guests of 0.5 and 0.6 lack the flag, but their open claims show it after one checkpoint.
-    let open = status.open_claims().unwrap_or(0);
-    let others = ServerId::all(n).filter(|other| *other != id && super::has(open, *other));
-    status.snapshots_differ() || others.count() > n / 2
-}
-
 fn reporters(reports: &[StatusReport]) -> Vec<ServerId> {
-    let reporting = answers(reports).filter(|(id, it)| is_reported_by(*id, reports.len(), it));
+    let reporting = answers(reports).filter(|(_, status)| status.snapshots_differ());
     reporting.map(|(id, _)| id).collect()
 }
 
@@ -69,7 +60,7 @@ mod tests {
     const DIFFERS: (&str, u64) = ("snapshots_differ", 1);
 
     fn reporting(counters: [&[(&str, u64)]; 3]) -> Snapshot {
-        let usual = [("wall", 1), ("accepts_fixed_keys", 0), ("active_ms", 0), ("taken_over", 1)];
+        let usual = [("wall", 1), ("active_ms", 0), ("taken_over", 1)];
         let counters = counters.map(|own| [own, &usual, &[("open_claims", 0)]].concat());
         of(counters.each_ref().map(Vec::as_slice))
     }
@@ -98,8 +89,8 @@ mod tests {
     #[test]
     fn j9_a_cluster_that_has_stopped_blames_neither_an_intruder_nor_its_disks() {
         let outvoted = [("replaced_for", Cause::StateDiffers as u64), ("uptime_ms", 0)];
-        // These guests are of a release without the flag.
-        let stopped = [&outvoted[..], &[("open_claims", 0b111), ("host_stream_full", 1)]].concat();
+        let stopped =
+            [&outvoted[..], &[DIFFERS, ("open_claims", 0b111), ("host_stream_full", 1)]].concat();
         let now = reporting([&stopped; 3].map(Vec::as_slice));
         let said = now.verdict() + &shown(&now);
         assert!(said.contains("cannot order requests") && said.contains("--replay"), "{said}");

@@ -170,7 +170,6 @@ mod tests {
                 ("application_capacity_bytes", 1 << 30),
                 ("application_footprint_bytes", 0),
                 ("application_data_bytes", 0),
-                ("accepts_fixed_keys", 0),
                 ("memory_capacity_bytes", mebibytes << 20),
                 ("snapshots_fail", 1),
                 ("disk_bytes", (1 << 20) - 130_000 + mebibytes * 100),

@@ -4,20 +4,19 @@
 use std::cmp::Reverse;
 use std::path::Path;
 
-use cluster_folder::cluster_text::ClusterText;
 use cluster_folder::shell::quote_path;
 use coordination::LevelInfo;
-use coordination::level::{LEVEL, capacity_for_data, data_limit, history_limit};
+use coordination::level::{OLDEST_SERVED_LEVEL, capacity_for_data, data_limit, history_limit};
+use coordination::limits::LARGE_MESSAGE_BYTES;
 use coordination::usage::{self, Fill};
 use protocol::application::GAUGE_PREFIX;
 use protocol::messages::Status;
 use serde::Serialize;
-use shared_registers::cluster::Paths;
 
-use crate::health::StatusReport;
-use crate::health::counters::by_name;
+use crate::health::counters::{Counters, by_name};
 use crate::health::usage::{current, reached};
 use crate::health::warnings::Warning;
+use crate::health::{StatusReport, is_verified, versions};
 use crate::units::mebibytes;
 
 /// As [`LevelInfo`], with the names of `--json`.
@@ -46,7 +45,7 @@ fn gauge(status: &Status, name: &str) -> Option<u64> {
 
 /// The highest level that a server knows, if it reports on the coordination service.
 pub(crate) fn known_by(status: &Status) -> Option<u64> {
-    gauge(status, usage::KNOWN_LEVEL).or(gauge(status, usage::STORED_BYTES).map(|_| 0))
+    gauge(status, usage::KNOWN_LEVEL)
 }
 
 impl Level {
@@ -71,6 +70,12 @@ impl Level {
         })
     }
 
+    /// Whether clients can use the service. Below that level, they refuse to.
+    pub(crate) fn is_served(self) -> bool {
+        self.level >= OLDEST_SERVED_LEVEL.into()
+    }
+
+    /// `None` at level 0, which `status` and `finish-upgrade` can still meet.
     pub(crate) fn capacity(self) -> Option<u64> {
         (self.level > 0).then_some(self.capacity_bytes)
     }
@@ -108,35 +113,67 @@ pub(crate) fn finish_command(dir: &Path) -> String {
     format!("difato cluster finish-upgrade --dir {}", quote_path(dir))
 }
 
-/// Names that command, once all servers that answer know a higher level.
+/// Names that command if the service's level is low, or if processes cannot share a key yet (M1).
+/// The command would refuse servers that are too old, so their upgrade comes first.
 pub(crate) fn unfinished(dir: &Path, reports: &[StatusReport]) -> Option<Warning> {
-    let known = current(reports).map(known_by).min()??.min(LEVEL.into());
-    let level = Level::of(reports)?.level;
-    let effect = match level {
-        0 => "clients can fill the servers' memory",
-        _ => "the limits of the earlier release apply",
+    if current(reports).any(versions::is_too_old) {
+        return None;
+    }
+    let verified = current(reports).filter(|status| is_verified(status));
+    let without_sharing = verified.filter(|status| status.shares_keys() == Some(0)).count();
+    let effect = if Level::of(reports).is_some_and(|level| !level.is_served()) {
+        "the commands, libraries and front ends of this release refuse to use the service"
+    } else if without_sharing > reports.len() / 2 {
+        "a second process with the same key stops the first"
+    } else {
+        return None;
     };
-    (level < known).then(|| Warning {
+    Some(Warning {
         what: "the upgrade is unfinished".to_owned(),
         advice: format!("{effect} until you run `{}`", finish_command(dir)),
     })
 }
 
-/// Such guests have not begun with the cluster's first state, even if they agree with each other.
-pub(crate) fn ignored_first_settings(dir: &Path, reports: &[StatusReport]) -> Option<Warning> {
-    let first = ClusterText::load(&Paths::new(dir)).ok()?.first_settings().ok()??;
-    let older = current(reports).filter_map(known_by).filter(|known| *known < first.level.into());
-    (older.count() > reports.len() / 2).then(|| Warning {
-        what: "the servers run a release that is too old for this cluster".to_owned(),
-        advice: "upgrade them before you store data, or see `cluster init --older-servers`"
-            .to_owned(),
-    })
+/// A process of this server whose `max_payload_bytes` is too low for the service's largest entries,
+/// with that value.
+pub(crate) fn too_low_payload(status: &Status) -> Option<(&'static str, u64)> {
+    let processes =
+        [("guest", status.max_payload_bytes()), ("host agent", status.host_max_payload_bytes())];
+    let limit = |(process, bytes): (_, Option<u64>)| Some((process, bytes?));
+    processes.into_iter().filter_map(limit).find(|(_, bytes)| *bytes < LARGE_MESSAGE_BYTES as u64)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::health::walls::tests::reporting;
+
+    fn server(version: u64, level: u64, shares_keys: u64) -> StatusReport {
+        Ok(reporting(&[
+            ("version", version),
+            ("shares_keys", shares_keys),
+            ("application_level", level),
+            ("application_capacity_bytes", 0),
+            ("application_footprint_bytes", 0),
+            ("application_data_bytes", 0),
+        ]))
+    }
+
+    #[test]
+    fn an_unfinished_upgrade_needs_f_plus_1_reports_and_no_server_that_is_too_old() {
+        let advice = |servers: [(u64, u64, u64); 3]| {
+            let reports = servers.map(|(version, level, shares)| server(version, level, shares));
+            unfinished(Path::new("c"), &reports).map(|warning| warning.advice)
+        };
+        let (finished, low, unshared) = ((7_000, 5, 1), (7_000, 4, 0), (7_000, 5, 0));
+        assert_eq!(advice([finished, low, finished]), None);
+        assert_eq!(advice([low, low, (6_000, 4, 0)]), None);
+        for (server, effect) in [(low, "refuse"), (unshared, "stops the first")] {
+            let said = advice([server, server, finished]).unwrap();
+            assert!(said.contains(effect), "{said}");
+            assert!(said.ends_with("`difato cluster finish-upgrade --dir c`"), "{said}");
+        }
+    }
 
     #[test]
     fn one_liar_changes_no_figure() {

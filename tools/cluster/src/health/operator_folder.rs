@@ -125,7 +125,7 @@ pub(crate) fn lost_line(folder: &Folder) -> Option<Warning> {
         return None;
     }
     let advice = match ClusterText::load(&folder.paths).and_then(|text| text.first_settings()) {
-        Ok(Some(line)) => format!("programs of release 0.4 need it, so put it back: {line}"),
+        Ok(Some(line)) => format!("put it back: {line}"),
         _ => "take it from another copy of that file".to_owned(),
     };
     let file = folder.paths.cluster_toml();

@@ -40,7 +40,7 @@ mod tests {
 
     /// The advice about server 2, if it reports `own`, and the two others report `theirs`.
     fn advice(theirs: &[(&str, u64)], own: &[(&str, u64)]) -> Vec<String> {
-        let usual = [("wall", 1), ("accepts_fixed_keys", 0), ("active_ms", 0), ("taken_over", 1)];
+        let usual = [("wall", 1), ("active_ms", 0), ("taken_over", 1)];
         let [theirs, own] = [theirs, own].map(|it| [it, &usual, &[("open_claims", 0)]].concat());
         let now = of([&theirs, &theirs, &own].map(Vec::as_slice));
         let address = "10.0.0.1:7000".parse().unwrap();

@@ -34,9 +34,8 @@ impl OwnServer {
     /// Only this server's part of the result has a meaning, and `orders` is about it alone.
     pub(crate) async fn check(&self) -> Snapshot {
         let (Folder { paths, cluster }, id) = (&self.folder, self.id);
-        let (with_tickets, n) = (cluster.clone().with_expiring_keys(), cluster.n());
-        let report =
-            client::admin::query_server(&with_tickets, &self.keys, id, STATUS_TIMEOUT).await;
+        let n = cluster.n();
+        let report = client::admin::query_server(cluster, &self.keys, id, STATUS_TIMEOUT).await;
         // The others are taken to be like this one, so that no advice takes them for dead.
         let mut problems = health::problems(&vec![report.clone(); n], |id| {
             retired::is_retired(paths, cluster, id)

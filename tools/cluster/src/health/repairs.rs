@@ -67,7 +67,7 @@ impl Replacement {
         self.replaced_for.map(|cause| cause.name.replace('_', " "))
     }
 
-    /// The time until the guard stops waiting (U18). Earlier releases do not tell.
+    /// The time until the guard stops waiting (U18), if it waits.
     fn time_left(&self, now: SystemTime) -> Option<String> {
         let at = Duration::from_millis(self.forced_at_ms?);
         Some(roughly(at.saturating_sub(now.duration_since(UNIX_EPOCH).ok()?)))
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn u18_a_forced_turn_is_announced_only_if_the_guard_knows_the_rule() {
+    fn u18_a_forced_turn_is_announced_only_if_the_guard_names_its_time() {
         let guest = |missed, at| {
             let turns = [("turns_missed", missed), ("forced_turn_at_ms", at)];
             said(&[[("uptime_ms", 5_000), ("turn_blocked_by", 4)], turns].concat())

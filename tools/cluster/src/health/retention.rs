@@ -43,7 +43,7 @@ pub(crate) fn describe(reports: &[StatusReport]) -> Option<String> {
     Some(format!("oldest kept message: {} old", roughly(oldest_age(reports, SystemTime::now())?)))
 }
 
-/// The retention of a guest's own `cluster.toml`. Guests up to release 0.6 do not tell it.
+/// The retention of a guest's own `cluster.toml`. An unverified guest does not tell it.
 fn reported_by(status: &Status, limits: &Limits) -> Option<Retention> {
     let setting = |value: Option<u64>| usize::try_from(value?).ok();
     let mut own = *limits;

@@ -17,7 +17,6 @@ use shared_registers::ids::ClientId;
 
 use crate::error::bad_input;
 use crate::health::access::reported::vouched;
-use crate::health::counters::Counters;
 use crate::health::warnings::Warning;
 use crate::health::{StatusReport, operator_folder, usage};
 use crate::output;
@@ -76,8 +75,7 @@ pub(super) fn earlier_space_keys(folder: &Folder, reports: &[StatusReport]) -> V
 
 /// The spaces that a guest reports, each with the id of its key, or with `None` if it is plain.
 fn reported_keys(status: &Status) -> Vec<(&str, Option<KeyId>)> {
-    // A guest of release 0.5 reports neither the id of its client list nor those of space keys.
-    if status.catching_up.is_some() || status.client_list_id().is_none() {
+    if status.catching_up.is_some() {
         return Vec::new();
     }
     let encrypted = keys_from_gauges(usage::gauges(status));

@@ -152,10 +152,6 @@ fn hosts_must_be_connected() {
     set(&mut reports[1], "host_connected_to", 1);
     let words = ["server 0 reaches no other", "server 1 reaches 0;", "server 2 reaches 0, 1"];
     assert_says(reports.clone(), true, &words);
-    // An older version does not report its connections.
-    reports[2].counters.retain(|(name, _)| name == "host_recovers" || name == "host_stream_full");
-    set(&mut reports[1], "host_connected_to", 0b100);
-    assert_eq!(judge(reports), Ok(()));
 }
 
 #[test]

@@ -5,16 +5,16 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use coordination::limits::{LARGE_TOTAL_BYTES, TOTAL_BYTES};
+use coordination::limits::LARGE_TOTAL_BYTES;
 use coordination::usage::{Fill, STORED_BYTES, Usage};
 use coordination::waiters;
 use coordination::waiters::Waits;
 use protocol::application::GAUGE_PREFIX;
 use protocol::messages::Status;
 
+use crate::health::StatusReport;
 use crate::health::counters::by_name;
 use crate::health::level::Level;
-use crate::health::{StatusReport, large_limits};
 
 /// The spaces in one server's report, by name.
 pub(crate) fn reported_by(status: &Status) -> BTreeMap<&str, Usage> {
@@ -43,22 +43,17 @@ pub(crate) fn spaces(reports: &[StatusReport]) -> Vec<(String, Usage)> {
     spaces
 }
 
-/// What the service stores, against the limit at which it first refuses writes.
+/// What the service stores, against the limit at which it first refuses writes. `None` at level 0,
+/// where the limits depend on the release that made the cluster.
 pub(crate) fn service(reports: &[StatusReport]) -> Option<Fill> {
-    let data = Level::of(reports).and_then(Level::data);
-    stored(reports).into_iter().chain(data).max_by_key(|fill| fill.percent())
+    let data = Level::of(reports)?.data()?;
+    stored(reports).into_iter().chain([data]).max_by_key(|fill| fill.percent())
 }
 
 fn stored(reports: &[StatusReport]) -> Option<Fill> {
     let name = format!("{GAUGE_PREFIX}{STORED_BYTES}");
     let said = current(reports).filter_map(|status| by_name(status, &name));
-    let limit = if has_large_limits(reports) { LARGE_TOTAL_BYTES } else { TOTAL_BYTES };
-    Some(Fill { used: reached(reports.len() / 2, said)?, limit })
-}
-
-/// Whether the service has the large limits.
-pub(crate) fn has_large_limits(reports: &[StatusReport]) -> bool {
-    reached(reports.len() / 2, current(reports).filter_map(large_limits::reported_by)) == Some(true)
+    Some(Fill { used: reached(reports.len() / 2, said)?, limit: LARGE_TOTAL_BYTES })
 }
 
 /// The waits for locks.
@@ -115,16 +110,6 @@ mod tests {
         }
         let believed = spaces(&[correct(), correct(), Ok(report([("jobs", 0, u64::MAX)]))]);
         assert_eq!(believed[0].1.urgency(), 10);
-    }
-
-    #[test]
-    fn the_limit_of_the_service_is_the_one_that_most_servers_have() {
-        let said = |large| {
-            let gauges = [("application_stored_bytes", 1), ("application_large_limits", large)];
-            Ok(crate::health::walls::tests::reporting(&gauges))
-        };
-        let limit = |large: [u64; 3]| service(&large.map(said)).unwrap().limit;
-        assert_eq!([[0, 0, 1], [1, 0, 1]].map(limit), [TOTAL_BYTES, LARGE_TOTAL_BYTES]);
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! Finds what needs the operator's attention although every server may take part: slow disks,
-//! guests near their limits, full spaces, fixed keys, and a durability that nobody has chosen.
+//! guests near their limits, full spaces, old releases, and a durability that nobody has chosen.
 //! It adds those of [`repairs`]. Status reports go in. [`Warning`]s come out.
 
 use std::fmt;
@@ -15,13 +15,10 @@ use shared_registers::limits::SLOW_SYNC_MS;
 
 use crate::health::counters::Counters;
 use crate::health::finding::{self, Finding};
-use crate::health::legacy::fixed_keys;
-pub(super) use crate::health::legacy::fixed_keys::add_command as add_command_for_fixed_keys;
 use crate::health::level::Level;
 use crate::health::walls::{Resource, ServerWall, has_script};
 use crate::health::{
-    StatusReport, backups, clean, differing, fit, large_limits, level, moves, outvoted, repairs,
-    usage,
+    StatusReport, backups, clean, differing, fit, level, moves, outvoted, repairs, usage, versions,
 };
 use crate::units::mebibytes;
 
@@ -63,11 +60,7 @@ pub(crate) fn find(
     let capacity = level.and_then(Level::capacity);
     found.extend(capacity.into_iter().flat_map(|capacity| fit::too_small(reports, capacity)));
     for (id, status) in answers() {
-        if level::known_by(status).zip(level).is_some_and(|(known, it)| known < it.level) {
-            let old =
-                Finding::new(id, "<servers> <runs|run> a release that is too old for this cluster");
-            found.push(old.advice("<it counts|they count> as faulty; upgrade <it|them>"));
-        }
+        found.extend(versions::finding(id, status));
         let has_script = has_script(walls[id.index()], status);
         // A full guest that fits its capacity may come close to its limits.
         let from = if capacity.is_some() { BEYOND_CAPACITY } else { NEARLY_FULL };
@@ -78,7 +71,7 @@ pub(crate) fn find(
         found.extend(outvoted::finding(id, status).filter(|_| !snapshots_differ));
         found.extend(repairs::findings(id, reports.len(), status, SystemTime::now()));
     }
-    if usage::has_large_limits(reports) {
+    if level.is_some_and(Level::is_served) {
         found.extend(answers().filter_map(|(id, status)| low_payload_limit(id, status)));
     }
     let mut all = finding::warnings(&found);
@@ -96,7 +89,6 @@ pub(crate) fn find(
         all.push(Warning { what, advice });
     }
     all.extend(moves::warnings(reports));
-    all.extend(accepts_fixed_keys(reports));
     all.extend((reports.len() == 1).then(alone));
     let unset = answers().filter(|(_, status)| status.durability_unset());
     let what = match &Vec::from_iter(unset.map(|(id, _)| id.to_string()))[..] {
@@ -118,25 +110,12 @@ pub(crate) fn alone() -> Warning {
 }
 
 fn low_payload_limit(id: ServerId, status: &Status) -> Option<Finding> {
-    let (process, _) = large_limits::too_low(status).filter(|_| status.host_up)?;
+    let (process, _) = level::too_low_payload(status).filter(|_| status.host_up)?;
     let what = format!("the {process}<|s> of <servers> cannot take the largest entries");
     Some(Finding::new(id, what).advice(format!(
         "set max_payload_bytes = {LARGE_MESSAGE_BYTES} in <that|each> server's cluster.toml, and \
-         restart <it|one at a time> with this release"
+         restart <it|one at a time>"
     )))
-}
-
-fn accepts_fixed_keys(reports: &[StatusReport]) -> Option<Warning> {
-    let what = fixed_keys::are_accepted(reports)?;
-    let next = match fixed_keys::clients(reports) {
-        _ if !fixed_keys::all_can_name_clients(reports) => "upgrade all servers".to_owned(),
-        Some(clients) => format!("they are still used by {clients}"),
-        None => "no client is known to use them".to_owned(),
-    };
-    Some(Warning {
-        what,
-        advice: format!("a stolen one stays valid; {next}; see `difato keys --help`"),
-    })
 }
 
 fn slow_disk(id: ServerId, status: &Status) -> Option<Finding> {
@@ -214,7 +193,7 @@ mod tests {
         let reports = reports.map(|said| Ok(reporting(said)));
         let walls = walls::find(&[Some(Wall::Sandbox); 3], &reports);
         let found = Vec::from_iter(find(&reports, &walls, false).iter().map(Warning::to_string));
-        let [memory, disk, _fixed_keys] = &found[..] else { panic!("{found:?}") };
+        let [memory, disk] = &found[..] else { panic!("{found:?}") };
         assert!(memory.contains("server 1 uses 80%") && memory.contains("`memory` in"), "{memory}");
         assert!(disk.contains("server 2 uses 100%") && disk.contains("`disk` in"), "{disk}");
     }

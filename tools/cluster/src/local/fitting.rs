@@ -103,13 +103,13 @@ impl Machines<'_> {
 
     /// Decides again by an ordered answer, because the reports may be old.
     async fn apply(&self, service: &Coordination) -> Result<Option<String>> {
-        let Some(old) = service.level().await? else { return Ok(None) };
+        let old = service.capacity().await?;
         let Some(capacity) = self.choose(old.into()) else { return Ok(None) };
         let mut now = service.set_capacity(capacity).await?;
         let end = Instant::now() + SHRINK_PATIENCE;
         while now.footprint > now.capacity && Instant::now() < end {
             sleep(LOOK_EVERY).await;
-            now = service.level().await?.unwrap_or(now);
+            now = service.capacity().await?;
         }
         let why = match capacity <= self.held().by_memory {
             true if capacity < old.capacity && !self.is_trial => &format!(
@@ -136,11 +136,11 @@ pub(crate) async fn fit_to(
     if !cluster.application.eq_ignore_ascii_case(coordination::NAME) {
         return Ok(Fitted { change: None, is_final: true });
     }
-    let Some(now) = Level::of(reports) else {
-        // Releases without a capacity report no level.
-        let is_current = |it: &StatusReport| it.as_ref().is_ok_and(|it| it.catching_up.is_none());
-        return Ok(Fitted { change: None, is_final: reports.iter().all(is_current) });
-    };
+    let Some(now) = Level::of(reports) else { return Ok(Fitted::default()) };
+    if !now.is_served() {
+        // `finish-upgrade` chooses the capacity, and `status` names that command.
+        return Ok(Fitted { change: None, is_final: true });
+    }
     let paths = Paths::new(dir);
     let is_vm = matches!(with_wall_vm(&paths), Ok(Some(_)));
     let trial = Room::of_trial(&paths, cluster).map(|room| room.held(cluster, is_vm));

@@ -6,11 +6,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use cluster_folder::creation;
 use cluster_folder::creation::{random, secret_table};
 use cluster_folder::space_keys::SpaceKeys;
-use cluster_folder::{Folder, creation, one_sync};
 use coordination::first_settings::{ClusterOrigin, FIRST_SPACES, FirstSettings};
-use coordination::level::ENCRYPTION_LEVEL;
 use coordination::limits::DEFAULT_CAPACITY;
 use coordination_client::key_file::KeyFile;
 use shared_registers::cluster::{ClientAuth, Cluster, Durability, ServerAddresses, Wall, names};
@@ -41,8 +40,6 @@ pub(crate) struct ClusterSettings {
     pub(crate) client_auth: ClientAuth,
     /// How long processes poll for work before they sleep, in microseconds.
     pub(crate) spin_us: u64,
-    /// Whether guests get keys that never expire.
-    pub(crate) fixed_keys: bool,
     /// What keeps the guests from their hosts.
     pub(crate) wall: Wall,
     /// How much the coordination service holds.
@@ -53,8 +50,6 @@ pub(crate) struct ClusterSettings {
     pub(crate) retain_bytes: Option<usize>,
     /// Whether its first spaces are encrypted.
     pub(crate) encrypted: bool,
-    /// Whether servers of release 0.4 must know its first settings and its records.
-    pub(crate) older_servers: bool,
 }
 
 /// The first capacity of the coordination service.
@@ -63,20 +58,15 @@ pub(crate) enum Capacity {
     /// The default, or what fits if all servers are on this machine.
     Automatic,
     Bytes(u64),
-    /// The cluster begins at level 0.
-    Unbounded,
 }
 
 /// Creates the folder `dir` with a new cluster in it.
 pub(crate) fn create(dir: &Path, wanted: &ClusterSettings) -> Result<Cluster> {
     let signing = secret_table(1, wanted.clients as usize)?.remove(0);
     let servers = servers(wanted)?;
-    let mut origin = new_origin(wanted)?;
+    let mut origin = new_origin()?;
     let with_id = |id| build_config(wanted, id, servers.clone(), &signing);
     let mut first = first_settings(dir, wanted, &with_id(origin.id()));
-    if let Some(first) = first.as_mut().filter(|_| wanted.older_servers) {
-        first.level = ENCRYPTION_LEVEL;
-    }
     let mut spaces = SpaceKeys::default();
     if let Some(first) = first.as_mut().filter(|_| wanted.encrypted) {
         let [default, etcd] = FIRST_SPACES.map(|space| KeyFile::generate(space, 1));
@@ -89,9 +79,6 @@ pub(crate) fn create(dir: &Path, wanted: &ClusterSettings) -> Result<Cluster> {
     }
     let cluster = with_id(origin.id());
     creation::create(dir, &cluster, first.as_ref(), (&signing, &spaces), wanted.wall)?;
-    if one_sync::needs_file(&cluster) && !wanted.older_servers {
-        Folder::lock(dir)?.allow_one_sync()?;
-    }
     Ok(cluster)
 }
 
@@ -102,7 +89,7 @@ pub(crate) fn create_smallest(dir: &Path) -> Result<Cluster> {
     let mut id = [0; 32];
     random(&mut id)?;
     let servers = vec![ServerAddresses { id: 0, trusted, payload }];
-    let mut cluster = Cluster::new(ClusterId(id), 0, 1, "echo-sized", servers).with_expiring_keys();
+    let mut cluster = Cluster::new(ClusterId(id), 0, 1, "echo-sized", servers);
     cluster.limits.max_payload_bytes = 8 << 10;
     cluster.limits.ring_bytes = 2 << 20;
     cluster.limits.write_ring_bytes = 2 << 20;
@@ -119,7 +106,6 @@ pub(crate) fn trial_room(dir: &Path, cluster: &Cluster) -> Option<Room> {
 fn first_settings(dir: &Path, wanted: &ClusterSettings, of: &Cluster) -> Option<FirstSettings> {
     match wanted.capacity {
         _ if wanted.application != coordination::NAME => None,
-        Capacity::Unbounded => None,
         Capacity::Bytes(bytes) => Some(FirstSettings::new(bytes, false)),
         Capacity::Automatic => {
             let choose = |room: Room| room.choose(of, wanted.wall == Wall::Vm);
@@ -143,13 +129,10 @@ fn servers(wanted: &ClusterSettings) -> Result<Vec<ServerAddresses>> {
     Ok(servers.map(|((trusted, payload), id)| ServerAddresses { id, trusted, payload }).collect())
 }
 
-fn new_origin(wanted: &ClusterSettings) -> Result<ClusterOrigin> {
+fn new_origin() -> Result<ClusterOrigin> {
     let mut id = [0; 32];
     random(&mut id)?;
-    // With fixed keys, the guests may be a user's programs of a release that knows no lanes.
-    let shares_keys = !wanted.fixed_keys || wanted.application == coordination::NAME;
-    let origin = ClusterOrigin::of(ClusterId(id));
-    Ok(if shares_keys { origin.with_shared_keys() } else { origin })
+    Ok(ClusterOrigin::of(ClusterId(id)).with_shared_keys())
 }
 
 fn build_config(
@@ -168,7 +151,7 @@ fn build_config(
     if cluster.application == coordination::NAME {
         configure_coordination(&mut cluster, signing);
     }
-    if wanted.fixed_keys { cluster } else { cluster.with_expiring_keys() }
+    cluster
 }
 
 /// Sets what the coordination service needs. `signing` has the clients' signing keys.
@@ -216,12 +199,14 @@ mod tests {
     use std::fs;
     use std::os::unix::fs::PermissionsExt;
 
+    use protocol::roster::GuestPublics;
     use protocol::signing::SigningKey;
     use shared_registers::cluster::{
-        ClientKeys, GuestKeys, HostKeys, OperatorKeys, Paths, PeerKey, load_keys,
+        ClientKeys, HostKeys, OperatorKeys, Paths, PeerKey, load_keys,
     };
     use shared_registers::ids::{ClientId, ServerId};
     use shared_registers::limits::MAX_SERVERS;
+    use shared_registers::ticket::operator_key;
 
     use super::*;
 
@@ -236,13 +221,11 @@ mod tests {
             durability,
             client_auth,
             spin_us: 0,
-            fixed_keys: false,
             wall: Wall::Sandbox,
             capacity: Capacity::Automatic,
             retain_messages: None,
             retain_bytes: None,
             encrypted: false,
-            older_servers: false,
         }
     }
 
@@ -274,11 +257,11 @@ mod tests {
     fn every_key_is_the_same_at_both_ends_and_no_other() {
         let temp = tempfile::tempdir().unwrap();
         let dir = temp.path().join("c");
-        create(&dir, &ClusterSettings { fixed_keys: true, ..wanted(1) }).unwrap();
+        create(&dir, &wanted(1)).unwrap();
         let paths = Paths::new(&dir);
         let hosts: Vec<HostKeys> =
             ServerId::all(3).map(|i| load_keys(&paths.host_keys(i)).unwrap()).collect();
-        let guests: Vec<GuestKeys> =
+        let guests: Vec<GuestPublics> =
             ServerId::all(3).map(|i| load_keys(&paths.guest_keys(i)).unwrap()).collect();
         let operator: OperatorKeys = load_keys(&paths.operator_keys()).unwrap();
         let peer = |keys: &[PeerKey], id: usize| {
@@ -286,19 +269,17 @@ mod tests {
         };
         let mut all = Vec::new();
         for i in 0..3 {
-            assert!(same(&operator.replies[i], &guests[i].operator));
+            assert!(same(&operator.replies[i], &operator_key(&hosts[i].orders[0].mac_key())));
             all.push(operator.replies[i].clone());
             for j in i + 1..3 {
                 assert!(same(&peer(&hosts[i].links, j), &peer(&hosts[j].links, i)));
-                assert!(same(&peer(&guests[i].forwards, j), &peer(&guests[j].forwards, i)));
-                all.extend([peer(&hosts[i].links, j), peer(&guests[i].forwards, j)]);
+                all.push(peer(&hosts[i].links, j));
             }
         }
         for c in 0..3 {
             let client: ClientKeys = load_keys(&paths.client_keys(ClientId(c as u32))).unwrap();
             for i in 0..3 {
                 assert!(same(&client.orders[i], &hosts[i].orders[c]));
-                assert!(same(&client.replies[i], &guests[i].replies[c]));
                 let public = SigningKey::new(&client.signing).public();
                 assert_eq!([hosts[i].publics[c], guests[i].publics[c]], [public; 2]);
             }

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use cluster_folder::fitting::Held;
-use coordination::level::{ENCRYPTION_LEVEL, LEVEL};
+use coordination::level::LEVEL;
 use coordination::limits::{DEFAULT_CAPACITY, MIN_CAPACITY};
 use guard::sandbox::{default_guest_memory, machine_memory};
 use guest_replica::sizing::{self, Needs};
@@ -17,7 +17,7 @@ use crate::health::fit;
 use crate::remote::unit;
 use crate::units::mebibytes;
 
-/// A comment in a host's offer begins with this. Earlier releases would refuse a further key.
+/// A comment in a host's offer begins with this. Release 0.7.0 would refuse a further key.
 const PREFIX: &str = "# Memory and free disk space in MiB:";
 
 /// What one server can have of its machine, in bytes.
@@ -25,8 +25,6 @@ const PREFIX: &str = "# Memory and free disk space in MiB:";
 pub(crate) struct Room {
     memory: u64,
     disk: u64,
-    /// The highest level that the machine's release knows.
-    pub(crate) level: u32,
 }
 
 impl Room {
@@ -40,7 +38,7 @@ impl Room {
         let disk = Path::new(".").join(dir).ancestors().find_map(|it| statvfs(it).ok());
         let disk = disk.map(|it| it.blocks_available().saturating_mul(it.fragment_size()));
         let [memory, disk] = [memory, disk].map(|it| it.unwrap_or(u64::MAX) / servers as u64);
-        Room { memory, disk, level: LEVEL }
+        Room { memory, disk }
     }
 
     /// The room of each server, if all run in this folder. Their own files count as free.
@@ -59,12 +57,13 @@ impl Room {
 
     pub(crate) fn needed_for(capacity: u64, cluster: &Cluster, is_vm: bool) -> Room {
         let Needs { memory, disk } = sizing::needs(capacity, cluster, is_vm);
-        Room { memory, disk, level: LEVEL }
+        Room { memory, disk }
     }
 
-    /// The line that [`Room::find_in`] reads.
+    /// The line that [`Room::find_in`] reads. Release 0.7.0 also reads the last number, which is
+    /// the highest level that this machine knows.
     pub(crate) fn to_comment(self) -> String {
-        format!("{PREFIX} {} {} {}", self.memory >> 20, self.disk >> 20, self.level)
+        format!("{PREFIX} {} {} {LEVEL}", self.memory >> 20, self.disk >> 20)
     }
 
     pub(crate) fn find_in(text: &str) -> Option<Room> {
@@ -72,9 +71,7 @@ impl Room {
         let mut next = || words.next()?.parse::<u64>().ok()?.checked_mul(1 << 20);
         let memory = next()?;
         let disk = next()?;
-        // Release 0.4 names no level.
-        let level = words.next().and_then(|word| word.parse().ok()).unwrap_or(0);
-        Some(Room { memory, disk, level: level.max(ENCRYPTION_LEVEL) })
+        Some(Room { memory, disk })
     }
 
     fn holds(self, cluster: &Cluster, is_vm: bool) -> u64 {

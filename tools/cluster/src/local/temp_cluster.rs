@@ -95,13 +95,11 @@ impl TempCluster {
             durability: spec.durability,
             client_auth: spec.client_auth,
             spin_us: spec.spin_us,
-            fixed_keys: false,
             wall: spec.wall,
             capacity,
             retain_messages: None,
             retain_bytes: None,
             encrypted: false,
-            older_servers: false,
         };
         let cluster = new_cluster::create(&dir, &wanted)?;
         let operator = Operator::load(&dir)?;

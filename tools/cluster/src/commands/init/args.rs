@@ -33,7 +33,7 @@ pub struct InitArgs {
     /// Replicate your own application. The cluster names this file by its digest, and keeps a copy
     /// (see docs/tasks/clients.md).
     #[arg(long, value_name = "PROGRAM",
-          conflicts_with_all = ["application", "encrypted", "capacity", "fixed_keys", "older_servers"])]
+          conflicts_with_all = ["application", "encrypted", "capacity"])]
     pub(crate) guest: Option<PathBuf>,
     /// The address or name, with port, of each host agent, by server id [default: free ports
     /// on 127.0.1.1, 127.0.1.2, ..., which work on one machine only].
@@ -55,10 +55,6 @@ pub struct InitArgs {
     #[arg(long, value_name = "US", default_value_t = 0,
           value_parser = clap::value_parser!(u64).range(0..=MAX_SPIN_US))]
     pub(crate) spin_us: u64,
-    /// Give the guests keys that never expire, for older programs (see docs/tasks/upgrading.md).
-    /// Whoever copies the keys of F+1 guests, at any time, can then deceive clients.
-    #[arg(long)]
-    pub(crate) fixed_keys: bool,
     /// How each guest is isolated from its host.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) wall: WallName,
@@ -79,10 +75,6 @@ pub struct InitArgs {
     /// coordination].
     #[arg(long)]
     pub(crate) encrypted: bool,
-    /// Leave the newest features off, so that older servers can run the cluster (see
-    /// docs/tasks/upgrading.md). Older clients never need this.
-    #[arg(long)]
-    pub(crate) older_servers: bool,
     /// Describe the new cluster as a JSON object.
     #[arg(long)]
     pub(crate) json: bool,

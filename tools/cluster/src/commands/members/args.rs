@@ -206,8 +206,8 @@ pub struct FolderArgs {
 pub struct ChangeArgs {
     #[command(flatten)]
     pub(crate) folder: FolderArgs,
-    /// Do not compare the folder with the cluster. Go on although a server seems to run an older
-    /// release, has a newer list, or refuses sudo.
+    /// Do not compare the folder with the cluster. Go on although a server has a newer list, or
+    /// refuses sudo.
     #[arg(long)]
     pub(crate) force: bool,
     /// Also take the change to every server and every listed client machine, over ssh.

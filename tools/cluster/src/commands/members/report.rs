@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use client::directory;
 use client::directory::Directory;
+use cluster_folder::Folder;
 use cluster_folder::clients::has_outdated_key;
 use cluster_folder::clients::list::ClientList;
 use cluster_folder::machines::Machines;
 use cluster_folder::shell::quote_path;
-use cluster_folder::{Folder, KeyScheme};
 use protocol::roster::slots::Notice;
 use serde::Serialize;
 use shared_registers::ids::ClientId;
@@ -18,7 +18,7 @@ use shared_registers::limits::MAX_CLIENTS;
 use super::servers;
 use crate::final_check::hosts::Hosts;
 use crate::final_check::revocations::{self, NOT_IN_FORCE, Pending};
-use crate::output;
+use crate::{output, table};
 
 #[derive(Serialize)]
 struct Report {
@@ -94,29 +94,25 @@ impl Report {
         self
     }
 
-    /// The width of the column of the key files. The machines follow it.
-    fn width(&self) -> usize {
-        let files = self.clients.iter().filter_map(|it| it.key_file.as_deref());
-        files.map(|file| file.chars().count()).max().unwrap_or(0)
-    }
-
-    fn head(&self) -> String {
-        let has_machines = self.clients.iter().any(|it| it.machine.is_some());
+    /// The clients, below a line with the names of the columns.
+    fn table(&self) -> String {
+        let has_machines = self.clients.iter().any(|client| client.machine.is_some());
         let last = if has_machines { "machine" } else { "" };
-        let width = self.width();
-        format!("client  state    {:<width$}  {last}", "key file").trim_end().to_owned()
-    }
-
-    fn client_lines(&self) -> String {
-        let width = self.width();
-        let line = |ClientRow { id, state, key_file, machine, not_yet_in_force }: &ClientRow| {
-            let file = key_file.as_deref().unwrap_or_default();
-            let machine = machine.as_deref().unwrap_or_default();
-            let line = format!("{id:<6}  {state:<7}  {file:<width$}  {machine}");
-            let line = line.trim_end();
-            if *not_yet_in_force { format!("{line}  ({NOT_IN_FORCE})") } else { line.to_owned() }
+        // The state has the width of "revoked" in every list, so that the rows of two lists align.
+        let head = ["client", "state  ", "key file", last].map(str::to_owned).to_vec();
+        let row = |ClientRow { id, state, key_file, machine, not_yet_in_force }: &ClientRow| {
+            let mut cells = vec![id.to_string(), (*state).to_owned()];
+            if key_file.is_some() || machine.is_some() {
+                cells.push(key_file.clone().unwrap_or_default());
+            }
+            cells.extend(machine.clone());
+            if *not_yet_in_force && let Some(last) = cells.last_mut() {
+                *last += &format!("  ({NOT_IN_FORCE})");
+            }
+            cells
         };
-        Vec::from_iter(self.clients.iter().map(line)).join("\n")
+        let rows: Vec<_> = [head].into_iter().chain(self.clients.iter().map(row)).collect();
+        table::left_aligned(&rows)
     }
 
     fn version_lines(&self) -> String {
@@ -153,8 +149,7 @@ pub(super) fn list(folder: &Folder, json: bool) -> Result<()> {
         output::eprint(&pending.warning);
     }
     let report = report.marking(pending.as_ref());
-    let (clients, versions) = (report.client_lines(), report.version_lines());
-    report.print(json, format!("{}\n{clients}\n\n{versions}", report.head()))?;
+    report.print(json, format!("{}\n\n{}", report.table(), report.version_lines()))?;
     // A mistake in that file comes last, because an operator may need the ids for a revocation.
     Machines::load(&folder.paths).map(drop)
 }
@@ -183,7 +178,9 @@ pub(super) fn changed(
     let Folder { paths, cluster } = folder;
     let report = Report::new(folder, Some(list), &list.directory(cluster), ids.iter().copied());
     let report = report.confirmed_by(asked).marking(pending);
-    report.print(json, report.client_lines())?;
+    let table = report.table();
+    let rows = table.split_once('\n').map_or("", |(_head, rows)| rows);
+    report.print(json, rows.to_owned())?;
     let lags = report.hosts.is_empty() || report.hosts.iter().any(|host| !host.current);
     if lags && asked.is_none() {
         output::eprint(&format!(
@@ -193,7 +190,7 @@ pub(super) fn changed(
             quote_path(paths.dir())
         ));
     }
-    if KeyScheme::of(cluster).operator_key_is_derived() && ids.contains(&0) {
+    if ids.contains(&0) {
         output::eprint(&format!(
             "the operator's key derives from client 0's, so `difato status` and the exporter in \
              other folders need a new copy of {}",

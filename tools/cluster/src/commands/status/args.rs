@@ -61,7 +61,7 @@ shows only that server, and the exit code says whether it is healthy.
   crashes_in_call
                only while they keep ending in another call of the application: its name
   why          the reason, if the server is not up; the keys below are then absent
-  version      the release that its guest runs
+  version      the release that its guest runs, or unknown
   term         the current term
   sequencer    the sequencer of that term
   committed    the last committed batch

@@ -40,7 +40,7 @@ mod tests {
     use crate::health::walls::tests::reporting;
 
     #[test]
-    fn an_old_guest_is_unknown_and_one_without_a_wall_is_named() {
+    fn a_guest_that_names_no_wall_is_unknown_and_one_without_is_named() {
         let limited = [("wall", 1), ("memory_bytes", 1 << 20), ("memory_limit_bytes", 4 << 20)];
         let reports = [&[][..], &[("wall", 0)], &limited].map(|said| Ok(reporting(said)));
         let text = render(&find(&[], &reports), &reports);

@@ -472,7 +472,7 @@ mod tests {
         let down = serde_json::json!({"id": 0, "up": false, "why": json[0]["why"]});
         let up = serde_json::json!({
             "id": 1, "up": true, "term": 4, "sequencer": 1, "committed": 9, "delivered": 12,
-            "behind": 0, "chain": "00".repeat(32), "version": "0.1",
+            "behind": 0, "chain": "00".repeat(32), "version": "unknown",
             "counters": {"a": 2, "host_recovers": 1, "host_waits_for": 5, "z": 1},
             "stable": {"term": 3, "batch": 7, "order": 10}, "window": {"used": 1, "limit": 4},
             "rings": [{"used": 64, "bytes": 128}],

@@ -26,8 +26,6 @@ pub(crate) struct Reported {
     pub(crate) is_majority: bool,
     /// Whether all guests have answered.
     pub(crate) is_complete: bool,
-    /// Whether `f + 1` servers run a release that keeps open items.
-    pub(crate) can_have_items: bool,
 }
 
 fn verified(reports: &[StatusReport]) -> impl Iterator<Item = &Status> {
@@ -74,9 +72,6 @@ impl Reported {
         let f = reports.len() / 2;
         let keys = vouched(reports, |status| keys_from_gauges(usage::gauges(status)));
         let admin_key = vouched(reports, Status::admin_key).next();
-        // The settings and the items came with the same release.
-        let has_settings =
-            |status: &&Status| status.counters.iter().any(|(name, _)| name.starts_with(SETTING));
         Reported {
             items: vouched(reports, items).collect(),
             space_keys: keys.map(|(space, id)| (space.to_owned(), id)).collect(),
@@ -85,7 +80,6 @@ impl Reported {
             is_majority: verified(reports).filter(|status| status.catching_up.is_none()).count()
                 > f,
             is_complete: verified(reports).count() == reports.len(),
-            can_have_items: verified(reports).filter(has_settings).count() > f,
         }
     }
 }
