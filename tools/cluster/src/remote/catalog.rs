@@ -1,5 +1,4 @@
 //! Reads the files of a host that an operator's folder copies, and stores the catalog there (F3).
-//! Hosts of earlier releases can be read too.
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -24,8 +23,6 @@ use crate::remote::{scripts, ssh};
 const PRINT_FILES: &str = include_str!("scripts/print-files.sh");
 /// A host whose disk hangs must not hold up the command.
 const STEP_SECONDS: &str = "30";
-/// Its line on a release that keeps a catalog.
-const KEEPS_CATALOG: &str = "catalog";
 const CLUSTER: &str = "cluster.toml";
 const CLIENTS: &str = "keys/clients.key";
 const BACKUPS: &str = "backups.toml";
@@ -38,7 +35,6 @@ pub(crate) struct HostFiles {
     pub(crate) cluster: Cluster,
     pub(crate) list: Option<ClientList>,
     pub(crate) backups: Option<BackupPolicy>,
-    pub(crate) keeps_catalog: bool,
     pub(crate) catalog: Option<SignedCatalog>,
     /// The highest that it has promised.
     pub(crate) ballot: u64,
@@ -67,7 +63,6 @@ pub(crate) fn read(
         cluster,
         list: list.transpose()?,
         backups: files.get(BACKUPS).and_then(|bytes| BackupPolicy::from_bytes(bytes)),
-        keeps_catalog: text.lines().any(|line| line == KEEPS_CATALOG),
         ballot: highest_ballot(files.get(PROMISE).map_or(&[], |it| it), catalog.as_ref()),
         catalog,
     })

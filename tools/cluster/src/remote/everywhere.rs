@@ -1,5 +1,4 @@
-//! `--ssh` of `difato client` and `difato keys`: a change goes in, and every server's machine
-//! applies it.
+//! `--ssh` of `difato client`: every server's machine applies the folder's list of clients.
 
 use std::fs::File;
 use std::path::Path;
@@ -9,7 +8,6 @@ use cluster_folder::Folder;
 use cluster_folder::clients::list::ClientList;
 use cluster_folder::shell::quote_path;
 use shared_registers::cluster::{Paths, Retired, ServerAddresses};
-use shared_registers::crypto::PublicKey;
 
 use crate::output;
 use crate::remote::{ssh, unit};
@@ -19,8 +17,6 @@ use crate::side_by_side::side_by_side;
 pub(crate) struct Applied {
     pub(crate) servers: Vec<u16>,
     missed: Vec<String>,
-    /// The subcommand that makes the change.
-    command: [&'static str; 2],
 }
 
 /// Applies the folder's client list.
@@ -28,34 +24,16 @@ pub(crate) fn apply(folder: &Folder) -> Applied {
     apply_on(folder, &folder.cluster.servers)
 }
 
-/// The same for some of the servers.
+/// The same for some of the servers. It tries them side by side, because a revocation takes effect
+/// with the first, so a dead one must not come before it.
 pub(crate) fn apply_on(folder: &Folder, servers: &[ServerAddresses]) -> Applied {
-    let list = || File::open(folder.list_path()).context("cannot read the list");
-    run_everywhere(folder, servers, ["client", "apply"], &["-"], list)
-}
-
-/// Turns the fixed keys off, and sets the admin key.
-pub(crate) fn expire_keys(folder: &Folder, force: bool, admin_key: Option<PublicKey>) -> Applied {
-    let admin_key = admin_key.map(|key| format!("--admin-key={}", hex::encode(key.bytes())));
-    let flags = Vec::from_iter(force.then_some("--force").into_iter().chain(admin_key.as_deref()));
-    let no_input = || Ok(File::open("/dev/null")?);
-    run_everywhere(folder, &folder.cluster.servers, ["keys", "expire"], &flags, no_input)
-}
-
-/// Tries all servers side by side. A revocation takes effect with the first, so a dead one must not
-/// come before it.
-fn run_everywhere(
-    folder: &Folder,
-    servers: &[ServerAddresses],
-    command: [&'static str; 2],
-    last_words: &[&str],
-    input: impl Fn() -> Result<File> + Sync,
-) -> Applied {
     let retired = Retired::load(&folder.paths).unwrap_or_default().retired;
-    let mut applied = Applied { servers: Vec::new(), missed: Vec::new(), command };
-    let mut words = vec!["difato", command[0], command[1], "--dir", unit::DIR];
-    words.extend(last_words);
-    let run = |server| ssh::exchange(server, &words, input()?.into(), ssh::drain);
+    let mut applied = Applied { servers: Vec::new(), missed: Vec::new() };
+    let words = ["difato", "client", "apply", "--dir", unit::DIR, "-"];
+    let run = |server| {
+        let list = File::open(folder.list_path()).context("cannot read the list")?;
+        ssh::exchange(server, &words, list.into(), ssh::drain)
+    };
     for (server, outcome) in servers.iter().zip(side_by_side(servers, run)) {
         let Err(error) = outcome else {
             applied.servers.push(server.id);
@@ -76,9 +54,8 @@ impl Applied {
         if !self.missed.is_empty() {
             bail!(
                 "the change is stored, but not in effect on {}; correct that, and finish with \
-                 `difato {} --dir {} --ssh`",
+                 `difato client apply --dir {} --ssh`",
                 self.missed.join(", nor on "),
-                self.command.join(" "),
                 quote_path(folder.paths.dir())
             );
         }

@@ -1,15 +1,12 @@
 # shellcheck shell=sh
 # Prints a line for each of the named files that the server has: its name, and its bytes in base64.
-# The line `catalog` says that its release keeps a catalog. A ballot above 0 is promised first.
+# A ballot above 0 is promised first.
 set -eu
 dir=$1 ballot=$2
 shift 2
 
 if [ "$ballot" != 0 ]; then
     difato server catalog --dir "$dir" --promise "$ballot"
-fi
-if difato server catalog --help >/dev/null 2>&1; then
-    echo catalog
 fi
 for name; do
     if [ -f "$dir/$name" ]; then
