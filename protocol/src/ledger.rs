@@ -20,7 +20,7 @@ use shared_registers::order::TICK;
 use self::entry::Entry;
 use self::lanes::Lanes;
 pub(crate) use self::parts::{
-    bodies, check_bodies, head_bytes, rewound, successor_in, without_replies,
+    bodies, check_bodies, head_bytes, open_lanes_in, rewound, successor_in, without_replies,
 };
 use crate::canary::{Canary, broken};
 use crate::lanes::{Control, FIRST_LANE, OVER, Sender, shares_from_the_start, switch};

@@ -24,6 +24,7 @@ use shared_registers::limits::MAX_CLIENTS;
 use super::entry::{Bodies, Entry};
 use super::lanes::Lanes;
 use super::{Client, Last, Ledger};
+use crate::lanes::recipient;
 use crate::limits::CLIENTS_PER_PART;
 use crate::snapshot::{Kind, Part};
 
@@ -110,6 +111,12 @@ pub(crate) fn rewound(
         Decoded::Mark => Some(make(MARK, |_, _| {})),
         Decoded::Lanes(..) | Decoded::Seal(_) => None,
     })
+}
+
+/// The names under which the application knows the open lanes of a part (M8).
+pub(crate) fn open_lanes_in(part: &Part) -> Result<Vec<ClientId>, Malformed> {
+    let Decoded::Lanes(client, lanes) = decode_part(part)? else { return Ok(Vec::new()) };
+    Ok(lanes.open.keys().map(|session| recipient(ClientId(client as u32), *session)).collect())
 }
 
 /// The next generation, if this is the part that a seal adds.

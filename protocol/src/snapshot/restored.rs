@@ -46,14 +46,40 @@ impl Snapshot {
         cluster: &ClusterId,
         now: Micros,
     ) -> Result<Snapshot, Malformed> {
-        let mut content = self.rebound(cluster, |part| match part.entry.kind {
-            Kind::Clients => ledger::without_replies(&part),
-            _ => Ok(Some(part)),
-        })?;
+        let mut content = self.without_sessions(cluster)?;
         let mut recorder = Recorder::default();
         recorder.on_cluster_restored(now);
         content.parts.extend(recorder.take_parts());
         Ok(Snapshot::initial(cluster, n, &content))
+    }
+
+    /// Turns the *last* state of a stopped cluster, as a [`Recorder`] has taken it, into the
+    /// initial snapshot of `cluster`. The application is not told of a restore, and so goes on with
+    /// its own numbers. From any earlier state, it would give out some of them a second time.
+    pub fn carried_into(&self, cluster: &ClusterId) -> Result<Snapshot, Malformed> {
+        let mut content = self.without_sessions(cluster)?;
+        let mut recorder = Recorder::default();
+        // The lanes end with the old cluster. Without these calls, the application would keep their
+        // state for ever, and show it to a new lane with the same name.
+        for part in self.parts.iter().filter(|part| part.entry.kind == Kind::Clients) {
+            ledger::open_lanes_in(part)?.into_iter().for_each(|lane| recorder.on_lane_closed(lane));
+        }
+        if !content.parts.iter().any(|part| part.entry.kind == Kind::Backlog) {
+            // The application has never been called. Without a backlog, a guest would ask it to
+            // restore a state from no chunks, so it gets one call that changes nothing.
+            recorder.advance(0);
+        }
+        content.parts.extend(recorder.take_parts());
+        Ok(Snapshot::initial(cluster, self.checkpoint.cut.len(), &content))
+    }
+
+    /// The content for a cluster that no client follows. The kept replies must go in any case,
+    /// because a [`Recorder`] has left those of the backlog's requests empty.
+    fn without_sessions(&self, cluster: &ClusterId) -> Result<Content, Malformed> {
+        self.rebound(cluster, |part| match part.entry.kind {
+            Kind::Clients => ledger::without_replies(&part),
+            _ => Ok(Some(part)),
+        })
     }
 
     /// The content for another cluster. `keep` decides on the parts that are not history.
@@ -90,4 +116,54 @@ pub(super) fn rebind_history(
         new.push(Kept { digest: order::digest(cluster, kept.id, &kept.payload), ..kept.clone() });
     }
     Ok(new.parts().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use shared_registers::ids::{ClientId, OrderId};
+
+    use super::*;
+    use crate::lanes::{self, Control, FIRST_LANE, Token, recipient};
+    use crate::ledger::Ledger;
+
+    const OLD: ClusterId = ClusterId([1; 32]);
+
+    /// The backlog of the snapshot that continues one with these parts.
+    fn carried_backlog(parts: Vec<Arc<Part>>) -> Vec<u8> {
+        let (delivered, first) = (OrderNumber(0), OrderNumber(1));
+        let content = Content { delivered, time: Micros(0), skipped: 0, first, parts };
+        let first = Snapshot::initial(&OLD, 3, &content).carried_into(&ClusterId([2; 32])).unwrap();
+        let backlog = first.parts().iter().filter(|part| part.entry.kind == Kind::Backlog);
+        backlog.flat_map(|part| part.head().to_vec()).collect()
+    }
+
+    fn calls(make: impl FnOnce(&mut Recorder)) -> Vec<Arc<Part>> {
+        let mut recorder = Recorder::default();
+        make(&mut recorder);
+        recorder.take_parts()
+    }
+
+    #[test]
+    fn a_carried_state_gains_only_the_end_of_its_open_lanes() {
+        let mut ledger = Ledger::new(2);
+        let switch = OrderId { client: ClientId(0), session: 1, count: 1 };
+        ledger.deliver_control((switch, &lanes::switch(&OLD)), Micros(0), &OLD).unwrap();
+        let id = OrderId { client: ClientId(1), session: FIRST_LANE + 7, count: 1 };
+        let open = Control { token: Token::default(), window: 1 }.encode();
+        ledger.deliver_control((id, &open), Micros(0), &OLD).unwrap();
+        let parts = [ledger.parts(), calls(|recorder| recorder.advance(5))].concat();
+        let expected = calls(|recorder| {
+            recorder.advance(5);
+            recorder.on_lane_closed(recipient(id.client, id.session));
+        });
+        assert_eq!(carried_backlog(parts), expected[0].head()[..]);
+    }
+
+    #[test]
+    fn a_carried_state_without_any_call_gets_a_backlog() {
+        assert_eq!(
+            carried_backlog(Vec::new()),
+            calls(|recorder| recorder.advance(0))[0].head()[..]
+        );
+    }
 }

@@ -52,6 +52,7 @@ const KINDS: &[(&str, &[Rule])] = &[
     ("first-settings",           &[]),
     (".had-*",                   &[]),
     (".restored",                &[]),
+    (".migrated-from",           &[]),
     (".unfitted",                &[]),
     ("plan.room",                &[]),
     ("plan.sealed",              &[]),

@@ -16,6 +16,7 @@
 //! | `loaded` | tries out a backup's state and files |
 //! | `closed_spaces` | names and blocks the restored spaces that lack their keys |
 //! | `saved_space` | the plain entries of one space in a backup |
+//! | `final_state`, `regrow` | the last state of a stopped cluster; larger rings for it |
 //! | `planned` | the first state of a plan's generation |
 //! | `read_file` | the first read file of a restored server |
 
@@ -24,6 +25,7 @@ pub mod backup;
 mod capture;
 pub mod closed_spaces;
 pub mod decoding;
+mod final_state;
 mod hosts;
 mod keeper;
 mod limits;
@@ -31,6 +33,7 @@ pub mod loaded;
 mod own_files;
 pub mod planned;
 mod read_file;
+pub mod regrow;
 pub mod restore;
 pub mod saved_space;
 mod spool_file;

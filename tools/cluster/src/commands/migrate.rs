@@ -1,6 +1,7 @@
 //! `difato migrate`: converts a folder of an earlier release, and says what is left to do.
 
 pub mod args;
+mod rings;
 
 use std::path::Path;
 
@@ -23,6 +24,9 @@ const MAX_LISTED: usize = 20;
 pub fn run(args: &MigrateArgs) -> Result<()> {
     if args.check {
         return check(&args.dir);
+    }
+    if let Some(into) = &args.into {
+        return rings::run(args, into);
     }
     let Outcome { findings, new_admin_key } = migrate::run(&args.dir, args.admin_key)?;
     let folder = Folder::open(&args.dir)?;

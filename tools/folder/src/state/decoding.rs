@@ -178,6 +178,16 @@ pub fn restored(
     })
 }
 
+/// See [`Snapshot::carried_into`].
+pub(super) fn carried(
+    last: &Snapshot,
+    cluster: &Cluster,
+) -> Result<Result<Snapshot, Malformed>, Failure> {
+    ask_about(last, is_protocols, &Question::Carry { cluster: cluster.id().0 }, |channel| {
+        initial(channel, last, &cluster.id(), cluster.n())
+    })
+}
+
 /// See [`Snapshot::before`].
 pub(super) fn cut(
     snapshot: &Snapshot,

@@ -143,7 +143,7 @@ impl LocalHost {
         Ok(LocalHost { id, runs: Folder::host_runs(paths, id), streams, file, words })
     }
 
-    fn word(&self, index: usize) -> u64 {
+    pub(super) fn word(&self, index: usize) -> u64 {
         self.words.load(index, Ordering::Acquire)
     }
 

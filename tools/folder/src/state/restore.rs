@@ -36,15 +36,6 @@ pub fn check_clock(archive: &Archive, now: Micros) -> Result<(), String> {
     ))
 }
 
-/// The clock and the encrypted spaces of [`Archive::load`]. It hides that function's errors.
-pub fn inspect(
-    archive: &Archive,
-    _cluster: &Cluster,
-    now: Micros,
-) -> (Micros, Vec<(String, KeyId)>) {
-    archive.load(now).map_or((now, Vec::new()), |facts| (facts.clock, facts.encrypted))
-}
-
 /// Whether the backup's application is the coordination service.
 pub(super) fn is_service(header: &Header, cluster: &Cluster, snapshot: &Snapshot) -> bool {
     // A user's guest program ignores `application`, and may have left no name beside its disk.
@@ -59,18 +50,9 @@ pub(super) fn is_service(header: &Header, cluster: &Cluster, snapshot: &Snapshot
 }
 
 /// Creates the folder `dir`, with all servers of `cluster` and the state of a backup. Its
-/// `encrypted` spaces are blocked until their keys are put there.
+/// `encrypted` spaces are blocked until their keys are put there. The folder also gets what the
+/// `saved` keys have beyond the backup.
 pub fn create(
-    dir: &Path,
-    cluster: &Cluster,
-    state: (&Archive, &[(String, KeyId)]),
-    time: Micros,
-) -> Result<()> {
-    create_with_keys(dir, cluster, state, time, None)
-}
-
-/// As [`create`]. The folder also gets what the `saved` keys have beyond the backup.
-pub fn create_with_keys(
     dir: &Path,
     cluster: &Cluster,
     (archive, encrypted): (&Archive, &[(String, KeyId)]),
@@ -108,7 +90,7 @@ fn add_servers_keys(folder: &LockedFolder, saved: &SavedKeys) -> Result<()> {
 }
 
 fn write_all(paths: &Paths, cluster: &Cluster, archive: &Archive, time: Micros) -> io::Result<()> {
-    let Archive { header, config, key_contents, snapshot, .. } = archive;
+    let Archive { header, config, key_contents, .. } = archive;
     add_file(paths, &paths.cluster_toml(), config.as_bytes())?;
     server_settings::write(paths, header.server_settings.as_deref(), header.always_sync_first)?;
     if let Some(text) = &header.clients {
@@ -118,6 +100,17 @@ fn write_all(paths: &Paths, cluster: &Cluster, archive: &Archive, time: Micros) 
     for (name, contents) in header.keys.iter().zip(key_contents) {
         add_file(paths, &paths.keys().join(name), contents)?;
     }
+    write_servers(paths, cluster, archive, time)?;
+    sync_all(paths.dir(), header.keys.len())
+}
+
+/// Gives each server the archive's snapshot, and a read file in which all have claimed it.
+pub(super) fn write_servers(
+    paths: &Paths,
+    cluster: &Cluster,
+    Archive { header, snapshot, .. }: &Archive,
+    time: Micros,
+) -> io::Result<()> {
     for server in ServerId::all(cluster.n()) {
         write_read_file((paths, cluster, server), snapshot, time)?;
         let store = paths.snapshots(server);
@@ -129,7 +122,7 @@ fn write_all(paths: &Paths, cluster: &Cluster, archive: &Archive, time: Micros) 
             GuestKind::Vm => offline::create_disk(&paths.snapshot_disk(server), snapshot)?,
         }
     }
-    sync_all(paths.dir(), header.keys.len())
+    Ok(())
 }
 
 /// The key files of the servers and the operator that the backup did not have.

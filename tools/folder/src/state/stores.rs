@@ -2,9 +2,9 @@
 //! comes out, if the stores together hold bytes that match every digest.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{fs, slice};
 
 use guest_replica::offline::StoreReader;
 use protocol::snapshot::{Entry, Kind, Manifest, Part, Snapshot};
@@ -33,13 +33,18 @@ pub(super) struct Stores {
 
 impl Stores {
     pub(super) fn new(paths: &Paths, cluster: &Cluster) -> Stores {
+        Stores::of_folders(slice::from_ref(paths), cluster, paths.dir())
+    }
+
+    /// The stores in all these folders. A large snapshot waits on the disk of `dir`.
+    pub(super) fn of_folders(all: &[Paths], cluster: &Cluster, dir: &Path) -> Stores {
+        let with_ids = |paths| ServerId::all(cluster.n()).map(move |id| (paths, id));
+        let servers = || all.iter().flat_map(with_ids);
         Stores {
             verifier: Verifier::new(cluster),
-            dir: paths.dir().into(),
-            folders: ServerId::all(cluster.n()).map(|server| paths.snapshots(server)).collect(),
-            disks: ServerId::all(cluster.n())
-                .map(|id| GuestDisk::new(paths.snapshot_disk(id)))
-                .collect(),
+            dir: dir.into(),
+            folders: servers().map(|(paths, id)| paths.snapshots(id)).collect(),
+            disks: servers().map(|(paths, id)| GuestDisk::new(paths.snapshot_disk(id))).collect(),
             parts: BTreeMap::new(),
             spool: None,
         }

@@ -15,7 +15,7 @@ use cluster_folder::state::archive::{DAMAGED, GuestKind};
 use cluster_folder::state::backup::Backup;
 use cluster_folder::state::closed_spaces::ClosedSpaces;
 use cluster_folder::state::loaded::StateFacts;
-use cluster_folder::state::restore::{check_clock, create_with_keys, missing_keys};
+use cluster_folder::state::restore::{check_clock, create, missing_keys};
 use cluster_folder::state::{date, decoding, now};
 use cluster_folder::{Folder, new_folder};
 use coordination::KeyId;
@@ -83,7 +83,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<()> {
     if let Err(why) = archive.check_files() {
         output::eprint(&why.to_string());
     }
-    create_with_keys(&args.dir, &cluster, (archive, &encrypted), time, saved.as_ref())?;
+    create(&args.dir, &cluster, (archive, &encrypted), time, saved.as_ref())?;
     if let Some(program) = &wish.program {
         Folder::lock_host(&args.dir)?.store_program(program)?;
     }

@@ -20,6 +20,18 @@ pub struct MigrateArgs {
     /// Change nothing, and fail if the folder needs a migration. Its server may run.
     #[arg(long, conflicts_with = "admin_key")]
     pub(super) check: bool,
+    /// If the rings are too small: continue the stopped cluster in this new folder, with larger
+    /// ones. DIR is then the operator's folder, and stays as it is. The old servers must never start
+    /// again.
+    #[arg(long, value_name = "NEW", conflicts_with_all = ["admin_key", "check"])]
+    pub(super) into: Option<PathBuf>,
+    /// The new cluster's ring_bytes [default: 64MiB, or as before if that is more].
+    #[arg(long, value_name = "SIZE", requires = "into", value_parser = crate::units::size)]
+    pub(super) ring_bytes: Option<u64>,
+    /// For --into: copies of the folders of the servers that are not in DIR, made after all servers
+    /// have stopped. It takes at least F+1 servers.
+    #[arg(value_name = "SERVER_DIR", requires = "into")]
+    pub(super) servers: Vec<PathBuf>,
 }
 
 const DETAILS: &str = "\

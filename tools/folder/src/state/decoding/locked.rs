@@ -58,6 +58,10 @@ pub(super) fn answer_all(channel: &mut Channel, file: File) -> io::Result<()> {
                 let first = snapshot(channel)?.restored_as(&ClusterId(cluster), now);
                 send_initial(channel, first.ok())
             }
+            Question::Carry { cluster } => {
+                let first = snapshot(channel)?.carried_into(&ClusterId(cluster));
+                send_initial(channel, first.ok())
+            }
             Question::Cut { cluster, before } => cut(channel, &ClusterId(cluster), before),
             Question::Replay { cluster, id, file_bytes } => {
                 let cluster = Cluster::parse(&cluster).map_err(io::Error::other)?;

@@ -8,7 +8,7 @@ use protocol::application::Bytes;
 use super::*;
 
 /// The calls that decode a disk, a snapshot or an application's state, or that replay records.
-const DECODES: [&str; 13] = [
+const DECODES: [&str; 14] = [
     "StoreReader::open",
     "StoreReader::of_disk",
     "Manifest::decode",
@@ -20,6 +20,7 @@ const DECODES: [&str; 13] = [
     ".continued_by(",
     ".restored_as(",
     ".restored_on(",
+    ".carried_into(",
     ".before(",
     "answer_all(",
 ];

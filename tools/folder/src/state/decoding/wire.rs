@@ -39,6 +39,9 @@ pub(super) enum Question {
         cluster: [u8; 32],
         now: Micros,
     },
+    Carry {
+        cluster: [u8; 32],
+    },
     Cut {
         cluster: [u8; 32],
         before: OrderNumber,
