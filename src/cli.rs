@@ -168,18 +168,38 @@ mod tests {
         Cli::command().debug_assert();
     }
 
+    /// The words of each piece of code that the changelog has gained since release 0.7.0.
+    fn code_in_changelog() -> Vec<Vec<&'static str>> {
+        let (newer, _) = include_str!("../CHANGELOG.md").split_once("\n## 0.7.0\n").unwrap();
+        let pieces = newer.split('`').skip(1).step_by(2);
+        pieces.map(|code| code.split_whitespace().collect()).collect()
+    }
+
     #[test]
-    fn every_command_and_flag_of_earlier_releases_is_accepted() {
+    fn every_command_and_flag_of_0_7_exists_or_has_a_line_in_the_changelog() {
         let mut root = Cli::command();
         root.build();
-        let released = concat!(include_str!("../tests/released/flags-0.7.0.tsv"));
-        for (words, flags) in released.lines().map(|line| line.split_once('\t').unwrap()) {
-            let command = words.split(' ').try_fold(&root, |at, word| at.find_subcommand(word));
-            let command = command.unwrap_or_else(|| panic!("`difato {words}` is gone"));
-            for flag in flags.split_whitespace() {
-                let mut known = command.get_arguments().filter_map(clap::Arg::get_long);
-                assert!(known.any(|long| long == &flag[2..]), "`difato {words} {flag}` is gone");
-            }
+        let (code, mut unexplained) = (code_in_changelog(), Vec::new());
+        let is_named = |words: &[&str]| {
+            code.iter().any(|piece| piece.windows(words.len()).any(|part| part == words))
+        };
+        let released = concat!(
+            include_str!("../tests/released/flags-0.7.0.tsv"),
+            include_str!("../tests/released/flags-db4257b.tsv")
+        );
+        for (name, flags) in released.lines().map(|line| line.split_once('\t').unwrap()) {
+            let words: Vec<_> = name.split(' ').collect();
+            let Some(command) = words.iter().try_fold(&root, |at, word| at.find_subcommand(word))
+            else {
+                unexplained.extend((!is_named(&words)).then(|| name.to_owned()));
+                continue;
+            };
+            let known: Vec<_> = command.get_arguments().filter_map(clap::Arg::get_long).collect();
+            let gone = flags.split_whitespace().filter(|flag| !known.contains(&&flag[2..]));
+            unexplained.extend(
+                gone.filter(|flag| !is_named(&[flag])).map(|flag| format!("{name} {flag}")),
+            );
         }
+        assert!(unexplained.is_empty(), "CHANGELOG.md must say what replaces {unexplained:?}");
     }
 }

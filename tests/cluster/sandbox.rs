@@ -257,7 +257,8 @@ fn w7_another_application_does_not_take_the_name_of_a_disk() {
 fn w7_only_an_application_that_opts_in_is_locked() {
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();
-    let (plain, counter_program) = (example("released-application"), example("counter"));
+    let plain = crate::ledgers::variant(folder.beside(), "1 unsandboxed");
+    let counter_program = example("counter");
     let said = command(&folder, 0, &["--guest", path(&plain)]).run();
     assert!(said.code == Some(2) && said.stderr.contains("launch_sandboxed"), "{said}");
     let _servers = start_all(&folder, &["--guest", path(&counter_program)]);

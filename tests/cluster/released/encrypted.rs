@@ -9,8 +9,10 @@ use serde_json::{Value, json};
 use testing::processes::permit::Permit;
 use testing::processes::{Folder, until};
 
-use super::{released, restore_servers, script, start_servers, stored_addresses, unpack};
-use crate::DIFATO;
+use super::{
+    expected, finish_upgrade, restore_servers, script, start_servers, stored_addresses,
+    stored_machines, upgrade_servers,
+};
 use crate::etcd::http::Exchange;
 use crate::server_run::{await_line, stop};
 
@@ -28,25 +30,22 @@ fn the_servers_of_26661ad_and_their_backup_open_whole() {
     assert_opens_whole("26661ad", r"sed 's/$/\r/' cluster.keys >copy.keys");
 }
 
+#[test]
+fn the_servers_of_db4257b_and_their_backup_open_whole() {
+    assert_opens_whole("db4257b", r"sed 's/$/\r/' cluster.keys >copy.keys");
+}
+
 /// `copy_keys` saves the keys again, as a person might, in the file `copy.keys`.
 pub(super) fn assert_opens_whole(release: &str, copy_keys: &str) {
     let _permit = Permit::wait();
     let _addresses = stored_addresses();
-    let folder = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
-    unpack(&released(&format!("data-{release}.tar.zst")), folder.beside());
+    let folder = stored_machines(&format!("data-{release}.tar.zst"));
     let run = |text: &str| script(&folder, text).run().done();
 
-    let mut servers = start_servers(&folder, "s");
-    servers.iter_mut().for_each(|server| await_line(server, "now active"));
+    let servers = upgrade_servers(&folder);
     let mut read = read_state(&folder, "servers");
     run("difato client install --dir app client.bundle");
     read += &run(r#"echo "client with a bundle: $(difato get --dir app --space vault password)""#);
-    let finished = super::until_ok("all servers have caught up", || {
-        let said = script(&folder, "difato cluster finish-upgrade --dir c --yes").run();
-        if said.code == Some(0) { Ok(said.stdout) } else { Err(said.to_string()) }
-    });
-    assert!(finished.contains("A stable checkpoint has level 5"), "{finished}");
-    assert!(read.starts_with(&read_state(&folder, "servers")));
     drop(servers.map(stop));
 
     run(copy_keys);
@@ -56,20 +55,20 @@ pub(super) fn assert_opens_whole(release: &str, copy_keys: &str) {
     let servers = restore_servers(&folder, "--keys cluster.keys");
     read += &read_state(&folder, "restored");
     drop(servers.map(stop));
-    assert_eq!(read, fs::read_to_string(released(&format!("expected-{release}.txt"))).unwrap());
+    assert_eq!(read, expected(release));
 }
 
 #[test]
 fn the_folders_of_d0164e9_gain_a_copy_of_their_first_settings() {
     let _permit = Permit::wait();
     let _addresses = stored_addresses();
-    let folder = Folder::existing(DIFATO, tempfile::tempdir().unwrap(), "c");
-    unpack(&released("data-d0164e9.tar.zst"), folder.beside());
+    let folder = stored_machines("data-d0164e9.tar.zst");
     let run = |text: &str| script(&folder, text).run().done();
     run("mkdir app; tar -xf client.bundle -C app");
     for _ in ["with the comments", "without them"] {
         let mut servers = start_servers(&folder, "s");
         servers.iter_mut().for_each(|server| await_line(server, "now active"));
+        finish_upgrade(&folder, "c");
         run("difato get --dir app --space vault password; difato status --dir c || true");
         drop(servers.map(stop));
         for dir in ["c", "app", "s0", "s1", "s2"] {

@@ -4,11 +4,10 @@
 use testing::processes::Folder;
 use testing::processes::permit::Permit;
 
-use super::{released, restore_servers, script, stored_addresses, unpack};
+use super::{finish_and_read, released, restore_servers, script, stored_addresses, unpack};
 use crate::DIFATO;
 use crate::backup::assert_refused;
 use crate::server_run::stop;
-use crate::up::{interrupt, up};
 
 #[test]
 #[ignore = "takes 15 s or more: .ci/run stored-data"]
@@ -26,15 +25,14 @@ fn a_backup_of_d0164e9_without_the_first_settings_restores_with_the_saved_keys()
         run(&format!("difato backup --check monday.backup {keys}")).done();
         run(&format!("difato restore monday.backup --dir c {keys}")).done();
         folder.move_to_own_addresses();
-        let running = up(&folder);
-        assert_eq!(run("difato get --dir c password").done(), "swordfish\n");
-        interrupt(running);
+        let read = finish_and_read(&folder, || run("difato get --dir c password").done());
+        assert_eq!(read, "swordfish\n");
 
         run("rm -r c").done();
         let servers = restore_servers(&folder, keys);
         assert_eq!(run("difato get --dir c password").done(), "swordfish\n");
         drop(servers.map(stop));
-        // A host of that release needs the line in the backup itself.
+        // A host has no saved keys, so it needs the line in the backup itself.
         run("grep -q first-settings: c/plan.backup; rm -r c n0 n1 n2").done();
     }
 }

@@ -23,10 +23,10 @@ use testing::processes::permit::Permit;
 
 use super::encrypted::read_state;
 use super::{
-    assert_record_loads_whole, released, restore_servers, script, start_servers, stored_addresses,
-    stored_machines,
+    assert_record_loads_whole, expected, restore_servers, script, stored_addresses,
+    stored_machines, upgrade_servers,
 };
-use crate::server_run::{await_line, stop};
+use crate::server_run::stop;
 
 fn stored() -> Folder {
     stored_machines("data-0.5.0.tar.zst")
@@ -43,8 +43,7 @@ fn the_servers_of_0_5_and_their_backup_open_whole() {
     let folder = stored();
     let run = |text: &str| script(&folder, text).run().done();
 
-    let mut servers = start_servers(&folder, "s");
-    servers.iter_mut().for_each(|server| await_line(server, "now active"));
+    let servers = upgrade_servers(&folder);
     let mut read = read_state(&folder, "servers");
     run("difato client install --dir app client.bundle");
     for dir in ["app", "switched"] {
@@ -59,7 +58,7 @@ fn the_servers_of_0_5_and_their_backup_open_whole() {
     let servers = restore_servers(&folder, "--keys keys.txt");
     read += &read_state(&folder, "restored");
     drop(servers.map(stop));
-    assert_eq!(read, fs::read_to_string(released("expected-0.5.0.txt")).unwrap());
+    assert_eq!(read, expected("0.5.0"));
 }
 
 #[test]

@@ -21,10 +21,10 @@ use testing::processes::until;
 
 use super::encrypted::{assert_opens_whole, read_state};
 use super::{
-    assert_record_loads_whole, released, restore_servers, script, start_servers, stored_addresses,
-    stored_machines,
+    assert_record_loads_whole, expected, restore_servers, script, stored_addresses,
+    stored_machines, upgrade_servers,
 };
-use crate::server_run::{await_line, stop};
+use crate::server_run::stop;
 
 const ARCHIVE: &str = "data-0.6.0.tar.zst";
 
@@ -35,8 +35,7 @@ fn the_servers_of_0_6_and_their_backup_open_whole() {
     let folder = stored_machines(ARCHIVE);
     let status = |dir: &str| script(&folder, &format!("difato status --dir {dir}")).run().stdout;
 
-    let mut servers = start_servers(&folder, "s");
-    servers.iter_mut().for_each(|server| await_line(server, "now active"));
+    let servers = upgrade_servers(&folder);
     let mut read = read_state(&folder, "servers");
     until("the hosts report their catalog", || status("behind").contains("folder is behind"));
     let said = status("c");
@@ -48,7 +47,7 @@ fn the_servers_of_0_6_and_their_backup_open_whole() {
     let servers = restore_servers(&folder, "--keys cluster.keys");
     read += &read_state(&folder, "restored");
     drop(servers.map(stop));
-    assert_eq!(read, fs::read_to_string(released("expected-0.6.0.txt")).unwrap());
+    assert_eq!(read, expected("0.6.0"));
 }
 
 /// This second archive of the release was written on slow disks, so its registers have ECHO records.

@@ -11,26 +11,19 @@
 use std::fs;
 
 use testing::processes::Folder;
-use testing::processes::command::Running;
 use testing::processes::permit::Permit;
 use testing::processes::{path, until};
 
 use super::{
-    assert_record_loads_whole, restore_servers, script, start_servers, stored_addresses,
-    stored_machines,
+    assert_record_loads_whole, assert_same, contents, restore_servers, script, start_ready,
+    start_servers, stored_addresses, stored_machines, upgrade_servers,
 };
-use crate::server_run::{await_line, stop};
+use crate::server_run::stop;
 use crate::test_program;
 
 const ARCHIVE: &str = "data-0.7.0.tar.zst";
 /// The program of `sum.backup`. The archive lacks its file, which runs on only one processor.
 const COUNTER_DIGEST: &str = "01358244";
-
-fn start_active(folder: &Folder, name: &str) -> [Running; 3] {
-    let mut servers = start_servers(folder, name);
-    servers.iter_mut().for_each(|server| await_line(server, "now active"));
-    servers
-}
 
 fn status_of(folder: &Folder, dir: &str) -> String {
     script(folder, &format!("difato status --dir {dir}")).run().stdout
@@ -50,7 +43,7 @@ fn the_servers_of_0_7_and_their_backup_open_whole_and_remember_exposed_keys() {
     let _addresses = stored_addresses();
     let folder = stored_machines(ARCHIVE);
 
-    let servers = start_active(&folder, "s");
+    let servers = upgrade_servers(&folder);
     assert_has_entries_and_warning(&folder);
     drop(servers.map(stop));
 
@@ -61,12 +54,28 @@ fn the_servers_of_0_7_and_their_backup_open_whole_and_remember_exposed_keys() {
 }
 
 #[test]
+fn the_folders_of_a_finished_0_7_need_no_migration() {
+    let _permit = Permit::wait();
+    let _addresses = stored_addresses();
+    let folder = stored_machines(ARCHIVE);
+    let migrate = "for dir in c s? log log?; do difato migrate --dir $dir; done";
+    let migrate = script(&folder, migrate);
+    let before = contents(folder.beside());
+    assert_eq!(migrate.run().done().matches("needs no migration").count(), 8);
+    assert_same(&contents(folder.beside()), &before, "migrate has changed files");
+
+    let servers = start_ready(&folder, "s");
+    assert_has_entries_and_warning(&folder);
+    drop(servers.map(stop));
+}
+
+#[test]
 fn a_log_of_0_7_with_one_sync_keeps_its_messages_and_goes_on() {
     let _permit = Permit::wait();
     let _addresses = stored_addresses();
     let folder = stored_machines(ARCHIVE);
 
-    let servers = start_active(&folder, "log");
+    let servers = start_ready(&folder, "log");
     let commands = "difato send --dir log --client 2 later >/dev/null
         difato listen --dir log --client 3 --count 4";
     let heard = script(&folder, commands).run().done();

@@ -93,7 +93,10 @@ impl Folder {
 
     /// Gives the servers addresses that no other test uses.
     pub fn move_to_own_addresses(&self) {
-        let [mut trusted, mut payload] = addresses(self.description().n()).map(VecDeque::from);
+        // The folder may be of an earlier release, which `description` refuses.
+        let text = fs::read_to_string(self.paths().cluster_toml()).expect("it is there");
+        let n = text.lines().filter(|line| line.starts_with("[[server]]")).count();
+        let [mut trusted, mut payload] = addresses(n).map(VecDeque::from);
         self.edit(|key| match key {
             "trusted" => trusted.pop_front().map(|address| format!("{address:?}")),
             "payload" => payload.pop_front().map(|address| format!("{address:?}")),
