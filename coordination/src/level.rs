@@ -14,17 +14,8 @@ pub const LEVEL: u32 = 5;
 ///
 /// It stays when [`LEVEL`] rises, because a cluster must serve while it upgrades.
 pub const OLDEST_SERVED_LEVEL: u32 = 5;
-/// From this level on, spaces can be encrypted, and batches can be wide.
-pub const ENCRYPTION_LEVEL: u32 = 2;
-/// From this level on, leases are renewed in bundles, and their number follows the capacity.
-pub const MANY_LEASES_LEVEL: u32 = 3;
-/// From this level on, a write with a long reply leaves a receipt, and ticks end leases.
-pub const RECEIPT_LEVEL: u32 = 4;
-/// From this level on, the service decides the outcome of a take-over or a hand-back.
-pub const MOVE_LEVEL: u32 = 4;
-/// From this level on, undoing a move keeps the rights that others have set since, and the members
-/// of a move can report that they serve the other side.
-pub const MOVE_NOTES_LEVEL: u32 = 5;
+/// From this level on, spaces can be encrypted. First settings with keys count from this number.
+pub(crate) const ENCRYPTION_LEVEL: u32 = 2;
 
 /// The level of the service, and how much of its capacity is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -89,20 +89,21 @@ fn serves_every_use(cluster: &Cluster, encrypted: bool) {
 }
 
 async fn entries(a: &Space, b: &Space) -> Checked {
-    for number in 0..12 {
+    // They need more than one page of a large reply.
+    for number in 0..60 {
         a.put(key!["n", number], vec![7; 60_000]).await?;
     }
-    let mut pages = b.list(pattern!["n", any]).backwards().limit(10);
+    let mut pages = b.list(pattern!["n", any]).backwards().limit(58);
     let mut read = pages.next_page().await?.unwrap();
-    assert!(read.entries.len() < 10);
+    assert!(read.entries.len() < 58);
     let deleted = a.delete(Range::ALL).await?;
     read.entries.extend(pages.await?.entries);
-    assert!(read.entries.into_iter().map(|it| it.key).eq((2..12).rev().map(|n| key!["n", n])));
-    assert_eq!((deleted.count, b.count(Range::ALL).await?), (12, 0));
-    assert_eq!(b.list(Range::ALL).at(read.revision).count().await?, 12);
+    assert!(read.entries.into_iter().map(|it| it.key).eq((2..60).rev().map(|n| key!["n", n])));
+    assert_eq!((deleted.count, b.count(Range::ALL).await?), (60, 0));
+    assert_eq!(b.list(Range::ALL).at(read.revision).count().await?, 60);
     assert_eq!(
         b.changes(Range::ALL, Position::after(read.revision), false).await?.events.len(),
-        12
+        60
     );
     a.forget(deleted.revision).await?;
     let too_old = b.list(Range::ALL).at(2).await;

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use coordination_client::admin::ETCD_SPACE;
-use coordination_client::admin::data_limit;
 use coordination_client::calls::persist;
+use coordination_client::limits::data_limit;
 use coordination_client::{Bytes, Coordination, Range, Space, key};
 use shared_registers::ids::ServerId;
 use testing::processes::background::{Background, Stop};

@@ -12,14 +12,14 @@ use crate::{Action, Answer, LeaseId, Measure, Refusal, Reply, Result, Space};
 impl Space {
     /// Renews up to [`LEASES_PER_BUNDLE`] leases, ahead of this connection's other requests. Each
     /// gets a reply as for [`SpaceRequest::Keep`](crate::SpaceRequest::Keep).
-    pub async fn renew_together(&self, numbers: &[LeaseId]) -> Result<Option<Vec<Reply>>> {
+    pub async fn renew_together(&self, numbers: &[LeaseId]) -> Result<Vec<Reply>> {
         if numbers.len() > LEASES_PER_BUNDLE {
             Err(Refusal::TooLarge(Measure::Operations, LEASES_PER_BUNDLE as u64))?;
         }
         self.with_present_key(None, |key| self.renew_with(key, numbers)).await
     }
 
-    async fn renew_with(&self, key: Pin, numbers: &[LeaseId]) -> Result<Option<Vec<Reply>>> {
+    async fn renew_with(&self, key: Pin, numbers: &[LeaseId]) -> Result<Vec<Reply>> {
         let request = LargeRequest::Renew(self.name().into(), numbers.to_vec());
         let mut payload = Payload::large(&request, Place::Ahead);
         payload.renews = true;
@@ -33,7 +33,7 @@ impl Space {
             Some((_, reply)) = copy => reply,
         };
         self.driver().keys.check(&self.name, &reply)?;
-        split(reply, numbers, self.coordination.client_id()).map(Some)
+        split(reply, numbers, self.coordination.client_id())
     }
 }
 

@@ -55,44 +55,24 @@ impl Space {
 
     /// Checks that the space has the key `from`. It also checks the right `administer`, and
     /// estimates the cluster's data at the end of a conversion.
-    pub async fn check_conversion(&self, from: Option<Arc<SpaceKey>>) -> Result<Option<LevelInfo>> {
+    pub async fn check_conversion(&self, from: Option<Arc<SpaceKey>>) -> Result<LevelInfo> {
         let space = Space { given: Some(from), guard: None, ..self.clone() };
         let replied = space.send_large(LargeRequest::LevelWithCopy(self.name().into())).await?;
         replied.reply.answer?;
-        Ok(replied.level)
+        replied.level.ok_or(Error::WrongApplication)
     }
 }
 
 impl Conversion {
-    /// Copies the space, and puts the copy in its place. Returns the number of entries. `progress`
-    /// gets the entries that are copied, and the number of those to copy.
+    /// Copies the space, and puts the copy in its place. `progress` gets the entries that are
+    /// copied, and the number of those to copy. `check` is called just before the switch, and its
+    /// error ends the conversion.
+    ///
+    /// Call this only once. [Abort](Self::abort) after an error, or after dropping the future.
     ///
     /// # Errors
     ///
     /// Unless the error [may have happened](Error::may_have_happened), the space is as it was.
-    pub async fn finish(self, progress: impl FnMut(usize, usize)) -> Result<usize> {
-        let converted = self.finish_if(progress, || Ok(())).await?;
-        for key in &converted.unopened {
-            tracing::warn!(%key, "a value did not open with the old key, and stays unreadable");
-        }
-        Ok(converted.entries)
-    }
-
-    /// Like [`Self::finish`], but calls `check` just before the switch, and ends with its error.
-    pub async fn finish_if(
-        mut self,
-        progress: impl FnMut(usize, usize),
-        check: impl Fn() -> Result<()>,
-    ) -> Result<Converted> {
-        let result = self.run(progress, check).await;
-        if result.as_ref().is_err_and(|error| !error.is_transient()) {
-            self.abort().await;
-        }
-        result
-    }
-
-    /// Like [`Self::finish_if`], but leaves it to the caller to [abort](Self::abort) after an
-    /// error, or after it has dropped this future. Call it only once.
     pub async fn run(
         &mut self,
         mut progress: impl FnMut(usize, usize),

@@ -80,17 +80,6 @@ pub enum Error {
     /// The space's policy no longer has the stamp of the [guard](crate::Space::guarded).
     #[error("the policy of the space has changed; read it again")]
     OldPolicy,
-    /// A space cannot get a new key, because this client may not read some of its entries.
-    #[error(
-        "this client may not read {entries} of the entries in the space {space:?}; have their \
-         writers delete them, or add it to their readers"
-    )]
-    Unreadable {
-        /// The space's name.
-        space: String,
-        /// Their number.
-        entries: u64,
-    },
     /// Another connection of this process has this client id. In a cluster that shares no keys, a
     /// request also fails like this if another process has it.
     #[error("client {client} is in use: {holder} has locked {key_file}; {}", advice(.holder))]

@@ -8,13 +8,6 @@ use crate::transport::{Payload, Place, Replied};
 use crate::{Answer, Coordination, Key, LeaseId, LimitsInfo, Result, Space, SpaceLimits};
 
 impl Coordination {
-    /// Switches the cluster to the large limits, for good. Only client 0 may. All servers must be
-    /// ready for it, which only the command `difato settings` checks.
-    pub async fn raise_limits(&self) -> Result<()> {
-        self.call(Payload::large(&LargeRequest::Raise, Place::InTurn)).await?.reply.answer?;
-        Ok(())
-    }
-
     /// Whether this connection takes large replies. Its `cluster.toml` must allow them.
     pub fn has_large_replies(&self) -> bool {
         self.0.driver.transport.takes_large_replies
@@ -51,12 +44,7 @@ impl Space {
     }
 
     /// Its limits.
-    pub async fn limits(&self) -> Result<Option<LimitsInfo>> {
-        self.limits_info().await.map(Some)
-    }
-
-    /// Its limits.
-    pub async fn limits_info(&self) -> Result<LimitsInfo> {
+    pub async fn limits(&self) -> Result<LimitsInfo> {
         let request = LargeRequest::Limits(self.name().into(), None);
         expect!(self.ask_large(request).await?, (_, Some(limits)) => limits)
     }

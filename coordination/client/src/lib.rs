@@ -232,8 +232,6 @@ pub mod failure {
 /// What an administrator needs: the rights and limits of spaces, imports, and encryption keys.
 pub mod admin {
     #[doc(inline)]
-    pub use coordination::level::{capacity_for_data, data_limit};
-    #[doc(inline)]
     pub use coordination::{
         Compaction, ETCD_SPACE, ImportedChange, ImportedVersion, KeyId, LevelInfo, LimitsInfo,
         Settings, SpaceInfo, SpaceLimits, SpaceOptions, Who, encryption::SpaceKey,
@@ -252,7 +250,6 @@ pub mod raw {
     pub use client::{ClientConfig, Delays, Trail};
     #[doc(inline)]
     pub use coordination::kept_buffer::KeptBuffer;
-    pub use coordination::level::{MOVE_LEVEL, MOVE_NOTES_LEVEL};
     #[doc(inline)]
     pub use coordination::{
         Answer, Filter, Guard, MoveDirection, MoveInfo, MoveOutcome, MoveStep, QueryReply, Reply,

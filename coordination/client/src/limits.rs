@@ -5,9 +5,7 @@ use std::time::Duration;
 
 pub use coordination::ENCRYPTION_BYTES;
 use coordination::LeaseId;
-pub use coordination::level::{
-    ENCRYPTION_LEVEL, MANY_LEASES_LEVEL, RECEIPT_LEVEL, capacity_for_data, data_limit, lease_limit,
-};
+pub use coordination::level::{capacity_for_data, data_limit, lease_limit};
 pub use coordination::limits::*;
 
 /// The time of a lease if the program names none, unless the shortest lease is longer.

@@ -9,9 +9,9 @@
 
 use std::sync::Mutex;
 
-use coordination_client::admin::{LevelInfo, SpaceInfo, data_limit};
+use coordination_client::admin::{LevelInfo, SpaceInfo};
 use coordination_client::failure::Capacity;
-use coordination_client::limits::{ENTRY_COST_BYTES, MAX_STEPS};
+use coordination_client::limits::{ENTRY_COST_BYTES, MAX_STEPS, data_limit};
 
 use crate::limits::{FULL_PART, MAX_REQUEST_BYTES};
 use crate::locked;

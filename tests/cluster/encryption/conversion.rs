@@ -84,8 +84,8 @@ fn convert(user: &User, new: &KeyFile) -> coordination_client::Result<usize> {
     let from = KeyFile::load(&user.key_file("s"), "s").unwrap().and_then(|file| file.key);
     runtime().block_on(async {
         let space = user.connect(0).space_unchecked("s");
-        let conversion = space.begin_conversion(from, new.key.clone().unwrap()).await?;
-        conversion.finish(|_, _| ()).await
+        let mut conversion = space.begin_conversion(from, new.key.clone().unwrap()).await?;
+        Ok(conversion.run(|_, _| (), || Ok(())).await?.entries)
     })
 }
 
@@ -223,9 +223,11 @@ fn a_copy_outlives_a_new_policy_and_a_hold_that_expires() {
     runtime().block_on(async {
         let space = user.connect(0).space_unchecked("s");
         let begin = || space.begin_conversion(old.key.clone(), new.key.clone().unwrap());
-        begin().await.unwrap().finish_if(|_, _| (), || Err(Error::Cancelled)).await.unwrap_err();
+        let mut cancelled = begin().await.unwrap();
+        cancelled.run(|_, _| (), || Err(Error::Cancelled)).await.unwrap_err();
+        cancelled.abort().await;
         assert_eq!(space.key_id().await.unwrap(), Some(old.id));
-        begin().await.unwrap().finish_if(|_, _| (), stall_in_the_hold).await.unwrap();
+        begin().await.unwrap().run(|_, _| (), stall_in_the_hold).await.unwrap();
         assert_eq!(space.policy().await.unwrap().unwrap().0, "users");
     });
     assert_eq!(user.ok("get late --space s"), "v");

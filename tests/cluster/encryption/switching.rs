@@ -66,8 +66,8 @@ fn stall_in_hold(operator: &User, time: Duration) {
     };
     runtime().block_on(async {
         let service = operator.connect(0);
-        let conversion = service.space_unchecked("s").begin_conversion(old, new).await.unwrap();
-        conversion.finish_if(|_, _| (), check).await.unwrap();
+        let mut conversion = service.space_unchecked("s").begin_conversion(old, new).await.unwrap();
+        conversion.run(|_, _| (), check).await.unwrap();
         service.close().await;
     });
     assert!(checks.get() > 1, "the conversion has not held the space");

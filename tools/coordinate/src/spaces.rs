@@ -181,7 +181,7 @@ async fn create(
 
 /// Also returns the capacity if that may have to grow.
 async fn change(space: &Space, flags: &OptionFlags) -> Result<(SpaceInfo, Option<LevelInfo>)> {
-    let (old, old_limits) = (space.info().await?.options, space.limits_info().await?.limits);
+    let (old, old_limits) = (space.info().await?.options, space.limits().await?.limits);
     let new = apply(flags, old.clone());
     let new_limits = limits::apply(&flags.limits, old_limits);
     let grows = with_history(&new, new_limits) > with_history(&old, old_limits);
@@ -227,7 +227,7 @@ async fn show(as_json: bool, space: &Space, info: &SpaceInfo) -> Result<()> {
     let encrypted = space.is_encrypted()?;
     let (mut object, mut names) = (to_json(info, encrypted), [&COLUMNS[..], &DETAILS].concat());
     names.extend(encrypted.then_some(ENCRYPTED));
-    let limits = match space.limits_info().await {
+    let limits = match space.limits().await {
         // The client has just given up its last right in the space.
         Err(Error::Refused(Refusal::Denied { .. })) => None,
         limits => Some(limits?),

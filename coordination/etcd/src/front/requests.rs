@@ -330,9 +330,7 @@ impl Context {
     }
 
     async fn limits(&self) -> Result<LimitsInfo> {
-        self.await_answer(Instant::now(), pin!(self.front.space.limits_info()))
-            .await
-            .map_err(failed)
+        self.await_answer(Instant::now(), pin!(self.front.space.limits())).await.map_err(failed)
     }
 
     /// Whether the history has room for all entries, so that a write's old values can be read

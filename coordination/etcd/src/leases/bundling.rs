@@ -131,8 +131,7 @@ async fn send(front: Arc<Front>, bundle: Arc<Bundle>, delay: Duration) {
     };
     let trail = Trail::joined(std::mem::take(&mut *locked(&bundle.trails)));
     let sent = Instant::now();
-    let replies =
-        trail.follow(bundle.space.renew_together(&ids)).await.map(Option::unwrap_or_default);
+    let replies = trail.follow(bundle.space.renew_together(&ids)).await;
     if let Ok([reply, ..]) = replies.as_deref() {
         front.note_renewal(sent, reply);
     }

@@ -48,7 +48,7 @@ impl WantedSpace {
         if *self == WantedSpace::default() {
             return None;
         }
-        let read = || async { tokio::try_join!(space.info(), space.limits_info()) };
+        let read = || async { tokio::try_join!(space.info(), space.limits()) };
         let (info, limits) = persist(read).await.ok()?;
         let bytes = self.bytes.filter(|bytes| *bytes != info.options.bytes);
         let entry = self.entry_bytes.filter(|bytes| *bytes != limits.max_entry_bytes);

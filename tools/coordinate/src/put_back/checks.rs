@@ -72,7 +72,7 @@ fn check_rights(Plan { space, client, writes, .. }: &Plan) -> Result<()> {
 }
 
 async fn check_largest_entry(space: &Space, plan: &Plan) -> Result<()> {
-    let most = space.limits_info().await?.max_entry_bytes;
+    let most = space.limits().await?.max_entry_bytes;
     let size = |write: &Write| (write.key.size() + write.content.value.len()) as u64;
     if plan.writes.iter().any(|write| size(write) > most) {
         return Err(Error::from(Refusal::TooLarge(Measure::Entry, most)).into());

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use cluster_tools::error::bad_input;
-use coordination_client::admin::{
-    Compaction, LevelInfo, LimitsInfo, SpaceLimits, capacity_for_data, data_limit,
-};
+use coordination_client::admin::{Compaction, LevelInfo, LimitsInfo, SpaceLimits};
 use coordination_client::failure::Measure;
-use coordination_client::limits::{LARGE_ENTRY_BYTES, MAX_ENTRY_BYTES};
+use coordination_client::limits::{
+    LARGE_ENTRY_BYTES, MAX_ENTRY_BYTES, capacity_for_data, data_limit,
+};
 use coordination_client::{Error, Refusal, Space};
 use indicatif::HumanBytes;
 use serde_json::{Value, json};

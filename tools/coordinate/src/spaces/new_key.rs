@@ -94,8 +94,8 @@ impl<'a> NewKey<'a> {
             Folder::lock_as_owner(dir)?.set_space_key(&used)?;
         }
         let old = self.source(named, from)?;
-        let level = self.space.check_conversion(old.clone()).await?;
-        level.map_or(Ok(()), |level| capacity::check_copy(dir, name, level))?;
+        let with_copy = self.space.check_conversion(old.clone()).await?;
+        capacity::check_copy(dir, name, with_copy)?;
         let (new, was_prepared) = self.store_next_key(&old)?;
         if only_prepares {
             self.report_prepared(new.id)?;

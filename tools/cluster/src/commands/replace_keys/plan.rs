@@ -301,9 +301,7 @@ async fn check_spaces(service: &Coordination, folder: &Folder) -> Result<Spaces>
             continue;
         }
         let checked = service.space_unchecked(&name).check_conversion(file.key.clone()).await;
-        if let Some(with_copy) = checked.context("nothing was changed")? {
-            capacity::check_copy(dir, &name, with_copy)?;
-        }
+        capacity::check_copy(dir, &name, checked.context("nothing was changed")?)?;
         spaces.open.push(name);
     }
     Ok(spaces)

@@ -61,7 +61,7 @@ pub(super) struct Room {
 impl Room {
     /// The service checks the same. But to ask it would end an import that is running.
     pub(super) async fn of_empty(space: &Space) -> Result<Room> {
-        let (info, limits) = tokio::try_join!(space.info(), space.limits_info())?;
+        let (info, limits) = tokio::try_join!(space.info(), space.limits())?;
         let client = space.coordination().client_id();
         if client != 0 && !info.options.administer.includes(client) {
             return Err(Error::from(Refusal::Denied { client, action: Action::Administer }).into());

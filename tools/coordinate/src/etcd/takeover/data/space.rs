@@ -26,7 +26,7 @@ pub(crate) fn fit_space(rehearsal: &Rehearsal, to: &Destination) -> Result<()> {
         // A short entry costs more here than in etcd's file, but less than twice as much.
         let bytes = old.bytes.max(quota).max(2 * rehearsal.bytes).min(MAX_SPACE_BYTES);
         to.set_options(SpaceOptions { bytes, per_client: Some(bytes), ..old.clone() }).await?;
-        let mut limits = space.limits_info().await?.limits;
+        let mut limits = space.limits().await?.limits;
         limits.max_entry_bytes = Some(LARGE_ENTRY_BYTES);
         if let Some((compaction, _)) = rehearsal.wanted.compaction {
             limits.compaction = compaction;

@@ -429,7 +429,7 @@ fn what_does_not_fit_is_refused_before_the_pause() {
         copy(&etcd.members, to).unwrap();
         to.clear().unwrap();
     }
-    let limits = difato.done(to.space.limits_info()).limits;
+    let limits = difato.done(to.space.limits()).limits;
     assert_eq!(limits.compaction, Compaction::Periodic { ms: 300_000 });
     let small = SpaceOptions { bytes: 1 << 20, ..SpaceOptions::open_to(Who::NOBODY) };
     difato.done(to.space.set_options(small));
