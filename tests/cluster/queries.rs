@@ -15,6 +15,13 @@ fn start() -> Cluster {
     Builder::new(DIFATO).application("coordination").start()
 }
 
+/// Its clients take no large replies, so a few megabytes fill many pages.
+fn start_with_short_pages() -> Cluster {
+    let cluster = start();
+    cluster.folder.set("max_payload_bytes", "2097152");
+    cluster
+}
+
 fn connect(cluster: &Cluster, runtime: &Runtime, client: u32) -> Coordination {
     let config = Config::load(&cluster.folder.dir, Some(client)).unwrap().deadline(3 * PATIENCE);
     let _context = runtime.enter();
@@ -140,7 +147,7 @@ fn a_reader_sees_a_dead_holder_go() {
 #[test]
 fn further_pages_are_not_ordered_and_are_asked_for_ahead() {
     const ENTRIES: i64 = 100;
-    let (mut cluster, runtime) = (start(), runtime());
+    let (mut cluster, runtime) = (start_with_short_pages(), runtime());
     let space = space(&cluster, &runtime);
     for number in 0..ENTRIES {
         runtime.block_on(async { space.put(key![number], vec![7; 30_000]).await }).unwrap();
@@ -171,7 +178,7 @@ fn further_pages_are_not_ordered_and_are_asked_for_ahead() {
 
 #[test]
 fn a_long_read_does_not_go_on_in_another_space_of_its_name() {
-    let (cluster, runtime) = (start(), runtime());
+    let (cluster, runtime) = (start_with_short_pages(), runtime());
     let service = connect(&cluster, &runtime, 0);
     let fill = async || {
         let space = service.create_space("s", SpaceOptions::open_to(Who::All)).await.unwrap();

@@ -14,7 +14,10 @@ use crate::file_search::holds;
 fn entries_are_written_read_and_watched() {
     let scenarios =
         [values, ranges, conditions, watches, leases, renewals, queue, stopped_taker, secrets];
-    side_by_side(&builder().start(), &scenarios);
+    let cluster = builder().start();
+    // Clients then take no large replies, which would hold all entries of `ranges` in one page.
+    cluster.folder.set("max_payload_bytes", "2097152");
+    side_by_side(&cluster, &scenarios);
 }
 
 #[test]
@@ -80,7 +83,7 @@ fn values(shell: &Shell) {
 fn ranges(shell: &Shell) {
     let keys = ["a", "a/bool:true", "a/int:9", "a/int:10", "a/x/y", "a/bytes:/p/q", "ab", "b"];
     for key in keys {
-        // Together they need two pages.
+        // Together they need two short pages.
         shell.command(&format!("put {key}")).stdin(&[b'v'; 40_000]).run().done();
     }
     assert_eq!(shell.ok("get --all").lines().count(), keys.len());

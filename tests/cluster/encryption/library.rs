@@ -61,12 +61,12 @@ async fn comparisons(space: &Space) -> Checked {
     use Compare::{Equal, Greater, Less, NotEqual};
     // They fill several pages, and the last one differs.
     let (usual, last) = (PASSWORD.repeat(2000), "z");
-    for number in 0..12 {
+    for number in 0..60 {
         space.put(key!["n", number], usual.clone()).await?;
     }
     let passes = async |batch| space.batch(batch).await.map(|it| it.outcome.passed);
     assert!(passes(value_is(pattern!["n", any], Equal, &usual)).await?);
-    space.put(key!["n", 12], last).await?;
+    space.put(key!["n", 60], last).await?;
     for (compare, value, expected) in [
         (Equal, &usual[..], false),
         (NotEqual, last, false),
@@ -80,7 +80,7 @@ async fn comparisons(space: &Space) -> Checked {
     space.put(key!["empty"], "").await?;
     assert!(passes(value_is(key!["empty"], Equal, "")).await?);
     assert!(!passes(value_is(key!["missing"], Equal, "")).await?);
-    let inner = value_is(key!["n", 12], Equal, last).then(Put::new(key!["nested"], PASSWORD));
+    let inner = value_is(key!["n", 60], Equal, last).then(Put::new(key!["nested"], PASSWORD));
     space.batch(value_is(key!["empty"], Equal, "x").otherwise(inner)).await?;
     assert_eq!(space.get(key!["nested"]).await?.unwrap().value, PASSWORD);
     Ok(())
