@@ -39,13 +39,14 @@ fn a_cluster_runs_from_files_that_were_edited_and_copied_by_people() {
         let text = fs::read_to_string(&path).unwrap();
         fs::write(&path, change(text)).unwrap();
     };
+    let windows = |text: &str| format!("\u{feff}{}", text.replace('\n', "\r\n")).into_bytes();
     edit(paths.cluster_toml(), &|text| {
         let (settings, servers) = text.split_once("\n[[server]]\n").unwrap();
         let mut servers: Vec<_> = servers.split("\n[[server]]\n").collect();
         servers.reverse();
         let text =
             format!("# für Zürich\n{settings}\n[[server]]\n{}", servers.join("\n[[server]]\n"));
-        utf16(&text.replace("\"mac\"", "\"MAC\""))
+        windows(&text.replace("\"mac\"", "\"MAC\""))
     });
     // Other tools may print hexadecimal keys in upper case.
     let upper = |text: String| {
@@ -53,39 +54,79 @@ fn a_cluster_runs_from_files_that_were_edited_and_copied_by_people() {
             64 => word.to_uppercase(),
             _ => word.to_owned(),
         });
-        format!("\u{feff}{}", words.collect::<Vec<_>>().join("\"").replace('\n', "\r\n"))
+        windows(&words.collect::<Vec<_>>().join("\""))
     };
-    edit(paths.host_keys(ServerId(0)), &|text| upper(text).into());
-    edit(paths.guest_keys(ServerId(1)), &|text| upper(text).into());
-    edit(paths.client_keys(ClientId(2)), &|text| utf16(&text));
-    edit(paths.operator_keys(), &|text| text.replace('\n', "\r").into());
+    edit(paths.host_keys(ServerId(0)), &upper);
+    edit(paths.guest_keys(ServerId(1)), &upper);
+    edit(paths.client_keys(ClientId(2)), &|text| windows(&text));
+    edit(paths.operator_keys(), &|text| windows(&text));
+    folder.command("migrate", &["--check"]).done();
     let running = up(&folder);
     assert_eq!(folder.command("send", &["--client", "2", "hello"]).done(), "1\n");
     interrupt(running);
 
     folder.command("retire", &["--id", "1"]).done();
-    edit(paths.retired(), &|text| utf16(&text));
+    edit(paths.retired(), &|text| windows(&text));
     let again = folder.command("retire", &["--id", "1"]);
     assert!(again.stderr.contains("server 1 is retired already"), "{again}");
 }
 
+/// Release 0.7.0 has read all of these.
 #[test]
-fn comments_may_be_in_any_encoding_and_values_may_not() {
+fn other_encodings_name_their_file_and_a_migration_converts_them() {
+    let folder = Builder::new(DIFATO).application("coordination").init();
+    crate::members::change(&folder.dir, "add");
+    folder.command("retire", &["--id", "1"]).done();
+    let unmarked = |text: &str| text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    let latin_1 = |text: &str| [b"# f\xfcr Z\xfcrich\n", text.as_bytes()].concat();
+    let old_mac = |text: &str| text.replace('\n', "\r").into();
+    let from_web = |text: &str| text.replace(" = ", "\u{a0}=\u{feff}").into();
+    let forms: [fn(&str) -> Vec<u8>; 5] = [utf16, unmarked, latin_1, old_mac, from_web];
+    let export = ["server", "export", "--id", "0"].as_slice();
+    let get = ["get", "--client", "2", "k"].as_slice();
+    for (name, command) in [
+        ("cluster.toml", get),
+        ("clients.toml", get),
+        ("keys/client-2.key", get),
+        ("keys/spaces/default.key", &["client", "export", "--id", "2"]),
+        ("server.toml", export),
+        ("retired.toml", export),
+        ("keys/host-0.key", export),
+        ("keys/clients.key", export),
+    ] {
+        let file = folder.dir.join(name);
+        let text = fs::read_to_string(&file).unwrap();
+        for (index, form) in forms.iter().enumerate() {
+            fs::write(&file, form(&text)).unwrap();
+            let said = difato(command.iter().copied()).env("DIFATO_DIR", &folder.dir).run();
+            let is_told = said.stderr.contains(name) && said.stderr.contains("difato migrate");
+            assert!(said.code == Some(2) && is_told, "{name}, form {index}: {said}");
+            let said = folder.command("migrate", &["--check"]);
+            assert!(said.code == Some(1) && said.stdout.contains(name), "{name}, {index}: {said}");
+            folder.command("migrate", &[]).done();
+            let converted = fs::read_to_string(&file).unwrap();
+            assert_eq!(converted.trim_start_matches("# für Zürich\n"), text, "form {index}");
+        }
+    }
+}
+
+#[test]
+fn no_migration_guesses_the_encoding_of_a_value() {
     let folder = Builder::new(DIFATO).init();
+    assert!(is_read(&folder));
     let file = folder.paths().cluster_toml();
     let text = fs::read_to_string(&file).unwrap();
-    fs::write(&file, [b"# f\xfcr Z\xfcrich\n", text.as_bytes()].concat()).unwrap();
-    assert!(is_read(&folder));
-    fs::write(&file, text.replace('\n', "\r")).unwrap();
-    assert!(is_read(&folder), "line ends of old Macs");
-
     let (before, after) = text.split_once("echo-sized\"").unwrap();
     let line = before.lines().count();
-    fs::write(&file, [before.as_bytes(), b"z\xe4hler\"", after.as_bytes()].concat()).unwrap();
+    let guessed = [before.as_bytes(), b"z\xe4hler\"", after.as_bytes()].concat();
+    fs::write(&file, &guessed).unwrap();
     let said = folder.command("send", &["--client", "17", "hello"]);
+    assert!(said.code == Some(2) && said.stderr.contains("save it as UTF-8"), "{said}");
+    assert!(!said.stderr.contains("cluster init"), "{said}");
+    let said = folder.command("migrate", &[]);
     assert_eq!(said.code, Some(2), "{said}");
     assert!(said.stderr.contains(&format!("line {line} is not in UTF-8")), "{said}");
-    assert!(!said.stderr.contains("cluster init"), "{said}");
+    assert_eq!(fs::read(&file).unwrap(), guessed);
 }
 
 /// No error about an existing cluster folder advises creating a new cluster there.

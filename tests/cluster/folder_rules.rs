@@ -48,20 +48,20 @@ fn a_key_that_is_a_link_stays_one_and_its_target_gets_the_new_key() {
 }
 
 #[test]
-fn keys_prepare_does_not_undo_a_keys_expire_that_had_the_lock_first() {
+fn a_migration_does_not_undo_the_change_that_had_the_lock_first() {
     let temp = tempfile::tempdir().unwrap();
     let (dir, paths) = (temp.path(), Paths::new(temp.path().join("c")));
-    let set_up = "$difato cluster init c --fixed-keys; cp -a c d; $difato keys expire --dir d";
+    let set_up = "$difato cluster init c; sed -i /^guest_keys/d c/cluster.toml";
     script(dir, set_up).run().done();
     let lock = Flock::lock(File::open(paths.dir()).unwrap(), FlockArg::LockExclusive).unwrap();
-    let prepare = script(dir, "exec $difato keys prepare --dir c").spawn();
+    let migrate = script(dir, "exec $difato migrate --dir c").spawn();
     until("it waits for the lock", || {
         let waits =
-            |line: &str| line.contains("->") && line.contains(&format!(" {} ", prepare.pid()));
+            |line: &str| line.contains("->") && line.contains(&format!(" {} ", migrate.pid()));
         fs::read_to_string("/proc/locks").unwrap().lines().any(waits)
     });
-    script(dir, "cp -a d/. c").run().done();
+    script(dir, "sed -i 's/^window = .*/window = 7/' c/cluster.toml").run().done();
     drop(lock);
-    prepare.wait().done();
-    assert!(Cluster::load(&paths).unwrap().keys_expire());
+    migrate.wait().done();
+    assert_eq!(Cluster::load(&paths).unwrap().limits.window, 7);
 }

@@ -134,8 +134,9 @@ fn only_an_explicit_value_weakens_a_server_and_its_bundle() {
     }
     let quick = installed("echo always_sync_first = false >c/server.toml");
     assert!(!quick.always_sync_first && quick.record_tags);
-    // A folder of release 0.2 keeps its mode.
-    assert_eq!(installed("rm c/server.toml c/.had-*"), ServerSettings::default());
+    // A folder of release 0.2 keeps its mode, and the installation gives it record tags.
+    let old = installed("rm c/server.toml c/.had-*");
+    assert!(!old.always_sync_first && old.record_tags && old.wall.is_none());
 }
 
 #[test]

@@ -51,6 +51,7 @@ mod marking;
 mod members;
 mod memory;
 mod messages;
+mod migrate;
 mod mixed_releases;
 mod monitoring;
 mod named_programs;

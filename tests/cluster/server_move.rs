@@ -41,8 +41,8 @@ fn only_the_address_changes_and_bad_ones_change_nothing() {
     let (file, servers) = (folder.paths().cluster_toml(), folder.description().servers);
     let old = format!("\"{}\"", servers[0].payload);
     let text = fs::read_to_string(&file).unwrap().replace(&old, &format!("{old}  # Zürich"));
-    let text = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-    fs::write(&file, &text).unwrap();
+    // What Windows adds is accepted, but not written back.
+    fs::write(&file, format!("\u{feff}{}", text.replace('\n', "\r\n"))).unwrap();
     let taken = servers[1].trusted.to_string();
     for (address, why) in [(&*taken, "twice"), ("127.0.0.1:0", "port"), ("0.0.0.0:7", "machine")] {
         assert_refused(&move_first(&folder, &["--trusted", address]), 2, why);
