@@ -31,7 +31,9 @@ pub fn load(paths: &Paths) -> Result<Directory, ConfigError> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Directory::default()),
         bytes => bytes.map_err(|error| error.to_string()),
     };
-    bytes.and_then(|bytes| parse_keys(&decode(&bytes)?)).map_err(|why| {
+    let or_migrate =
+        |why| format!("{why} (`difato migrate` converts the files of a stopped folder)");
+    bytes.and_then(|bytes| parse_keys(&decode(&bytes).map_err(or_migrate)?)).map_err(|why| {
         let help = "correct it, or put back a copy from the operator's folder";
         ConfigError(format!("cannot read {}: {why}; {help}", path.display()))
     })

@@ -116,7 +116,8 @@ fn copies_of_the_operators_folder_end_up_with_one_admin_key() {
     script(&folder, "difato migrate --dir rival").done();
     let with_key = format!("difato migrate --dir rival --admin-key {key}");
     refuses(&folder, &with_key, 2, "has another admin key than --admin-key");
-    script(&folder, "rm {c,rival}/registers/0/fresh; difato cluster save-keys --dir c saved").done();
+    script(&folder, "rm {c,rival}/registers/0/fresh; difato cluster save-keys --dir c saved")
+        .done();
     let said = script(&folder, "cp saved before; difato cluster save-keys --dir rival saved");
     assert!(said.code == Some(2) && said.stderr.contains(&with_key), "{said}");
     script(&folder, "cmp saved before; sed -i /^admin_key/d rival/cluster.toml").done();

@@ -164,8 +164,17 @@ impl KeyFile {
             Ok(_) => Err(damaged())?,
         };
         let bytes = (length <= MAX_KEY_FILE_BYTES).then(|| fs::read(path)).ok_or_else(damaged)?;
-        if bytes.is_ok_and(|bytes| KeyFile::parse(&Zeroizing::new(bytes)).is_none()) {
-            return Err(damaged());
+        if let Ok(bytes) = bytes.map(Zeroizing::new)
+            && KeyFile::parse(&bytes).is_none()
+        {
+            let text = decode(&bytes).map(Zeroizing::new);
+            if text.is_ok_and(|text| text.is_ascii() && !text.contains('\r')) {
+                return Err(damaged());
+            }
+            return Err(fails(format!(
+                "its key file {at} is damaged, or is not plain text in UTF-8; `difato migrate` \
+                 converts what earlier releases could read; otherwise {GET_IT}"
+            )));
         }
         // This also checks who can read the file, and says who owns one that is closed.
         let lines = load_keys(path).map_err(|ConfigError(why)| fails(why))?;

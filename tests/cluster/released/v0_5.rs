@@ -13,7 +13,7 @@
 use std::fs;
 
 use cluster_folder::daily::Backups;
-use cluster_folder::daily::settings::BackupSettings;
+use cluster_folder::daily::settings::BackupPolicy;
 use cluster_folder::etcd_users::EtcdUsers;
 use cluster_folder::machines::{FrontEnd, Machines};
 use serde_json::Value;
@@ -72,7 +72,7 @@ fn both_forms_of_the_saved_keys_of_0_5_open_a_daily_backup_and_give_the_folder_b
         run(&format!("difato cluster restore-keys --dir new {keys}"));
         let new = paths(&folder, "new");
         assert_eq!(Machines::load(&new).unwrap().find("app").unwrap().client, 3);
-        assert!(BackupSettings::load(&new).unwrap().unwrap().daily);
+        assert!(BackupPolicy::load(&new).unwrap().unwrap().daily);
         // The saved keys have a next key only as a spare.
         run("diff -r -x default.next c/keys/spaces new/keys/spaces; rm -r new");
     }
@@ -90,7 +90,7 @@ fn a_backup_of_0_5_becomes_a_snapshot_with_its_users() {
 fn a_servers_bundle_of_0_5_brings_the_settings_of_the_backups() {
     let folder = stored();
     script(&folder, "difato server install --dir new server.bundle").run().done();
-    assert!(BackupSettings::load(&paths(&folder, "new")).unwrap().unwrap().daily);
+    assert!(BackupPolicy::load(&paths(&folder, "new")).unwrap().unwrap().daily);
 }
 
 #[test]

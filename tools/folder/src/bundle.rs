@@ -108,12 +108,8 @@ pub struct Writer<'a, W: Write> {
 
 impl<'a, W: Write> Writer<'a, W> {
     /// Writes all of the party's [files](Party::files) that are in the folder.
-    pub fn start(to: W, paths: &'a Paths, party: &Party) -> Result<Writer<'a, W>> {
-        Writer::start_with(to, paths, party, &SpaceKeys::default())
-    }
-
-    /// The same for clients that get these keys too.
-    pub fn start_with(
+    /// Clients get the keys of these `spaces` too.
+    pub fn start(
         to: W,
         paths: &'a Paths,
         party: &Party,

@@ -183,16 +183,6 @@ impl ClusterText {
         self.set_line("application", &program.to_application(), "")
     }
 
-    /// Sets `guest_keys`.
-    pub(crate) fn set_guest_keys(&mut self, mode: KeyMode) -> Result<()> {
-        let comment = "Written by `difato keys`: connections get keys that last 90 seconds.";
-        let name = match mode {
-            KeyMode::Prepared => "prepared",
-            KeyMode::Expiring => "expiring",
-        };
-        self.set_line("guest_keys", name, comment)
-    }
-
     /// Sets `admin_key`.
     pub(crate) fn set_admin_key(&mut self, key: &PublicKey) -> Result<()> {
         self.set_line("admin_key", &hex::encode(key.bytes()), "The public half of keys/admin.key.")
@@ -233,13 +223,6 @@ impl ClusterText {
         self.0 = file.to_string();
         Ok(())
     }
-}
-
-/// The values of `guest_keys` on the way from fixed keys to keys that expire (E6).
-#[derive(Clone, Copy)]
-pub enum KeyMode {
-    Prepared,
-    Expiring,
 }
 
 /// The pairs of keys with which the [`FIRST_SPACES`] may have begun.

@@ -148,8 +148,7 @@ impl Site {
     fn install_of_client(&self) -> impl Fn() -> Result<()> {
         let (paths, ids, mut bytes) = (Paths::new(&self.dir), BTreeSet::from([1]), Vec::new());
         let (party, spaces) = (Party::Clients(ids.clone()), SpaceKeys::read(&paths).unwrap());
-        let writer =
-            Writer::start_with(&mut bytes, &paths, &party, &spaces.for_client(None).unwrap());
+        let writer = Writer::start(&mut bytes, &paths, &party, &spaces.for_client(None).unwrap());
         writer.unwrap().finish(|| Ok(())).unwrap();
         move || {
             let mut input = Input::new(Cursor::new(bytes.clone()));
@@ -279,7 +278,7 @@ fn folders_that_save_into_one_file_at_once_lose_no_key() {
             let key = KeyFile::generate(&format!("space-{round}-{index}"), 1).unwrap();
             folder.set_space_key(&key).unwrap();
             start.wait();
-            folder.save_keys(&file).unwrap();
+            folder.save_keys(&file, false).unwrap();
         };
         std::thread::scope(|threads| {
             (0..folders.len()).for_each(|index| _ = threads.spawn(move || save(index)));
@@ -298,11 +297,11 @@ fn keys_are_saved_updated_and_taken_out_again() {
         site.lock().misplaced_keys(),
         ["keys/admin.key", "keys/guest-0.key", "keys/host-0.key"]
     );
-    site.survives_crashes(|| site.lock().save_keys(&file).map(drop));
+    site.survives_crashes(|| site.lock().save_keys(&file, false).map(drop));
     assert!(site.lock().misplaced_keys().is_empty());
     site.change_of_clients()().unwrap();
     assert!(site.lock().saved_keys_are_outdated());
-    site.survives_crashes(|| site.lock().save_keys(&file).map(drop));
+    site.survives_crashes(|| site.lock().save_keys(&file, false).map(drop));
     assert!(!site.lock().saved_keys_are_outdated());
     let saved = SavedKeys::read(&file).unwrap();
     site.survives_crashes(|| saved.create_folder(&new));
@@ -337,7 +336,7 @@ fn a_space_gets_a_new_key_and_no_crash_loses_one() {
     let site = Site::new();
     let (paths, saved) = (Paths::new(&site.dir), site.dir.with_file_name("saved"));
     site.install_of_client()().unwrap();
-    site.lock().save_keys(&saved).unwrap();
+    site.lock().save_keys(&saved, false).unwrap();
     let old = KeyFile::load(&key_file::path(&paths, "default"), "default").unwrap().unwrap();
     let [new, unused, other] = [("default", 2), ("default", 2), ("team/a", 1)]
         .map(|(space, counter)| KeyFile::generate(space, counter).unwrap());
@@ -354,7 +353,7 @@ fn a_space_gets_a_new_key_and_no_crash_loses_one() {
     site.survives_crashes(|| site.lock().set_space_key(&other));
     site.survives_crashes(site.install_of_client());
     assert!(site.lock().saved_keys_are_outdated());
-    site.survives_crashes(|| site.lock().save_keys(&saved).map(drop));
+    site.survives_crashes(|| site.lock().save_keys(&saved, false).map(drop));
 
     // The saved keys bring back what the folder has lost.
     let (whole, saved) = (tree(&paths.keys()), SavedKeys::read(&saved).unwrap());

@@ -15,7 +15,6 @@
 //! | [`new_folder`], [`creation`] | a folder that appears whole; that of a new cluster |
 //! | [`cluster_text`], [`server_settings`], [`retired`] | the three files with settings |
 //! | [`kept`] | what outlasts an edit of the settings |
-//! | [`one_sync`] | the file that lets `log` and `kv` answer after one sync |
 //! | [`fitting`] | notes for fitting the capacity to new machines |
 //! | [`clients`] | the client list and its keys |
 //! | [`machines`], [`etcd_users`] | the client machines; whether a front end there had users |
@@ -56,14 +55,11 @@ mod folder;
 pub mod host;
 pub mod kept;
 pub mod key_claim;
-mod key_scheme;
 mod kinds;
-mod legacy;
 pub mod machines;
 pub mod migrate;
 pub mod new_folder;
 pub mod next;
-pub mod one_sync;
 pub mod open_items;
 pub mod plan_file;
 pub mod programs;
@@ -82,4 +78,3 @@ pub mod state;
 mod steps;
 
 pub use folder::{Folder, Lock, LockedFolder};
-pub use key_scheme::KeyScheme;

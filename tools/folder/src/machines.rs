@@ -26,7 +26,6 @@ const MAX_NAME_BYTES: usize = 512;
 /// One client machine.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Machine {
     /// What ssh gets.
     pub name: String,
@@ -45,7 +44,6 @@ pub struct Machine {
 /// What the unit `difato-etcd` of a machine is meant to do.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum FrontEnd {
     /// It has its keys, but etcd has its place. No command starts it.
     Held,

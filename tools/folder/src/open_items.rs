@@ -151,8 +151,6 @@ pub struct OpenItems {
     pub on_hosts: BTreeSet<Item>,
     /// The items that this folder has closed, and that the hosts still have.
     pub closed: BTreeSet<Item>,
-    /// Whether the servers run a release that keeps no items.
-    pub hosts_are_older: bool,
 }
 
 fn path(paths: &Paths) -> PathBuf {

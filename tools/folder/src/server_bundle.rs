@@ -23,6 +23,7 @@ use crate::cluster_text::ClusterText;
 use crate::error::bad_input;
 use crate::files::{cannot_replace, is_plain_name};
 use crate::shell::quote_path;
+use crate::space_keys::SpaceKeys;
 use crate::steps::{sync, sync_all};
 use crate::{Folder, LockedFolder, admin, bundle, clients, host, new_folder, steps};
 
@@ -49,7 +50,7 @@ impl LockedFolder {
             steps::remove(&fresh).map_err(|error| cannot_replace(&fresh, error))?;
         }
         let is_first = fresh.exists() || paths.read_file(id).exists();
-        let mut writer = Writer::start(to, paths, &Party::Server(id.0))?;
+        let mut writer = Writer::start(to, paths, &Party::Server(id.0), &SpaceKeys::default())?;
         add_snapshots(&mut writer, paths, id)?;
         writer.finish(|| {
             if is_first {

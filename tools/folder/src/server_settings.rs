@@ -7,9 +7,9 @@ use shared_registers::cluster::{Paths, ServerSettings, Wall};
 use shared_registers::ids::ServerId;
 use toml_edit::{DocumentMut, value};
 
-use crate::files::{read_settings, read_text};
+use crate::files::read_settings;
+use crate::kept;
 use crate::new_folder::add_file;
-use crate::{LockedFolder, folder, kept};
 
 const NEW: &str = "\
 # Settings of the DifATo server on this machine. Copy this file to each host. Hosts may differ.
@@ -122,24 +122,4 @@ pub fn image_in(text: &str) -> Option<String> {
 /// The mode in a folder. A mistake in the file must not prevent a backup, so it gives the default.
 pub fn always_syncs_first(paths: &Paths) -> bool {
     ServerSettings::load(paths).map_or(true, |settings| settings.always_sync_first)
-}
-
-impl LockedFolder {
-    /// Switches record tags on, and if `sandbox` that wall. A value that the file has stays.
-    pub fn complete_server_settings(&self, sandbox: bool) -> Result<()> {
-        let path = self.paths.server_toml();
-        ServerSettings::load(&self.paths)?;
-        let mut file = read_file(&self.paths)?;
-        file.entry("record_tags").or_insert(value(true));
-        if sandbox {
-            file.entry("wall").or_insert(value("sandbox"));
-        }
-        folder::write(&self.paths, &path, file.to_string().as_bytes())
-    }
-}
-
-/// Whether a folder's settings have this key, with any value.
-pub fn has_key(paths: &Paths, key: &str) -> bool {
-    let file = read_text(&paths.server_toml()).ok().and_then(|it| it.parse::<toml::Table>().ok());
-    file.is_some_and(|file| file.contains_key(key))
 }

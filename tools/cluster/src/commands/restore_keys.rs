@@ -39,7 +39,7 @@ See docs/tasks/saving-keys.md.";
 
 /// Runs `difato cluster restore-keys`.
 pub fn run(args: &RestoreKeysArgs) -> Result<()> {
-    let PutBack { names, displaced, .. } =
+    let PutBack { names, displaced } =
         put_back(&args.dir, &args.file, args.all).or_else(|why| {
             // The cluster decides between rival client lists.
             if !format!("{why:#}").contains(FORKED) {

@@ -49,7 +49,7 @@ pub fn run(args: &SaveKeysArgs) -> Result<()> {
     }
     let folder = Folder::lock_as_owner(&args.dir)?;
     let moved = operator_folder::name_keys(&folder.misplaced_keys());
-    let saved = folder.save_compared_keys(&args.file, comparison.is_current)?;
+    let saved = folder.save_keys(&args.file, comparison.is_current)?;
     let keys = saved.space_keys();
     for blocked in keys.present().filter(|it| it.key.is_none()) {
         output::eprint(&format!(

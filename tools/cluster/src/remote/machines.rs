@@ -295,8 +295,7 @@ fn bundle(dir: &Path, client: u32, spaces: Option<&[String]>) -> Result<Zeroizin
     check_keys(&folder.paths, &ids)?;
     let keys = SpaceKeys::read(&folder.paths)?.for_machine(spaces);
     let mut bundle = Zeroizing::new(Vec::new());
-    Writer::start_with(&mut *bundle, &folder.paths, &Party::Clients(ids), &keys)?
-        .finish(|| Ok(()))?;
+    Writer::start(&mut *bundle, &folder.paths, &Party::Clients(ids), &keys)?.finish(|| Ok(()))?;
     Ok(bundle)
 }
 

@@ -11,7 +11,8 @@ use super::*;
 /// A bundle of server 1, with what `more` adds.
 fn sample(folder: &Folder, more: impl FnOnce(&mut Writer<'_, &mut Vec<u8>>)) -> Vec<u8> {
     let (paths, mut bytes) = (folder.paths(), Vec::new());
-    let mut writer = Writer::start(&mut bytes, &paths, &Party::Server(1)).unwrap();
+    let mut writer =
+        Writer::start(&mut bytes, &paths, &Party::Server(1), &SpaceKeys::default()).unwrap();
     more(&mut writer);
     writer.finish(|| Ok(())).unwrap();
     bytes
@@ -94,4 +95,28 @@ fn holes_take_no_space() {
     let to = unpack(&bytes).unwrap();
     let read = |dir: &Path| fs::read(Paths::new(dir).read_file(ServerId(1))).unwrap();
     assert!(read(to.path()) == read(&folder.dir));
+}
+
+#[test]
+fn a_bundle_with_fixed_keys_another_encoding_and_one_sync_is_migrated() {
+    let folder = Folder::made(1, 1, |_| {});
+    let (paths, mut bytes) = (folder.paths(), Vec::new());
+    let read = |paths: &Paths, name: &str| fs::read_to_string(paths.dir().join(name)).unwrap();
+    let utf_16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+    let [config, host, guest] = ["cluster.toml", "keys/host-1.key", "keys/guest-1.key"];
+    let hashing = Hashing { to: &mut bytes, hasher: blake3::Hasher::new() };
+    let mut writer = Writer { archive: tar::Builder::new(hashing), paths: &paths };
+    for (name, contents) in [
+        (LABEL, br#"{"format":1,"party":{"server":1},"one_sync":true}"#.to_vec()),
+        (config, utf_16(&read(&paths, config).replace("expiring", "fixed"))),
+        (host, utf_16(&read(&paths, host))),
+        (guest, format!("replies = []\n{}", read(&paths, guest)).into()),
+    ] {
+        writer.add_bytes(name, &contents, 0o600).unwrap();
+    }
+    writer.finish(|| Ok(())).unwrap();
+    let unpacked = unpack(&bytes).unwrap();
+    for name in [config, host, guest] {
+        assert_eq!(read(&Paths::new(unpacked.path()), name), read(&paths, name), "{name}");
+    }
 }

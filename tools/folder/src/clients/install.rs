@@ -66,7 +66,7 @@ fn unpack(bundle: Bundle<'_>, to: &Paths, ids: &BTreeSet<u32>) -> Result<()> {
 
 /// What the operator has said about a bundle that may be of a restored cluster (G9).
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Restore {
+pub enum Restore {
     Unconfirmed,
     Confirmed,
     /// The restore has used outdated keys, so the folder may have later keys of spaces.

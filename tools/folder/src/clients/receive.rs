@@ -23,7 +23,6 @@ use crate::{Folder, LockedFolder, folder, served_space, steps};
 /// The result of [`receive`].
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum Received {
     /// Running programs find all that is new by themselves.
     Current,
@@ -111,22 +110,6 @@ fn unknown_in(
 
 /// Installs the bundle of these clients in `dir`. It may be installed already.
 pub fn receive(
-    dir: &Path,
-    bundle: Bundle<'_>,
-    ids: &BTreeSet<u32>,
-    restore_is_confirmed: bool,
-) -> Result<Received> {
-    let restore = if restore_is_confirmed { Restore::Confirmed } else { Restore::Unconfirmed };
-    receive_as(dir, bundle, ids, restore)
-}
-
-/// Like [`receive`], for a confirmed restore with outdated keys. The bundle's keys of spaces
-/// replace later ones, which stay as spares.
-pub fn receive_older_keys(dir: &Path, bundle: Bundle<'_>, ids: &BTreeSet<u32>) -> Result<Received> {
-    receive_as(dir, bundle, ids, Restore::WithOlderKeys)
-}
-
-fn receive_as(
     dir: &Path,
     bundle: Bundle<'_>,
     ids: &BTreeSet<u32>,

@@ -23,7 +23,6 @@ pub const MAX_COMMAND_BYTES: usize = 8 << 10;
 /// All settings of the backups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-#[non_exhaustive]
 pub struct BackupPolicy {
     /// Whether the hosts make backups, whatever the period.
     pub daily: bool,
@@ -145,48 +144,12 @@ impl LockedFolder {
     }
 }
 
-/// The part of a [`BackupPolicy`] that release 0.5 has offered.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct BackupSettings {
-    pub daily: bool,
-    pub ship: String,
-}
-
-impl Default for BackupSettings {
-    fn default() -> BackupSettings {
-        BackupSettings::of(BackupPolicy::default())
-    }
-}
-
-impl BackupSettings {
-    fn of(BackupPolicy { daily, ship, .. }: BackupPolicy) -> BackupSettings {
-        BackupSettings { daily, ship }
-    }
-
-    fn policy(&self) -> BackupPolicy {
-        BackupPolicy { daily: self.daily, ship: self.ship.clone(), every: None }
-    }
-
-    pub fn load(paths: &Paths) -> Result<Option<BackupSettings>> {
-        Ok(BackupPolicy::load(paths)?.map(BackupSettings::of))
-    }
-
-    pub fn to_text(&self) -> Result<String> {
-        self.policy().to_text()
-    }
-
-    pub fn mode(&self) -> Mode {
-        self.policy().mode()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn settings_without_a_period_keep_the_text_and_the_digest_of_0_5() {
+    fn settings_without_a_period_keep_their_stored_text_and_digest() {
         let text = format!("{COMMENT}daily = true\nship = \"cat\"\n");
         let old = BackupPolicy::parse(&text).unwrap();
         assert_eq!((old.period(), old.to_text().unwrap()), (Period::DAILY, text.clone()));

@@ -24,7 +24,6 @@ use crate::state::read_whole;
 use crate::{Folder, LockedFolder, folder, machines, steps};
 
 /// What [`put_back`] has changed.
-#[non_exhaustive]
 pub struct PutBack {
     /// The names of the new files.
     pub names: Vec<String>,

@@ -37,13 +37,9 @@ impl SavedKeys {
 
 impl LockedFolder {
     /// Writes the file, or updates it. Then removes the [misplaced keys](Folder::misplaced_keys).
-    pub fn save_keys(&self, path: &Path) -> Result<SavedKeys> {
-        self.save_compared_keys(path, false)
-    }
-
-    /// The same. If the cluster has just `confirmed` the folder's clients, they replace a rival
-    /// list in the file.
-    pub fn save_compared_keys(&self, path: &Path, confirmed: bool) -> Result<SavedKeys> {
+    /// If the cluster has just `confirmed` the folder's clients, they replace a rival list in the
+    /// file.
+    pub fn save_keys(&self, path: &Path, confirmed: bool) -> Result<SavedKeys> {
         let Folder { paths, cluster } = &**self;
         let (at, file) = (paths.dir().display(), path.display());
         self.check_outside(path)?;

@@ -20,7 +20,6 @@ use crate::clients::list::ClientList;
 use crate::error::bad_input;
 
 /// What a backup's state has shown.
-#[non_exhaustive]
 pub struct StateFacts {
     /// Whether the application's part was loaded too. Only the coordination service's can be.
     pub is_loaded: bool,

@@ -27,7 +27,7 @@ use crate::session::Operator;
 pub(super) fn update_saved_keys(folder: &LockedFolder, saved: Option<&SavedKeys>) {
     let Some(path) = saved.map(|it| &it.path).filter(|path| path.is_file()) else { return };
     let at = path.display();
-    match folder.save_keys(path) {
+    match folder.save_keys(path, false) {
         // A closed stdout must not end the change halfway.
         Ok(_) => _ = output::print(&format!("Updated {at}. Replace your older copies with it.")),
         Err(why) => output::eprint(&format!("{at} was not updated: {why:#}")),

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use cluster_folder::bundle::{Input, Party, Writer};
+use cluster_folder::clients::install::Restore;
 use cluster_folder::clients::install::check_keys;
 use cluster_folder::clients::receive::Installed;
 use cluster_folder::files::cannot_replace;
@@ -53,10 +54,10 @@ pub(super) fn export(args: &ExportArgs) -> Result<()> {
     }
     let Some(machine) = &args.to else {
         let stdout = output::for_bundle("difato client install")?;
-        return Writer::start_with(stdout, &paths, &party, &spaces)?.finish(|| Ok(()));
+        return Writer::start(stdout, &paths, &party, &spaces)?.finish(|| Ok(()));
     };
     let mut bundle = Zeroizing::new(Vec::new());
-    Writer::start_with(&mut *bundle, &paths, &party, &spaces)?.finish(|| Ok(()))?;
+    Writer::start(&mut *bundle, &paths, &party, &spaces)?.finish(|| Ok(()))?;
     output::print(&format!("{machine}: {}", remote::client::install(machine, bundle)?.trim_end()))
 }
 
@@ -108,11 +109,14 @@ pub(super) fn receive(args: &ReceiveArgs) -> Result<()> {
     if let Some(parent) = dir.parent() {
         fs::create_dir_all(parent).map_err(|error| cannot_replace(parent, error))?;
     }
-    let received = if args.older_keys {
-        clients::receive::receive_older_keys(&dir, bundle, &ids)?
+    let restore = if args.older_keys {
+        Restore::WithOlderKeys
+    } else if args.confirm_restore {
+        Restore::Confirmed
     } else {
-        clients::receive::receive(&dir, bundle, &ids, args.confirm_restore)?
+        Restore::Unconfirmed
     };
+    let received = clients::receive::receive(&dir, bundle, &ids, restore)?;
     if args.front_end {
         let folder = Folder::lock(&dir)?;
         folder.begin_noting_users(&args.guarded)?;

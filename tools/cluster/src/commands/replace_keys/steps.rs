@@ -37,7 +37,7 @@ pub(super) fn save(args: &ReplaceKeysArgs) -> Result<()> {
         None => false,
     };
     let is_confirmed = is_rival && catch_up::compare_with_hosts(&args.dir)?.is_current;
-    Folder::lock(&args.dir)?.save_compared_keys(&args.keys, is_confirmed).map(drop)
+    Folder::lock(&args.dir)?.save_keys(&args.keys, is_confirmed).map(drop)
 }
 
 /// Gives these clients new keys. Their old ones stop working.

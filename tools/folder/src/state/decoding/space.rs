@@ -22,7 +22,6 @@ const MAX_BYTES: u64 = MAX_MESSAGE_BYTES as u64;
 const MAX_LEASES: usize = (4 * MAX_CAPACITY / CAPACITY_PER_LEASE) as usize;
 
 /// One space of a backup.
-#[non_exhaustive]
 pub struct SpaceContents {
     /// A revision that the cluster cannot have reached since the backup, as after a restore.
     pub unused_revision: Revision,
