@@ -11,7 +11,7 @@ const FINISH: &str = "difato cluster finish-upgrade --dir c";
 const MACHINES: &str = "--machines $M0,$M1,$M2";
 /// Takes the marks out of the id, so that the cluster begins without shared keys and large limits.
 const UNMARK: &str = r#"sed -Ei 's/^(cluster_id = ")(.{32}).{32}/\1\2\2/' c/cluster.toml"#;
-const LOWER_PAYLOAD: &str = r"sed -Ei 's/^(max_payload_bytes =).*/\1 2097152/' c/cluster.toml";
+const LOWER_PAYLOAD: &str = r"sed -Ei 's/^(max_payload_bytes =).*/\1 2097152/'";
 
 impl Fleet {
     /// A folder `c` whose service begins at this level. No server has started.
@@ -33,8 +33,15 @@ impl Fleet {
 #[test]
 fn one_command_orders_all_switches_once_all_servers_can_follow() {
     let fleet = Fleet::at_level(0);
-    fleet.run(&format!("{UNMARK}; {LOWER_PAYLOAD}"));
-    fleet.install(3);
+    // An installation migrates what it unpacks, so the limit is lowered after it.
+    fleet.run(&format!(
+        "{UNMARK}; machines=($M0 $M1 $M2)
+         for id in 0 1 2; do
+             difato server export --dir c --id $id | difato server install - --dir ${{machines[id]}}
+         done
+         {LOWER_PAYLOAD} {{c,$M0,$M1,$M2}}/cluster.toml; touch {{$M0,$M1,$M2}}.enabled"
+    ));
+    fleet.await_all();
     assert!(fleet.run("difato status --dir c").contains(&format!("`{FINISH}`")));
     assert_refused(&fleet.try_run("difato cluster change --dir c --yes"), 2, FINISH);
     for id in 0..3 {
