@@ -25,7 +25,7 @@ use crate::outcome::Outcome;
 
 /// The advice for a process whose cluster does not share keys yet.
 pub const SHARE_KEYS: &str =
-    "to let processes share a key, upgrade all servers and run `difato keys share`";
+    "to let processes share a key, upgrade all servers and run `difato cluster finish-upgrade`";
 
 /// Why a request or a subscription failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -40,8 +40,7 @@ pub enum ClientError {
         "the MACs of {servers} of {n} servers do not verify: the keys in {key_file} do not match \
          theirs; they were revoked or rotated, were exported before the cluster was set up or \
          restored, or belong to another cluster; get the current key file and cluster.toml with \
-         `difato client export`; only keys from before an upgrade to expiring keys need `difato \
-         keys prepare` instead"
+         `difato client export`"
     )]
     WrongKey {
         /// How many servers' handshakes failed.
@@ -278,7 +277,7 @@ impl fmt::Display for NoAnswer {
                 f,
                 "a later session of this client, {later}, was ordered before the request was \
                  answered: whether the request was ordered stays unknown (`send --share` shares a \
-                 key; an upgraded cluster needs `difato keys share` first)"
+                 key; an upgraded cluster needs `difato cluster finish-upgrade` first)"
             );
         }
         if let Some(first) = self.lost_messages {

@@ -18,8 +18,7 @@ use shared_registers::layout::write::GUARD_NOTICE_WORDS;
 pub const COUNTERS: [&str; 5] =
     ["replaced_for", "rejuvenate_ms", "turns_missed", "turn_blocked_by", "host_agent_hangs"];
 /// The counter in the word after [`COUNTERS`]: when the guard will replace the guest although other
-/// guests are down, in milliseconds since 1970 (U18). It is 0 if no turn was missed. Guards up to
-/// release 0.4 do not write it.
+/// guests are down, in milliseconds since 1970 (U18). It is 0 if no turn was missed.
 pub const FORCED_TURN: &str = "forced_turn_at_ms";
 
 /// The notice. Only this type knows which word holds which field.

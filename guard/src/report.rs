@@ -29,8 +29,7 @@ const WORDS: [(Wall, &[u8; 8]); 4] = [
     (Wall::Vm, b"vm     \n"),
 ];
 /// The file's second line, which says that this guard runs the program that `cluster.toml` names.
-/// An older guard lacks the line, and would keep running its `--guest` after the cluster has
-/// changed to another program (J6).
+/// The commands of release 0.7.0 change a cluster's program only if they find it (J6).
 const OBEYS_DIGEST: &[u8] = b"runs named programs\n";
 /// An exclusive lock. The length 0 stands for the whole file.
 const WHOLE_FILE: flock =
@@ -87,11 +86,4 @@ pub fn running_wall(paths: &Paths, id: ServerId) -> Option<Wall> {
     let (wall, _) = WORDS.into_iter().find(|(_, known)| **known == word)?;
     // A file that nobody has locked is left over from a guard that has ended.
     (i32::from(lock.l_type) != F_UNLCK).then_some(wall)
-}
-
-/// Whether a guard runs the server in this folder, and will run the program that `cluster.toml`
-/// names (J2).
-pub fn runs_named_programs(paths: &Paths, id: ServerId) -> bool {
-    running_wall(paths, id).is_some()
-        && std::fs::read(path(paths, id)).is_ok_and(|text| text.ends_with(OBEYS_DIGEST))
 }

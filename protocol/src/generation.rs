@@ -19,7 +19,6 @@ pub use plan::{Origin, Plan, PlannedServer, SignedPlan};
 /// seal.
 pub const SEALED_FOR: &str = "sealed_for";
 /// The counter of a status with the [`fingerprint`] of the guest's admin key, or 0 without one.
-/// Earlier releases lack it.
 pub const ADMIN_KEY: &str = "admin_key";
 
 /// Names an id or a public key in a counter. It is not 0, and JSON keeps it exactly.

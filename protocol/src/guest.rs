@@ -85,7 +85,7 @@ use shared_registers::limits::RegisterLimits;
 use shared_registers::words::News;
 
 use crate::application::Application;
-use crate::replica::{self, Replica};
+use crate::replica::{self, Replica, TickSettings};
 use crate::signing::Verifier;
 use crate::transfer::Progress;
 use catch_up::CatchUp;
@@ -181,8 +181,7 @@ pub struct Guest<'a> {
     pulse: Pulse,
     /// The port reads the hints into this, which saves an allocation in each turn.
     hints: Vec<registers::HostHint>,
-    /// L3: how often the guard wants to see a record of every guest.
-    ticks_for_guard: Option<Micros>,
+    ticks: TickSettings,
     /// U5: when the guest last decided whether to raise its wait word.
     wait_checked: Option<Micros>,
     replays_cautiously: bool,
@@ -226,7 +225,7 @@ impl<'a> Guest<'a> {
             connected: BTreeSet::new(),
             pulse: Pulse::default(),
             hints: Vec::new(),
-            ticks_for_guard: None,
+            ticks: TickSettings::default(),
             wait_checked: None,
             replays_cautiously: false,
             counters: Counters::default(),
@@ -237,7 +236,12 @@ impl<'a> Guest<'a> {
 
     /// L3: lets an idle cluster write records this often, so that guards see which guests work.
     pub fn tick_every(&mut self, period: Option<Micros>) {
-        self.ticks_for_guard = period;
+        self.ticks.for_guard = period;
+    }
+
+    /// Makes this guest propose no ticks, for the simulator's compromised guests.
+    pub fn withhold_ticks(&mut self) {
+        self.ticks.are_withheld = true;
     }
 
     /// U14: lets no snapshot pin memory while old records are replayed. Call this if earlier guests

@@ -110,6 +110,7 @@ use repair::Repair;
 use room::Room;
 use sequencing::Sequencing;
 use suspicion::Suspicion;
+pub(crate) use ticks::TickSettings;
 
 /// The settings of the replica.
 #[derive(Clone, Debug)]

@@ -10,9 +10,7 @@
 //! | [`Questions`] | gets a guest its tickets from its host | E2 |
 //! | [`Expiry`] | says when a connection must end | E3 |
 //! | [`Renewals`] | says when a client opens its next connections | E4 |
-//! | [`fixed_clients`] | tells the operator who still uses fixed keys | E6 |
 
-pub mod fixed_clients;
 mod handshake;
 mod opening;
 mod questions;

@@ -12,7 +12,7 @@
 //! DIR/.had-KEY                marks a setting that a missing line must not weaken
 //! DIR/keys/host-0.key ...     link keys and request keys of a host, clients' public keys
 //! DIR/keys/guest-0.key ...    clients' public keys
-//! DIR/keys/client-0.key ...   request keys, reply keys and signing key of a client
+//! DIR/keys/client-0.key ...   request keys and signing key of a client
 //! DIR/keys/host-0.clients ... the clients' keys after `difato client` has changed them
 //! DIR/keys/operator.key       for `difato status`
 //! DIR/programs/DIGEST         the user's program, if cluster.toml names one
@@ -265,21 +265,6 @@ pub struct HostKeys {
     pub links: Vec<PeerKey>,
 }
 
-/// A guest's key file in a cluster with fixed keys. No request key is in it.
-#[derive(Clone, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct GuestKeys {
-    /// Reply keys, by client.
-    pub replies: Vec<Secret>,
-    /// Public keys, by client.
-    #[serde(default)]
-    pub publics: Vec<PublicKey>,
-    /// The key for the operator's queries.
-    pub operator: Secret,
-    /// For forwarding requests to the other guests.
-    pub forwards: Vec<PeerKey>,
-}
-
 /// A client's key file.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -288,7 +273,7 @@ pub struct ClientKeys {
     pub signing: Secret,
     /// Request keys, by server.
     pub orders: Vec<Secret>,
-    /// Reply keys, by server. A cluster with expiring keys does not use them.
+    /// Unused keys, by server. They stay, because release 0.7.0 refuses a file without them.
     pub replies: Vec<Secret>,
 }
 
@@ -296,7 +281,7 @@ pub struct ClientKeys {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OperatorKeys {
-    /// By server: the key of its guest or, if keys expire, that of its host.
+    /// By server: the key that the operator shares with its host.
     pub replies: Vec<Secret>,
 }
 
@@ -423,12 +408,6 @@ impl Cluster {
     /// Whether the file has `guest_keys = "expiring"`. If not, its folder needs `difato migrate`.
     pub fn keys_expire(&self) -> bool {
         self.guest_keys == KeyMode::Expiring
-    }
-
-    /// The same cluster with `guest_keys = "expiring"`.
-    #[must_use]
-    pub fn with_expiring_keys(self) -> Cluster {
-        Cluster { guest_keys: KeyMode::Expiring, ..self }
     }
 
     /// The key that signs plans and seals (G2).

@@ -221,10 +221,9 @@ fn a_port_in_use_is_named() {
 fn a_key_file_of_an_earlier_version_says_what_to_do() {
     let folder = Builder::new(DIFATO).init();
     let paths = folder.paths();
-    let cases: [(PathBuf, &dyn Fn() -> CommandOutput); 3] = [
+    let cases: [(PathBuf, &dyn Fn() -> CommandOutput); 2] = [
         (paths.client_keys(ClientId(1)), &|| folder.command("send", &["--client", "1", "hello"])),
         (paths.host_keys(ServerId(1)), &|| role(&folder, "host-agent", "1")),
-        (paths.guest_keys(ServerId(1)), &|| role(&folder, "guest-replica", "1")),
     ];
     let mut verdict = Verdict::default();
     for (file, command) in cases {

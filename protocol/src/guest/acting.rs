@@ -56,7 +56,7 @@ impl Guest<'_> {
         }
         if let Core::Replica { replica, .. } = &mut self.core {
             self.claims.release(replica, &self.held);
-            replica.set_ticks_for_guard(self.ticks_for_guard);
+            replica.set_ticks(self.ticks);
         }
         if !self.reads_only {
             self.pass_host_input(now, Input::Idle, out);

@@ -29,7 +29,7 @@ impl Replica {
 
     /// Answers a process that asks whether it can open a lane (M2). With lanes, the answer is the
     /// client's *floor*, which a new lane's number must exceed. Without lanes, it names the
-    /// client's last request, as earlier releases do.
+    /// client's last request.
     pub(crate) fn answer_probe(&self, client: ClientId) -> Option<ToClient> {
         if self.verdict(OrderId { client, session: 0, count: 1 }) == Verdict::Unknown {
             return None;

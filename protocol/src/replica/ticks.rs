@@ -21,11 +21,19 @@ use super::{Action, Replica};
 use crate::canary::{Canary, broken};
 use crate::limits::{LEASE_TICK, UPKEEP_TICK};
 
+/// What the guest's driver says about ticks.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct TickSettings {
+    /// Whether this guest proposes no ticks, as a compromised one may.
+    pub(crate) are_withheld: bool,
+    /// How often the guard wants to see a record of every guest.
+    pub(crate) for_guard: Option<Micros>,
+}
+
 /// The timer for the next tick.
 #[derive(Default)]
 pub(super) struct Ticks {
-    /// How often the guard wants to see a record of every guest.
-    for_guard: Option<Micros>,
+    settings: TickSettings,
     /// When the last proposal was read, the term began, or this replica last tried to tick.
     last: Option<Micros>,
 }
@@ -37,18 +45,19 @@ impl Ticks {
     }
 
     pub(super) fn for_guard(&self) -> Option<Micros> {
-        self.for_guard
+        self.settings.for_guard
     }
 }
 
 impl Replica {
-    pub(crate) fn set_ticks_for_guard(&mut self, period: Option<Micros>) {
-        self.ticks.for_guard = period;
+    pub(crate) fn set_ticks(&mut self, settings: TickSettings) {
+        self.ticks.settings = settings;
     }
 
     /// When the sequencer must propose a tick, or a follower must leave a term that its sequencer
     /// has left. `None` if neither applies.
     pub(super) fn tick_deadline(&self) -> Option<Micros> {
+        let TickSettings { are_withheld, for_guard } = self.ticks.settings;
         let last = self.ticks.last?;
         let is_abandoned = !self.is_sequencer() && self.sequencer_has_left();
         let for_leases =
@@ -56,8 +65,9 @@ impl Replica {
         let for_upkeep =
             (self.is_sequencer() && self.application.has_upkeep() && self.successor().is_none())
                 .then_some(UPKEEP_TICK);
-        let every = [for_leases, for_upkeep, self.ticks.for_guard].into_iter().flatten().min()?;
-        (is_abandoned || self.is_sequencer()).then(|| last.plus(every))
+        let every = [for_leases, for_upkeep, for_guard].into_iter().flatten().min()?;
+        let may_tick = self.is_sequencer() && !are_withheld;
+        (is_abandoned || may_tick).then(|| last.plus(every))
     }
 
     pub(super) fn sequencer_has_left(&self) -> bool {

@@ -38,7 +38,6 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
 
     /// Marks the notice as absent, because it may be of an earlier guard. A guard writes it again.
     pub fn forget_guard_notice(&mut self) {
-        // A guard of an earlier release would not overwrite the last word.
         (0..write::GUARD_NOTICE_WORDS)
             .for_each(|i| self.write.store(write::GUARD_NOTICE + i, 0, Relaxed));
         self.write.store(write::DISK_OFFER, 0, Relaxed);

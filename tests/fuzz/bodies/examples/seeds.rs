@@ -41,7 +41,8 @@ fn main() -> io::Result<()> {
     let record = bodies.iter().chain(&records).map(|bytes| [&[0], &bytes[..]].concat());
     write("record", record.collect())?;
     let mut frames: Vec<_> = records.iter().map(|bytes| [&[0, 2], &bytes[..]].concat()).collect();
-    frames.push([&[0, 1, 5, 0, 0, 0, 2, 0, 0, 0], &[0; 8 * N][..]].concat());
+    // LENGTHS: two masks, a flag, a count and a floor for each stream, and the comparison.
+    frames.push([&[0, 1, 5, 0, 0, 0, 2, 0, 0, 0], &[0; 1 + 12 * N + 5 + 8 * N][..]].concat());
     // A JUMP: three words that name a checkpoint and its digest, and per stream a cut and a term.
     let words = [1_u64, 9, 7, 7, 7, 7, 0, 0, 4, 2, 5, 0];
     let words = words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<_>>();
@@ -52,7 +53,7 @@ fn main() -> io::Result<()> {
     write("replica", laps())?;
     // Polls, then answers from the old snapshot, from the new one, and with altered bytes.
     write("fetch", vec![vec![0; 64], [[0, 0, 0, 0, 1, 0], [0, 0, 0, 0, 2, 9]].concat().repeat(9)])?;
-    // Undisturbed, with each kind of key, byte by byte and in large pieces.
+    // Undisturbed, with the right key and a wrong one, byte by byte and in large pieces.
     write("handshake", [0, 1, 252, 253].map(|first| [&[first][..], &[0; 200]].concat()).into())?;
     write(
         "coordination",

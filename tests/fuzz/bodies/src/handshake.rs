@@ -1,4 +1,4 @@
-//! Fuzzes the start of a connection to a guest (E1, E6, G8).
+//! Fuzzes the start of a connection to a guest (E1, G8).
 //!
 //! The first byte chooses the keys and how many bytes arrive at a time. The rest is added to what
 //! the two ends send, and then follows it. It is also added to the notice of a later generation.
@@ -31,7 +31,7 @@ static PLAN: LazyLock<SignedPlan> = LazyLock::new(|| {
 
 pub(crate) fn run(bytes: &[u8]) {
     let Some((&choice, noise)) = bytes.split_first() else { return };
-    let (same_key, chunk) = (choice & 2 == 0, usize::from(choice >> 2) + 1);
+    let (same_key, chunk) = (choice & 1 == 0, usize::from(choice >> 2) + 1);
     let [guest, client] = PARTIES.map(|me| Endpoint { me, cluster: CLUSTER, max_frame: 100 });
     let nonce = |byte| ([byte; NONCE_BYTES], Micros(0));
     let mut sent = Vec::new();

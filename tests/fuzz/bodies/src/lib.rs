@@ -12,7 +12,7 @@
 //! |---|---|
 //! | `decoders` | payload network messages, records, `cluster.toml`, key files |
 //! | `channel` | the authenticated channel, during and after the handshake |
-//! | `handshake` | the start of a connection to a guest, with a ticket or a fixed key |
+//! | `handshake` | the start of a connection to a guest |
 //! | `files` | both register files, with arbitrary words |
 //! | `host` | a host, against its guest, peer frames and restarts |
 //! | `guests` | two correct guests on real hosts, against a third, clients and the network |

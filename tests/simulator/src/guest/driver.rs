@@ -68,6 +68,9 @@ impl Guest {
             let settings = core::Config { stores: store.is_some(), ..config.core.clone() };
             let mut core = port::start(settings, application, &registers);
             core.tick_every(config.tick_every);
+            if !correct {
+                core.withhold_ticks();
+            }
             (core, registers)
         };
         let cores = Vec::from_iter((0..=usize::from(twin)).map(start));

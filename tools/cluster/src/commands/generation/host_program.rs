@@ -7,7 +7,7 @@ use anyhow::Result;
 use cluster_folder::Folder;
 use cluster_folder::plan_file::PlanFile;
 use cluster_folder::programs::Program;
-use guard::report::runs_named_programs;
+use guard::report::running_wall;
 use guest_replica::named::trial::{self, Trial};
 use shared_registers::cluster::{Paths, ProgramDigest};
 use shared_registers::ids::ServerId;
@@ -56,7 +56,7 @@ impl HostProgram {
             }
             None => return refuse(format!("it lacks the program {short}; {advice}")),
         };
-        let is_guarded = ServerId::all(MAX_SERVERS).any(|id| runs_named_programs(paths, id));
+        let is_guarded = ServerId::all(MAX_SERVERS).any(|id| running_wall(paths, id).is_some());
         if Folder::any_server_runs(paths) && !is_guarded {
             return refuse(format!(
                 "its guard would not run the program {short}: it is not that of this \
