@@ -79,7 +79,6 @@ pub mod machine;
 pub mod named;
 mod net;
 mod networked_vm;
-pub mod one_sync;
 mod peers;
 pub mod program;
 mod rate;

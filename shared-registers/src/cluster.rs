@@ -58,6 +58,8 @@ pub use text::decode;
 /// A client waits at most 16 times `resend_ms` before it resends a request. A server treats a
 /// request as abandoned if it is not resent for a minute.
 const MAX_RESEND_MS: u64 = 3000;
+/// The only value of `guest_keys`: guests get a key for each connection, and hold no other (E6).
+const EXPIRING: &str = "expiring";
 /// The upper bound of the other timeouts.
 const MAX_MS: u64 = 1_000_000_000;
 /// The largest `spin_us`. Polling for longer wastes a core.
@@ -88,8 +90,9 @@ pub struct Cluster {
     /// How clients authenticate their requests.
     #[serde(default, deserialize_with = "any_case")]
     pub client_auth: ClientAuth,
-    #[serde(default, deserialize_with = "any_case", skip_serializing_if = "KeyMode::is_fixed")]
-    guest_keys: KeyMode,
+    /// `expiring`, unless the folder needs `difato migrate` (E6).
+    #[serde(default)]
+    guest_keys: String,
     admin_key: Option<PublicKey>,
     #[serde(default, with = "hex::serde", skip_serializing_if = "Vec::is_empty")]
     plan: Vec<u8>,
@@ -124,25 +127,6 @@ pub enum ClientAuth {
     Mac,
     /// A signature.
     Signature,
-}
-
-/// `guest_keys`: which keys the connections of guests use (E6). Earlier releases refuse the line.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum KeyMode {
-    /// Clients connect with keys that guests keep for good.
-    #[default]
-    Fixed,
-    /// Clients use tickets. Servers accept both kinds, as with `Fixed`.
-    Prepared,
-    /// All connections use tickets, which are keys for one connection.
-    Expiring,
-}
-
-impl KeyMode {
-    fn is_fixed(&self) -> bool {
-        *self == KeyMode::Fixed
-    }
 }
 
 /// `[timing]` of `cluster.toml`, in milliseconds where a name does not say otherwise.
@@ -301,7 +285,7 @@ impl Cluster {
             clients,
             application: application.to_owned(),
             client_auth: ClientAuth::default(),
-            guest_keys: KeyMode::Expiring,
+            guest_keys: EXPIRING.to_owned(),
             admin_key: None,
             plan: Vec::new(),
             lease_clock: false,
@@ -314,21 +298,6 @@ impl Cluster {
 
     /// Reads and checks `DIR/cluster.toml`, and refuses a folder that needs `difato migrate` (E6).
     pub fn load(paths: &Paths) -> Result<Cluster, ConfigError> {
-        let cluster = Cluster::load_any(paths)?;
-        if !cluster.keys_expire() {
-            return Err(ConfigError(format!(
-                "{} lacks `guest_keys = \"expiring\"`, so this folder has the keys of an earlier \
-                 release; stop its programs, and run `difato migrate --dir {}`",
-                paths.cluster_toml().display(),
-                paths.dir().display()
-            )));
-        }
-        Ok(cluster)
-    }
-
-    /// Reads and checks `DIR/cluster.toml`, also in a folder that needs `difato migrate`. No host,
-    /// guest or client may run on the result.
-    pub fn load_any(paths: &Paths) -> Result<Cluster, ConfigError> {
         let path = paths.cluster_toml();
         let text = text::read(&path).map_err(|error| {
             let mut files = fs::read_dir(paths.dir()).into_iter().flatten().flatten();
@@ -342,11 +311,21 @@ impl Cluster {
             };
             ConfigError(format!("cannot read {}: {error}{help}", path.display()))
         })?;
-        Cluster::parse(&text)
-            .map_err(|why| ConfigError(format!("{}: {why}; correct the file", path.display())))
+        let cluster = Cluster::parse(&text)
+            .map_err(|why| ConfigError(format!("{}: {why}; correct the file", path.display())))?;
+        if !cluster.guest_keys.eq_ignore_ascii_case(EXPIRING) {
+            return Err(ConfigError(format!(
+                "{} lacks `guest_keys = \"expiring\"`, so this folder has the keys of an earlier \
+                 release; stop its programs, and run `difato migrate --dir {}`",
+                path.display(),
+                paths.dir().display()
+            )));
+        }
+        Ok(cluster)
     }
 
-    /// Reads and checks the text of a `cluster.toml` of any release, such as one from a backup.
+    /// Reads and checks the text of a `cluster.toml`. It may lack `guest_keys`, as the settings in
+    /// a stored plan may.
     pub fn parse(text: &str) -> Result<Cluster, String> {
         let mut cluster: Cluster = toml::from_str(text).map_err(|error| describe(text, &error))?;
         cluster.servers.sort_by_key(|server| server.id);
@@ -398,16 +377,6 @@ impl Cluster {
     /// The cluster's id.
     pub fn id(&self) -> ClusterId {
         ClusterId(self.cluster_id)
-    }
-
-    /// Whether clients and the operator connect with tickets (E6).
-    pub fn dials_with_tickets(&self) -> bool {
-        !self.guest_keys.is_fixed()
-    }
-
-    /// Whether the file has `guest_keys = "expiring"`. If not, its folder needs `difato migrate`.
-    pub fn keys_expire(&self) -> bool {
-        self.guest_keys == KeyMode::Expiring
     }
 
     /// The key that signs plans and seals (G2).

@@ -61,8 +61,7 @@ pub enum Wall {
 /// of a line.
 fn has_first_settings(paths: &Paths) -> bool {
     const MARK_OFFSET: usize = 16;
-    Cluster::load_any(paths)
-        .is_ok_and(|cluster| cluster.cluster_id[MARK_OFFSET..].starts_with(b"1st"))
+    Cluster::load(paths).is_ok_and(|cluster| cluster.cluster_id[MARK_OFFSET..].starts_with(b"1st"))
 }
 
 impl ServerSettings {

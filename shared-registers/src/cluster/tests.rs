@@ -63,13 +63,13 @@ fn e6_a_folder_with_other_keys_is_refused_but_its_text_can_be_read() {
     let command = format!("`difato migrate --dir {}`", folder.path().display());
     for line in ["", "guest_keys = 'fixed'", "guest_keys = 'Prepared'"] {
         let text = sample().replace("guest_keys = \"expiring\"", line);
-        fs::write(paths.cluster_toml(), text).unwrap();
+        fs::write(paths.cluster_toml(), &text).unwrap();
         let error = Cluster::load(&paths).unwrap_err().0;
         assert!(error.contains(&command), "{line}: {error}");
-        assert!(!Cluster::load_any(&paths).unwrap().keys_expire(), "{line}");
+        assert!(Cluster::parse(&text).is_ok(), "{line}");
     }
-    fs::write(paths.cluster_toml(), sample()).unwrap();
-    assert!(Cluster::load(&paths).unwrap().keys_expire());
+    fs::write(paths.cluster_toml(), sample().replace("expiring", "Expiring")).unwrap();
+    Cluster::load(&paths).unwrap();
 }
 
 #[test]

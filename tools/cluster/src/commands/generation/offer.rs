@@ -168,7 +168,7 @@ pub(crate) fn run(args: &PrepareArgs) -> Result<()> {
             id: id.0,
             cluster_id: cluster.id().0,
             first_cluster_id: first_id(&cluster),
-            keys_expire: cluster.keys_expire(),
+            keys_expire: true,
             settings: settings_digest(&cluster),
             client_list: directory::load(&paths)?.version,
             state_bytes: StableSnapshots::new(&paths, &cluster, id).bytes().unwrap_or(0),
