@@ -74,7 +74,7 @@ fn a_cluster_runs_from_files_that_were_edited_and_copied_by_people() {
 /// Release 0.7.0 has read all of these.
 #[test]
 fn other_encodings_name_their_file_and_a_migration_converts_them() {
-    let folder = Builder::new(DIFATO).application("coordination").init();
+    let folder = Builder::new(DIFATO).application("coordination").encrypted().init();
     crate::members::change(&folder.dir, "add");
     folder.command("retire", &["--id", "1"]).done();
     let unmarked = |text: &str| text.encode_utf16().flat_map(u16::to_be_bytes).collect();

@@ -170,15 +170,14 @@ fn a_lost_file_of_the_client_list_revives_no_key() {
 }
 
 #[test]
-fn an_offer_without_its_comment_gives_a_warning_and_a_second_plan_has_the_capacity() {
+fn an_offer_without_its_comments_is_refused_and_a_whole_one_gives_a_plan_with_the_capacity() {
     let folder = service().f(0).init();
     let server = folder.description().servers[0];
     let addresses = format!("--trusted {} --payload {}", server.trusted, server.payload);
     script(&folder, &format!("difato server prepare --dir h {addresses} >whole; cp whole cut"))
         .done();
     rewrite(&folder.beside().join("cut"));
-    let said = script(&folder, "difato cluster plan --dir c cut");
-    assert!(said.code == Some(0) && said.stderr.contains("lost its last line"), "{said}");
+    refuses(&folder, "difato cluster plan --dir c cut", "has lost its comment lines");
     rewrite(&folder.paths().cluster_toml());
     script(&folder, "difato cluster plan --dir c whole").done();
     rewrite(&folder.dir.join("plan.toml"));

@@ -61,7 +61,7 @@ fn an_old_folder_is_refused_unchanged_and_serves_after_its_migration() {
         "cluster up c",
         "server run --dir c --id 0",
         "host-agent --dir c --id 0",
-        "send --dir c hello",
+        "send --dir c --client 0 hello",
         "status --dir c",
         "client add --dir c",
         "backup --dir c backup",
@@ -82,7 +82,7 @@ fn an_old_folder_is_refused_unchanged_and_serves_after_its_migration() {
     assert_eq!(script(&folder, "sums c").done(), before);
 
     let running = up(&folder);
-    assert_eq!(folder.command("send", &["hello"]).done(), "1\n");
+    assert_eq!(folder.command("send", &["--client", "0", "hello"]).done(), "1\n");
     assert!(folder.query_status().iter().all(Result::is_ok));
     assert!(folder.command("migrate", &["--check"]).done().ends_with("needs no migration.\n"));
     let said = folder.command("migrate", &[]);
@@ -91,7 +91,7 @@ fn an_old_folder_is_refused_unchanged_and_serves_after_its_migration() {
 }
 
 #[test]
-fn a_new_folder_needs_no_migration_and_no_folder_gets_a_sentence() {
+fn a_new_folder_needs_no_migration_and_a_missing_one_is_named() {
     let folder = Builder::new(DIFATO).application("coordination").init();
     let before = script(&folder, "difato client rotate 0 --dir c >&2; sums c").done();
     for flags in [&["--check"][..], &[]] {
@@ -179,8 +179,7 @@ fn old_saved_keys_make_a_current_folder_and_stay_as_they_are() {
     assert_eq!(admin_key(&folder, "d"), None);
     script(&folder, "difato cluster restore-keys --dir d new").done();
     assert_eq!(admin_key(&folder, "d"), admin_key(&folder, "c"));
-    let other_archive = r"printf 'PK\3\4\0\0' >saved.zip";
-    script(&folder, other_archive).done();
+    script(&folder, r"printf 'PK\3\4\0\0' >saved.zip").done();
     refuses(&folder, "difato cluster restore-keys --dir e saved.zip", 2, "saved.zip is not a file");
 }
 
@@ -188,7 +187,7 @@ fn old_saved_keys_make_a_current_folder_and_stay_as_they_are() {
 fn a_restore_converts_the_key_files_of_its_backup() {
     let cluster = Builder::new(DIFATO).start();
     let folder = &cluster.folder;
-    let lines = "difato send --dir c hello; cp -p c/keys/client-2.key key
+    let lines = "difato send --dir c --client 0 hello; cp -p c/keys/client-2.key key
         iconv -t UTF-16 key >c/keys/client-2.key; difato backup --dir c backup
         difato restore backup --dir new; cmp key new/keys/client-2.key
         difato migrate --dir new --check";

@@ -41,8 +41,8 @@ pub struct Attachment {
     pub clients: String,
     /// The `cluster.toml` that the plan replaces. If it names a program, that is the next one.
     pub settings: String,
-    /// That setting of the operator's `server.toml`, for new servers. If it is false, it is left out
-    /// of the digest, so that stored plans keep theirs.
+    /// That setting of the operator's `server.toml`, for new servers. If it is false, it is left
+    /// out of the digest, so that stored plans keep theirs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub always_sync_first: bool,
     /// That whole file, if its wall is `vm`.
@@ -67,7 +67,8 @@ impl Attachment {
 struct Text {
     #[serde(default, skip_serializing)]
     seal_sent: bool,
-    /// The digest that the attachment's settings name (J4). Nothing reads it, but stored plans have it.
+    /// The digest that the attachment's settings name (J4). Nothing reads it, but stored plans
+    /// have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     program: Option<String>,
     #[serde(with = "hex::serde")]

@@ -35,7 +35,9 @@ fn with_low_payload(text: &str) -> Option<(DocumentMut, Limits)> {
     let Cluster { application, limits, .. } = Cluster::parse(text).ok()?;
     let is_low =
         application == coordination::NAME && limits.max_payload_bytes < LARGE_MESSAGE_BYTES;
-    Some((is_low.then(|| text.parse().ok())??, limits))
+    let file: DocumentMut = is_low.then(|| text.parse().ok())??;
+    // Serde also takes an array for a struct, but only a table has lines to set.
+    file.get("limits").is_none_or(Item::is_table_like).then_some((file, limits))
 }
 
 /// Sets a line of `[limits]`, and keeps the comment behind it.

@@ -22,7 +22,8 @@ fn cluster_toml(ring_bytes: u64) -> String {
     format!(
         "# first-settings: level=0002\ncluster_id = \"{}\"\nf = 0\nclients = 1\napplication = \
          \"coordination\"\n\n[limits]\nmax_payload_bytes = 2097152 # ours\nring_bytes = \
-         {ring_bytes}\n\n[[server]]\nid = 0\ntrusted = \"127.0.0.1:1\"\npayload = \"127.0.0.1:2\"\n",
+         {ring_bytes}\n\n[[server]]\nid = 0\ntrusted = \"127.0.0.1:1\"\n\
+         payload = \"127.0.0.1:2\"\n",
         "ab".repeat(32)
     )
 }

@@ -34,14 +34,15 @@ pub fn run(args: &MigrateArgs) -> Result<()> {
     let mut mended = [&findings.required[..], &findings.optional].concat();
     mended.extend(new_admin_key.map(|_| "cluster.toml lacks `admin_key`".to_owned()));
     if !mended.is_empty() {
-        output::print(&format!("Migrated {at}. This is repaired:{}", list(&mended)))?;
+        output::print(&format!("Migrated {at}, and repaired what was found:{}", list(&mended)))?;
     } else if findings.unread.is_empty() && !findings.has_small_rings {
         output::print(&format!("{at} needs no migration."))?;
     } else {
         output::print(&format!("Nothing was changed in {at}."))?;
     }
     warn_of_damage(&findings);
-    let steps = next_steps(&folder, &findings, new_admin_key.is_some());
+    let has_own_new_key = new_admin_key.is_some() && args.admin_key.is_none();
+    let steps = next_steps(&folder, &findings, has_own_new_key);
     if !steps.is_empty() {
         output::print(&format!("Next:\n  {}", steps.join("\n  ")))?;
     }
@@ -107,17 +108,17 @@ fn small_rings_step(dir: &Path) -> String {
 }
 
 /// What is left to do for the whole cluster, as far as this folder shows it.
-fn next_steps(folder: &Folder, findings: &Findings, has_new_admin_key: bool) -> Vec<String> {
+fn next_steps(folder: &Folder, findings: &Findings, has_own_new_key: bool) -> Vec<String> {
     let Folder { paths, cluster } = folder;
     let dir = quote_path(paths.dir());
     let is_operators = Folder::is_operators(paths) && !findings.lacks_operator_key;
-    let is_unfinished = findings.has_fixed_keys || has_new_admin_key;
+    let is_unfinished = findings.has_fixed_keys || has_own_new_key;
     let mut steps = Vec::new();
     match cluster.admin_key() {
         Some(key) if is_operators && is_unfinished => steps.push(format!(
             "Migrate each other folder of this cluster with this admin key: those of servers and \
-             clients, and all copies of this one. A copy would otherwise make a key of its own.\n    \
-             difato migrate --dir DIR --admin-key {}",
+             clients, and all copies of this one. A copy would otherwise make a key of its \
+             own.\n    difato migrate --dir DIR --admin-key {}",
             hex::encode(key.bytes())
         )),
         None => steps.push(

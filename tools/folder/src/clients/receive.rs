@@ -40,7 +40,7 @@ pub struct Installed {
     /// The public sealing key of each key file.
     clients: BTreeMap<u32, PublicKey>,
     pub users: Option<EtcdUsers>,
-    /// Always true. Without it, an operator with release 0.7.0 gives the folder no new admin key (F8).
+    /// Always true. Without it, release 0.7.0 gives the folder no new admin key (F8).
     #[serde(default)]
     pub takes_admin_key: bool,
 }

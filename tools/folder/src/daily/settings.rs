@@ -92,7 +92,7 @@ impl BackupPolicy {
         Ok(NamedSettings::load(paths)?.over(None))
     }
 
-    /// The same for the bytes of a file, which a host of release 0.7.0 may have in another encoding.
+    /// The same for the bytes of a file, which a host of 0.7.0 may have in another encoding.
     /// It is also `None` for a damaged one.
     pub fn from_bytes(bytes: &[u8]) -> Option<BackupPolicy> {
         NamedSettings::parse(&migration::transcode(bytes)).ok()?.over(None)

@@ -30,7 +30,7 @@ struct Lines {
 }
 
 fn parse(bytes: &[u8]) -> Vec<Item> {
-    // A file in another encoding must not count as damaged, because the next change would replace it.
+    // If another encoding counted as damage, the next change would drop all items.
     let lines = toml::from_str::<Lines>(&migration::transcode(bytes));
     lines.map(|lines| lines.items).unwrap_or_default()
 }

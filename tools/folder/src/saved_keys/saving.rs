@@ -200,8 +200,8 @@ impl LockedFolder {
         Ok(())
     }
 
-    /// Two copies of a folder that were migrated apart have two admin keys, and an update would drop
-    /// the one in the file. Otherwise only `cluster replace-keys` makes a second one, with a plan.
+    /// Two copies of a folder that were migrated apart have two admin keys, and an update would
+    /// drop the one in the file. Otherwise only `cluster replace-keys` makes a second one.
     fn check_one_admin_key(&self, old: &SavedKeys) -> Result<()> {
         let is_replaced = !self.cluster.plan().is_empty()
             || admin::replacing_path(&self.paths).exists()

@@ -206,9 +206,7 @@ fn open(dir: &Path) -> Result<(Folder, Comparison)> {
 }
 
 fn listed_or_new(folder: &Folder, name: &str) -> Result<Machine> {
-    let mut new = Machine::default();
-    new.name = name.to_owned();
-    new.client = NO_ID;
+    let new = Machine { name: name.to_owned(), client: NO_ID, ..Machine::default() };
     Ok(Machines::load(&folder.paths)?.find(name).cloned().unwrap_or(new))
 }
 

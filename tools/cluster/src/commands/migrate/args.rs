@@ -35,7 +35,7 @@ pub struct MigrateArgs {
 }
 
 const DETAILS: &str = "\
-It replaces fixed keys by keys that expire, adds missing settings, and converts settings and key files
-to UTF-8. It uses no network, changes no records, and is safe to run again. Stop the folder's programs
-first. With fixed keys, stop all servers, and begin with one folder of the operator, which makes the
-admin key. See docs/tasks/migrating.md.";
+It replaces fixed keys by keys that expire, adds missing settings, and converts settings and key
+files to UTF-8. It uses no network, changes no records, and is safe to run again. Stop the folder's
+programs first. With fixed keys, stop all servers, and begin with one folder of the operator, which
+makes the admin key. See docs/tasks/migrating.md.";

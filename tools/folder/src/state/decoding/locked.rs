@@ -181,7 +181,7 @@ fn load_service(
 fn service(channel: &mut Channel, settings: &[u8], now: Micros) -> io::Result<()> {
     let parts = wire::parts(channel)?;
     let Some(mut service) = load_service(channel, settings, &parts)? else { return Ok(()) };
-    // Hosts of release 0.4 restore such a backup with the long clock, and all hosts must agree.
+    // Earlier releases restore such a backup with the long clock, and all hosts must agree.
     let clock = if parts.is_empty() { now } else { service.restore_clock(now) };
     service.on_cluster_restored(clock);
     channel.send_number(clock.0)?;
