@@ -9,7 +9,7 @@ use testing::processes::command::{CommandLine, Running, children_of, runs};
 use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, path, until};
 
-use crate::{DIFATO, difato, example};
+use crate::{DIFATO, difato, test_program};
 
 /// A command that gets the folder and client 1 from its environment.
 fn command(folder: &Folder, line: &str) -> CommandLine {
@@ -40,7 +40,7 @@ fn serve(up: CommandLine) -> Running {
 fn an_own_application_replies_and_keeps_its_state() {
     let (_permit, folder) = (Permit::wait(), Builder::new(DIFATO).init());
     let run = |line| command(&folder, line);
-    let start = || serve(run("cluster up --guest").args([path(&example("counter"))]));
+    let start = || serve(run("cluster up --guest").args([path(&test_program("counter"))]));
     let up = start();
     assert_eq!(run("send 5").run().done(), "1\n", "scripts get only numbers");
     assert_eq!(run("send --replies 2 x").run().done(), "2 7\n3 error: expected a whole number\n");
@@ -53,7 +53,8 @@ fn an_own_application_replies_and_keeps_its_state() {
 
     assert_says(run("cluster up"), 2, "belongs to the application `counter`");
     let mut up = start();
-    let client = CommandLine::new(path(&example("counter_client")), [path(&folder.dir), "0", "-2"]);
+    let client =
+        CommandLine::new(path(&test_program("counter_client")), [path(&folder.dir), "0", "-2"]);
     assert_eq!(client.run().done(), "the sum is 40 after request 5\n");
     let children = children_of(up.pid());
     assert_eq!(children.len(), 6);

@@ -396,7 +396,7 @@ fn a_process_prefers_a_free_key_and_names_an_id_only_once() {
 }
 
 fn example(cluster: &Cluster, name: &str, args: &[&str]) -> Running {
-    let program = crate::example(name);
+    let program = crate::test_program(name);
     CommandLine::new(path(&program), [path(&cluster.folder.dir)]).args(args.iter().copied()).spawn()
 }
 

@@ -99,11 +99,6 @@ fn difato<'a>(args: impl IntoIterator<Item = &'a str>) -> CommandLine {
 }
 
 /// An example of this package.
-fn example(name: &str) -> PathBuf {
-    test_program(name)
-}
-
-/// An example of this package, from this build.
 fn test_program(name: &str) -> PathBuf {
     let program = Path::new(DIFATO).with_file_name("examples").join(name);
     assert!(program.exists(), "build {name} first: `cargo build --workspace --examples`");

@@ -12,7 +12,7 @@ use testing::processes::permit::Permit;
 use testing::processes::{Builder, Folder, counter, path, until, wall};
 
 use crate::server_run::{await_line, await_status, child, command, start_all, stop};
-use crate::{DIFATO, example, test_program};
+use crate::{DIFATO, test_program};
 
 /// The probe is no earlier release's program, so it is always the one that was built here.
 pub(crate) fn probe() -> std::path::PathBuf {
@@ -244,7 +244,7 @@ fn w7_another_application_does_not_take_the_name_of_a_disk() {
     let [zero, _one, _two] = servers;
     stop(zero);
     let (owner, other) =
-        (folder.paths().snapshots(ServerId(0)).join("application"), example("counter"));
+        (folder.paths().snapshots(ServerId(0)).join("application"), test_program("counter"));
     let refused = command(&folder, 0, &["--guest", path(&other)]).run();
     assert!(refused.stderr.contains("belongs to the application `echo-sized`"), "{refused}");
     fs::remove_file(&owner).unwrap();
@@ -258,7 +258,7 @@ fn w7_only_an_application_that_opts_in_is_locked() {
     let _permit = Permit::wait();
     let folder = Builder::new(DIFATO).init();
     let plain = crate::ledgers::variant(folder.beside(), "1 unsandboxed");
-    let counter_program = example("counter");
+    let counter_program = test_program("counter");
     let said = command(&folder, 0, &["--guest", path(&plain)]).run();
     assert!(said.code == Some(2) && said.stderr.contains("launch_sandboxed"), "{said}");
     let _servers = start_all(&folder, &["--guest", path(&counter_program)]);

@@ -100,6 +100,7 @@ fn every_command_with_results_has_json() {
         "guest-replica",
         "host-agent",
         "man",
+        "migrate",
         "server backup",
         "server export",
         "server finish",
