@@ -221,7 +221,7 @@ def save_in_utf_16(world: World, machine: Machine) -> None:
         server.stop()
     rewrite_settings(world, machine, files.UTF_16)
     refused = machine.run(f"difato status --dir {machine.folder}")
-    is_clear = all(word in refused.stderr for word in (".toml", "UTF-16", "difato migrate"))
+    is_clear = all(word in refused.stderr for word in (".toml", "UTF-8", "difato migrate"))
     refused.expect(refused.code == 2 and is_clear, "a file in UTF-16 gets no clear refusal")
     machine.must(f"difato migrate --dir {machine.folder}")
     if server:
