@@ -30,7 +30,7 @@ fn init_takes_machines_as_people_type_them() {
         "of which 2 may fail",
         "application kv",
         "7000  only from the other",
-        "4 | ssh fd00::5 sudo",
+        "server 4: host on [fd00::5]:7000",
     ] {
         assert!(said.contains(words), "{said}");
     }
