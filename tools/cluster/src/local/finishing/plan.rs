@@ -128,10 +128,7 @@ fn choose(now: Level, largest: u64, held: &[u64], f: usize) -> u64 {
 /// Every level has the large limits, whose messages each guest and each host agent must accept.
 fn check_payloads(dir: &Path, reports: &[StatusReport]) -> Result<()> {
     let too_low = |(id, report): (usize, &StatusReport)| {
-        let status = report.as_ref().ok()?;
-        let limits = [status.max_payload_bytes(), status.host_max_payload_bytes()];
-        let lowest = limits.into_iter().flatten().min()?;
-        (lowest < LARGE_MESSAGE_BYTES as u64).then_some((id, lowest))
+        level::too_low_payload(report.as_ref().ok()?).map(|(_, bytes)| (id, bytes))
     };
     let Some((id, bytes)) = reports.iter().enumerate().find_map(too_low) else { return Ok(()) };
     // The edit stays in memory. It fails if the rings cannot hold such a message.
