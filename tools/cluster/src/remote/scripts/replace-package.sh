@@ -8,8 +8,8 @@ work=$(mktemp -d /usr/lib/difato-new.XXXXXX)
 trap 'rm -rf "$work"' EXIT
 cat >"$work/difato.deb"
 check_package "$work/difato.deb" difato
-dpkg-deb --extract "$work/difato.deb" "$work/new"
-"$work/new/usr/bin/difato" --version
+dpkg-deb --extract "$work/difato.deb" "$work"
+"$work/usr/bin/difato" --version
 
 # Unlike apt, dpkg cannot wait for another update by itself.
 attempts=0
