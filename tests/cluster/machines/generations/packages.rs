@@ -25,6 +25,7 @@ const DPKG_WITHOUT_DIFATO: &str = r#"
     [ "$1" = --audit ] || exec "$SITE/bin/dpkg" "$@"
     [ -e "$MACHINE.deb" ] || echo "difato is only half installed"
 "#;
+const MISSING: &str = "exit 127";
 const RELEASE_0_6: &str = r#"[ "$1" = --version ] || exit 2; echo difato 0.6.0"#;
 /// Prints what an installation, a restart, a new key or a forgotten copy of a package would change.
 const TRACES: &str = r#"
@@ -38,8 +39,8 @@ const UPGRADE: &str = "server upgrade package";
 const UPDATE: &str = "client update --package package";
 const SET_UP: &str = "client setup b --package package";
 const CHANGE: &str = "cluster change --yes --machines $M0,$M1,$M3,$M4,$M2 --package package";
-const REPLACE_KEYS: &str = "cluster replace-keys --yes --keys cluster.keys --package package";
-const TAKE_OVER: &str = "etcd take-over --yes --machines b,d,e --package package";
+const REPLACE_KEYS: &str =
+    "cluster replace-keys --yes --keys cluster.keys --machines $M0,$M1,$M3 --package package";
 
 impl Fleet {
     /// A fleet whose operator has the file `package`.
@@ -85,6 +86,21 @@ impl Fleet {
         }
     }
 
+    /// The same for a take-over from the machines `b`, `d` and `e`. The first two lack difato, and
+    /// `e` has the program `last`.
+    #[track_caller]
+    fn take_over_is_refused(&self, last: &str, words: &str) {
+        for (machine, program) in [("b", MISSING), ("d", MISSING), ("e", last)] {
+            self.write_program(&format!("{machine}.bin/dpkg"), DPKG_WITHOUT_DIFATO);
+            self.write_program(&format!("{machine}.bin/difato"), program);
+        }
+        let before = self.run(TRACES);
+        let said =
+            self.try_run("difato etcd take-over --dir c --yes --machines b,d,e --package package");
+        assert!(said.code != Some(0) && said.stderr.contains(words), "{said}");
+        assert_eq!(self.run(TRACES), before, "{said}");
+    }
+
     /// Whether each of these machines, such as `$M0 a`, has got the package.
     fn have_package(&self, machines: &str) -> bool {
         self.try_run(&format!("for m in {machines}; do cmp package $m.deb; done")).code == Some(0)
@@ -106,16 +122,7 @@ fn one_machine_before_0_7_0_keeps_the_package_from_all() {
         fleet.run(&format!("rm -r {machine}.bin"));
     }
 
-    // Two machines of the take-over lack difato, and only the last one is too old.
-    for machine in ["b", "d"] {
-        fleet.write_program(&format!("{machine}.bin/dpkg"), DPKG_WITHOUT_DIFATO);
-        fleet.write_program(&format!("{machine}.bin/difato"), "exit 127");
-    }
-    fleet.write_program("e.bin/difato", RELEASE_0_6);
-    let before = fleet.run(TRACES);
-    let said = fleet.try_run(&format!("difato {TAKE_OVER} --dir c"));
-    assert!(said.code != Some(0) && said.stderr.contains("of e: it has difato 0.6.0"), "{said}");
-    assert_eq!(fleet.run(TRACES), before);
+    fleet.take_over_is_refused(RELEASE_0_6, "of e: it has difato 0.6.0");
 
     fleet.run(&format!("rm b.bin/difato; difato {SET_UP} --dir c"));
     assert!(fleet.have_package("b"));
@@ -204,13 +211,14 @@ fn no_package_is_installed_until_the_last_upgrade_is_known_to_be_finished() {
     let all = [UPGRADE, UPDATE, SET_UP, CHANGE, REPLACE_KEYS, for_ansible, for_new];
     let finish = "difato cluster finish-upgrade --dir c";
     fleet.all_refuse(&all, &["its level is below 5", &format!("`{finish}`"), "difato migrate"]);
-    fleet.all_refuse(&[TAKE_OVER], &["difato cluster finish-upgrade"]);
+    fleet.take_over_is_refused(MISSING, "difato cluster finish-upgrade");
     fleet.run(&format!("{finish} --yes"));
 
     fleet.run("cp c/cluster.toml good; grep -v ^guest_keys good >c/cluster.toml");
     let advice = ["it has fixed keys", &format!("`{finish} --expire-keys`"), "difato migrate"];
-    fleet.all_refuse(&[UPGRADE, UPDATE, SET_UP, for_ansible], &advice);
-    fleet.all_refuse(&[CHANGE, REPLACE_KEYS, TAKE_OVER], &["difato migrate"]);
+    fleet.all_refuse(&[UPGRADE, UPDATE, SET_UP, REPLACE_KEYS, for_ansible], &advice);
+    fleet.all_refuse(&[CHANGE], &["difato migrate"]);
+    fleet.take_over_is_refused(MISSING, "difato migrate");
     fleet.run(&format!("cat good >c/cluster.toml; difato {for_ansible} --dir c"));
 
     fleet.stop("$M0 $M1");

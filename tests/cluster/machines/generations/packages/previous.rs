@@ -22,8 +22,8 @@ const LOCKED_COUNTING: &str = r#"
     export DIFATO_DIR=app
     exec difato lock --ttl 5m job -- bash -ec 'i=0
         until [ -e enough ]; do
-            difato put --timeout 2m --fenced count $((++i)) >/dev/null
-            echo $i $(difato get --timeout 2m count)
+            difato put --fenced count $((++i)) >/dev/null
+            echo $i $(difato get count)
         done'
 "#;
 /// One connection adds 1 again and again, and prints the number of each request with its reply.
@@ -124,7 +124,7 @@ fn a_named_program_of_0_7_0_runs_on_while_its_cluster_upgrades_and_goes_back_und
 fn a_cluster_with_fixed_keys_and_a_low_level_upgrades_once_it_has_followed_the_advice() {
     let fleet = Fleet::of_previous_release("--fixed-keys --older-servers");
     fleet.install(3);
-    fleet.run("difato put --dir c greeting hello");
+    fleet.run("difato put --dir c --client 0 greeting hello");
     let (upgrade, finish) =
         (format!("{DIFATO} {UPGRADE}"), "difato cluster finish-upgrade --dir c");
     fleet.is_refused(&upgrade, 2, &[&format!("`{finish} --expire-keys`")]);
