@@ -1,5 +1,5 @@
-//! The large limits: etcd's sizes and etcd's history. Their options and requests have an encoding of
-//! their own, which stored logs and snapshots fix.
+//! The large limits: etcd's sizes and etcd's history. Their options and requests have an encoding
+//! of their own, which stored logs and snapshots fix.
 //!
 //! Every level has them. The time before them, and [`LargeRequest::Raise`], are only for replay.
 //! Until that request, the service answers all else here with [`Mistake::Encoding`].

@@ -191,7 +191,7 @@ pub(crate) struct Transport {
     all_places: usize,
     /// The session of the last reply, and 0 before the first.
     session: AtomicU64,
-    /// Whether requests are marked for large replies, which this client's `cluster.toml` must allow.
+    /// Whether this client's `cluster.toml` allows large replies. Its requests are then marked.
     pub(crate) takes_large_replies: bool,
     gate: LevelGate,
     renewals: Arc<RenewalLane>,
