@@ -8,9 +8,10 @@ use cluster_folder::admin::Admin;
 use testing::processes::Folder;
 use testing::processes::permit::Permit;
 
-use super::last_modes::FIXED_KEYS;
+use super::last_modes::{FIXED_KEYS, read_with_client};
 use super::{
-    assert_same, contents, finish_and_read, script, stored_cluster, stored_machines, v0_1, v0_2,
+    assert_same, contents, expected_before_restore, finish_and_read, script, stored_cluster,
+    stored_machines, v0_1,
 };
 
 /// The calls by which a file or a folder changes. A processor has only some of them. A new file is
@@ -43,7 +44,9 @@ fn kill_at_each_step(
 ) -> u32 {
     let mut kills = 0;
     for call in CALLS {
-        for number in 1.. {
+        // A new read file is written word by word, which is one step.
+        let stride = if call == "pwrite64" { 50 } else { 1 };
+        for number in (1..).step_by(stride) {
             let inject = format!("-e trace=?{call} -e inject=?{call}:signal=KILL:when={number}");
             let killed = format!(
                 r#"{reset}; strace -o /dev/null {inject} "$0" migrate {arguments} || exit"#
@@ -112,36 +115,39 @@ fn a_killed_migration_of_each_kind_of_folder_is_finished_by_the_next_run() {
     }
 }
 
-/// Returns the number of kills. The new folder must be missing or whole after each.
-fn kill_regrowth(folder: &Folder) -> u32 {
-    let (old, arguments) = (folder.beside().join("old"), "--dir old --into c");
-    script(folder, &format!("mv c old; difato migrate {arguments}")).run().done();
-    let without_state = || {
-        let mut all = without_random(&folder.dir);
-        // The state is bound to the new id. The note with the old state's digest stays in.
-        all.retain(|name, _| !name.starts_with("snapshots") && !name.starts_with("first-settings"));
-        all.iter_mut()
-            .filter(|(name, _)| name.starts_with("registers"))
-            .for_each(|(_, (_, text))| text.clear());
-        all
-    };
-    let (before, whole) = (contents(&old), without_state());
-    let kills =
-        kill_at_each_step(folder, "rm -rf c .difato-init-*", arguments, |step, has_run_again| {
-            if has_run_again || folder.dir.exists() {
-                assert_same(&without_state(), &whole, step);
-            }
-        });
-    assert_same(&contents(&old), &before, "the old folder has changed");
-    kills
-}
-
+/// The sample has fixed keys, and each server in a folder of its own. That of 0.2 takes the same
+/// steps, but repeats some for each of its many parts.
 #[test]
 #[ignore = "needs strace: .ci/run privileged"]
 fn a_killed_migration_to_larger_rings_is_finished_by_the_next_run() {
     let _permit = Permit::wait();
-    let folder = stored_cluster(v0_2::ARCHIVE);
-    assert!(kill_regrowth(&folder) >= 100);
-    let read = finish_and_read(&folder, || v0_2::read_state(&folder, "c"));
-    assert_eq!(read, super::expected_before_restore("937869b"));
+    let folder = stored_machines(FIXED_KEYS);
+    let (old, arguments) =
+        (folder.beside().join("old"), "--dir old/c --into c old/s0 old/s1 old/s2");
+    script(&folder, &format!("mkdir old; mv c s? old; difato migrate {arguments}")).run().done();
+    // The new servers' files are bound to the random id, so only their names and modes are compared.
+    // The folder's note has the digest of the state in them.
+    let comparable = || {
+        let mut all = without_random(&folder.dir);
+        all.retain(|name, _| !name.starts_with("snapshots") || name.iter().count() <= 2);
+        let is_bound = |name: &Path| name.starts_with("registers") || name.starts_with("snapshots");
+        all.iter_mut().filter(|(name, _)| is_bound(name)).for_each(|(_, (_, text))| text.clear());
+        all
+    };
+    let (before, whole) = (contents(&old), comparable());
+    let kills =
+        kill_at_each_step(&folder, "rm -rf c .difato-init-*", arguments, |step, has_run_again| {
+            if has_run_again || folder.dir.exists() {
+                assert_same(&comparable(), &whole, step);
+            }
+        });
+    assert!(kills >= 100, "only {kills} kills");
+    assert_same(&contents(&old), &before, "the old folders have changed");
+
+    folder.move_to_own_addresses();
+    let read = finish_and_read(&folder, || {
+        script(&folder, "cp c/cluster.toml app; difato migrate --dir app").run().done();
+        read_with_client(&folder)
+    });
+    assert_eq!(read, expected_before_restore("0.7.0-fixed-keys"));
 }

@@ -43,7 +43,7 @@ fn restored_section(folder: &Folder, flags: &str, commands: &str) -> String {
     finish_and_read(folder, || section(folder, "restored", commands))
 }
 
-fn read_with_client(folder: &Folder) -> String {
+pub(super) fn read_with_client(folder: &Folder) -> String {
     let client = r#"echo "client: $(difato get --dir app greeting)""#;
     section(folder, "servers", &format!("{READ_ENTRIES}{client}"))
 }

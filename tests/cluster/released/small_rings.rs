@@ -3,6 +3,7 @@
 
 use std::fs;
 
+use protocol::application::KeyValue;
 use testing::processes::clients::Caller;
 use testing::processes::command::CommandOutput;
 use testing::processes::permit::Permit;
@@ -59,19 +60,10 @@ fn stop_all(cluster: &mut Cluster) {
 }
 
 #[test]
-fn two_hosts_of_937869b_give_its_whole_state_although_one_guest_lies() {
+fn two_hosts_of_937869b_give_its_whole_state() {
     let _permit = Permit::wait();
     let folder = stored_cluster(v0_2::ARCHIVE);
-    let lie = |host: &str| {
-        let garble = "printf lie | dd of=$file bs=1 seek=40 conv=notrunc status=none";
-        let files = format!("$(find {host}/snapshots -type f -size +100c)");
-        run(&folder, &format!("for file in {files}; do {garble}; done")).done();
-    };
-    run(&folder, "operator op; host 1 h1; host 2 h2; host 2 liar; rm -r c").done();
-    lie("h1");
-    lie("liar");
-    assert_refuses(&folder, "--dir op h1 liar", "no snapshot on this machine matches");
-
+    run(&folder, "operator op; host 1 h1; host 2 h2; rm -r c").done();
     let before = ["op", "h1", "h2"].map(|dir| (dir, contents(&folder.beside().join(dir))));
     let said = run(&folder, "difato migrate --dir op --into c --ring-bytes 128MiB h1 h2").done();
     for words in ["servers 1, 2", "NEVER START AGAIN", "difato cluster up c", "c/cluster.toml"] {
@@ -89,6 +81,33 @@ fn two_hosts_of_937869b_give_its_whole_state_although_one_guest_lies() {
         v0_2::read_state(&folder, "c")
     });
     assert_eq!(read, expected_before_restore("937869b"));
+}
+
+#[test]
+fn a_lying_guest_can_only_withhold_its_snapshot() {
+    let small = Builder::new(DIFATO).set("max_payload_bytes", 16 << 10).set("ring_bytes", 2 << 20);
+    let mut cluster = small.application("kv").start();
+    // These writes fill the rings twice, so the first ones are only in snapshots.
+    let put = |key: u8| KeyValue::put(&[key], &[key; 15_000]);
+    Caller::new(&cluster.folder, 0).invoke_many((0..=255).map(put));
+    cluster.ids().for_each(|id| cluster.await_delivered(id, 256));
+    stop_all(&mut cluster);
+    let folder = &cluster.folder;
+    let copy_and_lie = "operator op; host 1 h1; host 2 h2; host 2 liar; rm -r c
+        for file in $(find {h1,liar}/snapshots -type f -size +1k); do
+            head -c 1000 /dev/zero | dd of=$file conv=notrunc status=none
+        done";
+    run(folder, copy_and_lie).done();
+    assert_refuses(folder, "--dir op h1 liar", "no snapshot on this machine matches");
+
+    let said = run(folder, "difato migrate --dir op --into c h1 h2").done();
+    assert!(said.contains("up to number 256 ") && said.contains("servers 1, 2"), "{said}");
+    let running = up(folder);
+    let caller = Caller::new(folder, 1);
+    for key in 0..=255 {
+        assert!(caller.invoke(KeyValue::get(&[key])).bytes[1..] == [key; 15_000], "write {key}");
+    }
+    interrupt(running);
 }
 
 #[test]

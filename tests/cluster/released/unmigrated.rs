@@ -34,7 +34,7 @@ const ON_OPERATORS: &[&str] = &[
     "cluster save-keys --dir $dir new.keys",
     "cluster finish-upgrade --dir $dir --yes",
     "cluster change --dir $dir --yes",
-    "cluster replace-keys --dir $dir --yes",
+    "cluster replace-keys --dir $dir --keys cluster.keys --yes",
 ];
 
 fn assert_all_refuse(folder: &Folder, dir: &str, commands: &[&[&str]]) {

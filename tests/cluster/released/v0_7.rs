@@ -62,7 +62,10 @@ fn the_folders_of_a_finished_0_7_need_no_migration() {
     let migrate = script(&folder, migrate);
     let before = contents(folder.beside());
     assert_eq!(migrate.run().done().matches("needs no migration").count(), 8);
-    assert_same(&contents(folder.beside()), &before, "migrate has changed files");
+    let mut after = contents(folder.beside());
+    // Every command that locks a folder adds the marks that it lacks.
+    after.retain(|name, _| before.contains_key(name) || !name.ends_with(".had-clients"));
+    assert_same(&after, &before, "migrate has changed files");
 
     let servers = start_ready(&folder, "s");
     assert_has_entries_and_warning(&folder);
