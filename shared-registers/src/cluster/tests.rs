@@ -53,7 +53,7 @@ fn only_where_nothing_is_a_new_cluster_is_suggested() {
     fs::create_dir(paths.keys()).unwrap();
     assert!(!load().contains("init") && load().contains("put back"), "{}", load());
     fs::write(paths.cluster_toml(), b"f = \"\xff\"").unwrap();
-    assert!(!load().contains("init") && load().contains("line 1"), "{}", load());
+    assert!(!load().contains("init") && load().contains("UTF-8"), "{}", load());
 }
 
 #[test]
