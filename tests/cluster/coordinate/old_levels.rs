@@ -29,7 +29,7 @@ fn put(caller: &Caller, name: &str, value: Vec<u8>) -> bool {
 #[test]
 fn every_command_names_the_upgrade_and_changes_nothing() {
     let cluster = builder().level(4).start();
-    let shell = shell(&cluster.folder);
+    let shell = Shell::new(&cluster);
     assert!(put(&Caller::new(&cluster.folder, 50), "k", b"v".into()));
     for line in [
         "get k",
@@ -56,7 +56,8 @@ fn every_command_names_the_upgrade_and_changes_nothing() {
     }
     assert!(!cluster.folder.dir.join(key_file::FOLDER).exists());
     shell.ok(FINISH);
-    assert_eq!(shell.ok("get k"), "v");
+    assert_eq!(shell.ok("get k --space etcd"), "v");
+    assert_eq!(shell.ok("get --all"), "");
     assert!(!shell.ok("space list").contains("new"));
 }
 

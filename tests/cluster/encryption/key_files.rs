@@ -45,6 +45,11 @@ fn a_bad_key_file_gets_one_sentence_and_sends_no_value() {
     }
 
     let utf_16 = [0xfeff].into_iter().chain(good.encode_utf16()).flat_map(u16::to_le_bytes);
+    fs::write(&file, utf_16.collect::<Vec<u8>>()).unwrap();
+    is_blocked(&app, "default", "`difato migrate`");
+    app.ok("migrate");
+    assert_eq!(app.ok("get k"), "stored");
+
     let as_saved = [
         format!("\u{feff}{good}"),
         good.replace('\n', "\r\n"),
@@ -52,8 +57,8 @@ fn a_bad_key_file_gets_one_sentence_and_sends_no_value() {
         good.replace(&key, &key.to_uppercase()),
         format!("\n{}\n", good.replace('\n', " \t\n  ")),
     ];
-    for bytes in as_saved.map(String::into_bytes).into_iter().chain([utf_16.collect()]) {
-        fs::write(&file, bytes).unwrap();
+    for text in as_saved {
+        fs::write(&file, text).unwrap();
         assert_eq!(app.ok("get k"), "stored");
     }
 

@@ -55,6 +55,32 @@ fn moves_after(first: Model) -> [(Model, Direction); 3] {
     [(first, TakeOver), (taken, HandBack), (back, TakeOver)]
 }
 
+/// What a killed run leaves, with the run's direction.
+fn killed_runs(first: Model) -> Vec<(Model, Direction)> {
+    let mut all = Vec::new();
+    for (start, direction) in moves_after(first) {
+        for mut killed in start.after_each(direction, &[Fault::Killed]) {
+            killed.skips_moves = false;
+            all.push((killed, direction));
+        }
+    }
+    all
+}
+
+/// The same for a run of release 0.5.0. Its record names no move, and stays across upgrades.
+fn killed_runs_without_move(broken: Option<Broken>) -> Vec<(Model, Direction)> {
+    let mut first = Model::new(broken);
+    first.skips_moves = true;
+    killed_runs(first)
+}
+
+fn second_runs(killed: &[(Model, Direction)]) {
+    let again =
+        |second| killed.iter().flat_map(move |(model, _)| model.after_each(second, &FAULTS));
+    let outcomes = distinct([TakeOver, HandBack].into_iter().flat_map(again));
+    outcomes.iter().for_each(Model::assert_both_commands_succeed);
+}
+
 fn failing_runs(broken: Option<Broken>) {
     for (start, direction) in moves(broken) {
         for mut model in start.after_each(direction, &FAULTS) {
@@ -64,14 +90,15 @@ fn failing_runs(broken: Option<Broken>) {
     }
 }
 
+/// Where a record names no move, only the numbers of the runs keep them apart.
 fn different_majorities(broken: Option<Broken>) {
-    for (start, direction) in moves(broken) {
-        let again = |killed: Model| {
-            (0..MACHINES)
-                .flat_map(move |down| killed.without(down).after_each(direction, &[Fault::Killed]))
+    let all = [killed_runs(Model::new(broken)), killed_runs_without_move(broken)].concat();
+    for direction in [TakeOver, HandBack] {
+        let again = |(killed, _): &(Model, Direction)| {
+            let without = |down| killed.without(down).after_each(direction, &[Fault::Killed]);
+            (0..MACHINES).flat_map(without).collect::<Vec<_>>()
         };
-        let killed = start.after_each(direction, &[Fault::Killed]);
-        let twice = distinct(killed.into_iter().flat_map(again));
+        let twice = distinct(all.iter().filter(|(_, first)| *first == direction).flat_map(again));
         let third = |down| twice.iter().map(move |it| it.without(down).after(direction, None).0);
         for mut model in distinct((0..MACHINES).flat_map(third)) {
             assert!(model.write(false), "two machines are enough: {model:?}");
@@ -336,27 +363,12 @@ fn o5_a_run_that_fails_at_any_step_leaves_one_side_serving() {
 
 #[test]
 fn o5_a_second_run_of_either_command_may_fail_at_any_step_too() {
-    for (start, direction) in moves(None) {
-        let killed = start.after_each(direction, &[Fault::Killed]);
-        let again = |second| killed.iter().flat_map(move |it| it.after_each(second, &FAULTS));
-        let outcomes = distinct([TakeOver, HandBack].into_iter().flat_map(again));
-        outcomes.iter().for_each(Model::assert_both_commands_succeed);
-    }
+    second_runs(&killed_runs(Model::new(None)));
 }
 
-/// The machines keep such a record until a run replaces it, also across upgrades.
 #[test]
 fn o5_a_run_settles_any_record_that_names_no_move() {
-    let mut first = Model::new(None);
-    first.skips_moves = true;
-    for (start, direction) in moves_after(first) {
-        for mut killed in start.after_each(direction, &[Fault::Killed]) {
-            killed.skips_moves = false;
-            let again = |second| killed.after_each(second, &FAULTS);
-            let outcomes = distinct([TakeOver, HandBack].into_iter().flat_map(again));
-            outcomes.iter().for_each(Model::assert_both_commands_succeed);
-        }
-    }
+    second_runs(&killed_runs_without_move(None));
 }
 
 #[test]
@@ -410,7 +422,7 @@ fn each_broken_rule_is_caught() {
         (Broken::O14LaterRun, outages_in_later_runs),
         (Broken::O15Uncompared, etcds_that_fail),
     ];
-    for (rule, check) in checks {
-        assert!(catch_unwind(|| check(Some(rule))).is_err(), "{rule:?} goes unnoticed");
-    }
+    let passes = |(rule, check): &(Broken, Check)| catch_unwind(|| check(Some(*rule))).is_ok();
+    let unnoticed: Vec<Broken> = checks.into_iter().filter(passes).map(|(rule, _)| rule).collect();
+    assert!(unnoticed.is_empty(), "{unnoticed:?} go unnoticed");
 }
