@@ -8,7 +8,7 @@ const MAX_DEPTH: usize = 32;
 
 /// Like the kubelet, this reads only the first document.
 pub(crate) fn parse(text: &str) -> Result<Value> {
-    let mut parser = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
+    let mut parser = Parser::new_from_str(text);
     Ok(node(&mut parser, 0)?.unwrap_or_default())
 }
 

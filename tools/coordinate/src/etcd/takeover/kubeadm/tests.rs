@@ -13,6 +13,7 @@ fn parse(text: &str) -> Manifest {
 fn a_manifest_is_recognised_however_it_is_saved() {
     let running = parse(ETCD);
     let windows = format!("\u{feff}---\r\n{}", ETCD.replace('\n', "\r\n"));
+    let windows = shared_registers::cluster::decode(windows.as_bytes()).unwrap();
     let json = document::parse(ETCD).unwrap().to_string();
     let split = ETCD.replace("    - etcd\n", "    - /usr/local/bin/etcd\n    args:\n");
     for text in [ETCD, &windows, &json, &split, &ETCD.replace("name=etcd0", "name=$(NODE)")] {

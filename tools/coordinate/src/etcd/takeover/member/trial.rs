@@ -13,6 +13,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, anyhow};
+use cluster_folder::files::read_text;
 use cluster_tools::error::bad_input;
 use etcd_snapshot::{Auth, Writer};
 use serde_json::{Value, json};
@@ -166,7 +167,7 @@ fn run(found: &Found, new: &NewEtcd, urls: &Urls) -> Result<Option<Runner>> {
             let changes = changes(&settings, urls)?;
             match file {
                 Some(path) => {
-                    let text = changed_file(&fs::read_to_string(&path)?, &changes);
+                    let text = changed_file(&read_text(&path)?, &changes);
                     launch::proceed_with_file(name, &path, &text)?;
                 }
                 None => launch::proceed(&changes)?,
@@ -207,7 +208,7 @@ fn run_outside_of_pod(
     changes.extend(settings.get("log-outputs").map(|_| ("log-outputs".into(), "stderr".into())));
     if let Some(path) = file {
         let copy = data_dir.with_file_name("etcd.yaml");
-        fs::write(&copy, changed_file(&fs::read_to_string(path)?, &changes))?;
+        fs::write(&copy, changed_file(&read_text(&path)?, &changes))?;
         changes = vec![("config-file".into(), copy.to_string_lossy().into())];
     }
     let log = tempfile::tempfile()?;
