@@ -8,6 +8,7 @@
 //! | `encrypted` | one sample with the same entries from each release since 0.4.0 |
 //! | `last_modes` | the kinds of clusters that only releases up to 0.7.0 could make |
 //! | `lost_line` | a backup of 0.4.0 that lacks the first settings |
+//! | `put_back` | single entries from old backups |
 //! | `unmigrated` | what programs do with a folder that needs `difato migrate` |
 //! | `small_rings`, `killed` | `difato migrate --into`; a migration that is killed |
 
@@ -15,6 +16,7 @@ mod encrypted;
 mod killed;
 mod last_modes;
 mod lost_line;
+mod put_back;
 mod small_rings;
 mod unmigrated;
 mod v0_1;
