@@ -132,7 +132,7 @@ fn names_keys(id: &[u8; 32], text: &str) -> bool {
 }
 
 /// Makes a random id into that of a cluster with the same first state as the `old` one.
-pub fn inherit(mut id: [u8; 32], old: &[u8; 32]) -> [u8; 32] {
+pub(crate) fn inherit(mut id: [u8; 32], old: &[u8; 32]) -> [u8; 32] {
     if has_large_mark(old) {
         id[ID_MARK.0].copy_from_slice(&old[ID_MARK.0]);
     }

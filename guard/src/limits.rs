@@ -37,7 +37,7 @@ pub(crate) const EXCUSED_PAUSE: Duration = Duration::from_secs(2);
 pub const SILENCE: Duration = Duration::from_secs(30);
 /// Takes the place of [`SILENCE`] during a step in which a process cannot show life, such as a
 /// restore or a sync (U6).
-pub const LONG_STEP: Duration = Duration::from_secs(10 * 60);
+pub(crate) const LONG_STEP: Duration = Duration::from_secs(10 * 60);
 /// Each hang doubles [`SILENCE`] and [`LONG_STEP`]. They return to their first values once
 /// processes have worked for this long (U6).
 pub(crate) const SILENCE_FORGOTTEN: Duration = Duration::from_secs(60 * 60);

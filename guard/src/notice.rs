@@ -19,7 +19,7 @@ pub const COUNTERS: [&str; 5] =
     ["replaced_for", "rejuvenate_ms", "turns_missed", "turn_blocked_by", "host_agent_hangs"];
 /// The counter in the word after [`COUNTERS`]: when the guard will replace the guest although other
 /// guests are down, in milliseconds since 1970 (U18). It is 0 if no turn was missed.
-pub const FORCED_TURN: &str = "forced_turn_at_ms";
+pub(crate) const FORCED_TURN: &str = "forced_turn_at_ms";
 
 /// The notice. Only this type knows which word holds which field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl GuardNotice {
     }
 
     /// The notice's words in the write file.
-    pub fn to_words(self) -> [u64; GUARD_NOTICE_WORDS] {
+    pub(crate) fn to_words(self) -> [u64; GUARD_NOTICE_WORDS] {
         [
             self.replaced_for,
             self.rejuvenate_ms,

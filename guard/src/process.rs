@@ -38,7 +38,7 @@ impl Process {
     }
 
     /// Starts a command in a process group of its own. Every signal goes to the whole group.
-    pub fn spawn_group(command: &mut Command) -> io::Result<Process> {
+    pub(crate) fn spawn_group(command: &mut Command) -> io::Result<Process> {
         let child = command.process_group(0).spawn()?;
         Ok(Process { child, signals_group: true, status: None })
     }

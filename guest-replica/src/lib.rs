@@ -105,7 +105,7 @@ use setup::Setup;
 
 /// Whether this build's guest misbehaves on purpose (the feature `faulty-guest`). Never deploy such
 /// a build.
-pub const FAULTY_GUEST: bool = cfg!(feature = "faulty-guest");
+pub(crate) const FAULTY_GUEST: bool = cfg!(feature = "faulty-guest");
 
 macro_rules! faulty_version {
     () => {

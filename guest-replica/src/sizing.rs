@@ -46,7 +46,7 @@ fn whole(part: u64, percent: u64) -> u64 {
 }
 
 /// The free disk space with which a guest gets [`guest_needs`] by default.
-pub fn room_for_guest(capacity: u64, cluster: &Cluster) -> u64 {
+pub(crate) fn room_for_guest(capacity: u64, cluster: &Cluster) -> u64 {
     whole(guest_needs(capacity, cluster).disk, GUEST_PERCENT)
 }
 

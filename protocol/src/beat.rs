@@ -38,7 +38,7 @@ impl Beat {
     }
 
     /// The beat in a record's body, if that is one. The cluster has `n` servers.
-    pub fn in_body(body: &[u8], n: usize) -> Option<Beat> {
+    pub(crate) fn in_body(body: &[u8], n: usize) -> Option<Beat> {
         if body.first() != Some(&ACCEPT) {
             return None;
         }

@@ -21,9 +21,7 @@ pub const LAST: u64 = u64::MAX;
 pub const BIND: u64 = 0;
 /// Asks whether keys can be shared. A server that does not know this question takes it for the
 /// query for the key's last request.
-pub const PROBE: ToServer = ToServer::FetchReply { session: 0, count: 2 };
-/// The counter of a status that is 1 if keys can be shared.
-pub const SHARES_KEYS: &str = "shares_keys";
+pub(crate) const PROBE: ToServer = ToServer::FetchReply { session: 0, count: 2 };
 
 /// The id of a cluster that shares keys from its start ends with these bytes.
 const MARK: [u8; 8] = *b"lanes\0\0\x01";
@@ -79,7 +77,7 @@ pub fn named_by(message: &ToServer) -> Option<(u64, u64)> {
 }
 
 /// The lane for which a server's message is meant.
-pub fn addressed_by(message: &ToClient) -> Option<u64> {
+pub(crate) fn addressed_by(message: &ToClient) -> Option<u64> {
     let session = match *message {
         ToClient::Reply(ref reply) => reply.session,
         ToClient::Stale { session, .. } | ToClient::Refused { session, .. } => session,

@@ -166,7 +166,7 @@ impl Ledger {
 
     /// M1: also shares keys if this cluster does so from its start.
     #[must_use]
-    pub fn in_cluster(mut self, cluster: &ClusterId) -> Ledger {
+    pub(crate) fn in_cluster(mut self, cluster: &ClusterId) -> Ledger {
         self.shares_keys |= shares_from_the_start(cluster) || broken(Canary::M1Unswitched);
         self
     }
@@ -377,7 +377,7 @@ impl Ledger {
     }
 
     /// The number of open lanes of all keys.
-    pub fn open_lanes(&self) -> usize {
+    pub(crate) fn open_lanes(&self) -> usize {
         self.clients.iter().flat_map(|client| &client.lanes).map(|lanes| lanes.open.len()).sum()
     }
 

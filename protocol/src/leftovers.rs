@@ -7,11 +7,11 @@ use crate::limits::TICKET_LIFETIME;
 use crate::messages::Status;
 
 /// The status counter with a bit for each server whose stream holds an open claim.
-pub const OPEN_CLAIMS: &str = "open_claims";
+pub(crate) const OPEN_CLAIMS: &str = "open_claims";
 /// The status counter that is 1 once a guest has made up for its predecessors.
-pub const TAKEN_OVER: &str = "taken_over";
+pub(crate) const TAKEN_OVER: &str = "taken_over";
 /// The status counter with the milliseconds since a guest has caught up and begun to act.
-pub const ACTIVE_MS: &str = "active_ms";
+pub(crate) const ACTIVE_MS: &str = "active_ms";
 
 /// What remains of a server's earlier guests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

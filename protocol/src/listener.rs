@@ -36,7 +36,8 @@ use crate::limits::DECISIONS_KEPT;
 use crate::messages::{Body, Delivery, ToClient, ToServer};
 use crate::replica::Queue;
 
-pub use crate::limits::{HELD_BYTES_PER_SERVER, WINDOW_BYTES, WINDOW_MESSAGES};
+pub(crate) use crate::limits::WINDOW_BYTES;
+pub use crate::limits::{HELD_BYTES_PER_SERVER, WINDOW_MESSAGES};
 use fetching::StandIn;
 use lost::Lost;
 pub use start::Start;

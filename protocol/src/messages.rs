@@ -31,7 +31,7 @@ const OVERHEAD_BYTES: usize = 16 << 10;
 
 /// The cost of a delivery in addition to its payload bytes. It approximates the size of the other
 /// fields and the frame, so that a delivery without a payload also costs credit.
-pub const DELIVERY_COST_BYTES: u64 = 128;
+pub(crate) const DELIVERY_COST_BYTES: u64 = 128;
 
 /// The frame limit of a cluster whose payloads are at most `max_payload_bytes`.
 pub const fn max_frame_bytes(max_payload_bytes: usize) -> usize {

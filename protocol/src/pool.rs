@@ -53,7 +53,7 @@ pub struct Held {
 
 /// What became of a request that was offered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Offered {
+pub(crate) enum Offered {
     /// It is held now.
     Taken,
     /// The pool already holds this source's copy, which last arrived at this time.
@@ -63,7 +63,7 @@ pub enum Offered {
 }
 
 /// All held requests.
-pub struct Pool {
+pub(crate) struct Pool {
     direct: Vec<Copies>,
     signed: Vec<Copies>,
     forwarded: Vec<Copies>,
@@ -75,7 +75,7 @@ pub struct Pool {
 
 impl Pool {
     /// A pool for this many clients and servers.
-    pub fn new(clients: u32, n: usize) -> Pool {
+    pub(crate) fn new(clients: u32, n: usize) -> Pool {
         let copies = |_| Copies::default();
         Pool {
             direct: (0..clients as usize).map(copies).collect(),
@@ -136,7 +136,7 @@ impl Pool {
 
     /// Offers a copy. `verdict` classifies requests by C2. At the source's limit, a client's next
     /// request evicts copies that are too early or abandoned.
-    pub fn offer(
+    pub(crate) fn offer(
         &mut self,
         source: Source,
         message: OrderMessage,
@@ -160,12 +160,12 @@ impl Pool {
     }
 
     /// A copy that is held.
-    pub fn get(&self, source: Source, id: OrderId) -> Option<&Held> {
+    pub(crate) fn get(&self, source: Source, id: OrderId) -> Option<&Held> {
         self.copies(source)?.get(id)
     }
 
     /// Drops a copy that the local host refused, and remembers it against its source.
-    pub fn fail(&mut self, source: Source, id: OrderId) {
+    pub(crate) fn fail(&mut self, source: Source, id: OrderId) {
         if let Some(copies) = self.copies_mut(source) {
             copies.remove(id);
             copies.failures += 1;
@@ -174,7 +174,7 @@ impl Pool {
     }
 
     /// Drops an abandoned copy.
-    pub fn expire(&mut self, source: Source, id: OrderId) {
+    pub(crate) fn expire(&mut self, source: Source, id: OrderId) {
         if let Some(copies) = self.copies_mut(source) {
             copies.remove(id);
         }
@@ -182,7 +182,7 @@ impl Pool {
     }
 
     /// Drops every copy of `client`'s requests up to `last`: they are delivered or void.
-    pub fn forget(&mut self, client: ClientId, last: Last) {
+    pub(crate) fn forget(&mut self, client: ClientId, last: Last) {
         self.forget_of(Sender::whole(client), last);
     }
 
@@ -205,12 +205,7 @@ impl Pool {
         }
     }
 
-    /// The copy of `source` that C2 would deliver next for `client` after `last`.
-    pub fn next_of(&self, source: Source, client: ClientId, last: Last) -> Option<&Held> {
-        self.next_of_sender(source, Sender::whole(client), last)
-    }
-
-    /// Like [`Self::next_of`], for one sender.
+    /// The copy of `source` that C2 would deliver next for the sender `of` after `last`.
     pub(crate) fn next_of_sender(&self, source: Source, of: Sender, last: Last) -> Option<&Held> {
         self.copies(source)?.next_of(of, last)
     }
@@ -241,12 +236,12 @@ impl Pool {
     }
 
     /// How many copies of a source the local host refused.
-    pub fn failures(&self, source: Source) -> u64 {
+    pub(crate) fn failures(&self, source: Source) -> u64 {
         self.copies(source).map_or(0, |copies| copies.failures)
     }
 
     /// Clients of which direct or signed copies are held.
-    pub fn holding(&self) -> impl Iterator<Item = ClientId> + '_ {
+    pub(crate) fn holding(&self) -> impl Iterator<Item = ClientId> + '_ {
         self.holding.iter().copied()
     }
 
@@ -258,24 +253,24 @@ impl Pool {
     }
 
     /// Clients with signed copies in the pool.
-    pub fn signing(&self) -> impl Iterator<Item = ClientId> + '_ {
+    pub(crate) fn signing(&self) -> impl Iterator<Item = ClientId> + '_ {
         self.holding().filter(|client| !self.signed[client.index()].orders.is_empty())
     }
 
     /// Whether just this copy of a signed request is held.
-    pub fn holds_signed(&self, order: &OrderMessage) -> bool {
+    pub(crate) fn holds_signed(&self, order: &OrderMessage) -> bool {
         let held = self.get(Source::Signed(order.id.client), order.id);
         held.is_some_and(|held| held.message == *order)
     }
 
     /// Bytes of the payloads of all copies.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let all = self.direct.iter().chain(&self.signed).chain(&self.forwarded);
         all.map(|copies| copies.bytes).sum()
     }
 
     /// The most copies and bytes held for one source, for direct, signed and forwarded copies.
-    pub fn largest(&self) -> [(usize, usize); 3] {
+    pub(crate) fn largest(&self) -> [(usize, usize); 3] {
         [&self.direct, &self.signed, &self.forwarded].map(|sources| {
             let orders = sources.iter().map(|copies| copies.orders.len()).max();
             let bytes = sources.iter().map(|copies| copies.bytes).max();
@@ -284,7 +279,7 @@ impl Pool {
     }
 
     /// Each client's `nth` copy, if any, counting from 0. Signed copies come first.
-    pub fn direct_nth(&self, nth: usize) -> impl Iterator<Item = &Held> {
+    pub(crate) fn direct_nth(&self, nth: usize) -> impl Iterator<Item = &Held> {
         self.holding.iter().filter_map(move |client| {
             let signed = self.signed[client.index()].orders.iter();
             signed.chain(self.direct[client.index()].orders.iter()).nth(nth)
@@ -292,7 +287,7 @@ impl Pool {
     }
 
     /// Clients of which `server` forwarded copies.
-    pub fn forwarded_clients(&self, server: ServerId) -> Vec<ClientId> {
+    pub(crate) fn forwarded_clients(&self, server: ServerId) -> Vec<ClientId> {
         let mut clients: Vec<_> = self.forwarded[server.index()]
             .orders
             .iter()
@@ -354,7 +349,8 @@ mod tests {
             offer(&mut pool, DIRECT, order(session, count, 0));
         }
         let next = |pool: &Pool, last| {
-            pool.next_of(DIRECT, CLIENT, last).map(|h| (h.message.id.session, h.message.id.count))
+            pool.next_of_sender(DIRECT, Sender::whole(CLIENT), last)
+                .map(|h| (h.message.id.session, h.message.id.count))
         };
         assert_eq!(next(&pool, (0, 0)), Some((1, 1)));
         assert_eq!(next(&pool, (1, 1)), Some((1, 2)));

@@ -19,9 +19,9 @@ pub use asker::{Asker, Freshness, InFlight, Input, Output};
 pub use vouchers::{Nonce, Voucher, VoucherKeys};
 
 /// The counter of a status by which a guest shows that it answers queries.
-pub const QUERIES_ANSWERED: &str = "queries_answered";
+pub(crate) const QUERIES_ANSWERED: &str = "queries_answered";
 /// A client of release 0.7.0 asks for vouchers only if the status has this counter (Q10).
-pub const QUERIES_VOUCHED: &str = "queries_vouched";
+pub(crate) const QUERIES_VOUCHED: &str = "queries_vouched";
 
 // Other frames begin with the index of a variant, in four bytes. These tags are no such index.
 const QUERY: [u8; 4] = *b"QURY";
@@ -148,7 +148,7 @@ impl QueryResult {
 
 impl AnswerFrame {
     /// The number of bytes of the result that it carries.
-    pub fn carried_bytes(&self) -> usize {
+    pub(crate) fn carried_bytes(&self) -> usize {
         self.result.as_ref().and_then(|result| result.bytes.as_ref()).map_or(0, Bytes::len)
     }
 

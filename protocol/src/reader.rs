@@ -480,7 +480,10 @@ impl Reader {
 
     /// The last batch that the votes of `term` would commit if `voter` voted for the batches up to
     /// `upto`.
-    pub fn committed_with(&self, (voter, term, upto): (ServerId, Term, Batch)) -> Option<Batch> {
+    pub(crate) fn committed_with(
+        &self,
+        (voter, term, upto): (ServerId, Term, Batch),
+    ) -> Option<Batch> {
         self.committed_by(term, self.f, |k| {
             if k == voter.index() {
                 Some(upto)
@@ -531,7 +534,7 @@ impl Reader {
 
     /// Counts the replica's own vote towards commits before its record is read back, which saves
     /// the wait for the host. The caller must be sure that the host will admit the record (P8).
-    pub fn foresee(&mut self, (writer, term, upto): (ServerId, Term, Batch)) {
+    pub(crate) fn foresee(&mut self, (writer, term, upto): (ServerId, Term, Batch)) {
         // Readers will count the vote only if its writer is in that term (V1).
         if self.segment(writer) == term || broken(Canary::P8Behind) {
             self.foreseen = Some((writer, term, upto));

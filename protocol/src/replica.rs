@@ -321,7 +321,7 @@ impl Replica {
 
     /// Sets the free bytes in the own ring. Call this before [`Input::Idle`]. If it is never
     /// called, the replica assumes that there is room.
-    pub fn on_room(&mut self, free: u64, limits: &RegisterLimits) {
+    pub(crate) fn on_room(&mut self, free: u64, limits: &RegisterLimits) {
         self.room.set_own(free, limits, &self.config);
     }
 
@@ -569,7 +569,7 @@ impl Replica {
 
     /// Whether this server sends the payloads to subscribers (section 3). The sequencer does,
     /// unless answers wait `for_disks` (R9). In that case the other servers have them earlier.
-    pub fn sends_payloads(&self, for_disks: bool) -> bool {
+    pub(crate) fn sends_payloads(&self, for_disks: bool) -> bool {
         if for_disks { self.sends_bytes() } else { self.is_sequencer() }
     }
 
@@ -598,11 +598,6 @@ impl Replica {
     /// The last order number delivered.
     pub fn last_delivered(&self) -> OrderNumber {
         self.ledger.delivered()
-    }
-
-    /// The total number of requests added to the pool.
-    pub fn orders_taken(&self) -> u64 {
-        self.counters.orders_taken
     }
 
     /// See [`Application::footprint`].

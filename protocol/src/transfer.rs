@@ -312,7 +312,7 @@ impl Fetch {
 
     /// Offers a manifest from elsewhere, such as the local store. Returns whether it is the wanted
     /// one.
-    pub fn offer_manifest(&mut self, bytes: Bytes) -> bool {
+    pub(crate) fn offer_manifest(&mut self, bytes: Bytes) -> bool {
         let Ok(manifest) = Manifest::decode(&bytes, &self.wanted) else { return false };
         let named: BTreeMap<_, _> =
             manifest.parts.iter().map(|entry| (entry.digest, *entry)).collect();
@@ -325,7 +325,7 @@ impl Fetch {
     }
 
     /// Whether a source has answered `GONE` since the last call.
-    pub fn take_gone(&mut self) -> bool {
+    pub(crate) fn take_gone(&mut self) -> bool {
         std::mem::take(&mut self.gone)
     }
 
@@ -335,7 +335,7 @@ impl Fetch {
     }
 
     /// Whether the manifest is there.
-    pub fn has_manifest(&self) -> bool {
+    pub(crate) fn has_manifest(&self) -> bool {
         self.manifest.is_some()
     }
 
@@ -351,7 +351,7 @@ impl Fetch {
     }
 
     /// Takes a part from somewhere else, as [`Self::offer_manifest`] does.
-    pub fn offer_part(&mut self, entry: Entry, bytes: Bytes) -> bool {
+    pub(crate) fn offer_part(&mut self, entry: Entry, bytes: Bytes) -> bool {
         let Ok(part) = Part::verified(entry, bytes, &self.config.cluster) else { return false };
         if self.missing.remove(&entry.digest).is_some() {
             self.held.insert(entry.digest, Arc::new(part));

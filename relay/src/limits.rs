@@ -17,7 +17,7 @@ pub(crate) const WINDOW_POOL: usize = 64 << 20;
 /// While so many bytes wait for the port, no socket is read or accepted.
 pub(crate) const CONGESTED: usize = 64 << 10;
 /// More bytes wait for the port only if the other end sends without reading.
-pub const MAX_UNSENT: usize = 4 << 20;
+pub(crate) const MAX_UNSENT: usize = 4 << 20;
 /// The seconds that a closed connection has for its last bytes.
 pub(crate) const LINGER_S: u64 = 20;
 /// The seconds for which the machine may be silent. A pause of the relay counts as one.

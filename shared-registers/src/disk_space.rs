@@ -52,6 +52,6 @@ pub fn is_full(file: &File) -> bool {
 }
 
 /// Whether a full disk or a quota has caused this error.
-pub fn is_out_of_space(error: &io::Error) -> bool {
+pub(crate) fn is_out_of_space(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }

@@ -29,7 +29,7 @@ use crate::words::{Ring, Words, WordsMut};
 /// Bytes of either file's header.
 pub const HEADER_BYTES: u64 = 4096;
 /// `DifATo_R`: the first word of a read file.
-pub const READ_MAGIC: u64 = u64::from_le_bytes(*b"DifATo_R");
+pub(crate) const READ_MAGIC: u64 = u64::from_le_bytes(*b"DifATo_R");
 /// `DifATo_W`: the first word of a write file.
 pub const WRITE_MAGIC: u64 = u64::from_le_bytes(*b"DifATo_W");
 /// Version of both layouts and of the record format.
@@ -141,12 +141,12 @@ pub mod read {
     pub const COUNTERS_LEN: usize = 32;
     /// Per server: the lowest accepted incarnation (R6). The upper half holds its complement, to
     /// detect damage.
-    pub const FLOORS: usize = 96;
+    pub(crate) const FLOORS: usize = 96;
     /// Per server: hints for the guest about the link to that server (R8), and about how far that
     /// server's stream may be reclaimed.
-    pub const HINTS: usize = 128;
+    pub(crate) const HINTS: usize = 128;
     /// Words per server in [`HINTS`].
-    pub const HINT_WORDS: usize = 4;
+    pub(crate) const HINT_WORDS: usize = 4;
     /// Hint: a [`super::LinkState`].
     pub const STATE: usize = 0;
     /// Hint: microseconds in which nothing was heard.
@@ -160,7 +160,7 @@ pub mod read {
     /// Per stream: its state. The summaries of reclaimed records (R12) fill the rest of the header.
     pub const STREAMS: usize = 256;
     /// Words per stream in [`STREAMS`].
-    pub const STREAM_WORDS: usize = 8;
+    pub(crate) const STREAM_WORDS: usize = 8;
     /// Stream state: records reclaimed.
     pub const FIRST_SEQ: usize = 0;
     /// Stream state: the offset of the first retained record. After a kill it may point to a
@@ -182,8 +182,10 @@ pub mod read {
 
 /// Words of the write file's header. Host, guard, guest and backup all take their positions here.
 pub mod write {
+    #[cfg(test)]
     use std::ops::Range;
 
+    #[cfg(test)]
     use crate::ticket;
 
     /// [`super::WRITE_MAGIC`].
@@ -233,7 +235,7 @@ pub mod write {
     /// The highest order number that this server's guests have executed (U10).
     pub const EXECUTED: usize = 40;
     /// The slots for the guest's [questions](super::question_word) (E2).
-    pub const QUESTIONS: usize = 64;
+    pub(crate) const QUESTIONS: usize = 64;
     /// Where a host lists its open items for the guest's status (F9). In a stored file, the 64
     /// words before may hold bits that no longer mean anything.
     pub const OPEN_ITEMS: usize = 320;
@@ -241,7 +243,8 @@ pub mod write {
     pub const OPEN_ITEM_WORDS: usize = 128;
 
     /// Every range that is in use, in ascending order.
-    pub const RANGES: &[Range<usize>] = &[
+    #[cfg(test)]
+    const RANGES: &[Range<usize>] = &[
         words(MAGIC, 1),
         words(VERSION, 1),
         words(DISK_OFFER, 1),
@@ -265,6 +268,7 @@ pub mod write {
         words(OPEN_ITEMS, OPEN_ITEM_WORDS),
     ];
 
+    #[cfg(test)]
     const fn words(first: usize, count: usize) -> Range<usize> {
         first..first + count
     }
@@ -284,7 +288,7 @@ pub mod write {
         #[test]
         fn each_position_has_a_range() {
             let module = include_str!("layout.rs").split("pub mod write {").nth(1).unwrap();
-            let constants = module.split("pub const RANGES").next().unwrap();
+            let constants = module.split("const RANGES").next().unwrap();
             let is_position = |line: &&str| line.contains("pub const") && !line.contains("_WORDS:");
             assert_eq!(constants.lines().filter(is_position).count(), RANGES.len());
         }
@@ -489,7 +493,7 @@ impl Geometry {
     }
 
     /// Writes the header of an empty read file.
-    pub fn format_read<W: WordsMut>(&self, words: &W) {
+    pub(crate) fn format_read<W: WordsMut>(&self, words: &W) {
         words.store(read::VERSION, VERSION, Ordering::Relaxed);
         words.store(read::SERVER, self.server_word(), Ordering::Relaxed);
         words.store(read::RING_BYTES, self.limits.ring_bytes, Ordering::Relaxed);

@@ -18,22 +18,22 @@ pub const MAX_ORDERS_PER_BATCH: usize = 1024;
 pub const MAX_PATH: usize = 6;
 /// A batch takes no further request once its payloads are past this many bytes, or past
 /// [`RegisterLimits::soft_batch_bytes`] where rings are small.
-pub const SOFT_BATCH_BYTES: usize = 1 << 20;
+pub(crate) const SOFT_BATCH_BYTES: usize = 1 << 20;
 /// The largest payload that a cluster can be configured for.
 pub const MAX_PAYLOAD_BYTES: usize = 16 << 20;
 /// Smallest ring of either file.
-pub const MIN_RING_BYTES: u64 = 1 << 16;
+pub(crate) const MIN_RING_BYTES: u64 = 1 << 16;
 /// Largest ring of either file.
 pub const MAX_RING_BYTES: u64 = 1 << 36;
 /// Most records in a stream. A larger count is malformed, so that no count overflows.
 pub const MAX_RECORDS: u64 = 1 << 62;
 /// The largest byte offset in a stream.
-pub const MAX_PLACE: u64 = 1 << 62;
+pub(crate) const MAX_PLACE: u64 = 1 << 62;
 /// With durability `disk`, a host reclaims `1 / RECLAIM_AHEAD` of a ring at a time.
-pub const RECLAIM_AHEAD: u64 = 16;
+pub(crate) const RECLAIM_AHEAD: u64 = 16;
 /// Unless a host syncs first, a background sync begins when only `1 / SYNC_AHEAD` of a ring may
 /// still be overwritten. When the sync finishes, twice as much may be.
-pub const SYNC_AHEAD: u64 = 8;
+pub(crate) const SYNC_AHEAD: u64 = 8;
 /// A sync of the read file is reported as slow from this time on. It is just below the default
 /// `change_ms`, after which the servers replace a sequencer that waits for its disk.
 pub const SLOW_SYNC_MS: u64 = 500;
@@ -52,7 +52,7 @@ pub const CLAIMS_HELD: usize = 16;
 /// The pages of a mapped file are populated in chunks of this size, on first use. So a process maps
 /// at most this much more than it uses, per ring. A chunk takes a fraction of a millisecond. Fewer
 /// than one record in 100 should wait for that, even with 4 KiB records.
-pub const POPULATED_BYTES: usize = 1 << 20;
+pub(crate) const POPULATED_BYTES: usize = 1 << 20;
 /// A host that syncs first includes the header in only one of this many syncs of records, because
 /// each page makes a sync slower (R10).
 pub const SYNCS_PER_HEADER: u64 = 16;
@@ -68,7 +68,7 @@ pub const MAX_FRAMES_PER_TURN: usize = 64;
 /// Bytes that wait in a link's send buffer before its sender holds back.
 pub const LINK_SEND_BYTES: usize = 1 << 20;
 /// Bytes that a link takes from its socket before others get their turn.
-pub const LINK_READ_BYTES: usize = 1 << 20;
+pub(crate) const LINK_READ_BYTES: usize = 1 << 20;
 /// Log lines are truncated to this length, which a pipe writes atomically.
 pub(crate) const MAX_LINE_BYTES: usize = 4096;
 

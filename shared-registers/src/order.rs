@@ -25,7 +25,7 @@ pub const SIGNED: u32 = 1 << 31;
 
 /// An upper bound on the ring bytes that a request needs besides its payload. It includes the
 /// PROPOSE and ACCEPT records of a batch that holds only this request.
-pub const ORDER_WEIGHT: u64 = 512;
+pub(crate) const ORDER_WEIGHT: u64 = 512;
 
 /// A request's weight towards the next checkpoint: at least the bytes it takes in any ring.
 pub fn weight(payload_bytes: usize) -> u64 {

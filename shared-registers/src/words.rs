@@ -394,7 +394,7 @@ impl Ring {
     }
 
     /// Zeroes the ring except for `bytes` bytes from offset `at`.
-    pub fn clear_but<W: WordsMut>(&self, words: &W, at: u64, bytes: u64) {
+    pub(crate) fn clear_but<W: WordsMut>(&self, words: &W, at: u64, bytes: u64) {
         let start = at + bytes;
         let len = self.bytes - bytes;
         let first = self.before_wrap(start).min(len);

@@ -97,7 +97,7 @@ impl RivalConfig {
     }
 
     /// BFT2F's primary.
-    pub fn primary(&self, view: u64) -> u16 {
+    pub(crate) fn primary(&self, view: u64) -> u16 {
         (view % u64::from(self.n())) as u16
     }
 }

@@ -30,7 +30,7 @@ const FEATURES: &str = "vmx=off,svm=off,pmu=off,perfctr-core=off,intel-pt=off,sg
 
 impl Machine {
     /// The command for a machine that has only a console, and `memory` bytes of memory.
-    pub fn bare_command(&self, memory: u64, kernel_options: &str) -> Vec<OsString> {
+    pub(crate) fn bare_command(&self, memory: u64, kernel_options: &str) -> Vec<OsString> {
         // With `split`, QEMU and not the host's kernel emulates the old timer and interrupt
         // controllers, so their bugs stay inside the jail (X14).
         let accel = if self.is_emulated { "tcg,tb-size=128" } else { "kvm,kernel-irqchip=split" };

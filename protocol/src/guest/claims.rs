@@ -27,7 +27,7 @@ pub(super) struct PendingClaims {
 impl PendingClaims {
     /// Hands the replica's next snapshot to the store, if there is one.
     pub(super) fn store_next(&mut self, replica: &mut Replica, out: &mut Vec<Action>) {
-        if let Some(snapshot) = replica.to_store() {
+        if let Some(snapshot) = replica.next_to_store() {
             self.to_sync = Some(snapshot.checkpoint().cut.clone());
             out.push(Action::Store(snapshot));
         }

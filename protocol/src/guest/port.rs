@@ -229,7 +229,7 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
     }
 
     /// Writes frames that wait, as far as there is room.
-    pub fn write_waiting(&mut self) {
+    pub(crate) fn write_waiting(&mut self) {
         while let Some((seq, body)) = self.guest.frames.oldest()
             && self.registers.write(*seq, body).is_ok()
         {

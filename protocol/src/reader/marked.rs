@@ -73,7 +73,7 @@ impl Reader {
 
     /// The highest marked vote that was read, by term and then by batch. Before a restart, this
     /// server may have answered for a batch on the strength of that vote (Y8).
-    pub fn highest_marked(&self) -> Option<(Term, Batch)> {
+    pub(crate) fn highest_marked(&self) -> Option<(Term, Batch)> {
         let last = self.writers.iter().filter_map(|writer| writer.marked.last());
         last.map(|vote| (vote.term, vote.upto)).max()
     }

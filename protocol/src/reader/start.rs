@@ -315,7 +315,7 @@ impl Reader {
 
     /// The open terms whose base is `batch` with the chain value `chain`. A checkpoint is due there
     /// in each, so that rings do not fill up when terms change without ordering anything.
-    pub fn based_on(&self, batch: Batch, chain: Digest) -> impl Iterator<Item = Term> {
+    pub(crate) fn based_on(&self, batch: Batch, chain: Digest) -> impl Iterator<Item = Term> {
         let bases = self.bases.range((batch, Term(0))..=(batch, Term(u64::MAX)));
         let is_on_chain = move |term: &Term| {
             self.terms.get(term).is_some_and(|state| state.base().chain == chain)
@@ -354,13 +354,13 @@ impl Reader {
     }
 
     /// The weight of the requests from the stable checkpoint to the last live batch of `term`.
-    pub fn weight_since_stable(&self, term: Term) -> u64 {
+    pub(crate) fn weight_since_stable(&self, term: Term) -> u64 {
         let last = self.terms.get(&term).map_or(0, |state| state.last_mark().history);
         last.saturating_sub(self.stable_history)
     }
 
     /// The weight of the requests between the stable checkpoint and `base`.
-    pub fn weight_at(&self, base: &Base) -> u64 {
+    pub(crate) fn weight_at(&self, base: &Base) -> u64 {
         let parent = base.parent.and_then(|parent| self.terms.get(&parent));
         let mark = parent.and_then(|parent| parent.mark(base.batch));
         let history = mark.map_or(0, |mark| mark.history);

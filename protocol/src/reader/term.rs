@@ -220,7 +220,7 @@ impl TermState {
     }
 
     /// The place on the term's chain after the last live batch, or at the base.
-    pub fn last_mark(&self) -> &Mark {
+    pub(crate) fn last_mark(&self) -> &Mark {
         self.batches.back().map_or(&self.floor.1, |live| &live.mark)
     }
 

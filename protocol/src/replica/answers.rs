@@ -58,7 +58,7 @@ impl Replica {
 
     /// Whether this server is the sequencer and `f + 1` others follow it closely. Their answers are
     /// then enough, and no client waits for the sequencer's (R9).
-    pub fn is_followed(&self) -> bool {
+    pub(crate) fn is_followed(&self) -> bool {
         let Config { me, n, .. } = self.config;
         let (last_taken, _) = self.reader.taken();
         let near = last_taken.0.saturating_sub(BATCHES_NEAR);

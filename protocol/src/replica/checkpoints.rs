@@ -267,14 +267,14 @@ impl Replica {
     }
 
     /// Makes the replica claim only stored snapshots. The caller must store the results of
-    /// [`Self::to_store`] and confirm them with [`Self::on_stored`].
-    pub fn claim_after_store(&mut self) {
+    /// [`Self::next_to_store`] and confirm them with [`Self::on_stored`].
+    pub(crate) fn claim_after_store(&mut self) {
         self.checkpoints.stored.get_or_insert_default();
     }
 
     /// The next snapshot to store: the highest claimable one, or else the stable one, unless it was
     /// already returned. It supersedes an older snapshot that is still queued.
-    pub fn to_store(&mut self) -> Option<Arc<Snapshot>> {
+    pub(crate) fn next_to_store(&mut self) -> Option<Arc<Snapshot>> {
         self.checkpoints.stored.as_ref()?;
         let claimable = self.claimable_snapshot();
         let Checkpoints { stored, stable, pins, .. } = &mut self.checkpoints;

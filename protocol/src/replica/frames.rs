@@ -215,7 +215,12 @@ impl Replica {
     /// Counts own votes without waiting to read them back, and delivers what they commit (P8). All
     /// frames up to `written` must be in the write file, where they outlive this guest. Returns
     /// whether a vote was counted.
-    pub fn count_written(&mut self, now: Micros, written: Seq, out: &mut Vec<Action>) -> bool {
+    pub(crate) fn count_written(
+        &mut self,
+        now: Micros,
+        written: Seq,
+        out: &mut Vec<Action>,
+    ) -> bool {
         let Some((term, upto)) = self.frames.count(written) else { return false };
         self.reader.foresee((self.config.me, term, upto));
         self.deliver_committed(now, out);

@@ -341,7 +341,7 @@ impl Replica {
     }
 
     /// How long nothing has been delivered although a request was deliverable.
-    pub fn stalled_for(&self, now: Micros) -> Micros {
+    pub(crate) fn stalled_for(&self, now: Micros) -> Micros {
         let watched = self.pool.holding().flat_map(|client| self.watched_requests(client));
         let waiting = watched.filter(|(_, held)| now.since(held.refreshed) <= Micros(ABANDONED_US));
         let Some(oldest) = waiting.map(|(_, held)| held.arrived).min() else { return Micros(0) };

@@ -99,7 +99,7 @@ pub struct Standing {
 
 impl Standing {
     /// Whether this server's host and that of `server` have different keys for the client.
-    pub fn differs_at(&self, server: ServerId) -> bool {
+    pub(crate) fn differs_at(&self, server: ServerId) -> bool {
         self.differs >> server.0 & 1 == 1
     }
 

@@ -28,7 +28,8 @@ mod entries {
         }
 
         // Compare and swap.
-        let unchanged = Test::new(key!["user", 7], Compare::Equal, Subject::Changed(written.revision));
+        let unchanged =
+            Test::new(key!["user", 7], Compare::Equal, Subject::Changed(written.revision));
         let swap = Batch::default().when(unchanged).then(Put::new(key!["user", 7], "Grace"));
         let swapped = space.batch(swap).await?.outcome.passed;
 
@@ -48,7 +49,9 @@ mod locks {
             why = lock.lost() => return Err(why),
         }
         // This write happens only while the lock is held.
-        space.batch(Batch::default().when(lock.test()).then(Put::new(key!["backup"], "done"))).await?;
+        space
+            .batch(Batch::default().when(lock.test()).then(Put::new(key!["backup"], "done")))
+            .await?;
         lock.release().await
     }
 }
@@ -65,7 +68,11 @@ mod leases {
                 change = members.next() => change?,
                 why = lease.lost() => return Err(why),
             };
-            println!("{} {}", change.key, if change.new.is_some() { "is here" } else { "has left" });
+            println!(
+                "{} {}",
+                change.key,
+                if change.new.is_some() { "is here" } else { "has left" }
+            );
         }
     }
 }

@@ -65,7 +65,8 @@ mod listening {
         let mut messages = client.subscribe(client::OrderNumber(stored.map_or(1, |place| place.0)));
         if let Some(stored) = stored {
             let again = timeout(Duration::from_secs(15), messages.next()).await;
-            let again = again.map_err(|_| "the cluster is down, or has lost the stored message")??;
+            let again =
+                again.map_err(|_| "the cluster is down, or has lost the stored message")??;
             if place(&again) != stored {
                 return Err("the cluster has another message at the stored order number".into());
             }

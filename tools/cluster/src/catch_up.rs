@@ -89,7 +89,7 @@ pub fn try_compare(dir: &Path) {
 }
 
 /// Like [`compare`], for a command that uses ssh to the hosts anyway.
-pub fn compare_with_hosts(dir: &Path) -> Result<Comparison> {
+pub(crate) fn compare_with_hosts(dir: &Path) -> Result<Comparison> {
     run(dir, Goal::AskHosts)
 }
 

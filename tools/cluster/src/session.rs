@@ -102,7 +102,7 @@ impl Interrupt {
 }
 
 /// Runs a command whose normal end is SIGINT or SIGTERM. The signal drops `work`.
-pub fn until_interrupted(work: impl Future<Output = Result<()>>) -> Result<()> {
+pub(crate) fn until_interrupted(work: impl Future<Output = Result<()>>) -> Result<()> {
     runtime()?.block_on(async {
         let mut interrupt = Interrupt::new()?;
         tokio::select! {

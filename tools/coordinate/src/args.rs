@@ -70,7 +70,7 @@ pub struct Target {
 
 /// The flags of every command that works in one space.
 #[derive(Args)]
-pub struct InSpace {
+pub(crate) struct InSpace {
     #[command(flatten)]
     pub(crate) target: Target,
     /// The space [default: `default`].
@@ -103,7 +103,7 @@ pub struct Selection {
 
 /// How long a command waits.
 #[derive(Args)]
-pub struct Patience {
+pub(crate) struct Patience {
     /// Give up after this time, such as 5, 0.5, 30s or 2m [default: wait, also through outages].
     #[arg(short = 'w', long, alias = "wait", value_name = "TIME", value_parser = time)]
     timeout: Option<Duration>,
@@ -121,7 +121,7 @@ impl Patience {
 
 /// The conditions of a change.
 #[derive(Args)]
-pub struct Conditions {
+pub(crate) struct Conditions {
     /// Only if the entry was last changed at this revision. 0 means that there is no entry.
     #[arg(long, value_name = "REVISION")]
     pub(crate) if_revision: Option<Revision>,
@@ -275,7 +275,7 @@ pub struct LeaseArgs {
 
 /// The subcommands of `difato lease`.
 #[derive(Subcommand)]
-pub enum LeaseCommand {
+pub(crate) enum LeaseCommand {
     /// Create a lease, and print its number.
     Grant {
         /// How long it lasts after each renewal, such as 30, 30s or 2m [default: 10s].

@@ -15,7 +15,7 @@ pub mod inventory;
 pub mod seen;
 #[cfg(test)]
 mod tests;
-pub mod vetting;
+pub(crate) mod vetting;
 
 use anyhow::Result;
 use protocol::generation::fingerprint;

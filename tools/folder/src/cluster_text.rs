@@ -64,7 +64,11 @@ impl ClusterText {
 
     /// Puts lost or altered first settings back: from `others`, which may be of any generation, or
     /// from the id and the first `keys`. Fails if the text then has no usable ones.
-    pub fn find_first_settings(&mut self, others: &[&ClusterText], keys: &SpaceKeys) -> Result<()> {
+    pub(crate) fn find_first_settings(
+        &mut self,
+        others: &[&ClusterText],
+        keys: &SpaceKeys,
+    ) -> Result<()> {
         self.mend(&Vec::from_iter(others.iter().map(|other| other.0.as_str())), keys)?;
         self.first_settings().map(drop)
     }

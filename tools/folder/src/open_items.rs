@@ -86,7 +86,8 @@ impl Kind {
         Kind::ClientList,
     ];
     /// The kinds that name an [`exposed`] space key.
-    pub const EXPOSURES: [Kind; 3] = [Kind::KeyOfRevoked, Kind::KeyOfRotated, Kind::KeyOfNarrowed];
+    pub(crate) const EXPOSURES: [Kind; 3] =
+        [Kind::KeyOfRevoked, Kind::KeyOfRotated, Kind::KeyOfNarrowed];
 }
 
 /// One open item. A word of an unknown kind is kept, and means nothing.

@@ -216,12 +216,12 @@ pub(crate) fn model_for(paths: &Paths) -> Option<PathBuf> {
 
 impl LockedFolder {
     /// Stores a key that its space is about to get.
-    pub fn add_spare_key(&self, file: &KeyFile) -> Result<()> {
+    pub(crate) fn add_spare_key(&self, file: &KeyFile) -> Result<()> {
         self.write_space_key(&key_file::spare_path(&self.paths, &file.space, file.id), file)
     }
 
     /// Removes a key that its space has certainly never had.
-    pub fn remove_unused_key(&self, file: &KeyFile) -> Result<()> {
+    pub(crate) fn remove_unused_key(&self, file: &KeyFile) -> Result<()> {
         if next::next_in(&self.paths, &file.space)?.is_some_and(|it| it.id == file.id) {
             next::remove(&key_file::next_path(&self.paths, &file.space))?;
         }

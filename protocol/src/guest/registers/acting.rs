@@ -105,7 +105,7 @@ impl<R: Words, W: WordsMut> GuestRegisters<R, W> {
 
     /// P8: whether the guest's votes count as soon as they are written. The host must expose
     /// unsynced records, answers must not wait for the disk, and the guest must know of every drop.
-    pub fn votes_count_at_once(&self) -> bool {
+    pub(crate) fn votes_count_at_once(&self) -> bool {
         let heeds = self.write.load(write::HEEDS, Ordering::Relaxed);
         let waits = heeds == 0 || heeds & 1 == 1 || self.synced.is_empty();
         !waits && self.read.load(read::DROPS, Ordering::Acquire) == self.drops

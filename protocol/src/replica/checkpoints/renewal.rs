@@ -30,7 +30,7 @@ impl Checkpoints {
         let Some(stored) = stored.as_mut().filter(|_| !broken(Canary::U18TrustsDisk)) else {
             return;
         };
-        // Forgetting that the snapshot is stored makes `to_store` hand it over again.
+        // Forgetting that the snapshot is stored makes `next_to_store` hand it over again.
         if let Some(stable) = stable {
             stored.there.retain(|there| there != stable.checkpoint());
             stored.handed = None;

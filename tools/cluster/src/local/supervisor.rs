@@ -228,7 +228,7 @@ impl Supervisor {
     }
 
     /// Chooses what the next [start](Self::start_again) of a guest runs. `None` is this program.
-    pub fn set_guest(&mut self, id: ServerId, program: Option<Program>) {
+    pub(crate) fn set_guest(&mut self, id: ServerId, program: Option<Program>) {
         self.members[id.index()].program = program;
     }
 
@@ -306,7 +306,7 @@ impl Supervisor {
     }
 
     /// The last log line of each running process, if it is a warning or an error.
-    pub fn last_warnings(&self) -> Vec<String> {
+    pub(crate) fn last_warnings(&self) -> Vec<String> {
         let complaint = |process: &ServerProcess| {
             let line = self.members[process.id.index()].logs[process.role as usize].last_line()?;
             let (_, what) = line.split_once(" ERROR ").or_else(|| line.split_once(" WARN "))?;
@@ -316,7 +316,7 @@ impl Supervisor {
     }
 
     /// Keeps logs from filling the disk.
-    pub fn trim_logs(&mut self) {
+    pub(crate) fn trim_logs(&mut self) {
         self.members.iter_mut().flat_map(|member| &mut member.logs).for_each(Log::trim);
     }
 

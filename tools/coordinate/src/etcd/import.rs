@@ -45,7 +45,7 @@ read, but untested.";
 
 /// The subcommands of `difato etcd` that move data.
 #[derive(Subcommand)]
-pub enum EtcdCommand {
+pub(crate) enum EtcdCommand {
     /// Fill an empty space from a snapshot of etcd.
     Import(ImportArgs),
 }
@@ -53,7 +53,7 @@ pub enum EtcdCommand {
 /// `difato etcd import`.
 #[derive(Args)]
 #[command(after_help = DETAILS)]
-pub struct ImportArgs {
+pub(crate) struct ImportArgs {
     /// What `etcdctl snapshot save` has written.
     file: PathBuf,
     /// Leave out the snapshot's users and roles. Only an encrypted space can store them.

@@ -14,7 +14,7 @@ use super::period::Period;
 pub use super::thinning::surplus;
 use crate::files::free_bytes;
 
-pub const DAY: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const DAY: Duration = Duration::from_secs(24 * 3600);
 /// No backup takes the last bytes of a disk.
 const MARGIN: u64 = 32 << 20;
 /// Backups get one of so many parts of the room that they share with the guest. On a machine that

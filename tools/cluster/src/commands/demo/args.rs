@@ -28,7 +28,7 @@ pub struct DemoArgs {
 
 /// How `difato demo` shows its cluster.
 #[derive(Args)]
-pub struct DemoOutput {
+pub(crate) struct DemoOutput {
     /// Run until Ctrl-C, and serve a page with buttons that kill, pause and corrupt guests.
     #[arg(long, conflicts_with_all = ["requests", "payloads"])]
     pub(crate) web: bool,

@@ -30,7 +30,7 @@ pub struct Cpu {
 
 impl Cpu {
     /// Scales the seconds of this many requests to a million.
-    pub fn per_million(self, requests: u64) -> Cpu {
+    pub(crate) fn per_million(self, requests: u64) -> Cpu {
         let scale = |s: f64| (s * 1e6 / requests.max(1) as f64 * 100.0).round() / 100.0;
         Cpu {
             guests: self.guests.map(scale),
