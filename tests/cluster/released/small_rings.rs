@@ -3,7 +3,9 @@
 
 use std::fs;
 
+use cluster_folder::retired::is_retired;
 use protocol::application::KeyValue;
+use shared_registers::ids::ServerId;
 use testing::processes::clients::Caller;
 use testing::processes::command::CommandOutput;
 use testing::processes::permit::Permit;
@@ -199,6 +201,25 @@ fn files_that_may_lack_answered_requests_do_not_count() {
     let later = run(&cluster.folder, "difato migrate --dir c --into new");
     assert_refused(&later, 2, "new exists already");
     assert_same(&contents(&cluster.folder.beside().join("new")), &made, "it was written again");
+}
+
+#[test]
+fn a_retired_server_does_not_count_and_stays_retired() {
+    let mut cluster = Builder::new(DIFATO).application("log").start();
+    Caller::new(&cluster.folder, 1).invoke("first");
+    stop_server(&mut cluster, 2);
+    run(&cluster.folder, "operator op; host 2 h2; difato retire --dir c --id 2").done();
+    stop_all(&mut cluster);
+    run(&cluster.folder, "host 0 h0; host 1 h1; rm -r c").done();
+    assert_refuses(&cluster.folder, "--dir op h0 h2", "its server is retired");
+
+    let said = run(&cluster.folder, "difato migrate --dir op --into c h0 h1 h2").done();
+    assert!(said.contains("Server 2 stays retired"), "{said}");
+    let folder = &cluster.folder;
+    assert!(is_retired(&folder.paths(), &folder.description(), ServerId(2)));
+    fs::create_dir(folder.paths().logs()).unwrap();
+    [0, 1].into_iter().for_each(|id| start_server(&mut cluster, id));
+    assert_eq!(Caller::new(&cluster.folder, 1).invoke("second").order.0, 2);
 }
 
 #[test]

@@ -39,6 +39,8 @@ pub(super) struct FinalState {
     pub(super) witnesses: BTreeSet<ServerId>,
     /// For each other read file, a sentence on why it does not count.
     pub(super) left_out: Vec<String>,
+    /// The servers that were retired, and have not rejoined.
+    pub(super) retired: Vec<ServerId>,
 }
 
 /// A read file in one of the folders.
@@ -79,7 +81,8 @@ pub(super) fn find(
     }
     match newest {
         Some(State { content, .. }) if witnesses.len() > cluster.f => {
-            Ok(FinalState { content, witnesses, left_out })
+            let retired = ServerId::all(cluster.n()).filter(|id| is_retired(floors[id.index()]));
+            Ok(FinalState { content, witnesses, left_out, retired: retired.collect() })
         }
         _ => Err(too_few(cluster, witnesses.len(), &left_out)),
     }

@@ -15,7 +15,7 @@ use anyhow::{Context, Result, anyhow};
 use coordination::first_settings::ClusterOrigin;
 use coordination::limits::LARGE_MESSAGE_BYTES;
 use protocol::snapshot::Snapshot;
-use shared_registers::cluster::{Cluster, Limits, Paths};
+use shared_registers::cluster::{Cluster, Limits, Paths, Retired, RetiredServer};
 use shared_registers::crypto::ClusterId;
 use shared_registers::ids::{ClientId, OrderNumber, ServerId};
 
@@ -54,6 +54,8 @@ pub struct Regrown {
     pub witnesses: Vec<ServerId>,
     /// For each other read file, a sentence on why it did not count.
     pub left_out: Vec<String>,
+    /// The servers that were retired, and are so in the new cluster too.
+    pub retired: Vec<ServerId>,
     /// The hosts' `server.toml` files that differ from the one which all new servers get.
     pub other_settings: Vec<PathBuf>,
     /// Whether an earlier run has written the folder, from the same state.
@@ -79,7 +81,7 @@ pub fn run(
         new_folder::check_unused(into)?;
     }
     let mut stores = Stores::of_folders(&folders, &old, parent_of(into)?);
-    let FinalState { content, witnesses, left_out } =
+    let FinalState { content, witnesses, left_out, retired } =
         final_state::find(&folders, &old, &mut stores)?;
     let last = Snapshot::initial(&old.id(), old.n(), &content);
     if decoding::successor(&last)?.is_some() {
@@ -107,6 +109,7 @@ pub fn run(
             restore::write_servers(new, &cluster, &archive, now()).map_err(cannot)?;
             migrate::restored(new)?;
             take_newest_clients(&folders, new)?;
+            keep_retired(&retired, new)?;
             steps::sync_all(new.dir(), cluster.clients as usize).map_err(cannot)
         })?;
     }
@@ -114,6 +117,7 @@ pub fn run(
         delivered: content.delivered,
         witnesses: witnesses.into_iter().collect(),
         left_out,
+        retired,
         other_settings: other_settings(&folders),
         was_there,
     })
@@ -263,6 +267,16 @@ fn take_newest_clients(folders: &[Paths], new: &Paths) -> Result<()> {
         }
     }
     crate::clients::check_list(new)
+}
+
+/// A retired server may have been stolen, and its keys also fit the new cluster.
+fn keep_retired(servers: &[ServerId], new: &Paths) -> Result<()> {
+    if servers.is_empty() {
+        return Ok(());
+    }
+    // The incarnations begin again at 0.
+    let retired = servers.iter().map(|id| RetiredServer { id: id.0, below: 1 }).collect();
+    Folder::lock(new.dir())?.write_retired(&Retired { retired })
 }
 
 fn other_settings(folders: &[Paths]) -> Vec<PathBuf> {

@@ -47,10 +47,13 @@ fn steps(Folder { paths, cluster }: &Folder, regrown: &Regrown) -> Vec<String> {
     if !missing.is_empty() {
         steps.push(format!(
             "None of the folders has {}. Copy them into {at}/keys from their server or your saved \
-             keys, and run `difato migrate --dir {at}`. Or start only the other servers, and \
-             replace that one with `difato cluster change`.",
+             keys, and run `difato migrate --dir {at}`. If they are lost, start only the other \
+             servers, and run `difato retire --dir {at} --id ID` for that one.",
             missing.join(", ")
         ));
+    }
+    for id in &regrown.retired {
+        steps.push(format!("Server {id} stays retired, so leave it out of the following steps."));
     }
     if addresses::span_machines(&cluster.servers) {
         steps.push(format!(
