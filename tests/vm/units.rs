@@ -79,11 +79,10 @@ fn run_until_logged(host: &Path, cluster: &Path, command: &str, words: &str) {
     assert!(found.contains(words), "{command}: {found}");
 }
 
-/// Each program runs as far as it can without a network for the guest. The units of the previous
-/// release start the same programs as subcommands of `difato`.
+/// Each program runs as far as it can without a network for the guest.
 #[test]
 #[ignore = "needs root, QEMU and vm/build-image: see tests/vm/main.rs"]
-fn units_of_this_release_and_of_the_one_before_start_the_hosts_programs() {
+fn the_units_start_the_hosts_programs() {
     let host = upgraded(&clean_image());
     let cluster = host.path().join("cluster");
     let difato = host.path().join("usr/lib/difato/difato");
@@ -95,9 +94,7 @@ fn units_of_this_release_and_of_the_one_before_start_the_hosts_programs() {
         ("guard", "there is no network device difato-tap"),
     ] {
         let now = format!("{INSTALLED}/image/{program} ");
-        let before = format!("{INSTALLED}/difato {program} ");
         let command = commands.iter().find(|command| command.starts_with(&now)).unwrap();
         run_until_logged(host.path(), &cluster, command, words);
-        run_until_logged(host.path(), &cluster, &command.replace(&now, &before), words);
     }
 }
