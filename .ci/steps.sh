@@ -255,5 +255,5 @@ step_unattended() { build; UNATTENDED_SEED=${UNATTENDED_SEED:-$seed} .ci/unatten
 # Patroni
 step_patroni() { build; .ci/etcd patroni; }
 
-# servers and clients of release 0.6.0 beside new ones
+# servers and clients of release 0.7.0 beside new ones
 step_mixed() { step_build; .ci/previous-release; }
