@@ -30,7 +30,9 @@ use super::space::{Destination, is_closed};
 use super::types::{Found, FrontEnd, NewEtcd, Seen, Starter, Status};
 use super::{checks, cluster_id, data, kubeadm};
 
-/// The exit codes of a machine that lacks `difato`: of sudo, of an older release, and of the shell.
+/// The exit codes if a machine cannot start the steps. sudo gives 1 and the shell 127 if `difato` is
+/// missing, and a `difato` without that command gives 2. The check before an installation tells
+/// these cases apart, and says what to do.
 const LACKS_COMMAND: [i32; 3] = [1, 2, 127];
 
 /// A member of etcd, with the connection to its machine.
