@@ -338,7 +338,7 @@ impl Driver {
                 if bytes >= READ_BYTES {
                     self.receives_until = now + ANSWER_GAP;
                 }
-                let input = queries::Input::NamedAnswer(server, answer);
+                let input = queries::Input::Answer(server, answer);
                 if self.is_useless(server, |driver| driver.step_asker(input, now)) {
                     self.connections[server.index()].count_useless(now, bytes);
                 }

@@ -5,9 +5,9 @@
 //! into one line from which an operator can tell what to mend. What a single server says may be a
 //! lie, so the text reports it as that server's claim.
 //!
-//! [`ClientError`] is a released enum that can get no new variant. So [`ClientError::Deadline`]
-//! also carries failures that are no time-outs, and the fields of [`NoAnswer`] tell them apart.
-//! Programs and tests match fragments of these texts.
+//! Users' programs may match all variants of [`ClientError`], because the manual shows them. So
+//! [`ClientError::Deadline`] also carries failures that are no time-outs, and the fields of
+//! [`NoAnswer`] tell them apart. Programs and tests match fragments of these texts.
 
 use std::fmt;
 use std::time::Duration;

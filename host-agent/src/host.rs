@@ -33,7 +33,7 @@ mod outdated;
 mod syncing;
 
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use shared_registers::canary::{Canary, HostCanary, broken};
+use shared_registers::canary::{Canary, broken};
 use shared_registers::codec::Malformed;
 use shared_registers::host_side::{Counter, Fingerprint, HostRegisters, StreamFull, Sync};
 use shared_registers::ids::{Micros, Seq, ServerId};
@@ -208,7 +208,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         };
         this.registers.set_stream_full(false);
         this.registers.set_header(read::TAKES_TICKS, 1);
-        this.set_fenced(!HostCanary::Y2AfterStart.is_broken());
+        this.set_fenced(!broken(Canary::Y2AfterStart));
         // An earlier process has exposed and counted these records, or could have. So this first
         // pass bypasses `Self::expose`, which would count their checkpoints again.
         this.registers.expose();
@@ -303,7 +303,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         // Since the peer named its last records, a third host may have sent this host different
         // ones. The peer must then get LENGTHS that report the difference, and no record (R12).
         if owed != Owed::Lengths
-            && !HostCanary::R12SendsUnchecked.is_broken()
+            && !broken(Canary::R12SendsUnchecked)
             && self.contradicts_peer(peer)
         {
             self.note_difference(peer);
@@ -437,7 +437,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         if seq < next {
             self.registers.count(Counter::RecordsDuplicate, 1);
             let differs = self.registers.contradicts(writer, seq, Fingerprint::of(&record, bytes));
-            if differs && !HostCanary::R12Duplicate.is_broken() {
+            if differs && !broken(Canary::R12Duplicate) {
                 self.note_difference(peer);
             }
         } else if seq > next || (writer == self.me && self.recovery.is_none()) {

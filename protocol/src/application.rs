@@ -226,9 +226,8 @@ pub trait Application: Send {
         false
     }
 
-    /// Whether the operator has given up the way back to release 0.5 (Y9). If all guests say so,
-    /// the hosts change the format of their files for good, which saves syncs. The default is
-    /// `false`.
+    /// Whether the application allows marked records (Y9). If all guests say so, the hosts change
+    /// the format of their files for good, which saves syncs. The default is `false`.
     fn allows_marks(&self) -> bool {
         false
     }

@@ -9,8 +9,13 @@
 use shared_registers::canary as host;
 pub use shared_registers::canary::BUILT_IN;
 
+/// Declares [`Canary`]. The variants before the semicolon are also those of `Canary::BY_SEED`.
 macro_rules! canaries {
-    ($($(#[$doc:meta])* $name:ident $(in $module:ident)?,)*) => {
+    (
+        $($(#[$doc:meta])* $name:ident $(in $module:ident)?,)*
+        ;
+        $($(#[$other_doc:meta])* $other:ident $(in $other_module:ident)?,)*
+    ) => {
         /// A way to break a rule.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Canary {
@@ -19,16 +24,23 @@ macro_rules! canaries {
                 $(#[doc = concat!("See [`", stringify!($module), "::Canary`].")])?
                 $name,
             )*
+            $(
+                $(#[$other_doc])*
+                $(#[doc = concat!("See [`", stringify!($other_module), "::Canary`].")])?
+                $other,
+            )*
         }
 
         impl Canary {
-            /// All of them.
-            pub const ALL: &[Canary] = &[$(Canary::$name,)*];
+            /// The canaries for which the simulator's test `canaries` searches a seed. Each of the
+            /// others has a scene or a search of its own, in `broken_rules` or in the models.
+            pub const BY_SEED: &[Canary] = &[$(Canary::$name,)*];
 
             /// The same canary in the trusted code, if that code checks it.
             pub fn in_host(self) -> Option<host::Canary> {
                 match self {
                     $($(Canary::$name => Some($module::Canary::$name),)?)*
+                    $($(Canary::$other => Some($other_module::Canary::$other),)?)*
                     _ => None,
                 }
             }
@@ -503,12 +515,34 @@ canaries! {
     P1AnyWork,
     /// L4: a bundle renews a lease that its sender may not renew.
     L4AnyLease,
-}
-
-/// More such ways. Released programs may match all variants of [`Canary`], so it cannot grow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum GuestCanary {
+    ;
+    R12Unchecked in host,
+    R12Reclaimed in host,
+    R12Duplicate in host,
+    R12SendsUnchecked in host,
+    R12Forgets in host,
+    R12EarlyFloors in host,
+    R12WaitsForAll in host,
+    R12ComparesRetired in host,
+    R13CountsRecovering in host,
+    R13CountsOutdated in host,
+    R13AfterAdmitting in host,
+    Y1BehindUnsynced in host,
+    Y2AfterStart in host,
+    Y2AfterRecovery in host,
+    Y3UnseenPast in host,
+    Y3OldIncarnation in host,
+    Y3GuestsContent in host,
+    Y3Uncompared in host,
+    Y9Alone in host,
+    Y9Forgets in host,
+    Y9Unsynced in host,
+    R13OnlyAfterReboot in host,
+    R13QuorumIsEnough in host,
+    R13IgnoresPort in host,
+    R13StartIsReboot in host,
+    R13CountsOwnStall in host,
+    R13WaitsTwice in host,
     /// Y4: an ECHO counts in any segment.
     Y4AnySegment,
     /// Y4: an echoed proposal is judged by the segment that its writer is in by now.
@@ -557,24 +591,6 @@ pub enum GuestCanary {
     U5EndlessSeries,
 }
 
-impl GuestCanary {
-    /// Whether this is the rule that is broken now.
-    #[inline]
-    pub fn is_broken(self) -> bool {
-        #[cfg(feature = "canaries")]
-        return GUEST_BROKEN.get() == Some(self);
-        #[cfg(not(feature = "canaries"))]
-        false
-    }
-}
-
-#[cfg(feature = "canaries")]
-std::thread_local! {
-    /// The [`GuestCanary`] that is broken now, in this thread.
-    pub static GUEST_BROKEN: std::cell::Cell<Option<GuestCanary>> =
-        const { std::cell::Cell::new(None) };
-}
-
 #[cfg(not(feature = "canaries"))]
 /// Whether `canary` is the rule that is broken now: never, in this build.
 pub const fn broken(_: Canary) -> bool {
@@ -584,10 +600,7 @@ pub const fn broken(_: Canary) -> bool {
 /// Whether any rule of a host or a guest is broken now, in this thread.
 pub fn is_any_broken() -> bool {
     #[cfg(feature = "canaries")]
-    return armed::is_set()
-        || GUEST_BROKEN.get().is_some()
-        || host::BROKEN.get().is_some()
-        || host::HOST_BROKEN.get().is_some();
+    return armed::is_set();
     #[cfg(not(feature = "canaries"))]
     false
 }

@@ -80,7 +80,7 @@ mod table;
 pub use table::{DECLARED, ProcessCounters, ReplicaCounters, StatusCounters};
 
 /// With the name of the guest's application, a status counter that is always 1. A status has no
-/// field for text, and commands of earlier releases skip a counter with such a name.
+/// field for text, so the counter's name carries it.
 pub const RUNS_APPLICATION: &str = "runs_application:";
 /// Begins the name of a counter that ends with the digest of the guest's program, if its cluster
 /// names one. The library has compared that digest with its own file (J2).

@@ -42,7 +42,6 @@ pub const ORDERS_PER_CLIENT_TURN: usize = 64;
 /// Requests that one signature covers.
 pub(crate) const SIGNED_TOGETHER: usize = 1 << shared_registers::limits::MAX_PATH;
 /// For how long a client signs each request alone, after one with a shared signature timed out.
-/// Servers of older releases do not take those.
 pub(crate) const SIGN_ALONE_FOR: Micros = Micros::from_ms(5_000);
 /// Signatures per batch. The host verifies them all before it exposes the batch, and later
 /// requests wait for all checks in flight.

@@ -60,7 +60,7 @@ pub use term::{Mark, TermState};
 use writer::{ChangeAt, Writer};
 
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use crate::canary::{Canary, GuestCanary, broken};
+use crate::canary::{Canary, broken};
 use crate::generation::seal;
 use crate::limits::SHARED_PAYLOAD_BYTES;
 
@@ -248,7 +248,7 @@ impl Reader {
         }
         // The writer may have lost its own votes with its disk. So its CHANGE also brings along the
         // marked votes that it has seen, whoever wrote them (Y6).
-        let highest = writer.highest().max(marked.filter(|_| !GuestCanary::Y6OldBase.is_broken()));
+        let highest = writer.highest().max(marked.filter(|_| !broken(Canary::Y6OldBase)));
         writer.changes.insert(term, ChangeAt { seq: stamp.seq, highest });
         writer.segment = if broken(Canary::V1Jump) { writer.segment.next() } else { term.next() };
         let writers = self.changed.entry(term).or_default();
@@ -455,7 +455,7 @@ impl Reader {
         vote: impl Fn(usize) -> Option<Batch>,
     ) -> Option<Batch> {
         let reached = quorum((0..self.n).map(&vote), f)?;
-        if GuestCanary::Y5EchoesCommit.is_broken() || broken(Canary::R9OwnVote) {
+        if broken(Canary::Y5EchoesCommit) || broken(Canary::R9OwnVote) {
             return Some(reached);
         }
         let base = || self.terms.get(&term).map(|state| state.base().batch);
@@ -517,8 +517,7 @@ impl Reader {
             writer.vote_within(term, stamp.seq.0) <= Some(vote.upto) || broken(Canary::V3Falling);
         // If only ECHOs hold the batch, its PROPOSE may be lost, and another record may have taken
         // that position. `seen` then covers the position but not the proposal (Y4).
-        let has_original =
-            vote.upto <= state.last_original() || GuestCanary::Y4ByPosition.is_broken();
+        let has_original = vote.upto <= state.last_original() || broken(Canary::Y4ByPosition);
         if !(has_seen_proposal && has_original && is_on_chain && is_rising) {
             return RecordEffect::Nothing;
         }
@@ -640,11 +639,7 @@ impl Reader {
         let from = if broken(Canary::Q11EnteredTerm) { self.entered } else { Term(0) };
         let highest = self.terms.range(from..).rfind(|(_, term)| term.is_open());
         highest.map_or(Batch(0), |(_, term)| {
-            if GuestCanary::Y4QueriesSkipEchoes.is_broken() {
-                term.last_original()
-            } else {
-                term.last()
-            }
+            if broken(Canary::Y4QueriesSkipEchoes) { term.last_original() } else { term.last() }
         })
     }
 

@@ -86,7 +86,7 @@ use shared_registers::words::News;
 
 use crate::application::{Application, Footprint};
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use crate::canary::{Canary, GuestCanary, broken};
+use crate::canary::{Canary, broken};
 use crate::counters::ReplicaCounters;
 use crate::guest::Action;
 use crate::guest::registers::{DropNotice, HostHint};
@@ -471,7 +471,7 @@ impl Replica {
         self.counters.votes_echoed += 1;
         // No timer starts here. The offer may stand for a proposal that readers ignore, and only
         // reading the ECHO back will tell.
-        if GuestCanary::Y4AnyEchoStartsRound.is_broken() {
+        if broken(Canary::Y4AnyEchoStartsRound) {
             self.pace.on_proposal(now, upto);
         }
         let frame = self.marks.take_offer(sequencer);

@@ -123,13 +123,6 @@ pub enum Canary {
     R10KeepsVote,
     /// R10: the header counts a copy before it is synced.
     R10CountsCopy,
-}
-
-/// More ways to break a rule of the hosts. Released programs may match all variants of [`Canary`],
-/// so that enum cannot grow.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum HostCanary {
     /// R12: a host ignores the fingerprints in `LENGTHS`.
     R12Unchecked,
     /// R12: a host compares nothing with the records that it has reclaimed.
@@ -186,24 +179,10 @@ pub enum HostCanary {
     R13WaitsTwice,
 }
 
-impl HostCanary {
-    /// Whether this is the rule that is broken now.
-    #[inline]
-    pub fn is_broken(self) -> bool {
-        #[cfg(feature = "canaries")]
-        return HOST_BROKEN.get() == Some(self);
-        #[cfg(not(feature = "canaries"))]
-        false
-    }
-}
-
 #[cfg(feature = "canaries")]
 std::thread_local! {
     /// The rule that is broken now, in this thread.
     pub static BROKEN: std::cell::Cell<Option<Canary>> = const { std::cell::Cell::new(None) };
-    /// The [`HostCanary`] that is broken now, in this thread.
-    pub static HOST_BROKEN: std::cell::Cell<Option<HostCanary>> =
-        const { std::cell::Cell::new(None) };
 }
 
 /// Whether this is the rule that is broken now.

@@ -29,7 +29,7 @@ use std::cell::Cell;
 use std::sync::atomic::Ordering;
 
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use crate::canary::{Canary, HostCanary, broken};
+use crate::canary::{Canary, broken};
 use crate::ids::{Micros, Seq, ServerId};
 use crate::layout::{
     DropReason, FRAME_HEADER_BYTES, FRAME_MAGIC, Geometry, HEADER_BYTES, LayoutError, LinkState,
@@ -261,7 +261,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         // A disk can be rolled back without a reboot, so every start needs confirmation (R13). An
         // existing mark stays, because it may say that the machine has rebooted.
         let needs_mark = !self.recovering() && !self.is_unconfirmed();
-        if needs_mark && !HostCanary::R13OnlyAfterReboot.is_broken() {
+        if needs_mark && !broken(Canary::R13OnlyAfterReboot) {
             self.set_header(read::UNCONFIRMED, STARTED);
         }
         if self.header(read::BOOT) != boot && !self.recovering() {

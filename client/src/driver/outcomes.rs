@@ -5,9 +5,8 @@
 //! was never sent, and is withdrawn so that it never will be. The error also says what each server
 //! did, so that an operator can find the cause.
 //!
-//! [`ClientError`] is a released enum that can get no new variant. So several failures that are no
-//! time-outs also use [`ClientError::Deadline`], with a field of [`NoAnswer`] that tells them
-//! apart.
+//! Several failures that are no time-outs also use [`ClientError::Deadline`], with a field of
+//! [`NoAnswer`] that tells them apart.
 //!
 //! `docs/internals/protocol` has the rules that labels such as M4 name, and a glossary.
 

@@ -115,7 +115,7 @@ impl Driver for Io<'_> {
         None
     }
 
-    fn answer_query_named(&mut self, to: Token, answer: &NamedAnswer) -> bool {
+    fn answer_query(&mut self, to: Token, answer: &NamedAnswer) -> bool {
         self.connections.send_answer(to, answer) || !self.connections.is_open(to)
     }
 

@@ -13,7 +13,7 @@
 //! `docs/internals/protocol` has the rules that labels such as Y3 name, and a glossary.
 
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use shared_registers::canary::HostCanary;
+use shared_registers::canary::{Canary, broken};
 use shared_registers::codec::Malformed;
 use shared_registers::ids::{Seq, ServerId};
 use shared_registers::layout::read;
@@ -44,7 +44,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         // Each ECHO repeats the batch. That pays only if a sync takes longer than the transfer.
         let cost_us = AHEAD_FROM_US.max(self.bytes.len() as u64 / AHEAD_BYTES_PER_US);
         let pays = self.registers.header(read::USUAL_SYNC) >= cost_us;
-        if (follows_synced || HostCanary::Y1BehindUnsynced.is_broken())
+        if (follows_synced || broken(Canary::Y1BehindUnsynced))
             && pays
             && self.bytes.len() <= AHEAD_BYTES
         {
@@ -88,7 +88,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let has_same_position =
             (offer.stamp.seq, offer.stamp.incarnation) == (stamp.seq, stamp.incarnation);
         let is_rival = has_same_position && body.first() == Some(&PROPOSE) && offer.bytes != bytes;
-        if is_rival && !HostCanary::Y3Uncompared.is_broken() {
+        if is_rival && !broken(Canary::Y3Uncompared) {
             self.note_difference(stamp.writer);
         }
     }
@@ -99,8 +99,8 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let mut past = ServerId::all(self.n).zip(&stamp.seen);
         let has_past = past.all(|(writer, seen)| *seen <= self.registers.exposed(writer).0);
         let is_current = stamp.incarnation >= self.registers.floor(stamp.writer);
-        (has_past || HostCanary::Y3UnseenPast.is_broken())
-            && (is_current || HostCanary::Y3OldIncarnation.is_broken())
+        (has_past || broken(Canary::Y3UnseenPast))
+            && (is_current || broken(Canary::Y3OldIncarnation))
             && !self.differs_from(stamp.writer)
     }
 
@@ -130,7 +130,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let offer = self.offers.get(usize::from(peer)).and_then(Option::as_ref);
         let offer =
             offer.filter(|offer| offer.word.to_le_bytes() == *word && self.is_offered(offer));
-        if !HostCanary::Y3GuestsContent.is_broken() {
+        if !broken(Canary::Y3GuestsContent) {
             self.body.truncate(ECHO_BYTES);
         }
         self.body.extend_from_slice(offer.map_or(&[], |offer| &offer.bytes));

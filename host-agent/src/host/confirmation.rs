@@ -13,7 +13,7 @@
 //! `docs/internals/protocol` has the rules that labels such as R13 name, and a glossary.
 
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use shared_registers::canary::HostCanary;
+use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Micros, ServerId};
 use shared_registers::layout::is_retired;
 use shared_registers::words::{News, Words, WordsMut};
@@ -96,12 +96,12 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// Notes whether the peer's LENGTHS confirm this host's stream. A peer that has lost records
     /// itself cannot tell whether this host has all of its own.
     pub(super) fn note_confirmation(&mut self, peer: ServerId, said: &Lengths) {
-        let recovers = said.recovering && !HostCanary::R13CountsRecovering.is_broken();
+        let recovers = said.recovering && !broken(Canary::R13CountsRecovering);
         // A peer with fewer of its own records than this host had at its start was rolled back, and
         // may not know that yet.
         let held_at_start = self.confirmation.counts_at_start[peer.index()];
         let is_outdated =
-            said.counts[peer.index()] < held_at_start && !HostCanary::R13CountsOutdated.is_broken();
+            said.counts[peer.index()] < held_at_start && !broken(Canary::R13CountsOutdated);
         self.confirmation.peers[peer.index()].confirms = !recovers && !is_outdated;
     }
 
@@ -123,11 +123,11 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     }
 
     fn longest_wait_for(&self, peer: ServerId) -> Micros {
-        if HostCanary::R13QuorumIsEnough.is_broken() {
+        if broken(Canary::R13QuorumIsEnough) {
             return Micros(0);
         }
         let runs = self.confirmation.peers[peer.index()].is_listening || self.peers.is_up(peer);
-        if runs && !HostCanary::R13IgnoresPort.is_broken() {
+        if runs && !broken(Canary::R13IgnoresPort) {
             Micros::from_ms(LISTENING_PEER_WAIT_MS)
         } else {
             Micros::from_ms(ABSENT_PEER_WAIT_MS)
@@ -154,7 +154,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         // not use up the time of a peer whose connection waits in the backlog.
         let step = now.since(wait.counted_at);
         let longest_step = Micros::from_ms(ABSENT_PEER_WAIT_MS);
-        let is_capped = !HostCanary::R13CountsOwnStall.is_broken();
+        let is_capped = !broken(Canary::R13CountsOwnStall);
         wait.counted = wait.counted.plus(if is_capped { step.min(longest_step) } else { step });
         wait.counted_at = now;
         Some(wait.counted)
@@ -163,7 +163,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     fn confirm_stream(&mut self) {
         self.confirmation.passed_over = self.unanswered_peers().map(|peer| 1 << peer.0).sum();
         self.registers.confirm();
-        if !HostCanary::R13WaitsTwice.is_broken() {
+        if !broken(Canary::R13WaitsTwice) {
             self.peers.give_up_on_absent();
         }
         self.news |= News::ELSE;

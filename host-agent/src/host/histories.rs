@@ -11,7 +11,7 @@
 //! `docs/internals/protocol` has the rules that labels such as R12 name, and a glossary.
 
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use shared_registers::canary::HostCanary;
+use shared_registers::canary::{Canary, broken};
 use shared_registers::host_side::Fingerprint;
 use shared_registers::ids::{Seq, ServerId};
 use shared_registers::layout::is_retired;
@@ -70,7 +70,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
             // The peer may wait for this comparison, and ignores records until it has the result.
             self.peers.announce();
         }
-        if one_is_retired && !HostCanary::R12ComparesRetired.is_broken() {
+        if one_is_retired && !broken(Canary::R12ComparesRetired) {
             return self.end_comparison(peer);
         }
         let theirs = &said.comparison;
@@ -83,7 +83,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         // The evidence may be reclaimed by now, so the notes in the files count too. Both hosts
         // must have one, so that the difference ends when an operator rebuilds either server.
         let both_remember = self.differs_from(peer) && theirs.remembers;
-        let keeps_note = both_remember && !HostCanary::R12Forgets.is_broken();
+        let keeps_note = both_remember && !broken(Canary::R12Forgets);
         self.set_differs(peer, found || keeps_note);
     }
 
@@ -99,7 +99,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     pub(super) fn contradicts_peer(&self, peer: ServerId) -> bool {
         let mut last = ServerId::all(self.n).zip(&self.histories[peer.index()].last);
         last.any(|(writer, (seq, theirs))| self.registers.contradicts(writer, *seq, *theirs))
-            && !HostCanary::R12Unchecked.is_broken()
+            && !broken(Canary::R12Unchecked)
     }
 
     /// Notes evidence that the peer has another history, and tells the peer with the next LENGTHS.

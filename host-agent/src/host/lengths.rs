@@ -12,7 +12,7 @@
 //! `docs/internals/protocol` has the rules that labels such as R6 name, and a glossary.
 
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use shared_registers::canary::HostCanary;
+use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Seq, ServerId};
 use shared_registers::layout::is_retired;
 use shared_registers::words::{News, Words, WordsMut};
@@ -62,7 +62,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         (is_early || is_never_compared)
             && has_records
             && ServerId::all(self.n).zip(&said.floors).any(ends_an_incarnation)
-            && !HostCanary::R12EarlyFloors.is_broken()
+            && !broken(Canary::R12EarlyFloors)
     }
 
     fn adopt_lengths(&mut self, now: Now, peer: ServerId, said: &Lengths) -> Result<(), PeerFault> {
@@ -130,8 +130,7 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let registers = &self.registers;
         let me = self.me;
         let Some(recovery) = &mut self.recovery else { return };
-        let differing =
-            if HostCanary::R12WaitsForAll.is_broken() { 0 } else { registers.differing() };
+        let differing = if broken(Canary::R12WaitsForAll) { 0 } else { registers.differing() };
         let exposed = registers.exposed_all();
         match recovery.step(&registers.floors(), differing, registers.copied(me), &exposed) {
             Step::Wait(hosts) => self.registers.set_waits(hosts),

@@ -10,7 +10,7 @@
 //! `docs/internals/protocol` has the rules that labels such as Y1 name, and a glossary.
 
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use shared_registers::canary::HostCanary;
+use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::ServerId;
 use shared_registers::layout::is_retired;
 use shared_registers::record::{MARKED, PROPOSE};
@@ -39,15 +39,15 @@ impl<R: WordsMut, W: Words> Host<R, W> {
         let allows = |peer: ServerId| {
             self.histories[peer.index()].allows_marks
                 || is_retired(self.registers.floor(peer))
-                || HostCanary::Y9Alone.is_broken()
+                || broken(Canary::Y9Alone)
         };
         let mut peers = ServerId::all(self.n).filter(|peer| *peer != self.me);
-        let has_begun = theirs.marks_votes && !HostCanary::Y9Forgets.is_broken();
+        let has_begun = theirs.marks_votes && !broken(Canary::Y9Forgets);
         if has_begun || (self.allows_marks() && peers.all(allows)) {
             self.registers.begin_marking();
             // A host that has lost records may have marked before, and sent a proposal ahead that
             // it no longer has. It must then not propose again in that term (Y2).
-            self.set_fenced(self.may_lack_records() && !HostCanary::Y2AfterRecovery.is_broken());
+            self.set_fenced(self.may_lack_records() && !broken(Canary::Y2AfterRecovery));
             // LENGTHS go first, so each peer learns of the switch before it gets a marked record.
             self.peers.announce();
             self.news |= News::ELSE;

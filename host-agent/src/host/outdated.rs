@@ -10,7 +10,7 @@
 //! `docs/internals/protocol` has the rules that labels such as R13 name, and a glossary.
 
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use shared_registers::canary::HostCanary;
+use shared_registers::canary::{Canary, broken};
 use shared_registers::ids::{Seq, ServerId};
 use shared_registers::layout::{SET, is_retired, read};
 use shared_registers::words::{News, Words, WordsMut};
@@ -75,14 +75,14 @@ impl<R: WordsMut, W: Words> Host<R, W> {
     /// Whether a recovery cannot join two histories unnoticed. This process must have admitted
     /// nothing. The comparison of histories reveals what an earlier process has admitted (R12).
     fn may_recover(&self) -> bool {
-        !self.start.has_admitted || HostCanary::R13AfterAdmitting.is_broken()
+        !self.start.has_admitted || broken(Canary::R13AfterAdmitting)
     }
 
     /// Whether no process has admitted a record since the machine booted. The wait after a start
     /// without a reboot does not show that, because it says nothing about the earlier processes.
     fn has_only_waited_since_reboot(&self) -> bool {
         self.registers.header(read::UNCONFIRMED) == SET
-            || (self.is_unconfirmed() && HostCanary::R13StartIsReboot.is_broken())
+            || (self.is_unconfirmed() && broken(Canary::R13StartIsReboot))
     }
 
     /// Begins a recovery in a running host, whose file had looked intact at the start.

@@ -15,7 +15,7 @@ use super::registers::{GuestRegisters, Next};
 use super::{
     Action, Applications, Command, Config, Connection, Core, Event, Guest, NotRestored, Read,
 };
-use crate::canary::{Canary, GuestCanary, broken};
+use crate::canary::{Canary, broken};
 use crate::limits::{DELIVERIES_PER_TURN, LONGEST_READ, RECORDS_PER_PASS};
 use crate::messages::ToClient;
 use crate::replica::Replica;
@@ -170,7 +170,7 @@ impl<'p, 'a, R: Words, W: WordsMut> Port<'p, 'a, R, W> {
                     // A replay of heavy requests could otherwise take so long that the guard would
                     // consider the guest hung.
                     let is_too_long = self.now.since(began) > LONGEST_READ;
-                    if is_too_long && !GuestCanary::U5EndlessSeries.is_broken() {
+                    if is_too_long && !broken(Canary::U5EndlessSeries) {
                         return Read { more: true, damaged };
                     }
                 }

@@ -69,8 +69,9 @@ pub enum Input<'a> {
     BeforeRequest,
     /// The caller has [nothing](InFlight::Nothing) in flight any more.
     Drained,
-    /// A server's answer to a query.
-    Answer(ServerId, AnswerFrame),
+    /// A server's answer to a query. Only an answer to one that was sent [asking for the
+    /// state](QueryFrame::asking_for_state) names the state, and is compared (U20).
+    Answer(ServerId, NamedAnswer),
     /// A server's status, for which [`Asker::awaits_status`] holds.
     Status(ServerId, &'a Status),
     /// The connection to a server is established, or has taken the place of another (E4).
@@ -79,9 +80,6 @@ pub enum Input<'a> {
     Disconnected(ServerId),
     /// [`Asker::next_deadline`] has passed.
     Tick,
-    /// A server's answer to a query that was sent [asking for the
-    /// state](QueryFrame::asking_for_state). Only such answers are compared (U20).
-    NamedAnswer(ServerId, NamedAnswer),
 }
 
 /// What an [`Asker`] wants done.
@@ -238,8 +236,7 @@ impl Asker {
                 self.decide_in_order(now, out);
             }
             Input::Drained => {}
-            Input::Answer(server, answer) => self.on_answer(now, server, answer.into(), out),
-            Input::NamedAnswer(server, named) => {
+            Input::Answer(server, named) => {
                 let answer = AnswerFrame { number: named.number(), ..named.answer };
                 self.on_answer(now, server, NamedAnswer { answer, ..named }, out);
             }

@@ -68,7 +68,7 @@ impl Bench {
     fn answer(&mut self, server: u16, number: u64, (order, text): (u64, &str)) -> Ends {
         let result =
             (text != "no").then(|| QueryResult::new(OrderNumber(order), text.into(), false));
-        ends(self.step(Input::Answer(ServerId(server), AnswerFrame { number, result })))
+        ends(self.step(Input::Answer(ServerId(server), AnswerFrame { number, result }.into())))
     }
 
     fn answers(&mut self, number: u64, all: &[(u64, &str)]) -> Ends {
@@ -106,7 +106,7 @@ fn an_accepted_result_is_not_copied() {
         let result = QueryResult::new(OrderNumber(1), vec![1; 5000], query.wants_bytes);
         arrived = arrived.or(result.bytes.as_ref().map(|bytes| bytes.as_ptr()));
         let answer = AnswerFrame { number: query.number, result: Some(result) };
-        outputs.extend(bench.step(Input::Answer(server, answer)));
+        outputs.extend(bench.step(Input::Answer(server, answer.into())));
     }
     let [Output::Done { bytes, .. }] = &outputs[..] else { panic!("{outputs:?}") };
     assert_eq!(Some(bytes.as_ptr()), arrived);
@@ -157,7 +157,7 @@ fn q3_bytes_that_do_not_fit_their_digest_accuse_their_server() {
     bench.read();
     let true_result = QueryResult::new(OrderNumber(5), "a".into(), false);
     let result = Some(QueryResult { bytes: Some("b".into()), ..true_result });
-    let lie = Input::Answer(ServerId(2), AnswerFrame { number: 1, result });
+    let lie = Input::Answer(ServerId(2), AnswerFrame { number: 1, result }.into());
     assert_eq!(ends(bench.step(lie)), [(1, None)]);
     bench.answers(1, &[(5, "a"); 2]);
     let accused = ServerId::all(3).map(|server| bench.asker.ignored(server).is_suspicious());
@@ -172,7 +172,7 @@ fn q3_a_late_long_result_accuses_only_a_server_that_was_not_asked_for_it() {
     assert_eq!(ends(bench.step(Input::BeforeRequest)), [(1, None)]);
     let accused = ServerId::all(3).map(|server| {
         let result = Some(QueryResult::new(OrderNumber(5), vec![1; 5000], true));
-        bench.step(Input::Answer(server, AnswerFrame { number: 1, result }));
+        bench.step(Input::Answer(server, AnswerFrame { number: 1, result }.into()));
         bench.asker.ignored(server).stray == 1
     });
     assert_eq!(Vec::from_iter(accused), unasked);
@@ -262,7 +262,7 @@ fn z4_a_read_waits_as_long_as_its_confirmed_length_takes() {
             bench.asker.set_receiving(true);
             for (server, len) in ServerId::all(2).zip(lengths) {
                 let result = Some(QueryResult::new(OrderNumber(5), vec![1; len], false));
-                bench.step(Input::Answer(server, AnswerFrame { number: 1, result }));
+                bench.step(Input::Answer(server, AnswerFrame { number: 1, result }.into()));
             }
             let steps = (1..1000).find(|_| {
                 // Z8: its rival declines.

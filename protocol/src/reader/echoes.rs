@@ -26,7 +26,7 @@ use super::term::Opening;
 use super::{Reader, RecordEffect};
 use crate::bodies::echoed;
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use crate::canary::GuestCanary;
+use crate::canary::{Canary, broken};
 
 impl Reader {
     /// Counts the record as a vote if it is an ECHO of a live (valid) proposal. Returns `None`
@@ -37,7 +37,7 @@ impl Reader {
         let Propose { term, batch, .. } = propose;
         let voter = &self.writers[stamp.writer.index()];
         // As with an ACCEPT, the voter must be in the term, and cannot withdraw a vote (V1, V3).
-        let is_in_segment = voter.segment == term || GuestCanary::Y4AnySegment.is_broken();
+        let is_in_segment = voter.segment == term || broken(Canary::Y4AnySegment);
         let is_rising = voter.vote_within(term, stamp.seq.0) <= Some(batch);
         if !is_in_segment || !is_rising || original.stamp.writer != term.sequencer(self.n) {
             return None;
@@ -61,7 +61,7 @@ impl Reader {
     /// and the term was opened before it and is not dead (V1, V2).
     fn may_extend(&self, term: Term, stamp: &Stamp) -> bool {
         let proposer = &self.writers[stamp.writer.index()];
-        let segment = if GuestCanary::Y4PresentSegment.is_broken() {
+        let segment = if broken(Canary::Y4PresentSegment) {
             proposer.segment
         } else {
             // The proposer may have left the term since, and only some readers know that yet. So

@@ -21,7 +21,7 @@ use shared_registers::record::{Record, is_marked};
 
 use super::{Reader, RecordEffect};
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use crate::canary::GuestCanary;
+use crate::canary::{Canary, broken};
 
 impl Reader {
     /// Notes the vote of the record that was just read, if it is marked.
@@ -54,7 +54,7 @@ impl Reader {
 
     /// The highest batch for which a marked vote of exactly `term` is synced.
     fn synced_mark(&self, term: Term, synced: &[u64]) -> Option<Batch> {
-        if GuestCanary::Y7Unmarked.is_broken() {
+        if broken(Canary::Y7Unmarked) {
             return self
                 .writers
                 .iter()
@@ -62,13 +62,13 @@ impl Reader {
                 .flat_map(|(writer, synced)| writer.vote_within(term, *synced))
                 .max();
         }
-        let (voted_term, upto) = if GuestCanary::Y7Unsynced.is_broken() {
+        let (voted_term, upto) = if broken(Canary::Y7Unsynced) {
             self.highest_marked()?
         } else {
             self.marked_within(term, synced)?
         };
         // A vote of an earlier term may be for a different batch with the same number.
-        (voted_term == term || GuestCanary::Y7AnyTerm.is_broken()).then_some(upto)
+        (voted_term == term || broken(Canary::Y7AnyTerm)).then_some(upto)
     }
 
     /// The highest marked vote that was read, by term and then by batch. Before a restart, this

@@ -23,7 +23,7 @@ use shared_registers::record::{ECHO, offer};
 use super::frames::Frames;
 use crate::bodies::encode_echo;
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use crate::canary::GuestCanary;
+use crate::canary::{Canary, broken};
 use crate::reader::{Reader, RecordEffect};
 
 /// What the host says about marked records.
@@ -97,7 +97,7 @@ impl Marks {
         }
         // An ECHO in flight holds back the ACCEPT for all earlier batches. With one false offer
         // after another, a sequencer could thus keep this follower from voting at all.
-        if self.has_echoed_in_vain && !GuestCanary::Y4EchoesOn.is_broken() {
+        if self.has_echoed_in_vain && !broken(Canary::Y4EchoesOn) {
             return None;
         }
         let next = reader.term(term).filter(|state| state.is_open())?.last_original().next();
@@ -124,6 +124,6 @@ impl Marks {
     /// executed. After a power failure, the disk can have a marked vote but lack the other votes
     /// (Y8).
     pub(super) fn may_have_gone_back(&self) -> bool {
-        self.found_at_start.is_some() && !GuestCanary::Y8NoGate.is_broken()
+        self.found_at_start.is_some() && !broken(Canary::Y8NoGate)
     }
 }

@@ -26,7 +26,7 @@ use shared_registers::ids::{Batch, ClientId, Micros, OrderNumber, ServerId, Term
 
 use super::Config;
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use crate::canary::GuestCanary;
+use crate::canary::{Canary, broken};
 use crate::limits::{
     BYTES_PER_WORK_US, LEAST_WAITS, LONGEST_IN, LONGEST_WAITS, ORDER_WORK_US, PACE_DOUBLINGS,
     PACE_FORGIVEN, PACE_JUDGED_EVERY, PACE_SPAN, PACE_WINDOW, PIPELINE, PROPOSALS_TIMED,
@@ -319,7 +319,7 @@ impl Pace {
             // Ticks and replays cost a sequencer nothing. If their batches were kept, it could push
             // out those by which a report is judged.
             let is_empty = before.last == self.done.last;
-            if is_empty && !GuestCanary::P7KeepsEmptyBatches.is_broken() {
+            if is_empty && !broken(Canary::P7KeepsEmptyBatches) {
                 self.proposals.remove(index);
             }
         }

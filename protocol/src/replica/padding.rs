@@ -11,7 +11,7 @@
 
 use super::Config;
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use crate::canary::GuestCanary;
+use crate::canary::{Canary, broken};
 use crate::limits::WINDOW_CHECKPOINTS;
 
 pub(super) struct Padding {
@@ -44,7 +44,7 @@ impl Padding {
     /// Whether a full window is the sequencer's own doing. While checkpoints keep up, ticks take at
     /// most a third of the window. The real requests that then fill it drain the bucket below half.
     pub(super) fn fills_window(&self) -> bool {
-        self.excess > self.window / 2 && !GuestCanary::P7AnyFullWindow.is_broken()
+        self.excess > self.window / 2 && !broken(Canary::P7AnyFullWindow)
     }
 }
 

@@ -161,8 +161,8 @@ impl Replica {
 
     /// Tracks the size of the state, to notice when it shrinks (U16). Call this between batches.
     pub(super) fn note_footprint(&mut self, now: Micros) {
-        // Without a capacity, other servers may be of an older release. They would not join the
-        // change of term with which a replica frees its memory.
+        // Only a state with a capacity bounds the memory and the disk that snapshots take (U14), so
+        // only such a state is worth a change of term when it shrinks.
         let with_capacity = self.footprint().filter(|footprint| footprint.capacity.is_some());
         let Some(footprint) = with_capacity else { return };
         let is_checkpoint = self.is_at_checkpoint();

@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use crate::canary::{Canary, GuestCanary, broken};
+use crate::canary::{Canary, broken};
 use crate::guest::registers::HostHint;
 use shared_registers::ids::{Batch, ClientId, Micros, OrderId, Seq, ServerId};
 use shared_registers::layout::LinkState;
@@ -278,9 +278,9 @@ impl Replica {
     /// Notes how long the last step took. Only heavy requests excuse the sequencer, because all
     /// servers execute them, while a pause of this machine says nothing about the others (P3).
     pub(crate) fn on_step_timed(&mut self, began: Micros, ended: Micros) {
-        let was_heavy = self.heavy_turns.take_work() >= WORK_PER_CLIENT_TURN
-            || GuestCanary::P3AnyLongStep.is_broken();
-        if was_heavy && ended > began && !GuestCanary::P3NoWorkExcuse.is_broken() {
+        let was_heavy =
+            self.heavy_turns.take_work() >= WORK_PER_CLIENT_TURN || broken(Canary::P3AnyLongStep);
+        if was_heavy && ended > began && !broken(Canary::P3NoWorkExcuse) {
             self.suspicion.work.on_execution(began, ended);
             // This execution may have displaced a longer one, so a timer may be due sooner.
             self.suspicion.check_orders_at = ended;

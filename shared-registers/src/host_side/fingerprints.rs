@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 
 use super::HostRegisters;
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use crate::canary::HostCanary;
+use crate::canary::{Canary, broken};
 use crate::ids::{Seq, ServerId};
 use crate::layout::{floor_from_word, floor_to_word, read};
 use crate::limits::{PAUSE_KEPT_MS, SHORTEST_PAUSE_MS};
@@ -162,7 +162,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
         if seq > self.first(writer) {
             return self.fingerprint(writer, seq) != theirs;
         }
-        self.summary(writer).excludes(seq.0, theirs) && !HostCanary::R12Reclaimed.is_broken()
+        self.summary(writer).excludes(seq.0, theirs) && !broken(Canary::R12Reclaimed)
     }
 
     fn summary(&self, writer: ServerId) -> Summary {

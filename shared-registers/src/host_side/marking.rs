@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 
 use super::HostRegisters;
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use crate::canary::HostCanary;
+use crate::canary::{Canary, broken};
 use crate::ids::ServerId;
 use crate::layout::{MARKED_VERSION, read, write};
 use crate::words::{Words, WordsMut};
@@ -37,7 +37,7 @@ impl<R: WordsMut, W: Words> HostRegisters<R, W> {
     /// so the format must reach the disk before the first one.
     pub fn begin_marking(&self) {
         self.read.store(read::VERSION, MARKED_VERSION, Ordering::Release);
-        if !HostCanary::Y9Unsynced.is_broken() {
+        if !broken(Canary::Y9Unsynced) {
             self.must_sync();
         }
     }

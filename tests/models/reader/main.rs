@@ -14,13 +14,13 @@ use std::fmt::Debug;
 use std::hash::Hash;
 use std::process::ExitCode;
 
-use protocol::canary::{Canary, GuestCanary};
+use protocol::canary::Canary;
 use stateright::{Checker, HasDiscoveries, Model};
 
 use crate::delivery::Delivery;
 use crate::promises::Promise;
 use crate::search::{
-    ABANDONED, ABANDONED_ECHOES, ECHOES, FLAWED, FLAWED_ECHOES, Rule, STABLE, STABLE_ECHOES, Scene,
+    ABANDONED, ABANDONED_ECHOES, ECHOES, FLAWED, FLAWED_ECHOES, STABLE, STABLE_ECHOES, Scene,
     Search, VALID,
 };
 
@@ -52,17 +52,14 @@ const READER_CANARIES: &[(Canary, Promise, Scene)] = &[
     (Canary::S6Votes, Promise::StartsAgree, VALID),
     (Canary::S6Quorum, Promise::ClaimsStabilise, FLAWED),
     (Canary::S6Seen, Promise::ClaimsStabilise, FLAWED),
-];
-
-const MARK_CANARIES: &[(GuestCanary, Promise, Scene)] = &[
-    (GuestCanary::Y4AnySegment, Promise::CommitsLast, FLAWED_ECHOES),
-    (GuestCanary::Y4PresentSegment, Promise::ReadersAgree, ECHOES),
-    (GuestCanary::Y4ByPosition, Promise::ValidRecordsCount, FLAWED_ECHOES),
-    (GuestCanary::Y5EchoesCommit, Promise::VotesCommit, ECHOES),
-    (GuestCanary::Y6OldBase, Promise::MarksCount, ECHOES),
-    (GuestCanary::Y7Unsynced, Promise::DisksSuffice, ECHOES),
-    (GuestCanary::Y7Unmarked, Promise::DisksSuffice, ECHOES),
-    (GuestCanary::Y7AnyTerm, Promise::DisksSuffice, ECHOES),
+    (Canary::Y4AnySegment, Promise::CommitsLast, FLAWED_ECHOES),
+    (Canary::Y4PresentSegment, Promise::ReadersAgree, ECHOES),
+    (Canary::Y4ByPosition, Promise::ValidRecordsCount, FLAWED_ECHOES),
+    (Canary::Y5EchoesCommit, Promise::VotesCommit, ECHOES),
+    (Canary::Y6OldBase, Promise::MarksCount, ECHOES),
+    (Canary::Y7Unsynced, Promise::DisksSuffice, ECHOES),
+    (Canary::Y7Unmarked, Promise::DisksSuffice, ECHOES),
+    (Canary::Y7AnyTerm, Promise::DisksSuffice, ECHOES),
 ];
 
 const LEDGER_CANARIES: &[(Canary, &str)] = &[
@@ -125,47 +122,40 @@ fn rules_hold() -> bool {
 }
 
 /// Searches with a broken rule. Returns `None` for a canary that no table lists.
-fn explore_broken(rule: Rule) -> Option<Outcome> {
-    let search = |promise, scene| {
-        explore(Search { scene, broken: Some((rule, promise)) }, Search::violation)
-    };
-    let canary = match rule {
-        Rule::Core(canary) => canary,
-        Rule::Marks(canary) => {
-            let &(_, promise, scene) = MARK_CANARIES.iter().find(|row| row.0 == canary)?;
-            return Some(search(promise, scene));
-        }
-    };
+fn explore_broken(canary: Canary) -> Option<Outcome> {
     if let Some(&(_, promise, scene)) = READER_CANARIES.iter().find(|row| row.0 == canary) {
-        return Some(search(promise, scene));
+        let search = Search { scene, broken: Some((canary, promise)) };
+        return Some(explore(search, Search::violation));
     }
     let row = LEDGER_CANARIES.iter().find(|row| row.0 == canary)?;
     Some(explore(Delivery { requests: REQUESTS, broken: Some(*row) }, |_, _| None))
 }
 
-/// Whether a canary must be exposed. A new one of section 4 must, even before a table lists it.
-fn is_covered(canary: Canary) -> bool {
-    matches!(format!("{canary:?}").as_bytes(), [b'V' | b'B' | b'C', b'0'..=b'9', ..])
-        || READER_CANARIES.iter().any(|row| row.0 == canary)
+/// The canaries that must be exposed. A new one of section 4 must, even before a table lists it.
+fn covered() -> impl Iterator<Item = Canary> {
+    let is_unlisted = |canary: &Canary| {
+        matches!(format!("{canary:?}").as_bytes(), [b'V' | b'B' | b'C', b'0'..=b'9', ..])
+            && READER_CANARIES.iter().all(|row| row.0 != *canary)
+    };
+    let listed = READER_CANARIES.iter().map(|row| row.0);
+    listed.chain(Canary::BY_SEED.iter().copied().filter(is_unlisted))
 }
 
-fn must_fail(rule: Rule) -> Option<Violation> {
-    let canary = rule.name();
+fn must_fail(canary: Canary) -> Option<Violation> {
     // A broken reader panics in many states.
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
-    let violation = explore_broken(rule).and_then(|outcome| outcome.violation);
+    let violation = explore_broken(canary).and_then(|outcome| outcome.violation);
     std::panic::set_hook(hook);
     match &violation {
-        Some(violation) => println!("ok      {canary}: {}", violation.what),
-        None => println!("FAILED  {canary}: no search shows the expected violation"),
+        Some(violation) => println!("ok      {canary:?}: {}", violation.what),
+        None => println!("FAILED  {canary:?}: no search shows the expected violation"),
     }
     violation
 }
 
 fn main() -> ExitCode {
-    let core = Canary::ALL.iter().copied().filter(|canary| is_covered(*canary)).map(Rule::Core);
-    let mut canaries = core.chain(MARK_CANARIES.iter().map(|row| Rule::Marks(row.0)));
+    let mut canaries = covered();
     let passed = match std::env::args().nth(1) {
         None => {
             let holds = rules_hold();
@@ -173,7 +163,7 @@ fn main() -> ExitCode {
             holds && missed == 0
         }
         Some(name) => {
-            let Some(canary) = canaries.find(|canary| canary.name() == name) else {
+            let Some(canary) = canaries.find(|canary| format!("{canary:?}") == name) else {
                 eprintln!("no search covers a canary named {name}");
                 return ExitCode::FAILURE;
             };

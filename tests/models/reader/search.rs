@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use protocol::canary::{self, Canary, GUEST_BROKEN, GuestCanary};
+use protocol::canary::{self, Canary};
 use shared_registers::ids::{Batch, Term};
 use stateright::{Model, Property};
 
@@ -63,41 +63,17 @@ pub(crate) const ABANDONED_ECHOES: Scene =
 pub(crate) const STABLE_ECHOES: Scene =
     Scene { name: "echoes after a stable checkpoint", records: 9, marks: true, ..STABLE };
 
-/// A canary of either type.
-#[derive(Clone, Copy)]
-pub(crate) enum Rule {
-    Core(Canary),
-    Marks(GuestCanary),
-}
-
-impl Rule {
-    pub(crate) fn name(self) -> String {
-        match self {
-            Rule::Core(canary) => format!("{canary:?}"),
-            Rule::Marks(canary) => format!("{canary:?}"),
-        }
-    }
-}
-
 pub(crate) struct Search {
     pub(crate) scene: Scene,
     /// The rule that the reader breaks, and the only promise that is checked then.
-    pub(crate) broken: Option<(Rule, Promise)>,
+    pub(crate) broken: Option<(Canary, Promise)>,
 }
 
 impl Search {
     /// Reads the streams, and passes the result to `then`. Returns `None` if that panics.
     fn read<T>(&self, streams: &Streams, then: impl FnOnce(Reading) -> T) -> Option<T> {
         let read = AssertUnwindSafe(|| then(Reading::full(streams)));
-        let (core, marks) = match self.broken {
-            Some((Rule::Core(canary), _)) => (Some(canary), None),
-            Some((Rule::Marks(canary), _)) => (None, Some(canary)),
-            None => (None, None),
-        };
-        GUEST_BROKEN.set(marks);
-        let result = canary::with(core, || catch_unwind(read).ok());
-        GUEST_BROKEN.set(None);
-        result
+        canary::with(self.broken.map(|(canary, _)| canary), || catch_unwind(read).ok())
     }
 
     /// What is wrong in this state. A panic is not the failure that a canary must show.

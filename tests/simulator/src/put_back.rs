@@ -5,31 +5,31 @@
 mod starts;
 
 use host_agent::{Input, PeerFault};
-use shared_registers::canary::HostCanary;
+use protocol::canary::Canary;
 use shared_registers::ids::Micros;
 use testing::bodies::{accept, claim};
 use testing::hosts::{Hosts, Shape, id};
 
 /// Each scene, with the broken rule that it must notice.
-pub const SCENES: [(fn(), HostCanary); 18] = [
-    (two_histories, HostCanary::R12Unchecked),
-    (the_new_history_is_far_ahead, HostCanary::R12Reclaimed),
-    (the_old_history_is_far_ahead, HostCanary::R12Reclaimed),
-    (the_old_history_is_far_ahead, HostCanary::R12WaitsForAll),
-    (two_peers_send_one_position, HostCanary::R12Duplicate),
-    (a_copy_changes_after_the_comparison, HostCanary::R12SendsUnchecked),
-    (only_the_writer_has_evidence, HostCanary::R13AfterAdmitting),
-    (only_the_writer_has_evidence, HostCanary::R12Forgets),
-    (the_old_history_has_a_later_incarnation, HostCanary::R12EarlyFloors),
-    (the_odd_host_is_retired, HostCanary::R12ComparesRetired),
-    (all_are_put_back, HostCanary::R13CountsOutdated),
-    (all_are_put_back, HostCanary::R13CountsRecovering),
-    (starts::the_keeper_connects_last, HostCanary::R13QuorumIsEnough),
-    (starts::the_keepers_dial_is_pending, HostCanary::R13IgnoresPort),
-    (starts::the_starting_hosts_stall, HostCanary::R13CountsOwnStall),
-    (starts::a_peer_stays_down, HostCanary::R13WaitsTwice),
-    (starts::a_volume_is_rolled_back_and_starts_first, HostCanary::R13OnlyAfterReboot),
-    (starts::a_second_machine_has_the_same_keys, HostCanary::R13StartIsReboot),
+pub const SCENES: [(fn(), Canary); 18] = [
+    (two_histories, Canary::R12Unchecked),
+    (the_new_history_is_far_ahead, Canary::R12Reclaimed),
+    (the_old_history_is_far_ahead, Canary::R12Reclaimed),
+    (the_old_history_is_far_ahead, Canary::R12WaitsForAll),
+    (two_peers_send_one_position, Canary::R12Duplicate),
+    (a_copy_changes_after_the_comparison, Canary::R12SendsUnchecked),
+    (only_the_writer_has_evidence, Canary::R13AfterAdmitting),
+    (only_the_writer_has_evidence, Canary::R12Forgets),
+    (the_old_history_has_a_later_incarnation, Canary::R12EarlyFloors),
+    (the_odd_host_is_retired, Canary::R12ComparesRetired),
+    (all_are_put_back, Canary::R13CountsOutdated),
+    (all_are_put_back, Canary::R13CountsRecovering),
+    (starts::the_keeper_connects_last, Canary::R13QuorumIsEnough),
+    (starts::the_keepers_dial_is_pending, Canary::R13IgnoresPort),
+    (starts::the_starting_hosts_stall, Canary::R13CountsOwnStall),
+    (starts::a_peer_stays_down, Canary::R13WaitsTwice),
+    (starts::a_volume_is_rolled_back_and_starts_first, Canary::R13OnlyAfterReboot),
+    (starts::a_second_machine_has_the_same_keys, Canary::R13StartIsReboot),
 ];
 
 fn cluster() -> Hosts {

@@ -2,17 +2,17 @@
 //! takes no time, so these scenes set that time themselves. A scene that fails panics.
 
 use protocol::application::{Application, Bytes, Delivered, Malformed};
-use protocol::canary::GuestCanary;
+use protocol::canary::Canary;
 use protocol::limits::WORK_PER_CLIENT_TURN;
 use shared_registers::ids::Micros;
 use testing::guests::{Guests, config, roomy};
 use testing::keys::order;
 
 /// The scenes, each with the broken rule that it must notice.
-pub const SCENES: [(fn(), GuestCanary); 3] = [
-    (p3_a_heavy_request_excuses_the_sequencer_for_twice_its_time, GuestCanary::P3NoWorkExcuse),
-    (p3_a_pause_of_the_own_machine_excuses_nothing, GuestCanary::P3AnyLongStep),
-    (u5_a_replay_of_slow_requests_is_divided_into_turns, GuestCanary::U5EndlessSeries),
+pub const SCENES: [(fn(), Canary); 3] = [
+    (p3_a_heavy_request_excuses_the_sequencer_for_twice_its_time, Canary::P3NoWorkExcuse),
+    (p3_a_pause_of_the_own_machine_excuses_nothing, Canary::P3AnyLongStep),
+    (u5_a_replay_of_slow_requests_is_divided_into_turns, Canary::U5EndlessSeries),
 ];
 
 const HEAVY: &[u8] = b"heavy";

@@ -1,8 +1,6 @@
 //! Tests the mechanism with which `canaries.rs` breaks one rule at a time, and that runs with a new
 //! cluster's defaults notice broken rules too.
 
-use protocol::canary::{GUEST_BROKEN, GuestCanary};
-use shared_registers::canary::{HOST_BROKEN, HostCanary};
 use simulator::canary::{Canary, broken, with};
 use simulator::defaults::Defaults;
 use simulator::marks::scenes;
@@ -11,7 +9,7 @@ use simulator::{Options, leftovers, run, self_repair};
 
 #[test]
 fn one_rule_is_broken_and_mended_again_even_by_a_panic() {
-    let is_broken = || Canary::ALL.iter().filter(|c| broken(**c)).count();
+    let is_broken = || Canary::BY_SEED.iter().filter(|c| broken(**c)).count();
     assert_eq!(is_broken(), 0);
     let panicked = std::panic::catch_unwind(|| {
         with(Canary::C1Quorum, || {
@@ -62,9 +60,7 @@ fn ordinary_runs_notice_a_server_that_never_votes_again_and_a_guest_that_stays()
 fn the_scenes_of_hosts_notice_their_canaries() {
     for (scene, canary) in simulator::put_back::SCENES.into_iter().chain(scenes::OF_HOSTS) {
         scene();
-        HOST_BROKEN.set(Some(canary));
-        let result = std::panic::catch_unwind(scene);
-        HOST_BROKEN.set(None);
+        let result = with(canary, || std::panic::catch_unwind(scene));
         assert!(result.is_err(), "{canary:?} survived");
     }
 }
@@ -74,21 +70,19 @@ fn the_scenes_of_guests_notice_their_canaries() {
     let late_claim: fn() = leftovers::late_claim::a_late_claim_and_a_lie_cause_no_report;
     let all = scenes::OF_GUESTS.into_iter().chain(simulator::pace::scenes::ALL);
     let all = all.chain(simulator::slow_requests::SCENES);
-    for (scene, canary) in all.chain([(late_claim, GuestCanary::J9AnyOpenClaim)]) {
+    for (scene, canary) in all.chain([(late_claim, Canary::J9AnyOpenClaim)]) {
         scene();
-        GUEST_BROKEN.set(Some(canary));
-        let result = std::panic::catch_unwind(scene);
-        GUEST_BROKEN.set(None);
+        let result = with(canary, || std::panic::catch_unwind(scene));
         assert!(result.is_err(), "{canary:?} survived");
     }
 }
 
 #[test]
 fn ordinary_runs_notice_a_forged_echo_and_a_missing_fence() {
-    for canary in [HostCanary::Y3GuestsContent, HostCanary::Y2AfterStart] {
-        HOST_BROKEN.set(Some(canary));
-        let seed = (1..=1000).find(|seed| !run(*seed, &Options::default()).failures.is_empty());
-        HOST_BROKEN.set(None);
+    for canary in [Canary::Y3GuestsContent, Canary::Y2AfterStart] {
+        let seed = with(canary, || {
+            (1..=1000).find(|seed| !run(*seed, &Options::default()).failures.is_empty())
+        });
         let seed = seed.unwrap_or_else(|| panic!("{canary:?} survived"));
         println!("seed {seed} notices {canary:?}");
         assert_eq!(run(seed, &Options::default()).failures, [""; 0]);
@@ -100,17 +94,17 @@ fn j9_runs_notice_a_report_that_liars_cause_and_one_that_is_missing_or_stays() {
     let false_report = "reports that the snapshots differ";
     let (with_mishaps, with_intruders) = (self_repair::run as fn(_, &_) -> _, leftovers::run);
     for (canary, mode, complaint) in [
-        (GuestCanary::J9OnF, with_mishaps, false_report),
-        (GuestCanary::J9OnFClaims, with_intruders, false_report),
-        (GuestCanary::J9OnFClaims, run, false_report),
-        (GuestCanary::J9IgnoresBeats, with_mishaps, "all guests report"),
-        (GuestCanary::J9IgnoresClaims, with_mishaps, "the new guests report"),
-        (GuestCanary::J9NeverEnds, with_mishaps, "the reports end"),
+        (Canary::J9OnF, with_mishaps, false_report),
+        (Canary::J9OnFClaims, with_intruders, false_report),
+        (Canary::J9OnFClaims, run, false_report),
+        (Canary::J9IgnoresBeats, with_mishaps, "all guests report"),
+        (Canary::J9IgnoresClaims, with_mishaps, "the new guests report"),
+        (Canary::J9NeverEnds, with_mishaps, "the reports end"),
     ] {
         let failures = |seed| mode(seed, &Options::default()).failures;
-        GUEST_BROKEN.set(Some(canary));
-        let seed = (1..=300).find(|seed| failures(*seed).iter().any(|it| it.contains(complaint)));
-        GUEST_BROKEN.set(None);
+        let seed = with(canary, || {
+            (1..=300).find(|seed| failures(*seed).iter().any(|it| it.contains(complaint)))
+        });
         let seed = seed.unwrap_or_else(|| panic!("{canary:?} survived"));
         println!("seed {seed} notices {canary:?}");
         assert_eq!(failures(seed), [""; 0]);

@@ -207,7 +207,7 @@ fn main() -> ExitCode {
     let afresh = wanted.iter().any(|word| word == "afresh");
     wanted.retain(|word| word != "afresh");
     let asked = |canary: &Canary| wanted.is_empty() || wanted.contains(&format!("{canary:?}"));
-    let canaries: Vec<Canary> = Canary::ALL.iter().copied().filter(asked).collect();
+    let canaries: Vec<Canary> = Canary::BY_SEED.iter().copied().filter(asked).collect();
     println!("{:<20} {:<5} {:>5}  checker that saw it", "canary", "rule", "seed");
     let outcomes = run_in_parallel(&canaries, |canary| {
         let outcome = find_failing_seed(*canary, recorded_seed(*canary).filter(|_| !afresh));

@@ -135,7 +135,7 @@ impl Driver for Collector {
         None
     }
 
-    fn answer_query_named(&mut self, to: Connection, named: &NamedAnswer) -> bool {
+    fn answer_query(&mut self, to: Connection, named: &NamedAnswer) -> bool {
         let NamedAnswer { answer, state, .. } = named;
         if named.number() != answer.number {
             self.named_answers.push(named.clone());

@@ -9,7 +9,7 @@ use shared_registers::words::{Words, WordsMut};
 use super::{Connections, Port, Results, Watch};
 use crate::guest::{Action, Connection, Event, Guest, NotRestored, Receipt};
 use crate::limits::ACTIONS_HELD;
-use crate::queries::{AnswerFrame, NamedAnswer, QueryFrame};
+use crate::queries::{NamedAnswer, QueryFrame};
 use crate::replica::Replica;
 
 /// Everything around a guest except its registers.
@@ -20,13 +20,8 @@ pub trait Driver: Watch + Connections {
 
     /// Sends the answer to a [query](Port::query). Returns false if the connection is open and has
     /// no room for it now.
-    fn answer_query(&mut self, _: Connection, _: &AnswerFrame) -> bool {
+    fn answer_query(&mut self, _: Connection, _: &NamedAnswer) -> bool {
         true
-    }
-
-    /// As [`Self::answer_query`], with the name of the state (U20). The default leaves that out.
-    fn answer_query_named(&mut self, to: Connection, named: &NamedAnswer) -> bool {
-        self.answer_query(to, &named.answer)
     }
 
     /// Rings the host's doorbell.
@@ -89,16 +84,16 @@ impl<R: Words, W: WordsMut> Port<'_, '_, R, W> {
         driver: &mut impl Driver,
     ) {
         if let Some(declined) = self.guest.on_query(self.now, from, query, allowed) {
-            driver.answer_query_named(from.0, &declined.into());
+            driver.answer_query(from.0, &declined.into());
         }
     }
 
     /// Tries a [due poll](Guest::due_polls) again, or declines it unless it is `allowed` (N4).
     pub fn retry_poll(&mut self, on: Connection, allowed: bool, driver: &mut impl Driver) {
         if let Some(declined) = self.guest.retry_poll(self.now, on, allowed) {
-            driver.answer_query_named(on, &declined.into());
+            driver.answer_query(on, &declined.into());
         }
-        self.guest.send_answers(self.now, |to, answer| driver.answer_query_named(to, answer));
+        self.guest.send_answers(self.now, |to, answer| driver.answer_query(to, answer));
     }
 
     /// Runs one turn. `look` is as for [`Self::act`].
@@ -133,7 +128,7 @@ impl<R: Words, W: WordsMut> Port<'_, '_, R, W> {
         }
         self.rung(driver);
         self.execute_from(0, driver);
-        self.guest.send_answers(self.now, |to, answer| driver.answer_query_named(to, answer));
+        self.guest.send_answers(self.now, |to, answer| driver.answer_query(to, answer));
         driver.before_deliveries();
         self.deliver(driver) || !self.out.is_empty()
     }

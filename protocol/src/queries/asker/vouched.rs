@@ -22,8 +22,7 @@ impl Server {
 }
 
 impl Asker {
-    /// Lets reads do without `f` servers (Q10). The caller must pass answers as
-    /// [`Input::NamedAnswer`](super::Input::NamedAnswer), and call this again after
+    /// Lets reads do without `f` servers (Q10). The caller must call this again after
     /// [`Self::follow`]. The numbers of reads must be below 2^62.
     pub fn use_vouchers(&mut self, keys: VoucherKeys) {
         self.voucher_keys = Some(keys);

@@ -16,7 +16,7 @@ fn named(number: u64, state: u8, text: &str) -> NamedAnswer {
 
 impl Bench {
     fn say(&mut self, server: u16, answer: NamedAnswer) -> Ends {
-        ends(self.step(Input::NamedAnswer(ServerId(server), answer)))
+        ends(self.step(Input::Answer(ServerId(server), answer)))
     }
 
     /// A read that servers 0 and 1 decide.

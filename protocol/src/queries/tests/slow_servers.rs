@@ -18,7 +18,7 @@ fn senders(outputs: &[Output]) -> Vec<u16> {
 impl Bench {
     fn send_bytes(&mut self, server: u16, number: u64, text: &str) -> Ends {
         let result = Some(QueryResult::new(OrderNumber(5), text.into(), true));
-        ends(self.step(Input::Answer(ServerId(server), AnswerFrame { number, result })))
+        ends(self.step(Input::Answer(ServerId(server), AnswerFrame { number, result }.into())))
     }
 
     /// A long read whose sender is overdue. Returns the sender and the rivals.

@@ -23,7 +23,7 @@ use shared_registers::ids::{Batch, Micros, ServerId};
 
 use crate::beat::StateDigest;
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use crate::canary::{Canary, GuestCanary, broken};
+use crate::canary::{Canary, broken};
 use crate::ledger::Ledger;
 use crate::limits::{DIGEST_EVERY, DIGEST_PAUSE_FACTOR, DIGESTS_KEPT, GUEST_REMEMBERED};
 use crate::replica::StateFault;
@@ -134,10 +134,10 @@ impl Digests {
         let digests = others.filter_map(|server| self.digest_at(server, batch));
         let differing = digests.clone().filter(|digest| *digest != own).count();
         let agreeing = digests.count() - differing;
-        let most_differ = differing > f || differing == f && GuestCanary::J9OnF.is_broken();
-        if most_differ && !GuestCanary::J9IgnoresBeats.is_broken() {
+        let most_differ = differing > f || differing == f && broken(Canary::J9OnF);
+        if most_differ && !broken(Canary::J9IgnoresBeats) {
             self.apart_at = self.apart_at.max(Some(batch));
-        } else if agreeing >= f && !GuestCanary::J9NeverEnds.is_broken() {
+        } else if agreeing >= f && !broken(Canary::J9NeverEnds) {
             self.apart_at.take_if(|apart_at| *apart_at <= batch);
         }
     }

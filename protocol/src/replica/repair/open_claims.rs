@@ -20,7 +20,7 @@ use shared_registers::limits::CLAIMS_HELD;
 use shared_registers::record::{Checkpoint, Stamp};
 
 // Tests break one rule on purpose with a canary. In a release, no canary is ever broken.
-use crate::canary::{Canary, GuestCanary, broken};
+use crate::canary::{Canary, broken};
 use crate::leftovers::{OPEN_CLAIMS, TAKEN_OVER};
 use crate::limits::OPEN_CLAIM_FOR;
 use crate::reader::Reader;
@@ -118,7 +118,7 @@ impl OpenClaims {
     fn contradicts(&self, claim: &Checkpoint) -> bool {
         let has_own =
             self.reproduced.iter().any(|own| (own.term, own.batch) == (claim.term, claim.batch));
-        !self.reproduced.contains(claim) && (has_own || GuestCanary::J9AnyOpenClaim.is_broken())
+        !self.reproduced.contains(claim) && (has_own || broken(Canary::J9AnyOpenClaim))
     }
 
     pub(super) fn is_open(&self, server: ServerId, stable: Option<&Checkpoint>) -> bool {
@@ -132,8 +132,8 @@ impl OpenClaims {
         let others = ServerId::all(n).filter(|server| *server != self.me);
         let claims = others.map(|server| &self.contradicting[server.index()]);
         let open = claims.filter(|claims| !claims.is_covered_by(stable)).count();
-        let most_differ = open > n / 2 || open == n / 2 && GuestCanary::J9OnFClaims.is_broken();
-        most_differ && !GuestCanary::J9IgnoresClaims.is_broken()
+        let most_differ = open > n / 2 || open == n / 2 && broken(Canary::J9OnFClaims);
+        most_differ && !broken(Canary::J9IgnoresClaims)
     }
 
     /// Whether to leave the term, so that a new checkpoint closes this server's open claim.

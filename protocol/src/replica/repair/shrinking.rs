@@ -1,7 +1,7 @@
 //! Gets a new checkpoint once the state has shrunk, so that disk space comes back (U16).
 //!
-//! Disks and backups hold the last checkpoint, and an idle cluster's next one may be days away. In
-//! every release, a new term (a change of sequencer) begins with a checkpoint, so the replica
+//! Disks and backups hold the last checkpoint, and an idle cluster's next one may be days away.
+//! A new term (a change of sequencer) begins with a checkpoint, so the replica
 //! leaves its term. All replicas see the same sizes and about the same age of the term, so they
 //! leave it together.
 //!

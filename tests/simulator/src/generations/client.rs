@@ -102,7 +102,9 @@ impl Client {
                 self.process.step(now, Input::FromServer(server, message))
             }
             Received::News(news) => self.process.hear(now, server, news),
-            Received::Answer(answer) => self.ask(now, queries::Input::Answer(server, answer)),
+            Received::Answer(answer) => {
+                self.ask(now, queries::Input::Answer(server, answer.into()))
+            }
         }
     }
 

@@ -108,7 +108,7 @@ impl Driver for Outputs {
         None
     }
 
-    fn answer_query_named(&mut self, to: Connection, answer: &NamedAnswer) -> bool {
+    fn answer_query(&mut self, to: Connection, answer: &NamedAnswer) -> bool {
         self.out.push(GuestOutput::Answer(client_of(to), answer.clone()));
         true
     }

@@ -1,7 +1,7 @@
 //! Slow sequencers that try to hide from P7, each with a trick of its own. Hosts and backups are
 //! production code. A scene that fails panics.
 
-use protocol::canary::GuestCanary;
+use protocol::canary::Canary;
 use protocol::limits::{PIPELINE, PROPOSALS_TIMED};
 use protocol::messages::{OrderMessage, ToServer};
 use shared_registers::crypto::MAC_BYTES;
@@ -17,10 +17,10 @@ use super::{LONGEST_SLOW_TERM, Load};
 use crate::guest::strategies::Decoy;
 
 /// The scenes, each with the broken rule that it must notice.
-pub const ALL: [(fn(), GuestCanary); 3] = [
-    (decoys_start_no_round, GuestCanary::Y4AnyEchoStartsRound),
-    (empty_batches_push_out_no_wait, GuestCanary::P7KeepsEmptyBatches),
-    (a_window_full_of_ticks_is_no_excuse, GuestCanary::P7AnyFullWindow),
+pub const ALL: [(fn(), Canary); 3] = [
+    (decoys_start_no_round, Canary::Y4AnyEchoStartsRound),
+    (empty_batches_push_out_no_wait, Canary::P7KeepsEmptyBatches),
+    (a_window_full_of_ticks_is_no_excuse, Canary::P7AnyFullWindow),
 ];
 
 /// How long the sequencer holds each request.

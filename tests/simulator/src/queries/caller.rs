@@ -67,7 +67,7 @@ impl Caller {
         let input = match input {
             Input::Call { may_write } => return self.act(now, *may_write, sequencer),
             Input::Probe => return self.workload.finish(),
-            Input::Answer(server, answer) => queries::Input::NamedAnswer(*server, answer.clone()),
+            Input::Answer(server, answer) => queries::Input::Answer(*server, answer.clone()),
             Input::FromServer(server, ToClient::Status(status))
                 if self.asker.awaits_status(*server) =>
             {

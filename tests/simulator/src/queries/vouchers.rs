@@ -146,7 +146,7 @@ impl World {
         let answers = std::mem::take(&mut self.cluster.named_answers);
         assert_eq!(answers.len(), queries.len(), "a guest owes answers");
         for (from, answer) in &answers {
-            self.step(Input::NamedAnswer(*from, answer.clone()));
+            self.step(Input::Answer(*from, answer.clone()));
         }
         answers[queries.len() - 1].1.clone()
     }
@@ -178,7 +178,7 @@ impl World {
             Lie::NoVoucher => None,
         };
         let answer = NamedAnswer { voucher: voucher.map(Box::new), ..truth };
-        self.step(Input::NamedAnswer(id(liar), answer));
+        self.step(Input::Answer(id(liar), answer));
     }
 
     /// Server 2 executes another client's write. With the liar's reply, that client believes it.
