@@ -294,7 +294,6 @@ fn a_login_that_talks_changes_no_result_and_a_sudo_that_asks_changes_nothing() {
         "cluster change --yes",
         "client revoke 1 --ssh",
         "client apply --ssh",
-        "keys expire --ssh",
         "server upgrade deb",
     ] {
         assert_refused(&fleet.try_run(&format!("difato {command} --dir c")), 2, "wants a password");

@@ -66,7 +66,7 @@ fn one_server_becomes_three_by_hand_and_other_plans_are_refused() {
     fleet.run("ls -i $M0/registers/0/read | cmp - inode");
     refused(&switch("loser.toml"), "the plan is old");
     refused(
-        r#"difato keys prepare --dir app --admin-key $(grep ^admin_key other/cluster.toml | cut -d'"' -f2)"#,
+        r#"difato migrate --dir app --admin-key $(grep ^admin_key other/cluster.toml | cut -d'"' -f2)"#,
         "has another admin key",
     );
     refused("difato server export --dir c --id 0", "exist only on its host");
