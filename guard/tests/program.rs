@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 fn cluster() -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let mut text = format!("cluster_id = \"{}\"\nf = 1\nclients = 1\n", "09".repeat(32));
-    text += "application = \"log\"\n[timing]\n[limits]\n";
+    text += "application = \"log\"\nguest_keys = \"expiring\"\n[timing]\n[limits]\n";
     for id in 0..3 {
         let addresses = format!("trusted = \"127.0.0.1:{id}1\"\npayload = \"127.0.0.1:{id}2\"\n");
         text += &format!("[[server]]\nid = {id}\n{addresses}");

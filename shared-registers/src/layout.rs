@@ -289,7 +289,7 @@ pub mod write {
         fn each_position_has_a_range() {
             let module = include_str!("layout.rs").split("pub mod write {").nth(1).unwrap();
             let constants = module.split("const RANGES").next().unwrap();
-            let is_position = |line: &&str| line.contains("pub const") && !line.contains("_WORDS:");
+            let is_position = |line: &&str| line.contains(" const ") && !line.contains("_WORDS:");
             assert_eq!(constants.lines().filter(is_position).count(), RANGES.len());
         }
     }

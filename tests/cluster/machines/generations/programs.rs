@@ -228,8 +228,8 @@ fn the_steps_without_ssh_take_the_file_and_check_its_digest() {
     let switch = "difato server switch --dir $M0 c/plan.toml";
     fleet.assert_refuses(switch, "it lacks the program");
     fleet.assert_refuses(&format!("{switch} --guest {second}"), "the plan names the program");
-    // A guard of release 0.6 writes only the wall's word.
-    fleet.run("cp $M0/run/wall-0 report; truncate -s 8 $M0/run/wall-0");
+    // A server that runs without a guard has no report of one.
+    fleet.run("cp $M0/run/wall-0 report; truncate -s 0 $M0/run/wall-0");
     fleet.assert_refuses(&format!("{switch} --guest {failing}"), "its guard would not run");
     fleet.run("cat report >$M0/run/wall-0");
     let waiting = fleet.site.script(&format!("exec {switch} --guest {failing}")).spawn();
