@@ -109,7 +109,7 @@ fn a_value_that_the_small_limits_have_refused_stays_refused() {
 
 #[test]
 fn an_upgrade_keeps_the_data_and_says_beforehand_if_history_will_go() {
-    let cluster = builder().level_0().start();
+    let cluster = builder().level(0).start();
     let shell = shell(&cluster.folder);
     let caller = Caller::new(&cluster.folder, 50);
     for key in (0..26).chain(0..12) {
@@ -134,7 +134,7 @@ fn next_guest_reads_a_snapshot(cluster: &mut Cluster, id: u16) -> bool {
 
 #[test]
 fn u19_an_upgrade_ends_only_when_guests_start_from_a_snapshot_with_its_level() {
-    let mut cluster = builder().level_0().start();
+    let mut cluster = builder().level(0).start();
     let shell = shell(&cluster.folder);
     assert!(put(&Caller::new(&cluster.folder, 50), "k", b"v".into()));
     // One store alone makes no checkpoint stable.

@@ -128,7 +128,7 @@ fn through_the_library() -> anyhow::Result<[usize; 3]> {
 #[test]
 fn without_shared_keys_a_late_renewal_ends_no_session() -> anyhow::Result<()> {
     let unmarked_id = format!("\"{:064x}\"", std::process::id());
-    let builder = Builder::new(DIFATO).application("coordination").level_0();
+    let builder = Builder::new(DIFATO).application("coordination").level(0);
     let cluster = builder.set("cluster_id", unmarked_id).start();
     let link = Proxy::to(&cluster);
     runtime().block_on(async {

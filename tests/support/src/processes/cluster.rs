@@ -89,11 +89,6 @@ impl Builder {
         self
     }
 
-    /// As [`Builder::level`] with 0.
-    pub fn level_0(self) -> Builder {
-        self.level(0)
-    }
-
     /// Lets the coordination service begin at a lower level, as in an upgrade that is unfinished.
     pub fn level(mut self, level: u32) -> Builder {
         self.level = Some(level);

@@ -129,8 +129,8 @@ impl Report {
         text
     }
 
-    fn print(&self, json: bool, text: String) -> Result<()> {
-        output::print(&if json { serde_json::to_string(self)? } else { text })
+    fn print(&self, json: bool, text: impl FnOnce() -> String) -> Result<()> {
+        output::print(&if json { serde_json::to_string(self)? } else { text() })
     }
 }
 
@@ -149,7 +149,7 @@ pub(super) fn list(folder: &Folder, json: bool) -> Result<()> {
         output::eprint(&pending.warning);
     }
     let report = report.marking(pending.as_ref());
-    report.print(json, format!("{}\n\n{}", report.table(), report.version_lines()))?;
+    report.print(json, || format!("{}\n\n{}", report.table(), report.version_lines()))?;
     // A mistake in that file comes last, because an operator may need the ids for a revocation.
     Machines::load(&folder.paths).map(drop)
 }
@@ -163,7 +163,7 @@ pub(super) fn applied(
 ) -> Result<()> {
     let report = Report::new(folder, Some(list), &list.directory(&folder.cluster), []);
     let report = report.confirmed_by(asked);
-    report.print(json, report.version_lines())
+    report.print(json, || report.version_lines())
 }
 
 /// Prints the clients that were changed, and what is left to do.
@@ -178,9 +178,8 @@ pub(super) fn changed(
     let Folder { paths, cluster } = folder;
     let report = Report::new(folder, Some(list), &list.directory(cluster), ids.iter().copied());
     let report = report.confirmed_by(asked).marking(pending);
-    let table = report.table();
-    let rows = table.split_once('\n').map_or("", |(_head, rows)| rows);
-    report.print(json, rows.to_owned())?;
+    let rows = || report.table().split_once('\n').map_or("", |(_head, rows)| rows).to_owned();
+    report.print(json, rows)?;
     let lags = report.hosts.is_empty() || report.hosts.iter().any(|host| !host.current);
     if lags && asked.is_none() {
         output::eprint(&format!(
