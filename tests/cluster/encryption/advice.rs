@@ -73,6 +73,5 @@ fn servers_that_never_ran_in_a_folder_lack_no_tags() {
     let scratch = tempfile::tempdir().unwrap();
     let operator = User { dir: scratch.path().join("c") };
     operator.script("difato cluster init c").done();
-    let lacking = operator.script("difato server complete-settings --check --dir c").done();
-    assert_eq!(lacking, "");
+    assert_eq!(operator.script("difato migrate --check --dir c").done(), "c needs no migration.\n");
 }
