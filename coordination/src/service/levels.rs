@@ -50,6 +50,11 @@ impl Service {
         LevelInfo { level: self.rules.level, capacity, footprint: now.all(), data_bytes: now.data }
     }
 
+    /// Only the query about the level may ask this. The execution of a request asks for a rule.
+    pub(super) fn has_reached(&self, level: u32) -> bool {
+        self.rules.level >= level
+    }
+
     fn least_capacity(&self) -> u64 {
         let least = MIN_CAPACITY / SEGMENT_BYTES as u64 * self.sizes.segment_bytes as u64;
         least.max(capacity_for_data(self.measure().data))

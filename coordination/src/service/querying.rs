@@ -137,8 +137,9 @@ impl Service {
             StaleRead::Batch(batch) => return self.read_only(caller, request(batch), room),
             StaleRead::Lease(number) => return self.read_lease(caller, &name, number),
             StaleRead::Level(level) => {
-                let has_reached = self.rules.level >= level;
-                return has_reached.then(|| self.query_reply(None, Ok(Answer::Done)).into());
+                return self
+                    .has_reached(level)
+                    .then(|| self.query_reply(None, Ok(Answer::Done)).into());
             }
             StaleRead::Page { of, get, until } => (get, Some(of), until, None),
             StaleRead::Boundaries { get, every } => (get, None, None, Some(every)),

@@ -18,6 +18,9 @@ use testing::processes::test_process::TestProcess;
 
 use super::{PASSWORD, User, builder, servers_have_seen};
 
+/// The first byte of a request, without and with the mark.
+const PLAIN: u8 = 0xc1;
+const MARKED: u8 = 0xc0;
 const INVENTED: &str = "a plain value that the servers have invented, as long as an encrypted one";
 
 /// The service, but it changes requests by the names of their keys and spaces.
@@ -30,7 +33,10 @@ struct Liar {
 impl Liar {
     fn falsify(payload: &[u8], first: &mut Bytes) -> Vec<u8> {
         let (_, inner) = Envelope::split(payload);
-        let Ok(Request::Space(space, mut request)) = Request::decode(inner) else {
+        // Clients mark their requests for large replies, and only the service decodes that form.
+        let unmarked = inner.strip_prefix(&[MARKED]).map(|body| [&[PLAIN], body].concat());
+        let decoded = Request::decode(unmarked.as_deref().unwrap_or(inner));
+        let Ok(Request::Space(space, mut request)) = decoded else {
             return payload.to_vec();
         };
         if let SpaceRequest::Batch(batch) = &mut request {
