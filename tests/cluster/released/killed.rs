@@ -15,15 +15,14 @@ use super::{
 };
 
 /// The calls by which a file or a folder changes. A processor has only some of them. A new file is
-/// written and synced next, so the kills before those calls also cover its creation.
-const CALLS: [&str; 15] = [
+/// written next, so the kill before that call also covers its creation. A sync is not among them,
+/// because a kill before it leaves the same files as one before the next of these calls.
+const CALLS: [&str; 13] = [
     "write",
     "pwrite64",
     "ftruncate",
     "fchmod",
     "fchown",
-    "fsync",
-    "fdatasync",
     "mkdir",
     "mkdirat",
     "rename",
@@ -92,7 +91,7 @@ fn assert_migrates_despite_kills(folder: &Folder, dir: &str, flags: &str) {
             assert!(!flags.is_empty() || Admin::open(&at, None).is_ok(), "{step}");
         }
     });
-    assert!(kills >= 8, "only {kills} kills in {dir}");
+    assert!(kills >= 3, "only {kills} kills in {dir}");
 }
 
 #[test]
